@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 import time
 
-from moldau.security.acl import AclBinding, Authorizer, Operation, Pattern, Permission, Resource
+from moldau.security.acl import AclBinding, AclOperation, AclPermissionType, AclResourceType, Authorizer, PatternType
 
 ENTRIES = 5_000
 QUESTIONS = 100_000
@@ -15,7 +15,13 @@ CACHED_BUDGET_US = 1.0
 def main() -> int:
     acls = [
         AclBinding(
-            Resource.TOPIC, f"t{n}", Pattern(3 + n % 2), f"User:u{n % 50}", "*", Operation.READ, Permission.ALLOW
+            AclResourceType.TOPIC,
+            f"t{n}",
+            PatternType(3 + n % 2),
+            f"User:u{n % 50}",
+            "*",
+            AclOperation.READ,
+            AclPermissionType.ALLOW,
         )
         for n in range(ENTRIES)
     ]

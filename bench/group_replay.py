@@ -14,9 +14,9 @@ from moldau.core.base.ids import ZERO_UUID
 from moldau.core.coordinators import batches
 from moldau.core.coordinators.group import records
 from moldau.core.coordinators.group.config import GroupConfig
-from moldau.core.coordinators.group.records import Offset, OffsetKey
+from moldau.core.coordinators.group.records import OffsetAndMetadata, OffsetKey
 from moldau.core.coordinators.group.shard import GroupShard
-from moldau.core.coordinators.shard import Moment, StoredRecord
+from moldau.core.coordinators.shard import ClockReading, CoordinatorRecord
 
 DISTINCT_BATCHES = 2000
 WALL_MS = 1_700_000_000_000
@@ -35,7 +35,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
     began = time.perf_counter()
     for batch in itertools.chain.from_iterable(itertools.repeat(stored, max(rounds, 1))):
         replayed += shard.load(batch)
-    shard.loaded(Moment(0, WALL_MS))
+    shard.loaded(ClockReading(0, WALL_MS))
     spent = time.perf_counter() - began
     print(f"{replayed} commits to {len(shard.offsets)} partitions in {spent:.2f} s: {replayed / spent:,.0f} records/s")
 
@@ -48,8 +48,8 @@ def made(keys: int, per_batch: int) -> list[bytes]:
         commits = []
         for number in itertools.islice(numbers, per_batch):
             key = OffsetKey(f"group-{number % 10}", "orders.received", number)
-            offset = Offset(1_000_000 + batch, 3, "", WALL_MS, topic_id=ZERO_UUID)
-            commits.append(StoredRecord(records.offset_key(key), records.offset_value(offset)))
+            offset = OffsetAndMetadata(1_000_000 + batch, 3, "", WALL_MS, topic_id=ZERO_UUID)
+            commits.append(CoordinatorRecord(records.offset_key(key), records.offset_value(offset)))
         stored.append(batches.build(commits, WALL_MS))
     return stored
 

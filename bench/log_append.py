@@ -13,9 +13,9 @@ from typing import Any
 
 from moldau.core.base.clock import SystemClock
 from moldau.core.base.files import OsFiles
-from moldau.core.base.workers import InlineWorker
+from moldau.core.base.workers import InlineExecutor
 from moldau.core.log.config import PAGE_CACHE, DirectoryConfig, LogConfig
-from moldau.core.log.directory import LogDirectory, Workers
+from moldau.core.log.directory import DirectoryExecutors, LogDirectory
 from moldau.core.log.headers import BatchScan
 from tests.support.log_batches import Sender, make_batch
 
@@ -45,7 +45,7 @@ def main() -> None:
 def _append(root: str) -> None:
     calls: list[Callable[[], None]] = []
     worker = _NoWorker()
-    workers = Workers(InlineWorker(), worker, worker, worker)
+    workers = DirectoryExecutors(InlineExecutor(), worker, worker, worker)
     directory = LogDirectory(root, OsFiles(), SystemClock(), DirectoryConfig(), workers=workers, call_soon=calls.append)
     directory.open()
     now = time.time_ns() // 1_000_000

@@ -10,11 +10,11 @@ import time
 from collections.abc import Callable
 
 from moldau.core.metadata import brokers, creation, records
-from moldau.core.metadata.brokers import Registration
-from moldau.core.metadata.creation import Defaults, NewTopic
+from moldau.core.metadata.brokers import LocalRegistration
+from moldau.core.metadata.creation import NewTopic, TopicDefaults
 from moldau.core.metadata.features import SUPPORTED
-from moldau.core.metadata.image import ClusterImage
-from moldau.core.metadata.loader import Loader, dump
+from moldau.core.metadata.image import MetadataImage
+from moldau.core.metadata.loader import MetadataLoader, dump
 from moldau.core.quorum import snapshot
 from moldau.core.quorum.entries import data_batch, read_entries
 from moldau.core.quorum.snapshot import SnapshotId
@@ -32,30 +32,30 @@ def timed(what: str, count: int, unit: str, work: Callable[[], object]) -> objec
 
 def make(topics: int, partitions: int) -> list[bytes]:
     """The batches of a log in which a broker registers and topics are made one by one."""
-    image = ClusterImage(cluster_id="bench")
-    registration = Registration(1, bytes(16), (), SUPPORTED, (b"d" * 16,))
+    image = MetadataImage(cluster_id="bench")
+    registration = LocalRegistration(1, bytes(16), (), SUPPORTED, (b"d" * 16,))
     batches: list[bytes] = []
     numbers = iter(range(1, 1 << 62))
 
     def random(size: int) -> bytes:
         return next(numbers).to_bytes(size, "big")
 
-    def append(image: ClusterImage, new: list[object]) -> ClusterImage:
+    def append(image: MetadataImage, new: list[object]) -> MetadataImage:
         base = image.offset + 1
         batches.append(data_batch([records.encode(record) for record in new], base, 1, 1000))
-        loader = Loader(image)
+        loader = MetadataLoader(image)
         loader.replay(new, base + len(new) - 1, 1, 1000)
         return loader.image()
 
     image = append(image, brokers.decide_registration(registration, 0).records)
     for number in range(topics):
         topic = NewTopic(f"topic-{number}", partitions, 1)
-        image = append(image, creation.decide_creation(image, [topic], Defaults(), random).records)
+        image = append(image, creation.decide_creation(image, [topic], TopicDefaults(), random).records)
     return batches
 
 
-def replay(batches: list[bytes]) -> ClusterImage:
-    loader = Loader(ClusterImage())
+def replay(batches: list[bytes]) -> MetadataImage:
+    loader = MetadataLoader(MetadataImage())
     for batch in batches:
         for entry in read_entries(batch):
             values = [records.decode(value) for value in entry.values]
@@ -70,7 +70,7 @@ def main() -> None:
     assert isinstance(batches, list)
     count = topics * (partitions + 1) + 2
     image = timed("replay the log", count, "record", lambda: replay(batches))
-    assert isinstance(image, ClusterImage)
+    assert isinstance(image, MetadataImage)
     id = SnapshotId(image.offset + 1, 1)
     values = [records.encode(record) for record in dump(image)]
     timed("encode a snapshot's records", count, "record", lambda: [records.encode(record) for record in dump(image)])
@@ -83,7 +83,10 @@ def main() -> None:
     assert isinstance(content, bytes)
     timed("replay the snapshot", count, "record", lambda: replay([content]))
     claims = timed(
-        "claim every partition", topics * partitions, "partition", lambda: list(brokers.decide_claims(image, 1))
+        "claim every partition",
+        topics * partitions,
+        "partition",
+        lambda: list(brokers.decide_startup_leaders(image, 1)),
     )
     assert isinstance(claims, list)
 

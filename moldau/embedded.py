@@ -26,9 +26,9 @@ from typing import Self
 from moldau.core.base.clock import Clock, SystemClock
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.files import Files, OsFiles
-from moldau.core.server.broker import Broker as ServerBroker
-from moldau.core.server.configs import configs_from, options
-from moldau.core.server.settings import Given, load
+from moldau.core.server.broker import BrokerServer
+from moldau.core.server.configs import options, parse_node_config
+from moldau.core.server.settings import RawSetting, load
 
 log = logging.getLogger("moldau.embedded")
 
@@ -89,7 +89,7 @@ class Broker:
         self._config = {key: _text(value) for key, value in (config or {}).items()}
         self.clock = clock or SystemClock()
         self.files = files or self._default_files()
-        self._server: ServerBroker | None = None
+        self._server: BrokerServer | None = None
         self._temporary: tempfile.TemporaryDirectory[str] | None = None
 
     @property
@@ -98,7 +98,7 @@ class Broker:
         return self._data_dir is None and not self._config.keys() & {"log.dirs", "log.dir"}
 
     @property
-    def server(self) -> ServerBroker:
+    def server(self) -> BrokerServer:
         """The underlying server. Raises RuntimeError if the broker is not running."""
         if self._server is None:
             raise RuntimeError("the broker is not running: use it inside `async with`")
@@ -137,7 +137,7 @@ class Broker:
             self._temporary = tempfile.TemporaryDirectory(prefix="moldau-", ignore_cleanup_errors=True)
             settings["log.dirs"] = self._temporary.name
         try:
-            server = ServerBroker(configs_from(settings), files=self.files, clock=self.clock)
+            server = BrokerServer(parse_node_config(settings), files=self.files, clock=self.clock)
             await server.start()
         except BaseException:
             await self._remove()
@@ -170,12 +170,12 @@ class Broker:
 
     def _settings(self) -> dict[str, str]:
         """All settings except an ephemeral directory. Ignores the environment. Raises ConfigError."""
-        given = {key: Given(text, "config") for key, text in self._config.items()}
+        given = {key: RawSetting(text, "config") for key, text in self._config.items()}
         if self._data_dir is not None:
             if given.keys() & {"log.dirs", "log.dir"}:
                 raise ConfigError("config: log.dirs and data_dir are both set; use only one of them")
-            given["log.dirs"] = Given(self._data_dir, "data_dir")
-        given.setdefault("listeners", Given(f"PLAINTEXT://127.0.0.1:{self._port}", "port"))
+            given["log.dirs"] = RawSetting(self._data_dir, "data_dir")
+        given.setdefault("listeners", RawSetting(f"PLAINTEXT://127.0.0.1:{self._port}", "port"))
         mode = EPHEMERAL_DEFAULTS if self.ephemeral else DEFAULTS
         loaded = load(options(), flags=given, environment={}, files=(), mode=mode)
         for warning in loaded.warnings:

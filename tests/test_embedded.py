@@ -21,7 +21,7 @@ import moldau
 from moldau import Broker, ConfigError, StorageError
 from moldau.core.base.files import Buffer, OsFiles
 from moldau.core.metadata.creation import NewTopic
-from moldau.core.server.broker import settled
+from moldau.core.server.broker import wait_for_pending
 from moldau.embedded import UnsyncedFiles
 
 
@@ -121,7 +121,7 @@ def test_a_disk_that_fails_is_told_and_the_broker_still_stops(temporary: Path) -
         async with Broker(files=disk) as broker:
             assert not broker.failed
             disk.broken = True
-            await settled(broker.server.controller.create_topics([NewTopic("t", 1)]))
+            await wait_for_pending(broker.server.controller.create_topics([NewTopic("t", 1)]))
             assert broker.failed
 
     asyncio.run(run())

@@ -7,16 +7,16 @@ from collections.abc import Callable
 
 from confluent_kafka import KafkaError, KafkaException
 
-from moldau.client.diagnosis import TroubleWatch
+from moldau.client.diagnosis import FailureWatch
 
 # Diagnose the cluster after this long without an acknowledgement: librdkafka reports no error for a full disk.
 _LOOK_S = 3.0
 
 
-class Acknowledgements:
+class AckMonitor:
     """Watches a producer's acknowledgements. Raises the cause, such as a full disk, when they stop."""
 
-    def __init__(self, trouble: TroubleWatch, timeout_s: float, now_s: Callable[[], float] = time.monotonic) -> None:
+    def __init__(self, trouble: FailureWatch, timeout_s: float, now_s: Callable[[], float] = time.monotonic) -> None:
         self._trouble = trouble
         self._timeout_s = timeout_s
         self._now_s = now_s

@@ -12,12 +12,20 @@ import click
 from moldau.cli.errors import CliError, Exit
 from moldau.cli.options import client_overrides, connection_options, output_option
 from moldau.cli.output import confirm, emit_object, emit_rows, message
-from moldau.client.acls import acls, create_acls, delete_acls, rules
+from moldau.client.acls import acls, authorizer_settings, create_acls, delete_acls
 from moldau.client.config import Connection
 from moldau.core.base.text import decode_text
 from moldau.security import acl_text
-from moldau.security.acl import CLUSTER_NAME, AclBinding, AclFilter, Operation, Pattern, Permission, Resource
-from moldau.security.acl_text import KINDS, OPERATIONS, NotAnEntry, sentence, value_of, word
+from moldau.security.acl import (
+    CLUSTER_NAME,
+    AclBinding,
+    AclFilter,
+    AclOperation,
+    AclPermissionType,
+    AclResourceType,
+    PatternType,
+)
+from moldau.security.acl_text import OPERATIONS, RESOURCE_TYPES, AclSyntaxError, format_acl, value_of, word
 
 C = TypeVar("C", bound=Callable[..., Any])
 
@@ -37,7 +45,7 @@ def filter_options(command: C) -> C:
         ("--host", "Only ACLs for this client address."),
         ("--principal", "Only ACLs for this principal, such as User:alice."),
         ("--name", "Only ACLs for this resource name."),
-        ("--resource", f"Only ACLs for this resource type: {', '.join(map(word, KINDS))}."),
+        ("--resource", f"Only ACLs for this resource type: {', '.join(map(word, RESOURCE_TYPES))}."),
     ):
         command = click.option(name, metavar=name[2:].upper(), help=text)(command)
     return click.option("--match", is_flag=True, help="With --name: include matching prefixed and * ACLs.")(command)
@@ -45,13 +53,19 @@ def filter_options(command: C) -> C:
 
 def _filter(options: dict[str, Any]) -> AclFilter:
     try:
-        kind = Resource.ANY if options["resource"] is None else value_of(options["resource"], KINDS, "kind of resource")
+        kind = (
+            AclResourceType.ANY
+            if options["resource"] is None
+            else value_of(options["resource"], RESOURCE_TYPES, "kind of resource")
+        )
         asked = options["operation"]
-        operation = Operation.ANY if asked is None else value_of(asked, OPERATIONS, "operation")
-    except NotAnEntry as error:
+        operation = AclOperation.ANY if asked is None else value_of(asked, OPERATIONS, "operation")
+    except AclSyntaxError as error:
         raise CliError(str(error), code=Exit.USAGE) from None
-    pattern = Pattern.MATCH if options["match"] else Pattern.ANY
-    return AclFilter(kind, options["name"], pattern, options["principal"], options["host"], operation, Permission.ANY)
+    pattern = PatternType.MATCH if options["match"] else PatternType.ANY
+    return AclFilter(
+        kind, options["name"], pattern, options["principal"], options["host"], operation, AclPermissionType.ANY
+    )
 
 
 @acl.command("list")
@@ -71,12 +85,12 @@ def list_acls(connection: Connection, output: str, **options: Any) -> None:
 
 def _row(each: AclBinding) -> dict[str, str]:
     values = (
-        word(Permission(each.permission)),
+        word(AclPermissionType(each.permission)),
         each.principal,
         each.host,
-        word(Operation(each.operation)),
-        word(Resource(each.resource)),
-        word(Pattern(each.pattern)),
+        word(AclOperation(each.operation)),
+        word(AclResourceType(each.resource)),
+        word(PatternType(each.pattern)),
         each.name,
     )
     return dict(zip(COLUMNS, values, strict=True))
@@ -97,7 +111,7 @@ def create(connection: Connection, words: tuple[str, ...]) -> None:
     """
     try:
         wanted = acl_text.entries(words)
-    except NotAnEntry as error:
+    except AclSyntaxError as error:
         raise CliError(str(error), code=Exit.USAGE) from None
     create_acls(connection, wanted)
     message(f"{len(wanted)} created")
@@ -115,7 +129,7 @@ def delete(connection: Connection, yes: bool, **options: Any) -> None:
         raise CliError("select the ACLs with --principal, --resource, --name, --host or --operation", code=Exit.USAGE)
     found = acls(connection, meant)
     for each in found:
-        message(f"- {sentence(each)}")
+        message(f"- {format_acl(each)}")
     if found:
         confirm(f"Delete {len(found)} entries?", yes=yes)
         delete_acls(connection, [_filter_for(each) for each in found])
@@ -141,14 +155,14 @@ def explain(connection: Connection, output: str, host: str, **asked: str) -> int
       moldau acl explain User:alice write topic orders
     """
     try:
-        kind = value_of(asked["kind"], KINDS, "kind of resource")
+        kind = value_of(asked["kind"], RESOURCE_TYPES, "kind of resource")
         operation = value_of(asked["operation"], OPERATIONS, "operation")
-    except NotAnEntry as error:
+    except AclSyntaxError as error:
         raise CliError(str(error), code=Exit.USAGE) from None
-    about = acls(connection, AclFilter(kind, asked["name"], Pattern.MATCH))
-    settings = rules(connection)
+    about = acls(connection, AclFilter(kind, asked["name"], PatternType.MATCH))
+    settings = authorizer_settings(connection)
     found = settings.authorizer(about).explain(asked["principal"], host, operation, kind, asked["name"])
-    rule = None if found.acl is None else sentence(found.acl)
+    rule = None if found.acl is None else format_acl(found.acl)
     if not found.allowed and settings.super_users is None:
         message("the broker does not report super.users; super users are allowed every operation")
     if not about and settings.allow_without_acl is None:
@@ -182,13 +196,13 @@ def import_acls(connection: Connection, file: str, *, exact: bool, dry_run: bool
     try:
         content = sys.stdin.buffer.read() if file == "-" else Path(file).read_bytes()
         wanted = set(acl_text.parse(decode_text(content, file)))
-    except NotAnEntry as error:
+    except AclSyntaxError as error:
         raise CliError(f"{file}: {error}", code=Exit.USAGE) from None
     existing = set(acls(connection))
     added, removed = sorted(wanted - existing), sorted(existing - wanted) if exact else []
     for sign, changed in (("+", added), ("-", removed)):
         for each in changed:
-            click.echo(f"{sign} {sentence(each)}")
+            click.echo(f"{sign} {format_acl(each)}")
     if dry_run:
         message(f"{len(added)} to create, {len(removed)} to delete, {len(wanted & existing)} unchanged")
         return

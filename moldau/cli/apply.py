@@ -10,15 +10,15 @@ import click
 from moldau.cli.errors import CliError, Exit
 from moldau.cli.options import client_overrides, connection_options
 from moldau.cli.output import confirm, message
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.client.config import Connection
 from moldau.client.connect_rest import ConnectClient
 from moldau.client.declared.applying import Applier
-from moldau.client.declared.existing import existing
-from moldau.client.declared.exporting import FORMATS, written
-from moldau.client.declared.items import ACL, CONNECTOR, QUOTA, SETTING, TOPIC, USER, Key, Wanted
+from moldau.client.declared.existing import current_state
+from moldau.client.declared.exporting import FORMATS, render
+from moldau.client.declared.items import ACL, CONNECTOR, QUOTA, SETTING, TOPIC, USER, DeclaredState, ItemKey
 from moldau.client.declared.ledger import Ledger
-from moldau.client.declared.planning import Change, Plan, plan
+from moldau.client.declared.planning import ApplyPlan, PlannedChange, plan
 from moldau.client.declared.reading import read
 
 C = TypeVar("C", bound=Callable[..., Any])
@@ -72,9 +72,9 @@ def files_options(command: C) -> C:
     return command
 
 
-class _Compared(NamedTuple):
-    wanted: Wanted
-    plan: Plan
+class _Comparison(NamedTuple):
+    wanted: DeclaredState
+    plan: ApplyPlan
     applier: Applier
 
 
@@ -103,10 +103,10 @@ def apply(connection: Connection, *, dry_run: bool, yes: bool, **options: Any) -
         return
     compared.applier.check(changes)
     if dry_run:
-        message(f"{_counted(changes)}; nothing was changed")
+        message(f"{_change_summary(changes)}; nothing was changed")
         return
-    confirm(f"{_counted(changes)}. Continue?", yes=yes)
-    done: list[Change] = []
+    confirm(f"{_change_summary(changes)}. Continue?", yes=yes)
+    done: list[PlannedChange] = []
     try:
         compared.applier.apply(changes, done.append)
     finally:
@@ -141,8 +141,8 @@ def export(connection: Connection, sections: tuple[str, ...], form: str, connect
     if "connectors" in sections and connect is None:
         raise CliError("exporting connectors needs --connect URL, the REST API of their worker", code=Exit.USAGE)
     kinds = [kind for section in sections or SECTIONS for kind in SECTIONS[section]]
-    found, _ = existing(connection, Cluster(connection), kinds, ConnectClient(connect) if connect else None)
-    click.echo(written(found, form), nl=False)
+    found, _ = current_state(connection, Admin(connection), kinds, ConnectClient(connect) if connect else None)
+    click.echo(render(found, form), nl=False)
     message("passwords are not exported")
 
 
@@ -156,7 +156,7 @@ def _compare(
     own: str,
     new_passwords: bool,
     connect: str | None,
-) -> _Compared:
+) -> _Comparison:
     wanted = read(paths, strimzi_cluster)
     if replicas_max is not None:
         wanted.limit_replicas(replicas_max)
@@ -167,7 +167,7 @@ def _compare(
             f"{wanted.empty[0]} is empty: --prune would delete everything it declared",
             hint="if that is intended, delete the file, or write {} (YAML, JSON) or topics = {} (TOML) into it",
         )
-    cluster = Cluster(connection)
+    cluster = Admin(connection)
     ledger = Ledger(connection, cluster, own)
     if prune:
         ledger.load()
@@ -180,29 +180,29 @@ def _compare(
     if prune:
         kinds |= {key.kind for key in ledger.made} - ({CONNECTOR} if client is None else set())
     named = {key.name for key in (*wanted.items, *ledger.made) if key.kind in (TOPIC, SETTING)}
-    current, topics = existing(connection, cluster, kinds, client, named)
+    current, topics = current_state(connection, cluster, kinds, client, named)
     ids = {name: topic.id for name, topic in topics.items()}
     ours = [key for key in ledger.made if prune and _is_ours(key, ledger.made, ids)]
     found = plan(wanted.items, current, ours, new_passwords=new_passwords)
     if found.problems:
         raise CliError("nothing was changed:\n  " + "\n  ".join(found.problems))
-    return _Compared(wanted, found, Applier(connection, cluster, ledger, client))
+    return _Comparison(wanted, found, Applier(connection, cluster, ledger, client))
 
 
-def _is_ours(key: Key, made: dict[Key, str], ids: dict[str, str]) -> bool:
+def _is_ours(key: ItemKey, made: dict[ItemKey, str], ids: dict[str, str]) -> bool:
     """Whether this set created the item. A recreated topic has a new id, so neither it nor its configs count."""
     if key.kind not in (TOPIC, SETTING):
         return True
-    id = made[key] or made.get(Key(TOPIC, key.name), "")  # earlier releases stored the id for the topic only
+    id = made[key] or made.get(ItemKey(TOPIC, key.name), "")  # earlier releases stored the id for the topic only
     return ids.get(key.name) == id or (not id and key.kind == SETTING)
 
 
-def _show(compared: _Compared) -> None:
+def _show(compared: _Comparison) -> None:
     for change in compared.plan.changes:
         click.echo(f"{change.sign} {change.text}")
 
 
-def _counted(changes: list[Change]) -> str:
+def _change_summary(changes: list[PlannedChange]) -> str:
     words = {"+": "to create", "~": "to change", "-": "to delete"}
     counts = {sign: sum(change.sign == sign for change in changes) for sign in words}
     return ", ".join(f"{count} {words[sign]}" for sign, count in counts.items() if count)

@@ -13,7 +13,7 @@ from moldau.cli.errors import CliError, Exit
 from moldau.cli.options import output_option
 from moldau.cli.output import emit_object
 from moldau.security.audit.journal import first_sequence
-from moldau.security.audit.verifying import Head, verify
+from moldau.security.audit.verifying import KnownAuditLine, verify
 
 HASH_DIGITS = 64
 
@@ -23,27 +23,27 @@ def audit() -> None:
     """Verify an audit log."""
 
 
-class KnownHead(click.ParamType):
+class AuditHeadParam(click.ParamType):
     """SEQUENCE:HASH on the command line."""
 
     name = "SEQUENCE:HASH"
 
-    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> Head:
-        if isinstance(value, Head):
+    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> KnownAuditLine:
+        if isinstance(value, KnownAuditLine):
             return value
         sequence, _, chain = str(value).partition(":")
         if not sequence.isdigit() or len(chain) != HASH_DIGITS:
             self.fail(f"{value} is not SEQUENCE:HASH", param, ctx)
-        return Head(int(sequence), chain)
+        return KnownAuditLine(int(sequence), chain)
 
 
 @audit.command("verify")
 @click.argument("paths", metavar="DIRECTORY|FILE...", nargs=-1, required=True, type=click.Path(allow_dash=True))
 @click.option(
-    "--expect", type=KnownHead(), help="An entry that must be present, such as the last one of an earlier run."
+    "--expect", type=AuditHeadParam(), help="An entry that must be present, such as the last one of an earlier run."
 )
 @output_option
-def verify_log(paths: tuple[str, ...], expect: Head | None, output: str) -> int:
+def verify_log(paths: tuple[str, ...], expect: KnownAuditLine | None, output: str) -> int:
     """Verify the hash chain of an audit log.
 
     Exits with 6 if the log was modified. A truncated log only looks like one that was not closed: to detect truncation,

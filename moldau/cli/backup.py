@@ -16,7 +16,7 @@ from moldau.cli.storage import settings_of, settings_options
 from moldau.core.base.errors import StorageError
 
 if TYPE_CHECKING:
-    from moldau.core.offline.backup import Manifest
+    from moldau.core.offline.backup import BackupManifest
 
 STREAM = "-"
 
@@ -47,7 +47,7 @@ def backup(output: str, target: str, previous: str | None, keep: int | None, **g
       moldau backup - | ssh archive 'cat > moldau.tar'
     """
     from moldau.core.offline.directories import directories_of
-    from moldau.core.offline.series import Series
+    from moldau.core.offline.series import BackupSeries
 
     paths = directories_of(settings_of(**given))
     _check_outside(target, paths)
@@ -63,7 +63,7 @@ def backup(output: str, target: str, previous: str | None, keep: int | None, **g
         shown, text = _to_folder(paths, target, previous)
         emit_object(output, shown, lambda: [text])
         return
-    with Series(target) as series:
+    with BackupSeries(target) as series:
         series.remove_unfinished()
         shown, text = _to_folder(paths, series.next(time.time()), previous or series.newest())
         series.keep(keep)
@@ -90,7 +90,7 @@ def _to_folder(paths: list[str], target: str, previous: str | None) -> tuple[dic
     return shown, text
 
 
-def _to_archive(paths: list[str], target: str) -> Manifest:
+def _to_archive(paths: list[str], target: str) -> BackupManifest:
     from moldau.core.offline.backup import back_up
     from moldau.core.offline.targets import TarTarget
 

@@ -11,18 +11,18 @@ from typing import Any
 
 import click
 
-from moldau.cli.acknowledgements import Acknowledgements
+from moldau.cli.acknowledgements import AckMonitor
 from moldau.cli.errors import CliError, Exit
-from moldau.cli.interrupts import Ending, nothing
-from moldau.cli.invocation import as_typed
-from moldau.cli.measured import Measured, due
-from moldau.cli.options import Number, client_overrides, connection_options, output_option
+from moldau.cli.interrupts import ShutdownGuard, no_exit_message
+from moldau.cli.invocation import with_invocation
+from moldau.cli.measured import BenchResult, records_due
+from moldau.cli.options import NumberRange, client_overrides, connection_options, output_option
 from moldau.cli.output import emit_object, message
 from moldau.cli.topics import PARTITIONS
 from moldau.cli.without_group import matters_without_group
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.client.config import Connection
-from moldau.client.diagnosis import TroubleWatch
+from moldau.client.diagnosis import FailureWatch
 
 _BATCH = 1000
 _PAYLOAD = 1 << 20
@@ -42,7 +42,7 @@ def bench() -> None:
 @click.argument("topic", required=False)
 @_COUNT
 @_SIZE
-@click.option("-r", "--rate", type=Number(0.001, 1e9), help="Records per second.  [default: unlimited]")
+@click.option("-r", "--rate", type=NumberRange(0.001, 1e9), help="Records per second.  [default: unlimited]")
 @click.option("-p", "--partitions", type=PARTITIONS, default=4, show_default=True, help="For the temporary topic.")
 @click.option("--acks", type=click.Choice(["0", "1", "all"]), default="all", show_default=True)
 @client_overrides
@@ -53,7 +53,7 @@ def produce(connection: Connection, output: str, topic: str | None, **given: Any
 
     Latency is the time until a record is acknowledged.
     """
-    with Ending() as ending, _topic(connection, topic, given["partitions"], ending) as name:
+    with ShutdownGuard() as ending, _topic(connection, topic, given["partitions"], ending) as name:
         measured = _produce(connection, name, given, ending.check)
     _show(output, measured)
 
@@ -66,7 +66,7 @@ def produce(connection: Connection, output: str, topic: str | None, **given: Any
 @output_option
 def consume(connection: Connection, output: str, topic: str, count: int) -> None:
     """Measure consuming up to --count records from the start of TOPIC."""
-    with Ending() as ending:
+    with ShutdownGuard() as ending:
         measured = _consume(connection, topic, count, ending.check)
     _show(output, measured)
 
@@ -74,7 +74,9 @@ def consume(connection: Connection, output: str, topic: str, count: int) -> None
 @bench.command()
 @click.option("-n", "--count", type=click.IntRange(min=1), default=2000, show_default=True)
 @_SIZE
-@click.option("-r", "--rate", type=Number(0.001, 1e9), default=200.0, show_default=True, help="Records per second.")
+@click.option(
+    "-r", "--rate", type=NumberRange(0.001, 1e9), default=200.0, show_default=True, help="Records per second."
+)
 @click.option("--acks", type=click.Choice(["0", "1", "all"]), default="all", show_default=True)
 @client_overrides
 @connection_options
@@ -84,12 +86,12 @@ def latency(connection: Connection, output: str, **given: Any) -> None:
 
     Sends single records at a steady rate to a temporary topic.
     """
-    with Ending() as ending, _topic(connection, None, 1, ending) as name:
+    with ShutdownGuard() as ending, _topic(connection, None, 1, ending) as name:
         measured = _end_to_end(connection, name, given, ending.check)
     _show(output, measured)
 
 
-def _consume(connection: Connection, topic: str, count: int, check: Callable[[], None]) -> Measured:
+def _consume(connection: Connection, topic: str, count: int, check: Callable[[], None]) -> BenchResult:
     consumer = connection.consumer(
         {
             "group.id": f"moldau-bench-{uuid.uuid4().hex[:8]}",
@@ -102,11 +104,11 @@ def _consume(connection: Connection, topic: str, count: int, check: Callable[[],
     )
     from confluent_kafka import OFFSET_BEGINNING, KafkaError, KafkaException, TopicPartition
 
-    (found,) = Cluster(connection).topics([topic])
-    ends = Cluster(connection).offsets([(topic, part.id) for part in found.partitions], latest=True)
-    starts = Cluster(connection).offsets(ends, latest=False)
+    (found,) = Admin(connection).topics([topic])
+    ends = Admin(connection).offsets([(topic, part.id) for part in found.partitions], latest=True)
+    starts = Admin(connection).offsets(ends, latest=False)
     count = min(count, sum(ends[key] - starts[key] for key in ends))
-    measured = Measured()
+    measured = BenchResult()
     going = {part.id for part in found.partitions}
     try:
         consumer.assign([TopicPartition(topic, part.id, OFFSET_BEGINNING) for part in found.partitions])
@@ -132,10 +134,10 @@ def _consume(connection: Connection, topic: str, count: int, check: Callable[[],
     return measured
 
 
-def _produce(connection: Connection, topic: str, given: dict[str, Any], check: Callable[[], None]) -> Measured:
-    measured, count, size, rate = Measured(), given["count"], given["size"], given["rate"]
-    trouble = TroubleWatch(connection)
-    acknowledgements = Acknowledgements(trouble, connection.timeout_s)
+def _produce(connection: Connection, topic: str, given: dict[str, Any], check: Callable[[], None]) -> BenchResult:
+    measured, count, size, rate = BenchResult(), given["count"], given["size"], given["rate"]
+    trouble = FailureWatch(connection)
+    acknowledgements = AckMonitor(trouble, connection.timeout_s)
     producer = connection.producer(
         {"acks": given["acks"], "queue.buffering.max.messages": 500_000, "error_cb": trouble}
     )
@@ -158,7 +160,7 @@ def _produce(connection: Connection, topic: str, given: dict[str, Any], check: C
     try:
         while sent < count:
             check()
-            for _ in range(due(started, clock(), rate, sent, min(_BATCH, count - sent))):
+            for _ in range(records_due(started, clock(), rate, sent, min(_BATCH, count - sent))):
                 begin = sent * 61 % (len(payload) - size + 1)
                 while True:
                     try:
@@ -179,10 +181,10 @@ def _produce(connection: Connection, topic: str, given: dict[str, Any], check: C
     return measured
 
 
-def _end_to_end(connection: Connection, topic: str, given: dict[str, Any], check: Callable[[], None]) -> Measured:
+def _end_to_end(connection: Connection, topic: str, given: dict[str, Any], check: Callable[[], None]) -> BenchResult:
     from confluent_kafka import TopicPartition
 
-    measured, clock = Measured(), time.perf_counter
+    measured, clock = BenchResult(), time.perf_counter
     producer = connection.producer({"acks": given["acks"], "linger.ms": 0})
     consumer = connection.consumer({"group.id": "moldau-bench", "enable.auto.commit": False})
     consumer.assign([TopicPartition(topic, 0, 0)])
@@ -191,7 +193,7 @@ def _end_to_end(connection: Connection, topic: str, given: dict[str, Any], check
     try:
         while measured.records < given["count"] and clock() - heard < connection.timeout_s:
             check()
-            for _ in range(due(started, clock(), given["rate"], sent, given["count"] - sent)):
+            for _ in range(records_due(started, clock(), given["rate"], sent, given["count"] - sent)):
                 producer.produce(topic, filler, key=b"%.9f" % clock())
                 sent += 1
             producer.poll(0)
@@ -210,22 +212,24 @@ def _end_to_end(connection: Connection, topic: str, given: dict[str, Any], check
 
 
 @contextmanager
-def _topic(connection: Connection, given: str | None, partitions: int, ending: Ending) -> Iterator[str]:
+def _topic(connection: Connection, given: str | None, partitions: int, ending: ShutdownGuard) -> Iterator[str]:
     """The given topic, or a temporary one."""
     if given is not None:
         yield given
         return
-    cluster, name = Cluster(connection), f"moldau-bench-{uuid.uuid4().hex[:8]}"
-    ending.exit_message = lambda: as_typed(f"Topic {name} may be left over: `moldau topic delete {name}` deletes it.")
+    cluster, name = Admin(connection), f"moldau-bench-{uuid.uuid4().hex[:8]}"
+    ending.exit_message = lambda: with_invocation(
+        f"Topic {name} may be left over: `moldau topic delete {name}` deletes it."
+    )
     cluster.create_topic(name, partitions, -1, {})
     try:
         yield name
     finally:
         cluster.delete_topic(name)
-        ending.exit_message = nothing
+        ending.exit_message = no_exit_message
 
 
-def _show(output: str, measured: Measured) -> None:
+def _show(output: str, measured: BenchResult) -> None:
     row = measured.row()
     emit_object(output, row, lambda: [f"{name.replace('_', ' ')}: {value:,}" for name, value in row.items()])
     if measured.failed:

@@ -7,15 +7,17 @@ from datetime import UTC, datetime
 
 from moldau.cli.errors import CliError
 from moldau.cli.output import message
-from moldau.client.admin import Cluster
-from moldau.client.model import Key
+from moldau.client.admin import Admin
+from moldau.client.model import PartitionKey
 
 _NAMED = 5
 # Kafka was first released in 2011. Epoch seconds and dates without dashes are far below this value.
 _FIRST_MS = 1_293_840_000_000
 
 
-def bounds_of(cluster: Cluster, keys: Sequence[Key]) -> tuple[dict[Key, int], dict[Key, int]]:
+def offset_ranges_of(
+    cluster: Admin, keys: Sequence[PartitionKey]
+) -> tuple[dict[PartitionKey, int], dict[PartitionKey, int]]:
     """The log start offset and end offset of each partition. Raises CliError if a partition has no leader."""
     starts, ends = cluster.offsets(keys, latest=False), cluster.offsets(keys, latest=True)
     unknown = [f"{topic}-{partition}" for topic, partition in keys if (topic, partition) not in starts.keys() & ends]
@@ -28,7 +30,7 @@ def bounds_of(cluster: Cluster, keys: Sequence[Key]) -> tuple[dict[Key, int], di
     return starts, ends
 
 
-def warn_of_early_time(text: str) -> None:
+def warn_if_not_milliseconds(text: str) -> None:
     """Warn if `@NUMBER` is so early that it was probably meant as seconds or a date, not as milliseconds."""
     _, at, number = text.partition("@")
     if at and number.isascii() and number.isdigit() and 0 < int(number[:20]) < _FIRST_MS:

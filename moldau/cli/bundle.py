@@ -30,10 +30,10 @@ FILES_MAX = 20_000
 LOG_LINES = 20_000
 TIMEOUT_S = 10.0
 
-Part = tuple[str, Callable[[], Any]]
+BundlePart = tuple[str, Callable[[], Any]]
 
 
-class Places(NamedTuple):
+class BundleSources(NamedTuple):
     """Where to collect from. An empty value skips that source."""
 
     data_dirs: Sequence[str]
@@ -42,7 +42,7 @@ class Places(NamedTuple):
     metrics: str
 
 
-def parts(connection: Connection, places: Places) -> Iterator[Part]:
+def parts(connection: Connection, places: BundleSources) -> Iterator[BundlePart]:
     """Each part's file name in the archive, and the function that collects it."""
     yield "versions.json", versions
     yield "machine.json", lambda: _machine(places.data_dirs[0])
@@ -59,14 +59,14 @@ def parts(connection: Connection, places: Places) -> Iterator[Part]:
         yield "journal.txt", lambda: _journal(places.unit)
 
 
-def pack(found: Iterator[Part], redactor: Redactor, stream: Any) -> dict[str, str]:
+def pack(found: Iterator[BundlePart], redactor: Redactor, stream: Any) -> dict[str, str]:
     """Write the archive and return each part's outcome. Sizes are limited by PART_MAX and BUNDLE_MAX."""
     said: dict[str, str] = {}
     left = BUNDLE_MAX
     folder = time.strftime("moldau-debug-%Y%m%d-%H%M%S", time.gmtime())
     with tarfile.open(fileobj=stream, mode="w:gz") as archive:
         for name, make in found:
-            text, outcome = _made(make)
+            text, outcome = _collect(make)
             content = redactor(text).encode(errors="replace")
             if len(content) > min(PART_MAX, left):
                 content = content[-min(PART_MAX, left) :]
@@ -78,7 +78,7 @@ def pack(found: Iterator[Part], redactor: Redactor, stream: Any) -> dict[str, st
     return said
 
 
-def _made(make: Callable[[], Any]) -> tuple[str, str]:
+def _collect(make: Callable[[], Any]) -> tuple[str, str]:
     try:
         content = make()
     except Exception as error:  # noqa: BLE001 - the other parts are still needed
@@ -127,10 +127,10 @@ def _machine(data_dir: str) -> Any:
 
 def _broker(data_dirs: Sequence[str]) -> Any:
     from moldau.core.offline.directories import describe
-    from moldau.core.offline.running import running_broker
+    from moldau.core.offline.running import connect_to_broker
 
     state: dict[str, Any] = {"directories": [describe(path) for path in data_dirs]}
-    broker = running_broker(list(data_dirs))
+    broker = connect_to_broker(list(data_dirs))
     if broker is None:
         return {**state, "process": "no running broker uses these directories"}
     with broker:
@@ -158,17 +158,17 @@ def _files(data_dirs: Sequence[str]) -> Iterator[str]:
 
 def _cluster(connection: Connection) -> Any:
     from moldau.client.cluster_state import cluster_state
-    from moldau.client.wire import Brokers
+    from moldau.client.wire import BrokerPool
 
-    with Brokers(connection) as brokers:
+    with BrokerPool(connection) as brokers:
         return cluster_state(brokers)
 
 
 def _groups(connection: Connection) -> Any:
     from moldau.client.group_state import all_groups
-    from moldau.client.wire import Brokers
+    from moldau.client.wire import BrokerPool
 
-    with Brokers(connection) as brokers:
+    with BrokerPool(connection) as brokers:
         found = all_groups(brokers)
     return {field.name: _keyed(getattr(found, field.name)) for field in dataclasses.fields(found)}
 
@@ -186,9 +186,9 @@ def _keyed(value: Any) -> Any:
 
 def _settings(connection: Connection) -> Any:
     """Non-default broker and topic configs. Brokers hide sensitive values; secret-like names are hidden too."""
-    from moldau.client.admin import Cluster
+    from moldau.client.admin import Admin
 
-    cluster = Cluster(connection)
+    cluster = Admin(connection)
     found = {f"broker {each.id}": cluster.broker_configs(each.id) for each in cluster.description().brokers}
     found |= {f"topic {each.name}": cluster.topic_configs(each.name) for each in cluster.topics()[:500]}
     return {

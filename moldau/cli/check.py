@@ -12,7 +12,7 @@ from moldau.cli.options import output_option
 from moldau.cli.output import emit_object, message
 
 DEFAULT = "127.0.0.1:9644"
-ANSWER_MAX = 64 * 1024
+RESPONSE_MAX = 64 * 1024
 _WILDCARDS = {"0.0.0.0": "127.0.0.1", "::": "::1", "": "127.0.0.1"}
 
 
@@ -30,7 +30,7 @@ def check(address: str, timeout_s: float, output: str) -> int:
     \b
     [env: MOLDAU_METRICS_LISTENER; default: 127.0.0.1:9644]
     """
-    host, port = _place(address)
+    host, port = _probe_address(address)
     try:
         status, body = _get(host, port, timeout_s)
     except (OSError, ValueError) as error:
@@ -46,7 +46,7 @@ def check(address: str, timeout_s: float, output: str) -> int:
     return Exit.OK if status == 200 else Exit.CHECK_FAILED
 
 
-def _place(address: str) -> tuple[str, int]:
+def _probe_address(address: str) -> tuple[str, int]:
     """The host and port to connect to. A wildcard address becomes the loopback address."""
     host, _, port = address.rpartition("://")[2].rpartition(":")
     host = host.strip("[]")
@@ -60,7 +60,7 @@ def _get(host: str, port: int, timeout_s: float) -> tuple[int, str]:
     with socket.create_connection((host, port), timeout=timeout_s) as connection:
         connection.sendall(f"GET /readyz HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n".encode())
         said = b""
-        while len(said) < ANSWER_MAX and (data := connection.recv(ANSWER_MAX)):
+        while len(said) < RESPONSE_MAX and (data := connection.recv(RESPONSE_MAX)):
             said += data
     head, _, body = said.partition(b"\r\n\r\n")
     line = head.split(b"\r\n")[0].split(b" ")

@@ -21,7 +21,7 @@ from tempfile import TemporaryFile
 
 from moldau.cli.directory_holder import listening_holder
 from moldau.cli.errors import CliError
-from moldau.cli.manager_socket import VARIABLE, ManagerSocket
+from moldau.cli.manager_socket import VARIABLE, NotifyListener
 from moldau.cli.output import message
 
 HOST = "127.0.0.1"
@@ -50,7 +50,7 @@ def make_data_dir(data_dir: Path) -> None:
         ) from error
 
 
-class BrokerChild:
+class QuickstartBroker:
     """A running `moldau serve`. `moved` is true if the default port was in use."""
 
     def __init__(self, data_dir: Path, address: str, *, moved: bool, process: subprocess.Popen[bytes]) -> None:
@@ -60,7 +60,7 @@ class BrokerChild:
         self._process = process
 
     @classmethod
-    def start(cls, data_dir: Path) -> BrokerChild:
+    def start(cls, data_dir: Path) -> QuickstartBroker:
         """Start a broker and wait until it is ready. Raises CliError with the end of its log if that fails."""
         log_path = data_dir / LOG_NAME
         make_data_dir(data_dir)
@@ -70,7 +70,7 @@ class BrokerChild:
         while True:
             port = free_port(PORT)
             log_start = log_path.stat().st_size if log_path.exists() else 0
-            with ManagerSocket() as manager:
+            with NotifyListener() as manager:
                 process = _spawn(data_dir, port, log_path, manager.address)
                 child = cls(data_dir, f"{HOST}:{port}", moved=port != PORT, process=process)
                 failure = child._wait_ready(manager)
@@ -106,7 +106,7 @@ class BrokerChild:
             self._process.kill()
             self._process.wait()
 
-    def _wait_ready(self, manager: ManagerSocket) -> int | None:
+    def _wait_ready(self, manager: NotifyListener) -> int | None:
         """None once the broker is ready; otherwise the errno that it reported, or 0."""
         failure = 0
         deadline = time.monotonic() + _READY_S

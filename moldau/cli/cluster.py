@@ -13,19 +13,19 @@ from moldau.cli.cluster_alter import alter, cluster_defaults
 from moldau.cli.cluster_elect import elect
 from moldau.cli.cluster_features import downgrade, features, upgrade
 from moldau.cli.cluster_nodes import NODE_ID, join, leave
-from moldau.cli.errors import CliError, Exit, describe
+from moldau.cli.errors import CliError, Exit, describe_error
 from moldau.cli.options import client_overrides, connection_options, output_option
 from moldau.cli.output import confirm, emit_object, emit_rows, message, table
 from moldau.client import replica_health
-from moldau.client.admin import Cluster, ClusterDescription
+from moldau.client.admin import Admin, ClusterDescription
 from moldau.client.config import Connection
 from moldau.client.errors import NoQuorum
-from moldau.client.wire_admin import NO_CONTROLLER, Quorum
+from moldau.client.wire_admin import NO_CONTROLLER, QuorumInfo
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 
 _WATCH_S = 1.0
-LEADERLESS = Quorum(-1, -1, -1, ())
-_SILENT_MS = 5000  # a controller fetches the metadata several times in this time
+LEADERLESS = QuorumInfo(-1, -1, -1, ())
+_VOTER_TIMEOUT_MS = 5000  # a controller fetches the metadata several times in this time
 
 
 @click.group()
@@ -47,7 +47,7 @@ def info(connection: Connection, output: str) -> None:
     }
 
     def page() -> Iterator[str]:
-        yield f"Cluster {item['id']}  controller {_named(item['controller'])}"
+        yield f"Cluster {item['id']}  controller {_controller_label(item['controller'])}"
         yield ""
         yield from table(("id", "host", "port", "rack"), item["brokers"])
 
@@ -79,7 +79,7 @@ def health(connection: Connection, output: str, watch: bool, exit_when_healthy: 
     while True:
         item = _health_if_reached(connection) if watch else _health(connection)
         if item is not None:
-            emit_object(output, item, lambda item=item: _health_page(item))  # type: ignore[misc]
+            emit_object(output, item, lambda item=item: _health_lines(item))  # type: ignore[misc]
             if not watch or (exit_when_healthy and item["healthy"]):
                 return Exit.OK if item["healthy"] else Exit.CHECK_FAILED
         time.sleep(_WATCH_S)
@@ -99,7 +99,7 @@ def config(connection: Connection, output: str, node: int | None, everything: bo
             raise CliError("--default cannot be combined with a broker or --all", code=Exit.USAGE)
         emit_rows(output, ("broker", "name", "value", "source"), cluster_defaults(connection))
         return
-    admin = Cluster(connection)
+    admin = Admin(connection)
     nodes = [broker.id for broker in admin.description().brokers if node is None or node == broker.id]
     if not nodes:
         raise CliError(f"broker {node} was not found", code=Exit.NOT_FOUND, hint="`moldau cluster brokers` lists them")
@@ -153,9 +153,9 @@ def quorum(connection: Connection, output: str) -> None:
 @output_option
 def apis(connection: Connection, output: str) -> None:
     """List the API versions that a broker supports."""
-    from moldau.client.features import served_apis
+    from moldau.client.features import supported_apis
 
-    rows = [asdict(each) for each in served_apis(connection)]
+    rows = [asdict(each) for each in supported_apis(connection)]
     emit_rows(output, ("key", "name", "min_version", "max_version"), rows)
 
 
@@ -171,7 +171,7 @@ def unregister(connection: Connection, node: int, yes: bool) -> None:
     """
     from moldau.client.wire_admin import unregister_broker
 
-    admin = Cluster(connection)
+    admin = Admin(connection)
     if any(broker.id == node for broker in admin.description().brokers):
         raise CliError(f"broker {node} is running: stop it first")
     left = sum(node in partition.replicas for topic in admin.topics() for partition in topic.partitions)
@@ -189,14 +189,14 @@ cluster.add_command(upgrade)
 cluster.add_command(downgrade)
 
 
-def _quorum(connection: Connection) -> Quorum | None:
+def _quorum(connection: Connection) -> QuorumInfo | None:
     """The controller quorum; None if it may not be described. No broker can describe it while it has no leader."""
-    from moldau.client.errors import NotSpoken
+    from moldau.client.errors import UnsupportedApi
     from moldau.client.wire_admin import quorum as ask
 
     try:
         return ask(connection)
-    except NotSpoken:
+    except UnsupportedApi:
         return None
     except KafkaError as error:
         return None if error.code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED else LEADERLESS
@@ -206,7 +206,7 @@ def _quorum(connection: Connection) -> Quorum | None:
 
 def _description(connection: Connection) -> ClusterDescription:
     """The cluster with its active controller. Metadata responses name an arbitrary broker as the controller."""
-    found = Cluster(connection).description()
+    found = Admin(connection).description()
     quorum = _quorum(connection)
     return found if quorum is None else replace(found, controller=quorum.leader)
 
@@ -216,7 +216,7 @@ def _health_if_reached(connection: Connection) -> dict[str, Any] | None:
     try:
         return _health(connection)
     except Exception as error:
-        found = describe(error)
+        found = describe_error(error)
         if found is None or found.code is not Exit.TIMEOUT:
             raise
         message(f"{found.message}: trying again")
@@ -224,12 +224,12 @@ def _health_if_reached(connection: Connection) -> dict[str, Any] | None:
 
 
 def _health(connection: Connection) -> dict[str, Any]:
-    admin, quorum = Cluster(connection), _quorum(connection)
+    admin, quorum = Admin(connection), _quorum(connection)
     found = admin.description()
     controller = found.controller if quorum is None else quorum.leader
     # Voters that have not fetched from the leader recently.
     voters = [] if quorum is None else [each for each in quorum.replicas if each.role != "observer"]
-    silent = [each.id for each in voters if not 0 <= each.silent_ms <= _SILENT_MS]
+    silent = [each.id for each in voters if not 0 <= each.silent_ms <= _VOTER_TIMEOUT_MS]
     alive = {broker.id for broker in found.brokers}
     leaderless, under_replicated, partitions = [], [], 0
     not_eligible: list[dict[str, Any]] = []  # leaderless although a replica is running
@@ -257,14 +257,14 @@ def _health(connection: Connection) -> dict[str, Any]:
     }
 
 
-def _named(controller: int) -> str:
+def _controller_label(controller: int) -> str:
     return str(controller) if controller >= 0 else "none"
 
 
-def _health_page(item: dict[str, Any]) -> Iterator[str]:
+def _health_lines(item: dict[str, Any]) -> Iterator[str]:
     yield (
         f"{'healthy' if item['healthy'] else 'NOT healthy'}  brokers {item['brokers']}  "
-        f"controller {_named(item['controller'])}  partitions {item['partitions']}"
+        f"controller {_controller_label(item['controller'])}  partitions {item['partitions']}"
     )
     if item["controller"] < 0:
         yield "  no active controller: more than half of the controllers must be running"

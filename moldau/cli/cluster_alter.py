@@ -13,13 +13,13 @@ from moldau.cli.cluster_nodes import NODE_ID
 from moldau.cli.errors import CliError, Exit
 from moldau.cli.options import KEY_VALUE, connection_options, output_option
 from moldau.cli.output import emit_rows, message
-from moldau.client.broker_settings import alter_broker_settings, broker_settings
+from moldau.client.broker_settings import alter_broker_configs, describe_broker_configs
 from moldau.client.config import Connection
 from moldau.client.errors import Unreachable
-from moldau.client.model import Config
+from moldau.client.model import ConfigDescription
 from moldau.client.propagation import read_until
 from moldau.client.replication_throttle import RATES
-from moldau.client.wire import Brokers
+from moldau.client.wire import BrokerPool
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.base.properties import decode_properties, parse_properties
 
@@ -59,13 +59,13 @@ def alter(connection: Connection, output: str, node: int | None, **given: Any) -
     if given["default"] == (node is not None):
         raise CliError("name either a broker or --default", code=Exit.USAGE, hint="`moldau cluster brokers` lists them")
     setting, removing = _changes(given["file"], given["pairs"], given["removing"])
-    with Brokers(connection) as brokers:
+    with BrokerPool(connection) as brokers:
         if node is not None and node not in brokers.nodes():
             hint = "`moldau cluster brokers` lists the running brokers"
             raise CliError(f"broker {node} is not running", code=Exit.NOT_FOUND, hint=hint)
-        before = _described(brokers, brokers.nodes() if node is None else [node])
+        before = _broker_configs(brokers, brokers.nodes() if node is None else [node])
         try:
-            alter_broker_settings(brokers, node, setting, removing, validate_only=given["dry_run"])
+            alter_broker_configs(brokers, node, setting, removing, validate_only=given["dry_run"])
         except KafkaError as error:
             if error.code not in (ErrorCode.INVALID_CONFIG, ErrorCode.INVALID_REQUEST):
                 raise
@@ -83,8 +83,8 @@ def alter(connection: Connection, output: str, node: int | None, **given: Any) -
 
 def cluster_defaults(connection: Connection) -> list[dict[str, Any]]:
     """The rows of `cluster config --default`."""
-    with Brokers(connection) as brokers:
-        found = broker_settings(brokers, None)
+    with BrokerPool(connection) as brokers:
+        found = describe_broker_configs(brokers, None)
     return [{"broker": "default", "name": each.name, "value": each.value, "source": each.source} for each in found]
 
 
@@ -103,27 +103,27 @@ def _changes(
     return setting, list(dict.fromkeys(removing))
 
 
-def _described(brokers: Brokers, ids: Collection[int]) -> dict[int, dict[str, Config]]:
+def _broker_configs(brokers: BrokerPool, ids: Collection[int]) -> dict[int, dict[str, ConfigDescription]]:
     """The settings of those brokers that respond: the default can be changed while one is down."""
     found = {}
     for id in sorted(ids):
         with suppress(Unreachable):
-            found[id] = {each.name: each for each in broker_settings(brokers, id)}
+            found[id] = {each.name: each for each in describe_broker_configs(brokers, id)}
     return found
 
 
-def _wait_until_applied(brokers: Brokers, node: int | None, setting: dict[str, str], removing: list[str]) -> None:
+def _wait_until_applied(brokers: BrokerPool, node: int | None, setting: dict[str, str], removing: list[str]) -> None:
     """So that a `cluster config` right after this command shows the change."""
     source = CLUSTER_WIDE if node is None else OWN
 
-    def is_applied(settings: list[Config]) -> bool:
+    def is_applied(settings: list[ConfigDescription]) -> bool:
         now = {each.name: each.value for each in settings if each.source == source}
         return not now.keys() & removing and all(now.get(name, "") in (value, None) for name, value in setting.items())
 
-    read_until(lambda: broker_settings(brokers, node), is_applied, _PROPAGATION_S)
+    read_until(lambda: describe_broker_configs(brokers, node), is_applied, _PROPAGATION_S)
 
 
-def _warn(before: dict[int, dict[str, Config]], names: Collection[str], *, cluster_wide: bool) -> None:
+def _warn(before: dict[int, dict[str, ConfigDescription]], names: Collection[str], *, cluster_wide: bool) -> None:
     """Warn about changes that brokers accept although they have no effect."""
     for name in names:
         entries = {id: settings[name] for id, settings in before.items() if name in settings}

@@ -12,9 +12,9 @@ from moldau.cli.output import confirm, emit_rows, message
 from moldau.client.cluster_state import all_topics, describe_topic
 from moldau.client.config import Connection
 from moldau.client.elections import elect_leaders, needs_election
-from moldau.client.model import Key, Partition
+from moldau.client.model import PartitionInfo, PartitionKey
 from moldau.client.propagation import read_until
-from moldau.client.wire import Brokers
+from moldau.client.wire import BrokerPool
 from moldau.core.base.errors import ErrorCode, KafkaError
 
 COLUMNS = ("topic", "partition", "leader", "new_leader", "result")
@@ -46,7 +46,7 @@ def elect(connection: Connection, output: str, topic: str | None, partition: int
     if partition is not None and topic is None:
         raise CliError("--partition needs --topic", code=Exit.USAGE)
     unclean = flags["unclean"]
-    with Brokers(connection) as brokers:
+    with BrokerPool(connection) as brokers:
         selected, alive = _partitions(brokers, topic, partition), brokers.nodes()
         needed = {key: part for key, part in selected.items() if needs_election(part, alive, unclean=unclean)}
         if not needed:
@@ -76,7 +76,7 @@ def elect(connection: Connection, output: str, topic: str | None, partition: int
         raise CliError(f"the election failed for {_names(failed)}", hint=hint)
 
 
-def _partitions(brokers: Brokers, topic: str | None, index: int | None) -> dict[Key, Partition]:
+def _partitions(brokers: BrokerPool, topic: str | None, index: int | None) -> dict[PartitionKey, PartitionInfo]:
     topics = all_topics(brokers).values() if topic is None else [describe_topic(brokers, topic)]
     found = {(each.name, part.id): part for each in topics for part in each.partitions if index in (None, part.id)}
     if index is not None and not found:
@@ -89,11 +89,11 @@ def _result(error: KafkaError | None) -> str:
     return ELECTED if error is None else _REASONS.get(error.code, error.message or error.code.name)
 
 
-def _row(key: Key, before: Partition, leader: int, result: str) -> dict[str, Any]:
+def _row(key: PartitionKey, before: PartitionInfo, leader: int, result: str) -> dict[str, Any]:
     leaders = [id if id >= 0 else None for id in (before.leader, leader)]
     return dict(zip(COLUMNS, (*key, *leaders, result), strict=True))
 
 
-def _names(keys: list[Key]) -> str:
+def _names(keys: list[PartitionKey]) -> str:
     more = f" and {len(keys) - _NAMED} more" if len(keys) > _NAMED else ""
     return ", ".join(f"{topic}-{index}" for topic, index in keys[:_NAMED]) + more

@@ -13,7 +13,7 @@ from moldau.cli.output import confirm, emit_rows, message
 from moldau.client.config import Connection
 from moldau.client.features import SAFE_DOWNGRADE, UNSAFE_DOWNGRADE, UPGRADE, describe_features, update_features
 from moldau.client.propagation import read_until
-from moldau.client.wire import Brokers
+from moldau.client.wire import BrokerPool
 
 LEVEL = click.IntRange(0, 32767)
 _HINT_LIST = "`moldau cluster features` lists the features and their levels"
@@ -36,7 +36,7 @@ dry_run_option = click.option("--dry-run", is_flag=True, help="Validate the leve
 @output_option
 def features(connection: Connection, output: str) -> None:
     """List the finalized and supported feature levels."""
-    with Brokers(connection) as brokers:
+    with BrokerPool(connection) as brokers:
         rows = [asdict(each) for each in describe_features(brokers)]
     emit_rows(output, ("name", "level", "min_supported", "max_supported"), rows)
 
@@ -82,7 +82,7 @@ def _levels(pairs: tuple[tuple[str, str], ...]) -> dict[str, int]:
 def _update(
     connection: Connection, output: str, levels: dict[str, int], kind: int, *, dry_run: bool, yes: bool
 ) -> None:
-    with Brokers(connection) as brokers:
+    with BrokerPool(connection) as brokers:
 
         def current() -> dict[str, int]:
             return {each.name: each.level for each in describe_features(brokers)}

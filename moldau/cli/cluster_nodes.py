@@ -10,11 +10,11 @@ import click
 from moldau.cli.errors import CliError, Exit
 from moldau.cli.options import client_overrides, connection_options
 from moldau.cli.output import confirm, message
-from moldau.client.admin import Cluster
-from moldau.client.balancing import CannotPlace, plan
+from moldau.client.admin import Admin
+from moldau.client.balancing import PlacementImpossible, plan
 from moldau.client.config import Connection
-from moldau.client.model import Partition
-from moldau.client.reassignments import confined_topics, destinations, reassign, under_way
+from moldau.client.model import PartitionInfo
+from moldau.client.reassignments import constrained_topics, list_reassignments, reassign, target_replicas
 from moldau.core.base.errors import ConfigError, MoldauError
 from moldau.core.base.options import INT_MAX
 
@@ -44,11 +44,11 @@ def join(connection: Connection, node_id: int | None, controller: str, save: cli
       moldau serve -c node-2.properties --data-dir node-2 --listener 9094
     """
     from moldau.client.wire_admin import nodes
-    from moldau.core.server.joining import Existing, next_id, settings_to_join
+    from moldau.core.server.joining import ExistingCluster, next_node_id, settings_to_join
 
     found = nodes(connection)
-    cluster = Existing(found.cluster_id, found.levels, found.brokers, found.controllers, found.listener)
-    node_id = next_id(cluster) if node_id is None else node_id
+    cluster = ExistingCluster(found.cluster_id, found.levels, found.brokers, found.controllers, found.listener)
+    node_id = next_node_id(cluster) if node_id is None else node_id
     try:
         settings = settings_to_join(cluster, node_id, controller)
     except ConfigError as error:
@@ -74,46 +74,46 @@ def leave(connection: Connection, node: int, yes: bool) -> None:
     First reassigns its partitions to other brokers. If the node is running, stop it afterwards and run the command
     again to unregister it. Also works for a node that is permanently gone. It is safe to interrupt and repeat.
     """
-    from moldau.client.wire_admin import nodes, quorum, take_vote, unregister_broker
-    from moldau.core.server.joining import vote_problem
+    from moldau.client.wire_admin import nodes, quorum, remove_voter, unregister_broker
+    from moldau.core.server.joining import static_quorum_problem
 
     found = nodes(connection)
     voters = {each.id: each.directory_id for each in quorum(connection).replicas if each.role != "observer"}
     if node not in found.brokers and node not in voters:
         raise CliError(f"node {node} was not found", code=Exit.NOT_FOUND, hint="`moldau cluster brokers` lists them")
     runs = node in found.brokers and node not in found.away
-    admin = Cluster(connection)
+    admin = Admin(connection)
     if node in voters:
-        if problem := vote_problem(found.levels):
+        if problem := static_quorum_problem(found.levels):
             raise CliError(problem, hint="replace a lost controller with a node that has its id and address")
-        _check_vote(admin, node, len(voters), runs=runs)
-    _give_away(connection, admin, node, yes=yes)
+        _check_voter_removal(admin, node, len(voters), runs=runs)
+    _drain(connection, admin, node, yes=yes)
     if runs:
-        if node in voters and not _joins_by_itself(admin, node):
-            take_vote(connection, node, voters[node])
-            _wait_until_it_observes(connection, node)
+        if node in voters and not _auto_joins(admin, node):
+            remove_voter(connection, node, voters[node])
+            _wait_until_observer(connection, node)
         message(f"node {node} has been drained: stop it, then run this command again")
         return
     if node in voters:
-        take_vote(connection, node, voters[node])
+        remove_voter(connection, node, voters[node])
     if node in found.brokers:
         unregister_broker(connection, node)
     message(f"node {node} has left the cluster")
 
 
-def _check_vote(admin: Cluster, node: int, voters: int, *, runs: bool) -> None:
+def _check_voter_removal(admin: Admin, node: int, voters: int, *, runs: bool) -> None:
     """Raise CliError if the remaining controllers would have no majority."""
     if voters == 1:
         hint = "`moldau cluster join --controller HOST:PORT` adds another one"
         raise CliError(f"node {node} is the only controller", hint=hint)
-    if voters == 2 and runs and _joins_by_itself(admin, node):
+    if voters == 2 and runs and _auto_joins(admin, node):
         raise CliError(
             f"with only two controllers, the other one would lose its majority when node {node} stops",
             hint=f"add a third one, or restart node {node} with -X {AUTO_JOIN}=false first",
         )
 
 
-def _wait_until_it_observes(connection: Connection, node: int) -> None:
+def _wait_until_observer(connection: Connection, node: int) -> None:
     """Wait a few seconds until the node is an observer. A former active controller must first find the new one.
 
     If it were stopped earlier, it could not do a controlled shutdown and would count as running for a while.
@@ -127,14 +127,14 @@ def _wait_until_it_observes(connection: Connection, node: int) -> None:
         time.sleep(LOOK_S)
 
 
-def _joins_by_itself(admin: Cluster, node: int) -> bool:
+def _auto_joins(admin: Admin, node: int) -> bool:
     """Whether the controller automatically becomes a voter again while it runs."""
     return any(entry.name == AUTO_JOIN and entry.value == "true" for entry in admin.broker_configs(node))
 
 
-def _give_away(connection: Connection, admin: Cluster, node: int, *, yes: bool) -> None:
+def _drain(connection: Connection, admin: Admin, node: int, *, yes: bool) -> None:
     """Reassign all of a node's replicas to other brokers, and wait until that is done."""
-    held = _held(admin, node)
+    held = _replicas_on(admin, node)
     if not held:
         return
     only_there = [f"{topic}-{index}" for (topic, index), part in held.items() if part.leader < 0]
@@ -144,16 +144,16 @@ def _give_away(connection: Connection, admin: Cluster, node: int, *, yes: bool) 
             hint=f"restart node {node}, delete the topic, or accept the loss with `moldau cluster elect --unclean`",
         )
     racks = {broker.id: broker.rack or "" for broker in admin.description().brokers if broker.id != node}
-    moving = under_way(connection)  # for example from an earlier run of this command
+    moving = list_reassignments(connection)  # for example from an earlier run of this command
     now = {(topic.name, part.id): part.replicas for topic in admin.topics() for part in topic.partitions}
-    every = destinations(now, moving)
+    every = target_replicas(now, moving)
     mine = {key: replicas for key, replicas in every.items() if node in replicas}
     others = [replicas for key, replicas in every.items() if key not in mine]
     try:
         moves = plan(
-            mine, racks, confined=confined_topics(connection, sorted({key[0] for key in mine})), besides=others
+            mine, racks, confined=constrained_topics(connection, sorted({key[0] for key in mine})), besides=others
         )
-    except CannotPlace as error:
+    except PlacementImpossible as error:
         hint = "add a broker, or lower the replication factor: `moldau reassign plan --replication-factor`"
         raise CliError(str(error), hint=hint) from None
     if moves:
@@ -162,11 +162,11 @@ def _give_away(connection: Connection, admin: Cluster, node: int, *, yes: bool) 
     _wait_until_empty(connection, admin, node)
 
 
-def _wait_until_empty(connection: Connection, admin: Cluster, node: int) -> None:
+def _wait_until_empty(connection: Connection, admin: Admin, node: int) -> None:
     """Wait until the node has no replicas. Raises CliError if some are not being reassigned."""
     said = idle = 0
-    while held := _held(admin, node):
-        idle = 0 if any(node in each.removing for each in under_way(connection)) else idle + 1
+    while held := _replicas_on(admin, node):
+        idle = 0 if any(node in each.removing for each in list_reassignments(connection)) else idle + 1
         if idle >= IDLE_LOOKS:
             names = ", ".join(f"{topic}-{index}" for topic, index in sorted(held)[:5])
             raise CliError(
@@ -179,7 +179,7 @@ def _wait_until_empty(connection: Connection, admin: Cluster, node: int) -> None
         time.sleep(LOOK_S)
 
 
-def _held(admin: Cluster, node: int) -> dict[tuple[str, int], Partition]:
+def _replicas_on(admin: Admin, node: int) -> dict[tuple[str, int], PartitionInfo]:
     """The partitions that have a replica on the node."""
     return {
         (topic.name, part.id): part for topic in admin.topics() for part in topic.partitions if node in part.replicas

@@ -12,16 +12,16 @@ import msgspec
 from moldau.cli.errors import CliError, Exit
 from moldau.cli.format import JsonText
 from moldau.cli.output import message
-from moldau.cli.schema import client_of, kind_of, refusal
+from moldau.cli.schema import client_of, registry_error, schema_type_of
 from moldau.client.headers import headers_of
 from moldau.core.base.text import decode_text
-from moldau.registry.client import Registered, RegistryClient, RegistryRefused, RegistryUnreachable
-from moldau.registry.decoding import Decoder, resolved
+from moldau.registry.client import RegisteredSchema, RegistryClient, RegistryRejected, RegistryUnreachable
+from moldau.registry.decoding import SchemaDecoder, fetch_references
 from moldau.registry.formats import exact_json, parse
 from moldau.registry.formats.errors import SchemaError
 
 LATEST = "latest"
-TOLD_MAX = 20  # distinct problems that are reported
+REPORTED_MAX = 20  # distinct problems that are reported
 
 
 def registry_of(url: str | None) -> RegistryClient:
@@ -31,7 +31,7 @@ def registry_of(url: str | None) -> RegistryClient:
     return client_of(url, given["profile"], given["command_config"], settings, given["timeout_s"])
 
 
-class Decoding:
+class SchemaDeserializer:
     """Replaces serialized keys and values with JSON. Data without a schema is unchanged; invalid data is reported.
 
     As a context manager it closes the client.
@@ -39,7 +39,7 @@ class Decoding:
 
     def __init__(self, client: RegistryClient) -> None:
         self._client = client
-        self._decoder = Decoder(client)
+        self._decoder = SchemaDecoder(client)
         self._reported: set[str] = set()
 
     def __enter__(self) -> Self:
@@ -63,17 +63,17 @@ class Decoding:
                 put(JsonText(exact_json.dumps(found.value)))
 
     def _report(self, problem: str) -> None:
-        if problem not in self._reported and len(self._reported) < TOLD_MAX:
+        if problem not in self._reported and len(self._reported) < REPORTED_MAX:
             self._reported.add(problem)
             message(f"not decoded: {problem}")
 
 
-class Encoding:
+class SchemaSerializer:
     """Serializes JSON in the registry's wire format. Raises SchemaError if it does not match the schema."""
 
-    def __init__(self, schema: Registered, client: RegistryClient) -> None:
+    def __init__(self, schema: RegisteredSchema, client: RegistryClient) -> None:
         self._head = b"\0" + schema.id.to_bytes(4, "big")
-        self._schema = parse(schema.kind, schema.text, resolved(client, schema), strict=False)
+        self._schema = parse(schema.kind, schema.text, fetch_references(client, schema), strict=False)
 
     def __call__(self, text: bytes) -> bytes:
         """With a string schema, the text needs no JSON quotes."""
@@ -86,22 +86,22 @@ class Encoding:
                 raise SchemaError(str(error)) from None
 
 
-def encoding(topic: str, which: str | None, url: str | None, *, is_key: bool) -> Encoding | None:
+def serializer_for(topic: str, which: str | None, url: str | None, *, is_key: bool) -> SchemaSerializer | None:
     """`which` is a schema file to register for the topic, a schema id, or `latest`."""
     if which is None:
         return None
     subject = f"{topic}-{'key' if is_key else 'value'}"
     with closing(registry_of(url)) as client:
         try:
-            return Encoding(_schema(client, subject, which), client)
-        except RegistryRefused as error:
-            raise refusal(error) from None
+            return SchemaSerializer(_schema(client, subject, which), client)
+        except RegistryRejected as error:
+            raise registry_error(error) from None
         except RegistryUnreachable as error:
             hint = "`moldau registry` starts one; --registry URL selects another address"
             raise CliError(str(error), code=Exit.TIMEOUT, hint=hint) from None
 
 
-def _schema(client: RegistryClient, subject: str, which: str) -> Registered:
+def _schema(client: RegistryClient, subject: str, which: str) -> RegisteredSchema:
     if which == LATEST:
         return client.version(subject)
     if which.isdecimal():
@@ -109,4 +109,4 @@ def _schema(client: RegistryClient, subject: str, which: str) -> Registered:
     if not Path(which).is_file():
         raise CliError(f"{which} is not a file, a schema id or `{LATEST}`", code=Exit.USAGE)
     text = decode_text(Path(which).read_bytes(), which)
-    return client.schema(client.register(subject, text, kind_of(which)))
+    return client.schema(client.register(subject, text, schema_type_of(which)))

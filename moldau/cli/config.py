@@ -15,7 +15,7 @@ from moldau.cli.errors import CliError, Exit
 from moldau.cli.options import KEY_VALUE, output_option
 from moldau.cli.output import emit_rows, message
 from moldau.core.base.errors import ConfigError
-from moldau.core.server.settings import Settings, kafka_variables, read_file
+from moldau.core.server.settings import LoadedSettings, kafka_variables, read_file
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -50,7 +50,7 @@ def show(output: str, everything: bool, **sources: Any) -> None:
     from moldau.core.server.configs import options
     from moldau.core.server.security_config import is_secret
 
-    settings = gather(**sources)
+    settings = load_settings(**sources)
     rows: list[dict[str, str | None]] = [
         {"key": key, "value": "[hidden]" if is_secret(key) else text, "source": settings.sources.get(key, "default")}
         for key, text in settings.values.items()
@@ -71,14 +71,14 @@ def validate(**sources: Any) -> int:
 
     Reports all errors and exits with 6 if there are any. Warns about settings that have no effect.
     """
-    from moldau.core.server.configs import configs_from, remarks
-    from moldau.core.server.node_logins import logins_between_nodes
+    from moldau.core.server.configs import config_warnings, parse_node_config
+    from moldau.core.server.node_logins import inter_node_logins
 
     try:
-        settings = gather(**sources)
-        configs = configs_from(settings.values)
-        logins_between_nodes(configs.given, configs.broker, configs.cluster)
-        notes = remarks(configs)
+        settings = load_settings(**sources)
+        configs = parse_node_config(settings.values)
+        inter_node_logins(configs.given, configs.broker, configs.cluster)
+        notes = config_warnings(configs)
     except ConfigError as error:
         for line in str(error).splitlines():
             message(f"error: {line}")
@@ -108,7 +108,7 @@ def migrate(output: str, file: str | None, environment: bool, form: str, report:
     """
     from moldau.core.server import migration
 
-    rows = migration.verdicts(_of_kafka(file, environment=environment))
+    rows = migration.verdicts(_kafka_settings(file, environment=environment))
     source = " and ".join([*([file] if file else []), *(["variables KAFKA_..."] if environment else [])])
     if report:
         emit_rows(output, ("key", "value", "verdict", "why"), [row._asdict() for row in rows])
@@ -120,7 +120,7 @@ def migrate(output: str, file: str | None, environment: bool, form: str, report:
     return Exit.CHECK_FAILED if broken else Exit.OK
 
 
-def _of_kafka(file: str | None, *, environment: bool) -> dict[str, str]:
+def _kafka_settings(file: str | None, *, environment: bool) -> dict[str, str]:
     """The settings in a file and in the KAFKA_... variables."""
     from moldau.core.server.configs import options
 
@@ -143,16 +143,18 @@ def reference() -> None:
     click.echo(page(), nl=False)
 
 
-def gather(*, files: tuple[str, ...], overrides: tuple[tuple[str, str], ...], no_environment: bool) -> Settings:
+def load_settings(
+    *, files: tuple[str, ...], overrides: tuple[tuple[str, str], ...], no_environment: bool
+) -> LoadedSettings:
     """Merge all sources of settings as a broker does at startup. Raises ConfigError."""
     from moldau.cli.data_dir import VARIABLE, default_data_dir
     from moldau.core.server.configs import options
-    from moldau.core.server.settings import Given, load
+    from moldau.core.server.settings import RawSetting, load
 
     environment = {} if no_environment else os.environ
-    flags = {key: Given(text, f"-X {key}") for key, text in overrides}
+    flags = {key: RawSetting(text, f"-X {key}") for key, text in overrides}
     if VARIABLE in environment:
-        flags.setdefault("log.dirs", Given(environment[VARIABLE], f"variable {VARIABLE}"))
+        flags.setdefault("log.dirs", RawSetting(environment[VARIABLE], f"variable {VARIABLE}"))
     settings = load(options(), flags=flags, environment=environment, files=files, mode={}, offline=True)
     settings.values.setdefault("log.dirs", default_data_dir())
     return settings

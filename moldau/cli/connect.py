@@ -11,16 +11,16 @@ from urllib.parse import urlsplit
 
 import click
 
-from moldau.cli.errors import CliError, Exit, describe
+from moldau.cli.errors import CliError, Exit, describe_error
 from moldau.cli.options import client_overrides, connection_options
 from moldau.cli.output import message
-from moldau.worker.user_code import blamed
+from moldau.worker.user_code import describe_user_error
 
 if TYPE_CHECKING:
     from moldau.client.config import Connection
     from moldau.connect.config import WorkerSettings
-    from moldau.connect.worker import Worker
-    from moldau.worker.http_server import HttpListener
+    from moldau.connect.worker import ConnectWorker
+    from moldau.worker.http_server import RestServer
 
 
 @click.group()
@@ -46,23 +46,23 @@ def run(files: tuple[str, ...], connection: Connection, once: bool) -> int:
     sys.path.insert(0, os.getcwd())  # for the user's own connector classes
     from moldau.connect import config_files
     from moldau.connect.config import WorkerSettings
-    from moldau.connect.worker import Worker
-    from moldau.core.base.descriptors import allow_many_files
-    from moldau.core.base.memory import collect_rarely, keep_freed_memory
-    from moldau.worker.stopping import Stopping, stopped_by_signals
+    from moldau.connect.worker import ConnectWorker
+    from moldau.core.base.descriptors import raise_open_files_limit
+    from moldau.core.base.memory import keep_freed_memory, reduce_gc_frequency
+    from moldau.worker.stopping import ShutdownFlag, shutdown_on_signals
 
-    allow_many_files()
+    raise_open_files_limit()
     keep_freed_memory()
-    collect_rarely()
+    reduce_gc_frequency()
     found = config_files.read({name: Path(name).read_bytes() for name in files})
     settings = WorkerSettings(found.worker)
     if settings.ignored:
         message(f"ignored worker settings: {', '.join(settings.ignored)}")
     _check(found.connectors, settings)
-    worker = Worker(settings, _connection(settings, connection), once=once)
+    worker = ConnectWorker(settings, _connection(settings, connection), once=once)
     listener = _listener(worker)
-    stopping = Stopping()
-    with stopped_by_signals(stopping):
+    stopping = ShutdownFlag()
+    with shutdown_on_signals(stopping):
         try:
             listener.start()
             for each in found.connectors:
@@ -75,11 +75,11 @@ def run(files: tuple[str, ...], connection: Connection, once: bool) -> int:
             late = worker.close()
             listener.close()
     if failures:
-        raise _failed(failures)
+        raise _first_failure(failures)
     return Exit.ERROR if late else Exit.OK
 
 
-def _failed(failures: list[tuple[str, BaseException]]) -> BaseException:
+def _first_failure(failures: list[tuple[str, BaseException]]) -> BaseException:
     """Return the first failure as the command's error, after printing the others."""
     from moldau.connect.tasks import summary
 
@@ -87,18 +87,18 @@ def _failed(failures: list[tuple[str, BaseException]]) -> BaseException:
         message(f"{name} failed: {summary(other)}")
     name, error = failures[0]
     # A connector may raise anything: do not report that as a bug in Moldau.
-    return error if describe(error) is not None else CliError(f"{name} failed: {blamed(error)}")
+    return error if describe_error(error) is not None else CliError(f"{name} failed: {describe_user_error(error)}")
 
 
 def _check(connectors: list[dict[str, str]], settings: WorkerSettings) -> None:
     """Validate all connectors before any starts. Raises CliError with every problem."""
     from moldau.connect import BadSettings
-    from moldau.connect.config import check
+    from moldau.connect.config import validate_config
 
     wrong = []
     for each in connectors:
         try:
-            check(each, settings)
+            validate_config(each, settings)
         except BadSettings as bad:
             wrong += [f"connector {each['name']}: {name}: {why}" for name, why in bad.problems.items()]
     if wrong:
@@ -119,9 +119,9 @@ def _connection(settings: WorkerSettings, connection: Connection) -> Connection:
     return replace(connection, bootstrap=merged["bootstrap.servers"], settings=merged)
 
 
-def _listener(worker: Worker) -> HttpListener:
+def _listener(worker: ConnectWorker) -> RestServer:
     from moldau.connect.rest import RestApi
-    from moldau.worker.http_server import HttpListener
+    from moldau.worker.http_server import RestServer
 
     name = worker.settings.listeners
     parts = urlsplit(name if "//" in name else f"//{name}")
@@ -131,10 +131,10 @@ def _listener(worker: Worker) -> HttpListener:
         host, port = parts.hostname or "127.0.0.1", parts.port if parts.port is not None else 8083
     except ValueError:
         raise CliError(f"listeners={name} is not http://HOST:PORT", code=Exit.USAGE) from None
-    listener: HttpListener
+    listener: RestServer
     api = RestApi(worker, lambda: listener.address)
     try:
-        listener = HttpListener(host, port, api.routes(), json_depth_max=worker.settings.json_depth_max)
+        listener = RestServer(host, port, api.routes(), json_depth_max=worker.settings.json_depth_max)
     except OSError as error:
         raise CliError(
             f"the REST API cannot listen on {host}:{port}: {error.strerror or error}",

@@ -14,9 +14,9 @@ from urllib.parse import urlsplit
 import click
 
 from moldau.cli.errors import CliError, Exit
-from moldau.cli.options import Number, client_overrides, connection_options
+from moldau.cli.options import NumberRange, client_overrides, connection_options
 from moldau.cli.output import message
-from moldau.cli.profiles import Profile, everything
+from moldau.cli.profiles import Profile, all_profiles
 from moldau.core.base.extras import install_command
 from moldau.core.base.properties import decode_properties
 
@@ -43,7 +43,7 @@ _LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
 @click.option(
     "--idle",
     "idle_min",
-    type=Number(1, 1440),
+    type=NumberRange(1, 1440),
     default=30.0,
     show_default=True,
     help="Session idle timeout in minutes.",
@@ -74,17 +74,17 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
         from moldau.console.run import run
     except ModuleNotFoundError as error:
         raise CliError(f"the console needs the package {error.name}", hint=install_command("console")) from None
-    from moldau.console.masking import Masking
+    from moldau.console.masking import MaskingRules
     from moldau.console.masking import read as read_masking
-    from moldau.console.site import Options
-    from moldau.console.targets import Target
+    from moldau.console.site import ConsoleOptions
+    from moldau.console.targets import ConsoleCluster
 
-    end_with(given["with_parent"])
+    exit_with_parent(given["with_parent"])
     host, port = _address(listen)
     public = urlsplit(url)
     if url and (public.scheme not in ("http", "https") or not public.netloc):
         raise CliError(f"--url {url} is not http://... or https://...", code=Exit.USAGE)
-    options = Options(
+    options = ConsoleOptions(
         root=public.path.rstrip("/"),
         public=public.netloc,
         secure=public.scheme == "https",
@@ -93,13 +93,13 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
         idle_s=idle_min * 60,
         shown_characters_max=given["max_characters"],
         login_always=host not in _LOOPBACK,
-        masking=read_masking(masking) if masking else Masking(),
+        masking=read_masking(masking) if masking else MaskingRules(),
     )
-    targets = [Target(*each) for each in clusters(connection)]
+    targets = [ConsoleCluster(*each) for each in clusters(connection)]
     run(targets, host, port, options, message)
 
 
-def end_with(parent: int) -> None:
+def exit_with_parent(parent: int) -> None:
     """On Linux, receive SIGTERM when the process `parent` dies. 0 disables this."""
     if not parent or sys.platform != "linux":
         return
@@ -111,7 +111,7 @@ def end_with(parent: int) -> None:
 def clusters(given: Connection) -> list[tuple[str, Connection, str]]:
     """(name, connection, registry URL) for -b or --profile; otherwise for all profiles, or the default address."""
     context = click.get_current_context()
-    known = everything(Path.cwd())
+    known = all_profiles(Path.cwd())
     named = context.params.get("profile")
     if context.params.get("bootstrap") or named:
         return [(named or given.bootstrap, given, known.get(named).registry if named else "")]
@@ -133,10 +133,10 @@ def _connection(name: str, profile: Profile, given: Connection) -> Connection:
 
 def _address(listen: str) -> tuple[str, int]:
     from moldau.client.config import split_address
-    from moldau.client.errors import NoAddress
+    from moldau.client.errors import InvalidAddress
 
     try:
         host, port = split_address(listen if ":" in listen else f"127.0.0.1:{listen}")
-    except NoAddress:
+    except InvalidAddress:
         raise CliError(f"--listen {listen} is not HOST:PORT", code=Exit.USAGE) from None
     return host, port

@@ -21,7 +21,7 @@ def defaults(environment: Mapping[str, str]) -> dict[str, str]:
     found = {"listeners": LISTENERS, "moldau.metrics.listener": METRICS_LISTENER, "log.dirs": DATA_DIR}
     advertised = environment.get("MOLDAU_ADVERTISED_LISTENERS") or environment.get("KAFKA_ADVERTISED_LISTENERS")
     if advertised:
-        found["listeners"] = everywhere(advertised)
+        found["listeners"] = wildcard_listeners(advertised)
     if environment.get("CLUSTER_ID"):
         found["moldau.cluster.id"] = environment["CLUSTER_ID"]
     return found
@@ -32,7 +32,7 @@ def files(given: tuple[str, ...], mounted: str = MOUNTED) -> tuple[str, ...]:
     return (mounted, *given) if os.path.isfile(mounted) else given
 
 
-def everywhere(advertised: str) -> str:
+def wildcard_listeners(advertised: str) -> str:
     """Replace each host in `NAME://host:port,...` with the wildcard. Invalid entries are kept, to be rejected later."""
     found = []
     for each in advertised.split(","):

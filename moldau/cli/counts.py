@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 import msgspec
 
 from moldau.cli.severity import minute_of
-from moldau.connect.files.positions import Position, position_of
+from moldau.connect.files.positions import FilePosition, position_of
 from moldau.connect.files.severity import severity_of
 
 # Minutes kept for each source. Older ones stay in the totals.
@@ -27,7 +27,7 @@ MOST_POSITIONS = 10_000
 Severities = dict[str, int]
 
 
-class Saved(msgspec.Struct):
+class SavedCounts(msgspec.Struct):
     """The stored state, with the ids of the cluster and topic that it describes."""
 
     cluster_id: str
@@ -35,11 +35,11 @@ class Saved(msgspec.Struct):
     nexts: dict[int, int]
     totals: dict[str, Severities]
     minutes: dict[str, dict[int, Severities]]
-    positions: dict[str, Position]
+    positions: dict[str, FilePosition]
 
 
 @dataclass(slots=True)
-class Counts:
+class LineCounts:
     """`totals` and `minutes` cover all runs; the other counters cover this run."""
 
     nexts: dict[int, int] = field(default_factory=dict)
@@ -51,16 +51,16 @@ class Counts:
     repeated: int = 0
     foreign: int = 0
     _began: dict[int, int] = field(default_factory=dict)
-    _positions: dict[str, Position] = field(default_factory=dict)
+    _positions: dict[str, FilePosition] = field(default_factory=dict)
     # The last record of each file generation since `positions` was called, so that only its position is parsed.
-    _latest: dict[bytes, Record] = field(default_factory=dict)
+    _latest: dict[bytes, LineRecord] = field(default_factory=dict)
 
     def begin_run(self, ends: Mapping[int, int]) -> int:
         """Note the current end offsets. Returns the number of records that earlier runs left uncounted."""
         self._began = dict(ends)
         return sum(max(0, end - self.nexts.get(partition, 0)) for partition, end in ends.items())
 
-    def count(self, partition: int, offset: int, record: Record) -> bool:
+    def count(self, partition: int, offset: int, record: LineRecord) -> bool:
         """Count a record; False for a duplicate. A record without a position header only counts as `foreign`."""
         if offset < self.nexts.get(partition, 0):
             self.repeated += 1
@@ -84,7 +84,7 @@ class Counts:
             _add(self.run.setdefault(key, {}), severity)
         return True
 
-    def positions(self) -> dict[str, Position]:
+    def positions(self) -> dict[str, FilePosition]:
         """The last position in each generation, up to `nexts`."""
         for key, value, header, timestamp_ms in self._latest.values():
             if header is not None and (known := position_of(key, value, header, timestamp_ms)) is not None:
@@ -102,7 +102,7 @@ class Counts:
             yield source, minute, of_source[minute]
 
     def encode(self, cluster_id: str, topic_id: str) -> bytes:
-        saved = Saved(
+        saved = SavedCounts(
             cluster_id=cluster_id,
             topic_id=topic_id,
             nexts=self.nexts,
@@ -113,16 +113,16 @@ class Counts:
         return msgspec.json.encode(saved)
 
     @classmethod
-    def decode(cls, content: bytes, cluster_id: str, topic_id: str) -> Counts:
+    def decode(cls, content: bytes, cluster_id: str, topic_id: str) -> LineCounts:
         """The saved state, or an empty one if it belongs to another topic. Raises ValueError for invalid content."""
-        saved = msgspec.json.decode(content, type=Saved)
+        saved = msgspec.json.decode(content, type=SavedCounts)
         if (saved.cluster_id, saved.topic_id) != (cluster_id, topic_id):
             return cls()
         return cls(nexts=saved.nexts, totals=saved.totals, minutes=saved.minutes, _positions=saved.positions)
 
 
 # key, value, position header (None where a record has none), timestamp in ms
-Record = tuple[str, bytes, bytes | None, int]
+LineRecord = tuple[str, bytes, bytes | None, int]
 
 
 def _add(severities: Severities, severity: str) -> None:

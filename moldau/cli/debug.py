@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from moldau.cli.bundle import Places, pack, parts
+from moldau.cli.bundle import BundleSources, pack, parts
 from moldau.cli.errors import CliError
 from moldau.cli.options import connection_options
 from moldau.cli.output import message
@@ -48,7 +48,9 @@ def bundle(
     settings = _settings(**given)
     dirs = _directories(settings) or ["."]
     path = target or time.strftime("moldau-debug-%Y%m%d-%H%M%S.tar.gz")
-    places = Places(dirs, logs, unit, metrics if metrics is not None else settings.get("moldau.metrics.listener", ""))
+    places = BundleSources(
+        dirs, logs, unit, metrics if metrics is not None else settings.get("moldau.metrics.listener", "")
+    )
     redactor = Redactor(secrets_in({**os.environ, **settings, **connection.settings}))
     try:
         handle = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)

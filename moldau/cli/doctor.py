@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 from moldau.cli.data_dir import data_dir_option, default_data_dir
-from moldau.cli.doctor_findings import Finding, exit_code, lines
+from moldau.cli.doctor_findings import CheckResult, exit_code, lines
 from moldau.cli.errors import CliError, Exit
 from moldau.cli.options import client_overrides, connection_options, output_option
 from moldau.cli.output import emit_rows
@@ -37,7 +37,7 @@ def doctor(connection: Connection, output: str, data_dir: str | None, strict: bo
     """
     if chosen["machine_only"] and chosen["cluster_only"]:
         raise CliError("give --machine-only or --cluster-only, not both", code=Exit.USAGE)
-    findings: list[Finding] = []
+    findings: list[CheckResult] = []
     if not chosen["cluster_only"]:
         from moldau.cli.doctor_machine import machine
 

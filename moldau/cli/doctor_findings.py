@@ -10,7 +10,7 @@ from typing import Any
 from moldau.cli.errors import Exit
 
 
-class Status(Enum):
+class CheckStatus(Enum):
     OK = "ok"
     WARN = "warn"  # works, but could be better
     FAIL = "fail"  # does not work, or will stop working soon
@@ -18,11 +18,11 @@ class Status(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Finding:
+class CheckResult:
     """The result of one check: `found` is what was observed, `hint` the suggested fix."""
 
     check: str
-    status: Status
+    status: CheckStatus
     found: str
     hint: str = ""
 
@@ -30,24 +30,24 @@ class Finding:
         return {"check": self.check, "status": self.status.value, "found": self.found, "hint": self.hint or None}
 
 
-def graded(check: str, found: str, problem: Status | None, hint: str) -> Finding:
+def check_result(check: str, found: str, problem: CheckStatus | None, hint: str) -> CheckResult:
     """An OK finding if `problem` is None; otherwise one with that status and the hint."""
-    return Finding(check, Status.OK, found) if problem is None else Finding(check, problem, found, hint)
+    return CheckResult(check, CheckStatus.OK, found) if problem is None else CheckResult(check, problem, found, hint)
 
 
-def exit_code(findings: Iterable[Finding], *, strict: bool) -> Exit:
+def exit_code(findings: Iterable[CheckResult], *, strict: bool) -> Exit:
     """CHECK_FAILED if a check failed; with `strict`, also if one warned."""
-    bad = {Status.FAIL, Status.WARN} if strict else {Status.FAIL}
+    bad = {CheckStatus.FAIL, CheckStatus.WARN} if strict else {CheckStatus.FAIL}
     return Exit.CHECK_FAILED if any(each.status in bad for each in findings) else Exit.OK
 
 
-def lines(findings: Sequence[Finding]) -> Iterator[str]:
+def lines(findings: Sequence[CheckResult]) -> Iterator[str]:
     """The text form: each finding with its hint, then the count for each status."""
     width = max((len(each.check) for each in findings), default=0)
     for each in findings:
         yield f"{each.status.value:<7}  {each.check:<{width}}  {each.found}"
         if each.hint:
             yield f"{'':<7}  {'':<{width}}  -> {each.hint}"
-    counts = {status: sum(each.status is status for each in findings) for status in Status}
+    counts = {status: sum(each.status is status for each in findings) for status in CheckStatus}
     yield ""
     yield ", ".join(f"{count} {status.value}" for status, count in counts.items() if count)

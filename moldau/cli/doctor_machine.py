@@ -21,9 +21,9 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from moldau import __version__
-from moldau.cli.doctor_findings import Finding, Status, graded
+from moldau.cli.doctor_findings import CheckResult, CheckStatus, check_result
 from moldau.core.base.files import OsFiles
-from moldau.core.base.sync_method import choose
+from moldau.core.base.sync_method import choose_sync_method
 
 FILES_WANTED = 65_536
 FREE_WANTED, FREE_NEEDED = 10 << 30, 1 << 30
@@ -39,7 +39,7 @@ REMOTE = frozenset({"nfs", "nfs4", "cifs", "smb3", "fuse.sshfs", "9p", "ceph", "
 LIBRARIES = ("click", "confluent-kafka", "cramjam", "google-crc32c", "msgspec", "rich", "uvloop")
 
 
-def machine(data_dir: str) -> Iterator[Finding]:
+def machine(data_dir: str) -> Iterator[CheckResult]:
     """Run all machine checks. `data_dir` need not exist yet."""
     yield versions()
     yield python(sys.base_prefix, sysconfig.get_config_var("CONFIG_ARGS") or "", sys.platform)
@@ -51,7 +51,7 @@ def machine(data_dir: str) -> Iterator[Finding]:
     yield from disk(Path(data_dir))
 
 
-def versions() -> Finding:
+def versions() -> CheckResult:
     found = [
         f"moldau {__version__}",
         f"Python {platform.python_version()}",
@@ -63,65 +63,65 @@ def versions() -> Finding:
             found.append(f"{name} {importlib.metadata.version(name)}")
         except importlib.metadata.PackageNotFoundError:
             missing.append(name)
-    problem = Status.WARN if missing else None
-    return graded("versions", ", ".join(found), problem, f"not installed: {', '.join(missing)}")
+    problem = CheckStatus.WARN if missing else None
+    return check_result("versions", ", ".join(found), problem, f"not installed: {', '.join(missing)}")
 
 
-def python(base: str, arguments: str, system: str) -> Finding:
+def python(base: str, arguments: str, system: str) -> CheckResult:
     """Check that the interpreter was built with optimisations: without them it is about 1.5 times slower.
 
     Distributions optimise their builds without recording that in the `configure` arguments.
     """
     of_distribution = base == "/usr" or system != "linux"
     optimised = "--enable-optimizations" in arguments or of_distribution
-    return graded(
+    return check_result(
         "python",
         f"{sys.executable}, {'built with' if optimised else 'built without'} optimisations",
-        None if optimised else Status.WARN,
+        None if optimised else CheckStatus.WARN,
         "a broker is about 1.5 times slower on it: use the distribution's Python, or build with "
         "--enable-optimizations --with-lto (pyenv: PYTHON_CONFIGURE_OPTS)",
     )
 
 
-def event_loop() -> Finding:
+def event_loop() -> CheckResult:
     try:
         importlib.import_module("uvloop")
     except ImportError:
-        return Finding("event loop", Status.WARN, "uvloop is missing", "pip install uvloop")
-    return Finding("event loop", Status.OK, "uvloop")
+        return CheckResult("event loop", CheckStatus.WARN, "uvloop is missing", "pip install uvloop")
+    return CheckResult("event loop", CheckStatus.OK, "uvloop")
 
 
-def checksums() -> Finding:
+def checksums() -> CheckResult:
     kind = getattr(importlib.import_module("google_crc32c"), "implementation", "")
-    return graded(
+    return check_result(
         "checksums",
         f"CRC-32C in {kind or 'an unknown form'}",
-        None if kind == "c" else Status.FAIL,
+        None if kind == "c" else CheckStatus.FAIL,
         "without its C extension every record costs milliseconds: pip install --force-reinstall google-crc32c",
     )
 
 
-def descriptors(soft: int, hard: int) -> Finding:
+def descriptors(soft: int, hard: int) -> CheckResult:
     """A broker raises its soft limit itself, so the hard one counts."""
     endless = hard == resource.RLIM_INFINITY
-    return graded(
+    return check_result(
         "descriptors",
         f"at most {'unlimited' if endless else hard} ({soft} by default)",
-        None if endless or hard >= FILES_WANTED else Status.WARN,
+        None if endless or hard >= FILES_WANTED else CheckStatus.WARN,
         f"each connection and segment needs one: allow {FILES_WANTED} or more (LimitNOFILE=, ulimit -n)",
     )
 
 
-def memory(table: Path) -> Finding:
+def memory(table: Path) -> CheckResult:
     try:
         rows = dict(line.split(":", 1) for line in table.read_text().splitlines())
         available = int(rows["MemAvailable"].split()[0]) * 1024
     except (OSError, KeyError, ValueError, IndexError):
-        return Finding("memory", Status.SKIPPED, "this system does not report its available memory")
-    return graded(
+        return CheckResult("memory", CheckStatus.SKIPPED, "this system does not report its available memory")
+    return check_result(
         "memory",
         f"{size(available)} available",
-        None if available >= MEMORY_WANTED else Status.WARN,
+        None if available >= MEMORY_WANTED else CheckStatus.WARN,
         "fast reads depend on the page cache: leave memory free for it",
     )
 
@@ -134,13 +134,15 @@ def clock_state() -> int | None:
         return None
 
 
-def clock(state: int | None) -> Finding:
+def clock(state: int | None) -> CheckResult:
     if state is None or state < 0:
-        return Finding("clock", Status.SKIPPED, "this system does not report whether its clock is synchronised")
-    return graded(
+        return CheckResult(
+            "clock", CheckStatus.SKIPPED, "this system does not report whether its clock is synchronised"
+        )
+    return check_result(
         "clock",
         "not synchronised" if state == NOT_SYNCHRONISED else "synchronised",
-        Status.WARN if state == NOT_SYNCHRONISED else None,
+        CheckStatus.WARN if state == NOT_SYNCHRONISED else None,
         "timestamps and retention depend on it: run chrony, ntpd or systemd-timesyncd",
     )
 
@@ -148,13 +150,13 @@ def clock(state: int | None) -> Finding:
 # -- the disk
 
 
-def disk(data_dir: Path) -> Iterator[Finding]:
+def disk(data_dir: Path) -> Iterator[CheckResult]:
     """Check free space, file system and fsync latency of the data directory, or of its nearest existing parent."""
     place = data_dir.absolute()
     while not place.is_dir():
         place = place.parent
     yield writable(place, data_dir)
-    yield room(place, shutil.disk_usage(place).free)
+    yield disk_space(place, shutil.disk_usage(place).free)
     files = OsFiles()
     kind = files.filesystem_type(str(place))
     yield file_system(place, kind)
@@ -163,18 +165,20 @@ def disk(data_dir: Path) -> Iterator[Finding]:
         try:
             yield syncs(place, measure(place))
         except OSError as error:
-            yield Finding("sync", Status.FAIL, f"{place}: {error.strerror or error}", "a broker cannot write there")
+            yield CheckResult(
+                "sync", CheckStatus.FAIL, f"{place}: {error.strerror or error}", "a broker cannot write there"
+            )
 
 
-def writable(place: Path, data_dir: Path) -> Finding:
+def writable(place: Path, data_dir: Path) -> CheckResult:
     what = str(data_dir) if place == data_dir.absolute() else f"{data_dir} (does not exist yet)"
-    problem = None if os.access(place, os.W_OK | os.X_OK) else Status.WARN
-    return graded("data directory", what, problem, f"this user cannot write to {place}; the broker's user must")
+    problem = None if os.access(place, os.W_OK | os.X_OK) else CheckStatus.WARN
+    return check_result("data directory", what, problem, f"this user cannot write to {place}; the broker's user must")
 
 
-def room(place: Path, free: int) -> Finding:
-    problem = Status.FAIL if free < FREE_NEEDED else Status.WARN if free < FREE_WANTED else None
-    return graded(
+def disk_space(place: Path, free: int) -> CheckResult:
+    problem = CheckStatus.FAIL if free < FREE_NEEDED else CheckStatus.WARN if free < FREE_WANTED else None
+    return check_result(
         "disk space",
         f"{size(free)} free at {place}",
         problem,
@@ -182,18 +186,18 @@ def room(place: Path, free: int) -> Finding:
     )
 
 
-def file_system(place: Path, kind: str) -> Finding:
+def file_system(place: Path, kind: str) -> CheckResult:
     if not kind:
-        return Finding("file system", Status.SKIPPED, "this system does not report the type")
+        return CheckResult("file system", CheckStatus.SKIPPED, "this system does not report the type")
     if kind in IN_MEMORY:
-        return Finding("file system", Status.WARN, kind, f"{place} is in memory: its data is lost at a reboot")
+        return CheckResult("file system", CheckStatus.WARN, kind, f"{place} is in memory: its data is lost at a reboot")
     hint = "locks and fsync are unreliable on network file systems: use a local disk"
-    return graded("file system", kind, Status.WARN if kind in REMOTE else None, hint)
+    return check_result("file system", kind, CheckStatus.WARN if kind in REMOTE else None, hint)
 
 
-def sync_method(kind: str, *, kernel_reports: bool) -> Finding:
+def sync_method(kind: str, *, kernel_reports: bool) -> CheckResult:
     """The method that a broker would use by default to sync many files there."""
-    return Finding("sync method", Status.OK, str(choose(kind, kernel_reports=kernel_reports)))
+    return CheckResult("sync method", CheckStatus.OK, str(choose_sync_method(kind, kernel_reports=kernel_reports)))
 
 
 def measure(place: Path, now: Callable[[], float] = time.perf_counter) -> float:
@@ -209,13 +213,13 @@ def measure(place: Path, now: Callable[[], float] = time.perf_counter) -> float:
     return statistics.median(took)
 
 
-def syncs(place: Path, took_ms: float) -> Finding:
+def syncs(place: Path, took_ms: float) -> CheckResult:
     found = f"{took_ms:.2f} ms for a synced append at {place}"
     if took_ms < SYNC_UNREAL_MS:
-        return Finding("sync", Status.WARN, found, "too fast for a disk: it may be in memory or ignore fsync")
-    problem = Status.FAIL if took_ms > SYNC_BAD_MS else Status.WARN if took_ms > SYNC_SLOW_MS else None
+        return CheckResult("sync", CheckStatus.WARN, found, "too fast for a disk: it may be in memory or ignore fsync")
+    problem = CheckStatus.FAIL if took_ms > SYNC_BAD_MS else CheckStatus.WARN if took_ms > SYNC_SLOW_MS else None
     hint = "acks=all waits for it: use a better disk, or moldau.durability=page-cache, which is Kafka's own behaviour"
-    return graded("sync", found, problem, hint)
+    return check_result("sync", found, problem, hint)
 
 
 def size(count: int) -> str:

@@ -8,13 +8,13 @@ from enum import IntEnum
 from moldau.client.errors import (
     AdvertisedUnreachable,
     AdvertisedUntrusted,
-    DiskTrouble,
+    InvalidAddress,
+    LogDirUnwritable,
     LoginFailed,
-    NoAddress,
     NoQuorum,
     NotFound,
     NotListening,
-    NotServed,
+    ServerUnresponsive,
     TlsFailed,
     Unreachable,
 )
@@ -61,7 +61,7 @@ _UNKNOWN_PARTITION = -190
 _RESOLVE = -193
 # LEADER_NOT_AVAILABLE, COORDINATOR_NOT_AVAILABLE, KAFKA_STORAGE_ERROR, and librdkafka's codes for an unreachable
 # leader: _UNKNOWN_PARTITION, _DESTROY.
-_NOT_SERVED = frozenset({5, 15, 56, _UNKNOWN_PARTITION, -197})
+_UNAVAILABLE = frozenset({5, 15, 56, _UNKNOWN_PARTITION, -197})
 
 _HINT_START_BROKER = "`moldau serve` starts a broker; -b HOST:PORT or MOLDAU_BOOTSTRAP selects another address"
 # A client is created only after a TCP connection has succeeded.
@@ -82,7 +82,7 @@ _HINT_FREE_SPACE = "free space on that disk, or delete topics and shorten their 
 _HINT_CREDENTIALS = (
     "check sasl.mechanism, sasl.username and sasl.password: in the file of --command-config, a profile, or -X"
 )
-_HINT_RIGHTS = (
+_HINT_ACLS = (
     "an administrator can grant access with `moldau acl create` and check it with `moldau acl explain`; "
     "--command-config FILE selects other credentials"
 )
@@ -100,7 +100,7 @@ _HINT_PARTITIONS = "`moldau topic describe NAME` shows its partitions, and which
 _HINT_LIST = "`moldau topic list` and `moldau group list` show what exists"
 
 
-def describe(error: BaseException) -> CliError | None:
+def describe_error(error: BaseException) -> CliError | None:
     """The message, hint and exit code for an exception; None if it indicates a bug in Moldau."""
     if isinstance(error, CliError):
         return error
@@ -110,9 +110,9 @@ def describe(error: BaseException) -> CliError | None:
         return CliError(str(error), code=Exit.TIMEOUT, hint=_HINT_ADVERTISED)
     if isinstance(error, NoQuorum):
         return CliError(str(error), code=Exit.TIMEOUT, hint=_HINT_QUORUM)
-    if isinstance(error, NoAddress):
+    if isinstance(error, InvalidAddress):
         return CliError(str(error), code=Exit.USAGE, hint="a port alone means localhost:PORT")
-    if isinstance(error, NotServed):
+    if isinstance(error, ServerUnresponsive):
         return CliError(str(error), code=Exit.TIMEOUT, hint=_HINT_TLS_OR_LOGIN)
     if isinstance(error, Unreachable):
         return CliError(str(error), code=Exit.TIMEOUT, hint=_HINT_START_BROKER)
@@ -122,7 +122,7 @@ def describe(error: BaseException) -> CliError | None:
         return CliError(str(error), hint=_HINT_TLS)
     if isinstance(error, LoginFailed):
         return CliError(str(error), code=Exit.DENIED, hint=_HINT_CREDENTIALS)
-    if isinstance(error, DiskTrouble):
+    if isinstance(error, LogDirUnwritable):
         return CliError(str(error), hint=_HINT_FREE_SPACE)
     if isinstance(error, ConfigError):
         return CliError(str(error), code=Exit.USAGE)
@@ -141,9 +141,9 @@ def describe(error: BaseException) -> CliError | None:
 def needs_diagnosis(error: BaseException) -> bool:
     """Whether the error only says that the cluster is unavailable, without the cause."""
     if isinstance(error, Unreachable):
-        return not isinstance(error, NoAddress | NotListening | NotServed | AdvertisedUnreachable)
+        return not isinstance(error, InvalidAddress | NotListening | ServerUnresponsive | AdvertisedUnreachable)
     code = error.code if isinstance(error, KafkaError) else (kafka_error(error) or (0,))[0]
-    return code in _TIMEOUT | _NOT_SERVED | {_RESOLVE}
+    return code in _TIMEOUT | _UNAVAILABLE | {_RESOLVE}
 
 
 def kafka_error(error: BaseException) -> tuple[int, str] | None:
@@ -163,7 +163,7 @@ def _from_kafka(code: int, text: str) -> CliError:
     if code in _LOGIN:
         return CliError(text, code=Exit.DENIED, hint=_HINT_CREDENTIALS)
     if code in _DENIED:
-        return CliError(text, code=Exit.DENIED, hint=_HINT_RIGHTS)
+        return CliError(text, code=Exit.DENIED, hint=_HINT_ACLS)
     if code in NOT_REACHED:
         return CliError(text, code=Exit.TIMEOUT, hint=_HINT_TLS_OR_LOGIN)
     if code in _TIMEOUT:

@@ -24,11 +24,11 @@ from moldau.core.base.errors import MoldauError
 
 if TYPE_CHECKING:
     from moldau.eventstore import Progress
-    from moldau.eventstore.log import Payload, Stored
+    from moldau.eventstore.log import EncodedEvent, StoredEvent
 
 T = TypeVar("T")
 
-TOLD_EVERY_S = 5.0
+PROGRESS_EVERY_S = 5.0
 SHOWN_MAX = 200  # characters of a rejected event in the error message
 COLUMNS = ("stream", "version", "time", "type", "data")
 
@@ -82,11 +82,11 @@ def read(connection: Connection, topic: str, stream: str | None, after: int, lim
         message(f"there are more than {limit:,} events: raise --limit to see them")
 
 
-async def _read(connection: Connection, topic: str, stream: str | None, after: int, limit: int) -> list[Stored]:
+async def _read(connection: Connection, topic: str, stream: str | None, after: int, limit: int) -> list[StoredEvent]:
     from moldau.eventstore.native import TopicLog
 
     log = TopicLog(connection, topic, partitions=0)
-    found: list[Stored] = []
+    found: list[StoredEvent] = []
     try:
         await log.open()
         partitions = range(log.partitions) if stream is None else [log.partition_of(stream)]
@@ -101,7 +101,7 @@ async def _read(connection: Connection, topic: str, stream: str | None, after: i
     return found[:limit]
 
 
-def _row(event: Stored) -> dict[str, Any]:
+def _row(event: StoredEvent) -> dict[str, Any]:
     when = datetime.fromtimestamp(event.time_ms / 1000, UTC).isoformat(timespec="milliseconds")
     try:
         data = json.loads(event.data)
@@ -155,12 +155,12 @@ def append(
     emit_object(output, {"stream": stream, "version": version}, lambda: [f"{stream} is at version {version}"])
 
 
-def _payload(text: str) -> Payload:
+def _payload(text: str) -> EncodedEvent:
     """The event as it was typed, so that long numbers keep their digits. Raises CliError if no store could read it."""
     import msgspec
 
     from moldau.eventstore.codec import check_depth
-    from moldau.eventstore.log import Payload
+    from moldau.eventstore.log import EncodedEvent
 
     data = text.strip().encode()
     try:
@@ -173,7 +173,7 @@ def _payload(text: str) -> Payload:
         reason = f": {error}"
     else:
         if isinstance(event, dict) and isinstance(event.get("type"), str):
-            return Payload(event["type"], data)
+            return EncodedEvent(event["type"], data)
         reason = ""
     shown = text if len(text) <= SHOWN_MAX else f"{text[:SHOWN_MAX]}..."
     raise CliError(f'{shown} is not a JSON object with a "type"{reason}', code=Exit.USAGE)
@@ -207,12 +207,12 @@ def project(
       moldau eventstore project shop.views:balances shop.events:store --database sqlite:///shop.db
     """
     from moldau.eventstore import Projection, Store
-    from moldau.worker.tracing import tracer_of
+    from moldau.worker.tracing import tracer_from_environment
 
     view, events = find_object(projection, Projection), find_object(store, Store)
     events.connect(connection)
-    events.tracer = tracer_of("moldau-eventstore")
-    told = _Told()
+    events.tracer = tracer_from_environment("moldau-eventstore")
+    told = _ProgressPrinter()
 
     async def work() -> None:
         async with events:
@@ -237,15 +237,15 @@ def project(
     message(f"{view.name} is up to date")
 
 
-class _Told:
+class _ProgressPrinter:
     """Prints a projection's progress every few seconds."""
 
     def __init__(self) -> None:
-        self._due_s = time.monotonic() + TOLD_EVERY_S
+        self._due_s = time.monotonic() + PROGRESS_EVERY_S
 
     def __call__(self, progress: Progress) -> None:
         if time.monotonic() < self._due_s or progress.done >= progress.total:
             return
-        self._due_s = time.monotonic() + TOLD_EVERY_S
+        self._due_s = time.monotonic() + PROGRESS_EVERY_S
         left = "" if progress.seconds_left is None else f", {progress.seconds_left:,.0f} s left"
         message(f"{progress.done:,} of {progress.total:,} events{left}")

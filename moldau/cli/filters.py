@@ -13,15 +13,17 @@ from typing import Any
 
 from moldau.client.headers import headers_of
 
-Keep = Callable[[Any], bool]
+RecordFilter = Callable[[Any], bool]
 
 
-def compile_filters(keys: Iterable[str], values: Iterable[str], headers: Iterable[tuple[str, str]]) -> Keep | None:
+def compile_filters(
+    keys: Iterable[str], values: Iterable[str], headers: Iterable[tuple[str, str]]
+) -> RecordFilter | None:
     """A predicate for records, or None if there are no filters.
 
     Globs of one kind are alternatives; a record must match each kind that is given.
     """
-    checks: list[Keep] = []
+    checks: list[RecordFilter] = []
     if key_glob := _any_of(keys):
         checks.append(lambda message: _matches(key_glob, message.key()))
     if value_glob := _any_of(values):
@@ -45,7 +47,7 @@ def _by_name(headers: Iterable[tuple[str, str]]) -> dict[str, re.Pattern[bytes]]
     return {name: pattern for name, each in globs.items() if (pattern := _any_of(each)) is not None}
 
 
-def _header_check(wanted: str, glob: re.Pattern[bytes]) -> Keep:
+def _header_check(wanted: str, glob: re.Pattern[bytes]) -> RecordFilter:
     return lambda message: any(name == wanted and _matches(glob, value) for name, value in headers_of(message))
 
 

@@ -22,7 +22,7 @@ class JsonText(bytes):
     """A key or value that is JSON. It is embedded in a record's JSON form, not quoted as a string."""
 
 
-class Message(Protocol):
+class ConsumedMessage(Protocol):
     """The methods of confluent-kafka's Message that are used here."""
 
     def topic(self) -> str | None: ...
@@ -34,14 +34,14 @@ class Message(Protocol):
     def headers(self) -> Any: ...
 
 
-Show = Callable[[Any], bytes]
+RecordFormatter = Callable[[Any], bytes]
 
 _ESCAPES = {"n": b"\n", "t": b"\t", "r": b"\r", "0": b"\0", "\\": b"\\"}
 
 
-def compile_format(text: str) -> Show:
+def compile_format(text: str) -> RecordFormatter:
     """A function that formats a record as bytes. Raises ValueError for an invalid format string."""
-    parts: list[bytes | Show] = []
+    parts: list[bytes | RecordFormatter] = []
     for piece in _pieces(text):
         if isinstance(piece, bytes) and parts and isinstance(parts[-1], bytes):
             parts[-1] += piece
@@ -50,7 +50,7 @@ def compile_format(text: str) -> Show:
     return _joined(parts)
 
 
-def as_json(message: Message) -> dict[str, Any]:
+def as_json(message: ConsumedMessage) -> dict[str, Any]:
     """One record as an object. Bytes that are not UTF-8 come as `key_base64`, `value_base64`."""
     shown: dict[str, Any] = {
         "topic": message.topic(),
@@ -69,8 +69,8 @@ def as_json(message: Message) -> dict[str, Any]:
     return shown
 
 
-def _pieces(text: str) -> list[bytes | Show]:
-    pieces: list[bytes | Show] = []
+def _pieces(text: str) -> list[bytes | RecordFormatter]:
+    pieces: list[bytes | RecordFormatter] = []
     position = 0
     while position < len(text):
         character = text[position]
@@ -94,7 +94,7 @@ def _pieces(text: str) -> list[bytes | Show]:
     return pieces
 
 
-def _field(code: str) -> bytes | Show:
+def _field(code: str) -> bytes | RecordFormatter:
     if code == "%":
         return b"%"
     if code not in _FIELDS:
@@ -113,7 +113,7 @@ def _no_hex(digits: str) -> bytes:
     raise ValueError(f"\\x{digits} is not a valid escape in a format")
 
 
-def _joined(parts: list[bytes | Show]) -> Show:
+def _joined(parts: list[bytes | RecordFormatter]) -> RecordFormatter:
     if len(parts) == 2 and parts[0] is _value and isinstance(parts[1], bytes):
         # The common %v\n: one call less for each record.
         end = parts[1]
@@ -121,17 +121,17 @@ def _joined(parts: list[bytes | Show]) -> Show:
     return lambda message: b"".join([part if isinstance(part, bytes) else part(message) for part in parts])
 
 
-def _key(message: Message) -> bytes:
+def _key(message: ConsumedMessage) -> bytes:
     key: bytes = message.key() or b""
     return key
 
 
-def _value(message: Message) -> bytes:
+def _value(message: ConsumedMessage) -> bytes:
     value: bytes = message.value() or b""
     return value
 
 
-def _headers(message: Message) -> bytes:
+def _headers(message: ConsumedMessage) -> bytes:
     return b",".join(name.encode() + b"=" + (value or b"") for name, value in headers_of(message))
 
 
@@ -139,7 +139,7 @@ def _length(content: bytes | None) -> bytes:
     return b"-1" if content is None else b"%d" % len(content)
 
 
-_FIELDS: dict[str, Show] = {
+_FIELDS: dict[str, RecordFormatter] = {
     "t": lambda message: message.topic().encode(),
     "p": lambda message: b"%d" % message.partition(),
     "o": lambda message: b"%d" % message.offset(),

@@ -10,15 +10,24 @@ from typing import Any
 
 import click
 
-from moldau.cli.bounds import bounds_of, warn_of_early_time
+from moldau.cli.bounds import offset_ranges_of, warn_if_not_milliseconds
 from moldau.cli.errors import CliError, Exit
 from moldau.cli.options import client_overrides, connection_options, output_option
 from moldau.cli.output import confirm, emit_object, emit_rows, message, table
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.client.config import Connection
 from moldau.client.errors import NotFound
-from moldau.client.model import Key, Member
-from moldau.client.reset import Bounds, Step, To, parse_target, parse_topics, partitions_of, plan, read_plan
+from moldau.client.model import MemberDescription, PartitionKey
+from moldau.client.reset import (
+    OffsetBounds,
+    OffsetChange,
+    ResetStrategy,
+    parse_target,
+    parse_topics,
+    partitions_of,
+    plan,
+    read_plan,
+)
 from moldau.core.base.text import decode_text
 
 CONSUMER = "consumer"  # the type of KIP-848 groups
@@ -38,7 +47,7 @@ def list_groups(connection: Connection, output: str) -> None:
     """List consumer groups."""
     from moldau.client.group_state import group_states
 
-    items = Cluster(connection).groups()
+    items = Admin(connection).groups()
     # librdkafka has no names for some states of KIP-848 groups.
     states = group_states(connection) if any(item.state == UNKNOWN for item in items) else {}
     rows = [{"name": item.name, "state": states.get(item.name, item.state), "type": item.kind} for item in items]
@@ -52,9 +61,9 @@ def list_groups(connection: Connection, output: str) -> None:
 @output_option
 def describe(connection: Connection, output: str, name: str) -> None:
     """Show a group's members, assignments, offsets and lag."""
-    cluster = Cluster(connection)
-    item = described(connection, cluster, name)
-    emit_object(output, item, lambda: _page(item))
+    cluster = Admin(connection)
+    item = group_details(connection, cluster, name)
+    emit_object(output, item, lambda: _group_lines(item))
 
 
 @group.command("lag")
@@ -64,10 +73,10 @@ def describe(connection: Connection, output: str, name: str) -> None:
 @output_option
 def show_lag(connection: Connection, output: str, names: tuple[str, ...]) -> None:
     """Show the lag of each group, largest first."""
-    cluster = Cluster(connection)
+    cluster = Admin(connection)
     rows = []
     for name in names or [item.name for item in cluster.groups()]:
-        item = described(connection, cluster, name)
+        item = group_details(connection, cluster, name)
         behind = [row for row in item["offsets"] if row["lag"]]
         rows.append(
             {
@@ -123,7 +132,7 @@ def reset(connection: Connection, output: str, name: str, **given: Any) -> None:
     """
     if (given["target"] is None) == (given["from_file"] is None):
         raise CliError("give --to or --from-file", code=Exit.USAGE)
-    cluster = Cluster(connection)
+    cluster = Admin(connection)
     committed = cluster.committed(name)
     try:
         steps = _steps(cluster, committed, given)
@@ -151,7 +160,7 @@ def reset(connection: Connection, output: str, name: str, **given: Any) -> None:
 @output_option
 def delete(connection: Connection, output: str, names: tuple[str, ...], **flags: bool) -> None:
     """Delete empty groups and their committed offsets."""
-    cluster = Cluster(connection)
+    cluster = Admin(connection)
     items = [cluster.group(name) for name in names]
     if flags["dry_run"]:
         message(f"would delete {', '.join(names)}")
@@ -180,13 +189,13 @@ def delete(connection: Connection, output: str, names: tuple[str, ...], **flags:
 @output_option
 def delete_offsets(connection: Connection, output: str, name: str, **given: Any) -> None:
     """Delete offsets of topics that a group no longer consumes."""
-    from moldau.client.group_state import delete_committed
+    from moldau.client.group_state import delete_offsets_of_group
 
     try:
         wanted = parse_topics(given["topics"])
     except ValueError as error:
         raise CliError(str(error), code=Exit.USAGE) from None
-    committed = Cluster(connection).committed(name)
+    committed = Admin(connection).committed(name)
     to_delete = {
         key: offset
         for key, offset in sorted(committed.items())
@@ -197,39 +206,39 @@ def delete_offsets(connection: Connection, output: str, name: str, **given: Any)
         message(f"would delete {len(to_delete)} offsets")
     elif to_delete:
         confirm(f"Delete {len(to_delete)} committed offsets of group {name}?", yes=given["yes"])
-        delete_committed(connection, name, list(to_delete))
+        delete_offsets_of_group(connection, name, list(to_delete))
     emit_rows(output, ("topic", "partition", "committed"), rows)
 
 
-def _steps(cluster: Cluster, committed: Mapping[Key, int], given: Mapping[str, Any]) -> list[Step]:
+def _steps(cluster: Admin, committed: Mapping[PartitionKey, int], given: Mapping[str, Any]) -> list[OffsetChange]:
     """The offset changes that the options request. Raises ValueError."""
     if given["from_file"] is not None:
-        return _within(cluster, _steps_from_file(given["from_file"], committed))
+        return _clamped(cluster, _steps_from_file(given["from_file"], committed))
     target = parse_target(given["target"], time.time_ns() // 1_000_000)
-    warn_of_early_time(given["target"])
+    warn_if_not_milliseconds(given["target"])
     wanted = parse_topics(given["topics"])
     keys = partitions_of(cluster.topics(sorted(wanted)), wanted) if wanted else sorted(committed)
-    starts, ends = bounds_of(cluster, keys)
-    at_time = cluster.offsets_at(dict.fromkeys(keys, target.number)) if target.kind is To.TIME else {}
-    return plan(target, committed, {key: Bounds(starts[key], ends[key], at_time.get(key, -1)) for key in keys})
+    starts, ends = offset_ranges_of(cluster, keys)
+    at_time = cluster.offsets_at(dict.fromkeys(keys, target.number)) if target.kind is ResetStrategy.TIME else {}
+    return plan(target, committed, {key: OffsetBounds(starts[key], ends[key], at_time.get(key, -1)) for key in keys})
 
 
-def _steps_from_file(path: str, committed: Mapping[Key, int]) -> list[Step]:
+def _steps_from_file(path: str, committed: Mapping[PartitionKey, int]) -> list[OffsetChange]:
     return read_plan(decode_text(Path(path).read_bytes(), path).splitlines(), committed)
 
 
-def _within(cluster: Cluster, steps: Sequence[Step]) -> list[Step]:
+def _clamped(cluster: Admin, steps: Sequence[OffsetChange]) -> list[OffsetChange]:
     """Clamp each new offset to its partition's range. Raises ValueError, NotFound."""
     wanted: dict[str, frozenset[int]] = {}
     for step in steps:
         wanted[step.topic] = wanted.get(step.topic, frozenset()) | {step.partition}
     keys = partitions_of(cluster.topics(sorted(wanted)), wanted)
-    starts, ends = bounds_of(cluster, keys)
+    starts, ends = offset_ranges_of(cluster, keys)
     held = [(step, starts[step.topic, step.partition], ends[step.topic, step.partition]) for step in steps]
     return [replace(step, new=min(max(start, step.new), end)) for step, start, end in held]
 
 
-def _step_row(step: Step) -> dict[str, Any]:
+def _step_row(step: OffsetChange) -> dict[str, Any]:
     return {
         "topic": step.topic,
         "partition": step.partition,
@@ -239,7 +248,7 @@ def _step_row(step: Step) -> dict[str, Any]:
     }
 
 
-def _check_no_members(cluster: Cluster, name: str) -> None:
+def _check_no_members(cluster: Admin, name: str) -> None:
     try:
         item = cluster.group(name)
     except NotFound:
@@ -251,7 +260,7 @@ def _check_no_members(cluster: Cluster, name: str) -> None:
         )
 
 
-def described(connection: Connection, cluster: Cluster, name: str) -> dict[str, Any]:
+def group_details(connection: Connection, cluster: Admin, name: str) -> dict[str, Any]:
     """A group with its offsets, as `--output json` shows it. Raises NotFound."""
     from moldau.client.group_state import describe_group
 
@@ -287,7 +296,7 @@ def described(connection: Connection, cluster: Cluster, name: str) -> dict[str, 
     }
 
 
-def _member(member: Member) -> dict[str, Any]:
+def _member(member: MemberDescription) -> dict[str, Any]:
     return {
         "member": member.id,
         "client_id": member.client_id,
@@ -306,11 +315,11 @@ def lag(committed: int | None, end: int | None) -> int | None:
     return None if committed is None or end is None else max(0, end - committed)
 
 
-def _text(key: Key) -> str:
+def _text(key: PartitionKey) -> str:
     return f"{key[0]}-{key[1]}"
 
 
-def _page(item: dict[str, Any]) -> Iterator[str]:
+def _group_lines(item: dict[str, Any]) -> Iterator[str]:
     epochs = "" if item["epoch"] is None else f"epoch {item['epoch']}  "
     if item["assignment_epoch"] != item["epoch"]:
         epochs += f"assignment of epoch {item['assignment_epoch']}  "

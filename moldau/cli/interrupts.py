@@ -19,7 +19,7 @@ from typing import IO, Any, Self
 _INTERRUPTED = 130
 # The time for cleanup, so that Ctrl-C ends a command within one second.
 _GRACE_S = 0.7
-_ENDING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+_STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 _BEGIN = b"\0"  # no signal has this number
 _STANDARD_ERROR = 2
 
@@ -44,7 +44,7 @@ def interrupted_by_signals() -> Iterator[None]:
 
 
 @contextmanager
-def held_interrupts() -> Iterator[Callable[[], None]]:
+def deferred_interrupts() -> Iterator[Callable[[], None]]:
     """Defer KeyboardInterrupt until the yielded function is called or the block ends.
 
     Raised at an arbitrary point, it can leave a lock held (`subprocess.Popen.poll` has one), and the next user of that
@@ -75,7 +75,7 @@ def held_interrupts() -> Iterator[Callable[[], None]]:
     let_through()
 
 
-class Ending:
+class ShutdownGuard:
     """After a signal, the next `check` raises KeyboardInterrupt, and the process exits within `grace_s` in any case.
 
     The exception is deferred because it becomes a SystemError if it is raised in a librdkafka callback. While a
@@ -83,7 +83,7 @@ class Ending:
     """
 
     def __init__(self, grace_s: float = _GRACE_S, end: Callable[[int], Any] = os._exit) -> None:
-        self.exit_message: Callable[[], str] = nothing  # printed to standard error on a forced exit
+        self.exit_message: Callable[[], str] = no_exit_message  # printed to standard error on a forced exit
         self._grace_s = grace_s
         self._end = end
         self._signalled = False
@@ -97,7 +97,7 @@ class Ending:
         self._thread.start()
         self._wakeup_before = signal.set_wakeup_fd(self._writer, warn_on_full_buffer=False)
         # An ignored signal stays ignored, as `nohup` requires.
-        heeded = [each for each in _ENDING if signal.getsignal(each) != signal.SIG_IGN]
+        heeded = [each for each in _STOP_SIGNALS if signal.getsignal(each) != signal.SIG_IGN]
         self._before = {number: signal.signal(number, self._note) for number in heeded}
         return self
 
@@ -130,7 +130,7 @@ class Ending:
 
     def _watch(self) -> None:
         while number := os.read(self._reader, 1):
-            if number == _BEGIN or number[0] in _ENDING:
+            if number == _BEGIN or number[0] in _STOP_SIGNALS:
                 if not self._over.wait(self._grace_s):
                     self._end_now()
                 return
@@ -141,12 +141,12 @@ class Ending:
         self._end(_INTERRUPTED)
 
 
-def nothing() -> str:
+def no_exit_message() -> str:
     """The default exit message: none."""
     return ""
 
 
-def check_readers(output: IO[Any]) -> None:
+def check_pipe_open(output: IO[Any]) -> None:
     """Raise BrokenPipeError if the pipe's reader has gone, without waiting for the next write to fail."""
     try:
         descriptor = output.fileno()

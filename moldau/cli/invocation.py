@@ -14,7 +14,7 @@ from pathlib import Path
 NAME = "moldau"
 
 
-def program() -> str:
+def command_prefix() -> str:
     """What to type in this terminal: `moldau`, `.venv/bin/moldau` or `.venv/bin/python -m moldau`."""
     typed = Path(sys.argv[0])
     if typed.name not in (NAME, "__main__.py"):
@@ -26,12 +26,12 @@ def program() -> str:
     return f"{shlex.quote(_from_here(sys.executable))} -m {NAME}"
 
 
-def as_typed(text: str) -> str:
+def with_invocation(text: str) -> str:
     """Rewrite the commands in a hint (`moldau ...` in backticks) so that they work in this terminal."""
-    return text.replace(f"`{NAME} ", f"`{program()} ")
+    return text.replace(f"`{NAME} ", f"`{command_prefix()} ")
 
 
-def activation() -> str:
+def activation_command() -> str:
     """The shell command that makes `moldau` available in a new terminal; empty if none is needed."""
     folder = Path(sys.prefix) / "bin"
     paths = os.environ.get("PATH", os.defpath).split(os.pathsep)

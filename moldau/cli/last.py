@@ -24,7 +24,7 @@ _POLL_S = 0.2
 
 
 @dataclass(slots=True)
-class _Search:
+class _TailSearch:
     """The search in one partition: `missing` records are still needed before `end`; [start, end) is read next."""
 
     low: int
@@ -68,10 +68,12 @@ def last_offsets(
     """
     offsets = {key: low if end - low <= count else end for key, (low, end) in bounds.items()}
     searches = {
-        key: _Search(low, end, count) for key, (low, end) in bounds.items() if count > 0 and offsets[key] == end > low
+        key: _TailSearch(low, end, count)
+        for key, (low, end) in bounds.items()
+        if count > 0 and offsets[key] == end > low
     }
     while searches:
-        _read_stretches(consumer, searches, timeout_s)
+        _read_ranges(consumer, searches, timeout_s)
         for key, search in list(searches.items()):
             found = search.advance()
             if found is not None:
@@ -80,7 +82,7 @@ def last_offsets(
     return offsets
 
 
-def _read_stretches(consumer: Consumer, searches: Mapping[Key, _Search], timeout_s: float) -> None:
+def _read_ranges(consumer: Consumer, searches: Mapping[Key, _TailSearch], timeout_s: float) -> None:
     """Read each partition's current range to its end."""
     consumer.assign([TopicPartition(*key, search.start) for key, search in searches.items()])
     unread = set(searches)

@@ -7,7 +7,7 @@ import select
 import stat
 from collections.abc import Callable, Iterator
 
-from moldau.core.base.text import TextLines
+from moldau.core.base.text import LineSplitter
 
 STANDARD_INPUT = "standard input"
 
@@ -20,7 +20,7 @@ def line_batches(descriptor: int, idle: Callable[[], None] = lambda: None) -> It
 
     `idle` is called regularly while no input is available. Raises NotText.
     """
-    text = TextLines(STANDARD_INPUT)
+    text = LineSplitter(STANDARD_INPUT)
     while True:
         while not select.select([descriptor], [], [], _IDLE_S)[0]:
             idle()
@@ -33,7 +33,7 @@ def line_batches(descriptor: int, idle: Callable[[], None] = lambda: None) -> It
         yield lines
 
 
-def look_through(descriptor: int, check: Callable[[list[bytes]], None] | None) -> None:
+def prevalidate_file(descriptor: int, check: Callable[[list[bytes]], None] | None) -> None:
     """Validate a regular file to its end, then seek back. Does nothing for a pipe, which can be read only once.
 
     Without `check`, only decoding is validated. Raises NotText, and whatever `check` raises.
@@ -41,7 +41,7 @@ def look_through(descriptor: int, check: Callable[[list[bytes]], None] | None) -
     if not stat.S_ISREG(os.fstat(descriptor).st_mode):
         return
     began = os.lseek(descriptor, 0, os.SEEK_CUR)
-    text = TextLines(STANDARD_INPUT)
+    text = LineSplitter(STANDARD_INPUT)
     while chunk := os.read(descriptor, _CHUNK):
         lines = text.feed(chunk)
         if check is not None:

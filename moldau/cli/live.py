@@ -14,7 +14,7 @@ from rich.panel import Panel
 from rich.table import Table
 from rich.text import Text
 
-from moldau.cli.output import end_of_path
+from moldau.cli.output import shorten_path
 from moldau.connect.files.severity import CRITICAL, DEBUG, ERROR, INFO, PLAIN, SEVERITIES, WARNING
 
 _STYLES = {CRITICAL: "bold red", ERROR: "red", WARNING: "yellow", INFO: "", DEBUG: "dim", PLAIN: "dim"}
@@ -30,7 +30,7 @@ _RATE_S = 5.0
 
 
 @dataclass(frozen=True, slots=True)
-class Row:
+class SourceRow:
     """One source: its latest minute, and its line counts by severity in that minute and in total."""
 
     source: str
@@ -40,14 +40,14 @@ class Row:
 
 
 @dataclass(frozen=True, slots=True)
-class Picture:
+class LiveViewState:
     """Everything that the view shows. Rates are lines per second; `lag` is lines read but not yet counted."""
 
     address: str
     topic: str
     group: str
     data_dir: str
-    rows: Sequence[Row]
+    rows: Sequence[SourceRow]
     lines_read: int
     read_rate: float
     count_rate: float
@@ -57,7 +57,7 @@ class Picture:
     activation: str = ""  # the command that makes `moldau` available in a new terminal
 
 
-class Rate:
+class CounterRate:
     """The growth rate of a counter over the last few seconds."""
 
     def __init__(self) -> None:
@@ -87,17 +87,17 @@ class LiveView:
     ) -> None:
         self._live.stop()
 
-    def show(self, picture: Picture) -> None:
+    def show(self, picture: LiveViewState) -> None:
         width, height = self._console.size
         self._live.update(render(picture, max(3, height - _AROUND_ROWS), width), refresh=True)
 
 
-def render(picture: Picture, most_rows: int, width: int = 130) -> RenderableType:
+def render(picture: LiveViewState, most_rows: int, width: int = 130) -> RenderableType:
     """The whole view, with at most `most_rows` sources, for a terminal of `width` columns."""
     return Group(_head(picture), _sources(picture, most_rows, width), _next(picture, width))
 
 
-def _head(picture: Picture) -> RenderableType:
+def _head(picture: LiveViewState) -> RenderableType:
     lines = [
         Text.assemble(("Your client connects to  ", "dim"), (picture.address, "bold green")),
         Text.assemble(
@@ -114,7 +114,7 @@ def _head(picture: Picture) -> RenderableType:
     return Panel(Group(*lines), title="Moldau quickstart", title_align="left")
 
 
-def _sources(picture: Picture, most_rows: int, width: int) -> RenderableType:
+def _sources(picture: LiveViewState, most_rows: int, width: int) -> RenderableType:
     """The table of sources. Cells are "latest minute / total"; zero is left blank."""
     rows = sorted(picture.rows, key=lambda row: (-sum(row.in_all.values()), row.source))
     shown = [
@@ -130,7 +130,7 @@ def _sources(picture: Picture, most_rows: int, width: int) -> RenderableType:
     for name in columns:
         table.add_column(name.upper(), justify="right", style=_STYLES.get(name, ""), no_wrap=True)
     for row, cells in zip(rows, shown, strict=False):
-        table.add_row(end_of_path(row.source, room), *(cells[name] for name in columns))
+        table.add_row(shorten_path(row.source, room), *(cells[name] for name in columns))
     if len(rows) > most_rows:
         table.add_row(f"and {len(rows) - most_rows} more")
     return table
@@ -154,7 +154,7 @@ def _pair(in_minute: int, in_all: int) -> str:
     return f"{in_minute:,} / {in_all:,}" if in_minute else f"{in_all:,}"
 
 
-def _next(picture: Picture, width: int) -> RenderableType:
+def _next(picture: LiveViewState, width: int) -> RenderableType:
     host, _, port = picture.address.rpartition(":")
     at = f" -b {port if host == '127.0.0.1' else picture.address}"
     at = "" if picture.address == "127.0.0.1:9092" else at

@@ -14,7 +14,7 @@ from moldau.cli.options import output_option
 from moldau.cli.output import confirm, emit_pages, emit_rows, message
 from moldau.core.base.files import OsFiles
 from moldau.core.offline import partitions
-from moldau.core.offline.dump import dumped
+from moldau.core.offline.dump import dump_file
 from moldau.core.offline.topic_records import topic_records
 
 
@@ -34,7 +34,7 @@ def dump(output: str, paths: tuple[str, ...], records: bool) -> None:
     __consumer_offsets are decoded.
     """
     for path in paths:
-        found = dumped(path, records=records, complain=message)
+        found = dump_file(path, records=records, complain=message)
         if len(paths) > 1 and output == "table":
             message(path)
         emit_pages(output, found.columns, found.rows)
@@ -68,7 +68,7 @@ def verify(output: str, paths: tuple[str, ...]) -> int:
     running, its newest, partly written batches may be reported as incomplete.
     """
     files = OsFiles()
-    found = [partitions.check(each, files) for path in paths for each in partitions.partitions_below(path)]
+    found = [partitions.verify_partition(each, files) for path in paths for each in partitions.partitions_below(path)]
     emit_rows(output, _CHECKED_COLUMNS, [_checked_row(each) for each in found])
     for each in found:
         for problem in each.problems:
@@ -89,18 +89,18 @@ def repair(output: str, paths: tuple[str, ...], dry_run: bool, yes: bool) -> Non
     incomplete tail and indexes by itself at startup.
     """
     files = OsFiles()
-    found = [partitions.check(each, files) for path in paths for each in partitions.partitions_below(path)]
+    found = [partitions.verify_partition(each, files) for path in paths for each in partitions.partitions_below(path)]
     broken = [each for each in found if each.problems]
     # Lock each log directory only once: a second attempt would conflict with our own lock.
     for path in {os.path.dirname(os.path.abspath(each.path)): each.path for each in broken}.values():
-        partitions.held_by_nobody(path, files)
+        partitions.lock_log_directory(path, files)
     for each in broken:
         for problem in each.problems:
             message(f"{problem.path}: {problem.what}: {problem.mend or 'left alone'}")
     if broken and not dry_run:
         confirm(f"Repair {len(broken)} partitions?", yes=yes)
         for each in broken:
-            partitions.mend(each, files)
+            partitions.repair_partition(each, files)
     emit_rows(output, _CHECKED_COLUMNS, [_checked_row(each) for each in broken])
     if dry_run:
         message("nothing was changed")
@@ -109,7 +109,7 @@ def repair(output: str, paths: tuple[str, ...], dry_run: bool, yes: bool) -> Non
 _CHECKED_COLUMNS = ("partition", "segments", "batches", "records", "bytes", "start", "end", "problems")
 
 
-def _checked_row(found: partitions.Checked) -> dict[str, Any]:
+def _checked_row(found: partitions.PartitionReport) -> dict[str, Any]:
     return {
         "partition": os.path.basename(found.path),
         "path": found.path,

@@ -13,8 +13,8 @@ from importlib import import_module
 
 import click
 
-from moldau.cli.errors import TRACEBACK, CliError, Exit, describe
-from moldau.cli.invocation import as_typed
+from moldau.cli.errors import TRACEBACK, CliError, Exit, describe_error
+from moldau.cli.invocation import with_invocation
 
 # name -> (module, attribute, one-line help)
 COMMANDS = {
@@ -110,12 +110,12 @@ def run(arguments: Sequence[str]) -> int:
             click.echo("", err=True)
         return Exit.INTERRUPTED
     except Exception as error:  # noqa: BLE001 - users must not see a traceback
-        known = describe(error)
+        known = describe_error(error)
         if known is None:
             known = _bug(error, to_log=list(arguments[:1]) == ["serve"])
         click.echo(f"error: {known.message}", err=True)
         if known.hint:
-            click.echo(f"hint: {as_typed(known.hint)}", err=True)
+            click.echo(f"hint: {with_invocation(known.hint)}", err=True)
         return known.code
 
 

@@ -13,7 +13,7 @@ VARIABLE = "NOTIFY_SOCKET"
 _DATAGRAM_MAX = 4096
 
 
-class ManagerSocket:
+class NotifyListener:
     """A context manager that listens at `address`, the value for the subprocess's NOTIFY_SOCKET variable."""
 
     def __enter__(self) -> Self:

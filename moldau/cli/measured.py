@@ -12,7 +12,7 @@ _QUANTILES = ((0.5, "p50_ms"), (0.9, "p90_ms"), (0.99, "p99_ms"), (0.999, "p999_
 
 
 @dataclass(slots=True)
-class Latencies:
+class LatencyHistogram:
     """A latency histogram of constant size, accurate to 5 %."""
 
     counts: list[int] = field(default_factory=lambda: [0] * (len(_BOUNDS) + 1))
@@ -35,14 +35,14 @@ class Latencies:
 
 
 @dataclass(slots=True)
-class Measured:
+class BenchResult:
     """The result of one benchmark run. `bytes` counts keys and values."""
 
     records: int = 0
     bytes: int = 0
     failed: int = 0
     seconds: float = 0.0
-    latencies: Latencies = field(default_factory=Latencies)
+    latencies: LatencyHistogram = field(default_factory=LatencyHistogram)
 
     def row(self) -> dict[str, Any]:
         seconds = max(self.seconds, 1e-9)
@@ -59,6 +59,6 @@ class Measured:
         return row
 
 
-def due(started: float, now: float, rate: float | None, done: int, batch: int) -> int:
+def records_due(started: float, now: float, rate: float | None, done: int, batch: int) -> int:
     """The number of records to send at `now` to keep `rate` per second, at most `batch`. None means no limit."""
     return batch if rate is None else max(0, min(batch, int((now - started) * rate) - done))

@@ -11,7 +11,7 @@ import click
 
 from moldau.cli.errors import CliError, Exit, needs_diagnosis
 from moldau.cli.output import FORMATS
-from moldau.cli.profiles import VARIABLE, Profile, active
+from moldau.cli.profiles import VARIABLE, Profile, active_profile
 from moldau.core.base.properties import decode_properties
 
 DEFAULT_BOOTSTRAP = "localhost:9092"
@@ -19,7 +19,7 @@ DEFAULT_BOOTSTRAP = "localhost:9092"
 F = TypeVar("F", bound=Callable[..., Any])
 
 
-class Number(click.FloatRange):
+class NumberRange(click.FloatRange):
     """A float range that rejects `nan`."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
@@ -29,7 +29,7 @@ class Number(click.FloatRange):
         return number
 
 
-class KeyValue(click.ParamType):
+class KeyValueParam(click.ParamType):
     """KEY=VALUE on the command line; a pair in Python."""
 
     name = "KEY=VALUE"
@@ -43,7 +43,7 @@ class KeyValue(click.ParamType):
         return key.strip(), text
 
 
-KEY_VALUE = KeyValue()
+KEY_VALUE = KeyValueParam()
 
 
 def output_option(command: F) -> F:
@@ -74,7 +74,7 @@ def connection_options(command: Callable[..., Any]) -> Callable[..., Any]:
     @click.option(
         "--timeout",
         "timeout_s",
-        type=Number(0.1, 3600.0),  # librdkafka's maximum
+        type=NumberRange(0.1, 3600.0),  # librdkafka's maximum
         default=10.0,
         show_default=True,
         help="Seconds to wait for the broker.",
@@ -90,8 +90,8 @@ def connection_options(command: Callable[..., Any]) -> Callable[..., Any]:
     ) -> Any:
         from moldau.client.config import Connection
 
-        check_text(click.get_current_context())
-        chosen = Profile() if bootstrap and profile is None else active(Path.cwd(), profile)
+        validate_text_params(click.get_current_context())
+        chosen = Profile() if bootstrap and profile is None else active_profile(Path.cwd(), profile)
         pairs = {**chosen.settings, **dict(kwargs.pop("client_settings", ()))}
         command_config = command_config or chosen.command_config
         try:
@@ -115,7 +115,7 @@ def connection_options(command: Callable[..., Any]) -> Callable[..., Any]:
     return with_connection
 
 
-def check_text(context: click.Context) -> None:
+def validate_text_params(context: click.Context) -> None:
     """Reject empty arguments, and values that are not UTF-8: C libraries crash on the resulting lone surrogates.
 
     File names are exempt. Raises click.BadParameter.

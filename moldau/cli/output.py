@@ -22,7 +22,7 @@ ROWS_PER_PAGE = 1000
 WIDEST_CELL = 100
 FORMATS = ("table", "json", "ndjson", "name")
 
-Row = Mapping[str, Any]
+OutputRow = Mapping[str, Any]
 
 
 def message(text: str) -> None:
@@ -30,7 +30,7 @@ def message(text: str) -> None:
     click.echo(text, err=True)
 
 
-class Troubles:
+class ClientErrorPrinter:
     """An `error_cb` that prints client errors as warnings: each code once a minute, since clients retry forever."""
 
     def __init__(self, now_s: Callable[[], float] = time.monotonic) -> None:
@@ -44,7 +44,7 @@ class Troubles:
             message(f"warning: {error.str()}")
 
 
-def emit_rows(form: str, columns: Sequence[str], rows: Sequence[Row]) -> None:
+def emit_rows(form: str, columns: Sequence[str], rows: Sequence[OutputRow]) -> None:
     """Print a list. `columns` are the keys that a table shows, in order; json and ndjson show every key."""
     if form == "json":
         click.echo(json.dumps(list(rows), indent=2))
@@ -59,7 +59,7 @@ def emit_rows(form: str, columns: Sequence[str], rows: Sequence[Row]) -> None:
             click.echo(line)
 
 
-def emit_pages(form: str, columns: Sequence[str], rows: Iterable[Row]) -> None:
+def emit_pages(form: str, columns: Sequence[str], rows: Iterable[OutputRow]) -> None:
     """Like `emit_rows`, but streaming. A table is aligned page by page."""
     remaining, separator = iter(rows), "["
     page = list(islice(remaining, ROWS_PER_PAGE))
@@ -80,7 +80,7 @@ def emit_pages(form: str, columns: Sequence[str], rows: Iterable[Row]) -> None:
         click.echo(table(columns, [])[0])
 
 
-def emit_object(form: str, item: Row, text: Callable[[], Iterable[str]]) -> None:
+def emit_object(form: str, item: OutputRow, text: Callable[[], Iterable[str]]) -> None:
     """Print one object. `text` returns the lines of its table form."""
     if form == "json":
         click.echo(json.dumps(item, indent=2))
@@ -93,7 +93,7 @@ def emit_object(form: str, item: Row, text: Callable[[], Iterable[str]]) -> None
             click.echo(line)
 
 
-def table(columns: Sequence[str], rows: Iterable[Row]) -> list[str]:
+def table(columns: Sequence[str], rows: Iterable[OutputRow]) -> list[str]:
     """Aligned lines with a header. Numbers are right-aligned; very long cells do not widen their column."""
     cells = [[_cell(row.get(column)) for column in columns] for row in rows]
     widths = [
@@ -105,7 +105,7 @@ def table(columns: Sequence[str], rows: Iterable[Row]) -> list[str]:
     return [_aligned(line, widths, right) for line in [head, *cells]]
 
 
-def end_of_path(path: str, width: int) -> str:
+def shorten_path(path: str, width: int) -> str:
     """Shorten a path to `width`, keeping its end."""
     return path if len(path) <= width else f"…{path[len(path) - width + 1 :]}"
 

@@ -18,15 +18,15 @@ from typing import Any
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Message, TopicPartition
 
-from moldau.cli.acknowledgements import Acknowledgements
-from moldau.cli.counts import Counts, Record
+from moldau.cli.acknowledgements import AckMonitor
+from moldau.cli.counts import LineCounts, LineRecord
 from moldau.cli.errors import CliError, Exit
 from moldau.cli.without_group import matters_without_group
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.client.config import Connection
-from moldau.client.diagnosis import TroubleWatch
+from moldau.client.diagnosis import FailureWatch
 from moldau.client.headers import headers_of
-from moldau.connect.files.positions import HEADER, Chunk, Position, position_header, position_of
+from moldau.connect.files.positions import HEADER, FilePosition, LineChunk, position_header, position_of
 from moldau.core.base.files import OsFiles
 
 GROUP = "quickstart"
@@ -47,7 +47,7 @@ _LEAVE_S = 5.0
 
 
 @dataclass(slots=True)
-class Progress:
+class PipelineProgress:
     """What the pipeline has done in this run."""
 
     read: dict[str, int] = field(default_factory=dict)
@@ -58,11 +58,11 @@ class Progress:
         return sum(self.read.values())
 
 
-class Pipeline:
+class LogPipeline:
     """Call `start`, `feed` it chunks, then `close`. Read `counts` only while holding `lock`."""
 
     def __init__(self, connection: Connection, topic: str, data_dir: Path) -> None:
-        self.progress = Progress()
+        self.progress = PipelineProgress()
         self.lock = threading.Lock()
         self.topic = topic
         self._connection = connection
@@ -71,10 +71,10 @@ class Pipeline:
         self._failure: BaseException | None = None
         self._members: list[threading.Thread] = []
         self._saved_at = time.monotonic()
-        self._cluster = Cluster(connection)
+        self._cluster = Admin(connection)
         self._ids = _identity(self._cluster, topic)
-        trouble = TroubleWatch(connection)
-        self._acknowledgements = Acknowledgements(trouble, connection.timeout_s)
+        trouble = FailureWatch(connection)
+        self._acknowledgements = AckMonitor(trouble, connection.timeout_s)
         self._sent = 0
         self.counts = self._load()
         ends = _ends(self._cluster, topic)
@@ -101,7 +101,7 @@ class Pipeline:
             self._members.append(thread)
             thread.start()
 
-    def feed(self, chunks: Iterable[Chunk]) -> None:
+    def feed(self, chunks: Iterable[LineChunk]) -> None:
         """Produce the lines of the chunks. Waits while the producer's queue is full."""
         produce, topic, read = self._producer.produce, self.topic, self.progress.read
         for chunk in chunks:
@@ -178,14 +178,14 @@ class Pipeline:
 
     # The saved state.
 
-    def _load(self) -> Counts:
+    def _load(self) -> LineCounts:
         try:
-            return Counts.decode(self._state_path.read_bytes(), *self._ids)
+            return LineCounts.decode(self._state_path.read_bytes(), *self._ids)
         except FileNotFoundError:
-            return Counts()
+            return LineCounts()
         except ValueError:
             # The topic holds everything: without the state it is counted again from its first record.
-            return Counts()
+            return LineCounts()
 
     def _save(self) -> None:
         with self.lock:
@@ -193,9 +193,9 @@ class Pipeline:
         OsFiles().write_file(str(self._state_path), content)
         self._saved_at = time.monotonic()
 
-    def _uncounted(self, ends: Mapping[int, int]) -> dict[str, Position]:
+    def _uncounted(self, ends: Mapping[int, int]) -> dict[str, FilePosition]:
         """The file positions of lines that are in the topic after the saved offsets, and so not counted yet."""
-        found: dict[str, Position] = {}
+        found: dict[str, FilePosition] = {}
         open_partitions = {partition for partition, end in ends.items() if end > self.counts.nexts.get(partition, 0)}
         if not open_partitions:
             return found
@@ -269,12 +269,12 @@ class Pipeline:
             self._failure = CliError(f"a line could not be written to {self.topic}: {error.str()}")
 
 
-def source_name(chunk: Chunk) -> str:
+def source_name(chunk: LineChunk) -> str:
     """The file's path as its record key is displayed, with bytes that are not UTF-8 escaped."""
     return chunk.key.encode(errors="surrogateescape").decode(errors="backslashreplace")
 
 
-def _record(message: Message) -> Record:
+def _record(message: Message) -> LineRecord:
     header: bytes | None = None
     for name, content in headers_of(message):
         if name == HEADER:
@@ -296,7 +296,7 @@ def _consumer_settings(group: str, more: Mapping[str, Any]) -> dict[str, Any]:
     }
 
 
-def _identity(cluster: Cluster, topic: str) -> tuple[str, str]:
+def _identity(cluster: Admin, topic: str) -> tuple[str, str]:
     """(cluster id, topic id). Creates the topic if it does not exist."""
     try:
         cluster.create_replicated_topic(topic, PARTITIONS, -1, {})
@@ -307,7 +307,7 @@ def _identity(cluster: Cluster, topic: str) -> tuple[str, str]:
     return cluster.id(), found.id
 
 
-def _ends(cluster: Cluster, topic: str) -> dict[int, int]:
+def _ends(cluster: Admin, topic: str) -> dict[int, int]:
     (found,) = cluster.topics([topic])
     offsets = cluster.offsets([(topic, partition.id) for partition in found.partitions], latest=True)
     return {partition: end for (_, partition), end in offsets.items()}

@@ -10,8 +10,8 @@ import click
 
 from moldau.cli import profiles
 from moldau.cli.errors import CliError, Exit
-from moldau.cli.invocation import as_typed
-from moldau.cli.options import KEY_VALUE, check_text, output_option
+from moldau.cli.invocation import with_invocation
+from moldau.cli.options import KEY_VALUE, output_option, validate_text_params
 from moldau.cli.output import confirm, emit_object, emit_rows, message
 from moldau.cli.profiles import Profile, Profiles
 from moldau.client.config import split_address
@@ -35,7 +35,7 @@ def _without_login(url: str) -> str:
 @output_option
 def list_profiles(output: str) -> None:
     """List the profiles."""
-    known = profiles.everything(Path.cwd())
+    known = profiles.all_profiles(Path.cwd())
     rows = [
         {"name": name, "bootstrap": each.bootstrap, "current": name == known.current}
         for name, each in sorted(known.named.items())
@@ -48,7 +48,7 @@ def list_profiles(output: str) -> None:
 @output_option
 def show(output: str, name: str | None) -> None:
     """Show a profile, or the current one. Secrets are hidden."""
-    known = profiles.everything(Path.cwd())
+    known = profiles.all_profiles(Path.cwd())
     chosen = name or known.current
     if not chosen:
         raise CliError("no profile is current", hint="`moldau profile use NAME`", code=Exit.NOT_FOUND)
@@ -85,7 +85,7 @@ def create(
     It does not become the current profile until `moldau profile use NAME`. Keep passwords in the file of
     --command-config rather than in -X.
     """
-    check_text(click.get_current_context())
+    validate_text_params(click.get_current_context())
     path = profiles.user_file()
     known = profiles.read(path)
     if name in known.named and not replace:
@@ -96,8 +96,8 @@ def create(
     made = Profile(bootstrap, file, dict(settings), registry)
     profiles.write(path, Profiles(known.current, {**known.named, name: made}))
     message(f"saved in {path}")
-    if profiles.everything(Path.cwd()).current != name:
-        message(as_typed(f"`moldau profile use {shlex.quote(name)}` makes it the current profile"))
+    if profiles.all_profiles(Path.cwd()).current != name:
+        message(with_invocation(f"`moldau profile use {shlex.quote(name)}` makes it the current profile"))
 
 
 @profile.command()
@@ -105,7 +105,7 @@ def create(
 def use(name: str) -> None:
     """Make NAME the current profile."""
     path = profiles.user_file()
-    profiles.everything(Path.cwd()).get(name)
+    profiles.all_profiles(Path.cwd()).get(name)
     known = profiles.read(path)
     profiles.write(path, Profiles(name, known.named))
 
@@ -126,6 +126,6 @@ def delete(name: str, yes: bool) -> None:
 @profile.command()
 def prompt() -> None:
     """Print the current profile's name, if any, for a shell prompt."""
-    current = profiles.everything(Path.cwd()).current
+    current = profiles.all_profiles(Path.cwd()).current
     if current:
         click.echo(current)

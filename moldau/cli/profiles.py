@@ -84,14 +84,14 @@ def read(path: Path | None) -> Profiles:
     return Profiles(current, {name: _profile(path, name, table) for name, table in tables.items()})
 
 
-def everything(here: Path) -> Profiles:
+def all_profiles(here: Path) -> Profiles:
     """The project's and the user's profiles; the project's take precedence. Raises ConfigError."""
     return read(project_file(here)).over(read(user_file()))
 
 
-def active(here: Path, named: str | None) -> Profile:
+def active_profile(here: Path, named: str | None) -> Profile:
     """The profile that a command uses: the named one, else the current one, else an empty one. Raises ConfigError."""
-    known = everything(here)
+    known = all_profiles(here)
     name = named or known.current
     return known.get(name) if name else Profile()
 

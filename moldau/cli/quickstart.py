@@ -16,17 +16,17 @@ import click
 
 from moldau.cli.data_dir import data_dir_option, default_data_dir
 from moldau.cli.errors import Exit
-from moldau.cli.interrupts import held_interrupts, interrupted_by_signals
-from moldau.cli.invocation import activation, program
+from moldau.cli.interrupts import deferred_interrupts, interrupted_by_signals
+from moldau.cli.invocation import activation_command, command_prefix
 from moldau.cli.options import output_option
-from moldau.cli.output import emit_object, end_of_path, message, table
+from moldau.cli.output import emit_object, message, shorten_path, table
 from moldau.connect.files.severity import SEVERITIES
 
 if TYPE_CHECKING:
-    from moldau.cli.child import BrokerChild
-    from moldau.cli.live import Picture
-    from moldau.cli.pipeline import Pipeline
-    from moldau.connect.files.follower import Follower
+    from moldau.cli.child import QuickstartBroker
+    from moldau.cli.live import LiveViewState
+    from moldau.cli.pipeline import LogPipeline
+    from moldau.connect.files.follower import FileFollower
 
 _SHORTEST_SOURCE = 12
 DEFAULT_FOLDER = "/var/log"
@@ -37,14 +37,14 @@ _SHOW_EVERY_S = 0.25
 
 
 @dataclass(slots=True)
-class Run:
+class QuickstartRun:
     """The parts of one quickstart run."""
 
     address: str
     data_dir: Path
-    follower: Follower
-    pipeline: Pipeline
-    broker: BrokerChild | None
+    follower: FileFollower
+    pipeline: LogPipeline
+    broker: QuickstartBroker | None
     began_s: float
     activation: str = ""
 
@@ -87,14 +87,14 @@ def quickstart(
     place = Path(data_dir or default_data_dir()).absolute()
     live = sys.stdout.isatty() and not once and output == "table"
     with interrupted_by_signals(), _broker(place, bootstrap) as (broker, address):
-        run: Run | None = None
+        run: QuickstartRun | None = None
         try:
-            with held_interrupts():  # an interrupt in a librdkafka callback would be lost
-                run = _started(paths, place, topic, broker, address, once=not live)
+            with deferred_interrupts():  # an interrupt in a librdkafka callback would be lost
+                run = _start_run(paths, place, topic, broker, address, once=not live)
             if live:
                 _watch(run)
             else:
-                with held_interrupts() as let_through:
+                with deferred_interrupts() as let_through:
                     while run.step(let_through):
                         pass
             drained = run.pipeline.drain()
@@ -103,12 +103,12 @@ def quickstart(
                 run.pipeline.close()
                 run.follower.close()
         summary = summarize(run)
-        emit_object(output, summary, lambda: _page(summary, _width()))
+        emit_object(output, summary, lambda: _summary_lines(summary, _width()))
         _print_next_steps(run, once=not live)
     return Exit.OK if drained and summary["lines_read"] == summary["lines_counted"] else Exit.CHECK_FAILED
 
 
-def summarize(run: Run) -> dict[str, Any]:
+def summarize(run: QuickstartRun) -> dict[str, Any]:
     """This run in numbers, as `--output json` shows it."""
     counts, read = run.pipeline.counts, run.pipeline.progress.read
     return {
@@ -132,43 +132,43 @@ def summarize(run: Run) -> dict[str, Any]:
     }
 
 
-def _started(
-    paths: Sequence[str], data_dir: Path, topic: str, broker: BrokerChild | None, address: str, *, once: bool
-) -> Run:
+def _start_run(
+    paths: Sequence[str], data_dir: Path, topic: str, broker: QuickstartBroker | None, address: str, *, once: bool
+) -> QuickstartRun:
     from moldau.cli.child import LOG_NAME, make_data_dir
-    from moldau.cli.pipeline import Pipeline
+    from moldau.cli.pipeline import LogPipeline
     from moldau.client.config import Connection
-    from moldau.connect.files.follower import MOST_FILES, Follower
+    from moldau.connect.files.follower import MAX_OPEN_FILES, FileFollower
     from moldau.connect.files.log_files import OsLogFiles
     from moldau.core.base.descriptors import soft_limit
 
     began_s = time.monotonic()
     make_data_dir(data_dir)
-    pipeline = Pipeline(Connection.build(address, address), topic, data_dir)
+    pipeline = LogPipeline(Connection.build(address, address), topic, data_dir)
     chosen = [Path(path).absolute() for path in paths]
     named = [str(path) for path in chosen if not path.is_dir()]
     folders = [str(path) for path in chosen if path.is_dir()]
     if not paths:
         folders = [DEFAULT_FOLDER]
         named = [str(data_dir / LOG_NAME)] if broker is not None else []
-    most_files = min(MOST_FILES, soft_limit() // 4)
-    follower = Follower(
+    most_files = min(MAX_OPEN_FILES, soft_limit() // 4)
+    follower = FileFollower(
         OsLogFiles(), named, folders, pipeline.positions, once=once, without=[f"{data_dir}/"], most_files=most_files
     )
     pipeline.start()
-    return Run(address, data_dir, follower, pipeline, broker, began_s, activation())
+    return QuickstartRun(address, data_dir, follower, pipeline, broker, began_s, activation_command())
 
 
 @contextmanager
-def _broker(data_dir: Path, bootstrap: str | None) -> Iterator[tuple[BrokerChild | None, str]]:
+def _broker(data_dir: Path, bootstrap: str | None) -> Iterator[tuple[QuickstartBroker | None, str]]:
     if bootstrap is not None:
         from moldau.client.config import with_hosts
 
         yield None, with_hosts(bootstrap)
         return
-    from moldau.cli.child import PORT, BrokerChild
+    from moldau.cli.child import PORT, QuickstartBroker
 
-    broker = BrokerChild.start(data_dir)
+    broker = QuickstartBroker.start(data_dir)
     if broker.moved:
         message(f"Port {PORT} is taken: the broker is at {broker.address}.")
     try:
@@ -177,13 +177,13 @@ def _broker(data_dir: Path, bootstrap: str | None) -> Iterator[tuple[BrokerChild
         broker.stop()
 
 
-def _watch(run: Run) -> None:
+def _watch(run: QuickstartRun) -> None:
     """Follow and show until Ctrl-C."""
-    from moldau.cli.live import LiveView, Rate
+    from moldau.cli.live import CounterRate, LiveView
 
-    read_rate, count_rate = Rate(), Rate()
+    read_rate, count_rate = CounterRate(), CounterRate()
     due = 0.0
-    with LiveView() as view, held_interrupts() as let_through:
+    with LiveView() as view, deferred_interrupts() as let_through:
 
         def show() -> None:
             nonlocal due
@@ -191,7 +191,7 @@ def _watch(run: Run) -> None:
             now = time.monotonic()
             if now >= due:
                 due = now + _SHOW_EVERY_S
-                view.show(_picture(run, read_rate, count_rate, now))
+                view.show(_view_state(run, read_rate, count_rate, now))
 
         try:
             while True:
@@ -202,20 +202,20 @@ def _watch(run: Run) -> None:
             run.pipeline.flush()
 
 
-def _picture(run: Run, read_rate: Any, count_rate: Any, now: float) -> Picture:
-    from moldau.cli.live import Picture, Row
+def _view_state(run: QuickstartRun, read_rate: Any, count_rate: Any, now: float) -> LiveViewState:
+    from moldau.cli.live import LiveViewState, SourceRow
     from moldau.cli.pipeline import GROUP
 
     pipeline, counts = run.pipeline, run.pipeline.counts
     read = pipeline.progress.lines_read
     with pipeline.lock:
         rows = [
-            Row(source, _minute_text(minute), dict(in_minute), dict(counts.totals[source]))
+            SourceRow(source, _minute_text(minute), dict(in_minute), dict(counts.totals[source]))
             for source, minute, in_minute in counts.latest_minutes()
         ]
         counted = counts.counted + counts.caught_up
     moved = run.broker is not None and run.broker.moved
-    return Picture(
+    return LiveViewState(
         address=run.address,
         topic=pipeline.topic,
         group=GROUP,
@@ -240,7 +240,7 @@ def _width() -> int | None:
     return shutil.get_terminal_size().columns if sys.stdout.isatty() else None
 
 
-def _page(summary: dict[str, Any], width: int | None) -> Iterator[str]:
+def _summary_lines(summary: dict[str, Any], width: int | None) -> Iterator[str]:
     """The summary as text. Paths are shortened to fit `width` columns, unless that is None."""
     sources = summary["sources"]
     shown = [severity for severity in SEVERITIES if any(severity in found["severities"] for found in sources.values())]
@@ -252,7 +252,7 @@ def _page(summary: dict[str, Any], width: int | None) -> Iterator[str]:
     if width is not None:
         beside = table(columns, [{**row, "source": ""} for row in rows])
         room = max(_SHORTEST_SOURCE, width - max(map(len, beside)) + len("source"))
-        rows = [{**row, "source": end_of_path(row["source"], room)} for row in rows]
+        rows = [{**row, "source": shorten_path(row["source"], room)} for row in rows]
     yield from table(columns, rows)
     yield ""
     yield f"{summary['lines_read']} lines read, {summary['lines_counted']} counted, in {summary['seconds']} s"
@@ -262,11 +262,11 @@ def _page(summary: dict[str, Any], width: int | None) -> Iterator[str]:
         yield f"left out: {path} ({reason})"
 
 
-def _print_next_steps(run: Run, *, once: bool) -> None:
+def _print_next_steps(run: QuickstartRun, *, once: bool) -> None:
     if run.broker is None:
         return
     message(f"The lines are in topic {run.pipeline.topic}. To serve them again:")
-    message(f"  {program()} serve --data-dir {shlex.quote(str(run.data_dir))}")
-    message(f"  {program()} consume {run.pipeline.topic} -o -10")
+    message(f"  {command_prefix()} serve --data-dir {shlex.quote(str(run.data_dir))}")
+    message(f"  {command_prefix()} consume {run.pipeline.topic} -o -10")
     if once:
         message("Run the quickstart in a terminal to see it live.")

@@ -14,16 +14,16 @@ from typing import Any, Self
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, TopicPartition
 
-from moldau.cli.bounds import warn_of_early_time
+from moldau.cli.bounds import warn_if_not_milliseconds
 from moldau.cli.errors import CliError, Exit
-from moldau.cli.filters import Keep
+from moldau.cli.filters import RecordFilter
 from moldau.cli.last import Key, last_offsets
-from moldau.cli.output import Troubles
+from moldau.cli.output import ClientErrorPrinter
 from moldau.cli.without_group import matters_without_group
 from moldau.client.config import Connection
-from moldau.client.diagnosis import TroubleWatch
-from moldau.client.errors import DiskTrouble, NotFound
-from moldau.client.start import From, Start, parse_start
+from moldau.client.diagnosis import FailureWatch
+from moldau.client.errors import LogDirUnwritable, NotFound
+from moldau.client.start import StartKind, StartOffset, parse_start
 
 # The most records per batch, and how long one poll blocks (which also delays Ctrl-C).
 _BATCH = 10_000
@@ -31,10 +31,10 @@ _POLL_S = 0.2
 _UNKNOWN_TOPIC = frozenset({3, 100})
 # Errors that the client recovers from: COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR, and an
 # exceeded max.poll.interval.ms (when a pager blocks the output).
-_PASSING = frozenset({14, 15, 16, KafkaError._MAX_POLL_EXCEEDED})
+_RECOVERABLE = frozenset({14, 15, 16, KafkaError._MAX_POLL_EXCEEDED})
 
 
-class Reader:
+class CliConsumer:
     """Yields batches of records. Use it as a context manager: exiting leaves the group."""
 
     def __init__(
@@ -57,9 +57,9 @@ class Reader:
         self._group = group
         self._left = count
         self.prepare: Callable[[Message], None] | None = None  # called with each record before `keep` sees it
-        self.keep: Keep | None = None  # the record filter; offsets of dropped records are committed too
-        self._warnings = Troubles()
-        self._trouble = TroubleWatch(connection)
+        self.keep: RecordFilter | None = None  # the record filter; offsets of dropped records are committed too
+        self._warnings = ClientErrorPrinter()
+        self._trouble = FailureWatch(connection)
         self._stop = stop
         self._ends: dict[Key, int] = {}
         # Partitions that have not reached their end; None until the group has assigned ours.
@@ -132,7 +132,7 @@ class Reader:
 
     def _check_cluster(self, silent_s: float) -> None:
         """Raise if the cluster has a permanent problem, or if expected records have not arrived in time."""
-        with suppress(DiskTrouble):  # a full disk can be read
+        with suppress(LogDirUnwritable):  # a full disk can be read
             self._trouble.check()
         if self._stop and self._open and silent_s > self._connection.timeout_s:
             raise KafkaException(KafkaError(KafkaError._TIMED_OUT))
@@ -147,7 +147,7 @@ class Reader:
             "enable.auto.offset.store": False,
             "enable.auto.commit": self._group is not None,
             "group.id": self._group or "moldau-consume",
-            "auto.offset.reset": "latest" if self._start.kind is From.END else "earliest",
+            "auto.offset.reset": "latest" if self._start.kind is StartKind.END else "earliest",
             "error_cb": self._on_error,
             # For throughput: a deep queue (still bounded by librdkafka's 64 MB), and a short backoff when it is full.
             "queued.min.messages": 1_000_000,
@@ -205,9 +205,9 @@ class Reader:
             )
 
     def _starts(self, bounds: Mapping[Key, tuple[int, int]]) -> dict[Key, int]:
-        if self._start.kind is From.BEFORE_END:
+        if self._start.kind is StartKind.BEFORE_END:
             return last_offsets(self._consumer, bounds, self._start.number, self._connection.timeout_s)
-        if self._start.kind is not From.TIME:
+        if self._start.kind is not StartKind.TIME:
             return {key: self._start.offset(*bound) for key, bound in bounds.items()}
         asked = [TopicPartition(topic, partition, self._start.number) for topic, partition in bounds]
         found = self._consumer.offsets_for_times(asked, timeout=self._connection.timeout_s)
@@ -258,7 +258,7 @@ class Reader:
         error, key = event.error(), _key(event)
         if error is None or (self._group is None and not matters_without_group(error)):
             return
-        if error.code() in _PASSING:
+        if error.code() in _RECOVERABLE:
             self._warnings(error)
             return
         if error.code() != KafkaError._PARTITION_EOF:
@@ -277,19 +277,19 @@ def _key(message: Message) -> Key:
     return message.topic() or "", message.partition() or 0
 
 
-def _parsed(start: str) -> Start:
+def _parsed(start: str) -> StartOffset:
     try:
         parsed = parse_start(start)
     except ValueError as error:
         raise CliError(f"--offset: {error}", code=Exit.USAGE) from None
-    warn_of_early_time(start)
+    warn_if_not_milliseconds(start)
     return parsed
 
 
-def _check_group_use(group: str, start: Start, partitions: Sequence[int]) -> None:
+def _check_group_use(group: str, start: StartOffset, partitions: Sequence[int]) -> None:
     if not group:
         raise CliError("--group is empty", code=Exit.USAGE)
     if partitions:
         raise CliError("give --partition or --group, not both: the group assigns the partitions", code=Exit.USAGE)
-    if start.kind not in (From.START, From.END):
+    if start.kind not in (StartKind.START, StartKind.END):
         raise CliError("with --group, --offset must be start or end", code=Exit.USAGE)

@@ -21,18 +21,18 @@ from moldau.cli.reassign_throttle import (
     wait,
     wait_and_release,
 )
-from moldau.client.admin import Cluster
-from moldau.client.balancing import CannotPlace, copied_bytes, plan
+from moldau.client.admin import Admin
+from moldau.client.balancing import PlacementImpossible, copied_bytes, plan
 from moldau.client.config import Connection
 from moldau.client.reassignments import (
-    confined_topics,
+    constrained_topics,
     decode_plan,
-    destinations,
     encode_plan,
+    list_reassignments,
     names_log_dirs,
     partition_sizes,
     reassign,
-    under_way,
+    target_replicas,
 )
 from moldau.core.base.errors import MoldauError
 
@@ -65,10 +65,10 @@ def make_plan(
       moldau reassign plan --without 3 --save plan.json
       moldau reassign apply plan.json
     """
-    admin = Cluster(connection)
-    moving = under_way(connection)  # read first, so that a reassignment that finishes meanwhile is not missed
+    admin = Admin(connection)
+    moving = list_reassignments(connection)  # read first, so that a reassignment that finishes meanwhile is not missed
     now = {(topic.name, part.id): part.replicas for topic in admin.topics() for part in topic.partitions}
-    every = destinations(now, moving)
+    every = target_replicas(now, moving)
     partitions = {key: replicas for key, replicas in every.items() if not topics or key[0] in topics}
     names = sorted({name for name, _ in partitions})
     missing = set(topics) - set(names)
@@ -84,10 +84,10 @@ def make_plan(
     for away in sorted({id for replicas in partitions.values() for id in replicas}.difference(racks, without)):
         message(f"warning: broker {away} is not running: the plan moves all replicas off it")
     besides = [replicas for key, replicas in every.items() if key not in partitions]
-    confined = confined_topics(connection, names)
+    confined = constrained_topics(connection, names)
     try:
         moves = plan(partitions, racks, factor=factor, confined=confined, besides=besides)
-    except CannotPlace as error:
+    except PlacementImpossible as error:
         raise CliError(str(error), code=Exit.USAGE, hint="add brokers, or lower the replication factor") from None
     rows = [
         {"topic": move.topic, "partition": move.partition, "from": list(move.before), "to": list(move.after)}
@@ -148,7 +148,7 @@ def apply(
 @output_option
 def status(connection: Connection, output: str) -> None:
     """List the reassignments in progress."""
-    found = under_way(connection)
+    found = list_reassignments(connection)
     emit_rows(output, ("topic", "partition", "replicas", "adding", "removing"), [asdict(each) for each in found])
     report_throttle(connection, found)
     if not found:
@@ -168,7 +168,7 @@ def cancel(connection: Connection, topics: tuple[str, ...]) -> None:
 
     Partitions keep their original replicas, and their throttle is removed.
     """
-    found = [each for each in under_way(connection) if not topics or each.topic in topics]
+    found = [each for each in list_reassignments(connection) if not topics or each.topic in topics]
     if found:
         reassign(connection, {(each.topic, each.partition): None for each in found})
     message(f"{len(found)} cancelled")

@@ -17,9 +17,9 @@ from moldau.client import replication_throttle as throttling
 from moldau.client.cluster_state import all_topics
 from moldau.client.config import Connection
 from moldau.client.errors import Unreachable
-from moldau.client.model import Key
-from moldau.client.reassignments import Reassignment, under_way
-from moldau.client.wire import Brokers
+from moldau.client.model import PartitionKey
+from moldau.client.reassignments import PartitionReassignment, list_reassignments
+from moldau.client.wire import BrokerPool
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.base.options import LONG_MAX
 
@@ -30,7 +30,7 @@ _RATE = re.compile(r"([0-9]{1,19}(?:\.[0-9]{1,9})?) ?(?:([kKMG])(i?))?B?(?:/s)?"
 _RETRIABLE = (ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NOT_CONTROLLER)
 
 
-class Rate(click.ParamType):
+class ByteRateParam(click.ParamType):
     """Bytes per second. `Mb` is rejected, because it may mean megabits."""
 
     name = "RATE"
@@ -45,7 +45,7 @@ class Rate(click.ParamType):
         return rate
 
 
-RATE = Rate()
+RATE = ByteRateParam()
 
 
 @click.command()
@@ -62,7 +62,7 @@ def throttle(connection: Connection, rate: str) -> None:
             message("no partition is throttled")
         return
     limit = RATE.convert(rate, None, None)
-    moves = [move for move in under_way(connection) if move.adding]
+    moves = [move for move in list_reassignments(connection) if move.adding]
     if not moves:
         hint = "`moldau reassign apply --throttle RATE` starts moves with a throttle"
         raise CliError("no partition is being copied", code=Exit.NOT_FOUND, hint=hint)
@@ -78,42 +78,42 @@ def wait(connection: Connection) -> None:
     wait_and_release(connection, None)
 
 
-def throttle_plan(connection: Connection, targets: Mapping[Key, Sequence[int]], rate: int) -> None:
+def throttle_plan(connection: Connection, targets: Mapping[PartitionKey, Sequence[int]], rate: int) -> None:
     """Throttle the moves of a plan. This comes before they start, so that nothing is copied at full speed."""
-    adding = {(move.topic, move.partition): move.adding for move in under_way(connection)}
-    with Brokers(connection) as brokers:
+    adding = {(move.topic, move.partition): move.adding for move in list_reassignments(connection)}
+    with BrokerPool(connection) as brokers:
         replicas = {(name, p.id): p.replicas for name, topic in all_topics(brokers).items() for p in topic.partitions}
     current = {key: [id for id in ids if id not in adding.get(key, ())] for key, ids in replicas.items()}
     _set(connection, throttling.planned_moves(current, targets), rate)
 
 
-def _set(connection: Connection, moves: Sequence[Reassignment], rate: int) -> None:
-    with Brokers(connection) as brokers:
+def _set(connection: Connection, moves: Sequence[PartitionReassignment], rate: int) -> None:
+    with BrokerPool(connection) as brokers:
         unreachable = throttling.set_throttle(brokers, moves, rate, connection.timeout_s)
     for id in unreachable:
         message(f"warning: broker {id} does not respond and did not get the rate; `moldau reassign throttle` sets it")
     message(f"{sum(bool(move.adding) for move in moves)} partitions are throttled to {rate:,} bytes/s per broker")
 
 
-def release(connection: Connection, is_finished: Callable[[Key], bool]) -> bool:
+def release(connection: Connection, is_finished: Callable[[PartitionKey], bool]) -> bool:
     """Remove the throttle of finished partitions. Returns whether any had one."""
-    with Brokers(connection) as brokers:
+    with BrokerPool(connection) as brokers:
         released = throttling.remove_throttle(brokers, is_finished, connection.timeout_s)
     if released:
         message(f"removed the throttle of {len(released)} partitions")
     return bool(released)
 
 
-def release_idle(connection: Connection, selected: Callable[[Key], bool]) -> None:
+def release_idle(connection: Connection, selected: Callable[[PartitionKey], bool]) -> None:
     """Remove the throttle of the selected partitions that are not being moved."""
     moving = _moving(connection)
     release(connection, lambda key: selected(key) and key not in moving)
 
 
-def wait_and_release(connection: Connection, keys: Collection[Key] | None) -> None:
+def wait_and_release(connection: Connection, keys: Collection[PartitionKey] | None) -> None:
     """Wait for the moves of these partitions, or of all, and remove their throttle."""
 
-    def selected(key: Key) -> bool:
+    def selected(key: PartitionKey) -> bool:
         return keys is None or key in keys
 
     try:
@@ -136,9 +136,9 @@ def wait_and_release(connection: Connection, keys: Collection[Key] | None) -> No
         raise
 
 
-def report_throttle(connection: Connection, moves: Sequence[Reassignment]) -> None:
+def report_throttle(connection: Connection, moves: Sequence[PartitionReassignment]) -> None:
     """Print the throttle rate, and warn about throttled partitions that are no longer being reassigned."""
-    with Brokers(connection) as brokers:
+    with BrokerPool(connection) as brokers:
         throttled = throttling.partitions_of(throttling.replica_lists(brokers))
         try:
             rates = throttling.rates(brokers) if throttled else set()
@@ -154,5 +154,5 @@ def report_throttle(connection: Connection, moves: Sequence[Reassignment]) -> No
         message(f"warning: {len(idle)} partitions are throttled but not being moved; {HINT_WAIT}")
 
 
-def _moving(connection: Connection) -> set[Key]:
-    return {(move.topic, move.partition) for move in under_way(connection)}
+def _moving(connection: Connection) -> set[PartitionKey]:
+    return {(move.topic, move.partition) for move in list_reassignments(connection)}

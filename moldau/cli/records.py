@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from moldau.cli.errors import CliError, Exit
-from moldau.cli.interrupts import Ending, check_readers
-from moldau.cli.lines import line_batches, look_through
+from moldau.cli.interrupts import ShutdownGuard, check_pipe_open
+from moldau.cli.lines import line_batches, prevalidate_file
 from moldau.cli.options import KEY_VALUE, client_overrides, connection_options, output_option
 from moldau.cli.output import emit_object, message
 from moldau.cli.profiles import REGISTRY_VARIABLE
@@ -21,14 +21,14 @@ from moldau.client.config import Connection
 from moldau.core.base.errors import ConfigError
 
 if TYPE_CHECKING:
-    from moldau.cli.writing import Shape, Writer
+    from moldau.cli.writing import CliProducer, ProduceOptions
 
 registry_option = click.option(
     "--registry", "url", envvar=REGISTRY_VARIABLE, metavar="URL", help="The schema registry.  [default: the profile's]"
 )
 
 # How long to wait for in-flight records after Ctrl-C or an error.
-_LEAVE_S = 0.4
+_ABORT_FLUSH_S = 0.4
 _CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 
 
@@ -88,17 +88,17 @@ def produce(
       printf 'k1:first\\nk2:second\\n' | moldau produce events -K :
       echo '{"id": 7}' | moldau produce orders --schema order.avsc
     """
-    from moldau.cli.writing import Shape
+    from moldau.cli.writing import ProduceOptions
 
     if given["key"] is not None and given["key_separator"] is not None:
         raise CliError("give --key or --key-separator, not both", code=Exit.USAGE)
     if schema or key_schema:
-        from moldau.cli.coding import encoding
+        from moldau.cli.coding import serializer_for
 
-        given["encode_value"] = encoding(topic, schema, url, is_key=False)
-        given["encode_key"] = encoding(topic, key_schema, url, is_key=True)
-    with Ending() as ending:
-        writer = _write(connection, topic, Shape(**given), ending)
+        given["encode_value"] = serializer_for(topic, schema, url, is_key=False)
+        given["encode_key"] = serializer_for(topic, key_schema, url, is_key=True)
+    with ShutdownGuard() as ending:
+        writer = _write(connection, topic, ProduceOptions(**given), ending)
     summary = {"topic": topic, "records": writer.records, "bytes": writer.bytes}
     if output == "table":
         message(f"{writer.records} {'record' if writer.records == 1 else 'records'} to {topic}")
@@ -174,24 +174,24 @@ def consume(
       moldau consume events -o @2026-11-24T08:00 --filter-key 'user-*' --filter-value '*failed*'
     """
     from moldau.cli.filters import compile_filters
-    from moldau.cli.reading import Reader
+    from moldau.cli.reading import CliConsumer
 
     if form is not None and output != "table":
         raise CliError("give --format or --output, not both", code=Exit.USAGE)
     sink = _sink(output, form)
     keep = compile_filters(given.pop("keys"), given.pop("values"), given.pop("headers"))
-    reader = Reader(connection, topics, **given)
+    reader = CliConsumer(connection, topics, **given)
     reader.keep = keep
     decoding: Any = nullcontext()
     if decode:
-        from moldau.cli.coding import Decoding, registry_of
+        from moldau.cli.coding import SchemaDeserializer, registry_of
 
-        decoding = reader.prepare = Decoding(registry_of(url))
-    with Ending() as ending, decoding, reader:
+        decoding = reader.prepare = SchemaDeserializer(registry_of(url))
+    with ShutdownGuard() as ending, decoding, reader:
 
         def between() -> None:
             ending.check()
-            check_readers(sys.stdout)
+            check_pipe_open(sys.stdout)
 
         try:
             for batch in reader.batches(between):
@@ -207,13 +207,13 @@ def consume(
         sink.close()
 
 
-def _write(connection: Connection, topic: str, shape: Shape, ending: Ending) -> Writer:
+def _write(connection: Connection, topic: str, shape: ProduceOptions, ending: ShutdownGuard) -> CliProducer:
     """Produce all of standard input to the topic."""
-    from moldau.cli.writing import Parser, Writer
+    from moldau.cli.writing import CliProducer, InputLineParser
 
-    parser, descriptor = Parser(shape), sys.stdin.fileno()
-    look_through(descriptor, None if parser.takes_every_line else parser.check)
-    writer = Writer(connection, topic, shape)
+    parser, descriptor = InputLineParser(shape), sys.stdin.fileno()
+    prevalidate_file(descriptor, None if parser.takes_every_line else parser.check)
+    writer = CliProducer(connection, topic, shape)
     ending.exit_message, writer.check = writer.unacknowledged_warning, ending.check
     if sys.stdin.isatty():
         message(f"Each line becomes a record in {topic}. Ctrl-D ends.")
@@ -224,7 +224,7 @@ def _write(connection: Connection, topic: str, shape: Shape, ending: Ending) -> 
         writer.flush()
     except BaseException as error:
         # After an invalid line, let the earlier records arrive. After other errors, wait only briefly.
-        writer.flush_after_error(connection.timeout_s if isinstance(error, CliError | ConfigError) else _LEAVE_S)
+        writer.flush_after_error(connection.timeout_s if isinstance(error, CliError | ConfigError) else _ABORT_FLUSH_S)
         raise
     return writer
 

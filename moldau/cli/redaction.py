@@ -17,7 +17,7 @@ _NAMES = r"pass(?:word|wd|phrase)|secret|token|credential|api[._-]?key|private[.
 _HARMLESS = (".ms", ".url", ".class", ".enable", ".name")
 _SECRET_NAME = re.compile(_NAMES, re.IGNORECASE)
 _VALUE = r"""(?:\\?"(?:[^"\\]|\\.)*"|'[^']*'|[^\s,;&"'<>]+)"""
-_LOOKS = [
+_SECRET_PATTERNS = [
     (re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*PRIVATE KEY-----|\Z)", re.DOTALL), HIDDEN),
     (re.compile(r"(LoginModule\b)[^\n]*"), rf"\1 {HIDDEN}"),
     (re.compile(r"(\bauthorization\b\W{1,8}(?:basic|bearer)\s+)[^\s\"']+", re.IGNORECASE), rf"\1{HIDDEN}"),
@@ -59,6 +59,6 @@ class Redactor:
     def __call__(self, text: str) -> str:
         if self._known is not None:
             text = self._known.sub(HIDDEN, text)
-        for pattern, instead in _LOOKS:
+        for pattern, instead in _SECRET_PATTERNS:
             text = pattern.sub(instead, text)
         return text

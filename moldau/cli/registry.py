@@ -71,27 +71,27 @@ def registry(
     Example:
       moldau registry -b localhost:9092
     """
-    from moldau.core.base.memory import collect_rarely, keep_freed_memory
-    from moldau.registry.running import Registry, Settings, parse_listener
-    from moldau.worker.stopping import Stopping, stopped_by_signals
+    from moldau.core.base.memory import keep_freed_memory, reduce_gc_frequency
+    from moldau.registry.running import RegistryServer, RegistrySettings, parse_listener
+    from moldau.worker.stopping import ShutdownFlag, shutdown_on_signals
 
     keep_freed_memory()
-    collect_rarely()
+    reduce_gc_frequency()
     _log()
     host, port = parse_listener(listener)
     if listener.startswith("https") and not certificate:
         raise CliError("https needs a key and a certificate", code=Exit.USAGE, hint="pass them with --certificate PATH")
-    stopping = Stopping()
+    stopping = ShutdownFlag()
     _wait_for_broker(connection)
-    settings = Settings(host, port, advertise.rstrip("/"), topic, group, names, certificate, max_json_depth)
+    settings = RegistrySettings(host, port, advertise.rstrip("/"), topic, group, names, certificate, max_json_depth)
     try:
-        running = Registry(connection, settings)
+        running = RegistryServer(connection, settings)
     except OSError as error:
         raise CliError(
             f"the registry cannot listen on {listener}: {error.strerror or error}",
             hint="--listener HOST:PORT selects another address",
         ) from None
-    with stopped_by_signals(stopping):
+    with shutdown_on_signals(stopping):
         try:
             running.start()
             message(f"the schema registry serves {running.url}; Ctrl-C stops it")

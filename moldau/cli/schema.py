@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from moldau.cli.errors import CliError, Exit
-from moldau.cli.options import KEY_VALUE, Number, check_text, output_option
+from moldau.cli.options import KEY_VALUE, NumberRange, output_option, validate_text_params
 from moldau.cli.output import confirm, emit_object, emit_rows, message
-from moldau.cli.profiles import REGISTRY_VARIABLE, VARIABLE, Profile, active
+from moldau.cli.profiles import REGISTRY_VARIABLE, VARIABLE, Profile, active_profile
 from moldau.core.base.text import decode_text
 
 if TYPE_CHECKING:
-    from moldau.registry.client import Reference, Registered, RegistryClient
+    from moldau.registry.client import RegisteredSchema, RegistryClient, SchemaReference
 
 DEFAULT_URL = "http://localhost:8081"
 KINDS = {".avsc": "AVRO", ".json": "JSON", ".proto": "PROTOBUF"}
@@ -51,7 +51,12 @@ def registry_options(command: Callable[..., Any]) -> Callable[..., Any]:
     )
     @click.option("-X", "settings", type=KEY_VALUE, multiple=True, metavar="KEY=VALUE", help="A client setting.")
     @click.option(
-        "--timeout", "timeout_s", type=Number(0.1, 3600.0), default=10.0, show_default=True, help="Seconds to wait."
+        "--timeout",
+        "timeout_s",
+        type=NumberRange(0.1, 3600.0),
+        default=10.0,
+        show_default=True,
+        help="Seconds to wait.",
     )
     @functools.wraps(command)
     def with_client(
@@ -63,17 +68,17 @@ def registry_options(command: Callable[..., Any]) -> Callable[..., Any]:
         timeout_s: float,
         **kwargs: Any,
     ) -> Any:
-        from moldau.registry.client import RegistryRefused, RegistryUnreachable
+        from moldau.registry.client import RegistryRejected, RegistryUnreachable
 
-        check_text(click.get_current_context())
+        validate_text_params(click.get_current_context())
         client = client_of(url, profile, command_config, settings, timeout_s)
         try:
             return command(*args, client=client, **kwargs)
         except RegistryUnreachable as error:
             hint = "`moldau registry` starts one; --registry URL selects another address"
             raise CliError(str(error), hint=hint, code=Exit.TIMEOUT) from None
-        except RegistryRefused as error:
-            raise refusal(error) from None
+        except RegistryRejected as error:
+            raise registry_error(error) from None
         finally:
             client.close()
 
@@ -93,7 +98,7 @@ def client_of(
     from moldau.registry.client import RegistryClient
 
     # Never send the current profile's credentials to a URL that was given explicitly.
-    chosen = Profile() if url and profile is None else active(Path.cwd(), profile)
+    chosen = Profile() if url and profile is None else active_profile(Path.cwd(), profile)
     file = command_config or chosen.command_config
     try:
         read = from_java(parse_properties(decode_properties(Path(file).read_bytes(), file))) if file else {}
@@ -116,7 +121,7 @@ def client_of(
     )
 
 
-def refusal(error: Any) -> CliError:
+def registry_error(error: Any) -> CliError:
     """The message, hint and exit code for a registry's error response."""
     if error.status == _NOT_FOUND:
         return CliError(str(error), code=Exit.NOT_FOUND, hint="`moldau schema list` lists the subjects")
@@ -124,10 +129,10 @@ def refusal(error: Any) -> CliError:
         hint = "pass the credentials of a cluster user with --command-config FILE, a profile, or -X"
         return CliError(str(error), code=Exit.DENIED, hint=hint)
     if error.status == _INCOMPATIBLE:
-        from moldau.registry.explaining import readable
+        from moldau.registry.explaining import plain_lines
 
         hint = "`moldau schema check` and `moldau schema diff` show the incompatible changes"
-        text = f"the schema is incompatible: {'; '.join(readable([str(error)]))}"
+        text = f"the schema is incompatible: {'; '.join(plain_lines([str(error)]))}"
         return CliError(text, code=Exit.CHECK_FAILED, hint=hint)
     return CliError(str(error))
 
@@ -155,7 +160,7 @@ def schema_options(command: Callable[..., Any]) -> Callable[..., Any]:
     return command
 
 
-def kind_of(file: str, kind: str | None = None) -> str:
+def schema_type_of(file: str, kind: str | None = None) -> str:
     """The schema type (AVRO, JSON or PROTOBUF): `kind`, or by file extension. Raises CliError."""
     found = kind or KINDS.get(Path(file).suffix.lower())
     if found is None:
@@ -166,18 +171,18 @@ def kind_of(file: str, kind: str | None = None) -> str:
 def _schema_in(file: str, kind: str | None, references: tuple[tuple[str, str], ...]) -> dict[str, Any]:
     """The schema in a file, as keyword arguments for the registry client."""
     content = sys.stdin.buffer.read() if file == "-" else Path(file).read_bytes()
-    found = kind_of(file, kind)
+    found = schema_type_of(file, kind)
     text = decode_text(content, file)
     return {"text": text, "kind": found, "references": [_reference(*each) for each in references]}
 
 
-def _reference(name: str, place: str) -> Reference:
-    from moldau.registry.client import Reference
+def _reference(name: str, place: str) -> SchemaReference:
+    from moldau.registry.client import SchemaReference
 
     subject, colon, version = place.rpartition(":")
     if not colon or not subject or not (version.isdecimal() or version == "latest"):
         raise CliError(f"--reference {name}={place} is not NAME=SUBJECT:VERSION", code=Exit.USAGE)
-    return Reference(name, subject, -1 if version == "latest" else int(version))
+    return SchemaReference(name, subject, -1 if version == "latest" else int(version))
 
 
 @schema.command("list")
@@ -238,7 +243,7 @@ def get(
     emit_object(output, dict(found.fields), lambda: _pretty(found))
 
 
-def _pretty(found: Registered) -> list[str]:
+def _pretty(found: RegisteredSchema) -> list[str]:
     """The schema's lines, with JSON indented."""
     if found.kind != "PROTOBUF":
         try:
@@ -281,9 +286,9 @@ def check(client: RegistryClient, output: str, subject: str, version: str | None
 
     Exits with 6 if `register` would reject it.
     """
-    from moldau.registry.explaining import readable
+    from moldau.registry.explaining import plain_lines
 
-    reasons = readable(client.check(subject, version=version, **_schema_in(**given)))
+    reasons = plain_lines(client.check(subject, version=version, **_schema_in(**given)))
     item = {"compatible": not reasons, "reasons": reasons}
     emit_object(output, item, lambda: reasons or ["compatible"])
     return Exit.CHECK_FAILED if reasons else Exit.OK
@@ -305,12 +310,12 @@ def diff(client: RegistryClient, subject: str, old: str | None, new: str, file: 
       moldau schema diff orders-value 1 3
       moldau schema diff orders-value --file order.avsc
     """
-    from moldau.registry.client import Registered
+    from moldau.registry.client import RegisteredSchema
 
     if file is not None:
         before = client.version(subject, old or "latest")
         text = decode_text(Path(file).read_bytes(), file)
-        after, name = Registered(0, before.kind, text), file
+        after, name = RegisteredSchema(0, before.kind, text), file
     else:
         after = client.version(subject, new)
         before = client.version(subject, old or _before(client, subject, after.version))

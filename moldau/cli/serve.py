@@ -14,7 +14,7 @@ from moldau.cli.errors import CliError, Exit
 from moldau.cli.options import KEY_VALUE
 from moldau.cli.output import message
 from moldau.core.server.logs import json_line
-from moldau.core.server.settings import Given, Settings, load
+from moldau.core.server.settings import LoadedSettings, RawSetting, load
 
 # The defaults of --dev, which every other source overrides.
 DEVELOPMENT = {"group.initial.rebalance.delay.ms": "0"}
@@ -77,14 +77,14 @@ def serve(*, list_settings: bool, brokers: int | None, **given: Any) -> int:
     from moldau.core.server import run
 
     gc.enable()
-    settings = gather(**given)
+    settings = load_settings(**given)
     as_json = settings.values.get("moldau.log.format") == "json"
     for warning in settings.warnings:
         message(json_line("WARN", warning) if as_json else f"warning: {warning}")
-    return run.serve(settings.values) if brokers is None else run.serve_side_by_side(settings.values, brokers)
+    return run.serve(settings.values) if brokers is None else run.serve_multi_broker(settings.values, brokers)
 
 
-def gather(
+def load_settings(
     *,
     data_dir: str | None,
     listeners: tuple[str, ...],
@@ -93,23 +93,23 @@ def gather(
     dev: bool,
     container: bool = False,
     offline: bool = False,
-) -> Settings:
+) -> LoadedSettings:
     """Merge all sources of settings. Raises ConfigError."""
-    from moldau.core.server.configs import configs_from, options, remarks
+    from moldau.core.server.configs import config_warnings, options, parse_node_config
 
-    flags = {key: Given(text, f"-X {key}") for key, text in overrides}
+    flags = {key: RawSetting(text, f"-X {key}") for key, text in overrides}
     if listeners:
-        flags["listeners"] = Given(",".join(_endpoint(text) for text in listeners), "--listener")
+        flags["listeners"] = RawSetting(",".join(_endpoint(text) for text in listeners), "--listener")
     if data_dir is not None:
         # -X takes precedence, because this value may come from MOLDAU_DATA_DIR.
-        flags.setdefault("log.dirs", Given(data_dir, "--data-dir"))
+        flags.setdefault("log.dirs", RawSetting(data_dir, "--data-dir"))
     mode = dict(DEVELOPMENT) if dev else {}
     if container:
         mode |= of_container.defaults(os.environ)
         files = of_container.files(files)
     settings = load(options(), flags=flags, environment=os.environ, files=files, mode=mode, offline=offline)
     settings.values.setdefault("log.dirs", default_data_dir())
-    settings.warnings.extend(remarks(configs_from(settings.values)))
+    settings.warnings.extend(config_warnings(parse_node_config(settings.values)))
     return settings
 
 

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from datetime import UTC, datetime, timedelta, timezone
 from functools import lru_cache
 
-from moldau.connect.files.times import ISO, Times
+from moldau.connect.files.times import ISO, TimestampParser
 
 MINUTE_MS = 60_000
 
@@ -58,7 +58,7 @@ def _iso(head: bytes, _arrival_ms: int) -> int | None:
 def _iso_minute(text: bytes, rest: bytes) -> int | None:
     """20YY-MM-DD HH:MM, and what follows the seconds if that may be a zone or PM."""
     found = _ISO_TIME.match((text + rest).decode("latin-1"))
-    time_ms = None if found is None else Times(None, lambda: 0).of(**found.groupdict())
+    time_ms = None if found is None else TimestampParser(None, lambda: 0).of(**found.groupdict())
     return None if time_ms is None else time_ms // MINUTE_MS
 
 

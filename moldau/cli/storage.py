@@ -89,7 +89,14 @@ def format_directories(
     `serve` does this automatically. Use this command to choose the cluster id, an initial user or the initial
     controllers.
     """
-    from moldau.core.offline.directories import COLUMNS, FORMATTED, Quorum, describe, directories_of, format_new
+    from moldau.core.offline.directories import (
+        COLUMNS,
+        FORMATTED,
+        InitialQuorum,
+        describe,
+        directories_of,
+        format_directories,
+    )
 
     settings = settings_of(**given)
     paths = directories_of(settings)
@@ -101,8 +108,8 @@ def format_directories(
     for name, level in levels:
         if not level.isdecimal():
             raise CliError(f"--feature {name}={level}: the level is not a number", code=Exit.USAGE)
-    quorum = Quorum(standalone, initial_controllers, no_initial_controllers)
-    format_new(settings, cluster_id, users, quorum=quorum, levels={name: int(level) for name, level in levels})
+    quorum = InitialQuorum(standalone, initial_controllers, no_initial_controllers)
+    format_directories(settings, cluster_id, users, quorum=quorum, levels={name: int(level) for name, level in levels})
     emit_rows(output, COLUMNS, [describe(path) for path in paths])
 
 
@@ -118,9 +125,9 @@ def settings_of(
     *, data_dir: str | None, files: tuple[str, ...], overrides: tuple[tuple[str, str], ...]
 ) -> dict[str, str]:
     """The broker settings that `settings_options` select, merged as `serve` does."""
-    from moldau.cli.serve import gather
+    from moldau.cli.serve import load_settings
 
-    settings = gather(data_dir=data_dir, listeners=(), files=files, overrides=overrides, dev=False, offline=True)
+    settings = load_settings(data_dir=data_dir, listeners=(), files=files, overrides=overrides, dev=False, offline=True)
     for warning in settings.warnings:
         message(f"warning: {warning}")
     return settings.values

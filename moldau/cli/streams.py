@@ -45,7 +45,7 @@ def run(program: str, connection: Connection, http: str | None, once: bool) -> i
     need_engine()
     from moldau.streams.running import run as run_app
 
-    connection = connected(app, connection)
+    connection = app_connection(app, connection)
     message(f"{app.name} runs on {connection.bootstrap}; Ctrl-C stops it")
     run_app(app.plan(), app.attach, connection, http, once=once)
     return Exit.OK
@@ -70,21 +70,21 @@ def reset(program: str, connection: Connection, yes: bool) -> int:
     Its next run reads the input topics from the beginning.
     """
     app = load(program)
-    from moldau.client.admin import Cluster
+    from moldau.client.admin import Admin
     from moldau.core.base.files import OsFiles
     from moldau.streams import state_dir, topics
-    from moldau.streams.options import taken_out
+    from moldau.streams.options import split_settings
 
-    options, connection = taken_out(connected(app, connection))
+    options, connection = split_settings(app_connection(app, connection))
     confirm(f"Delete the state and committed offsets of {app.name}?", yes=yes)
-    for name in topics.reset(Cluster(connection), app.plan()):
+    for name in topics.reset(Admin(connection), app.plan()):
         message(f"deleted {name}")
     if state_dir.remove(directory := options.directory(app.name), OsFiles()):
         message(f"deleted the snapshots in {directory}")
     return Exit.OK
 
 
-def connected(app: App, chosen: Connection) -> Connection:
+def app_connection(app: App, chosen: Connection) -> Connection:
     """Merge the program's connection settings with the command line's, which take precedence."""
     from moldau.client.config import from_java
 

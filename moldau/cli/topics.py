@@ -8,16 +8,16 @@ from typing import Any
 
 import click
 
-from moldau.cli.bounds import bounds_of, warn_of_early_time
+from moldau.cli.bounds import offset_ranges_of, warn_if_not_milliseconds
 from moldau.cli.errors import CliError, Exit, kafka_error
 from moldau.cli.options import KEY_VALUE, client_overrides, connection_options, output_option
 from moldau.cli.output import confirm, emit_object, emit_rows, message, table
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.client.config import Connection
 from moldau.client.errors import NotFound
-from moldau.client.model import Config, Key, Topic
+from moldau.client.model import ConfigDescription, PartitionKey, TopicDescription
 from moldau.client.reset import parse_topics, partitions_of
-from moldau.client.start import From, Start, parse_start
+from moldau.client.start import StartKind, StartOffset, parse_start
 
 PARTITIONS = click.IntRange(1, 100_000)  # librdkafka's limit
 _TOPIC_ALREADY_EXISTS = 36
@@ -35,7 +35,7 @@ def topic() -> None:
 @output_option
 def list_topics(connection: Connection, output: str, internal: bool) -> None:
     """List the topics."""
-    rows = [_listed(item) for item in Cluster(connection).topics() if internal or not item.internal]
+    rows = [_topic_row(item) for item in Admin(connection).topics() if internal or not item.internal]
     emit_rows(output, ("name", "partitions", "replication_factor"), rows)
 
 
@@ -65,18 +65,18 @@ def create(
     **flags: bool,
 ) -> None:
     """Create topics."""
-    cluster = Cluster(connection)
+    cluster = Admin(connection)
     dry_run = flags["dry_run"]
     for name in names:
         try:
             cluster.create_topic(name, partitions or -1, replication_factor or -1, dict(configs), validate_only=dry_run)
         except Exception as error:
-            if not (flags["if_not_exists"] and _already_there(error)):
+            if not (flags["if_not_exists"] and _already_exists(error)):
                 raise
     if dry_run:
         message(f"the broker would create {', '.join(names)}")
         return
-    rows = [_listed(item) for item in cluster.new_topics(names)]
+    rows = [_topic_row(item) for item in cluster.new_topics(names)]
     emit_rows(output, ("name", "partitions", "replication_factor", "id"), rows)
 
 
@@ -88,14 +88,14 @@ def create(
 @output_option
 def describe(connection: Connection, output: str, names: tuple[str, ...], all_configs: bool) -> None:
     """Show partitions, offsets and configs."""
-    cluster = Cluster(connection)
+    cluster = Admin(connection)
     described = []
     for item in cluster.topics(names):
         configs = [config for config in cluster.topic_configs(item.name) if all_configs or config.own]
-        described.append(_described(cluster, item, configs))
+        described.append(_topic_details(cluster, item, configs))
     if output == "table":
         for page in described:
-            emit_object(output, page, partial(_pages, page))
+            emit_object(output, page, partial(_topic_lines, page))
     elif len(described) == 1:
         emit_object(output, described[0], list)
     else:
@@ -112,7 +112,7 @@ def describe(connection: Connection, output: str, names: tuple[str, ...], all_co
 @output_option
 def delete(connection: Connection, output: str, names: tuple[str, ...], **flags: bool) -> None:
     """Delete topics and all their records."""
-    cluster = Cluster(connection)
+    cluster = Admin(connection)
     there = []
     for name in names:
         try:
@@ -120,7 +120,7 @@ def delete(connection: Connection, output: str, names: tuple[str, ...], **flags:
         except NotFound:
             if not flags["if_exists"]:
                 raise
-    rows = [_listed(item) for item in there]
+    rows = [_topic_row(item) for item in there]
     if flags["dry_run"]:
         message(f"would delete {', '.join(item.name for item in there) or 'nothing'}")
     elif there:
@@ -142,7 +142,7 @@ def alter(connection: Connection, output: str, names: tuple[str, ...], **given: 
     setting, removing, dry_run = dict(given["setting"]), given["removing"], given["dry_run"]
     if not setting and not removing:
         raise CliError("give --set KEY=VALUE or --reset KEY", code=Exit.USAGE)
-    cluster = Cluster(connection)
+    cluster = Admin(connection)
     for name in names:
         cluster.alter_topic(name, setting, removing, validate_only=dry_run)
     if dry_run:
@@ -151,13 +151,13 @@ def alter(connection: Connection, output: str, names: tuple[str, ...], **given: 
     rows = [
         {"topic": name, "name": key, "value": value}
         for name in names
-        for key, value in sorted(_own_configs(cluster, name, setting, removing).items())
+        for key, value in sorted(_config_overrides(cluster, name, setting, removing).items())
     ]
     emit_rows(output, ("topic", "name", "value"), rows)
 
 
-def _own_configs(
-    cluster: Cluster, name: str, setting: dict[str, str], removing: tuple[str, ...]
+def _config_overrides(
+    cluster: Admin, name: str, setting: dict[str, str], removing: tuple[str, ...]
 ) -> dict[str, str | None]:
     """A topic's config overrides after a change, which the responding broker may not have seen yet."""
     known = {entry.name: entry.value for entry in cluster.topic_configs(name) if entry.own}
@@ -174,7 +174,7 @@ def _own_configs(
 @output_option
 def add_partitions(connection: Connection, output: str, name: str, **given: Any) -> None:
     """Add partitions to a topic. This changes which partition a key maps to."""
-    cluster = Cluster(connection)
+    cluster = Admin(connection)
     (before,) = cluster.topics([name])
     total = given["partitions"]
     if given["dry_run"]:
@@ -201,14 +201,14 @@ def add_partitions(connection: Connection, output: str, name: str, **given: Any)
 @output_option
 def trim(connection: Connection, output: str, names: tuple[str, ...], **given: Any) -> None:
     """Delete the oldest records of topics."""
-    cluster = Cluster(connection)
+    cluster = Admin(connection)
     keys = _partitions(cluster, names)
     try:
         where = parse_start(given["before"])
     except ValueError as error:
         raise CliError(f"--before: {error}", code=Exit.USAGE) from None
-    warn_of_early_time(given["before"])
-    starts, ends = bounds_of(cluster, keys)
+    warn_if_not_milliseconds(given["before"])
+    starts, ends = offset_ranges_of(cluster, keys)
     new_starts = _offsets(cluster, where, starts, ends)
     trimmed = {key: new_start for key, new_start in new_starts.items() if new_start > starts[key]}
     rows: list[dict[str, Any]] = [
@@ -238,7 +238,7 @@ def trim(connection: Connection, output: str, names: tuple[str, ...], **given: A
 @output_option
 def offsets(connection: Connection, output: str, names: tuple[str, ...], at: str | None) -> None:
     """Show the start and end offset of each partition."""
-    cluster = Cluster(connection)
+    cluster = Admin(connection)
     keys = _partitions(cluster, names)
     starts, ends = cluster.offsets(keys, latest=False), cluster.offsets(keys, latest=True)
     columns = ["topic", "partition", "start", "end"]
@@ -250,14 +250,14 @@ def offsets(connection: Connection, output: str, names: tuple[str, ...], at: str
             where = parse_start(f"@{at}")
         except ValueError as error:
             raise CliError(f"--at: {error}", code=Exit.USAGE) from None
-        warn_of_early_time(f"@{at}")
+        warn_if_not_milliseconds(f"@{at}")
         found = _offsets(cluster, where, starts, ends)
         columns.append("at")
         rows = [{**row, "at": found.get((row["topic"], row["partition"]))} for row in rows]
     emit_rows(output, columns, rows)
 
 
-def _partitions(cluster: Cluster, names: tuple[str, ...]) -> list[Key]:
+def _partitions(cluster: Admin, names: tuple[str, ...]) -> list[PartitionKey]:
     try:
         wanted = parse_topics(names)
     except ValueError as error:
@@ -269,20 +269,22 @@ def _partitions(cluster: Cluster, names: tuple[str, ...]) -> list[Key]:
         raise NotFound(str(error)) from None
 
 
-def _offsets(cluster: Cluster, where: Start, starts: dict[Key, int], ends: dict[Key, int]) -> dict[Key, int]:
+def _offsets(
+    cluster: Admin, where: StartOffset, starts: dict[PartitionKey, int], ends: dict[PartitionKey, int]
+) -> dict[PartitionKey, int]:
     """Resolve `where` to an offset in each partition: the end offset if no record is that recent."""
-    if where.kind is not From.TIME:
+    if where.kind is not StartKind.TIME:
         return {key: where.offset(start, ends[key]) for key, start in starts.items()}
     found = cluster.offsets_at(dict.fromkeys(starts, where.number))
     return {key: at if at >= 0 else ends[key] for key, at in found.items()}
 
 
-def _already_there(error: Exception) -> bool:
+def _already_exists(error: Exception) -> bool:
     known = kafka_error(error)
     return known is not None and known[0] == _TOPIC_ALREADY_EXISTS
 
 
-def _listed(item: Topic) -> dict[str, Any]:
+def _topic_row(item: TopicDescription) -> dict[str, Any]:
     return {
         "name": item.name,
         "partitions": len(item.partitions),
@@ -292,7 +294,7 @@ def _listed(item: Topic) -> dict[str, Any]:
     }
 
 
-def _described(cluster: Cluster, item: Topic, configs: list[Config]) -> dict[str, Any]:
+def _topic_details(cluster: Admin, item: TopicDescription, configs: list[ConfigDescription]) -> dict[str, Any]:
     keys = [(item.name, partition.id) for partition in item.partitions]
     starts, ends = cluster.offsets(keys, latest=False), cluster.offsets(keys, latest=True)
     partitions = [
@@ -316,7 +318,7 @@ def _described(cluster: Cluster, item: Topic, configs: list[Config]) -> dict[str
     }
 
 
-def _pages(item: dict[str, Any]) -> Iterator[str]:
+def _topic_lines(item: dict[str, Any]) -> Iterator[str]:
     yield f"Topic {item['name']}  id {item['id']}  replication factor {item['replication_factor']}"
     for name, value in item["configs"].items():
         yield f"  {name}={value}"

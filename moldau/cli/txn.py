@@ -12,7 +12,7 @@ from moldau.cli.options import client_overrides, connection_options, output_opti
 from moldau.cli.output import confirm, emit_object, emit_rows, message, table
 from moldau.client.config import Connection
 from moldau.client.reset import duration_s
-from moldau.client.transactions import end_hanging, fence, hanging, transaction, transactions
+from moldau.client.transactions import abort_hanging, fence, find_hanging, transaction, transactions
 
 ANY_DURATION = -1
 # Kafka's default transaction.max.timeout.ms: an older transaction hangs, or is about to be aborted.
@@ -67,7 +67,7 @@ def _list_hanging(connection: Connection, output: str, older_ms: int) -> None:
             "epoch": each.epoch,
             "last_written": _time(each.last_ms),
         }
-        for each in hanging(connection, older_ms)
+        for each in find_hanging(connection, older_ms)
     ]
     emit_rows(output, ("at", "producer_id", "epoch", "last_written"), rows)
 
@@ -118,13 +118,13 @@ def abort(connection: Connection, transactional_id: str | None, place: str | Non
         fence(connection, transactional_id)
         message(f"{transactional_id}: its producer is fenced")
         return
-    topic, index, offset = _place(place or "")
+    topic, index, offset = _parse_position(place or "")
     confirm(f"Abort the transaction that began at {place}?", yes=yes)
-    ended = end_hanging(connection, (topic, index), offset)
+    ended = abort_hanging(connection, (topic, index), offset)
     message(f"{place}: aborted the transaction of producer {ended.producer_id}")
 
 
-def _place(text: str) -> tuple[str, int, int]:
+def _parse_position(text: str) -> tuple[str, int, int]:
     topic, _, numbers = text.partition(":")
     index, _, offset = numbers.partition(":")
     if not (topic and index.isdecimal() and offset.isdecimal()):

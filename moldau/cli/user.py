@@ -22,13 +22,13 @@ from moldau.client import users
 from moldau.client.config import Connection
 from moldau.client.errors import NotFound
 from moldau.client.reset import duration_s
-from moldau.client.users import LONGEST, Token, User
-from moldau.core.base.text import TextLines, decode_text
-from moldau.security.scram import Mechanism
+from moldau.client.users import MAX_LIFETIME, DelegationTokenInfo, ScramUser
+from moldau.core.base.text import LineSplitter, decode_text
+from moldau.security.scram import ScramMechanism
 
 C = TypeVar("C", bound=Callable[..., Any])
 
-MECHANISMS = {each.sasl_name: each for each in Mechanism}
+MECHANISMS = {each.sasl_name: each for each in ScramMechanism}
 GENERATED_BYTES = 24
 MS_PER_S = 1000
 STDIN = "-"
@@ -85,9 +85,9 @@ def create(connection: Connection, name: str, mechanisms: tuple[str, ...], **sou
     Example:
       moldau user create alice --generate
     """
-    if _found(connection, name) is not None:
+    if _find_user(connection, name) is not None:
         raise CliError(f"{name} already exists", hint=f"moldau user password {name}")
-    wanted = [MECHANISMS[each] for each in mechanisms] or [Mechanism.SCRAM_SHA_512]
+    wanted = [MECHANISMS[each] for each in mechanisms] or [ScramMechanism.SCRAM_SHA_512]
     users.set_password(connection, name, password_from(name, **source), wanted)
     message(f"{name} created")
 
@@ -187,14 +187,14 @@ def expire(connection: Connection, token_id: str) -> None:
 # -- helpers
 
 
-def _found(connection: Connection, name: str) -> User | None:
+def _find_user(connection: Connection, name: str) -> ScramUser | None:
     try:
         return users.users(connection, [name])[0]
     except NotFound:
         return None
 
 
-def _mechanisms(there: User) -> list[Mechanism]:
+def _mechanisms(there: ScramUser) -> list[ScramMechanism]:
     return [MECHANISMS[each] for each in there.mechanisms]
 
 
@@ -226,7 +226,7 @@ def password_from(name: str, *, password_file: str | None, generate: bool) -> st
 
 def _first_line(file: BinaryIO) -> str:
     """Read only one line: the writer may keep the pipe open."""
-    lines = TextLines("standard input")
+    lines = LineSplitter("standard input")
     found: list[bytes] = []
     while not found and (content := file.readline()):
         found = lines.feed(content)
@@ -235,14 +235,14 @@ def _first_line(file: BinaryIO) -> str:
 
 def _ms(duration: str | None) -> int:
     if duration is None:
-        return LONGEST
+        return MAX_LIFETIME
     try:
         return duration_s(f"-{duration}") * MS_PER_S
     except ValueError:
         raise CliError(f"{duration!r} is not a duration like PT12H or P2D", code=Exit.USAGE) from None
 
 
-def _row(each: Token, with_secret: bool) -> dict[str, Any]:
+def _row(each: DelegationTokenInfo, with_secret: bool) -> dict[str, Any]:
     row: dict[str, Any] = {
         "token": each.id,
         "owner": each.owner,

@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 
 from moldau.cli.errors import TRACEBACK, CliError, Exit
 from moldau.core.base.errors import MoldauError
-from moldau.worker.user_code import blamed
+from moldau.worker.user_code import describe_user_error
 
 T = TypeVar("T")
 
@@ -35,7 +35,7 @@ def find_object(name: str, kind: type[T]) -> T:
     except Exception as error:  # noqa: BLE001 - the user's module may raise anything
         if os.environ.get(TRACEBACK):
             traceback.print_exception(error)
-        raise CliError(blamed(error), hint=f"{TRACEBACK}=1 shows more", code=Exit.USAGE) from None
+        raise CliError(describe_user_error(error), hint=f"{TRACEBACK}=1 shows more", code=Exit.USAGE) from None
     for part in path.split("."):
         if not hasattr(found, part):
             raise CliError(f"{module} has no {path}", code=Exit.USAGE)

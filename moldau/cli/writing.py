@@ -12,11 +12,11 @@ from typing import Any
 import msgspec
 from confluent_kafka import KafkaError, KafkaException
 
-from moldau.cli.acknowledgements import Acknowledgements
+from moldau.cli.acknowledgements import AckMonitor
 from moldau.cli.errors import CliError, Exit
-from moldau.cli.output import Troubles, message
+from moldau.cli.output import ClientErrorPrinter, message
 from moldau.client.config import Connection
-from moldau.client.diagnosis import TroubleWatch
+from moldau.client.diagnosis import FailureWatch
 from moldau.client.errors import NotFound
 
 _UNKNOWN_TOPIC = frozenset({3, 5, 100})
@@ -26,18 +26,18 @@ _CREATION_S = 5.0
 _WAIT_S = 0.1
 _RECORD = 'a record is like {"key": "k", "value": "v", "headers": [{"key": "h", "value": "x"}]}'
 # The fields that `consume` writes besides the value.
-_BESIDE_VALUE = frozenset({"topic", "partition", "offset", "timestamp", "key", "key_base64", "headers"})
+_OTHER_FIELDS = frozenset({"topic", "partition", "offset", "timestamp", "key", "key_base64", "headers"})
 _ESCAPED = "--key-separator does not interpret escapes; for a tab, use -K $'\\t'"
 _RECODE = "save the input as UTF-8, or convert it with iconv -f WINDOWS-1252 -t UTF-8"
 
-Encode = Callable[[bytes], bytes]  # serializes JSON; raises ValueError if it does not match the schema
+JsonEncoder = Callable[[bytes], bytes]  # serializes JSON; raises ValueError if it does not match the schema
 
 # key, value, headers
-Record = tuple[bytes | None, bytes | None, Any]
+ParsedRecord = tuple[bytes | None, bytes | None, Any]
 
 
 @dataclass(frozen=True, slots=True)
-class Shape:
+class ProduceOptions:
     """The options of `produce`. `form` is lines, or ndjson as `consume` writes it."""
 
     key: str | None = None
@@ -48,11 +48,11 @@ class Shape:
     acks: str = "all"
     tombstones: bool = False
     form: str = "lines"
-    encode_key: Encode | None = None
-    encode_value: Encode | None = None
+    encode_key: JsonEncoder | None = None
+    encode_value: JsonEncoder | None = None
 
 
-class NoRecord(ValueError):
+class InvalidLine(ValueError):
     """A line that cannot be parsed as a record, with an optional hint."""
 
     def __init__(self, reason: str, hint: str | None = None) -> None:
@@ -60,10 +60,10 @@ class NoRecord(ValueError):
         self.hint = hint
 
 
-class Parser:
+class InputLineParser:
     """Parses lines into records. Line numbers in errors continue across calls."""
 
-    def __init__(self, shape: Shape) -> None:
+    def __init__(self, shape: ProduceOptions) -> None:
         if shape.key_separator == "":
             raise CliError("--key-separator is empty", code=Exit.USAGE, hint="-K : splits lines at their first colon")
         self._key = shape.key.encode() if shape.key is not None else None
@@ -75,9 +75,9 @@ class Parser:
         has_schema = shape.encode_key is not None or shape.encode_value is not None
         self.takes_every_line = shape.form == "lines" and self._separator is None and not has_schema
         read = self._from_json if shape.form == "ndjson" else self._from_line
-        self._parse: Callable[[bytes], Record] = partial(self._encoded, read) if has_schema else read
+        self._parse: Callable[[bytes], ParsedRecord] = partial(self._encoded, read) if has_schema else read
 
-    def records(self, lines: Sequence[bytes], written: int = 0) -> Iterable[Record]:
+    def records(self, lines: Sequence[bytes], written: int = 0) -> Iterable[ParsedRecord]:
         """Parse all lines, skipping blank ones that are not valid records.
 
         Raises CliError for an invalid line; its message includes `written`, the number of records already sent.
@@ -88,7 +88,7 @@ class Parser:
         for number, line in enumerate(lines, self._lines + 1):
             try:
                 records.append(parse(line))
-            except NoRecord as error:
+            except InvalidLine as error:
                 if line.strip():
                     before = f"records written before it: {written}" if written else "nothing was written"
                     raise CliError(f"line {number} {error} ({before})", code=Exit.USAGE, hint=error.hint) from None
@@ -99,58 +99,58 @@ class Parser:
         """Raise CliError for an invalid line."""
         self.records(lines)
 
-    def _encoded(self, read: Callable[[bytes], Record], line: bytes) -> Record:
+    def _encoded(self, read: Callable[[bytes], ParsedRecord], line: bytes) -> ParsedRecord:
         if not line.strip():
-            raise NoRecord("is empty")
+            raise InvalidLine("is empty")
         key, value, headers = read(line)
         try:
             key = key if key is None or self._encode_key is None else self._encode_key(key)
             value = value if value is None or self._encode_value is None else self._encode_value(value)
         except ValueError as error:
-            raise NoRecord(f"does not match the schema: {error}") from None
+            raise InvalidLine(f"does not match the schema: {error}") from None
         return key, value, headers
 
-    def _from_line(self, line: bytes) -> Record:
+    def _from_line(self, line: bytes) -> ParsedRecord:
         key, value = self._key, line
         if self._separator is not None:
             key, found, value = line.partition(self._separator)
             if not found:
                 hint = _ESCAPED if self._separator.startswith(b"\\") else None  # kcat does interpret escapes
-                raise NoRecord(f"has no {self._separator.decode()!r} in it", hint)
+                raise InvalidLine(f"has no {self._separator.decode()!r} in it", hint)
         return key, value if value or not self._tombstones else None, self._headers
 
-    def _from_json(self, line: bytes) -> Record:
+    def _from_json(self, line: bytes) -> ParsedRecord:
         try:
             item = msgspec.json.decode(line)
-            if "value" not in item and "value_base64" not in item and not item.keys() <= _BESIDE_VALUE:
+            if "value" not in item and "value_base64" not in item and not item.keys() <= _OTHER_FIELDS:
                 # Another format, such as kcat's or a bare value. Sending null would delete its key if compacted.
-                raise NoRecord('has no "value" in it', f"{_RECORD}; to send each line as a value, omit -i ndjson")
+                raise InvalidLine('has no "value" in it', f"{_RECORD}; to send each line as a value, omit -i ndjson")
             headers = [_header(header) for header in item.get("headers") or ()]
             key = _content(item, "key", as_json=self._encode_key is not None)
             value = _content(item, "value", as_json=self._encode_value is not None)
             return self._key if key is None else key, value, headers + (self._headers or []) or None
-        except NoRecord:
+        except InvalidLine:
             raise
         except msgspec.DecodeError as error:
-            raise NoRecord(f"is not a record: {error}") from None
+            raise InvalidLine(f"is not a record: {error}") from None
         except UnicodeDecodeError:
-            raise NoRecord("is not UTF-8 text", _RECODE) from None
+            raise InvalidLine("is not UTF-8 text", _RECODE) from None
         except (ValueError, TypeError, AttributeError, KeyError, RecursionError):
-            raise NoRecord("is not a record", _RECORD) from None
+            raise InvalidLine("is not a record", _RECORD) from None
 
 
-class Writer:
+class CliProducer:
     """Produces records to one topic. `records` and `bytes` (of values) count what was queued."""
 
-    def __init__(self, connection: Connection, topic: str, shape: Shape) -> None:
+    def __init__(self, connection: Connection, topic: str, shape: ProduceOptions) -> None:
         self.records = 0
         self.bytes = 0
         self.check: Callable[[], None] = _nothing  # called while waiting for the cluster; may raise to stop
         self._failed: KafkaError | None = None
-        self._warnings = Troubles()
-        self._trouble = TroubleWatch(connection)
-        self._acknowledgements = Acknowledgements(self._trouble, connection.timeout_s)
-        self._parser = Parser(shape)
+        self._warnings = ClientErrorPrinter()
+        self._trouble = FailureWatch(connection)
+        self._acknowledgements = AckMonitor(self._trouble, connection.timeout_s)
+        self._parser = InputLineParser(shape)
         self._topic = topic
         self._partition = shape.partition if shape.partition is not None else _ANY_PARTITION
         self._producer = connection.producer(

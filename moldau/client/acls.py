@@ -10,8 +10,8 @@ from typing import NamedTuple
 
 from moldau.client.broker_settings import BROKER_RESOURCE, describe_configs
 from moldau.client.config import Connection
-from moldau.client.errors import checked
-from moldau.client.wire import Brokers
+from moldau.client.errors import raise_for_error
+from moldau.client.wire import BrokerPool
 from moldau.core.protocol.messages.create_acls import AclCreation, CreateAclsRequest, CreateAclsResponse
 from moldau.core.protocol.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest, DeleteAclsResponse
 from moldau.core.protocol.messages.describe_acls import DescribeAclsRequest, DescribeAclsResponse
@@ -20,7 +20,7 @@ from moldau.security.acl import AclBinding, AclFilter, Authorizer
 SUPER_USERS, ALLOW_WITHOUT_ACL = "super.users", "allow.everyone.if.no.acl.found"
 
 
-class Rules(NamedTuple):
+class AuthorizerSettings(NamedTuple):
     """The broker configs that affect authorization besides the ACLs. None: the broker does not reveal it."""
 
     super_users: frozenset[str] | None
@@ -35,9 +35,9 @@ class Rules(NamedTuple):
 
 def acls(connection: Connection, wanted: AclFilter | None = None) -> list[AclBinding]:
     """The ACLs that match a filter; all without one."""
-    with Brokers(connection) as brokers:
+    with BrokerPool(connection) as brokers:
         response = brokers.any.ask(DescribeAclsRequest(*(wanted or AclFilter())), DescribeAclsResponse)
-    checked(response.error_code, response.error_message)
+    raise_for_error(response.error_code, response.error_message)
     return sorted(
         AclBinding(
             each.resource_type,
@@ -55,31 +55,31 @@ def acls(connection: Connection, wanted: AclFilter | None = None) -> list[AclBin
 
 def create_acls(connection: Connection, wanted: Sequence[AclBinding]) -> None:
     """Create ACLs; existing ones are kept. Raises the first rejection; the others are created."""
-    with Brokers(connection) as brokers:
+    with BrokerPool(connection) as brokers:
         response = brokers.any.ask(CreateAclsRequest([AclCreation(*each) for each in wanted]), CreateAclsResponse)
     for result in response.results:
-        checked(result.error_code, result.error_message)
+        raise_for_error(result.error_code, result.error_message)
 
 
 def delete_acls(connection: Connection, filters: Sequence[AclFilter]) -> int:
     """Delete the matching ACLs and return their number."""
-    with Brokers(connection) as brokers:
+    with BrokerPool(connection) as brokers:
         response = brokers.any.ask(DeleteAclsRequest([DeleteAclsFilter(*each) for each in filters]), DeleteAclsResponse)
     for result in response.filter_results:
-        checked(result.error_code, result.error_message)
+        raise_for_error(result.error_code, result.error_message)
         for acl in result.matching_acls:
-            checked(acl.error_code, acl.error_message)
+            raise_for_error(acl.error_code, acl.error_message)
     return sum(len(result.matching_acls) for result in response.filter_results)
 
 
-def rules(connection: Connection) -> Rules:
+def authorizer_settings(connection: Connection) -> AuthorizerSettings:
     """Read them from one broker. A user who may not read its configs gets None values, not an error."""
-    with Brokers(connection) as brokers:
+    with BrokerPool(connection) as brokers:
         node = min(brokers.nodes())
         results = describe_configs(brokers.node(node), BROKER_RESOURCE, [str(node)], [SUPER_USERS, ALLOW_WITHOUT_ACL])
     values = {row.name: row.value for result in results for row in result.configs if not row.is_sensitive}
     open_to_all = None if values.get(ALLOW_WITHOUT_ACL) is None else values[ALLOW_WITHOUT_ACL] == "true"
     if SUPER_USERS not in values:
-        return Rules(None, open_to_all)
+        return AuthorizerSettings(None, open_to_all)
     users = frozenset(each.strip() for each in (values[SUPER_USERS] or "").split(";") if each.strip())
-    return Rules(users, bool(open_to_all))
+    return AuthorizerSettings(users, bool(open_to_all))

@@ -27,12 +27,20 @@ from confluent_kafka.admin import (
 )
 
 from moldau.client.config import Connection
-from moldau.client.denials import CLUSTER, GROUP, TOPIC, naming
-from moldau.client.diagnosis import TroubleWatch
+from moldau.client.denials import CLUSTER, GROUP, TOPIC, explain_authorization
+from moldau.client.diagnosis import FailureWatch
 from moldau.client.errors import NotFound
-from moldau.client.model import Broker, Config, GroupState, Key, Member, Partition, Topic
+from moldau.client.model import (
+    BrokerNode,
+    ConfigDescription,
+    GroupDescription,
+    MemberDescription,
+    PartitionInfo,
+    PartitionKey,
+    TopicDescription,
+)
 from moldau.client.replication_factor import BROKER_DEFAULT, FACTOR_REJECTED, PREFERRED, factors_to_try
-from moldau.client.wire import Brokers
+from moldau.client.wire import BrokerPool
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest, CreateTopicsResponse
 
@@ -60,25 +68,25 @@ class ClusterDescription:
 
     id: str
     controller: int
-    brokers: tuple[Broker, ...]
+    brokers: tuple[BrokerNode, ...]
 
 
-class Cluster:
+class Admin:
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
         self._timeout_s = connection.timeout_s
-        self._watch = TroubleWatch(connection)
+        self._watch = FailureWatch(connection)
         self._admin = connection.admin({"error_cb": self._watch})
 
     def id(self) -> str:
         return str(self._admin.list_topics(timeout=self._timeout_s).cluster_id or "")
 
-    def topics(self, names: Sequence[str] | None = None) -> list[Topic]:
+    def topics(self, names: Sequence[str] | None = None) -> list[TopicDescription]:
         """The named topics, or all of them sorted by name. Raises NotFound for the first one that is missing."""
         wanted = sorted(self._admin.list_topics(timeout=self._timeout_s).topics) if names is None else list(names)
         if not wanted:
             return []
-        found: list[Topic] = []
+        found: list[TopicDescription] = []
         futures = self._admin.describe_topics(TopicCollection(wanted), request_timeout=self._timeout_s)
         for name, future in futures.items():
             try:
@@ -88,7 +96,7 @@ class Cluster:
                     raise  # else it was deleted after it was listed
         return found
 
-    def new_topics(self, names: Sequence[str]) -> list[Topic]:
+    def new_topics(self, names: Sequence[str]) -> list[TopicDescription]:
         """Wait for topics that were just created: brokers learn of them after the controller has responded."""
         deadline = time.monotonic() + self._timeout_s
         while True:
@@ -136,7 +144,7 @@ class Cluster:
             return BROKER_DEFAULT
         request = CreateTopicsRequest([CreatableTopic(name, 1, BROKER_DEFAULT)], int(self._timeout_s * 1000), True)
         try:
-            with Brokers(self._connection) as brokers:
+            with BrokerPool(self._connection) as brokers:
                 return brokers.any.ask(request, CreateTopicsResponse).topics[0].replication_factor
         except MoldauError:  # such as a login that only librdkafka supports; creating the topic reports real failures
             return BROKER_DEFAULT
@@ -145,12 +153,12 @@ class Cluster:
         with _changing("delete", name):
             self._with_retries(lambda: self._admin.delete_topics([name], **self._limits())[name])
 
-    def topic_configs(self, name: str) -> list[Config]:
-        with naming("describe-configs", TOPIC, name):
+    def topic_configs(self, name: str) -> list[ConfigDescription]:
+        with explain_authorization("describe-configs", TOPIC, name):
             return self._configs(ConfigResource(ResourceType.TOPIC, name))
 
-    def broker_configs(self, node_id: int) -> list[Config]:
-        with naming("describe-configs", CLUSTER):
+    def broker_configs(self, node_id: int) -> list[ConfigDescription]:
+        with explain_authorization("describe-configs", CLUSTER):
             return self._configs(ConfigResource(ResourceType.BROKER, str(node_id)))
 
     def alter_topic(
@@ -177,7 +185,7 @@ class Cluster:
                 lambda: self._admin.create_partitions([new], validate_only=validate_only, **self._limits())[name]
             )
 
-    def delete_records(self, before: Mapping[Key, int]) -> dict[Key, int]:
+    def delete_records(self, before: Mapping[PartitionKey, int]) -> dict[PartitionKey, int]:
         """Delete the records before an offset (-1: all). Returns the new log start offsets."""
         asked = [TopicPartition(topic, partition, offset) for (topic, partition), offset in before.items()]
         if not asked:
@@ -188,17 +196,19 @@ class Cluster:
     def description(self) -> ClusterDescription:
         answer = self._with_retries(lambda: self._admin.describe_cluster(request_timeout=self._timeout_s))
         nodes = tuple(
-            sorted((Broker(node.id, node.host, node.port, node.rack) for node in answer.nodes), key=attrgetter("id"))
+            sorted(
+                (BrokerNode(node.id, node.host, node.port, node.rack) for node in answer.nodes), key=attrgetter("id")
+            )
         )
         return ClusterDescription(answer.cluster_id, answer.controller.id if answer.controller else -1, nodes)
 
-    def offsets(self, partitions: Iterable[Key], *, latest: bool) -> dict[Key, int]:
+    def offsets(self, partitions: Iterable[PartitionKey], *, latest: bool) -> dict[PartitionKey, int]:
         """The log start offset or the end offset of each partition. Leaderless partitions are omitted."""
         spec: OffsetSpec = _LATEST if latest else _EARLIEST
         wanted = {TopicPartition(topic, partition): spec for topic, partition in partitions}
         if not wanted:
             return {}
-        found: dict[Key, int] = {}
+        found: dict[PartitionKey, int] = {}
         for key, future in self._admin.list_offsets(wanted, request_timeout=self._timeout_s).items():
             try:
                 found[key.topic, key.partition] = self._result(future).offset
@@ -207,20 +217,21 @@ class Cluster:
                     raise
         return found
 
-    def groups(self) -> list[GroupState]:
+    def groups(self) -> list[GroupDescription]:
         """Every group, sorted by name, without members. Raises the first error of any broker."""
         listing = self._with_retries(lambda: self._admin.list_consumer_groups(request_timeout=self._timeout_s))
         if listing.errors:
             raise KafkaException(listing.errors[0])
         found = [
-            GroupState(group.group_id, _lower_name(group.state), _lower_name(group.type)) for group in listing.valid
+            GroupDescription(group.group_id, _lower_name(group.state), _lower_name(group.type))
+            for group in listing.valid
         ]
         return sorted(found, key=lambda group: group.name)
 
-    def group(self, name: str) -> GroupState:
+    def group(self, name: str) -> GroupDescription:
         """Raises NotFound. Older brokers report an unknown group as dead."""
         try:
-            with naming("describe", GROUP, name):
+            with explain_authorization("describe", GROUP, name):
                 answer = self._with_retries(
                     lambda: self._admin.describe_consumer_groups([name], request_timeout=self._timeout_s)[name]
                 )
@@ -233,16 +244,16 @@ class Cluster:
             raise NotFound(f"group {name} does not exist")
         return group
 
-    def committed(self, group: str) -> dict[Key, int]:
+    def committed(self, group: str) -> dict[PartitionKey, int]:
         """Every offset the group has committed."""
         asked = ConsumerGroupTopicPartitions(group)
-        with naming("describe", GROUP, group):
+        with explain_authorization("describe", GROUP, group):
             answer = self._with_retries(
                 lambda: self._admin.list_consumer_group_offsets([asked], request_timeout=self._timeout_s)[group]
             )
         return {(item.topic, item.partition): item.offset for item in answer.topic_partitions if item.offset >= 0}
 
-    def offsets_at(self, times: Mapping[Key, int]) -> dict[Key, int]:
+    def offsets_at(self, times: Mapping[PartitionKey, int]) -> dict[PartitionKey, int]:
         """The first offset at or after a timestamp (ms) in each partition; -1 if no record is that new."""
         wanted = {TopicPartition(*key): OffsetSpec.for_timestamp(ms) for key, ms in times.items()}
         if not wanted:
@@ -250,7 +261,7 @@ class Cluster:
         answers = self._admin.list_offsets(wanted, request_timeout=self._timeout_s)
         return {(key.topic, key.partition): self._result(future).offset for key, future in answers.items()}
 
-    def commit(self, group: str, offsets: Mapping[Key, int]) -> None:
+    def commit(self, group: str, offsets: Mapping[PartitionKey, int]) -> None:
         """Set committed offsets of a group without members. Raises the first error of a partition."""
         wanted = [TopicPartition(topic, partition, offset) for (topic, partition), offset in offsets.items()]
         asked = [ConsumerGroupTopicPartitions(group, wanted)]
@@ -260,30 +271,33 @@ class Cluster:
                 if part.error is not None:
                     raise KafkaException(part.error)
 
-        with naming("read", GROUP, group):
+        with explain_authorization("read", GROUP, group):
             self._with_retries(
                 lambda: self._admin.alter_consumer_group_offsets(asked, request_timeout=self._timeout_s)[group], check
             )
 
     def delete_group(self, name: str) -> None:
         """Delete a group that has no members, and its offsets."""
-        with naming("delete", GROUP, name):
+        with explain_authorization("delete", GROUP, name):
             self._with_retries(
                 lambda: self._admin.delete_consumer_groups([name], request_timeout=self._timeout_s)[name]
             )
 
-    def _configs(self, resource: ConfigResource) -> list[Config]:
+    def _configs(self, resource: ConfigResource) -> list[ConfigDescription]:
         entries = self._with_retries(
             lambda: self._admin.describe_configs([resource], request_timeout=self._timeout_s)[resource]
         )
-        return [Config(key, entry.value, ConfigSource(entry.source).name) for key, entry in sorted(entries.items())]
+        return [
+            ConfigDescription(key, entry.value, ConfigSource(entry.source).name)
+            for key, entry in sorted(entries.items())
+        ]
 
     def _limits(self) -> dict[str, float]:
         return {"request_timeout": self._timeout_s, "operation_timeout": self._timeout_s}
 
     def _topic_result(self, name: str, future: Future[Any]) -> Any:
         try:
-            with naming("describe", TOPIC, name):
+            with explain_authorization("describe", TOPIC, name):
                 return self._result(future)
         except KafkaException as error:
             if error.args[0].code() in _UNKNOWN_TOPIC:
@@ -322,7 +336,7 @@ def _changing(operation: str, topic: str, *texts: str) -> Iterator[None]:
     if any("\0" in text for text in (topic, *texts)):
         raise KafkaError(ErrorCode.INVALID_REQUEST, "topic names and configs must not contain NUL characters")
     try:
-        with naming(operation, TOPIC, topic):
+        with explain_authorization(operation, TOPIC, topic):
             yield
     except UnicodeError:
         raise
@@ -330,9 +344,9 @@ def _changing(operation: str, topic: str, *texts: str) -> Iterator[None]:
         raise KafkaError(ErrorCode.INVALID_REQUEST, str(error)) from None
 
 
-def _topic(answer: Any) -> Topic:
+def _topic(answer: Any) -> TopicDescription:
     partitions = tuple(
-        Partition(
+        PartitionInfo(
             id=part.id,
             leader=part.leader.id if part.leader is not None else -1,
             replicas=tuple(node.id for node in part.replicas),
@@ -342,12 +356,12 @@ def _topic(answer: Any) -> Topic:
     )
     # librdkafka prints ids in plain base64, Kafka in URL-safe base64.
     topic_id = str(answer.topic_id).translate(_URL_SAFE)
-    return Topic(answer.name, topic_id, answer.is_internal, partitions)
+    return TopicDescription(answer.name, topic_id, answer.is_internal, partitions)
 
 
-def _group(answer: Any) -> GroupState:
+def _group(answer: Any) -> GroupDescription:
     members = tuple(
-        Member(
+        MemberDescription(
             id=member.member_id,
             client_id=member.client_id,
             host=member.host,
@@ -356,7 +370,7 @@ def _group(answer: Any) -> GroupState:
         )
         for member in answer.members
     )
-    return GroupState(
+    return GroupDescription(
         name=answer.group_id,
         state=_lower_name(answer.state),
         kind=_lower_name(answer.type),

@@ -12,8 +12,8 @@ from contextlib import suppress
 from typing import Any, Self, TypeVar, cast
 
 from moldau.client.errors import LoginFailed, Unreachable
-from moldau.client.login import dialogue, mechanism_of, tls_context
-from moldau.client.protocol_state import SIZE, Awaited, Exchange, ProtocolState, authenticate, frame_size
+from moldau.client.login import mechanism_of, sasl_dialogue, tls_context
+from moldau.client.protocol_state import SIZE, ClientProtocol, Exchange, PendingResponse, authenticate, frame_size
 from moldau.core.base.errors import CorruptData
 
 R = TypeVar("R")
@@ -22,13 +22,13 @@ COALESCED_MAX = 8  # requests in one write: the broker handles them while the ne
 
 
 # A request, its response class, future and deadline. A plain tuple, because one is built for every append.
-_InFlight = tuple[Awaited, type[Any], asyncio.Future[Any], float]
+_InFlight = tuple[PendingResponse, type[Any], asyncio.Future[Any], float]
 
 
-class AsyncLink(asyncio.Protocol):
+class AsyncBrokerConnection(asyncio.Protocol):
     """Created by `open`. Once `closed`, it stays closed."""
 
-    def __init__(self, state: ProtocolState, timeout_s: float) -> None:
+    def __init__(self, state: ClientProtocol, timeout_s: float) -> None:
         self.closed = False
         self._state = state
         self._timeout_s = timeout_s
@@ -43,7 +43,7 @@ class AsyncLink(asyncio.Protocol):
     @classmethod
     async def open(cls, address: tuple[str, int], settings: Mapping[str, str], timeout_s: float) -> Self:
         """Connect and log in. `settings` are librdkafka's. Raises Unreachable, LoginFailed, KafkaError."""
-        state = ProtocolState(address, settings.get("client.id", "moldau"))
+        state = ClientProtocol(address, settings.get("client.id", "moldau"))
         protocol = settings.get("security.protocol", "plaintext").lower()
         context = tls_context(settings) if protocol.endswith("ssl") else None
         link = cls(state, timeout_s)
@@ -52,7 +52,9 @@ class AsyncLink(asyncio.Protocol):
                 await link._loop.create_connection(lambda: link, *address, ssl=context)
                 if protocol.startswith("sasl"):
                     # In a thread: an access token may have to be requested first.
-                    await link._run(authenticate(mechanism_of(settings), await asyncio.to_thread(dialogue, settings)))
+                    await link._run(
+                        authenticate(mechanism_of(settings), await asyncio.to_thread(sasl_dialogue, settings))
+                    )
                 await link._run(state.negotiate())
         except ssl.SSLError as error:
             link.close()

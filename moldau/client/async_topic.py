@@ -11,8 +11,8 @@ import contextlib
 from collections import Counter
 from typing import Any, NamedTuple, TypeVar
 
-from moldau.client.async_link import AsyncLink
-from moldau.client.committed import visible
+from moldau.client.async_link import AsyncBrokerConnection
+from moldau.client.committed import committed_batches
 from moldau.client.config import Connection, split_address
 from moldau.client.errors import NotFound, Unreachable
 from moldau.client.model import EARLIEST, LATEST, Address
@@ -42,11 +42,11 @@ NEXT_BROKER_S = 0.25  # how long a broker may be silent before the next one is a
 R = TypeVar("R")
 
 
-class MadeAgain(MoldauError):
+class TopicIdChanged(MoldauError):
     """The topic was deleted and recreated."""
 
 
-class Fetched(NamedTuple):
+class FetchedBatches(NamedTuple):
     """The data batches of one response. The first may start before the requested offset."""
 
     batches: list[RecordBatch]
@@ -55,7 +55,7 @@ class Fetched(NamedTuple):
     start_offset: int  # of the log
 
 
-class Leader(NamedTuple):
+class LeaderAndEpoch(NamedTuple):
     address: Address
     epoch: int
 
@@ -66,12 +66,12 @@ class AsyncTopic:
     def __init__(self, connection: Connection, name: str) -> None:
         self.name = name
         self.id = bytes(16)
-        self.leaders: list[Leader | None] = []
+        self.leaders: list[LeaderAndEpoch | None] = []
         self.brokers: list[Address] = []
         self._connection = connection
         # By address. Long polls get one connection per partition, because responses arrive in request order.
-        self._links: dict[tuple[Address, int], AsyncLink] = {}
-        self._connecting: dict[tuple[Address, int], asyncio.Task[AsyncLink]] = {}
+        self._links: dict[tuple[Address, int], AsyncBrokerConnection] = {}
+        self._connecting: dict[tuple[Address, int], asyncio.Task[AsyncBrokerConnection]] = {}
         self._in_flight: Counter[tuple[int, Address]] = Counter()  # by partition and presumed leader
         self._watcher: asyncio.Task[None] | None = None
         self._responsive: Address | None = None  # the broker that responded last
@@ -90,7 +90,9 @@ class AsyncTopic:
         if topic.error_code not in (ErrorCode.NONE, ErrorCode.LEADER_NOT_AVAILABLE):
             raise KafkaError(code := ErrorCode(topic.error_code), f"topic {self.name}: {code.name}")
         if topic.topic_id != self.id and any(self.id):
-            raise MadeAgain(f"The topic {self.name} was deleted and recreated: its offsets now refer to other records")
+            raise TopicIdChanged(
+                f"The topic {self.name} was deleted and recreated: its offsets now refer to other records"
+            )
         self.id = topic.topic_id
         self.brokers = list(nodes.values())
         known, self.leaders = dict(enumerate(self.leaders)), [None] * len(topic.partitions)
@@ -99,7 +101,7 @@ class AsyncTopic:
             if leader is not None and 0 <= part.leader_epoch < leader.epoch:  # this broker's metadata is stale
                 self.leaders[part.partition_index] = leader
             elif part.leader_id in nodes:
-                self.leaders[part.partition_index] = Leader(nodes[part.leader_id], part.leader_epoch)
+                self.leaders[part.partition_index] = LeaderAndEpoch(nodes[part.leader_id], part.leader_epoch)
 
     async def ask_controller(self, request: Any, response: type[R]) -> R:
         """Send a request to the controller that Metadata names. Raises Unreachable, LoginFailed, KafkaError."""
@@ -144,7 +146,7 @@ class AsyncTopic:
     async def _ask(self, address: Address, request: Any, response: type[R]) -> R:
         return await (await self._link(address)).ask(request, response)
 
-    async def _link(self, address: Address, waiting: int = -1) -> AsyncLink:
+    async def _link(self, address: Address, waiting: int = -1) -> AsyncBrokerConnection:
         key = address, waiting
         link = self._links.get(key)
         if link is not None and not link.closed:
@@ -158,11 +160,13 @@ class AsyncTopic:
             raise Unreachable(f"the connection to {address[0]}:{address[1]} was closed")
         return task.result()
 
-    async def _connect(self, key: tuple[Address, int]) -> AsyncLink:
-        link = self._links[key] = await AsyncLink.open(key[0], self._connection.settings, self._connection.timeout_s)
+    async def _connect(self, key: tuple[Address, int]) -> AsyncBrokerConnection:
+        link = self._links[key] = await AsyncBrokerConnection.open(
+            key[0], self._connection.settings, self._connection.timeout_s
+        )
         return link
 
-    async def _leader(self, partition: int) -> Leader:
+    async def _leader(self, partition: int) -> LeaderAndEpoch:
         leader = self.leaders[partition]
         if leader is None:
             await self.open()
@@ -172,7 +176,7 @@ class AsyncTopic:
         return leader
 
     async def _ask_leader(
-        self, partition: int, leader: Leader, request: Any, response: type[R], wait_s: float = 0
+        self, partition: int, leader: LeaderAndEpoch, request: Any, response: type[R], wait_s: float = 0
     ) -> R:
         """Raises Unreachable as soon as another broker leads the partition."""
         key = partition, leader.address
@@ -229,7 +233,7 @@ class AsyncTopic:
             raise KafkaError(ErrorCode(part.error_code), part.error_message)
         return part.base_offset
 
-    async def fetch(self, partition: int, offset: int, max_wait_ms: int = 0) -> Fetched:
+    async def fetch(self, partition: int, offset: int, max_wait_ms: int = 0) -> FetchedBatches:
         """Committed batches from `offset` on; waits for some up to `max_wait_ms`. Raises Unreachable, KafkaError.
 
         One call at a time may wait for a partition.
@@ -250,8 +254,8 @@ class AsyncTopic:
         data = answer.responses[0].partitions[0]
         batches = [batch for batch in read_batches(data.records or b"", cut_tail=True) if batch.next_offset > offset]
         next_offset = batches[-1].next_offset if batches else offset
-        seen = list(visible(batches, data.aborted_transactions or []))
-        return Fetched(seen, next_offset, data.high_watermark, data.log_start_offset)
+        seen = list(committed_batches(batches, data.aborted_transactions or []))
+        return FetchedBatches(seen, next_offset, data.high_watermark, data.log_start_offset)
 
     async def end(self, partition: int) -> int:
         """The last stable offset. Raises Unreachable, KafkaError."""

@@ -12,11 +12,11 @@ from dataclasses import dataclass
 from heapq import heappop, heappush
 from itertools import count
 
-from moldau.client.model import Key
+from moldau.client.model import PartitionKey
 
 
 @dataclass(frozen=True, slots=True)
-class Move:
+class PartitionMove:
     """A partition's current and target replicas, preferred leader first."""
 
     topic: str
@@ -30,30 +30,30 @@ class Move:
         return len(set(self.after) - set(self.before))
 
 
-class CannotPlace(ValueError):
+class PlacementImpossible(ValueError):
     """The replicas cannot be placed; the message says why."""
 
 
 def plan(
-    partitions: Mapping[Key, Sequence[int]],
+    partitions: Mapping[PartitionKey, Sequence[int]],
     racks: Mapping[int, str],
     *,
     factor: int | None = None,
     confined: Mapping[str, Collection[int]] | None = None,
     besides: Iterable[Sequence[int]] = (),
-) -> list[Move]:
+) -> list[PartitionMove]:
     """The moves to make. `racks`: the target brokers and their racks. Raises CannotPlace.
 
     `factor`: a new replication factor. `confined`: topics that only some brokers can host. `besides`: the replicas of
     partitions that do not move but count as load.
     """
-    return _Plan(partitions, racks, confined or {}, besides).build(factor)
+    return _Planner(partitions, racks, confined or {}, besides).build(factor)
 
 
-class _Plan:
+class _Planner:
     def __init__(
         self,
-        partitions: Mapping[Key, Sequence[int]],
+        partitions: Mapping[PartitionKey, Sequence[int]],
         racks: Mapping[int, str],
         confined: Mapping[str, Collection[int]],
         besides: Iterable[Sequence[int]],
@@ -61,14 +61,14 @@ class _Plan:
         self._before = {key: tuple(replicas) for key, replicas in partitions.items()}
         self._racks = racks
         self._confined = confined
-        self._after: dict[Key, list[int]] = {}
+        self._after: dict[PartitionKey, list[int]] = {}
         self._load = Counter(dict.fromkeys(racks, 0))
         self._leads = Counter(dict.fromkeys(racks, 0))
         for replicas in besides:
             self._load.update(replica for replica in replicas if replica in racks)
             self._leads.update(replicas[:1])
 
-    def build(self, factor: int | None) -> list[Move]:
+    def build(self, factor: int | None) -> list[PartitionMove]:
         for key, before in self._before.items():
             kept = [replica for replica in before if replica in self._allowed(key)][: factor or len(before)]
             self._after[key] = kept
@@ -80,16 +80,16 @@ class _Plan:
         self._level()
         self._spread_leaders()
         return [
-            Move(*key, self._before[key], tuple(after))
+            PartitionMove(*key, self._before[key], tuple(after))
             for key, after in sorted(self._after.items())
             if tuple(after) != self._before[key]
         ]
 
-    def _allowed(self, key: Key) -> list[int]:
+    def _allowed(self, key: PartitionKey) -> list[int]:
         only = self._confined.get(key[0])
         return [broker for broker in self._racks if only is None or broker in only]
 
-    def _fill(self, key: Key, factor: int) -> None:
+    def _fill(self, key: PartitionKey, factor: int) -> None:
         """Add missing replicas: prefer unused racks, then the least loaded broker."""
         replicas = self._after[key]
         while len(replicas) < factor:
@@ -97,13 +97,15 @@ class _Plan:
             if not free:
                 able = ", ".join(map(str, self._allowed(key))) or "none"
                 why = " (only these support its configs)" if key[0] in self._confined else ""
-                raise CannotPlace(f"{key[0]}-{key[1]} needs {factor} brokers, but only these can host it: {able}{why}")
+                raise PlacementImpossible(
+                    f"{key[0]}-{key[1]} needs {factor} brokers, but only these can host it: {able}{why}"
+                )
             there = Counter(self._racks[replica] for replica in replicas)
             chosen = min(free, key=lambda broker: (there[self._racks[broker]], self._load[broker], broker))
             replicas.append(chosen)
             self._load[chosen] += 1
 
-    def _spread_over_racks(self, key: Key) -> None:
+    def _spread_over_racks(self, key: PartitionKey) -> None:
         """Where two replicas share a rack and another rack has none, one moves there."""
         replicas = self._after[key]
         while True:
@@ -120,7 +122,7 @@ class _Plan:
 
     def _level(self) -> None:
         """Move replicas from the most to the least loaded broker while that narrows the gap."""
-        shares = _Shares(self._racks, self._after, self._can_move)
+        shares = _MoveCandidates(self._racks, self._after, self._can_move)
         moved = True
         while moved:
             moved = False
@@ -140,7 +142,7 @@ class _Plan:
                 if moved:
                     break
 
-    def _can_move(self, key: Key, giver: int, taker: int) -> bool:
+    def _can_move(self, key: PartitionKey, giver: int, taker: int) -> bool:
         """Whether a replica can move without reducing its partition's number of racks."""
         replicas = self._after[key]
         only = self._confined.get(key[0])
@@ -166,7 +168,7 @@ class _Plan:
                     better = True
 
 
-class _Shares:
+class _MoveCandidates:
     """The replicas of each broker, and which of them can move to another broker.
 
     That changes only with a partition's replicas, so a rejected candidate is not examined again until then. There can
@@ -174,19 +176,24 @@ class _Shares:
     """
 
     def __init__(
-        self, brokers: Iterable[int], replicas: Mapping[Key, Sequence[int]], may_go: Callable[[Key, int, int], bool]
+        self,
+        brokers: Iterable[int],
+        replicas: Mapping[PartitionKey, Sequence[int]],
+        may_go: Callable[[PartitionKey, int, int], bool],
     ) -> None:
         self._replicas = replicas
         self._can_move = may_go
         self._arrivals = count()
-        self._keys: dict[int, dict[Key, int]] = {broker: {} for broker in brokers}  # with their order of arrival
+        self._keys: dict[int, dict[PartitionKey, int]] = {
+            broker: {} for broker in brokers
+        }  # with their order of arrival
         for key, those in replicas.items():
             for broker in those:
                 self._keys[broker][key] = next(self._arrivals)
         # By giver and taker: a heap of candidates.
-        self._left: dict[int, dict[int, list[tuple[int, Key]]]] = {broker: {} for broker in self._keys}
+        self._left: dict[int, dict[int, list[tuple[int, PartitionKey]]]] = {broker: {} for broker in self._keys}
 
-    def first(self, giver: int, taker: int) -> Key | None:
+    def first(self, giver: int, taker: int) -> PartitionKey | None:
         """The oldest replica of `giver` that can move to `taker`."""
         keys = self._keys[giver]
         left = self._left[giver].get(taker)
@@ -199,7 +206,7 @@ class _Shares:
             heappop(left)
         return None
 
-    def moved(self, key: Key, giver: int, taker: int) -> None:
+    def moved(self, key: PartitionKey, giver: int, taker: int) -> None:
         """Record a move, after `replicas` has been updated."""
         del self._keys[giver][key]
         self._keys[taker][key] = next(self._arrivals)
@@ -208,6 +215,6 @@ class _Shares:
                 heappush(left, (self._keys[broker][key], key))
 
 
-def copied_bytes(moves: Iterable[Move], sizes: Mapping[Key, int]) -> int:
+def copied_bytes(moves: Iterable[PartitionMove], sizes: Mapping[PartitionKey, int]) -> int:
     """How much has to be copied between brokers."""
     return sum(move.copies * sizes.get((move.topic, move.partition), 0) for move in moves)

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from moldau.client.errors import NotFound, checked
-from moldau.client.link import BrokerLink
-from moldau.client.model import Config
-from moldau.client.wire import Brokers
+from moldau.client.errors import NotFound, raise_for_error
+from moldau.client.link import BrokerConnection
+from moldau.client.model import ConfigDescription
+from moldau.client.wire import BrokerPool
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.describe_configs import (
     DescribeConfigsRequest,
@@ -38,7 +38,7 @@ _SOURCES = {
 
 
 def describe_configs(
-    link: BrokerLink,
+    link: BrokerConnection,
     resource_type: int,
     names: Iterable[str],
     keys: Iterable[str] | None = None,
@@ -58,7 +58,7 @@ def describe_configs(
     return link.ask(request, DescribeConfigsResponse).results
 
 
-def topic_settings(brokers: Brokers, name: str) -> list[Config]:
+def describe_topic_configs(brokers: BrokerPool, name: str) -> list[ConfigDescription]:
     """Every config of a topic, sorted by name. Raises NotFound."""
     (result,) = describe_configs(brokers.any, TOPIC_RESOURCE, [name], details=True)
     if result.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
@@ -66,7 +66,9 @@ def topic_settings(brokers: Brokers, name: str) -> list[Config]:
     return _configs(result)
 
 
-def broker_settings(brokers: Brokers, node_id: int | None, names: Iterable[str] | None = None) -> list[Config]:
+def describe_broker_configs(
+    brokers: BrokerPool, node_id: int | None, names: Iterable[str] | None = None
+) -> list[ConfigDescription]:
     """The configs of one broker, or with None the cluster-wide defaults, sorted by name: all, or only `names`."""
     link, resource = _broker_resource(brokers, node_id)
     (result,) = describe_configs(link, BROKER_RESOURCE, [resource], names, details=True)
@@ -74,7 +76,7 @@ def broker_settings(brokers: Brokers, node_id: int | None, names: Iterable[str] 
 
 
 def alter_configs(
-    link: BrokerLink,
+    link: BrokerConnection,
     resource_type: int,
     name: str,
     setting: Mapping[str, str],
@@ -87,11 +89,11 @@ def alter_configs(
     changes += [AlterableConfig(key, _DELETE, None) for key in removing]
     request = IncrementalAlterConfigsRequest([AlterConfigsResource(resource_type, name, changes)], validate_only)
     (result,) = link.ask(request, IncrementalAlterConfigsResponse).responses
-    checked(result.error_code, result.error_message)
+    raise_for_error(result.error_code, result.error_message)
 
 
-def alter_broker_settings(
-    brokers: Brokers,
+def alter_broker_configs(
+    brokers: BrokerPool,
     node_id: int | None,
     setting: Mapping[str, str],
     removing: Iterable[str] = (),
@@ -103,13 +105,13 @@ def alter_broker_settings(
     alter_configs(link, BROKER_RESOURCE, resource, setting, removing, validate_only=validate_only)
 
 
-def _broker_resource(brokers: Brokers, node_id: int | None) -> tuple[BrokerLink, str]:
+def _broker_resource(brokers: BrokerPool, node_id: int | None) -> tuple[BrokerConnection, str]:
     """Only a broker itself handles requests for its configs."""
     return (brokers.any, "") if node_id is None else (brokers.node(node_id), str(node_id))
 
 
-def _configs(result: DescribeConfigsResult) -> list[Config]:
-    checked(result.error_code, result.error_message)
+def _configs(result: DescribeConfigsResult) -> list[ConfigDescription]:
+    raise_for_error(result.error_code, result.error_message)
     found = []
     for each in sorted(result.configs, key=lambda config: config.name):
         inherited = (one for one in each.synonyms if one.source != TOPIC_SOURCE)
@@ -119,6 +121,8 @@ def _configs(result: DescribeConfigsResult) -> list[Config]:
             default = each.value
         source = _SOURCES.get(each.config_source, "")
         found.append(
-            Config(each.name, each.value, source, default, each.read_only, each.is_sensitive, each.documentation or "")
+            ConfigDescription(
+                each.name, each.value, source, default, each.read_only, each.is_sensitive, each.documentation or ""
+            )
         )
     return found

@@ -14,16 +14,16 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, TypeVar
 
 from moldau.client.config import Connection
-from moldau.client.errors import checked
-from moldau.client.leaders import Leaders
+from moldau.client.errors import raise_for_error
+from moldau.client.leaders import LeaderCache
 from moldau.client.login import CONNECTION_SETTINGS, can_log_in
-from moldau.client.model import Address, Key
-from moldau.client.protocol_state import Awaited
-from moldau.client.same_key import MOST, SameKey
+from moldau.client.model import Address, PartitionKey
+from moldau.client.protocol_state import PendingResponse
+from moldau.client.same_key import RECORDS_MAX, SameKeyEncoder
 from moldau.client.transactions import coordinator
-from moldau.client.wire import Brokers
+from moldau.client.wire import BrokerPool
 from moldau.core.base.errors import ErrorCode, KafkaError
-from moldau.core.protocol.batch import Producer, pack_batch
+from moldau.core.protocol.batch import ProducerSequence, pack_batch
 from moldau.core.protocol.messages.add_partitions_to_txn import (
     AddPartitionsToTxnRequest,
     AddPartitionsToTxnResponse,
@@ -45,12 +45,12 @@ BATCH_BYTES = 512 << 10  # a batch is sent at this uncompressed size
 LINGER_S = 1.0  # or, when more is appended, if its first record is so old
 IN_FLIGHT = 5  # requests per broker: the limit for an idempotent producer
 RECORD_BYTES = 1_000_000  # larger values are rejected, as in librdkafka
-_ANSWER_S = 60.0
-_MAKING_S = 10.0  # for automatic topic creation
+_RETRY_TIMEOUT_S = 60.0
+_TOPIC_CREATION_S = 10.0  # for automatic topic creation
 _FIRST_WAIT_S, _LONGEST_WAIT_S = 0.0005, 0.05
-_FRESH_S = 300.0  # then the partitions are looked up again: there may be more
+_METADATA_MAX_AGE_S = 300.0  # then the partitions are looked up again: there may be more
 _IDLE_S = 60.0  # then the connections may have been closed
-_KEYS = 1000  # cached keys
+_CACHED_KEYS_MAX = 1000  # cached keys
 _SEQUENCES = 1 << 31
 _ALL = -1  # acks
 
@@ -58,12 +58,12 @@ _ALL = -1  # acks
 _PRODUCE, _ADD, _END, _INIT = 9, 3, 3, 4
 
 # Retriable errors: of any coordinator request, during coordinator lookup, and during topic creation.
-_PASSING = frozenset({ErrorCode.CONCURRENT_TRANSACTIONS, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS})
-_MOVED = frozenset({ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.NOT_COORDINATOR})
-_MADE = frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.LEADER_NOT_AVAILABLE})
+_RETRIABLE = frozenset({ErrorCode.CONCURRENT_TRANSACTIONS, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS})
+_COORDINATOR_MOVED = frozenset({ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.NOT_COORDINATOR})
+_TOPIC_NOT_READY = frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.LEADER_NOT_AVAILABLE})
 
 
-def serves(settings: Mapping[str, Any]) -> bool:
+def supports_settings(settings: Mapping[str, Any]) -> bool:
     """Whether this producer supports all of librdkafka's `settings`."""
     return settings.keys() <= CONNECTION_SETTINGS | {"compression.type"} and can_log_in(settings)
 
@@ -90,16 +90,16 @@ class BulkProducer:
         self._id = transactional_id
         self._timeout_ms = timeout_ms
         self._compression = str(connection.settings.get("compression.type", "lz4")).lower()
-        self._leaders = Leaders(connection)
-        self._brokers = Brokers(connection)
+        self._leaders = LeaderCache(connection)
+        self._brokers = BrokerPool(connection)
         self._coordinator = -1
         self._producer_id = self._epoch = -1
-        self._sequences: dict[Key, int] = {}
-        self._writers: dict[bytes, SameKey] = {}
-        self._partitions: dict[tuple[str, bytes], Key] = {}
-        self._batches: dict[Key, _Batch] = {}
-        self._sent: dict[Address, deque[Awaited]] = {}
-        self._added: set[Key] = set()  # partitions in the transaction
+        self._sequences: dict[PartitionKey, int] = {}
+        self._writers: dict[bytes, SameKeyEncoder] = {}
+        self._partitions: dict[tuple[str, bytes], PartitionKey] = {}
+        self._batches: dict[PartitionKey, _Batch] = {}
+        self._sent: dict[Address, deque[PendingResponse]] = {}
+        self._added: set[PartitionKey] = set()  # partitions in the transaction
         self._known_s = self._used_s = time.monotonic()
 
     def open(self) -> None:
@@ -113,7 +113,7 @@ class BulkProducer:
             self._producer_id, self._epoch = answer.producer_id, answer.producer_epoch
             return int(answer.error_code)
 
-        _patiently(begin, _PASSING | _MOVED)
+        _with_retries(begin, _RETRIABLE | _COORDINATOR_MOVED)
 
     def append(self, topic: str, key: bytes, values: Sequence[bytes]) -> None:
         """Records with one key, in order."""
@@ -121,7 +121,7 @@ class BulkProducer:
         at = 0
         while at < len(values):
             batch = self._batch(place)
-            some = values[at : at + MOST - batch.count]
+            some = values[at : at + RECORDS_MAX - batch.count]
             written = writer.write(batch.count, some)
             if len(written) > RECORD_BYTES and max(map(len, some)) > RECORD_BYTES:
                 raise KafkaError(ErrorCode.MESSAGE_TOO_LARGE, f"a record of more than {RECORD_BYTES} bytes for {topic}")
@@ -161,29 +161,29 @@ class BulkProducer:
 
     # -- batches
 
-    def _writer(self, key: bytes) -> SameKey:
+    def _writer(self, key: bytes) -> SameKeyEncoder:
         writer = self._writers.get(key)
         if writer is None:
-            if len(self._writers) >= _KEYS:
+            if len(self._writers) >= _CACHED_KEYS_MAX:
                 self._writers.clear()
-            writer = self._writers[key] = SameKey(key)
+            writer = self._writers[key] = SameKeyEncoder(key)
         return writer
 
-    def _batch(self, place: Key) -> _Batch:
+    def _batch(self, place: PartitionKey) -> _Batch:
         batch = self._batches.get(place)
         if batch is None:
             batch = self._batches[place] = _Batch()
         return batch
 
-    def _add(self, place: Key, written: bytes, count: int) -> None:
+    def _add(self, place: PartitionKey, written: bytes, count: int) -> None:
         batch = self._batches[place]
         batch.parts.append(written)
         batch.count += count
         batch.size += len(written)
-        if batch.size >= BATCH_BYTES or batch.count == MOST:
+        if batch.size >= BATCH_BYTES or batch.count == RECORDS_MAX:
             self._send(place)
 
-    def _send(self, place: Key) -> None:
+    def _send(self, place: PartitionKey) -> None:
         self._add_partitions([place])
         batch = self._batches.pop(place)
         leader = self._leaders.of(place)
@@ -196,7 +196,7 @@ class BulkProducer:
             count=batch.count,
             timestamp=time.time_ns() // 1_000_000,
             compression=self._compression,
-            producer=Producer(self._producer_id, self._epoch, sequence),
+            producer=ProducerSequence(self._producer_id, self._epoch, sequence),
             transactional=True,
         )
         topic = TopicProduceData(place[0], partition_data=[PartitionProduceData(place[1], packed)])
@@ -214,7 +214,7 @@ class BulkProducer:
             sent.popleft()
             for topic in answer.responses:
                 for part in topic.partition_responses:
-                    checked(part.error_code, part.error_message)
+                    raise_for_error(part.error_code, part.error_message)
 
     def _drain(self) -> bool:
         """Collect outstanding responses, and return whether no Produce request can still arrive at a broker.
@@ -233,15 +233,15 @@ class BulkProducer:
 
     # -- partitioning
 
-    def _partition_of(self, topic: str, key: bytes) -> Key:
+    def _partition_of(self, topic: str, key: bytes) -> PartitionKey:
         """The partition of a key."""
         if not self._added and not self._batches:
             self._refresh_between_transactions()
         place = self._partitions.get((topic, key))
         if place is None:
             if topic not in self._leaders.partitions:
-                _patiently(lambda: self._find(topic), _MADE, _MAKING_S)
-            if len(self._partitions) >= _KEYS:
+                _with_retries(lambda: self._find(topic), _TOPIC_NOT_READY, _TOPIC_CREATION_S)
+            if len(self._partitions) >= _CACHED_KEYS_MAX:
                 self._partitions.clear()
             place = self._partitions[topic, key] = topic, partition_of(key, self._leaders.partitions[topic])
         return place
@@ -256,17 +256,17 @@ class BulkProducer:
         if now - self._used_s > _IDLE_S:
             self._leaders.close()
             self._brokers.close()
-            self._brokers = Brokers(self._connection)
+            self._brokers = BrokerPool(self._connection)
             self._coordinator = coordinator(self._brokers, self._id)
             self._known_s = -math.inf
-        if now - self._known_s > _FRESH_S:
+        if now - self._known_s > _METADATA_MAX_AGE_S:
             self._leaders.refresh(list(self._leaders.partitions))
             self._partitions.clear()
             self._known_s = self._used_s = now
 
     # -- the transaction
 
-    def _add_partitions(self, places: Iterable[Key]) -> None:
+    def _add_partitions(self, places: Iterable[PartitionKey]) -> None:
         """Add partitions to the transaction before writing to them."""
         new = [place for place in places if place not in self._added]
         if not new:
@@ -290,19 +290,19 @@ class BulkProducer:
             ]
             return next((code for code in codes if code != ErrorCode.OPERATION_NOT_ATTEMPTED and code), 0)
 
-        _patiently(ask, _PASSING)
+        _with_retries(ask, _RETRIABLE)
         self._added.update(new)
 
     def _end(self, *, committed: bool) -> None:
         request = EndTxnRequest(self._id, self._producer_id, self._epoch, committed)
-        _patiently(lambda: self._ask_coordinator(request, EndTxnResponse, _END).error_code, _PASSING)
+        _with_retries(lambda: self._ask_coordinator(request, EndTxnResponse, _END).error_code, _RETRIABLE)
         self._added.clear()
 
     def _ask_coordinator(self, request: Any, response: type[R], version: int) -> R:
         return self._brokers.node(self._coordinator).ask(request, response, version)
 
 
-def _patiently(ask: Callable[[], int], retriable: Collection[int], longest_s: float = _ANSWER_S) -> None:
+def _with_retries(ask: Callable[[], int], retriable: Collection[int], longest_s: float = _RETRY_TIMEOUT_S) -> None:
     """Retry while the error code is in `retriable`. Raises KafkaError for any other error."""
     deadline, wait_s = time.monotonic() + longest_s, _FIRST_WAIT_S
     while True:
@@ -313,7 +313,7 @@ def _patiently(ask: Callable[[], int], retriable: Collection[int], longest_s: fl
             if code not in retriable or time.monotonic() >= deadline:
                 raise
         if code not in retriable or time.monotonic() >= deadline:
-            checked(code)
+            raise_for_error(code)
             return
         time.sleep(wait_s)
         wait_s = min(2 * wait_s, _LONGEST_WAIT_S)

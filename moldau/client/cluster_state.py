@@ -9,9 +9,16 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cached_property
 
-from moldau.client.errors import NotFound, NotSpoken, checked
-from moldau.client.model import NOT_TOLD, Broker, Key, Partition, Topic, operation_names
-from moldau.client.wire import Brokers
+from moldau.client.errors import NotFound, UnsupportedApi, raise_for_error
+from moldau.client.model import (
+    OPERATIONS_OMITTED,
+    BrokerNode,
+    PartitionInfo,
+    PartitionKey,
+    TopicDescription,
+    operation_names,
+)
+from moldau.client.wire import BrokerPool
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.ids import uuid_text
 from moldau.core.protocol.messages.describe_cluster import DescribeClusterRequest, DescribeClusterResponse
@@ -28,17 +35,17 @@ class ClusterState:
 
     id: str
     controller: int
-    brokers: tuple[Broker, ...]
-    topics: tuple[Topic, ...]
+    brokers: tuple[BrokerNode, ...]
+    topics: tuple[TopicDescription, ...]
     fenced: frozenset[int] = frozenset()
-    operations: int = NOT_TOLD
+    operations: int = OPERATIONS_OMITTED
 
     @cached_property
     def alive(self) -> frozenset[int]:
         return frozenset(broker.id for broker in self.brokers)
 
     @cached_property
-    def leaders(self) -> dict[Key, int]:
+    def leaders(self) -> dict[PartitionKey, int]:
         """The leader of each partition that has one."""
         return {(name, part.id): part.leader for name, part in self.partitions() if part.leader in self.alive}
 
@@ -48,74 +55,74 @@ class ClusterState:
         named = {replica for _, part in self.partitions() for replica in part.replicas}
         return (self.fenced | named) - self.alive
 
-    def partitions(self) -> Iterator[tuple[str, Partition]]:
+    def partitions(self) -> Iterator[tuple[str, PartitionInfo]]:
         for topic in self.topics:
             for part in topic.partitions:
                 yield topic.name, part
 
 
-def cluster_state(brokers: Brokers) -> ClusterState:
+def cluster_state(brokers: BrokerPool) -> ClusterState:
     """Everything that the user may describe. Raises Unreachable, LoginFailed, KafkaError."""
     metadata = topic_metadata(brokers, None)
-    checked(metadata.error_code)
+    raise_for_error(metadata.error_code)
     try:
         cluster = describe_cluster(brokers, fenced=True)
-    except NotSpoken:  # an older broker
-        cluster = DescribeClusterResponse(cluster_authorized_operations=NOT_TOLD)
+    except UnsupportedApi:  # an older broker
+        cluster = DescribeClusterResponse(cluster_authorized_operations=OPERATIONS_OMITTED)
     nodes = sorted(metadata.brokers, key=lambda node: node.node_id)
     return ClusterState(
         metadata.cluster_id or "",
         metadata.controller_id,
-        tuple(Broker(node.node_id, node.host, node.port, node.rack) for node in nodes),
+        tuple(BrokerNode(node.node_id, node.host, node.port, node.rack) for node in nodes),
         _topics(metadata),
         frozenset(each.broker_id for each in cluster.brokers if each.is_fenced),
         cluster.cluster_authorized_operations,
     )
 
 
-def all_topics(brokers: Brokers) -> dict[str, Topic]:
+def all_topics(brokers: BrokerPool) -> dict[str, TopicDescription]:
     """Every topic that the user may describe, sorted by name."""
     return {topic.name: topic for topic in _topics(topic_metadata(brokers, None))}
 
 
-def describe_topic(brokers: Brokers, name: str) -> Topic:
+def describe_topic(brokers: BrokerPool, name: str) -> TopicDescription:
     """Raises NotFound."""
     metadata = topic_metadata(brokers, name)
     code = metadata.topics[0].error_code
     if code in (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.INVALID_TOPIC_EXCEPTION):
         raise NotFound(f"topic {name} does not exist")
-    checked(code, f"topic {name}")
+    raise_for_error(code, f"topic {name}")
     return _topics(metadata)[0]
 
 
-def cluster_operations(brokers: Brokers) -> frozenset[str]:
+def cluster_operations(brokers: BrokerPool) -> frozenset[str]:
     """The user's authorized operations on the cluster: CREATE, ALTER, ..."""
     return operation_names(describe_cluster(brokers).cluster_authorized_operations)
 
 
-def topic_metadata(brokers: Brokers, name: str | None) -> MetadataResponse:
+def topic_metadata(brokers: BrokerPool, name: str | None) -> MetadataResponse:
     """The metadata of one topic or of all, with authorized operations. Creates no topic."""
     topics = None if name is None else [MetadataRequestTopic(name=name)]
     request = MetadataRequest(topics, allow_auto_topic_creation=False, include_topic_authorized_operations=True)
     return brokers.any.ask(request, MetadataResponse)
 
 
-def describe_cluster(brokers: Brokers, *, fenced: bool = False) -> DescribeClusterResponse:
+def describe_cluster(brokers: BrokerPool, *, fenced: bool = False) -> DescribeClusterResponse:
     """`fenced`: include fenced brokers."""
     request = DescribeClusterRequest(include_cluster_authorized_operations=True, include_fenced_brokers=fenced)
     response = brokers.any.ask(request, DescribeClusterResponse)
-    checked(response.error_code, response.error_message)
+    raise_for_error(response.error_code, response.error_message)
     return response
 
 
-def _topics(metadata: MetadataResponse) -> tuple[Topic, ...]:
+def _topics(metadata: MetadataResponse) -> tuple[TopicDescription, ...]:
     return tuple(
-        Topic(
+        TopicDescription(
             topic.name or "",
             uuid_text(topic.topic_id),
             topic.is_internal,
             tuple(
-                Partition(part.partition_index, part.leader_id, tuple(part.replica_nodes), tuple(part.isr_nodes))
+                PartitionInfo(part.partition_index, part.leader_id, tuple(part.replica_nodes), tuple(part.isr_nodes))
                 for part in sorted(topic.partitions, key=lambda part: part.partition_index)
             ),
             topic.topic_authorized_operations,

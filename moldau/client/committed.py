@@ -13,7 +13,7 @@ _MARKER = struct.Struct(">hh")  # a control record's key: version, type
 _ABORT = 0
 
 
-def visible(batches: Iterable[RecordBatch], aborted: Sequence[AbortedTransaction]) -> Iterator[RecordBatch]:
+def committed_batches(batches: Iterable[RecordBatch], aborted: Sequence[AbortedTransaction]) -> Iterator[RecordBatch]:
     """The data batches, without control batches and `aborted` transactions."""
     to_come = deque(sorted(aborted, key=lambda each: each.first_offset))
     aborting: set[int] = set()

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from moldau.client.errors import NoAddress, NotListening
+from moldau.client.errors import InvalidAddress, NotListening
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.properties import parse_properties
 from moldau.security.jaas import jaas_options
@@ -48,7 +48,7 @@ _PEM = {
 }
 
 # Options of OAuthBearerLoginModule -> librdkafka's settings. Kafka 4.1 has settings of its own for them, which win.
-_OF_OAUTH = {
+_OAUTH_OPTIONS = {
     "clientId": "sasl.oauthbearer.client.id",
     "clientSecret": "sasl.oauthbearer.client.secret",
     "scope": "sasl.oauthbearer.scope",
@@ -76,7 +76,7 @@ _JAVA_ONLY = frozenset(
         *("value.deserializer", "value.serializer"),
     }
 )
-_JAVAS_LOGIN = "sasl.login."  # how Java clients refresh their credentials
+_JAVA_LOGIN_PREFIX = "sasl.login."  # how Java clients refresh their credentials
 
 
 @dataclass(frozen=True, slots=True)
@@ -198,7 +198,7 @@ def split_address(server: str) -> tuple[str, int]:
         host, port = text, str(DEFAULT_PORT)
     host = host.strip("[]")
     if not port.isdecimal() or int(port) > 65535 or not host or not _may_be_host(host):
-        raise NoAddress(f"{server!r} is not HOST:PORT")
+        raise InvalidAddress(f"{server!r} is not HOST:PORT")
     return host, int(port)
 
 
@@ -217,7 +217,7 @@ def from_java(properties: Mapping[str, str]) -> dict[str, str]:
         if key == "sasl.jaas.config":
             settings.update(_credentials(value))
         elif key == "ssl.truststore.location":
-            _need(properties, "ssl.truststore.type", "PEM", key)
+            _require_store_type(properties, "ssl.truststore.type", "PEM", key)
             settings["ssl.ca.location"] = value
         elif key == "ssl.keystore.location":
             settings.update(_key_store(properties, value))
@@ -225,7 +225,7 @@ def from_java(properties: Mapping[str, str]) -> dict[str, str]:
             settings[key] = value or "none"
         elif key in _PEM:
             settings[_PEM[key]] = pem_lines(value)
-        elif key not in _JAVA_ONLY and not key.startswith(_JAVAS_LOGIN):
+        elif key not in _JAVA_ONLY and not key.startswith(_JAVA_LOGIN_PREFIX):
             settings[_RENAMED.get(key, key)] = value
     return {**_oauth(properties), **settings}
 
@@ -236,12 +236,12 @@ def _oauth(properties: Mapping[str, str]) -> dict[str, str]:
     They may appear without the mechanism: a connector's settings override those of its worker.
     """
     options = _options(properties.get("sasl.jaas.config", ""))
-    found = {name: options[option] for option, name in _OF_OAUTH.items() if option in options}
+    found = {name: options[option] for option, name in _OAUTH_OPTIONS.items() if option in options}
     is_bearer = properties.get("sasl.mechanism") == "OAUTHBEARER"
     if is_bearer and properties.get("sasl.oauthbearer.token.endpoint.url", "").startswith("http"):
         found["sasl.oauthbearer.method"] = "oidc"
     if is_bearer and "ssl.truststore.location" in options:  # of the identity provider
-        _need(options, "ssl.truststore.type", "PEM", "ssl.truststore.location")
+        _require_store_type(options, "ssl.truststore.type", "PEM", "ssl.truststore.location")
         found["https.ca.location"] = options["ssl.truststore.location"]
     return found
 
@@ -249,11 +249,11 @@ def _oauth(properties: Mapping[str, str]) -> dict[str, str]:
 def _key_store(properties: Mapping[str, str], location: str) -> dict[str, str]:
     if properties.get("ssl.keystore.type", "JKS").upper() == "PKCS12":
         return {"ssl.keystore.location": location}
-    _need(properties, "ssl.keystore.type", "PEM", "ssl.keystore.location")
+    _require_store_type(properties, "ssl.keystore.type", "PEM", "ssl.keystore.location")
     return {"ssl.certificate.location": location, "ssl.key.location": location}
 
 
-def _need(properties: Mapping[str, str], key: str, kind: str, what: str) -> None:
+def _require_store_type(properties: Mapping[str, str], key: str, kind: str, what: str) -> None:
     given = properties.get(key, "JKS")
     if given.upper() != kind:
         if properties.get(what, "").lower().endswith((".pem", ".crt", ".cer")):

@@ -26,7 +26,7 @@ class ConnectUnreachable(MoldauError):
     """No worker answers at the address, or what answers is none."""
 
 
-class ConnectRefused(MoldauError):
+class ConnectRejected(MoldauError):
     """The worker answered with an error."""
 
     def __init__(self, status: int, message: str) -> None:
@@ -181,9 +181,9 @@ class ConnectClient:
         if ((200 <= status < 300 or status == NOT_MODIFIED) and answer is not said) or (not said and status < 300):
             return answer
         if isinstance(answer, dict) and "message" in answer:
-            raise ConnectRefused(status, str(answer["message"]))
+            raise ConnectRejected(status, str(answer["message"]))
         if status in (401, 403):
-            raise ConnectRefused(status, f"{self.url} rejected the credentials (HTTP {status})")
+            raise ConnectRejected(status, f"{self.url} rejected the credentials (HTTP {status})")
         raise ConnectUnreachable(f"the server at {self.url} is not a Connect worker: HTTP {status}")
 
 

@@ -21,7 +21,7 @@ _CODES = {
 }
 
 
-def denial(error: KafkaError | None, operation: str, kind: str, name: str = "") -> KafkaException | None:
+def authorization_error(error: KafkaError | None, operation: str, kind: str, name: str = "") -> KafkaException | None:
     """The exception to raise if `error` is an authorization failure for this resource type, else None."""
     if error is None:
         return None
@@ -35,13 +35,13 @@ def denial(error: KafkaError | None, operation: str, kind: str, name: str = "") 
 
 
 @contextmanager
-def naming(operation: str, kind: str, name: str = "") -> Iterator[None]:
+def explain_authorization(operation: str, kind: str, name: str = "") -> Iterator[None]:
     """Authorization failures for this resource type that are raised inside name the missing permission."""
     try:
         yield
     except KafkaException as error:
         inner = error.args[0]
-        named = denial(inner, operation, kind, name) if isinstance(inner, KafkaError) else None
+        named = authorization_error(inner, operation, kind, name) if isinstance(inner, KafkaError) else None
         if named is None:
             raise
         raise named from None

@@ -15,21 +15,21 @@ from moldau.client.config import Connection, split_address
 from moldau.client.errors import (
     AdvertisedUnreachable,
     AdvertisedUntrusted,
-    DiskTrouble,
-    NoAnswer,
+    LogDirUnwritable,
     NoQuorum,
-    NotServed,
+    ResponseTimeout,
+    ServerUnresponsive,
     TlsFailed,
 )
 from moldau.client.link import try_login
-from moldau.client.log_dirs import LogDirectory, log_directories
+from moldau.client.log_dirs import LogDirDescription, log_directories
 from moldau.client.model import Address
-from moldau.client.wire import Brokers
+from moldau.client.wire import BrokerPool
 from moldau.client.wire_admin import NO_CONTROLLER, quorum
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 
 # The timeout of each step. It is short because the caller has already waited.
-STEP_S = 2.0
+PROBE_TIMEOUT_S = 2.0
 # Enough to detect a cluster that advertises addresses of another network.
 BROKERS_TRIED = 3
 # A disk counts as full if it has less space than the default maximum batch size.
@@ -43,29 +43,29 @@ Dial = Callable[[str, int, float], str]
 
 def find_cause(connection: Connection) -> Exception | None:
     """The cause as an exception to raise, or None if nothing is found."""
-    quick = replace(connection, timeout_s=min(connection.timeout_s, STEP_S))
+    quick = replace(connection, timeout_s=min(connection.timeout_s, PROBE_TIMEOUT_S))
     try:
         quick.check()
     except MoldauError as error:
         return error
     try:
-        with Brokers(quick) as brokers:
+        with BrokerPool(quick) as brokers:
             nodes = brokers.nodes()
     except (MoldauError, OSError) as error:
         # librdkafka supports more logins and often knows the reason, but not why a server is silent.
-        refusal = None if isinstance(error, NoAnswer) else quick.first_connection_error()
-        return refusal or NotServed(
+        refusal = None if isinstance(error, ResponseTimeout) else quick.first_connection_error()
+        return refusal or ServerUnresponsive(
             f"{connection.bootstrap} accepts connections but does not respond to requests: {error}"
         )
     # Without a controller, brokers that are down stay in the metadata, and would look like wrong addresses.
-    return _quorum_trouble(quick) or advertised_trouble(quick, nodes) or _disk_trouble(quick)
+    return _check_quorum(quick) or check_advertised_addresses(quick, nodes) or _check_disks(quick)
 
 
-def _quorum_trouble(connection: Connection) -> NoQuorum | None:
+def _check_quorum(connection: Connection) -> NoQuorum | None:
     """For a cluster whose broker has just responded. It forwards DescribeQuorum to the active controller."""
     try:
         quorum(connection)
-    except NoAnswer:
+    except ResponseTimeout:
         return NoQuorum(connection.bootstrap)
     except KafkaError as error:
         return NoQuorum(connection.bootstrap) if error.code in NO_CONTROLLER else None
@@ -74,27 +74,27 @@ def _quorum_trouble(connection: Connection) -> NoQuorum | None:
     return None
 
 
-def find_lasting_cause(connection: Connection) -> AdvertisedUnreachable | DiskTrouble | None:
+def find_lasting_cause(connection: Connection) -> AdvertisedUnreachable | LogDirUnwritable | None:
     """Like `find_cause`, but only for causes that waiting does not fix.
 
     These are a full disk, and a cluster that responds while none of its brokers is reachable at its advertised address.
     A broker that is restarting is not such a cause.
     """
-    quick = replace(connection, timeout_s=min(connection.timeout_s, STEP_S))
+    quick = replace(connection, timeout_s=min(connection.timeout_s, PROBE_TIMEOUT_S))
     try:
-        with Brokers(quick) as brokers:
+        with BrokerPool(quick) as brokers:
             nodes = brokers.nodes()
     except (MoldauError, OSError):
         return None
     asked = {split_address(server) for server in connection.bootstrap.split(",")}
     unreachable = [
-        None if address in asked else advertised_trouble(quick, {node_id: address})
+        None if address in asked else check_advertised_addresses(quick, {node_id: address})
         for node_id, address in sorted(nodes.items())[:BROKERS_TRIED]
     ]
-    return unreachable[0] if unreachable and all(unreachable) else _disk_trouble(quick)
+    return unreachable[0] if unreachable and all(unreachable) else _check_disks(quick)
 
 
-def advertised_trouble(
+def check_advertised_addresses(
     connection: Connection, nodes: Mapping[int, Address], dial: Dial | None = None
 ) -> AdvertisedUnreachable | None:
     """The first broker that cannot be reached at its advertised address."""
@@ -138,25 +138,25 @@ def tls_problem(settings: Mapping[str, str], address: Address, timeout_s: float)
     return ""
 
 
-def _disk_trouble(connection: Connection) -> DiskTrouble | None:
+def _check_disks(connection: Connection) -> LogDirUnwritable | None:
     try:
-        return disk_trouble(log_directories(connection))
+        return check_log_dirs(log_directories(connection))
     except (MoldauError, OSError):
         return None  # the user may not describe the log directories
 
 
-def disk_trouble(directories: Sequence[LogDirectory]) -> DiskTrouble | None:
+def check_log_dirs(directories: Sequence[LogDirDescription]) -> LogDirUnwritable | None:
     """The first log directory that is full or has failed."""
     for each in directories:
         where = f"log directory {each.path} of broker {each.broker}"
         if each.error:
-            return DiskTrouble(f"{where} has failed: {ErrorCode(each.error).name}")
+            return LogDirUnwritable(f"{where} has failed: {ErrorCode(each.error).name}")
         if 0 <= each.usable_bytes < FULL_BYTES:
-            return DiskTrouble(f"the disk is full: {each.usable_bytes // 1024} KiB are left for {where}")
+            return LogDirUnwritable(f"the disk is full: {each.usable_bytes // 1024} KiB are left for {where}")
     return None
 
 
-class TroubleWatch:
+class FailureWatch:
     """Ends a wait that cannot succeed. Pass it to a client as `error_cb`, and call `check` regularly while waiting.
 
     It costs a healthy client nothing: the cluster is probed only after an error or a long wait.

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from moldau.client.errors import checked
-from moldau.client.model import Key, Partition
-from moldau.client.wire import Brokers
+from moldau.client.errors import raise_for_error
+from moldau.client.model import PartitionInfo, PartitionKey
+from moldau.client.wire import BrokerPool
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.messages.elect_leaders import ElectLeadersRequest, ElectLeadersResponse, TopicPartitions
 
@@ -15,14 +15,16 @@ PREFERRED, UNCLEAN = 0, 1
 PARTITIONS_PER_REQUEST = 1000
 
 
-def needs_election(partition: Partition, alive: Collection[int], *, unclean: bool) -> bool:
+def needs_election(partition: PartitionInfo, alive: Collection[int], *, unclean: bool) -> bool:
     """Unclean elections are for partitions without a leader, preferred ones for those not led by the first replica."""
     return partition.leader not in alive if unclean else partition.leader != partition.replicas[0]
 
 
-def elect_leaders(brokers: Brokers, keys: Sequence[Key], *, unclean: bool, timeout_s: float) -> dict[Key, KafkaError]:
+def elect_leaders(
+    brokers: BrokerPool, keys: Sequence[PartitionKey], *, unclean: bool, timeout_s: float
+) -> dict[PartitionKey, KafkaError]:
     """Run the elections, and return the errors by partition. Raises KafkaError if a whole request is rejected."""
-    errors: dict[Key, KafkaError] = {}
+    errors: dict[PartitionKey, KafkaError] = {}
     for first in range(0, len(keys), PARTITIONS_PER_REQUEST):
         topics: dict[str, list[int]] = {}
         for topic, index in keys[first : first + PARTITIONS_PER_REQUEST]:
@@ -30,7 +32,7 @@ def elect_leaders(brokers: Brokers, keys: Sequence[Key], *, unclean: bool, timeo
         wanted = [TopicPartitions(*each) for each in topics.items()]
         request = ElectLeadersRequest(UNCLEAN if unclean else PREFERRED, wanted, int(timeout_s * 1000))
         response = brokers.any.ask(request, ElectLeadersResponse)
-        checked(response.error_code)
+        raise_for_error(response.error_code)
         for result in response.replica_election_results:
             for part in result.partition_result:
                 if part.error_code:

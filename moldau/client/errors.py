@@ -9,7 +9,7 @@ class Unreachable(MoldauError):
     """No broker responds at any of the addresses."""
 
 
-class NoAddress(Unreachable):
+class InvalidAddress(Unreachable):
     """A bootstrap server is not a valid address."""
 
 
@@ -17,11 +17,11 @@ class NotListening(Unreachable):
     """Nothing accepts connections at the address, or at any bootstrap server."""
 
 
-class NoAnswer(Unreachable):
+class ResponseTimeout(Unreachable):
     """A request was sent, and no response arrived in time."""
 
 
-class NotServed(Unreachable):
+class ServerUnresponsive(Unreachable):
     """The server accepts connections but does not respond: it requires TLS or SASL, or is not a Kafka broker."""
 
 
@@ -49,7 +49,7 @@ class TlsFailed(LoginFailed):
         self.certain = certain
 
 
-class DiskTrouble(MoldauError):
+class LogDirUnwritable(MoldauError):
     """A broker responds but cannot write: a log directory is full or has failed."""
 
 
@@ -60,11 +60,11 @@ class NoQuorum(MoldauError):
         super().__init__(f"no quorum: a broker responds at {bootstrap}, but it reaches no active controller")
 
 
-class NotSpoken(MoldauError):
+class UnsupportedApi(MoldauError):
     """The broker supports no version of the API that we know."""
 
 
-def checked(code: int, message: str | None = None) -> None:
+def raise_for_error(code: int, message: str | None = None) -> None:
     """Raise KafkaError for a response's error code."""
     if code:
         raise KafkaError(ErrorCode(code), message)

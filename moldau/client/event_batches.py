@@ -24,11 +24,11 @@ ID_HEADER = b"moldau.id"
 TRACE_HEADER = b"traceparent"
 ID_BYTES_MAX = 36
 
-_LEAST_RECORD = 7
+_RECORD_BYTES_MIN = 7
 _TIMESTAMP_BYTES = 10
 
 
-class Event(NamedTuple):
+class EventRecord(NamedTuple):
     """An event in a batch. `version` is 0 where it has none."""
 
     offset: int
@@ -84,12 +84,12 @@ def encode_events(
     return head[: CRC_FROM - 4] + checksum(covered).to_bytes(4, "big") + covered
 
 
-def read_events(batch: RecordBatch) -> Iterator[Event]:
+def read_events(batch: RecordBatch) -> Iterator[EventRecord]:
     """The events of a batch. Raises CorruptData for a malformed record."""
     data = bytes(batch.data()[HEADER_SIZE:])
     if batch.codec:
         data = decompress(batch.codec, data, MAX_DECOMPRESSED)
-    if not 0 <= batch.count * _LEAST_RECORD <= len(data):
+    if not 0 <= batch.count * _RECORD_BYTES_MIN <= len(data):
         raise CorruptData(f"a batch of {len(data)} bytes cannot hold {batch.count} records")
     base_offset, base_timestamp = batch.base_offset, batch.base_timestamp
     stamp = batch.max_timestamp if batch.is_append_time else None
@@ -112,7 +112,7 @@ def read_events(batch: RecordBatch) -> Iterator[Event]:
         if not length > 0 or stop > len(data):
             raise CorruptData("a record is longer than its batch")
         time_ms = base_timestamp + time if stamp is None else stamp
-        yield Event(base_offset + delta, time_ms, key.decode("utf-8", "replace"), version, type, id, value, trace)
+        yield EventRecord(base_offset + delta, time_ms, key.decode("utf-8", "replace"), version, type, id, value, trace)
         position = stop
 
 

@@ -11,13 +11,13 @@ from collections.abc import Iterable, Iterator, Mapping
 from selectors import EVENT_READ, DefaultSelector
 from typing import NamedTuple
 
-from moldau.client.committed import visible
+from moldau.client.committed import committed_batches
 from moldau.client.config import Connection
-from moldau.client.errors import Unreachable, checked
-from moldau.client.leaders import Leader, Leaders
-from moldau.client.link import BrokerLink
-from moldau.client.model import Address, Key
-from moldau.client.protocol_state import Awaited
+from moldau.client.errors import Unreachable, raise_for_error
+from moldau.client.leaders import LeaderCache, PartitionLeader
+from moldau.client.link import BrokerConnection
+from moldau.client.model import Address, PartitionKey
+from moldau.client.protocol_state import PendingResponse
 from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError, MoldauError
 from moldau.core.protocol.batch import Record, RecordBatch, read_batches
 from moldau.core.protocol.messages.fetch import (
@@ -37,7 +37,7 @@ from moldau.core.protocol.messages.list_offsets import (
 _RETRY_S = 0.1
 
 # The leader changed, or does not know yet that it leads: refresh the metadata and retry.
-_MOVED = frozenset(
+_LEADER_CHANGED = frozenset(
     {
         ErrorCode.NOT_LEADER_OR_FOLLOWER,
         ErrorCode.LEADER_NOT_AVAILABLE,
@@ -56,13 +56,13 @@ _MOVED = frozenset(
 class OffsetOutOfRange(KafkaError):
     """The offset is not in the log: retention deleted it, or the log was truncated."""
 
-    def __init__(self, key: Key, offset: int) -> None:
+    def __init__(self, key: PartitionKey, offset: int) -> None:
         super().__init__(ErrorCode.OFFSET_OUT_OF_RANGE, f"{key[0]}-{key[1]} has no offset {offset}")
         self.key = key
         self.offset = offset
 
 
-class Part(NamedTuple):
+class FetchedPartition(NamedTuple):
     """One partition's data from one Fetch response."""
 
     topic: str
@@ -80,10 +80,10 @@ class Part(NamedTuple):
                     yield record
 
 
-class _Flight(NamedTuple):
-    link: BrokerLink
-    awaited: Awaited
-    positions: dict[Key, int]
+class _InFlightFetch(NamedTuple):
+    link: BrokerConnection
+    awaited: PendingResponse
+    positions: dict[PartitionKey, int]
     names: dict[bytes, str]
     sent_ms: int
 
@@ -104,22 +104,22 @@ class BulkReader:
         min_bytes: int = 1,
         max_wait_ms: int = 500,
     ) -> None:
-        self._leaders = Leaders(connection)
+        self._leaders = LeaderCache(connection)
         self._isolation = int(read_committed)
         self._max_bytes = max_bytes
         self._partition_max_bytes = partition_max_bytes
         self._min_bytes = min_bytes
         self._max_wait_ms = max_wait_ms
-        self._positions: dict[Key, int] = {}
-        self._ends: dict[Key, int] = {}  # as of the last response
+        self._positions: dict[PartitionKey, int] = {}
+        self._ends: dict[PartitionKey, int] = {}  # as of the last response
         self._topic_ids: dict[str, bytes] = {}
-        self._in_flight: dict[Address, _Flight] = {}
+        self._in_flight: dict[Address, _InFlightFetch] = {}
         self._stale = True  # the leaders must be refreshed
         self._retry_at = 0.0
         self._failure: MoldauError | None = None  # raised once the parts that came with it are handed out
         self.problem = ""
         # When the last fetch of a partition was sent, if it was at the high watermark and brought nothing.
-        self.empty_at_ms: dict[Key, int] = {}
+        self.empty_at_ms: dict[PartitionKey, int] = {}
 
     def __enter__(self) -> BulkReader:
         return self
@@ -132,11 +132,11 @@ class BulkReader:
         self._leaders.close()
 
     @property
-    def positions(self) -> Mapping[Key, int]:
+    def positions(self) -> Mapping[PartitionKey, int]:
         """The next offset of each assigned partition."""
         return self._positions
 
-    def seek(self, positions: Mapping[Key, int]) -> None:
+    def seek(self, positions: Mapping[PartitionKey, int]) -> None:
         """Add partitions, or move to other offsets."""
         self._stale = self._stale or any(self._leaders.of(key) is None for key in positions)
         self._positions.update(positions)
@@ -144,19 +144,19 @@ class BulkReader:
             self._ends.pop(key, None)
             self.empty_at_ms.pop(key, None)
 
-    def forget(self, keys: Iterable[Key]) -> None:
+    def forget(self, keys: Iterable[PartitionKey]) -> None:
         """Stop reading these partitions."""
         for key in list(keys):
             self._positions.pop(key, None)
             self._ends.pop(key, None)
             self.empty_at_ms.pop(key, None)
 
-    def forget_finished(self, ends: Mapping[Key, int]) -> bool:
+    def forget_finished(self, ends: Mapping[PartitionKey, int]) -> bool:
         """Stop reading the partitions that have reached `ends`. Returns whether any are left."""
         self.forget([key for key, position in self._positions.items() if position >= ends[key]])
         return bool(self._positions)
 
-    def drained(self) -> set[Key]:
+    def drained(self) -> set[PartitionKey]:
         """The partitions that were read to the end, as of their last responses."""
         return {key for key, end in self._ends.items() if self._positions[key] >= end}
 
@@ -169,7 +169,9 @@ class BulkReader:
         """The id of a topic that `offsets` or `read` has used. It changes when the topic is recreated."""
         return next((leader.topic_id for leader in self._leaders.all(topic)), bytes(16))
 
-    def offsets(self, keys: Iterable[Key], timestamp: int, *, with_open: bool = False) -> dict[Key, int]:
+    def offsets(
+        self, keys: Iterable[PartitionKey], timestamp: int, *, with_open: bool = False
+    ) -> dict[PartitionKey, int]:
         """The first offset at or after `timestamp` (ms, EARLIEST or LATEST) of each partition; -1 if there is none.
 
         In read_committed, LATEST is the last stable offset. `with_open` returns the high watermark instead, which
@@ -184,7 +186,7 @@ class BulkReader:
                 raise KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, f"{topic}-{partition} has no leader")
             part = ListOffsetsPartition(partition, leader.epoch, timestamp)
             asked.setdefault(leader.address, {}).setdefault(topic, []).append(part)
-        found: dict[Key, int] = {}
+        found: dict[PartitionKey, int] = {}
         for address, topics in asked.items():
             self._in_flight.pop(address, None)
             self._leaders.drop(address)  # it may have a request in flight
@@ -194,11 +196,11 @@ class BulkReader:
             )
             for response in self._leaders.link(address).ask(request, ListOffsetsResponse).topics:
                 for each in response.partitions:
-                    checked(each.error_code, f"{response.name}-{each.partition_index}")
+                    raise_for_error(each.error_code, f"{response.name}-{each.partition_index}")
                     found[response.name, each.partition_index] = each.offset
         return found
 
-    def read(self, timeout_s: float) -> list[Part]:
+    def read(self, timeout_s: float) -> list[FetchedPartition]:
         """The data that has arrived, or nothing after `timeout_s`.
 
         Raises OffsetOutOfRange, CorruptData, LoginFailed, and KafkaError for what a retry does not fix: a topic that
@@ -232,7 +234,7 @@ class BulkReader:
             return
         if self._stale:
             self._refresh_leaders()
-        wanted: dict[Address, list[tuple[Key, Leader]]] = {}
+        wanted: dict[Address, list[tuple[PartitionKey, PartitionLeader]]] = {}
         for key in self._positions:
             leader = self._leaders.of(key)
             if leader is None:
@@ -248,7 +250,7 @@ class BulkReader:
                 raise
             positions = {key: self._positions[key] for key, _ in partitions}
             names = {leader.topic_id: topic for (topic, _), leader in partitions}
-            self._in_flight[address] = _Flight(link, awaited, positions, names, time.time_ns() // 1_000_000)
+            self._in_flight[address] = _InFlightFetch(link, awaited, positions, names, time.time_ns() // 1_000_000)
 
     def _refresh_leaders(self) -> None:
         topics = {topic for topic, _ in self._positions}
@@ -260,7 +262,7 @@ class BulkReader:
                 raise KafkaError(ErrorCode.UNKNOWN_TOPIC_ID, f"topic {key[0]} was deleted and recreated")
         self._stale = False
 
-    def _request(self, partitions: list[tuple[Key, Leader]]) -> FetchRequest:
+    def _request(self, partitions: list[tuple[PartitionKey, PartitionLeader]]) -> FetchRequest:
         topics: dict[str, FetchTopic] = {}
         for (topic, partition), leader in partitions:
             asked = topics.setdefault(topic, FetchTopic(topic, leader.topic_id, []))
@@ -276,14 +278,14 @@ class BulkReader:
             topics=list(topics.values()),
         )
 
-    def _receive(self, timeout_s: float) -> list[Part]:
+    def _receive(self, timeout_s: float) -> list[FetchedPartition]:
         """Wait for the first response, and process all that have arrived."""
         if not self._in_flight:
             time.sleep(min(timeout_s, _RETRY_S))
             return []
         links = {flight.link: address for address, flight in self._in_flight.items()}
         ready = [link for link in links if link.has_bytes()] or _readable(links, timeout_s)
-        parts: list[Part] = []
+        parts: list[FetchedPartition] = []
         for link in ready:
             flight = self._in_flight.pop(links[link])
             try:
@@ -294,7 +296,7 @@ class BulkReader:
                     raise
                 self._stale = True
                 continue
-            checked(response.error_code)
+            raise_for_error(response.error_code)
             for topic in response.responses:
                 name = topic.topic or flight.names.get(topic.topic_id, "")
                 for data in topic.partitions:
@@ -307,17 +309,17 @@ class BulkReader:
                         parts.append(part)
         return parts
 
-    def _part(self, key: Key, data: PartitionData, flight: _Flight) -> Part | None:
+    def _part(self, key: PartitionKey, data: PartitionData, flight: _InFlightFetch) -> FetchedPartition | None:
         position = flight.positions.get(key)
         if position is None or self._positions.get(key) != position:
             return None  # the caller has moved to another offset
-        if data.error_code in _MOVED:
+        if data.error_code in _LEADER_CHANGED:
             self.problem = f"{key[0]}-{key[1]}: {ErrorCode(data.error_code).name}"
             self._retry_later()
             return None
         if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
             raise OffsetOutOfRange(key, position)
-        checked(data.error_code, f"{key[0]}-{key[1]}")
+        raise_for_error(data.error_code, f"{key[0]}-{key[1]}")
         end = self._ends[key] = data.last_stable_offset if self._isolation else data.high_watermark
         if not data.records and position >= data.high_watermark:
             self.empty_at_ms[key] = flight.sent_ms
@@ -332,10 +334,12 @@ class BulkReader:
         # has more data would starve the others.
         del self._positions[key]
         self._positions[key] = next_position = batches[-1].next_offset
-        return Part(*key, position, next_position, list(visible(batches, data.aborted_transactions or [])), end)
+        return FetchedPartition(
+            *key, position, next_position, list(committed_batches(batches, data.aborted_transactions or [])), end
+        )
 
 
-def _readable(links: Iterable[BrokerLink], timeout_s: float) -> list[BrokerLink]:
+def _readable(links: Iterable[BrokerConnection], timeout_s: float) -> list[BrokerConnection]:
     """The connections with incoming data. `select` is avoided: it handles only the first 1024 descriptors."""
     with DefaultSelector() as selector:
         for link in links:

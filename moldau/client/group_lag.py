@@ -9,15 +9,15 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
-from moldau.client.model import EARLIEST, LATEST, GroupState, Key
-from moldau.client.offsets_by_time import offsets_by_time
+from moldau.client.model import EARLIEST, LATEST, GroupDescription, PartitionKey
+from moldau.client.offsets_by_time import list_offsets
 from moldau.client.record_ages import record_times
-from moldau.client.wire import Brokers
+from moldau.client.wire import BrokerPool
 
-Position = tuple[Key, int]
+Position = tuple[PartitionKey, int]
 
 # Partitions whose lag in seconds is estimated in one poll. The largest lags come first.
-TIMED_MAX = 2000
+TIME_LAG_PARTITIONS_MAX = 2000
 # Sink connectors start at the oldest record. For other groups without a committed offset, the start is not known.
 SINK_GROUP_PREFIX = "connect-"
 
@@ -51,7 +51,7 @@ class PartitionLag:
 class GroupLag:
     """`unknown`: assigned partitions without a committed offset, and partitions without a leader."""
 
-    group: GroupState
+    group: GroupDescription
     partitions: tuple[PartitionLag, ...]
 
     @property
@@ -81,7 +81,11 @@ class LagReader:
         self._times: dict[Position, int] = {}
 
     def read(
-        self, brokers: Brokers, leaders: Mapping[Key, int], groups: Mapping[str, GroupState], now_ms: int
+        self,
+        brokers: BrokerPool,
+        leaders: Mapping[PartitionKey, int],
+        groups: Mapping[str, GroupDescription],
+        now_ms: int,
     ) -> dict[str, GroupLag]:
         """The lag of each group, by name."""
         keys = {key for group in groups.values() for key in (*group.committed, *group.owners)}
@@ -99,7 +103,9 @@ class LagReader:
         # If retention deleted unread records, the next record is at the log start offset.
         waiting = [(key, max(offset, starts.get(key, 0))) for _, key, offset in behind]
         waiting = [(key, offset) for key, offset in waiting if offset < ends[key]]
-        self._times = self._found_times(brokers, leaders, list(dict.fromkeys(waiting))[:TIMED_MAX], now_ms)
+        self._times = self._found_times(
+            brokers, leaders, list(dict.fromkeys(waiting))[:TIME_LAG_PARTITIONS_MAX], now_ms
+        )
         return {
             name: GroupLag(
                 group,
@@ -109,7 +115,7 @@ class LagReader:
         }
 
     def _found_times(
-        self, brokers: Brokers, leaders: Mapping[Key, int], waiting: Sequence[Position], now_ms: int
+        self, brokers: BrokerPool, leaders: Mapping[PartitionKey, int], waiting: Sequence[Position], now_ms: int
     ) -> dict[Position, int]:
         """The timestamps of the records at these offsets, from the cache where possible."""
         found = {position: self._times[position] for position in waiting if position in self._times}
@@ -117,13 +123,17 @@ class LagReader:
         while rest:
             # Groups may be at different offsets of a partition, which a request can name only once.
             asked = dict(reversed(rest))
-            times = record_times(lambda times: offsets_by_time(brokers, leaders, times), asked, now_ms)
+            times = record_times(lambda times: list_offsets(brokers, leaders, times), asked, now_ms)
             found.update(((key, asked[key]), ms) for key, ms in times.items())
             rest = [(key, offset) for key, offset in rest if asked[key] != offset]
         return found
 
     def _partition(
-        self, group: GroupState, key: Key, starts: Mapping[Key, int], ends: Mapping[Key, int]
+        self,
+        group: GroupDescription,
+        key: PartitionKey,
+        starts: Mapping[PartitionKey, int],
+        ends: Mapping[PartitionKey, int],
     ) -> PartitionLag:
         committed, start = group.committed.get(key), starts.get(key)
         from_start = committed is None and group.name.startswith(SINK_GROUP_PREFIX)
@@ -134,12 +144,14 @@ class LagReader:
         return PartitionLag(*key, committed, ends.get(key), since_ms, start, from_start)
 
 
-def _next_offsets(group: GroupState) -> Mapping[Key, int]:
+def _next_offsets(group: GroupDescription) -> Mapping[PartitionKey, int]:
     if not group.name.startswith(SINK_GROUP_PREFIX):
         return group.committed
     return {**dict.fromkeys(group.owners, 0), **group.committed}
 
 
-def _offsets(brokers: Brokers, leaders: Mapping[Key, int], keys: Iterable[Key], time_ms: int) -> dict[Key, int]:
-    found = offsets_by_time(brokers, leaders, dict.fromkeys(keys, time_ms))
+def _offsets(
+    brokers: BrokerPool, leaders: Mapping[PartitionKey, int], keys: Iterable[PartitionKey], time_ms: int
+) -> dict[PartitionKey, int]:
+    found = list_offsets(brokers, leaders, dict.fromkeys(keys, time_ms))
     return {key: each.offset for key, each in found.items()}

@@ -7,25 +7,25 @@ from typing import NamedTuple
 
 from moldau.client.config import Connection, split_address
 from moldau.client.errors import Unreachable
-from moldau.client.link import BrokerLink
-from moldau.client.model import Address, Key
+from moldau.client.link import BrokerConnection
+from moldau.client.model import Address, PartitionKey
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 
 
-class Leader(NamedTuple):
+class PartitionLeader(NamedTuple):
     address: Address
     epoch: int
     topic_id: bytes
 
 
-class Leaders:
+class LeaderCache:
     """The leaders of some topics' partitions, as of the last `refresh`."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
-        self._links: dict[Address, BrokerLink] = {}
-        self._by_key: dict[Key, Leader] = {}
+        self._links: dict[Address, BrokerConnection] = {}
+        self._by_key: dict[PartitionKey, PartitionLeader] = {}
         self.partitions: dict[str, int] = {}  # the count, by topic
 
     def refresh(self, topics: Iterable[str], *, create: bool = False) -> None:
@@ -47,18 +47,18 @@ class Leaders:
             self.partitions[name] = len(topic.partitions)
             for part in topic.partitions:
                 if part.leader_id in nodes:
-                    leader = Leader(nodes[part.leader_id], part.leader_epoch, topic.topic_id)
+                    leader = PartitionLeader(nodes[part.leader_id], part.leader_epoch, topic.topic_id)
                     self._by_key[name, part.partition_index] = leader
 
-    def of(self, key: Key) -> Leader | None:
+    def of(self, key: PartitionKey) -> PartitionLeader | None:
         """The leader of a partition, or None."""
         return self._by_key.get(key)
 
-    def all(self, topic: str) -> list[Leader]:
+    def all(self, topic: str) -> list[PartitionLeader]:
         """The leaders of a topic's partitions."""
         return [leader for (name, _), leader in self._by_key.items() if name == topic]
 
-    def link(self, address: Address) -> BrokerLink:
+    def link(self, address: Address) -> BrokerConnection:
         """The connection to a leader, opened when it is first needed. Raises Unreachable, LoginFailed."""
         if address not in self._links:
             self._links[address] = self._connect(address)
@@ -74,9 +74,9 @@ class Leaders:
         for address in list(self._links):
             self.drop(address)
 
-    def _connect(self, address: Address) -> BrokerLink:
+    def _connect(self, address: Address) -> BrokerConnection:
         settings = self._connection.settings
-        return BrokerLink(address, settings.get("client.id", "moldau"), self._connection.timeout_s, settings)
+        return BrokerConnection(address, settings.get("client.id", "moldau"), self._connection.timeout_s, settings)
 
     def _ask_any(self, request: MetadataRequest) -> MetadataResponse:
         """Uses a new connection: those to the leaders may have requests in flight."""

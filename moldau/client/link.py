@@ -8,9 +8,9 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, Self, TypeVar
 
-from moldau.client.errors import NoAnswer, NotListening, TlsFailed, Unreachable
-from moldau.client.login import can_log_in, dialogue, mechanism_of, tls_context
-from moldau.client.protocol_state import SIZE, Awaited, Exchange, ProtocolState, authenticate, frame_size
+from moldau.client.errors import NotListening, ResponseTimeout, TlsFailed, Unreachable
+from moldau.client.login import can_log_in, mechanism_of, sasl_dialogue, tls_context
+from moldau.client.protocol_state import SIZE, ClientProtocol, Exchange, PendingResponse, authenticate, frame_size
 from moldau.core.base.errors import CorruptData
 
 R = TypeVar("R")
@@ -19,7 +19,7 @@ R = TypeVar("R")
 _NO_TLS = frozenset({"WRONG_VERSION_NUMBER", "UNEXPECTED_EOF_WHILE_READING", "RECORD_LAYER_FAILURE"})
 
 
-class BrokerLink:
+class BrokerConnection:
     """Use as a context manager. `settings` are librdkafka's, for TLS and SASL.
 
     `timeout_s` applies to each response. `connect_s`, if given, applies to connecting, TLS and each SASL response.
@@ -37,7 +37,7 @@ class BrokerLink:
     ) -> None:
         settings = settings or {}
         protocol = settings.get("security.protocol", "plaintext").lower()
-        self._state = ProtocolState(address, client_id)
+        self._state = ClientProtocol(address, client_id)
         self.is_broken = False  # the connection ended, or a response was abandoned
         try:
             self._socket = socket.create_connection(address, connect_s or timeout_s)
@@ -48,7 +48,7 @@ class BrokerLink:
             if protocol.endswith("ssl"):
                 self._start_tls(settings, address)
             if protocol.startswith("sasl"):
-                self._run(authenticate(mechanism_of(settings), dialogue(settings)))
+                self._run(authenticate(mechanism_of(settings), sasl_dialogue(settings)))
             self._socket.settimeout(timeout_s)
         except BaseException:
             self._socket.close()
@@ -68,7 +68,7 @@ class BrokerLink:
             named = bool(settings.get("ssl.ca.location") or settings.get("ssl.ca.pem"))
             raise TlsFailed(f"TLS with {where} failed: {error.verify_message}", certain=named) from None
         except TimeoutError:
-            raise NoAnswer(f"{where} did not complete the TLS handshake in time") from None
+            raise ResponseTimeout(f"{where} did not complete the TLS handshake in time") from None
         except OSError as error:  # of TLS or of the connection
             closed = isinstance(error, ssl.SSLEOFError | ssl.SSLZeroReturnError | ConnectionError)
             if closed or getattr(error, "reason", "") in _NO_TLS:
@@ -99,7 +99,7 @@ class BrokerLink:
         self._run(self._state.negotiate())
         return self._state.versions
 
-    def send(self, request: Any, version: int | None = None) -> Awaited:
+    def send(self, request: Any, version: int | None = None) -> PendingResponse:
         """Send a request without waiting; several may be in flight. Raises NotSpoken, Unreachable."""
         if version is None and not self._state.versions:
             self.versions()
@@ -113,7 +113,7 @@ class BrokerLink:
             raise self._lost(error) from None
         return awaited
 
-    def receive(self, awaited: Awaited, response: type[R]) -> R:
+    def receive(self, awaited: PendingResponse, response: type[R]) -> R:
         """Wait for the next response; they arrive in request order. Raises Unreachable, CorruptData."""
         try:
             frame = self._read_exactly(frame_size(self._read_exactly(SIZE.size)))
@@ -122,7 +122,7 @@ class BrokerLink:
             raise
         except TimeoutError:
             self.is_broken = True
-            raise NoAnswer(f"no response to {awaited.api.name} in time") from None
+            raise ResponseTimeout(f"no response to {awaited.api.name} in time") from None
         except OSError as error:
             raise self._lost(error) from None
         return awaited.decode(frame, response)
@@ -161,7 +161,7 @@ def try_login(address: tuple[str, int], timeout_s: float, settings: Mapping[str,
     if not can_log_in(settings):
         return
     try:
-        with BrokerLink(address, settings.get("client.id", "moldau"), timeout_s, settings):
+        with BrokerConnection(address, settings.get("client.id", "moldau"), timeout_s, settings):
             pass
     except TlsFailed as error:
         if error.certain:

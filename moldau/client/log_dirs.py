@@ -6,9 +6,9 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from moldau.client.config import Connection
-from moldau.client.errors import checked
-from moldau.client.model import Key
-from moldau.client.wire import Brokers
+from moldau.client.errors import raise_for_error
+from moldau.client.model import PartitionKey
+from moldau.client.wire import BrokerPool
 from moldau.core.protocol.messages.describe_log_dirs import (
     DescribeLogDirsRequest,
     DescribeLogDirsResponse,
@@ -17,7 +17,7 @@ from moldau.core.protocol.messages.describe_log_dirs import (
 
 
 @dataclass(frozen=True, slots=True)
-class LogDirectory:
+class LogDirDescription:
     """One log directory of a broker. Sizes are in bytes, -1 if the broker does not report them."""
 
     broker: int
@@ -29,20 +29,20 @@ class LogDirectory:
     usable_bytes: int
 
 
-def log_directories(connection: Connection) -> list[LogDirectory]:
+def log_directories(connection: Connection) -> list[LogDirDescription]:
     """Every log directory of every broker."""
-    with Brokers(connection) as brokers:
+    with BrokerPool(connection) as brokers:
         return [found for node_id in sorted(brokers.nodes()) for found in broker_directories(brokers, node_id)]
 
 
-def broker_directories(brokers: Brokers, node_id: int) -> list[LogDirectory]:
+def broker_directories(brokers: BrokerPool, node_id: int) -> list[LogDirDescription]:
     """The log directories of one broker."""
     found = []
     for result in _describe(brokers, node_id):
         parts = [part for topic in result.topics for part in topic.partitions]
         size = sum(part.partition_size for part in parts)
         found.append(
-            LogDirectory(
+            LogDirDescription(
                 *(node_id, result.log_dir, result.error_code, len(parts), size),
                 *(result.total_bytes, result.usable_bytes),
             )
@@ -50,7 +50,7 @@ def broker_directories(brokers: Brokers, node_id: int) -> list[LogDirectory]:
     return found
 
 
-def replica_sizes(brokers: Brokers, node_ids: Iterable[int] | None = None) -> Iterator[tuple[Key, int]]:
+def replica_sizes(brokers: BrokerPool, node_ids: Iterable[int] | None = None) -> Iterator[tuple[PartitionKey, int]]:
     """The bytes of each replica on these brokers, or on all. Future replicas are skipped."""
     for node_id in sorted(brokers.nodes() if node_ids is None else node_ids):
         for result in _describe(brokers, node_id):
@@ -60,7 +60,7 @@ def replica_sizes(brokers: Brokers, node_ids: Iterable[int] | None = None) -> It
                         yield (topic.name, part.partition_index), part.partition_size
 
 
-def _describe(brokers: Brokers, node_id: int) -> list[DescribeLogDirsResult]:
+def _describe(brokers: BrokerPool, node_id: int) -> list[DescribeLogDirsResult]:
     response = brokers.node(node_id).ask(DescribeLogDirsRequest(topics=None), DescribeLogDirsResponse)
-    checked(response.error_code)
+    raise_for_error(response.error_code)
     return response.results

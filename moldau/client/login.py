@@ -12,7 +12,7 @@ from moldau.client.access_token import access_token, can_have_token
 from moldau.client.errors import LoginFailed
 from moldau.security import sasl_client
 from moldau.security.errors import AuthenticationFailed
-from moldau.security.sasl_client import MECHANISMS, OAUTHBEARER, Dialogue
+from moldau.security.sasl_client import MECHANISMS, OAUTHBEARER, SaslClientMessages
 from moldau.security.trust import client_context
 
 NONCE_BYTES = 24
@@ -68,15 +68,15 @@ def mechanism_of(settings: Mapping[str, str]) -> str:
 def can_log_in(settings: Mapping[str, str]) -> bool:
     """Whether our own connections support this login. librdkafka supports more."""
     sasl = settings.get("security.protocol", "").lower().startswith("sasl")
-    return not settings.get("ssl.keystore.location") and (not sasl or _knows(settings))
+    return not settings.get("ssl.keystore.location") and (not sasl or _supports_mechanism(settings))
 
 
-def _knows(settings: Mapping[str, str]) -> bool:
+def _supports_mechanism(settings: Mapping[str, str]) -> bool:
     mechanism = mechanism_of(settings)
     return mechanism in MECHANISMS or (mechanism == OAUTHBEARER and can_have_token(settings))
 
 
-def dialogue(settings: Mapping[str, str], nonce: str = "") -> Dialogue:
+def sasl_dialogue(settings: Mapping[str, str], nonce: str = "") -> SaslClientMessages:
     """The client's SASL messages. Raises LoginFailed, also if the broker fails to authenticate itself.
 
     Blocks if an access token has to be requested first.
@@ -89,10 +89,12 @@ def dialogue(settings: Mapping[str, str], nonce: str = "") -> Dialogue:
         password = access_token(settings).text
     elif not (user and password):
         raise LoginFailed(f"{mechanism} needs sasl.username and sasl.password")
-    return _named(sasl_client.dialogue(mechanism, user, password, nonce or secrets.token_urlsafe(NONCE_BYTES)))
+    return _raising_login_failed(
+        sasl_client.client_messages(mechanism, user, password, nonce or secrets.token_urlsafe(NONCE_BYTES))
+    )
 
 
-def _named(said: Dialogue) -> Dialogue:
+def _raising_login_failed(said: SaslClientMessages) -> SaslClientMessages:
     """The same dialogue, raising LoginFailed."""
     try:
         yield from said

@@ -6,11 +6,11 @@ from dataclasses import replace
 
 from moldau.client.config import Connection, split_address
 from moldau.client.errors import NotListening, Unreachable
-from moldau.client.link import BrokerLink
+from moldau.client.link import BrokerConnection
 from moldau.core.base.errors import MoldauError
 from moldau.core.protocol.messages.sasl_handshake import SaslHandshakeRequest, SaslHandshakeResponse
 
-PASSWORDS = ("SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN")  # the best first
+PASSWORD_MECHANISMS = ("SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN")  # the best first
 
 
 def without_login(connection: Connection) -> Connection:
@@ -29,7 +29,7 @@ def accepted_mechanisms(connection: Connection, client_id: str) -> tuple[str, ..
     for server in connection.bootstrap.split(","):
         address = split_address(server)
         try:
-            with BrokerLink(address, client_id, connection.timeout_s, connection.settings) as link:
+            with BrokerConnection(address, client_id, connection.timeout_s, connection.settings) as link:
                 response = link.ask(SaslHandshakeRequest(""), SaslHandshakeResponse, 1)
                 return tuple(response.mechanisms)
         except (MoldauError, OSError) as error:

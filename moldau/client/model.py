@@ -6,30 +6,30 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
 
-from moldau.security.acl import Operation
+from moldau.security.acl import AclOperation
 
-Key = tuple[str, int]  # topic, partition
+PartitionKey = tuple[str, int]  # topic, partition
 Address = tuple[str, int]
 
 # The special timestamps of ListOffsets.
 LATEST, EARLIEST = -1, -2
 # The value of `authorized_operations` if the broker omits them.
-NOT_TOLD = -0x80000000
+OPERATIONS_OMITTED = -0x80000000
 
 
-def may(operations: int, operation: Operation) -> bool:
+def is_authorized(operations: int, operation: AclOperation) -> bool:
     """Whether a response's `authorized_operations` include an operation. True if the broker omitted them."""
-    return operations == NOT_TOLD or bool(operations >> operation & 1)
+    return operations == OPERATIONS_OMITTED or bool(operations >> operation & 1)
 
 
 @lru_cache
 def operation_names(operations: int) -> frozenset[str]:
     """The names in a response's `authorized_operations`: READ, WRITE, DELETE, ALTER, ..."""
-    return frozenset(each.name for each in Operation if each > Operation.ALL and may(operations, each))
+    return frozenset(each.name for each in AclOperation if each > AclOperation.ALL and is_authorized(operations, each))
 
 
 @dataclass(frozen=True, slots=True)
-class Broker:
+class BrokerNode:
     id: int
     host: str
     port: int
@@ -37,7 +37,7 @@ class Broker:
 
 
 @dataclass(frozen=True, slots=True)
-class Partition:
+class PartitionInfo:
     """`leader` is -1 if there is none."""
 
     id: int
@@ -47,21 +47,21 @@ class Partition:
 
 
 @dataclass(frozen=True, slots=True)
-class Topic:
+class TopicDescription:
     """`operations`: the user's authorized operations, as a bit field."""
 
     name: str
     id: str
     internal: bool
-    partitions: tuple[Partition, ...]
-    operations: int = NOT_TOLD
+    partitions: tuple[PartitionInfo, ...]
+    operations: int = OPERATIONS_OMITTED
 
     @property
     def replication_factor(self) -> int:
         return max((len(partition.replicas) for partition in self.partitions), default=0)
 
     @property
-    def keys(self) -> list[Key]:
+    def keys(self) -> list[PartitionKey]:
         return [(self.name, partition.id) for partition in self.partitions]
 
     @property
@@ -70,7 +70,7 @@ class Topic:
 
 
 @dataclass(frozen=True, slots=True)
-class Config:
+class ConfigDescription:
     """One config of a topic or broker. `source` is Kafka's: DYNAMIC_TOPIC_CONFIG, DEFAULT_CONFIG and so on.
 
     `value` is None for secrets. `default` is the value without the topic's override, if it is known.
@@ -100,22 +100,22 @@ class Config:
 
 
 @dataclass(frozen=True, slots=True)
-class Member:
+class MemberDescription:
     """A group member. Only members of KIP-848 groups have a `target` assignment, an `epoch` and a `pattern`."""
 
     id: str
     client_id: str
     host: str
     instance_id: str | None
-    assignment: tuple[Key, ...]
-    target: tuple[Key, ...] | None = None
+    assignment: tuple[PartitionKey, ...]
+    target: tuple[PartitionKey, ...] | None = None
     epoch: int | None = None
     classic: bool = True
     pattern: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
-class GroupState:
+class GroupDescription:
     """A group. `state` is Kafka's, in lower case. `kind`: classic, consumer (KIP-848), share or streams.
 
     `operations`: the user's authorized operations. While the two epochs differ, members wait for a new assignment.
@@ -126,13 +126,13 @@ class GroupState:
     kind: str
     coordinator: int = -1
     assignor: str = ""
-    members: tuple[Member, ...] = ()
-    committed: Mapping[Key, int] = field(default_factory=dict)
-    operations: int = NOT_TOLD
+    members: tuple[MemberDescription, ...] = ()
+    committed: Mapping[PartitionKey, int] = field(default_factory=dict)
+    operations: int = OPERATIONS_OMITTED
     epoch: int | None = None
     assignment_epoch: int | None = None
 
     @property
-    def owners(self) -> dict[Key, Member]:
+    def owners(self) -> dict[PartitionKey, MemberDescription]:
         """The member that each partition is assigned to."""
         return {key: member for member in self.members for key in member.assignment}

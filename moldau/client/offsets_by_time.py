@@ -6,10 +6,10 @@ from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from moldau.client.config import Connection
-from moldau.client.errors import Unreachable, checked
-from moldau.client.leaders import Leaders
-from moldau.client.model import Key, Topic
-from moldau.client.wire import Brokers
+from moldau.client.errors import Unreachable, raise_for_error
+from moldau.client.leaders import LeaderCache
+from moldau.client.model import PartitionKey, TopicDescription
+from moldau.client.wire import BrokerPool
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.messages.delete_records import (
     DeleteRecordsPartition,
@@ -25,16 +25,16 @@ from moldau.core.protocol.messages.list_offsets import (
 )
 
 
-class Found(NamedTuple):
+class OffsetAndTimestamp(NamedTuple):
     """`offset` is -1 if no record is that new. `timestamp` is the record's; -1 for LATEST and EARLIEST."""
 
     offset: int
     timestamp: int
 
 
-def offsets_by_time(
-    brokers: Brokers, leaders: Mapping[Key, int], times: Mapping[Key, int], *, strict: bool = False
-) -> dict[Key, Found]:
+def list_offsets(
+    brokers: BrokerPool, leaders: Mapping[PartitionKey, int], times: Mapping[PartitionKey, int], *, strict: bool = False
+) -> dict[PartitionKey, OffsetAndTimestamp]:
     """The first offset at or after a timestamp (ms, LATEST or EARLIEST) in each partition.
 
     Partitions without a leader or with an error are omitted; unless `strict`, also those whose leader is unreachable.
@@ -44,7 +44,7 @@ def offsets_by_time(
         if key in leaders:
             topics = by_leader.setdefault(leaders[key], {})
             topics.setdefault(key[0], []).append(ListOffsetsPartition(key[1], timestamp=time_ms))
-    found: dict[Key, Found] = {}
+    found: dict[PartitionKey, OffsetAndTimestamp] = {}
     for leader, topics in by_leader.items():
         request = ListOffsetsRequest(-1, topics=[ListOffsetsTopic(*each) for each in topics.items()])
         try:
@@ -56,20 +56,20 @@ def offsets_by_time(
         for topic in response.topics:
             for part in topic.partitions:
                 if part.error_code == ErrorCode.NONE:
-                    found[topic.name, part.partition_index] = Found(part.offset, part.timestamp)
+                    found[topic.name, part.partition_index] = OffsetAndTimestamp(part.offset, part.timestamp)
     return found
 
 
-def topic_offsets(brokers: Brokers, topics: Iterable[Topic], timestamp: int) -> dict[Key, int]:
-    """`offsets_by_time` for all partitions of `topics`. Raises Unreachable."""
+def topic_offsets(brokers: BrokerPool, topics: Iterable[TopicDescription], timestamp: int) -> dict[PartitionKey, int]:
+    """`list_offsets` for all partitions of `topics`. Raises Unreachable."""
     leaders = {(topic.name, part.id): part.leader for topic in topics for part in topic.partitions if part.leader >= 0}
-    found = offsets_by_time(brokers, leaders, dict.fromkeys(leaders, timestamp), strict=True)
+    found = list_offsets(brokers, leaders, dict.fromkeys(leaders, timestamp), strict=True)
     return {key: each.offset for key, each in found.items()}
 
 
-def delete_records(connection: Connection, before: Mapping[Key, int]) -> None:
+def delete_records(connection: Connection, before: Mapping[PartitionKey, int]) -> None:
     """Delete the records before an offset in each partition. Raises Unreachable, KafkaError."""
-    leaders = Leaders(connection)
+    leaders = LeaderCache(connection)
     try:
         leaders.refresh({topic for topic, _ in before})
         for (topic, partition), offset in before.items():
@@ -79,6 +79,6 @@ def delete_records(connection: Connection, before: Mapping[Key, int]) -> None:
             asked = DeleteRecordsTopic(topic, [DeleteRecordsPartition(partition, offset)])
             request = DeleteRecordsRequest([asked], int(connection.timeout_s * 1000))
             (response,) = leaders.link(leader.address).ask(request, DeleteRecordsResponse).topics
-            checked(response.partitions[0].error_code, f"{topic}-{partition}")
+            raise_for_error(response.partitions[0].error_code, f"{topic}-{partition}")
     finally:
         leaders.close()

@@ -10,16 +10,16 @@ import struct
 from collections.abc import Generator
 from typing import Any, NamedTuple, TypeVar
 
-from moldau.client.errors import LoginFailed, NotSpoken, checked
+from moldau.client.errors import LoginFailed, UnsupportedApi, raise_for_error
 from moldau.core.base.errors import CorruptData
 from moldau.core.protocol.codec import decoder, encoder
 from moldau.core.protocol.framing import parse_response_header, request_frame
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from moldau.core.protocol.messages.sasl_authenticate import SaslAuthenticateRequest, SaslAuthenticateResponse
 from moldau.core.protocol.messages.sasl_handshake import SaslHandshakeRequest, SaslHandshakeResponse
-from moldau.core.protocol.registry import APIS, Api
+from moldau.core.protocol.registry import APIS, ApiSpec
 from moldau.core.protocol.schema import schema_of
-from moldau.security.sasl_client import Dialogue
+from moldau.security.sasl_client import SaslClientMessages
 
 R = TypeVar("R")
 
@@ -30,10 +30,10 @@ SIZE = struct.Struct(">i")
 RESPONSE_BYTES_MAX = 256 << 20
 
 
-class Awaited(NamedTuple):
+class PendingResponse(NamedTuple):
     """A request whose response has not arrived yet."""
 
-    api: Api
+    api: ApiSpec
     version: int
     correlation_id: int
 
@@ -51,7 +51,7 @@ def frame_size(data: bytes | bytearray, start: int = 0) -> int:
     return size
 
 
-class ProtocolState:
+class ClientProtocol:
     """`versions`: the oldest and newest version that the broker supports, by API key; empty until `negotiate`."""
 
     def __init__(self, address: tuple[str, int], client_id: str) -> None:
@@ -60,18 +60,18 @@ class ProtocolState:
         self._client_id = client_id
         self._correlation_id = 0
 
-    def encode(self, request: Any, version: int | None = None) -> tuple[bytes, Awaited]:
+    def encode(self, request: Any, version: int | None = None) -> tuple[bytes, PendingResponse]:
         """Frame a request, by default in the newest version that both sides support. Raises NotSpoken."""
         api = APIS[schema_of(type(request)).key]
         if version is None:
             low, high = self.versions.get(api.key, (0, -1))
             version = min(high, api.max_version)
             if version < max(low, api.min_version):
-                raise NotSpoken(f"the broker at {self.peer} does not support {api.name}")
+                raise UnsupportedApi(f"the broker at {self.peer} does not support {api.name}")
         correlation_id = self._correlation_id = (self._correlation_id + 1) & 0x7FFF_FFFF
         body = encoder(type(request), version)(request)
         frame = request_frame(api.key, version, correlation_id, self._client_id, body, api.flexible_request(version))
-        return frame, Awaited(api, version, correlation_id)
+        return frame, PendingResponse(api, version, correlation_id)
 
     def negotiate(self) -> Exchange:
         """Fetch `versions`."""
@@ -79,7 +79,7 @@ class ProtocolState:
         self.versions = {each.api_key: (each.min_version, each.max_version) for each in response.api_keys}
 
 
-def authenticate(mechanism: str, dialogue: Dialogue) -> Exchange:
+def authenticate(mechanism: str, dialogue: SaslClientMessages) -> Exchange:
     """The SASL exchange. Raises LoginFailed, and KafkaError if the broker rejects the credentials."""
     token = next(dialogue)
     handshake = yield SaslHandshakeRequest(mechanism), SaslHandshakeResponse, 1
@@ -88,7 +88,7 @@ def authenticate(mechanism: str, dialogue: Dialogue) -> Exchange:
         raise LoginFailed(f"SASL mechanism {mechanism} is not enabled on this listener (enabled: {enabled})")
     while True:
         response = yield SaslAuthenticateRequest(token), SaslAuthenticateResponse, 1
-        checked(response.error_code, response.error_message)
+        raise_for_error(response.error_code, response.error_message)
         try:
             token = dialogue.send(response.auth_bytes)
         except StopIteration:

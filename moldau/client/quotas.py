@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from moldau.client.config import Connection
-from moldau.client.errors import checked
-from moldau.client.wire import Brokers
+from moldau.client.errors import raise_for_error
+from moldau.client.wire import BrokerPool
 from moldau.core.protocol.messages.alter_client_quotas import (
     AlterClientQuotasRequest,
     AlterClientQuotasResponse,
@@ -24,7 +24,7 @@ Entity = Mapping[str, str | None]  # names by type (user, client-id, ip); None: 
 
 
 @dataclass(frozen=True, slots=True)
-class Quota:
+class ClientQuota:
     """One limit of one entity."""
 
     entity: Entity
@@ -32,12 +32,12 @@ class Quota:
     value: float
 
 
-def quotas(connection: Connection) -> list[Quota]:
-    with Brokers(connection) as brokers:
+def quotas(connection: Connection) -> list[ClientQuota]:
+    with BrokerPool(connection) as brokers:
         response = brokers.any.ask(DescribeClientQuotasRequest(), DescribeClientQuotasResponse)
-    checked(response.error_code, response.error_message)
+    raise_for_error(response.error_code, response.error_message)
     return [
-        Quota({part.entity_type: part.entity_name for part in entry.entity}, value.key, value.value)
+        ClientQuota({part.entity_type: part.entity_name for part in entry.entity}, value.key, value.value)
         for entry in response.entries or ()
         for value in entry.values
     ]
@@ -47,7 +47,7 @@ def alter_quotas(connection: Connection, entity: Entity, changes: Mapping[str, f
     """Set quotas of an entity (a value), or remove them (None)."""
     parts = [AlterEntityData(kind, name) for kind, name in entity.items()]
     ops = [OpData(key, value or 0.0, value is None) for key, value in changes.items()]
-    with Brokers(connection) as brokers:
+    with BrokerPool(connection) as brokers:
         response = brokers.any.ask(AlterClientQuotasRequest([AlterEntryData(parts, ops)]), AlterClientQuotasResponse)
     for entry in response.entries:
-        checked(entry.error_code, entry.error_message)
+        raise_for_error(entry.error_code, entry.error_message)

@@ -12,11 +12,11 @@ from typing import Any
 
 from moldau.client.broker_settings import BROKER_RESOURCE, TOPIC_RESOURCE, TOPIC_SOURCE, describe_configs
 from moldau.client.config import Connection
-from moldau.client.errors import checked
-from moldau.client.link import BrokerLink
+from moldau.client.errors import raise_for_error
+from moldau.client.link import BrokerConnection
 from moldau.client.log_dirs import replica_sizes
-from moldau.client.model import Key
-from moldau.client.wire import Brokers
+from moldau.client.model import PartitionKey
+from moldau.client.wire import BrokerPool
 from moldau.core.base.options import INT_MAX
 from moldau.core.protocol.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
@@ -29,14 +29,14 @@ from moldau.core.protocol.messages.list_partition_reassignments import (
     ListPartitionReassignmentsResponse,
 )
 
-Targets = Mapping[Key, Sequence[int] | None]  # None: cancel the reassignment
+Targets = Mapping[PartitionKey, Sequence[int] | None]  # None: cancel the reassignment
 
 NOT_IN_PROGRESS = 85
-OURS = "moldau."  # configs that only Moldau's brokers support
+MOLDAU_CONFIG_PREFIX = "moldau."  # configs that only Moldau's brokers support
 
 
 @dataclass(frozen=True, slots=True)
-class Reassignment:
+class PartitionReassignment:
     """A reassignment in progress."""
 
     topic: str
@@ -46,7 +46,9 @@ class Reassignment:
     removing: tuple[int, ...]
 
 
-def destinations(replicas: Mapping[Key, Sequence[int]], moving: Iterable[Reassignment]) -> dict[Key, Sequence[int]]:
+def target_replicas(
+    replicas: Mapping[PartitionKey, Sequence[int]], moving: Iterable[PartitionReassignment]
+) -> dict[PartitionKey, Sequence[int]]:
     """The replicas after all reassignments in progress have finished. A new plan starts from these.
 
     During a reassignment the metadata lists both old and new replicas, and a plan would keep that many for good.
@@ -62,7 +64,7 @@ def encode_plan(targets: Targets) -> str:
     return json.dumps({"version": 1, "partitions": parts}, indent=1)
 
 
-def decode_plan(text: str) -> dict[Key, list[int]]:
+def decode_plan(text: str) -> dict[PartitionKey, list[int]]:
     """Parse a plan, which may be empty. Raises ValueError."""
     try:
         found: Any = json.loads(text)
@@ -73,7 +75,7 @@ def decode_plan(text: str) -> dict[Key, list[int]]:
         raise ValueError(
             'it names no partitions: {"partitions": [{"topic": ..., "partition": ..., "replicas": [...]}]}'
         )
-    targets: dict[Key, list[int]] = {}
+    targets: dict[PartitionKey, list[int]] = {}
     for part in parts:
         match part:
             case {"topic": str(name), "partition": int(index), "replicas": [*replicas]} if replicas and all(
@@ -100,24 +102,24 @@ def reassign(connection: Connection, targets: Targets) -> None:
         part = ReassignablePartition(index, None if replicas is None else list(replicas))
         topics.setdefault(name, []).append(part)
     request = AlterPartitionReassignmentsRequest(topics=[ReassignableTopic(*each) for each in topics.items()])
-    with Brokers(connection) as brokers:
+    with BrokerPool(connection) as brokers:
         response = brokers.any.ask(request, AlterPartitionReassignmentsResponse)
-    checked(response.error_code, response.error_message)
+    raise_for_error(response.error_code, response.error_message)
     for topic in response.responses:
         for part_response in topic.partitions:
             done = targets.get((topic.name, part_response.partition_index)) is None
             if not (done and part_response.error_code == NOT_IN_PROGRESS):  # it finished before the cancellation
                 text = part_response.error_message or "it cannot be reassigned"
-                checked(part_response.error_code, f"{topic.name}-{part_response.partition_index}: {text}")
+                raise_for_error(part_response.error_code, f"{topic.name}-{part_response.partition_index}: {text}")
 
 
-def under_way(connection: Connection) -> list[Reassignment]:
+def list_reassignments(connection: Connection) -> list[PartitionReassignment]:
     """All reassignments in progress."""
-    with Brokers(connection) as brokers:
+    with BrokerPool(connection) as brokers:
         response = brokers.any.ask(ListPartitionReassignmentsRequest(topics=None), ListPartitionReassignmentsResponse)
-    checked(response.error_code, response.error_message)
+    raise_for_error(response.error_code, response.error_message)
     return [
-        Reassignment(
+        PartitionReassignment(
             topic.name,
             part.partition_index,
             tuple(part.replicas),
@@ -129,21 +131,21 @@ def under_way(connection: Connection) -> list[Reassignment]:
     ]
 
 
-def partition_sizes(connection: Connection, brokers_asked: Iterable[int] | None = None) -> dict[Key, int]:
+def partition_sizes(connection: Connection, brokers_asked: Iterable[int] | None = None) -> dict[PartitionKey, int]:
     """Bytes of each partition, by its largest replica."""
-    sizes: dict[Key, int] = {}
-    with Brokers(connection) as brokers:
+    sizes: dict[PartitionKey, int] = {}
+    with BrokerPool(connection) as brokers:
         for key, size in replica_sizes(brokers, brokers_asked):
             sizes[key] = max(sizes.get(key, 0), size)
     return sizes
 
 
-def confined_topics(connection: Connection, names: Sequence[str]) -> dict[str, list[int]]:
+def constrained_topics(connection: Connection, names: Sequence[str]) -> dict[str, list[int]]:
     """In a mixed cluster: the topics with configs that only Moldau's brokers support, and those brokers.
 
     Only a broker that supports such a config reports it, so one of those is asked.
     """
-    with Brokers(connection) as brokers:
+    with BrokerPool(connection) as brokers:
         ids = sorted(brokers.nodes())
         ours = [id for id in ids if _settings(brokers.node(id), BROKER_RESOURCE, [str(id)])]
         if len(ours) in (0, len(ids)):
@@ -151,13 +153,14 @@ def confined_topics(connection: Connection, names: Sequence[str]) -> dict[str, l
         return dict.fromkeys(_settings(brokers.node(ours[0]), TOPIC_RESOURCE, names), ours)
 
 
-def _settings(broker: BrokerLink, kind: int, names: Sequence[str]) -> list[str]:
+def _settings(broker: BrokerConnection, kind: int, names: Sequence[str]) -> list[str]:
     """The resources that have `moldau.*` configs; for topics, only overrides count."""
     return [
         result.resource_name
         for result in describe_configs(broker, kind, names)
         if any(
-            config.name.startswith(OURS) and (kind == BROKER_RESOURCE or config.config_source == TOPIC_SOURCE)
+            config.name.startswith(MOLDAU_CONFIG_PREFIX)
+            and (kind == BROKER_RESOURCE or config.config_source == TOPIC_SOURCE)
             for config in result.configs
         )
     ]

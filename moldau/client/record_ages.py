@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
-from moldau.client.model import Key
-from moldau.client.offsets_by_time import Found
+from moldau.client.model import PartitionKey
+from moldau.client.offsets_by_time import OffsetAndTimestamp
 
-Ask = Callable[[Mapping[Key, int]], Mapping[Key, Found]]
+OffsetLookup = Callable[[Mapping[PartitionKey, int]], Mapping[PartitionKey, OffsetAndTimestamp]]
 
 ROUNDS_MAX = 24
 # A result may be off by this fraction of the age, or by one second.
@@ -23,7 +23,7 @@ _GROWTH = 8
 
 
 @dataclass(slots=True)
-class _Search:
+class _TimestampSearch:
     """A record before `offset` has the timestamp `low_ms`, and the record at `offset` is older than `high_ms`."""
 
     offset: int
@@ -40,7 +40,7 @@ class _Search:
             return self.low_ms + 1  # the next record is usually the one we look for
         return self.low_ms + (self.high_ms - self.low_ms) // 2
 
-    def learn(self, asked_ms: int, found: Found, now_ms: int) -> None:
+    def learn(self, asked_ms: int, found: OffsetAndTimestamp, now_ms: int) -> None:
         is_last = self.low_ms is not None and self._is_near(now_ms - self.high_ms)
         if found.offset == self.offset or (found.offset > self.offset and asked_ms == 0):
             self.time_ms = max(0, found.timestamp)  # with a higher offset: the first one that compaction left
@@ -55,12 +55,12 @@ class _Search:
         return self.low_ms is not None and self.high_ms - self.low_ms <= max(PRECISE_MS, PRECISION * age_ms)
 
 
-def record_times(ask: Ask, positions: Mapping[Key, int], now_ms: int) -> dict[Key, int]:
+def record_times(ask: OffsetLookup, positions: Mapping[PartitionKey, int], now_ms: int) -> dict[PartitionKey, int]:
     """The approximate timestamp (ms) of the record at each offset, or of the one before if compaction removed it.
 
     Partitions that do not respond, or whose timestamps are out of order, are omitted.
     """
-    searches = {key: _Search(offset, now_ms) for key, offset in positions.items()}
+    searches = {key: _TimestampSearch(offset, now_ms) for key, offset in positions.items()}
     left = set(searches)
     for _ in range(ROUNDS_MAX):
         times = {key: searches[key].next_ms(now_ms) for key in left}

@@ -10,10 +10,10 @@ from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
-from moldau.client.broker_settings import TOPIC_RESOURCE, broker_settings, describe_configs
+from moldau.client.broker_settings import TOPIC_RESOURCE, describe_broker_configs, describe_configs
 from moldau.client.config import Connection
-from moldau.client.diagnosis import STEP_S
-from moldau.client.wire import Brokers
+from moldau.client.diagnosis import PROBE_TIMEOUT_S
+from moldau.client.wire import BrokerPool
 from moldau.core.base.errors import MoldauError
 from moldau.core.protocol.messages.describe_configs import DAMAGED_REPLICAS
 
@@ -37,7 +37,7 @@ def damaged_replicas(connection: Connection) -> list[DamagedReplica]:
     with suppress(MoldauError, OSError), _brokers(connection) as brokers:
         for node_id in sorted(brokers.nodes()):
             with suppress(MoldauError, OSError):
-                for setting in broker_settings(brokers, node_id, [DAMAGED_REPLICAS]):
+                for setting in describe_broker_configs(brokers, node_id, [DAMAGED_REPLICAS]):
                     found += [DamagedReplica(node_id, **each) for each in json.loads(setting.value or "[]")]
     return found
 
@@ -60,6 +60,6 @@ def unclean_election_hint(topic: str | None = None, partition: int | None = None
     )
 
 
-def _brokers(connection: Connection) -> Brokers:
+def _brokers(connection: Connection) -> BrokerPool:
     """A frozen broker must not hold a health check up for the whole timeout."""
-    return Brokers(replace(connection, timeout_s=min(connection.timeout_s, STEP_S)))
+    return BrokerPool(replace(connection, timeout_s=min(connection.timeout_s, PROBE_TIMEOUT_S)))

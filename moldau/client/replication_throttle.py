@@ -11,17 +11,17 @@ from contextlib import suppress
 
 from moldau.client.broker_settings import (
     TOPIC_RESOURCE,
-    alter_broker_settings,
+    alter_broker_configs,
     alter_configs,
-    broker_settings,
+    describe_broker_configs,
     describe_configs,
 )
 from moldau.client.cluster_state import all_topics
-from moldau.client.errors import Unreachable, checked
-from moldau.client.model import Key
+from moldau.client.errors import Unreachable, raise_for_error
+from moldau.client.model import PartitionKey
 from moldau.client.propagation import read_until
-from moldau.client.reassignments import Reassignment
-from moldau.client.wire import Brokers
+from moldau.client.reassignments import PartitionReassignment
+from moldau.client.wire import BrokerPool
 from moldau.core.base.errors import ErrorCode
 
 LEADERS, FOLLOWERS = "leader.replication.throttled.replicas", "follower.replication.throttled.replicas"
@@ -32,10 +32,12 @@ WILDCARD = "*"
 ReplicaLists = dict[tuple[str, str], frozenset[str]]
 
 
-def planned_moves(current: Mapping[Key, Sequence[int]], targets: Mapping[Key, Sequence[int]]) -> list[Reassignment]:
+def planned_moves(
+    current: Mapping[PartitionKey, Sequence[int]], targets: Mapping[PartitionKey, Sequence[int]]
+) -> list[PartitionReassignment]:
     """The reassignments that `targets` will start. `current` has the replicas that hold the data."""
     return [
-        Reassignment(
+        PartitionReassignment(
             *key,
             replicas=tuple(dict.fromkeys((*target, *current[key]))),
             adding=tuple(id for id in target if id not in current[key]),
@@ -46,7 +48,7 @@ def planned_moves(current: Mapping[Key, Sequence[int]], targets: Mapping[Key, Se
     ]
 
 
-def with_moves(lists: ReplicaLists, moves: Iterable[Reassignment]) -> ReplicaLists:
+def with_moves(lists: ReplicaLists, moves: Iterable[PartitionReassignment]) -> ReplicaLists:
     """Add the replicas of `moves`. Every existing replica is listed as a leader, because leadership can change."""
     result = dict(lists)
     for move in moves:
@@ -60,12 +62,12 @@ def with_moves(lists: ReplicaLists, moves: Iterable[Reassignment]) -> ReplicaLis
     return result
 
 
-def partitions_of(lists: ReplicaLists) -> set[Key]:
+def partitions_of(lists: ReplicaLists) -> set[PartitionKey]:
     """The partitions that are listed by number."""
     return {(topic, _partition(entry)) for (topic, _), entries in lists.items() for entry in entries - {WILDCARD}}
 
 
-def without(lists: ReplicaLists, keys: set[Key]) -> ReplicaLists:
+def without(lists: ReplicaLists, keys: set[PartitionKey]) -> ReplicaLists:
     """Remove the replicas of these partitions."""
     kept = {
         (topic, name): frozenset(each for each in entries if each == WILDCARD or (topic, _partition(each)) not in keys)
@@ -79,30 +81,32 @@ def _partition(entry: str) -> int:
     return int(entry.partition(":")[0] or -1)
 
 
-def replica_lists(brokers: Brokers, topics: Iterable[str] | None = None) -> ReplicaLists:
+def replica_lists(brokers: BrokerPool, topics: Iterable[str] | None = None) -> ReplicaLists:
     """The throttled replicas of these topics, or of all whose configs the user may describe."""
     if topics is None:
         topics = [name for name, topic in all_topics(brokers).items() if "DESCRIBE_CONFIGS" in topic.may]
     lists: ReplicaLists = {}
     for result in describe_configs(brokers.any, TOPIC_RESOURCE, topics, [LEADERS, FOLLOWERS]):
         if result.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:  # it was deleted meanwhile
-            checked(result.error_code, result.error_message)
+            raise_for_error(result.error_code, result.error_message)
         for config in result.configs:
             if entries := frozenset(filter(None, map(str.strip, (config.value or "").split(",")))):
                 lists[result.resource_name, config.name] = entries
     return lists
 
 
-def set_throttle(brokers: Brokers, moves: Sequence[Reassignment], rate: int, timeout_s: float) -> list[int]:
+def set_throttle(brokers: BrokerPool, moves: Sequence[PartitionReassignment], rate: int, timeout_s: float) -> list[int]:
     """Limit `moves` to `rate` bytes per second and broker. Returns the brokers that are down and did not get it."""
     copying = [move for move in moves if move.adding]
     before = replica_lists(brokers, {move.topic for move in copying})
     _write_lists(brokers, before, with_moves(before, copying), timeout_s)
     involved = {id for move in copying for id in move.replicas}
-    return _on_brokers(involved, lambda id: alter_broker_settings(brokers, id, dict.fromkeys(RATES, str(rate))))
+    return _on_brokers(involved, lambda id: alter_broker_configs(brokers, id, dict.fromkeys(RATES, str(rate))))
 
 
-def remove_throttle(brokers: Brokers, is_finished: Callable[[Key], bool], timeout_s: float) -> set[Key]:
+def remove_throttle(
+    brokers: BrokerPool, is_finished: Callable[[PartitionKey], bool], timeout_s: float
+) -> set[PartitionKey]:
     """Remove the throttle of finished partitions and return them. The rates are removed with the last partition."""
     before = replica_lists(brokers)
     finished = set(filter(is_finished, partitions_of(before)))
@@ -111,17 +115,17 @@ def remove_throttle(brokers: Brokers, is_finished: Callable[[Key], bool], timeou
         # First, so that a call that is interrupted can be repeated. A broker that is down keeps its rate, which has
         # no effect without listed replicas.
         brokers.refresh()
-        _on_brokers(brokers.nodes(), lambda id: alter_broker_settings(brokers, id, {}, RATES))
+        _on_brokers(brokers.nodes(), lambda id: alter_broker_configs(brokers, id, {}, RATES))
     _write_lists(brokers, before, after, timeout_s)
     return finished
 
 
-def rates(brokers: Brokers) -> set[int]:
+def rates(brokers: BrokerPool) -> set[int]:
     """The different rates that running brokers have."""
     found: set[int] = set()
     for id in brokers.nodes():
         with suppress(Unreachable):
-            settings = broker_settings(brokers, id, RATES)
+            settings = describe_broker_configs(brokers, id, RATES)
             found.update(int(each.value) for each in settings if each.is_dynamic and each.value)
     return found
 
@@ -137,7 +141,7 @@ def _on_brokers(ids: Iterable[int], change: Callable[[int], None]) -> list[int]:
     return unreachable
 
 
-def _write_lists(brokers: Brokers, before: ReplicaLists, after: ReplicaLists, timeout_s: float) -> None:
+def _write_lists(brokers: BrokerPool, before: ReplicaLists, after: ReplicaLists, timeout_s: float) -> None:
     topics = {key[0] for key in {*before, *after} if before.get(key) != after.get(key)}
     for topic in sorted(topics):
         values = {name: ",".join(sorted(after[topic, name])) for name in (LEADERS, FOLLOWERS) if (topic, name) in after}

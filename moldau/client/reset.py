@@ -12,15 +12,15 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from enum import Enum
 
-from moldau.client.model import Key, Topic
+from moldau.client.model import PartitionKey, TopicDescription
 from moldau.client.start import milliseconds
 
 _DURATION = re.compile(r"-?P(?:(\d+)W)?(?:(\d+)D)?(?:T(?:(\d+)H)?(?:(\d+)M)?(?:(\d+)S)?)?")
 _SECONDS = (604_800, 86_400, 3_600, 60, 1)
-_AGES_S = 10**12
+_DURATION_MAX_S = 10**12
 
 
-class To(Enum):
+class ResetStrategy(Enum):
     EARLIEST = "earliest"
     LATEST = "latest"
     CURRENT = "current"
@@ -30,15 +30,15 @@ class To(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Target:
+class ResetTarget:
     """`number`: an offset, a shift in records or a timestamp in ms, depending on `kind`."""
 
-    kind: To
+    kind: ResetStrategy
     number: int = 0
 
 
 @dataclass(frozen=True, slots=True)
-class Step:
+class OffsetChange:
     """One partition of a plan. `current` is None where nothing is committed."""
 
     topic: str
@@ -52,7 +52,7 @@ class Step:
 
 
 @dataclass(frozen=True, slots=True)
-class Bounds:
+class OffsetBounds:
     """A partition's offsets [start, end). `at_time`: the offset for the target time, -1 if it is after all records."""
 
     start: int
@@ -60,28 +60,30 @@ class Bounds:
     at_time: int = -1
 
 
-def parse_target(text: str, now_ms: int) -> Target:
+def parse_target(text: str, now_ms: int) -> ResetTarget:
     """Parse the value of --to. Raises ValueError."""
-    for kind in (To.EARLIEST, To.LATEST, To.CURRENT):
+    for kind in (ResetStrategy.EARLIEST, ResetStrategy.LATEST, ResetStrategy.CURRENT):
         if text == kind.value:
-            return Target(kind)
+            return ResetTarget(kind)
     if text in ("start", "beginning"):
-        return Target(To.EARLIEST)
+        return ResetTarget(ResetStrategy.EARLIEST)
     if text == "end":
-        return Target(To.LATEST)
+        return ResetTarget(ResetStrategy.LATEST)
     if text.startswith("@"):
-        return Target(To.TIME, milliseconds(text[1:]))
+        return ResetTarget(ResetStrategy.TIME, milliseconds(text[1:]))
     if text.startswith(("P", "-P")):
-        return Target(To.TIME, max(0, now_ms - 1000 * duration_s(text)))
+        return ResetTarget(ResetStrategy.TIME, max(0, now_ms - 1000 * duration_s(text)))
     digits = text.lstrip("+-")
     if not digits.isascii() or not digits.isdigit() or len(text) - len(digits) > 1:
         raise ValueError(
             f"{text!r} is not earliest, latest, current, an offset, +N, -N, @TIME or a duration like -PT1H"
         )
-    return Target(To.OFFSET if text == digits else To.SHIFT, int(text))
+    return ResetTarget(ResetStrategy.OFFSET if text == digits else ResetStrategy.SHIFT, int(text))
 
 
-def plan(target: Target, committed: Mapping[Key, int], bounds: Mapping[Key, Bounds]) -> list[Step]:
+def plan(
+    target: ResetTarget, committed: Mapping[PartitionKey, int], bounds: Mapping[PartitionKey, OffsetBounds]
+) -> list[OffsetChange]:
     """One step for each partition of `bounds`, sorted, with the new offset clamped to the bounds.
 
     Raises ValueError if the target needs a committed offset and there is none.
@@ -89,16 +91,16 @@ def plan(target: Target, committed: Mapping[Key, int], bounds: Mapping[Key, Boun
     return [_step(target, key, committed.get(key), held) for key, held in sorted(bounds.items())]
 
 
-def read_plan(lines: Iterable[str], committed: Mapping[Key, int]) -> list[Step]:
+def read_plan(lines: Iterable[str], committed: Mapping[PartitionKey, int]) -> list[OffsetChange]:
     """A plan as TOPIC,PARTITION,OFFSET lines, the form of Kafka's own tool. Raises ValueError."""
-    steps: dict[Key, Step] = {}
+    steps: dict[PartitionKey, OffsetChange] = {}
     for number, row in enumerate(csv.reader(lines), 1):
         if not row or row[0].startswith("#"):
             continue
         if len(row) < 3 or not row[1].strip().isdecimal() or not row[2].strip().isdecimal():
             raise ValueError(f"line {number} is not TOPIC,PARTITION,OFFSET: {','.join(row)!r}")
         key = (row[0].strip(), int(row[1]))
-        steps[key] = Step(*key, committed.get(key), int(row[2]))
+        steps[key] = OffsetChange(*key, committed.get(key), int(row[2]))
     return [steps[key] for key in sorted(steps)]
 
 
@@ -114,9 +116,9 @@ def parse_topics(texts: Iterable[str]) -> dict[str, frozenset[int]]:
     return wanted
 
 
-def partitions_of(topics: Iterable[Topic], wanted: Mapping[str, frozenset[int]]) -> list[Key]:
+def partitions_of(topics: Iterable[TopicDescription], wanted: Mapping[str, frozenset[int]]) -> list[PartitionKey]:
     """The selected partitions of `topics`; no numbers means all. Raises ValueError for a missing partition."""
-    keys: list[Key] = []
+    keys: list[PartitionKey] = []
     for item in topics:
         numbers = {partition.id for partition in item.partitions}
         missing = wanted[item.name] - numbers
@@ -126,20 +128,20 @@ def partitions_of(topics: Iterable[Topic], wanted: Mapping[str, frozenset[int]])
     return keys
 
 
-def _step(target: Target, key: Key, current: int | None, held: Bounds) -> Step:
-    if target.kind is To.EARLIEST:
+def _step(target: ResetTarget, key: PartitionKey, current: int | None, held: OffsetBounds) -> OffsetChange:
+    if target.kind is ResetStrategy.EARLIEST:
         new = held.start
-    elif target.kind is To.LATEST:
+    elif target.kind is ResetStrategy.LATEST:
         new = held.end
-    elif target.kind is To.OFFSET:
+    elif target.kind is ResetStrategy.OFFSET:
         new = target.number
-    elif target.kind is To.TIME:
+    elif target.kind is ResetStrategy.TIME:
         new = held.at_time if held.at_time >= 0 else held.end
-    elif current is None and target.kind is To.SHIFT:
+    elif current is None and target.kind is ResetStrategy.SHIFT:
         raise ValueError(f"{key[0]}-{key[1]} has no committed offset to shift from")
     else:
         new = (held.end if current is None else current) + target.number
-    return Step(*key, current, min(max(held.start, new), held.end))
+    return OffsetChange(*key, current, min(max(held.start, new), held.end))
 
 
 def duration_s(text: str) -> int:
@@ -148,4 +150,6 @@ def duration_s(text: str) -> int:
     numbers = match.groups() if match is not None else ()
     if not any(numbers) or text.endswith("T"):
         raise ValueError(f"{text!r} is not a duration like -PT1H30M or -P2D")
-    return min(_AGES_S, sum(int(number or 0) * seconds for number, seconds in zip(numbers, _SECONDS, strict=True)))
+    return min(
+        _DURATION_MAX_S, sum(int(number or 0) * seconds for number, seconds in zip(numbers, _SECONDS, strict=True))
+    )

@@ -14,10 +14,10 @@ from typing import NamedTuple
 
 from moldau.client.cluster_state import topic_metadata
 from moldau.client.config import Connection
-from moldau.client.model import may
-from moldau.client.wire import GROUP_KEY, TRANSACTION_KEY, Brokers, find_coordinator
+from moldau.client.model import is_authorized
+from moldau.client.wire import GROUP_KEY, TRANSACTION_KEY, BrokerPool, find_coordinator
 from moldau.core.base.errors import ErrorCode, MoldauError
-from moldau.security.acl import Operation
+from moldau.security.acl import AclOperation
 
 logger = logging.getLogger("moldau.client")
 
@@ -32,7 +32,7 @@ CODES = {
 _KEY_TYPES = {GROUP: GROUP_KEY, TRANSACTIONAL_ID: TRANSACTION_KEY}
 
 
-class Right(NamedTuple):
+class RequiredAcl(NamedTuple):
     """Operations on a resource, in the syntax of `moldau acl create`. `create` counts only while a topic is missing.
 
     `prefix`: the ACL to recommend is for this prefix of the name. `optional`: operations that not every use needs; they
@@ -53,18 +53,18 @@ class Right(NamedTuple):
         return f"{self.operations} on {self.kind} {resource}"
 
 
-def require_rights(connection: Connection, rights: Sequence[Right]) -> None:
+def require_permissions(connection: Connection, rights: Sequence[RequiredAcl]) -> None:
     """Raises KafkaException that lists all missing rights if one of them is vital; otherwise logs them."""
     from confluent_kafka import KafkaError, KafkaException
 
-    missing = sorted(missing_rights(connection, rights), key=lambda right: not right.is_vital)
+    missing = sorted(missing_permissions(connection, rights), key=lambda right: not right.is_vital)
     if missing and missing[0].is_vital:
         raise KafkaException(KafkaError(int(CODES[missing[0].kind]), explanation(connection, missing)))
     if missing:
         logger.warning("Starting without %s, which may be needed later. %s", missing[0], _advice(connection, missing))
 
 
-def is_denial(error: BaseException) -> bool:
+def is_authorization_error(error: BaseException) -> bool:
     """Whether this is an authorization error of librdkafka, which a retry does not fix."""
     from confluent_kafka import KafkaError, KafkaException
 
@@ -72,12 +72,12 @@ def is_denial(error: BaseException) -> bool:
     return isinstance(cause, KafkaError) and cause.code() in CODES.values()
 
 
-def explanation(connection: Connection, missing: Sequence[Right]) -> str:
+def explanation(connection: Connection, missing: Sequence[RequiredAcl]) -> str:
     """The error message for rights that are missing."""
     return f"Authorization failed: requires {missing[0]}. {_advice(connection, missing)}"
 
 
-def _advice(connection: Connection, missing: Sequence[Right]) -> str:
+def _advice(connection: Connection, missing: Sequence[RequiredAcl]) -> str:
     principal = shlex.quote(_principal(connection))
     commands = dict.fromkeys(f"`moldau acl create allow {principal} {right}`" for right in missing)
     warnings = dict.fromkeys(right.warning for right in missing if right.warning)
@@ -89,13 +89,13 @@ def has_identity(connection: Connection) -> bool:
     return connection.settings.get("security.protocol", "plaintext").lower() != "plaintext"
 
 
-def missing_rights(connection: Connection, rights: Sequence[Right]) -> list[Right]:
+def missing_permissions(connection: Connection, rights: Sequence[RequiredAcl]) -> list[RequiredAcl]:
     """What the cluster denies of `rights`. Connections without an identity are not checked."""
     if not has_identity(connection):
         return []
     connection = replace(connection, timeout_s=min(connection.timeout_s, CHECK_TIMEOUT_S))
     try:
-        with Brokers(connection) as brokers:
+        with BrokerPool(connection) as brokers:
             found = [
                 _missing_on_topic(connection, brokers, right) if right.kind == TOPIC else _missing_on_id(brokers, right)
                 for right in rights
@@ -106,7 +106,7 @@ def missing_rights(connection: Connection, rights: Sequence[Right]) -> list[Righ
     return [right for right in found if right is not None]
 
 
-def _missing_on_topic(connection: Connection, brokers: Brokers, right: Right) -> Right | None:
+def _missing_on_topic(connection: Connection, brokers: BrokerPool, right: RequiredAcl) -> RequiredAcl | None:
     (topic,) = topic_metadata(brokers, right.name).topics
     if topic.error_code not in (ErrorCode.NONE, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, CODES[TOPIC]):
         return None
@@ -115,7 +115,7 @@ def _missing_on_topic(connection: Connection, brokers: Brokers, right: Right) ->
     def is_denied(word: str) -> bool:
         if is_hidden:
             return True
-        if may(topic.topic_authorized_operations, Operation[word.upper().replace("-", "_")]):
+        if is_authorized(topic.topic_authorized_operations, AclOperation[word.upper().replace("-", "_")]):
             return False
         return word != "create" or (topic.error_code != ErrorCode.NONE and not _may_create(connection, right.name))
 
@@ -132,16 +132,16 @@ def _may_create(connection: Connection, topic: str) -> bool:
     """CREATE on the cluster is enough too, and only a dry run reveals it to a user who may not describe the cluster."""
     from confluent_kafka import KafkaException
 
-    from moldau.client.admin import Cluster
+    from moldau.client.admin import Admin
 
     try:
-        Cluster(connection).create_topic(topic, 1, -1, {}, validate_only=True)
+        Admin(connection).create_topic(topic, 1, -1, {}, validate_only=True)
     except KafkaException as error:
         return bool(error.args[0].code() != CODES[TOPIC])
     return True
 
 
-def _missing_on_id(brokers: Brokers, right: Right) -> Right | None:
+def _missing_on_id(brokers: BrokerPool, right: RequiredAcl) -> RequiredAcl | None:
     """FindCoordinator needs DESCRIBE, which READ and WRITE imply."""
     found = find_coordinator(brokers, _KEY_TYPES[right.kind], right.name)
     return right if found.error_code == CODES[right.kind] else None

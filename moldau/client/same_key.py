@@ -13,12 +13,12 @@ from itertools import chain, pairwise
 from moldau.core.protocol.primitives import zigzag
 
 # The most records in one batch. The encoding of each offset delta is precomputed.
-MOST = 1 << 14
+RECORDS_MAX = 1 << 14
 
-_PLACES = [zigzag(place) for place in range(MOST)]
+_OFFSET_DELTAS = [zigzag(place) for place in range(RECORDS_MAX)]
 # The offset deltas at which the varint grows by a byte.
-_LONGER = (0, 1 << 6, 1 << 13, MOST)
-_KEPT = 1 << 12  # value lengths whose pieces are cached
+_VARINT_BOUNDS = (0, 1 << 6, 1 << 13, RECORDS_MAX)
+_CACHED_LENGTHS_MAX = 1 << 12  # value lengths whose pieces are cached
 _BEFORE_PLACE, _NO_HEADERS = b"\0\0", b"\0"
 
 
@@ -33,7 +33,7 @@ class _Pieces(dict[int, bytes]):
         self._place_size = place_size
 
     def __missing__(self, size: int) -> bytes:
-        if len(self) >= _KEPT:
+        if len(self) >= _CACHED_LENGTHS_MAX:
             self.clear()
         piece = self._key + zigzag(size)
         if self._place_size:
@@ -43,7 +43,7 @@ class _Pieces(dict[int, bytes]):
         return piece
 
 
-class SameKey:
+class SameKeyEncoder:
     """Writes records with this key."""
 
     def __init__(self, key: bytes) -> None:
@@ -59,15 +59,15 @@ class SameKey:
         last = first + len(values)
         before_place = chain.from_iterable(
             map(piece, sizes[max(begin - first, 0) : max(end - first, 0)])
-            for piece, (begin, end) in zip(self._before_place, pairwise(_LONGER), strict=True)
+            for piece, (begin, end) in zip(self._before_place, pairwise(_VARINT_BOUNDS), strict=True)
         )
         pieces = chain.from_iterable(
-            zip(before_place, _PLACES[first:last], map(self._before_value, sizes), values, strict=True)
+            zip(before_place, _OFFSET_DELTAS[first:last], map(self._before_value, sizes), values, strict=True)
         )
         start = next(pieces)[len(_NO_HEADERS) :]
         return b"".join(chain((start,), pieces, (_NO_HEADERS,)))
 
     def write_tombstone(self, place: int) -> bytes:
         """A record without a value."""
-        record = _BEFORE_PLACE + _PLACES[place] + self._key + b"\1" + _NO_HEADERS
+        record = _BEFORE_PLACE + _OFFSET_DELTAS[place] + self._key + b"\1" + _NO_HEADERS
         return zigzag(len(record)) + record

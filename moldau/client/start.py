@@ -14,7 +14,7 @@ _MS_MAX = (1 << 63) - 1
 _DIGITS_MAX = 40
 
 
-class From(Enum):
+class StartKind(Enum):
     START = "start"
     END = "end"
     BEFORE_END = "before end"
@@ -23,35 +23,35 @@ class From(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Start:
+class StartOffset:
     """`number`: records before the end, an offset or a timestamp in ms, depending on `kind`."""
 
-    kind: From
+    kind: StartKind
     number: int = 0
 
     def offset(self, low: int, end: int) -> int:
         """The offset to start from in a partition that holds [low, end). Not for TIME: only the broker knows."""
-        if self.kind is From.START:
+        if self.kind is StartKind.START:
             return low
-        if self.kind is From.BEFORE_END:
+        if self.kind is StartKind.BEFORE_END:
             return max(low, end - self.number)
-        if self.kind is From.OFFSET:
+        if self.kind is StartKind.OFFSET:
             return min(max(low, self.number), end)
         return end
 
 
-def parse_start(text: str) -> Start:
+def parse_start(text: str) -> StartOffset:
     """Parse the value of -o. Raises ValueError."""
     if text in ("start", "earliest", "beginning"):
-        return Start(From.START)
+        return StartOffset(StartKind.START)
     if text in ("end", "latest"):
-        return Start(From.END)
+        return StartOffset(StartKind.END)
     if text.startswith("@"):
-        return Start(From.TIME, milliseconds(text[1:]))
+        return StartOffset(StartKind.TIME, milliseconds(text[1:]))
     digits = text.removeprefix("-")
     if not digits.isascii() or not digits.isdigit():
         raise ValueError(f"{text!r} is not start, end, -N, an offset or @TIME")
-    return Start(From.BEFORE_END if text.startswith("-") else From.OFFSET, int(digits))
+    return StartOffset(StartKind.BEFORE_END if text.startswith("-") else StartKind.OFFSET, int(digits))
 
 
 def milliseconds(text: str) -> int:

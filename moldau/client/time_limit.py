@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 
-from moldau.client.errors import NoAnswer
+from moldau.client.errors import ResponseTimeout
 
 
 def call_within(limit_s: float, what: str, call: Callable[[], object]) -> None:
@@ -26,6 +26,6 @@ def call_within(limit_s: float, what: str, call: Callable[[], object]) -> None:
     thread.start()
     thread.join(limit_s)
     if thread.is_alive():
-        raise NoAnswer(f"{what}: no response within {limit_s:g} s")
+        raise ResponseTimeout(f"{what}: no response within {limit_s:g} s")
     if failures:
         raise failures[0]

@@ -11,10 +11,10 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from moldau.client.config import Connection
-from moldau.client.errors import NotFound, checked
-from moldau.client.link import BrokerLink
-from moldau.client.model import Key
-from moldau.client.wire import TRANSACTION_KEY, Brokers, find_coordinator
+from moldau.client.errors import NotFound, raise_for_error
+from moldau.client.link import BrokerConnection
+from moldau.client.model import PartitionKey
+from moldau.client.wire import TRANSACTION_KEY, BrokerPool, find_coordinator
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.messages.describe_producers import (
     DescribeProducersRequest,
@@ -42,7 +42,7 @@ RETRY_S = 0.1
 
 
 @dataclass(frozen=True, slots=True)
-class Listed:
+class TransactionListing:
     """A transactional id, and the broker that coordinates it."""
 
     transactional_id: str
@@ -52,7 +52,7 @@ class Listed:
 
 
 @dataclass(frozen=True, slots=True)
-class Transaction:
+class TransactionDescription:
     """The coordinator's view. Times are in milliseconds; `started_ms` is -1 if no transaction is open."""
 
     transactional_id: str
@@ -62,14 +62,14 @@ class Transaction:
     timeout_ms: int
     started_ms: int
     coordinator: int
-    partitions: tuple[Key, ...]
+    partitions: tuple[PartitionKey, ...]
 
 
 @dataclass(frozen=True, slots=True)
-class Open:
+class OpenTransaction:
     """An open transaction in one partition, as the leader sees it."""
 
-    partition: Key
+    partition: PartitionKey
     leader: int
     start_offset: int
     producer_id: int
@@ -78,31 +78,31 @@ class Open:
     last_ms: int
 
 
-def transactions(connection: Connection, states: Sequence[str] = (), longer_ms: int = -1) -> list[Listed]:
+def transactions(connection: Connection, states: Sequence[str] = (), longer_ms: int = -1) -> list[TransactionListing]:
     """All transactional ids, optionally filtered by state and by duration."""
-    with Brokers(connection) as brokers:
-        return _listed(brokers, ListTransactionsRequest(list(states), duration_filter=longer_ms))
+    with BrokerPool(connection) as brokers:
+        return _list(brokers, ListTransactionsRequest(list(states), duration_filter=longer_ms))
 
 
-def _listed(brokers: Brokers, request: ListTransactionsRequest) -> list[Listed]:
-    found: list[Listed] = []
+def _list(brokers: BrokerPool, request: ListTransactionsRequest) -> list[TransactionListing]:
+    found: list[TransactionListing] = []
     for node_id in sorted(brokers.nodes()):
         response = brokers.node(node_id).ask(request, ListTransactionsResponse)
-        checked(response.error_code)
+        raise_for_error(response.error_code)
         if response.unknown_state_filters:
             raise KafkaError(ErrorCode.INVALID_REQUEST, f"no such state: {', '.join(response.unknown_state_filters)}")
         found += [
-            Listed(each.transactional_id, each.producer_id, each.transaction_state, node_id)
+            TransactionListing(each.transactional_id, each.producer_id, each.transaction_state, node_id)
             for each in response.transaction_states
         ]
     return found
 
 
-def transaction(connection: Connection, transactional_id: str) -> Transaction:
+def transaction(connection: Connection, transactional_id: str) -> TransactionDescription:
     """One transaction. Raises NotFound."""
-    with Brokers(connection) as brokers:
-        node_id, state = _described(brokers, transactional_id)
-    return Transaction(
+    with BrokerPool(connection) as brokers:
+        node_id, state = _describe(brokers, transactional_id)
+    return TransactionDescription(
         transactional_id,
         state.producer_id,
         state.producer_epoch,
@@ -114,52 +114,54 @@ def transaction(connection: Connection, transactional_id: str) -> Transaction:
     )
 
 
-def _described(brokers: Brokers, transactional_id: str) -> tuple[int, TransactionState]:
+def _describe(brokers: BrokerPool, transactional_id: str) -> tuple[int, TransactionState]:
     node_id = coordinator(brokers, transactional_id)
     request = DescribeTransactionsRequest([transactional_id])
     (state,) = brokers.node(node_id).ask(request, DescribeTransactionsResponse).transaction_states
     if state.error_code == ErrorCode.TRANSACTIONAL_ID_NOT_FOUND:
         raise NotFound(f"transactional id {transactional_id} does not exist")
-    checked(state.error_code)
+    raise_for_error(state.error_code)
     return node_id, state
 
 
-def coordinator(brokers: Brokers, transactional_id: str) -> int:
+def coordinator(brokers: BrokerPool, transactional_id: str) -> int:
     """The id of the broker that coordinates it. Raises KafkaError."""
     found = find_coordinator(brokers, TRANSACTION_KEY, transactional_id)
-    checked(found.error_code, found.error_message)
+    raise_for_error(found.error_code, found.error_message)
     return found.node_id
 
 
-def hanging(connection: Connection, older_ms: int) -> list[Open]:
+def find_hanging(connection: Connection, older_ms: int) -> list[OpenTransaction]:
     """Hanging transactions that have written nothing for `older_ms`."""
     latest_ms = time.time_ns() // 1_000_000 - older_ms
-    with Brokers(connection) as brokers:
-        return _without_coordinator(brokers, [each for each in _open(brokers) if each.last_ms <= latest_ms])
+    with BrokerPool(connection) as brokers:
+        return _without_coordinator(
+            brokers, [each for each in _open_transactions(brokers) if each.last_ms <= latest_ms]
+        )
 
 
-def _without_coordinator(brokers: Brokers, found: Sequence[Open]) -> list[Open]:
+def _without_coordinator(brokers: BrokerPool, found: Sequence[OpenTransaction]) -> list[OpenTransaction]:
     """Those that no coordinator is going to end."""
     if not found:
         return []
     ids = sorted({each.producer_id for each in found})
     names = {
         each.producer_id: each.transactional_id
-        for each in _listed(brokers, ListTransactionsRequest(producer_id_filters=ids))
+        for each in _list(brokers, ListTransactionsRequest(producer_id_filters=ids))
     }
     return [each for each in found if not _is_known(brokers, names.get(each.producer_id), each.partition)]
 
 
-def _is_known(brokers: Brokers, name: str | None, partition: Key) -> bool:
+def _is_known(brokers: BrokerPool, name: str | None, partition: PartitionKey) -> bool:
     """Whether a coordinator is going to end the transaction in that partition."""
     if name is None:
         return False
-    _, state = _described(brokers, name)
+    _, state = _describe(brokers, name)
     in_transaction = {(topic.topic, index) for topic in state.topics for index in topic.partitions}
     return state.transaction_state in ENDED_BY_COORDINATOR and partition in in_transaction
 
 
-def _open(brokers: Brokers) -> Iterator[Open]:
+def _open_transactions(brokers: BrokerPool) -> Iterator[OpenTransaction]:
     """The open transactions of all partitions."""
     by_leader: dict[int, dict[str, list[int]]] = {}
     for topic in brokers.any.ask(MetadataRequest(topics=None), MetadataResponse).topics:
@@ -170,13 +172,13 @@ def _open(brokers: Brokers) -> Iterator[Open]:
         yield from _open_on(brokers.node(leader), leader, topics)
 
 
-def _open_on(link: BrokerLink, leader: int, topics: dict[str, list[int]]) -> Iterator[Open]:
+def _open_on(link: BrokerConnection, leader: int, topics: dict[str, list[int]]) -> Iterator[OpenTransaction]:
     request = DescribeProducersRequest([TopicRequest(name, indexes) for name, indexes in topics.items()])
     for topic in link.ask(request, DescribeProducersResponse).topics:
         for part in topic.partitions:
             for each in part.active_producers:
                 if each.current_txn_start_offset >= 0:
-                    yield Open(
+                    yield OpenTransaction(
                         (topic.name, part.partition_index),
                         leader,
                         each.current_txn_start_offset,
@@ -187,14 +189,16 @@ def _open_on(link: BrokerLink, leader: int, topics: dict[str, list[int]]) -> Ite
                     )
 
 
-def end_hanging(connection: Connection, partition: Key, start_offset: int) -> Open:
+def abort_hanging(connection: Connection, partition: PartitionKey, start_offset: int) -> OpenTransaction:
     """Abort the hanging transaction that starts at an offset of one partition. Raises NotFound, KafkaError.
 
     One that its coordinator knows is rejected: its producer may still commit it, and would lose these records.
     """
-    with Brokers(connection) as brokers:
+    with BrokerPool(connection) as brokers:
         wanted = partition, start_offset
-        found = next((each for each in _open(brokers) if (each.partition, each.start_offset) == wanted), None)
+        found = next(
+            (each for each in _open_transactions(brokers) if (each.partition, each.start_offset) == wanted), None
+        )
         if found is None:
             raise NotFound(f"no open transaction in {partition[0]}-{partition[1]} starts at offset {start_offset}")
         if not _without_coordinator(brokers, [found]):
@@ -207,19 +211,19 @@ def end_hanging(connection: Connection, partition: Key, start_offset: int) -> Op
     for result in response.markers:
         for topic in result.topics:
             for part in topic.partitions:
-                checked(part.error_code)
+                raise_for_error(part.error_code)
     return found
 
 
 def fence(connection: Connection, transactional_id: str) -> None:
     """Fence the producer of a transactional id, which aborts its open transaction. Raises NotFound, KafkaError."""
     deadline = time.monotonic() + connection.timeout_s
-    with Brokers(connection) as brokers:
-        node_id, state = _described(brokers, transactional_id)
+    with BrokerPool(connection) as brokers:
+        node_id, state = _describe(brokers, transactional_id)
         request = InitProducerIdRequest(transactional_id, state.transaction_timeout_ms)
         while True:
             response = brokers.node(node_id).ask(request, InitProducerIdResponse)
             if response.error_code not in RETRIABLE or time.monotonic() >= deadline:
                 break
             time.sleep(RETRY_S)  # the abort is in progress
-    checked(response.error_code)
+    raise_for_error(response.error_code)

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from moldau.client.config import Connection
-from moldau.client.errors import NotFound, checked
-from moldau.client.wire import Brokers
+from moldau.client.errors import NotFound, raise_for_error
+from moldau.client.wire import BrokerPool
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.alter_user_scram_credentials import (
     AlterUserScramCredentialsRequest,
@@ -39,16 +39,16 @@ from moldau.core.protocol.messages.renew_delegation_token import (
     RenewDelegationTokenRequest,
     RenewDelegationTokenResponse,
 )
-from moldau.security.scram import SALT_BYTES, Mechanism, salted_password
+from moldau.security.scram import SALT_BYTES, ScramMechanism, salted_password
 
 ITERATIONS = 8192
 USER = "User"
-LONGEST = -1  # as long as the broker grants
+MAX_LIFETIME = -1  # as long as the broker grants
 AT_ONCE = -1
 
 
 @dataclass(frozen=True, slots=True)
-class User:
+class ScramUser:
     """`mechanisms`: the iteration count of each mechanism that the user has credentials for."""
 
     name: str
@@ -56,7 +56,7 @@ class User:
 
 
 @dataclass(frozen=True, slots=True)
-class Token:
+class DelegationTokenInfo:
     """A delegation token. Timestamps are in milliseconds; `secret` is its HMAC."""
 
     id: str
@@ -69,23 +69,25 @@ class Token:
     secret: bytes = field(repr=False)
 
 
-def users(connection: Connection, names: Sequence[str] = ()) -> list[User]:
+def users(connection: Connection, names: Sequence[str] = ()) -> list[ScramUser]:
     """The named users, or all. Raises NotFound for a missing one."""
     request = DescribeUserScramCredentialsRequest([UserName(name) for name in names] or None)
-    with Brokers(connection) as brokers:
+    with BrokerPool(connection) as brokers:
         response = brokers.any.ask(request, DescribeUserScramCredentialsResponse)
-    checked(response.error_code, response.error_message)
-    found: list[User] = []
+    raise_for_error(response.error_code, response.error_message)
+    found: list[ScramUser] = []
     for each in response.results:
         if each.error_code == ErrorCode.RESOURCE_NOT_FOUND:
             raise NotFound(f"user {each.user} has no SCRAM credentials")
-        checked(each.error_code, each.error_message)
+        raise_for_error(each.error_code, each.error_message)
         infos = sorted((info.mechanism, info.iterations) for info in each.credential_infos)
-        found.append(User(each.user, {Mechanism(number).sasl_name: iterations for number, iterations in infos}))
+        found.append(
+            ScramUser(each.user, {ScramMechanism(number).sasl_name: iterations for number, iterations in infos})
+        )
     return sorted(found, key=lambda user: user.name)
 
 
-def set_password(connection: Connection, name: str, password: str, mechanisms: Sequence[Mechanism]) -> None:
+def set_password(connection: Connection, name: str, password: str, mechanisms: Sequence[ScramMechanism]) -> None:
     """Create or update a user's credentials."""
     upsertions = []
     for mechanism in mechanisms:
@@ -95,7 +97,7 @@ def set_password(connection: Connection, name: str, password: str, mechanisms: S
     _alter(connection, [AlterUserScramCredentialsRequest(upsertions=[each]) for each in upsertions])
 
 
-def delete_user(connection: Connection, name: str, mechanisms: Sequence[Mechanism]) -> None:
+def delete_user(connection: Connection, name: str, mechanisms: Sequence[ScramMechanism]) -> None:
     """Delete a user's credentials."""
     deletions = [ScramCredentialDeletion(name, mechanism) for mechanism in mechanisms]
     _alter(connection, [AlterUserScramCredentialsRequest([each]) for each in deletions])
@@ -103,15 +105,15 @@ def delete_user(connection: Connection, name: str, mechanisms: Sequence[Mechanis
 
 def _alter(connection: Connection, requests: Sequence[AlterUserScramCredentialsRequest]) -> None:
     """One request per mechanism: a user may appear only once in a request."""
-    with Brokers(connection) as brokers:
+    with BrokerPool(connection) as brokers:
         for request in requests:
             for result in brokers.any.ask(request, AlterUserScramCredentialsResponse).results:
-                checked(result.error_code, result.error_message)
+                raise_for_error(result.error_code, result.error_message)
 
 
 def create_token(
-    connection: Connection, owner: str | None, renewers: Sequence[str], lifetime_ms: int = LONGEST
-) -> Token:
+    connection: Connection, owner: str | None, renewers: Sequence[str], lifetime_ms: int = MAX_LIFETIME
+) -> DelegationTokenInfo:
     """Create a token for `owner`, or for the caller."""
     request = CreateDelegationTokenRequest(
         owner_principal_type=USER if owner else None,
@@ -119,10 +121,10 @@ def create_token(
         renewers=[CreatableRenewers(USER, name) for name in renewers],
         max_lifetime_ms=lifetime_ms,
     )
-    with Brokers(connection) as brokers:
+    with BrokerPool(connection) as brokers:
         made = brokers.any.ask(request, CreateDelegationTokenResponse)
     _checked(made.error_code)
-    return Token(
+    return DelegationTokenInfo(
         made.token_id,
         made.principal_name,
         made.token_requester_principal_name,
@@ -134,14 +136,14 @@ def create_token(
     )
 
 
-def tokens(connection: Connection, owners: Sequence[str] = ()) -> list[Token]:
+def tokens(connection: Connection, owners: Sequence[str] = ()) -> list[DelegationTokenInfo]:
     """The tokens of these owners, or all that the caller may describe."""
     asked = [DescribeDelegationTokenOwner(USER, name) for name in owners] or None
-    with Brokers(connection) as brokers:
+    with BrokerPool(connection) as brokers:
         response = brokers.any.ask(DescribeDelegationTokenRequest(asked), DescribeDelegationTokenResponse)
     _checked(response.error_code)
     return [
-        Token(
+        DelegationTokenInfo(
             each.token_id,
             each.principal_name,
             each.token_requester_principal_name,
@@ -155,10 +157,10 @@ def tokens(connection: Connection, owners: Sequence[str] = ()) -> list[Token]:
     ]
 
 
-def renew_token(connection: Connection, token_id: str, period_ms: int = LONGEST) -> int:
+def renew_token(connection: Connection, token_id: str, period_ms: int = MAX_LIFETIME) -> int:
     """Renew a token and return its new expiry time. Raises NotFound."""
     request = RenewDelegationTokenRequest(_token_secret(connection, token_id), period_ms)
-    with Brokers(connection) as brokers:
+    with BrokerPool(connection) as brokers:
         response = brokers.any.ask(request, RenewDelegationTokenResponse)
     _checked(response.error_code)
     return response.expiry_timestamp_ms
@@ -167,7 +169,7 @@ def renew_token(connection: Connection, token_id: str, period_ms: int = LONGEST)
 def expire_token(connection: Connection, token_id: str, period_ms: int = AT_ONCE) -> None:
     """Expire a token after a period, or at once. Raises NotFound."""
     request = ExpireDelegationTokenRequest(_token_secret(connection, token_id), period_ms)
-    with Brokers(connection) as brokers:
+    with BrokerPool(connection) as brokers:
         _checked(brokers.any.ask(request, ExpireDelegationTokenResponse).error_code)
 
 
@@ -186,4 +188,4 @@ _EXPLANATIONS = {
 
 
 def _checked(code: int) -> None:
-    checked(code, _EXPLANATIONS.get(ErrorCode(code)))
+    raise_for_error(code, _EXPLANATIONS.get(ErrorCode(code)))

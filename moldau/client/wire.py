@@ -5,21 +5,21 @@ from __future__ import annotations
 from typing import Self
 
 from moldau.client.config import Connection, split_address
-from moldau.client.errors import NoAnswer, NotListening, Unreachable
-from moldau.client.link import BrokerLink
+from moldau.client.errors import NotListening, ResponseTimeout, Unreachable
+from moldau.client.link import BrokerConnection
 from moldau.core.protocol.messages.find_coordinator import Coordinator, FindCoordinatorRequest, FindCoordinatorResponse
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataResponse
 
 GROUP_KEY, TRANSACTION_KEY = 0, 1  # the key types of FindCoordinator
 
 
-class Brokers:
+class BrokerPool:
     """Connections by node id, opened on first use. Use as a context manager."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
-        self._links: dict[tuple[str, int], BrokerLink] = {}
-        self._first: BrokerLink | None = None
+        self._links: dict[tuple[str, int], BrokerConnection] = {}
+        self._first: BrokerConnection | None = None
         self._metadata: MetadataResponse | None = None
 
     def __enter__(self) -> Self:
@@ -33,7 +33,7 @@ class Brokers:
             link.close()
 
     @property
-    def any(self) -> BrokerLink:
+    def any(self) -> BrokerConnection:
         """A connection to the first bootstrap server that responds. Raises Unreachable."""
         if self._first is None or self._first.is_broken:
             self._first = self._connect_to_bootstrap()
@@ -43,7 +43,7 @@ class Brokers:
         """Discard the cached broker list. For pools that stay open for long."""
         self._metadata = None
 
-    def _connect_to_bootstrap(self) -> BrokerLink:
+    def _connect_to_bootstrap(self) -> BrokerConnection:
         servers = self._connection.bootstrap.split(",")
         # A silent server must leave time for the others.
         share_s = self._connection.timeout_s / len(servers)
@@ -56,14 +56,14 @@ class Brokers:
                 return link
             except Unreachable as error:
                 problems.append(error)
-        kinds = (kind for kind in (NotListening, NoAnswer) if all(isinstance(each, kind) for each in problems))
+        kinds = (kind for kind in (NotListening, ResponseTimeout) if all(isinstance(each, kind) for each in problems))
         raise next(kinds, Unreachable)("; ".join(map(str, problems)))
 
     def nodes(self) -> dict[int, tuple[str, int]]:
         """Address of each broker."""
         return {node.node_id: (node.host, node.port) for node in self.metadata().brokers}
 
-    def node(self, node_id: int) -> BrokerLink:
+    def node(self, node_id: int) -> BrokerConnection:
         """Raises Unreachable."""
         nodes = self.nodes()
         if node_id not in nodes:
@@ -79,7 +79,7 @@ class Brokers:
             self._metadata = self.any.ask(MetadataRequest(topics=[]), MetadataResponse)
         return self._metadata
 
-    def _link(self, address: tuple[str, int], connect_s: float) -> BrokerLink:
+    def _link(self, address: tuple[str, int], connect_s: float) -> BrokerConnection:
         known = self._links.get(address)
         if known is not None and known.is_broken:
             known.close()
@@ -88,11 +88,11 @@ class Brokers:
             settings = self._connection.settings
             client_id = settings.get("client.id", "moldau")
             timeout_s = self._connection.timeout_s
-            self._links[address] = BrokerLink(address, client_id, timeout_s, settings, connect_s=connect_s)
+            self._links[address] = BrokerConnection(address, client_id, timeout_s, settings, connect_s=connect_s)
         return self._links[address]
 
 
-def find_coordinator(brokers: Brokers, key_type: int, key: str) -> Coordinator:
+def find_coordinator(brokers: BrokerPool, key_type: int, key: str) -> Coordinator:
     """The coordinator of a group or transactional id. The caller checks its error code."""
     request = FindCoordinatorRequest(key_type=key_type, coordinator_keys=[key])
     (found,) = brokers.any.ask(request, FindCoordinatorResponse).coordinators

@@ -6,10 +6,10 @@ from dataclasses import dataclass
 
 from moldau.client.cluster_state import describe_cluster
 from moldau.client.config import Connection
-from moldau.client.errors import checked
+from moldau.client.errors import raise_for_error
 from moldau.client.features import describe_features
 from moldau.client.model import Address
-from moldau.client.wire import Brokers
+from moldau.client.wire import BrokerPool
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.ids import uuid_from_text, uuid_text
 from moldau.core.protocol.messages.describe_quorum import (
@@ -27,7 +27,7 @@ NO_CONTROLLER = frozenset({ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.NOT_CONTR
 
 
 @dataclass(frozen=True, slots=True)
-class Replica:
+class QuorumNodeInfo:
     """A voter or observer of the metadata quorum.
 
     `silent_ms`: the time since its last fetch; -1 if it never fetched, 0 if the broker does not report it.
@@ -42,26 +42,26 @@ class Replica:
 
 
 @dataclass(frozen=True, slots=True)
-class Quorum:
+class QuorumInfo:
     leader: int
     epoch: int
     high_watermark: int
-    replicas: tuple[Replica, ...]
+    replicas: tuple[QuorumNodeInfo, ...]
 
 
-def quorum(connection: Connection) -> Quorum:
-    with Brokers(connection) as brokers:
+def quorum(connection: Connection) -> QuorumInfo:
+    with BrokerPool(connection) as brokers:
         return quorum_state(brokers)
 
 
-def quorum_state(brokers: Brokers) -> Quorum:
+def quorum_state(brokers: BrokerPool) -> QuorumInfo:
     """Like `quorum`, over an open pool."""
     part = describe_quorum(brokers).topics[0].partitions[0]
-    checked(part.error_code, part.error_message)
+    raise_for_error(part.error_code, part.error_message)
     ahead = max((state.log_end_offset for state in part.current_voters), default=0)
     now_ms = max((state.last_fetch_timestamp for state in part.current_voters), default=-1)
     replicas = [
-        Replica(
+        QuorumNodeInfo(
             state.replica_id,
             uuid_text(state.replica_directory_id),
             "leader" if state.replica_id == part.leader_id and role == "voter" else role,
@@ -72,13 +72,13 @@ def quorum_state(brokers: Brokers) -> Quorum:
         for role, states in (("voter", part.current_voters), ("observer", part.observers))
         for state in states
     ]
-    return Quorum(part.leader_id, part.leader_epoch, part.high_watermark, tuple(replicas))
+    return QuorumInfo(part.leader_id, part.leader_epoch, part.high_watermark, tuple(replicas))
 
 
-def describe_quorum(brokers: Brokers) -> DescribeQuorumResponse:
+def describe_quorum(brokers: BrokerPool) -> DescribeQuorumResponse:
     request = DescribeQuorumRequest([AskedTopic(METADATA_TOPIC, [AskedPartition(0)])])
     response = brokers.any.ask(request, DescribeQuorumResponse)
-    checked(response.error_code, response.error_message)
+    raise_for_error(response.error_code, response.error_message)
     return response
 
 
@@ -91,13 +91,13 @@ def _silent_ms(now_ms: int, heard_ms: int) -> int:
 
 def unregister_broker(connection: Connection, node_id: int) -> None:
     """Unregister a broker that will not return."""
-    with Brokers(connection) as brokers:
+    with BrokerPool(connection) as brokers:
         response = brokers.any.ask(UnregisterBrokerRequest(node_id), UnregisterBrokerResponse)
-    checked(response.error_code, response.error_message)
+    raise_for_error(response.error_code, response.error_message)
 
 
 @dataclass(frozen=True, slots=True)
-class Nodes:
+class ClusterNodes:
     """`levels`: the finalized features. `brokers` includes the fenced brokers, whose ids are in `away`.
 
     `controllers`: the voters, with their addresses on `listener`.
@@ -111,14 +111,14 @@ class Nodes:
     listener: str
 
 
-def nodes(connection: Connection) -> Nodes:
+def nodes(connection: Connection) -> ClusterNodes:
     """All nodes that the cluster knows."""
-    with Brokers(connection) as brokers:
+    with BrokerPool(connection) as brokers:
         known = describe_cluster(brokers, fenced=True)
         levels = {each.name: each.level for each in describe_features(brokers) if each.level}
         voters = describe_quorum(brokers).nodes
     listeners = {node.node_id: node.listeners[0] for node in voters if node.listeners}
-    return Nodes(
+    return ClusterNodes(
         known.cluster_id,
         levels,
         {each.broker_id: (each.host, each.port) for each in known.brokers},
@@ -128,9 +128,9 @@ def nodes(connection: Connection) -> Nodes:
     )
 
 
-def take_vote(connection: Connection, node_id: int, directory_id: str) -> None:
+def remove_voter(connection: Connection, node_id: int, directory_id: str) -> None:
     """Remove a controller from the voters."""
-    with Brokers(connection) as brokers:
+    with BrokerPool(connection) as brokers:
         request = RemoveRaftVoterRequest(None, node_id, uuid_from_text(directory_id))
         response = brokers.any.ask(request, RemoveRaftVoterResponse)
-    checked(response.error_code, response.error_message)
+    raise_for_error(response.error_code, response.error_message)

@@ -16,15 +16,15 @@ from typing import cast
 
 import confluent_kafka
 
-from moldau.client.bulk_producer import BulkProducer, serves
+from moldau.client.bulk_producer import BulkProducer, supports_settings
 from moldau.client.config import Connection
 from moldau.connect.config import ConnectorConfig, WorkerSettings
 from moldau.connect.connector import SourceConnector
 from moldau.connect.converters import ConversionFailed
 from moldau.connect.records import SameKeyRecords, SourceRecord, Texts
 from moldau.connect.source_task import TRANSACTION_TIMEOUT_MS, SourceTask, transactional_id
-from moldau.connect.tasks import Task
-from moldau.connect.topic_limit import TopicLimit
+from moldau.connect.tasks import WorkerTask
+from moldau.connect.topic_limit import TopicSizeLimit
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 from moldau.worker.tracing import Tracer
 
@@ -34,18 +34,18 @@ _FIRST_S, _LONGEST_S = 1.0, 600.0  # time on the fallback; doubles while the bul
 _FENCED = frozenset({ErrorCode.INVALID_PRODUCER_EPOCH, ErrorCode.PRODUCER_FENCED})
 
 
-class Interrupted(Exception):
+class BulkInterrupted(Exception):
     """The bulk path cannot continue."""
 
 
 def run_source(
-    config: ConnectorConfig, worker: WorkerSettings, connection: Connection, task: Task, tracer: Tracer | None
+    config: ConnectorConfig, worker: WorkerSettings, connection: Connection, task: WorkerTask, tracer: Tracer | None
 ) -> None:
     """Run a source until a stop is requested or it reaches its end."""
-    limit = TopicLimit(config, connection)
+    limit = TopicSizeLimit(config, connection)
     while True:
         try:
-            if limit.batch_bytes is None and in_bulk(config, worker, connection, tracer):
+            if limit.batch_bytes is None and can_use_bulk_producer(config, worker, connection, tracer):
                 _run_in_bulk(config, worker, connection, task)
             else:
                 SourceTask(config, worker, connection, task, tracer, batch_bytes=limit.batch_bytes).run()
@@ -55,13 +55,13 @@ def run_source(
                 raise
 
 
-def _run_in_bulk(config: ConnectorConfig, worker: WorkerSettings, connection: Connection, task: Task) -> None:
+def _run_in_bulk(config: ConnectorConfig, worker: WorkerSettings, connection: Connection, task: WorkerTask) -> None:
     pause_s, ended = _FIRST_S, False
     while not ended:
         bulk, stored = BulkSourceTask(config, worker, connection, task), task.records
         try:
             ended = bulk.run()
-        except Interrupted as error:
+        except BulkInterrupted as error:
             if task.stopping.is_requested:
                 logger.info(
                     "%s is stopping; uncommitted records are read again at the next start: %s", config.name, error
@@ -73,14 +73,16 @@ def _run_in_bulk(config: ConnectorConfig, worker: WorkerSettings, connection: Co
             ended = SourceTask(config, worker, connection, task, None, pause_s).run()
 
 
-def in_bulk(config: ConnectorConfig, worker: WorkerSettings, connection: Connection, tracer: Tracer | None) -> bool:
+def can_use_bulk_producer(
+    config: ConnectorConfig, worker: WorkerSettings, connection: Connection, tracer: Tracer | None
+) -> bool:
     """Whether a source can use the bulk producer: it needs transactions, and no feature that only librdkafka has."""
     return (
         worker.exactly_once == "enabled"
         and tracer is None
         and issubclass(config.kind, SourceConnector)
         and config.kind.gives_same_keys
-        and serves({**connection.settings, **config.client})
+        and supports_settings({**connection.settings, **config.client})
     )
 
 
@@ -106,14 +108,14 @@ class BulkSourceTask(SourceTask):
         if not records:
             return
         if not isinstance(records, SameKeyRecords):
-            raise Interrupted("its records differ in more than their values")
+            raise BulkInterrupted("its records differ in more than their values")
         try:
             key = self._config.key_converter.encode(records.key, None)
             values = self._config.value_converter.encode_all(records.values)
         except ConversionFailed as error:
-            raise Interrupted(f"a record cannot be converted: {error}") from None
+            raise BulkInterrupted(f"a record cannot be converted: {error}") from None
         if key is None or (not isinstance(records.values, Texts) and None in values):
-            raise Interrupted("a record has no key or no value")
+            raise BulkInterrupted("a record has no key or no value")
         with self._producing():
             self._bulk.append(records.topic, key, cast(Sequence[bytes], values))
         self._count(records.topic, len(values))
@@ -138,4 +140,4 @@ class BulkSourceTask(SourceTask):
         except (MoldauError, OSError) as error:
             if isinstance(error, KafkaError) and error.code in _FENCED:
                 raise self._fenced(str(error)) from error
-            raise Interrupted(str(error)) from error
+            raise BulkInterrupted(str(error)) from error

@@ -22,7 +22,7 @@ from moldau.core.base.errors import ConfigError
 from moldau.worker.http import JSON_DEPTH_CEILING, JSON_DEPTH_MAX
 
 # Settings of Kafka Connect's distributed mode, or of the JVM.
-_WITHOUT_MEANING = frozenset(
+_IGNORED = frozenset(
     {
         *("access.control.allow.methods", "access.control.allow.origin", "admin.listeners", "client.dns.lookup"),
         *("config.storage.partitions", "config.storage.replication.factor", "config.storage.topic"),
@@ -93,7 +93,7 @@ class WorkerSettings:
         self._providers = _providers(_starting(given, "config.providers"))
         given = self.resolve(given)
         self.names_offsets_topic = "offset.storage.topic" in given
-        self.ignored = sorted(_WITHOUT_MEANING & given.keys())
+        self.ignored = sorted(_IGNORED & given.keys())
         self.client = {name: value for name, value in given.items() if name.startswith(_CLIENT)}
         self.converters = {each: _under(given, f"{each}.converter.") for each in ("key", "value")}
         self.producer = _under(given, "producer.")
@@ -102,7 +102,7 @@ class WorkerSettings:
         own = {
             name: value
             for name, value in given.items()
-            if not name.startswith((*parts, *_CLIENT)) and name not in _WITHOUT_MEANING
+            if not name.startswith((*parts, *_CLIENT)) and name not in _IGNORED
         }
         self.settings: Mapping[str, Any] = parse_settings(declared(type(self)), own, "a worker")
         for side in ("key", "value"):
@@ -130,13 +130,13 @@ class WorkerSettings:
                 ("StringConverter", settings) if side == "key" else ("JsonConverter", {**plain, **settings})
             )
         try:
-            return converters.make(name, settings)
+            return converters.create_converter(name, settings)
         except BadSettings as bad:
             start = f"{side}.converter"
             raise BadSettings({f"{start}.{key}" if key else start: why for key, why in bad.problems.items()}) from None
 
 
-def _providers(given: Mapping[str, str]) -> config_providers.Providers:
+def _providers(given: Mapping[str, str]) -> config_providers.ConfigProviders:
     """The providers in `config.providers`, by default file, directory and env. Raises BadSettings."""
     names = [name.strip() for name in given.get("config.providers", "").split(",") if name.strip()]
     texts = {**given, "config.providers": ",".join(names or _PROVIDERS)}
@@ -151,10 +151,10 @@ def _providers(given: Mapping[str, str]) -> config_providers.Providers:
         known |= {key, f"config.providers.{name}.param.{parameter}"}
     if unknown := given.keys() - known:
         raise BadSettings(dict.fromkeys(sorted(unknown), "no provider of config.providers has this setting"))
-    return config_providers.Providers(texts, os.environ, strict=True)
+    return config_providers.ConfigProviders(texts, os.environ, strict=True)
 
 
-class _Common:
+class _CommonSettings:
     connector_name = Setting("name", str, doc="The connector's name.")
     connector_class = Setting("connector.class", str, doc="The connector's class.")
     tasks_max = Setting("tasks.max", int, 1, least=1, most=1000, doc="The maximum number of tasks.")
@@ -174,7 +174,7 @@ class _Common:
         self.settings = settings
 
 
-class SourceSettings(_Common):
+class SourceSettings(_CommonSettings):
     """The settings of every source."""
 
     support = Setting(
@@ -194,7 +194,7 @@ class SourceSettings(_Common):
     interval_ms = Setting("transaction.boundary.interval.ms", int, 100, least=1, doc="The length of the interval.")
 
 
-class SinkSettings(_Common):
+class SinkSettings(_CommonSettings):
     """The settings of every sink."""
 
     topics = Setting("topics", list[str], [], doc="The topics to read.")
@@ -240,7 +240,7 @@ class ConnectorConfig:
         return self.kind(self.name, self.own)
 
 
-def check(given: Mapping[str, str], worker: WorkerSettings) -> ConnectorConfig:
+def validate_config(given: Mapping[str, str], worker: WorkerSettings) -> ConnectorConfig:
     """Validate a connector's configuration without opening anything. Raises BadSettings with all problems."""
     if "connector.class" not in given:
         raise BadSettings({"connector.class": "missing required setting"})
@@ -264,7 +264,7 @@ def check(given: Mapping[str, str], worker: WorkerSettings) -> ConnectorConfig:
     try:
         kind(resolved["name"], own).stop()
     except BadSettings as bad:
-        problems |= {name: _not_served(name, why) for name, why in bad.problems.items()}
+        problems |= {name: _explain_unsupported(name, why) for name, why in bad.problems.items()}
     made: dict[str, Converter] = {}
     for side in ("key", "value"):
         try:
@@ -274,7 +274,7 @@ def check(given: Mapping[str, str], worker: WorkerSettings) -> ConnectorConfig:
         except BadSettings as bad:
             problems |= bad.problems
     if settings is not None:
-        problems |= _together(settings, worker)
+        problems |= _check_combination(settings, worker)
     if problems or settings is None:
         raise BadSettings(problems)
     overrides = {**(worker.producer if is_source else worker.consumer), **_under(resolved, client)}
@@ -302,18 +302,18 @@ def _client_settings(overrides: Mapping[str, str], start: str) -> dict[str, str]
 
 
 # Settings that every Kafka Connect connector has and that Moldau does not support.
-_OF_KAFKA = (
+_UNSUPPORTED = (
     *("transforms", "predicates", "header.converter", "config.action.reload", "errors.retry.", "topic.creation."),
     *("offsets.storage.topic", "admin.override.", "producer.override.", "consumer.override.", "tasks.max.enforce"),
     *("connector.plugin.version", "key.converter.plugin.version", "value.converter.plugin.version"),
 )
 
 
-def _not_served(name: str, why: str) -> str:
-    return "Moldau does not support this Kafka Connect setting; remove it" if name.startswith(_OF_KAFKA) else why
+def _explain_unsupported(name: str, why: str) -> str:
+    return "Moldau does not support this Kafka Connect setting; remove it" if name.startswith(_UNSUPPORTED) else why
 
 
-def _together(settings: SourceSettings | SinkSettings, worker: WorkerSettings) -> dict[str, str]:
+def _check_combination(settings: SourceSettings | SinkSettings, worker: WorkerSettings) -> dict[str, str]:
     if isinstance(settings, SourceSettings):
         if settings.support == "required" and worker.exactly_once == "disabled":
             return {"exactly.once.support": "it is required, but the worker has exactly.once.source.support=disabled"}

@@ -22,14 +22,14 @@ from moldau.core.base.text import decode_text
 CLASS = "connector.class"
 
 
-class Found(NamedTuple):
+class ConfigFiles(NamedTuple):
     """The settings in a set of files. Each connector's include its `name`."""
 
     worker: dict[str, str]
     connectors: list[dict[str, str]]
 
 
-def read(files: Mapping[str, bytes]) -> Found:
+def read(files: Mapping[str, bytes]) -> ConfigFiles:
     """The settings in some files, given by name and content. Raises ConfigError, which names the file."""
     worker: dict[str, str] = {}
     worker_file = ""
@@ -47,7 +47,7 @@ def read(files: Mapping[str, bytes]) -> Found:
             if own in connectors:
                 raise ConfigError(f"{name}: connector {own} is already defined in {connectors[own][0]}")
             connectors[own] = (name, settings)
-    return Found(worker, [settings for _, settings in connectors.values()])
+    return ConfigFiles(worker, [settings for _, settings in connectors.values()])
 
 
 def _parse(name: str, content: bytes) -> Iterator[dict[str, str]]:

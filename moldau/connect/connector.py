@@ -128,7 +128,7 @@ class SinkConnector(Connector, ABC):
         worker calls that function before any other method except `stop`.
         """
         self.put(records)
-        return _answered
+        return _nothing_pending
 
     def flush(self, written: Offsets) -> Offsets:
         """Flush pending writes and return the offsets that are safe to commit. `written` covers all records put.
@@ -142,7 +142,7 @@ class SinkConnector(Connector, ABC):
         del partitions
 
 
-def _answered() -> None:
+def _nothing_pending() -> None:
     """Nothing is pending after a synchronous `put`."""
 
 

@@ -51,9 +51,9 @@ _LOGICAL_NAMES = {name: kind for kind, (_, name) in _LOGICAL.items()}
 
 _TYPE_NAMES = frozenset(get_args(SchemaType))
 
-_PASSES = 50  # batches to skip after the row reader failed
+_SKIPPED_BATCHES = 50  # batches to skip after the row reader failed
 _SHAPES_MAX = 100  # each needs a class, which is never freed
-_KNOWN_MAX = 1000  # cached schemas; bounds a source that creates one per record
+_SCHEMA_CACHE_SIZE = 1000  # cached schemas; bounds a source that creates one per record
 
 
 class ConversionFailed(ValueError):
@@ -159,7 +159,7 @@ class JsonConverter(Converter):
     """JSON, with its schema in each record or without."""
 
     schemas = Setting("schemas.enable", bool, True, doc="Whether each record includes its schema.")
-    cache = Setting("schemas.cache.size", int, _KNOWN_MAX, least=1, doc="How many schemas are cached.")
+    cache = Setting("schemas.cache.size", int, _SCHEMA_CACHE_SIZE, least=1, doc="How many schemas are cached.")
     decimals = Setting(
         "decimal.format", str, "BASE64", allowed=["BASE64", "NUMERIC"], doc="How decimals are written in JSON."
     )
@@ -198,7 +198,7 @@ class JsonConverter(Converter):
         known = self._written.get(key)
         if known is not None:
             return known[1]
-        schema = schema or infer(value)
+        schema = schema or infer_schema(value)
         written = msgspec.json.encode(_schema_to_json(schema))
         if key is not None:
             if len(self._written) >= self._known_max:
@@ -280,7 +280,7 @@ class _RowReader:
             decode = (decoders.exact if exact else decoders.fast).decode
             return Rows(fields, list(map(msgspec.structs.astuple, map(decode, contents))))  # type: ignore[arg-type]
         except (ValueError, TypeError, RecursionError):  # msgspec's errors are ValueErrors; None is not JSON
-            self._passes = _PASSES
+            self._passes = _SKIPPED_BATCHES
             return None
 
     def _learn(self, fields: tuple[str, ...]) -> _RowDecoders:
@@ -305,7 +305,7 @@ _CONVERTERS: dict[str, Callable[[Mapping[str, str]], Converter]] = {
 NAMES = tuple(_CONVERTERS)
 
 
-def make(name: str, settings: Mapping[str, str]) -> Converter:
+def create_converter(name: str, settings: Mapping[str, str]) -> Converter:
     """The converter of that name, with or without its package. Raises BadSettings."""
     for full, kind in _CONVERTERS.items():
         if name in (full, full.rpartition(".")[2]):
@@ -314,22 +314,22 @@ def make(name: str, settings: Mapping[str, str]) -> Converter:
     raise BadSettings({"": f"unknown converter {name}; available: {short}"})
 
 
-def infer(value: Any) -> Schema:
+def infer_schema(value: Any) -> Schema:
     """Infer a value's schema. Everything is optional, because the next record may lack it."""
     if isinstance(value, dict):
-        return Schema("struct", optional=True, fields={name: infer(each) for name, each in value.items()})
+        return Schema("struct", optional=True, fields={name: infer_schema(each) for name, each in value.items()})
     if isinstance(value, list | tuple):
         items = [each for each in value if each is not None]
         if items and all(isinstance(each, Decimal) for each in items):
             items = [max(items, key=_scale)]
-        return Schema("array", optional=True, items=infer(items[0] if items else None))
+        return Schema("array", optional=True, items=infer_schema(items[0] if items else None))
     if isinstance(value, Decimal):
         return Schema("decimal", optional=True, scale=_scale(value))
     for kind, name in _TYPES:
         if isinstance(value, kind):
             return Schema(name, optional=True)  # type: ignore[arg-type]
     if isinstance(value, msgspec.Raw):
-        return infer(msgspec.json.decode(value))
+        return infer_schema(msgspec.json.decode(value))
     raise ConversionFailed(f"a {type(value).__name__} has no type in Kafka Connect")
 
 
@@ -352,7 +352,7 @@ def _to_json(value: Any, numeric: bool, schema: Schema | None = None, infers: bo
         if numeric:
             schema = None  # only the unscaled form of a decimal depends on it
         elif schema is None and infers:
-            schema = infer(value)
+            schema = infer_schema(value)
         return msgspec.json.encode(_to_payload(value, numeric, schema))
     except (TypeError, UnicodeEncodeError, ValueError) as error:
         raise ConversionFailed(f"it cannot be written as JSON: {error}") from None

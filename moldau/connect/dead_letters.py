@@ -13,20 +13,20 @@ from typing import Any
 
 from confluent_kafka import KafkaError, KafkaException, Message, Producer
 
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.client.config import Connection
 from moldau.client.errors import NotFound
 from moldau.client.headers import headers_of
-from moldau.client.rights import TOPIC, Right, require_rights
+from moldau.client.rights import TOPIC, RequiredAcl, require_permissions
 from moldau.connect.config import ConnectorConfig, SinkSettings
-from moldau.connect.tasks import Task, TaskFailed
+from moldau.connect.tasks import ConnectorTaskFailed, WorkerTask
 
 logger = logging.getLogger("moldau.connect")
 
-_ANSWER_S = 60.0
+_REQUEST_TIMEOUT_S = 60.0
 
 
-class Stage(Enum):
+class FailureStage(Enum):
     """Where a record failed, in Kafka Connect's names."""
 
     KEY_CONVERTER = "key"
@@ -34,10 +34,12 @@ class Stage(Enum):
     TASK_PUT = "put"
 
 
-class DeadLetters:
+class DeadLetterQueue:
     """The error handler and dead letter queue of one task."""
 
-    def __init__(self, config: ConnectorConfig, settings: SinkSettings, connection: Connection, task: Task) -> None:
+    def __init__(
+        self, config: ConnectorConfig, settings: SinkSettings, connection: Connection, task: WorkerTask
+    ) -> None:
         self._config = config
         self._settings = settings
         self._connection = connection
@@ -45,11 +47,11 @@ class DeadLetters:
         self._producer: Producer | None = None
         self._rejected: list[KafkaError] = []
 
-    def take(self, message: Message, stage: Stage, error: Exception, why: str) -> None:
+    def take(self, message: Message, stage: FailureStage, error: Exception, why: str) -> None:
         """Skip a record if errors.tolerance allows it. Raises TaskFailed otherwise."""
         place = f"{message.topic()}-{message.partition()}, offset {message.offset()}"
         if self._settings.tolerance == "none":
-            raise TaskFailed(f"{place}: {why}; errors.tolerance=all skips such records")
+            raise ConnectorTaskFailed(f"{place}: {why}; errors.tolerance=all skips such records")
         self._task.skipped += 1
         if self._settings.log_errors:
             shown = f": {message.key()!r} {message.value()!r}" if self._settings.log_records else ""
@@ -66,7 +68,7 @@ class DeadLetters:
         """Wait for the dead letters to be stored. Call it before committing offsets. Raises KafkaException."""
         if self._producer is None:
             return
-        left = self._producer.flush(_ANSWER_S)
+        left = self._producer.flush(_REQUEST_TIMEOUT_S)
         if self._rejected:
             raise KafkaException(self._rejected[0])
         if left:
@@ -89,8 +91,8 @@ class DeadLetters:
                 self._producer.poll(0.1)
 
     def _open(self, topic: str) -> Producer:
-        require_rights(self._connection, [Right("write,create", TOPIC, topic)])
-        cluster = Cluster(self._connection)
+        require_permissions(self._connection, [RequiredAcl("write,create", TOPIC, topic)])
+        cluster = Admin(self._connection)
         try:
             cluster.topics([topic])
         except NotFound:
@@ -107,7 +109,7 @@ class DeadLetters:
         if error is not None:
             self._rejected.append(error)
 
-    def _headers(self, message: Message, stage: Stage, error: Exception, why: str) -> list[tuple[str, Any]]:
+    def _headers(self, message: Message, stage: FailureStage, error: Exception, why: str) -> list[tuple[str, Any]]:
         headers: list[tuple[str, Any]] = list(headers_of(message))
         if self._settings.dead_headers:
             context = {

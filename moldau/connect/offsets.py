@@ -13,42 +13,42 @@ from typing import Any
 from confluent_kafka import KafkaError as KafkaProblem
 from confluent_kafka import KafkaException
 
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.client.config import Connection
-from moldau.client.group_state import delete_committed
+from moldau.client.group_state import delete_offsets_of_group
 from moldau.connect.config import ConnectorConfig, WorkerSettings
 from moldau.connect.connector import SinkConnector
 from moldau.connect.offsets_topic import offsets_topic
-from moldau.connect.positions import StoredPositions, make_topic
+from moldau.connect.positions import SourceOffsetStore, ensure_offsets_topic
 from moldau.connect.records import TopicPartition
 from moldau.connect.sink_task import group_of
 from moldau.connect.source_task import transactional_id
 from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError, MoldauError
 
-_ANSWER_S = 60.0
+_REQUEST_TIMEOUT_S = 60.0
 _TOPIC, _PARTITION, _OFFSET = "kafka_topic", "kafka_partition", "kafka_offset"
 _HAS_MEMBERS = frozenset({ErrorCode.NON_EMPTY_GROUP, ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC})
 
-Change = tuple[dict[str, Any], dict[str, Any] | None]  # a partition and its new offset; None resets it
+ConnectorOffsetChange = tuple[dict[str, Any], dict[str, Any] | None]  # a partition and its new offset; None resets it
 
 
-class NotChanged(MoldauError):
+class OffsetsNotAltered(MoldauError):
     """The cluster rejected the change."""
 
 
-def shown(config: ConnectorConfig, settings: WorkerSettings, connection: Connection) -> list[dict[str, Any]]:
+def list_offsets(config: ConnectorConfig, settings: WorkerSettings, connection: Connection) -> list[dict[str, Any]]:
     """Every offset of a connector. Raises Unreachable, KafkaError, KafkaException."""
     if config.is_source:
-        stored = StoredPositions(config.name)
+        stored = SourceOffsetStore(config.name)
         stored.load(connection, offsets_topic(connection, settings, config.name))
         return [{"partition": part, "offset": place} for part, place in stored.positions]
     return [
         {"partition": {_TOPIC: topic, _PARTITION: number}, "offset": {_OFFSET: offset}}
-        for (topic, number), offset in Cluster(connection).committed(group_of(config.name)).items()
+        for (topic, number), offset in Admin(connection).committed(group_of(config.name)).items()
     ]
 
 
-def changes_of(body: Any) -> list[Change]:
+def parse_offset_changes(body: Any) -> list[ConnectorOffsetChange]:
     """Parse a request body. Raises ConfigError."""
     given = body.get("offsets") if isinstance(body, dict) else None
     if not given:
@@ -64,8 +64,11 @@ def changes_of(body: Any) -> list[Change]:
     return changes
 
 
-def change(
-    config: ConnectorConfig, settings: WorkerSettings, connection: Connection, changes: list[Change] | None
+def alter_offsets(
+    config: ConnectorConfig,
+    settings: WorkerSettings,
+    connection: Connection,
+    changes: list[ConnectorOffsetChange] | None,
 ) -> None:
     """Alter the offsets of a stopped connector, or with None reset them all.
 
@@ -78,10 +81,13 @@ def change(
 
 
 def _change_source(
-    config: ConnectorConfig, settings: WorkerSettings, connection: Connection, changes: list[Change] | None
+    config: ConnectorConfig,
+    settings: WorkerSettings,
+    connection: Connection,
+    changes: list[ConnectorOffsetChange] | None,
 ) -> None:
     topic = offsets_topic(connection, settings, config.name)
-    make_topic(Cluster(connection), topic, settings.offsets_partitions, settings.offsets_replicas)
+    ensure_offsets_topic(Admin(connection), topic, settings.offsets_partitions, settings.offsets_replicas)
     producer_settings: dict[str, Any] = {"partitioner": "murmur2_random", "enable.idempotence": True, "acks": "all"}
     transactional = settings.exactly_once == "enabled"
     if transactional:  # fences a task that is still running somewhere
@@ -89,9 +95,9 @@ def _change_source(
     own = replace(connection, settings={**connection.settings, **config.client})
     producer = own.producer(producer_settings)
     if transactional:
-        producer.init_transactions(_ANSWER_S)
+        producer.init_transactions(_REQUEST_TIMEOUT_S)
         producer.begin_transaction()
-    stored = StoredPositions(config.name)
+    stored = SourceOffsetStore(config.name)
     stored.load(connection, topic)
     if changes is None:
         changes = [(dict(partition), None) for partition, _ in stored.positions]
@@ -107,19 +113,19 @@ def _change_source(
         raise ConfigError(str(error)) from None
     for key, value in records:
         producer.produce(topic, value, key, on_delivery=delivered)
-    left = producer.flush(_ANSWER_S)
+    left = producer.flush(_REQUEST_TIMEOUT_S)
     if refused or left:
-        raise NotChanged(f"cannot write the offsets to {topic}: {refused[0] if refused else 'timed out'}")
+        raise OffsetsNotAltered(f"cannot write the offsets to {topic}: {refused[0] if refused else 'timed out'}")
     if transactional:
-        producer.commit_transaction(_ANSWER_S)
+        producer.commit_transaction(_REQUEST_TIMEOUT_S)
 
 
-def sink_offsets(changes: list[Change]) -> dict[TopicPartition, int | None]:
+def sink_offsets(changes: list[ConnectorOffsetChange]) -> dict[TopicPartition, int | None]:
     """Parse the changes of a sink. Raises ConfigError."""
     return dict(map(_sink_offset, changes))
 
 
-def _sink_offset(change: Change) -> tuple[TopicPartition, int | None]:
+def _sink_offset(change: ConnectorOffsetChange) -> tuple[TopicPartition, int | None]:
     partition, offset = change
     if _TOPIC not in partition or _PARTITION not in partition:
         raise ConfigError(
@@ -166,7 +172,7 @@ def _change_sink(
         if code in (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.COORDINATOR_NOT_AVAILABLE) and offsets is None:
             return  # the group does not exist, or is already deleted
         if code in _HAS_MEMBERS:
-            raise NotChanged(
+            raise OffsetsNotAltered(
                 f"group {group} has members: the tasks of {config.name} have not stopped completely yet, or another "
                 f"worker runs it. Try again in a moment"
             ) from None
@@ -174,7 +180,7 @@ def _change_sink(
 
 
 def _change_group(group: str, connection: Connection, offsets: Mapping[TopicPartition, int | None] | None) -> None:
-    cluster = Cluster(connection)
+    cluster = Admin(connection)
     if offsets is None:
         cluster.delete_group(group)
         return
@@ -183,4 +189,4 @@ def _change_group(group: str, connection: Connection, offsets: Mapping[TopicPart
         cluster.commit(group, new)
     gone = [(topic, number) for (topic, number), offset in offsets.items() if offset is None]
     if gone:
-        delete_committed(connection, group, gone)
+        delete_offsets_of_group(connection, group, gone)

@@ -9,12 +9,12 @@ from __future__ import annotations
 import logging
 import re
 
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.client.config import Connection
 from moldau.client.errors import NotFound
-from moldau.client.rights import TOPIC, Right, has_identity, missing_rights
+from moldau.client.rights import TOPIC, RequiredAcl, has_identity, missing_permissions
 from moldau.connect.config import WorkerSettings
-from moldau.connect.positions import StoredPositions
+from moldau.connect.positions import SourceOffsetStore
 
 logger = logging.getLogger("moldau.connect")
 
@@ -31,7 +31,7 @@ def offsets_topic(connection: Connection, worker: WorkerSettings, connector: str
         return SHARED_TOPIC
 
     def may(operations: str, topic: str) -> bool:
-        return not missing_rights(connection, [Right(operations, TOPIC, topic)])
+        return not missing_permissions(connection, [RequiredAcl(operations, TOPIC, topic)])
 
     if not may("read,write,create", own):
         # If both are denied, the error should ask for rights on the team's own topic.
@@ -53,9 +53,9 @@ def offsets_topic(connection: Connection, worker: WorkerSettings, connector: str
 
 def _has_offsets(connection: Connection, topic: str, connector: str) -> bool:
     try:
-        Cluster(connection).topics([topic])
+        Admin(connection).topics([topic])
     except NotFound:
         return False
-    stored = StoredPositions(connector)
+    stored = SourceOffsetStore(connector)
     stored.load(connection, topic)
     return any(True for _ in stored.positions)

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from moldau.connect.connector import Connector, SinkConnector, SourceConnector
 from moldau.connect.settings import BadSettings
 from moldau.core.base.errors import MoldauError
-from moldau.worker.user_code import blamed
+from moldau.worker.user_code import describe_user_error
 
 
 class Plugin(NamedTuple):
@@ -66,7 +66,7 @@ def load(target: str) -> type[Connector]:
     except MoldauError:
         raise
     except Exception as error:  # noqa: BLE001 - a user's module may raise anything
-        raise _bad(f"{module} cannot be imported: {blamed(error)}") from None
+        raise _bad(f"{module} cannot be imported: {describe_user_error(error)}") from None
     if not isinstance(found, type) or not issubclass(found, SourceConnector | SinkConnector):
         raise _bad(f"{target} is neither a SourceConnector nor a SinkConnector")
     return found

@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 from confluent_kafka import KafkaException
 
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.client.config import Connection
 from moldau.client.errors import NotFound, Unreachable
 from moldau.client.fetching import BulkReader
@@ -28,7 +28,7 @@ _SEGMENT_BYTES = str(16 << 20)
 _LONGEST_WAIT_S = 120.0  # for other connectors' open transactions to end
 
 
-def make_topic(cluster: Cluster, name: str, partitions: int, replicas: int) -> None:
+def ensure_offsets_topic(cluster: Admin, name: str, partitions: int, replicas: int) -> None:
     """Create the topic, or check that it is compacted. Raises ConfigError, KafkaException."""
     if not _exists(cluster, name):
         try:
@@ -47,14 +47,14 @@ def make_topic(cluster: Cluster, name: str, partitions: int, replicas: int) -> N
         )
 
 
-def _exists(cluster: Cluster, name: str) -> bool:
+def _exists(cluster: Admin, name: str) -> bool:
     try:
         return bool(cluster.topics([name]))
     except NotFound:
         return False
 
 
-class StoredPositions:
+class SourceOffsetStore:
     """One connector's source offsets: loads them, and builds the records that store new ones."""
 
     def __init__(self, connector: str) -> None:

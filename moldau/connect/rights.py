@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from moldau.client.config import Connection
 from moldau.client.denials import GROUP, TOPIC, TRANSACTIONAL_ID
-from moldau.client.rights import Right, require_rights
+from moldau.client.rights import RequiredAcl, require_permissions
 from moldau.connect.config import ConnectorConfig
 from moldau.connect.offsets_topic import SHARED_TOPIC
 
@@ -26,27 +26,29 @@ def require_source_rights(
     # A user's class may store no positions, and its `topic` may be one of another system.
     is_known = bool(topic) and ":" not in config.given.get("connector.class", "")
     warning = _SHARED if offsets_topic == SHARED_TOPIC else ""
-    reading = [Right("read,create,describe-configs", TOPIC, offsets_topic, warning=warning)]
-    writing = [Right("write", TOPIC, offsets_topic, is_vital=is_known, warning=warning)]
+    reading = [RequiredAcl("read,create,describe-configs", TOPIC, offsets_topic, warning=warning)]
+    writing = [RequiredAcl("write", TOPIC, offsets_topic, is_vital=is_known, warning=warning)]
     if transactional_id:
-        writing.append(Right("write", TRANSACTIONAL_ID, transactional_id))
+        writing.append(RequiredAcl("write", TRANSACTIONAL_ID, transactional_id))
     if topic and "$" not in topic and not config.given.get("transforms"):  # otherwise the name is not known yet
-        writing.append(Right("write", TOPIC, topic, is_vital=is_known))
+        writing.append(RequiredAcl("write", TOPIC, topic, is_vital=is_known))
     if any(name.startswith(_LOGIN) for name in config.client):
-        require_rights(connection, reading)
-        require_rights(_own_connection(connection, config), writing)
+        require_permissions(connection, reading)
+        require_permissions(_own_connection(connection, config), writing)
     else:
-        require_rights(connection, reading + writing)
+        require_permissions(connection, reading + writing)
 
 
 def require_sink_rights(
     connection: Connection, config: ConnectorConfig, group: str, topics: Sequence[str], dead_letters: str | None = None
 ) -> None:
     """Raises KafkaException. The connector's login reads, and the worker's login writes dead letters."""
-    rights = [Right("read", GROUP, config.client.get("group.id", group))]
-    require_rights(_own_connection(connection, config), rights + [Right("read", TOPIC, topic) for topic in topics])
+    rights = [RequiredAcl("read", GROUP, config.client.get("group.id", group))]
+    require_permissions(
+        _own_connection(connection, config), rights + [RequiredAcl("read", TOPIC, topic) for topic in topics]
+    )
     if dead_letters:
-        require_rights(connection, [Right("write,create", TOPIC, dead_letters, is_vital=False)])
+        require_permissions(connection, [RequiredAcl("write,create", TOPIC, dead_letters, is_vital=False)])
 
 
 def _own_connection(connection: Connection, config: ConnectorConfig) -> Connection:

@@ -18,26 +18,26 @@ from typing import Any, NamedTuple
 from confluent_kafka import OFFSET_INVALID, Consumer, KafkaError, KafkaException, Message
 from confluent_kafka import TopicPartition as KafkaPartition
 
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.client.config import Connection
-from moldau.client.denials import GROUP, denial
+from moldau.client.denials import GROUP, authorization_error
 from moldau.client.errors import NotFound
 from moldau.client.headers import all_headers, headers_of
 from moldau.connect.config import MAX_POLL_RECORDS, ConnectorConfig, SinkSettings, WorkerSettings
 from moldau.connect.connector import BadRecords, SinkConnector
 from moldau.connect.converters import ConversionFailed
-from moldau.connect.dead_letters import DeadLetters, Stage
+from moldau.connect.dead_letters import DeadLetterQueue, FailureStage
 from moldau.connect.records import RowRecords, SinkRecord, TopicPartition
 from moldau.connect.rights import require_sink_rights
-from moldau.connect.tasks import State, Task, TaskFailed
-from moldau.connect.topic_ids import TopicIds
+from moldau.connect.tasks import ConnectorTaskFailed, TaskState, WorkerTask
+from moldau.connect.topic_ids import SinkTopicIds
 from moldau.worker.tracing import HEADER, Tracer
 from moldau.worker.user_code import require_sync
 
 logger = logging.getLogger("moldau.connect")
 
 _POLL_S = 0.25  # the longest that an idle topic delays a stop
-_ANSWER_S = 30.0
+_REQUEST_TIMEOUT_S = 30.0
 _ONCE_SILENCE_S = 60.0  # longer than a rebalance that waits for a killed member
 _LOGIN = ("bootstrap.servers", "security.", "sasl.", "ssl.", "enable.ssl.", "enable.sasl.")
 _BATCH = 5000  # the maximum number of records per put
@@ -74,7 +74,7 @@ def commit(consumer: Consumer, offsets: list[KafkaPartition], sleep: Callable[[f
             sleep(0.2)
 
 
-class _Sent(NamedTuple):
+class _InFlightBatch(NamedTuple):
     """Records in flight to the sink, and the function that waits for the result."""
 
     records: Sequence[SinkRecord]
@@ -90,7 +90,7 @@ class SinkTask:
         config: ConnectorConfig,
         worker: WorkerSettings,
         connection: Connection,
-        task: Task,
+        task: WorkerTask,
         tracer: Tracer | None = None,
     ) -> None:
         assert isinstance(config.common, SinkSettings)
@@ -102,9 +102,9 @@ class SinkTask:
         client = dict(config.client)
         self._batch = int(client.pop(MAX_POLL_RECORDS, _BATCH))
         self._connection = replace(connection, settings={**connection.settings, **client})
-        self._dead = DeadLetters(config, self._settings, connection, task)
+        self._dead = DeadLetterQueue(config, self._settings, connection, task)
         self._written: dict[TopicPartition, int] = {}  # offsets after the records that the sink has accepted
-        self._in_flight: _Sent | None = None  # the batch in flight
+        self._in_flight: _InFlightBatch | None = None  # the batch in flight
         self._in_flight_offsets: dict[TopicPartition, int] = {}  # the offsets after that batch
         self._committed: dict[TopicPartition, int] = {}
         self._records = 0  # since the last commit
@@ -113,8 +113,8 @@ class SinkTask:
         self._ends: dict[TopicPartition, int] = {}  # with --once: the end offsets at the assignment
         # Only the consumer's login: an admin client warns about each of its other settings.
         login = {name: value for name, value in client.items() if name.startswith(_LOGIN)}
-        self._cluster = Cluster(replace(connection, settings={**connection.settings, **login}))
-        self._topic_ids = TopicIds(self._cluster)
+        self._cluster = Admin(replace(connection, settings={**connection.settings, **login}))
+        self._topic_ids = SinkTopicIds(self._cluster)
         self._has_joined = False
         self._failure: BaseException | None = None  # from a rebalance callback, which must not raise
         self._sink: SinkConnector
@@ -196,7 +196,7 @@ class SinkTask:
         due = time.monotonic() + self._commit_s
         read_s = time.monotonic()
         while not self._task.stopping.is_requested:
-            if self._task.is_paused is not (self._task.state is State.PAUSED):
+            if self._task.is_paused is not (self._task.state is TaskState.PAUSED):
                 self._pause_or_resume()
             messages = self._read()
             if messages:
@@ -205,7 +205,7 @@ class SinkTask:
             if messages or self._task.is_paused:
                 read_s = time.monotonic()
             elif self._task.once and time.monotonic() - read_s > _ONCE_SILENCE_S:
-                raise TaskFailed(
+                raise ConnectorTaskFailed(
                     f"{self._config.name} got no records for {_ONCE_SILENCE_S:.0f} s, although it is not at the end of "
                     "its topics; check them with `moldau cluster health`"
                 )
@@ -246,7 +246,7 @@ class SinkTask:
         elif error.code() == KafkaError.UNKNOWN_TOPIC_OR_PART:
             logger.debug("%s: %s", self._config.name, error.str())  # it may be created later
         else:
-            raise denial(error, "read", GROUP, group_of(self._config.name)) or KafkaException(error)
+            raise authorization_error(error, "read", GROUP, group_of(self._config.name)) or KafkaException(error)
         return False
 
     def _put(self, messages: Sequence[Message]) -> None:
@@ -278,7 +278,7 @@ class SinkTask:
                 if (record := self._converted_alone(message)) is not None:
                     records.append(record)
                     sources.append(message)
-        except TaskFailed:
+        except ConnectorTaskFailed:
             self._write_before_failure(records, sources)
             raise
         return records, sources
@@ -299,10 +299,10 @@ class SinkTask:
             if self._tracer is None:
                 finish = self._sink.begin_put(records)
                 require_sync(finish, "the function that begin_put returns")
-                self._in_flight = _Sent(records, sources, finish)
+                self._in_flight = _InFlightBatch(records, sources, finish)
             else:
                 self._trace(self._tracer, records)
-                self._in_flight = _Sent(records, sources, lambda: None)
+                self._in_flight = _InFlightBatch(records, sources, lambda: None)
         except BadRecords as bad:
             self._send_without(bad, records, sources)
 
@@ -324,10 +324,10 @@ class SinkTask:
             first = min(bad.reasons)
             self._write_before_failure(records[:first], sources[:first])
         for index, why in sorted(bad.reasons.items()):
-            self._dead.take(sources[index], Stage.TASK_PUT, bad, f"the target rejects it: {why}")
+            self._dead.take(sources[index], FailureStage.TASK_PUT, bad, f"the target rejects it: {why}")
         rest = [record for index, record in enumerate(records) if index not in bad.reasons]
         if len(rest) == len(records):
-            raise TaskFailed(f"{self._config.name} rejects records without saying which") from bad
+            raise ConnectorTaskFailed(f"{self._config.name} rejects records without saying which") from bad
         if rest:
             self._send(rest, [each for index, each in enumerate(sources) if index not in bad.reasons])
 
@@ -377,10 +377,10 @@ class SinkTask:
         )
 
     def _converted_alone(self, message: Message) -> SinkRecord | None:
-        stage = Stage.KEY_CONVERTER
+        stage = FailureStage.KEY_CONVERTER
         try:
             key, key_schema = self._config.key_converter.decode(message.key())
-            stage = Stage.VALUE_CONVERTER
+            stage = FailureStage.VALUE_CONVERTER
             value, value_schema = self._config.value_converter.decode(message.value())
         except ConversionFailed as error:
             self._dead.take(message, stage, error, f"its {stage.value} cannot be read: {error}")
@@ -406,7 +406,9 @@ class SinkTask:
         durable = self._sink.flush(dict(self._written))
         beyond = [place for place, offset in durable.items() if offset > self._written.get(place, -1)]
         if beyond:
-            raise TaskFailed(f"{self._config.name} flushed offsets beyond the records that it received: {beyond}")
+            raise ConnectorTaskFailed(
+                f"{self._config.name} flushed offsets beyond the records that it received: {beyond}"
+            )
         self._dead.flush()
         offsets = [
             KafkaPartition(*place, offset) for place, offset in durable.items() if self._committed.get(place) != offset
@@ -423,7 +425,7 @@ class SinkTask:
         if self._task.is_paused:
             self._commit()
             self._consumer.pause(partitions)
-            self._task.working(State.PAUSED)
+            self._task.working(TaskState.PAUSED)
         else:
             self._consumer.resume(partitions)
             self._task.working()
@@ -441,7 +443,7 @@ class SinkTask:
                 self._ends = {TopicPartition(*place): offset for place, offset in ends.items()}
             own = self._sink.open(places) if places else {}
             consumer.assign([KafkaPartition(*place, own.get(place, OFFSET_INVALID)) for place in places])
-            if self._task.state is State.PAUSED:
+            if self._task.state is TaskState.PAUSED:
                 consumer.pause(partitions)
             self._assigned = set(places)
             self._has_joined = True

@@ -21,23 +21,23 @@ from typing import Any
 from confluent_kafka import KafkaError, KafkaException, Message, Producer
 from msgspec import structs
 
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.client.config import Connection
-from moldau.client.denials import TRANSACTIONAL_ID, naming
+from moldau.client.denials import TRANSACTIONAL_ID, explain_authorization
 from moldau.connect.config import ConnectorConfig, SourceSettings, WorkerSettings
 from moldau.connect.connector import SourceConnector
 from moldau.connect.converters import ConversionFailed
 from moldau.connect.offsets_topic import offsets_topic
-from moldau.connect.positions import StoredPositions, make_topic
+from moldau.connect.positions import SourceOffsetStore, ensure_offsets_topic
 from moldau.connect.records import Partition, Position, SameKeyRecords, SourceBatch, SourceRecord
 from moldau.connect.rights import require_source_rights
-from moldau.connect.tasks import State, TakenOver, Task, TaskFailed
+from moldau.connect.tasks import ConnectorTaskFailed, TaskFenced, TaskState, WorkerTask
 from moldau.worker.tracing import HEADER, Tracer
 
 logger = logging.getLogger("moldau.connect")
 
 _POLL_S = 0.25  # the longest that an idle source delays a stop
-_ANSWER_S = 60.0
+_REQUEST_TIMEOUT_S = 60.0
 _HEADER_BYTES = 256  # of a batch and its record, with a trace header
 _ENVELOPE_BYTES = 128  # what JsonConverter puts around a key and a value
 TRANSACTION_TIMEOUT_MS = 60_000  # how long a killed worker that is not restarted blocks readers
@@ -58,7 +58,7 @@ class SourceTask:
         config: ConnectorConfig,
         worker: WorkerSettings,
         connection: Connection,
-        task: Task,
+        task: WorkerTask,
         tracer: Tracer | None = None,
         longest_s: float = math.inf,
         batch_bytes: int | None = None,
@@ -76,7 +76,7 @@ class SourceTask:
         self._batch_bytes = None if batch_bytes is None else max(1, batch_bytes - batch_bytes // 100 - _HEADER_BYTES)
         self.began_s = math.inf  # when work began, after the possibly slow start
         self._transactional = worker.exactly_once == "enabled"
-        self._stored = StoredPositions(config.name)
+        self._stored = SourceOffsetStore(config.name)
         self._new: dict[bytes, tuple[Partition, Position | None, bytes | None]] = {}  # by the key of their record
         self._records = 0  # since the last commit
         self._in_transaction = False
@@ -109,15 +109,15 @@ class SourceTask:
             self._close()
             source.stop()
 
-    def _fenced(self, why: str) -> TakenOver:
-        return TakenOver(f"another worker has started {self._config.name}, or a transaction took too long: {why}")
+    def _fenced(self, why: str) -> TaskFenced:
+        return TaskFenced(f"another worker has started {self._config.name}, or a transaction took too long: {why}")
 
     def _open(self) -> None:
         topic = self._offsets_topic = offsets_topic(self._connection, self._worker, self._config.name)
         replicas = self._worker.offsets_replicas
         own_id = transactional_id(self._worker, self._config.name) if self._transactional else None
         require_source_rights(self._connection, self._config, topic, own_id)
-        make_topic(Cluster(self._connection), topic, self._worker.offsets_partitions, replicas)
+        ensure_offsets_topic(Admin(self._connection), topic, self._worker.offsets_partitions, replicas)
         # The connector's producer overrides win over the connection's settings.
         settings = {**self._connection.settings, **self._config.client}
         if self._batch_bytes is not None:  # librdkafka does not split a batch that the broker rejects
@@ -147,8 +147,8 @@ class SourceTask:
             settings |= {"delivery.report.only.error": True, "on_delivery": self._delivered}
         self._producer = connection.producer(settings)
         if self._transactional:
-            with naming("write", TRANSACTIONAL_ID, settings["transactional.id"]):
-                self._producer.init_transactions(_ANSWER_S)
+            with explain_authorization("write", TRANSACTIONAL_ID, settings["transactional.id"]):
+                self._producer.init_transactions(_REQUEST_TIMEOUT_S)
 
     def _close(self) -> None:
         producer = getattr(self, "_producer", None)
@@ -192,7 +192,7 @@ class SourceTask:
         return True
 
     def _pause(self) -> None:
-        self._task.working(State.PAUSED)
+        self._task.working(TaskState.PAUSED)
         while self._task.is_paused and not self._task.stopping.wait(0.1):
             pass
         self._task.working()
@@ -249,7 +249,7 @@ class SourceTask:
             self._flush()
             return
         try:
-            self._producer.commit_transaction(_ANSWER_S)
+            self._producer.commit_transaction(_REQUEST_TIMEOUT_S)
         except KafkaException as error:
             if error.args[0].code() not in _FENCED:
                 self._producer.poll(0)
@@ -258,7 +258,7 @@ class SourceTask:
         self._in_transaction = self._wants_delivery_reports = False
 
     def _flush(self) -> None:
-        left = self._producer.flush(_ANSWER_S)
+        left = self._producer.flush(_REQUEST_TIMEOUT_S)
         self._raise_rejected()
         if left:
             raise KafkaException(KafkaError(KafkaError._TIMED_OUT, f"{left} records are not acknowledged"))
@@ -351,7 +351,7 @@ class SourceTask:
     def _skip(self, what: str, value: object) -> None:
         """Skip a record if errors.tolerance allows it. Raises TaskFailed otherwise."""
         if self._settings.tolerance == "none":
-            raise TaskFailed(f"{what}; errors.tolerance=all skips such records")
+            raise ConnectorTaskFailed(f"{what}; errors.tolerance=all skips such records")
         self._task.skipped += 1
         if self._settings.log_errors:
             shown = f": {value!r}" if self._settings.log_records else ""

@@ -16,12 +16,12 @@ from collections import Counter
 from collections.abc import Callable
 from enum import StrEnum
 
-from moldau.client.rights import is_denial
+from moldau.client.rights import is_authorization_error
 from moldau.connect.connector import Connector
 from moldau.connect.settings import BadSettings
 from moldau.core.base.errors import ConfigError, MoldauError
 from moldau.worker.backoff import Backoff
-from moldau.worker.stopping import Stopping
+from moldau.worker.stopping import ShutdownFlag
 
 logger = logging.getLogger("moldau.connect")
 
@@ -29,7 +29,7 @@ logger = logging.getLogger("moldau.connect")
 _ONCE_TRIES = 5
 
 
-class State(StrEnum):
+class TaskState(StrEnum):
     """As Kafka Connect's REST API names them."""
 
     UNASSIGNED = "UNASSIGNED"
@@ -39,23 +39,23 @@ class State(StrEnum):
     STOPPED = "STOPPED"
 
 
-class TaskFailed(MoldauError):
+class ConnectorTaskFailed(MoldauError):
     """A failure that retrying cannot fix. The message names the record."""
 
 
-class TakenOver(TaskFailed):
+class TaskFenced(ConnectorTaskFailed):
     """Another worker fenced this source. If both restarted at once, they would fence each other forever."""
 
 
-class Task:
+class WorkerTask:
     """`run` receives this task: it checks `stopping` and `is_paused`, and reports its progress here."""
 
-    def __init__(self, name: str, run: Callable[[Task], None], backoff: Backoff, *, once: bool = False) -> None:
+    def __init__(self, name: str, run: Callable[[WorkerTask], None], backoff: Backoff, *, once: bool = False) -> None:
         self.name = name
         self.once = once  # stop at the end of the input, or after repeated failures
-        self.stopping = Stopping()
+        self.stopping = ShutdownFlag()
         self.is_paused = False
-        self.state = State.UNASSIGNED
+        self.state = TaskState.UNASSIGNED
         self.trace = ""
         self.failure: BaseException | None = None
         self.restarts = 0
@@ -106,7 +106,7 @@ class Task:
 
     # Called by `run`.
 
-    def working(self, state: State = State.RUNNING) -> None:
+    def working(self, state: TaskState = TaskState.RUNNING) -> None:
         self.state, self.trace = state, ""
 
     def stored(self, records: int) -> None:
@@ -126,9 +126,9 @@ class Task:
                 if self.once:
                     return
             except (Exception, SystemExit) as error:  # noqa: BLE001 - a connector may raise anything
-                self.failure, self.trace, self.state = error, trace_of(error), State.FAILED
-                wait_s = self._backoff.failed() if not isinstance(error, TakenOver) else self._backoff.longest_s
-                is_final = isinstance(error, TaskFailed | ConfigError) or is_denial(error)
+                self.failure, self.trace, self.state = error, trace_of(error), TaskState.FAILED
+                wait_s = self._backoff.failed() if not isinstance(error, TaskFenced) else self._backoff.longest_s
+                is_final = isinstance(error, ConnectorTaskFailed | ConfigError) or is_authorization_error(error)
                 if self.once and (self._backoff.tries == _ONCE_TRIES or is_final):
                     return
                 if self.stopping.is_requested:
@@ -155,6 +155,6 @@ def summary(error: BaseException) -> str:
 
 def trace_of(error: BaseException) -> str:
     """The `trace` of a failed task in the REST API."""
-    if isinstance(error, BadSettings | TaskFailed):
+    if isinstance(error, BadSettings | ConnectorTaskFailed):
         return str(error)
     return "".join(traceback.format_exception(error))

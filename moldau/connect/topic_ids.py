@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection
 
 from confluent_kafka import KafkaException
 
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.client.errors import NotFound, Unreachable
 from moldau.core.base.errors import MoldauError
 
@@ -15,14 +15,14 @@ _CHECK_S = 1.0
 _NO_ID = "A" * 22  # from brokers without topic ids
 
 
-class TopicRecreated(MoldauError):
+class SinkTopicRecreated(MoldauError):
     """A topic was deleted while a sink read it. The task's restart begins at the start of the new one."""
 
 
-class TopicIds:
+class SinkTopicIds:
     """`ids` has those of the assigned topics."""
 
-    def __init__(self, cluster: Cluster, clock: Callable[[], float] = time.monotonic) -> None:
+    def __init__(self, cluster: Admin, clock: Callable[[], float] = time.monotonic) -> None:
         self.ids: dict[str, str] = {}
         self._cluster = cluster
         self._clock = clock
@@ -44,4 +44,4 @@ class TopicIds:
         self._due_s = self._clock() + _CHECK_S
         for topic in found:
             if topic.id not in (self.ids[topic.name], _NO_ID):
-                raise TopicRecreated(f"the topic {topic.name} was deleted and created again")
+                raise SinkTopicRecreated(f"the topic {topic.name} was deleted and created again")

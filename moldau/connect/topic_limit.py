@@ -6,7 +6,7 @@ import logging
 
 from confluent_kafka import KafkaError, KafkaException
 
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.client.config import Connection
 from moldau.connect.config import ConnectorConfig
 from moldau.connect.connector import SourceConnector
@@ -17,7 +17,7 @@ DEFAULT_BYTES = 1_000_000  # librdkafka's limit, which is just below that of Kaf
 _SMALLEST_BYTES = 2048
 
 
-class TopicLimit:
+class TopicSizeLimit:
     """`batch_bytes` is the size of the largest record batch to send; None if the defaults fit."""
 
     def __init__(self, config: ConnectorConfig, connection: Connection) -> None:
@@ -50,7 +50,7 @@ class TopicLimit:
     def _described(self, topic: str) -> int:
         """The topic may not exist yet, and a source does not need the right to describe its configs."""
         try:
-            configs = Cluster(self._connection).topic_configs(topic)
+            configs = Admin(self._connection).topic_configs(topic)
         except KafkaException as error:
             if error.args[0].code() in (KafkaError._TIMED_OUT, KafkaError._TRANSPORT):
                 raise  # the task would only wait for the cluster a second time

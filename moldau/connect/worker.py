@@ -14,13 +14,13 @@ from dataclasses import dataclass, field
 from moldau.client.config import Connection
 from moldau.connect import offsets
 from moldau.connect.bulk_source_task import run_source
-from moldau.connect.config import ConnectorConfig, WorkerSettings, check
-from moldau.connect.offsets import Change
+from moldau.connect.config import ConnectorConfig, WorkerSettings, validate_config
+from moldau.connect.offsets import ConnectorOffsetChange
 from moldau.connect.sink_task import SinkTask
-from moldau.connect.tasks import State, Task
+from moldau.connect.tasks import TaskState, WorkerTask
 from moldau.core.base.errors import ConfigError, MoldauError
 from moldau.worker.backoff import Backoff
-from moldau.worker.tracing import tracer_of
+from moldau.worker.tracing import tracer_from_environment
 
 logger = logging.getLogger("moldau.connect")
 
@@ -32,17 +32,17 @@ class UnknownConnector(MoldauError):
     """There is no connector of that name."""
 
 
-class AlreadyThere(MoldauError):
+class ConnectorExists(MoldauError):
     """A connector of that name already exists."""
 
 
 @dataclass
-class Running:
+class WorkerConnector:
     """A connector of this worker. `state` is its target state: RUNNING, PAUSED or STOPPED."""
 
     config: ConnectorConfig
-    state: State = State.RUNNING
-    tasks: list[Task] = field(default_factory=list)
+    state: TaskState = TaskState.RUNNING
+    tasks: list[WorkerTask] = field(default_factory=list)
     former_topics: set[str] = field(default_factory=set)  # of tasks that are gone
 
     @property
@@ -56,42 +56,42 @@ class Running:
             task.topics.clear()
 
 
-class Worker:
+class ConnectWorker:
     """Thread-safe: changes are serialized."""
 
     def __init__(self, settings: WorkerSettings, connection: Connection, *, once: bool = False) -> None:
         self.settings = settings
         self.connection = connection
         self._once = once
-        self._tracer = tracer_of("moldau-connect")
-        self._connectors: dict[str, Running] = {}
+        self._tracer = tracer_from_environment("moldau-connect")
+        self._connectors: dict[str, WorkerConnector] = {}
         self._changing = threading.RLock()
         self._closed = False
 
     @property
-    def connectors(self) -> dict[str, Running]:
+    def connectors(self) -> dict[str, WorkerConnector]:
         return dict(self._connectors)
 
-    def get(self, name: str) -> Running:
+    def get(self, name: str) -> WorkerConnector:
         """Raises UnknownConnector."""
         found = self._connectors.get(name)
         if found is None:
             raise UnknownConnector(f"Connector {name} not found")
         return found
 
-    def create(self, given: Mapping[str, str], state: State = State.RUNNING) -> Running:
+    def create(self, given: Mapping[str, str], state: TaskState = TaskState.RUNNING) -> WorkerConnector:
         """A new connector. Raises BadSettings, AlreadyThere."""
-        config = check(given, self.settings)
+        config = validate_config(given, self.settings)
         with self._changing:
             if config.name in self._connectors:
-                raise AlreadyThere(f"Connector {config.name} already exists")
-            running = self._connectors[config.name] = Running(config, state)
+                raise ConnectorExists(f"Connector {config.name} already exists")
+            running = self._connectors[config.name] = WorkerConnector(config, state)
             self._start(running)
         return running
 
     def change(self, given: Mapping[str, str]) -> bool:
         """Update or create a connector. Returns whether it is new. Raises BadSettings."""
-        config = check(given, self.settings)
+        config = validate_config(given, self.settings)
         with self._changing:
             running = self._connectors.get(config.name)
             if running is None:
@@ -108,36 +108,38 @@ class Worker:
             self._stop([self.get(name)])
             del self._connectors[name]
 
-    def set_state(self, name: str, state: State) -> None:
+    def set_state(self, name: str, state: TaskState) -> None:
         """Set the target state. A paused connector keeps its tasks. Raises UnknownConnector."""
         with self._changing:
             running = self.get(name)
             running.state = state
-            if state is State.STOPPED:
+            if state is TaskState.STOPPED:
                 self._stop([running])
                 return
             for task in running.tasks:
-                task.is_paused = state is State.PAUSED
+                task.is_paused = state is TaskState.PAUSED
             if not running.tasks:
                 self._start(running)
 
-    def change_offsets(self, name: str, changes: list[Change] | None) -> None:
+    def change_offsets(self, name: str, changes: list[ConnectorOffsetChange] | None) -> None:
         """Alter a stopped connector's offsets; None resets them. Raises UnknownConnector, ConfigError."""
         with self._changing:
             running = self.get(name)
-            if running.state is not State.STOPPED or running.tasks:
+            if running.state is not TaskState.STOPPED or running.tasks:
                 raise ConfigError(
                     "Connectors must be in the STOPPED state before their offsets can be modified. This can be done "
                     f"for the specified connector by issuing a 'PUT' request to the '/connectors/{name}/stop' endpoint"
                 )
-            offsets.change(check(running.config.given, self.settings), self.settings, self.connection, changes)
+            offsets.alter_offsets(
+                validate_config(running.config.given, self.settings), self.settings, self.connection, changes
+            )
 
     def restart(self, name: str, *, tasks: bool, only_failed: bool) -> None:
         """As in Kafka Connect, tasks restart only if `tasks` is set. Raises UnknownConnector."""
         with self._changing:
             running = self.get(name)
             for index, task in enumerate(running.tasks):
-                if tasks and (not only_failed or task.state is State.FAILED):
+                if tasks and (not only_failed or task.state is TaskState.FAILED):
                     self.restart_task(name, index)
 
     def restart_task(self, name: str, index: int) -> None:
@@ -168,32 +170,34 @@ class Worker:
     def failures(self) -> list[tuple[str, BaseException]]:
         """The failed tasks and their errors."""
         tasks = [task for running in self.connectors.values() for task in running.tasks]
-        return [(task.name, task.failure) for task in tasks if task.state is State.FAILED and task.failure is not None]
+        return [
+            (task.name, task.failure) for task in tasks if task.state is TaskState.FAILED and task.failure is not None
+        ]
 
-    def _start(self, running: Running) -> None:
-        if self._closed or running.state is State.STOPPED:
+    def _start(self, running: WorkerConnector) -> None:
+        if self._closed or running.state is TaskState.STOPPED:
             return
         running.tasks = [self._task(running, index) for index in range(running.config.tasks)]
         for task in running.tasks:
             task.start()
 
-    def _task(self, running: Running, index: int) -> Task:
+    def _task(self, running: WorkerConnector, index: int) -> WorkerTask:
         settings = self.settings
         backoff = Backoff(settings.restart_ms / 1000, settings.restart_max_ms / 1000)
 
-        def run(task: Task) -> None:
+        def run(task: WorkerTask) -> None:
             # Resolve the settings on every start: a provider's secret may have changed.
-            config = check(running.config.given, settings)
+            config = validate_config(running.config.given, settings)
             if config.is_source:
                 run_source(config, settings, self.connection, task, self._tracer)
             else:
                 SinkTask(config, settings, self.connection, task, self._tracer).run()
 
-        task = Task(f"{running.config.name}-{index}", run, backoff, once=self._once)
-        task.is_paused = running.state is State.PAUSED
+        task = WorkerTask(f"{running.config.name}-{index}", run, backoff, once=self._once)
+        task.is_paused = running.state is TaskState.PAUSED
         return task
 
-    def _stop(self, connectors: Iterable[Running]) -> list[str]:
+    def _stop(self, connectors: Iterable[WorkerConnector]) -> list[str]:
         connectors = list(connectors)
         late = self._end([task for running in connectors for task in running.tasks])
         for running in connectors:
@@ -201,7 +205,7 @@ class Worker:
             running.tasks = []
         return late
 
-    def _end(self, tasks: list[Task]) -> list[str]:
+    def _end(self, tasks: list[WorkerTask]) -> list[str]:
         for task in tasks:
             task.ask_to_stop()
         deadline = time.monotonic() + self.settings.stop_ms / 1000

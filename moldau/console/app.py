@@ -21,13 +21,13 @@ from starlette.types import Receive, Scope, Send
 
 from moldau.client.config import Connection
 from moldau.client.errors import LoginFailed
-from moldau.console.failures import PageError, describe
-from moldau.console.guard import Guard
-from moldau.console.logins import Login, Session
-from moldau.console.observing import Observing
-from moldau.console.page import Context, Handler, Page
+from moldau.console.failures import PageError, describe_error
+from moldau.console.guard import RequestGuard
+from moldau.console.logins import BrowserSession, ClusterLogin
+from moldau.console.observing import BackgroundPoller
+from moldau.console.page import ConsolePage, PageContext, PageHandler
 from moldau.console.site import Site
-from moldau.console.targets import TOKEN, Target, subject_of
+from moldau.console.targets import TOKEN, ConsoleCluster, subject_of
 from moldau.core.base.errors import KafkaError, MoldauError
 
 log = logging.getLogger("moldau.console")
@@ -37,7 +37,7 @@ FIELDS_MAX = 2000
 STATIC = Path(__file__).parent / "static"
 
 
-def build(site: Site, pages: Sequence[Page]) -> Guard:
+def build(site: Site, pages: Sequence[ConsolePage]) -> RequestGuard:
     """The ASGI application."""
     routes = [
         Mount("/static", _Assets(directory=STATIC)),
@@ -48,7 +48,7 @@ def build(site: Site, pages: Sequence[Page]) -> Guard:
         Route("/c/{cluster}/logout", partial(_log_out, site), methods=["POST"]),
         *(
             Route(
-                f"/c/{{cluster}}{each.path}", partial(_answer, site, pages, page, each.handler), methods=[each.method]
+                f"/c/{{cluster}}{each.path}", partial(_handle, site, pages, page, each.handler), methods=[each.method]
             )
             for page in pages
             for each in page.routes
@@ -58,7 +58,7 @@ def build(site: Site, pages: Sequence[Page]) -> Guard:
 
     @asynccontextmanager
     async def lifespan(_: Starlette) -> AsyncIterator[None]:
-        observing = Observing(site, pages)
+        observing = BackgroundPoller(site, pages)
         observing.start()
         try:
             yield
@@ -66,10 +66,12 @@ def build(site: Site, pages: Sequence[Page]) -> Guard:
             observing.stop()
             site.close()
 
-    return Guard(_Rooted(Starlette(routes=routes, lifespan=lifespan), site.options.root), site.options.public)
+    return RequestGuard(
+        _PathPrefix(Starlette(routes=routes, lifespan=lifespan), site.options.root), site.options.public
+    )
 
 
-class _Rooted:
+class _PathPrefix:
     """Serves below a path prefix, whether or not the reverse proxy strips it."""
 
     def __init__(self, app: Starlette, root: str) -> None:
@@ -95,7 +97,7 @@ async def _start(site: Site, _: Request) -> Response:
     return RedirectResponse(site.url("c", next(iter(site.targets))), 303)
 
 
-async def _cluster(site: Site, pages: Sequence[Page], request: Request) -> Response:
+async def _cluster(site: Site, pages: Sequence[ConsolePage], request: Request) -> Response:
     first = next(page for page in pages if page.title)
     return RedirectResponse(site.url("c", request.path_params["cluster"], *first.path.strip("/").split("/")), 303)
 
@@ -104,12 +106,14 @@ async def _missing(site: Site, _: Request) -> Response:
     return _error_page(site, 404, "There is no such page.")
 
 
-async def _answer(site: Site, pages: Sequence[Page], page: Page, handler: Handler, request: Request) -> Response:
+async def _handle(
+    site: Site, pages: Sequence[ConsolePage], page: ConsolePage, handler: PageHandler, request: Request
+) -> Response:
     """Authenticate a request and call the page's handler."""
     found = _session(site, request)
     session = found or site.sessions.begin()
     before = session.id
-    context: Context | None = None
+    context: PageContext | None = None
     try:
         target = _target(site, request)
         if found is None and request.headers.get("sec-fetch-site") == "cross-site":
@@ -127,7 +131,7 @@ async def _answer(site: Site, pages: Sequence[Page], page: Page, handler: Handle
     return _with_cookie(site, request, response, session, before if found else "")
 
 
-def _login(site: Site, session: Session, target: Target) -> Login | None:
+def _login(site: Site, session: BrowserSession, target: ConsoleCluster) -> ClusterLogin | None:
     """The session's login for a cluster; None if the user must log in first."""
     if target.name in session.logins:
         return session.logins[target.name]
@@ -142,17 +146,17 @@ def _login(site: Site, session: Session, target: Target) -> Login | None:
 
 def _context(
     site: Site,
-    pages: Sequence[Page],
-    session: Session,
-    login: Login,
+    pages: Sequence[ConsolePage],
+    session: BrowserSession,
+    login: ClusterLogin,
     request: Request,
     form: Sequence[tuple[str, str]],
-    page: Page,
-) -> Context:
+    page: ConsolePage,
+) -> PageContext:
     lists: dict[str, list[str]] = defaultdict(list)
     for name, value in (*request.query_params.multi_items(), *form):
         lists[name].append(value)
-    return Context(
+    return PageContext(
         site=site,
         pages=pages,
         session=session,
@@ -161,16 +165,16 @@ def _context(
         query=dict(request.query_params),
         form=dict(form),
         lists=lists,
-        address=f"{site.options.root}{_asked_for(request)}",
+        address=f"{site.options.root}{_request_path(request)}",
         section=page.path,
         is_part="hx-request" in request.headers,
     )
 
 
 def _failed(
-    site: Site, request: Request, session: Session, error: Exception, context: Context | None = None
+    site: Site, request: Request, session: BrowserSession, error: Exception, context: PageContext | None = None
 ) -> Response:
-    known = describe(error)
+    known = describe_error(error)
     if known is None:
         log.exception("%s %s failed", request.method, quote(request.scope["path"]))
         known = 500, "This is a bug in moldau: see the console's log."
@@ -183,13 +187,13 @@ def _failed(
         # An htmx fragment cannot show an error: ignore a failed auto-refresh, otherwise load the whole page.
         own = "x-refresh" in request.headers
         return Response(
-            status_code=204, headers={} if own else {"hx-redirect": f"{site.options.root}{_asked_for(request)}"}
+            status_code=204, headers={} if own else {"hx-redirect": f"{site.options.root}{_request_path(request)}"}
         )
-    back = _came_from(site, request) if request.method == "POST" else ""
+    back = _referrer_path(site, request) if request.method == "POST" else ""
     return _error_page(site, status, message, target=target, back=back, context=context)
 
 
-def _came_from(site: Site, request: Request) -> str:
+def _referrer_path(site: Site, request: Request) -> str:
     """The path of the console page that submitted the form."""
     parts = urlsplit(request.headers.get("referer", ""))
     path = f"{parts.path}?{parts.query}" if parts.query else parts.path
@@ -214,7 +218,9 @@ async def _show_login(site: Site, request: Request) -> Response:
     return _with_cookie(site, request, response, session, session.id if found else "")
 
 
-def _login_page(site: Site, target: Target, session: Session, then: str, user: str, problem: str) -> Response:
+def _login_page(
+    site: Site, target: ConsoleCluster, session: BrowserSession, then: str, user: str, problem: str
+) -> Response:
     mechanisms = target.mechanisms()
     text = site.render(
         "login.html",
@@ -242,9 +248,9 @@ async def _log_in(site: Site, request: Request) -> Response:
     return _with_cookie(site, request, response, session, "")
 
 
-def _try_login(site: Site, target: Target, session: Session, form: Mapping[str, str]) -> Response:
+def _try_login(site: Site, target: ConsoleCluster, session: BrowserSession, form: Mapping[str, str]) -> Response:
     user, token = form.get("user", "").strip(), form.get("token", "").strip()
-    then = _own_path(site, target, form.get("next", ""))
+    then = _safe_redirect(site, target, form.get("next", ""))
     try:
         if not token and not (user and form.get("password")):
             raise LoginFailed("a name and a password are needed" if target.mechanisms() != (TOKEN,) else "no token")
@@ -275,17 +281,17 @@ async def _log_out(site: Site, request: Request) -> Response:
     return RedirectResponse(site.url("c", target.name, "login"), 303)
 
 
-def _to_login(site: Site, target: Target, request: Request) -> Response:
+def _to_login(site: Site, target: ConsoleCluster, request: Request) -> Response:
     then = ""
     if request.method == "GET":
-        then = _asked_for(request)
+        then = _request_path(request)
     address = site.url("c", target.name, "login", next=then)
     if request.headers.get("hx-request"):  # redirect the whole page, not the fragment
         return Response(status_code=204, headers={"hx-redirect": address})
     return RedirectResponse(address, 303)
 
 
-def _asked_for(request: Request) -> str:
+def _request_path(request: Request) -> str:
     """The requested path and query, without the proxy's prefix."""
     path = quote(request.scope["path"], safe="/")
     return f"{path}?{request.url.query}" if request.url.query else path
@@ -295,7 +301,7 @@ def _next(request: Request) -> str:
     return request.query_params.get("next", "")
 
 
-def _own_path(site: Site, target: Target, then: str) -> str:
+def _safe_redirect(site: Site, target: ConsoleCluster, then: str) -> str:
     """The redirect target after a login. It is never another site."""
     parts = urlsplit(then)
     if then.startswith("/c/") and not parts.netloc and "\\" not in then:
@@ -312,13 +318,13 @@ def _cookie_name(request: Request) -> str:
     return f"moldau-console-{port}" if port else "moldau-console"
 
 
-def _session(site: Site, request: Request) -> Session | None:
+def _session(site: Site, request: Request) -> BrowserSession | None:
     # Auto-refresh requests do not keep an idle session alive.
     used = "x-refresh" not in request.headers
     return site.sessions.find(request.cookies.get(_cookie_name(request), ""), used=used)
 
 
-def _with_cookie(site: Site, request: Request, response: Response, session: Session, known: str) -> Response:
+def _with_cookie(site: Site, request: Request, response: Response, session: BrowserSession, known: str) -> Response:
     if session.id != known:
         response.set_cookie(
             _cookie_name(request),
@@ -331,7 +337,7 @@ def _with_cookie(site: Site, request: Request, response: Response, session: Sess
     return response
 
 
-def _target(site: Site, request: Request) -> Target:
+def _target(site: Site, request: Request) -> ConsoleCluster:
     name = request.path_params["cluster"]
     if name not in site.targets:
         raise PageError(f"There is no cluster named {name!r}.", 404)

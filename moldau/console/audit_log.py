@@ -7,11 +7,11 @@ import time
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
-from moldau.client.broker_settings import broker_settings
+from moldau.client.broker_settings import describe_broker_configs
 from moldau.client.config import Connection
 from moldau.client.fetching import BulkReader
 from moldau.client.model import EARLIEST, LATEST
-from moldau.client.wire import Brokers
+from moldau.client.wire import BrokerPool
 
 SETTING = "moldau.audit.topic"
 PREFIX = "moldau.audit."
@@ -19,7 +19,7 @@ READ_S = 3.0  # after this time, the events read so far are shown
 PART_BYTES = 1 << 20
 
 
-class Event(NamedTuple):
+class AuditRow(NamedTuple):
     """One line of the log. `allowed` is False for denials, failed logins and requests that ended with an error."""
 
     offset: int
@@ -38,22 +38,22 @@ class Event(NamedTuple):
         return text.lower() in json.dumps(self._replace(data=dict(self.data))._asdict(), ensure_ascii=False).lower()
 
 
-class Events(NamedTuple):
+class AuditPage(NamedTuple):
     """Events, newest first. `first` is the offset of the oldest, or 0 if there are no earlier ones."""
 
-    events: list[Event]
+    events: list[AuditRow]
     first: int
     end: int
 
 
-def audit_topic(brokers: Brokers) -> str | None:
+def audit_topic(brokers: BrokerPool) -> str | None:
     """The brokers' audit topic; None if there is none or they do not report it."""
     node = min(brokers.nodes())
-    found = broker_settings(brokers, node, [SETTING])
+    found = describe_broker_configs(brokers, node, [SETTING])
     return (found[0].value or None) if found else None
 
 
-def newest(connection: Connection, topic: str, count: int, before: int | None = None) -> Events:
+def newest(connection: Connection, topic: str, count: int, before: int | None = None) -> AuditPage:
     """The last `count` events before an offset, or before the end. Raises KafkaError, Unreachable."""
     key = (topic, 0)
     with BulkReader(connection, partition_max_bytes=PART_BYTES, max_wait_ms=100) as reader:
@@ -61,26 +61,26 @@ def newest(connection: Connection, topic: str, count: int, before: int | None = 
         until = end if before is None else min(max(before, start), end)
         at = max(start, until - count)
         reader.seek({key: at})
-        events: list[Event] = []
+        events: list[AuditRow] = []
         deadline = time.monotonic() + READ_S
         while at < until and time.monotonic() < deadline:
             for part in reader.read(0.2):
                 at = part.next_position
                 events += [
-                    event(each.offset, bytes(each.value or b"")) for each in part.records() if each.offset < until
+                    parse_event(each.offset, bytes(each.value or b"")) for each in part.records() if each.offset < until
                 ]
     first = events[0].offset if events else start
-    return Events(events[::-1], 0 if first <= start else first, end)
+    return AuditPage(events[::-1], 0 if first <= start else first, end)
 
 
-def event(offset: int, line: bytes) -> Event:
+def parse_event(offset: int, line: bytes) -> AuditRow:
     """Parse one line. An invalid line becomes an event of the kind `unknown`."""
     try:
         said = json.loads(line)
         data = said["data"]
         kind = str(said["type"]).removeprefix(PREFIX)
         source = str(said.get("source", ""))
-        return Event(
+        return AuditRow(
             offset,
             str(said.get("time", ""))[:23].replace("T", " "),
             kind,
@@ -94,7 +94,7 @@ def event(offset: int, line: bytes) -> Event:
         )
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
         text = line[:200].decode(errors="replace")
-        return Event(offset, "", "unknown", "", "", "not an audit event", False, text, "", {})
+        return AuditRow(offset, "", "unknown", "", "", "not an audit event", False, text, "", {})
 
 
 def _action(kind: str, data: Mapping[str, Any]) -> str:

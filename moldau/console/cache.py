@@ -8,17 +8,17 @@ from collections.abc import Callable
 from concurrent.futures import Executor
 from typing import Any, Generic, NamedTuple, TypeVar
 
-from moldau.console.failures import describe
+from moldau.console.failures import describe_error
 
 T = TypeVar("T")
 Clock = Callable[[], float]
 
 
 SLOW_S = 1.0
-REST = 3  # after a slow failure, back off this many times as long as the load took
+BACKOFF_FACTOR = 3  # after a slow failure, back off this many times as long as the load took
 
 
-class Timed(NamedTuple, Generic[T]):
+class CachedValue(NamedTuple, Generic[T]):
     """A value, its age, and the error of the last refresh, if any."""
 
     value: T
@@ -36,7 +36,7 @@ class _Entry:
         self.rest_until = 0.0  # no blocking retry before this time
 
 
-class Cache:
+class RefreshingCache:
     """Values older than `fresh_s` are refreshed in the background; those older than `stale_s`, before returning."""
 
     def __init__(self, executor: Executor, *, fresh_s: float = 4.0, stale_s: float = 12.0, now: Clock = time.monotonic):
@@ -46,7 +46,7 @@ class Cache:
         self._now = now
         self._entries: dict[str, _Entry] = {}
 
-    def get(self, key: str, load: Callable[[], T]) -> Timed[T]:
+    def get(self, key: str, load: Callable[[], T]) -> CachedValue[T]:
         """The value of `key`, loaded by `load`, which may block. Its error is raised only if there is no value."""
         entry = self._entries.setdefault(key, _Entry())
         loaded_at = entry.loaded_at
@@ -59,7 +59,7 @@ class Cache:
         elif self._now() - loaded_at > self._fresh_s and not entry.lock.locked():
             self._executor.submit(self._load, entry, load, wait=False)
         assert entry.loaded_at is not None
-        return Timed(entry.value, max(0.0, self._now() - entry.loaded_at), entry.problem)
+        return CachedValue(entry.value, max(0.0, self._now() - entry.loaded_at), entry.problem)
 
     def known(self, key: str) -> Any:
         """The cached value of `key`, however old, or None."""
@@ -85,8 +85,8 @@ class Cache:
                 entry.problem, entry.error = str(error) or type(error).__name__, error
                 took_s = self._now() - asked_at
                 if took_s > SLOW_S:
-                    entry.rest_until = self._now() + REST * took_s
-                if _is_refusal(error):  # access was revoked: stop showing the old value
+                    entry.rest_until = self._now() + BACKOFF_FACTOR * took_s
+                if _is_denied(error):  # access was revoked: stop showing the old value
                     entry.value = entry.loaded_at = None
                 if entry.loaded_at is None:
                     raise
@@ -94,6 +94,6 @@ class Cache:
             entry.lock.release()
 
 
-def _is_refusal(error: Exception) -> bool:
-    known = describe(error)
+def _is_denied(error: Exception) -> bool:
+    known = describe_error(error)
     return known is not None and known[0] in (401, 403)

@@ -24,7 +24,7 @@ HIDDEN = "hidden"
 
 
 @dataclass(frozen=True, slots=True)
-class Field:
+class ConnectorField:
     """One config. `is_set`: whether the connector has it. `value` is empty for a secret."""
 
     name: str
@@ -46,12 +46,14 @@ def is_secret(name: str, value: str | None, check: SettingCheck | None = None) -
     return bool((check and check.kind == "PASSWORD") or _SECRET.search(name) or _LOGIN.search(value or ""))
 
 
-def shown(config: Mapping[str, str]) -> dict[str, str]:
+def redacted_config(config: Mapping[str, str]) -> dict[str, str]:
     """The config for display, with secrets hidden."""
     return {name: HIDDEN if is_secret(name, value) else value for name, value in sorted(config.items())}
 
 
-def fields(config: Mapping[str, str], checks: Sequence[SettingCheck], before: Mapping[str, str]) -> list[Field]:
+def fields(
+    config: Mapping[str, str], checks: Sequence[SettingCheck], before: Mapping[str, str]
+) -> list[ConnectorField]:
     """A field for each set or known config, important ones first. `before` is the connector's current config."""
     known = {check.name: check for check in checks}
     found = []
@@ -59,7 +61,7 @@ def fields(config: Mapping[str, str], checks: Sequence[SettingCheck], before: Ma
         check, value = known.get(name), config.get(name)
         secret = is_secret(name, value, check)
         is_set = name in (before if secret else config)
-        found.append(Field(name, "" if secret else value or "", is_set, secret, check))
+        found.append(ConnectorField(name, "" if secret else value or "", is_set, secret, check))
     return sorted(found, key=lambda field: (not field.is_first, not (field.check and field.check.required)))
 
 

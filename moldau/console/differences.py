@@ -10,20 +10,20 @@ LINES_MAX = 5000  # diffing takes quadratic time
 CONTEXT = 3
 
 
-class Line(NamedTuple):
+class DiffLine(NamedTuple):
     """`kind` is added, removed, place (a gap between hunks), or empty for an unchanged line."""
 
     kind: str
     text: str
 
 
-def differences(before: str, after: str) -> list[Line]:
+def differences(before: str, after: str) -> list[DiffLine]:
     """The changed lines with their context; empty if the texts are equal."""
     old, new = before.splitlines()[:LINES_MAX], after.splitlines()[:LINES_MAX]
     found = []
     for line in list(difflib.unified_diff(old, new, n=CONTEXT, lineterm=""))[2:]:
         kind = {"+": "added", "-": "removed", "@": "place"}.get(line[:1], "")
-        found.append(Line(kind, "⋯" if kind == "place" else line))
+        found.append(DiffLine(kind, "⋯" if kind == "place" else line))
     return found[1:] if found and found[0].kind == "place" else found
 
 

@@ -6,7 +6,7 @@ import msgspec
 
 from moldau.console.failures import PageError
 from moldau.registry.client import RegistryClient
-from moldau.registry.decoding import BY_ID, resolved
+from moldau.registry.decoding import BY_ID, fetch_references
 from moldau.registry.formats import exact_json, parse
 
 
@@ -22,5 +22,5 @@ def encode(client: RegistryClient, schema: str, text: str) -> bytes:
         value = exact_json.loads(text)
     except (msgspec.DecodeError, RecursionError) as error:
         raise PageError(f"A schema needs JSON: {error}.") from None
-    parsed = parse(found.kind, found.text, resolved(client, found), strict=False)
+    parsed = parse(found.kind, found.text, fetch_references(client, found), strict=False)
     return bytes([BY_ID]) + found.id.to_bytes(4, "big") + parsed.encode(value)

@@ -16,75 +16,75 @@ from collections.abc import Callable, Mapping
 from decimal import Context, Decimal, localcontext
 from typing import Any
 
-from moldau.registry.formats.exact_json import Number, number
+from moldau.registry.formats.exact_json import ExactNumber, number
 
 LENGTH_MAX = 2000
 STEPS_MAX = 200
 _DECIMALS = Context(prec=100)  # for arithmetic with numbers that a double cannot hold
 
-Names = Mapping[str, Any]
-Step = Callable[[Names], Any]
+FilterVariables = Mapping[str, Any]
+Evaluator = Callable[[FilterVariables], Any]
 
 NAMES = ("key", "value", "headers", "partition", "offset", "timestamp")
 
 
-class BadExpression(ValueError):
+class InvalidFilter(ValueError):
     """An invalid filter expression."""
 
 
-def compile_expression(text: str) -> Callable[[Names], bool]:
+def compile_expression(text: str) -> Callable[[FilterVariables], bool]:
     """A predicate over a record's fields. Raises BadExpression."""
     if len(text) > LENGTH_MAX:
-        raise BadExpression(f"a filter may have at most {LENGTH_MAX} characters")
+        raise InvalidFilter(f"a filter may have at most {LENGTH_MAX} characters")
     try:
         tree = ast.parse(text.strip(), mode="eval")
         parts = sum(1 for _ in ast.walk(tree))
         if parts > STEPS_MAX * 2:
-            raise BadExpression(f"a filter may have at most about {STEPS_MAX} parts")
+            raise InvalidFilter(f"a filter may have at most about {STEPS_MAX} parts")
         for node in ast.walk(tree):
             if isinstance(node, ast.Constant) and isinstance(node.value, float):
                 node.value = number(ast.get_source_segment(text.strip(), node) or repr(node.value))
         step = _step(tree.body)
     except SyntaxError as error:
-        raise BadExpression(f"{error.msg} (character {error.offset})") from None
+        raise InvalidFilter(f"{error.msg} (character {error.offset})") from None
     except (RecursionError, MemoryError, ValueError) as error:
-        raise error if isinstance(error, BadExpression) else BadExpression("the filter cannot be parsed") from None
+        raise error if isinstance(error, InvalidFilter) else InvalidFilter("the filter cannot be parsed") from None
     return lambda names: bool(step(names))
 
 
-def _step(node: ast.expr) -> Step:
+def _step(node: ast.expr) -> Evaluator:
     made = _KINDS.get(type(node))
     if made is None:
         example = 'value["status"] == "failed" and partition == 3'
-        raise BadExpression(f"{ast.unparse(node)[:60]!r} is not in the filter language, which is like {example}")
+        raise InvalidFilter(f"{ast.unparse(node)[:60]!r} is not in the filter language, which is like {example}")
     return made(node)
 
 
-def _name(node: ast.Name) -> Step:
+def _name(node: ast.Name) -> Evaluator:
     if node.id not in NAMES:
-        raise BadExpression(f"{node.id} is not a record field: use {', '.join(NAMES)}, or put a string in quotes")
+        raise InvalidFilter(f"{node.id} is not a record field: use {', '.join(NAMES)}, or put a string in quotes")
     name = node.id
     return lambda names: names[name]
 
 
-def _constant(node: ast.Constant) -> Step:
+def _constant(node: ast.Constant) -> Evaluator:
     if not isinstance(node.value, str | int | float | bool | None):
-        raise BadExpression(f"{ast.unparse(node)[:60]} is neither a string nor a number")
+        raise InvalidFilter(f"{ast.unparse(node)[:60]} is neither a string nor a number")
     value = node.value
     return lambda _: value
 
 
-def _items(node: ast.List | ast.Tuple | ast.Set) -> Step:
+def _items(node: ast.List | ast.Tuple | ast.Set) -> Evaluator:
     steps = [_step(each) for each in node.elts]
     return lambda names: [step(names) for step in steps]
 
 
-def _subscript(node: ast.Subscript) -> Step:
+def _subscript(node: ast.Subscript) -> Evaluator:
     if isinstance(node.slice, ast.Slice):
-        raise BadExpression("filters do not support slices")
+        raise InvalidFilter("filters do not support slices")
     container, index = _step(node.value), _step(node.slice)
 
-    def take(names: Names) -> Any:
+    def take(names: FilterVariables) -> Any:
         held = container(names)
         try:
             return held[index(names)] if isinstance(held, dict | list) else None
@@ -94,34 +94,34 @@ def _subscript(node: ast.Subscript) -> Step:
     return take
 
 
-def _logic(node: ast.BoolOp) -> Step:
+def _logic(node: ast.BoolOp) -> Evaluator:
     steps = [_step(each) for each in node.values]
     if isinstance(node.op, ast.And):
         return lambda names: all(step(names) for step in steps)
     return lambda names: any(step(names) for step in steps)
 
 
-def _sign(node: ast.UnaryOp) -> Step:
+def _sign(node: ast.UnaryOp) -> Evaluator:
     step = _step(node.operand)
     if isinstance(node.op, ast.Not):
         return lambda names: not step(names)
     if isinstance(node.op, ast.USub):
         return lambda names: _negative(value) if _is_number(value := step(names)) else None
-    raise BadExpression(f"{ast.unparse(node)[:60]!r} is not in the filter language")
+    raise InvalidFilter(f"{ast.unparse(node)[:60]!r} is not in the filter language")
 
 
-def _arithmetic(node: ast.BinOp) -> Step:
+def _arithmetic(node: ast.BinOp) -> Evaluator:
     calculate = _ARITHMETIC.get(type(node.op))
     if calculate is None:
-        raise BadExpression("filters support only + - * / % on numbers")
+        raise InvalidFilter("filters support only + - * / % on numbers")
     left, right = _step(node.left), _step(node.right)
 
-    def result(names: Names) -> Any:
+    def result(names: FilterVariables) -> Any:
         one, other = left(names), right(names)
         if not (_is_number(one) and _is_number(other)):
             return None
         try:
-            if isinstance(one, Number) or isinstance(other, Number):
+            if isinstance(one, ExactNumber) or isinstance(other, ExactNumber):
                 with localcontext(_DECIMALS):
                     return number(str(calculate(_exact(one), _exact(other))))
             return calculate(one, other)
@@ -131,13 +131,13 @@ def _arithmetic(node: ast.BinOp) -> Step:
     return result
 
 
-def _comparison(node: ast.Compare) -> Step:
+def _comparison(node: ast.Compare) -> Evaluator:
     first = _step(node.left)
     pairs = [(_COMPARISONS.get(type(op)), _step(each)) for op, each in zip(node.ops, node.comparators, strict=True)]
     if any(compare is None for compare, _ in pairs):
-        raise BadExpression("filters compare with == != < <= > >= in, not in, is None")
+        raise InvalidFilter("filters compare with == != < <= > >= in, not in, is None")
 
-    def holds(names: Names) -> bool:
+    def holds(names: FilterVariables) -> bool:
         one = first(names)
         for compare, step in pairs:
             other = step(names)
@@ -152,14 +152,14 @@ def _comparison(node: ast.Compare) -> Step:
     return holds
 
 
-def _call(node: ast.Call) -> Step:
+def _call(node: ast.Call) -> Evaluator:
     name = node.func.id if isinstance(node.func, ast.Name) else ""
     function = _FUNCTIONS.get(name)
     if function is None or node.keywords or len(node.args) != 1:
-        raise BadExpression(f"{ast.unparse(node)[:60]!r}: the functions are {', '.join(_FUNCTIONS)}, with one argument")
+        raise InvalidFilter(f"{ast.unparse(node)[:60]!r}: the functions are {', '.join(_FUNCTIONS)}, with one argument")
     step = _step(node.args[0])
 
-    def call(names: Names) -> Any:
+    def call(names: FilterVariables) -> Any:
         try:
             return function(step(names))
         except (TypeError, ValueError, AttributeError, OverflowError):
@@ -169,7 +169,7 @@ def _call(node: ast.Call) -> Step:
 
 
 def _whole(value: Any) -> int:
-    return int(_exact(value) if isinstance(value, Number) and math.isfinite(value) else value)
+    return int(_exact(value) if isinstance(value, ExactNumber) and math.isfinite(value) else value)
 
 
 def _is_number(value: Any) -> bool:
@@ -177,8 +177,8 @@ def _is_number(value: Any) -> bool:
 
 
 def _negative(value: float) -> float:
-    if isinstance(value, Number):
-        return Number(value.digits[1:] if value.digits.startswith("-") else f"-{value.digits.lstrip('+')}")
+    if isinstance(value, ExactNumber):
+        return ExactNumber(value.digits[1:] if value.digits.startswith("-") else f"-{value.digits.lstrip('+')}")
     return -value
 
 
@@ -230,9 +230,9 @@ _FUNCTIONS: dict[str, Callable[[Any], Any]] = {
     "lower": lambda value: value.lower(),
     "upper": lambda value: value.upper(),
     "int": lambda value: _whole(value) if len(str(value)) < 40 else None,
-    "float": lambda value: number(str(value).strip()) if isinstance(value, str | Number) else float(value),
+    "float": lambda value: number(str(value).strip()) if isinstance(value, str | ExactNumber) else float(value),
 }
-_KINDS: dict[type[ast.expr], Callable[[Any], Step]] = {
+_KINDS: dict[type[ast.expr], Callable[[Any], Evaluator]] = {
     ast.Name: _name,
     ast.Constant: _constant,
     ast.List: _items,

@@ -28,7 +28,7 @@ class PageError(Exception):
         self.status = status
 
 
-def describe(error: BaseException) -> tuple[int, str] | None:
+def describe_error(error: BaseException) -> tuple[int, str] | None:
     """(status, message); None if the error indicates a bug in Moldau."""
     if isinstance(error, PageError):
         return error.status, str(error)

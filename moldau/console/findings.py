@@ -14,10 +14,10 @@ from moldau.client.cluster_state import ClusterState
 from moldau.client.connect_rest import ConnectorStatus
 from moldau.client.diagnosis import FULL_BYTES
 from moldau.client.group_lag import GroupLag
-from moldau.client.log_dirs import LogDirectory
-from moldau.client.wire_admin import Quorum
-from moldau.console.trends import Direction, Trends
-from moldau.console.watching import Seen, disk_name
+from moldau.client.log_dirs import LogDirDescription
+from moldau.client.wire_admin import QuorumInfo
+from moldau.console.trends import TrendDirection, Trends
+from moldau.console.watching import ClusterSnapshot, disk_name
 from moldau.core.base.errors import ErrorCode
 
 SHOWN = 5
@@ -35,7 +35,7 @@ class Severity(IntEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Finding:
+class HealthFinding:
     """`text` is the problem and `step` the next step. `page` and `query` link to the details."""
 
     severity: Severity
@@ -45,7 +45,7 @@ class Finding:
     query: Mapping[str, str] = field(default_factory=dict)
 
 
-def findings(seen: Seen, lags: Trends, disks: Trends) -> list[Finding]:
+def findings(seen: ClusterSnapshot, lags: Trends, disks: Trends) -> list[HealthFinding]:
     """All findings, the most severe first."""
     found = [
         *partition_findings(seen.state),
@@ -53,14 +53,16 @@ def findings(seen: Seen, lags: Trends, disks: Trends) -> list[Finding]:
         *disk_findings(seen.directories or (), disks),
         *group_findings(seen.groups.values(), lags, seen.at_ms),
         *(
-            Finding(Severity.WARNING, f"Groups of broker {broker} are not shown: {why}", "Check its log.", ("brokers",))
+            HealthFinding(
+                Severity.WARNING, f"Groups of broker {broker} are not shown: {why}", "Check its log.", ("brokers",)
+            )
             for broker, why in seen.silent.items()
         ),
     ]
     return sorted(found, key=lambda each: -each.severity)
 
 
-def partition_findings(state: ClusterState) -> Iterator[Finding]:
+def partition_findings(state: ClusterState) -> Iterator[HealthFinding]:
     """Brokers that are down, offline and under-replicated partitions, and a missing controller."""
     offline: list[tuple[str, str]] = []
     last: list[tuple[str, str]] = []
@@ -76,10 +78,10 @@ def partition_findings(state: ClusterState) -> Iterator[Finding]:
     if missing:
         step = f"Start {who} again, or reassign the partitions to other brokers."
         text = f"{who.capitalize()} {'is' if len(missing) == 1 else 'are'} down"
-        yield Finding(Severity.PROBLEM, text, step, ("brokers",))
+        yield HealthFinding(Severity.PROBLEM, text, step, ("brokers",))
     if offline:
         step = f"They come back with {who}." if missing else "Check the log directories of their brokers."
-        yield Finding(
+        yield HealthFinding(
             Severity.PROBLEM,
             f"{_count(offline, 'offline partition')}: {_some(offline)}",
             step,
@@ -90,13 +92,13 @@ def partition_findings(state: ClusterState) -> Iterator[Finding]:
         step = "Do not stop its broker now: records would be unavailable or lost. " + _catching_up(
             who if missing else ""
         )
-        yield Finding(Severity.PROBLEM, text, step, *_topic(last))
+        yield HealthFinding(Severity.PROBLEM, text, step, *_topic(last))
     if behind:
         text = f"{_count(behind, 'under-replicated partition')}: {_some(behind)}"
-        yield Finding(Severity.WARNING, text, _catching_up(who if missing else ""), *_topic(behind))
+        yield HealthFinding(Severity.WARNING, text, _catching_up(who if missing else ""), *_topic(behind))
     if state.controller not in state.alive:
         step = "Start the controllers again: topics, settings and users cannot be changed without them."
-        yield Finding(Severity.PROBLEM, "The cluster has no active controller", step, ("brokers",))
+        yield HealthFinding(Severity.PROBLEM, "The cluster has no active controller", step, ("brokers",))
 
 
 def _catching_up(who: str) -> str:
@@ -105,7 +107,7 @@ def _catching_up(who: str) -> str:
     )
 
 
-def quorum_findings(quorum: Quorum | None) -> Iterator[Finding]:
+def quorum_findings(quorum: QuorumInfo | None) -> Iterator[HealthFinding]:
     """Controllers that have not fetched from the leader recently."""
     voters = [each for each in quorum.replicas if each.role != "observer"] if quorum else []
     silent = [each.id for each in voters if not 0 <= each.silent_ms <= SILENT_MS]
@@ -113,10 +115,10 @@ def quorum_findings(quorum: Quorum | None) -> Iterator[Finding]:
         left = len(voters) - len(silent) - (len(voters) // 2 + 1)
         ids = ", ".join(map(str, silent))
         step = "If one more fails, metadata cannot be changed." if left == 0 else "Start it again."
-        yield Finding(Severity.WARNING, f"No contact to controller {ids}", step, ("brokers",))
+        yield HealthFinding(Severity.WARNING, f"No contact to controller {ids}", step, ("brokers",))
 
 
-def disk_findings(directories: Iterable[LogDirectory], trends: Trends) -> Iterator[Finding]:
+def disk_findings(directories: Iterable[LogDirDescription], trends: Trends) -> Iterator[HealthFinding]:
     """Disks that have failed, are full, or will be full soon."""
     for each in directories:
         where = f"{each.path} of broker {each.broker}"
@@ -124,25 +126,25 @@ def disk_findings(directories: Iterable[LogDirectory], trends: Trends) -> Iterat
         if each.error:
             step = "Replace the disk, or take the directory out of log.dirs, and start the broker again."
             text = f"Log directory {where} has failed: {ErrorCode(each.error).name}"
-            yield Finding(Severity.PROBLEM, text, step, ("brokers",), {"id": str(each.broker)})
+            yield HealthFinding(Severity.PROBLEM, text, step, ("brokers",), {"id": str(each.broker)})
             continue
         if each.usable_bytes < 0:
             continue  # not reported by the broker
         change = trends.of(disk_name(each)).change(over_s=DISK_TREND_S, least_s=DISK_TREND_S / 3)
         full_s = each.usable_bytes / -change if change is not None and change < -1 else math.inf
         if each.usable_bytes < FULL_BYTES:
-            yield Finding(
+            yield HealthFinding(
                 Severity.PROBLEM, f"The disk of {where} is full", room, ("brokers",), {"id": str(each.broker)}
             )
         elif full_s < DISK_SOON_S and each.usable_bytes < 0.5 * each.total_bytes:
             text = f"The disk of {where} will be full in {_hours(full_s)} at the current rate"
-            yield Finding(Severity.PROBLEM, text, room, ("brokers",), {"id": str(each.broker)})
+            yield HealthFinding(Severity.PROBLEM, text, room, ("brokers",), {"id": str(each.broker)})
         elif each.usable_bytes < DISK_LOW * each.total_bytes:
             text = f"The disk of {where} has {100 * each.usable_bytes // each.total_bytes} % left"
-            yield Finding(Severity.WARNING, text, room, ("brokers",), {"id": str(each.broker)})
+            yield HealthFinding(Severity.WARNING, text, room, ("brokers",), {"id": str(each.broker)})
 
 
-def group_findings(groups: Iterable[GroupLag], trends: Trends, now_ms: int) -> Iterator[Finding]:
+def group_findings(groups: Iterable[GroupLag], trends: Trends, now_ms: int) -> Iterator[HealthFinding]:
     """Groups that lose records or lag, and one note for all groups that have lag but no members."""
     unused = []
     for lag in groups:
@@ -156,13 +158,13 @@ def group_findings(groups: Iterable[GroupLag], trends: Trends, now_ms: int) -> I
         if lag.lost:
             text = f"Group {name} lost {lag.lost} records: retention deleted them before they were read"
             step = "Increase the topic's retention, or add members to the group."
-            yield Finding(Severity.PROBLEM, text, step, *page)
+            yield HealthFinding(Severity.PROBLEM, text, step, *page)
         series = trends.of(name)
-        if seconds < BEHIND_S or series.direction(0) is Direction.FALLING:
+        if seconds < BEHIND_S or series.direction(0) is TrendDirection.FALLING:
             continue
-        if series.direction(0) is Direction.GROWING:
+        if series.direction(0) is TrendDirection.GROWING:
             step = "Its members are slower than the producers, or one is stuck: see which partitions are behind."
-            yield Finding(
+            yield HealthFinding(
                 Severity.WARNING,
                 f"Group {name} falls further behind: {lag.records} records, {_hours(seconds)}",
                 step,
@@ -170,10 +172,10 @@ def group_findings(groups: Iterable[GroupLag], trends: Trends, now_ms: int) -> I
             )
         else:
             step = "It does not catch up: see which partitions are behind, and what their members do."
-            yield Finding(Severity.WARNING, f"Group {name} is {_hours(seconds)} behind", step, *page)
+            yield HealthFinding(Severity.WARNING, f"Group {name} is {_hours(seconds)} behind", step, *page)
     if unused:
         text = f"{_count(unused, 'group')} with unread records and no members: {_some(unused)}"
-        yield Finding(
+        yield HealthFinding(
             Severity.NOTE,
             text,
             "Start their consumers, or delete groups that are no longer needed.",
@@ -182,23 +184,23 @@ def group_findings(groups: Iterable[GroupLag], trends: Trends, now_ms: int) -> I
         )
 
 
-def service_findings(away: Mapping[str, str]) -> Iterator[Finding]:
+def service_findings(away: Mapping[str, str]) -> Iterator[HealthFinding]:
     """Services that do not respond. `away` maps a page to its error."""
     for page, problem in away.items():
         text = problem[:1].upper() + problem[1:]
-        yield Finding(
+        yield HealthFinding(
             Severity.WARNING, text, "Start it again, or correct its address in the console's options.", (page,)
         )
 
 
-def connector_findings(connectors: Iterable[ConnectorStatus]) -> Iterator[Finding]:
+def connector_findings(connectors: Iterable[ConnectorStatus]) -> Iterator[HealthFinding]:
     """Connectors with tasks that have failed."""
     for each in connectors:
         if each.failed:
             failed = sum(task.state == "FAILED" for task in each.tasks)
             what = f"{failed} of {len(each.tasks)} tasks" if failed else "it"
             text = f"Connector {each.name}: {what} failed"
-            yield Finding(
+            yield HealthFinding(
                 Severity.PROBLEM,
                 text,
                 "Read the error on its page, then restart it.",

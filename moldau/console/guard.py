@@ -33,7 +33,7 @@ HEADERS = (
 _NO_STORE = (b"cache-control", b"no-store")
 
 
-class Guard:
+class RequestGuard:
     """`public` is the HOST[:PORT] that browsers use, if it is not a loopback address."""
 
     def __init__(self, app: App, public: str = "") -> None:
@@ -48,7 +48,7 @@ class Guard:
         headers = {name.decode("latin-1"): value.decode("latin-1") for name, value in scope["headers"]}
         refusal = self.rejection_reason(scope["method"], headers)
         if refusal:
-            await _refuse(send, refusal)
+            await _reject(send, refusal)
             return
 
         async def send_guarded(message: Message) -> None:
@@ -82,7 +82,7 @@ def _name(host: str) -> str:
         return ""
 
 
-async def _refuse(send: Send, why: str) -> None:
+async def _reject(send: Send, why: str) -> None:
     start = {
         "type": "http.response.start",
         "status": 403,

@@ -16,13 +16,13 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any, TypeVar
 
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.client.config import Connection
 from moldau.client.errors import Unreachable
 from moldau.client.login import for_librdkafka
-from moldau.client.wire import Brokers
-from moldau.console.cache import Cache, Clock, Timed
-from moldau.console.targets import Target
+from moldau.client.wire import BrokerPool
+from moldau.console.cache import CachedValue, Clock, RefreshingCache
+from moldau.console.targets import ConsoleCluster
 
 T = TypeVar("T")
 
@@ -32,25 +32,25 @@ SESSIONS_MAX = 1000
 STREAMS_MAX = 4
 
 
-class Login:
+class ClusterLogin:
     """One user's login to one cluster. Pages keep their per-login state in `store`."""
 
-    def __init__(self, target: Target, connection: Connection, user: str, executor: Executor) -> None:
+    def __init__(self, target: ConsoleCluster, connection: Connection, user: str, executor: Executor) -> None:
         self.target = target
         self.connection = connection
         self.user = user
         self.store: dict[str, Any] = {}
         self.ended = threading.Event()
         self.on_close: list[Callable[[], None]] = []  # callbacks that close the objects in `store`
-        self._cache = Cache(executor)
-        self._idle: list[tuple[float, Brokers]] = []
+        self._cache = RefreshingCache(executor)
+        self._idle: list[tuple[float, BrokerPool]] = []
         self._streams = threading.BoundedSemaphore(STREAMS_MAX)
 
-    def cached(self, key: str, load: Callable[[Connection], T]) -> Timed[T]:
+    def cached(self, key: str, load: Callable[[Connection], T]) -> CachedValue[T]:
         """The cached result of `load`. It may block, and runs in the background once a value is cached."""
         return self._cache.get(key, lambda: load(self.connection))
 
-    def cached_with_brokers(self, key: str, load: Callable[[Brokers], T]) -> Timed[T]:
+    def cached_with_brokers(self, key: str, load: Callable[[BrokerPool], T]) -> CachedValue[T]:
         """Like `cached`, but `load` gets pooled broker connections."""
 
         def with_links() -> T:
@@ -68,9 +68,9 @@ class Login:
         self._cache.forget()
 
     @contextmanager
-    def brokers(self) -> Iterator[Brokers]:
+    def brokers(self) -> Iterator[BrokerPool]:
         """Borrow pooled broker connections, for the calling thread only."""
-        brokers = self._idle_brokers() or Brokers(self.connection)
+        brokers = self._idle_brokers() or BrokerPool(self.connection)
         try:
             yield brokers
         except BaseException:
@@ -81,11 +81,11 @@ class Login:
         else:
             brokers.__exit__(None, None, None)
 
-    def admin(self) -> Cluster:
+    def admin(self) -> Admin:
         """An admin client for changes to topics."""
-        return Cluster(replace(self.connection, settings=for_librdkafka(self.connection.settings)))
+        return Admin(replace(self.connection, settings=for_librdkafka(self.connection.settings)))
 
-    def _idle_brokers(self) -> Brokers | None:
+    def _idle_brokers(self) -> BrokerPool | None:
         while self._idle:
             used_at, brokers = self._idle.pop()
             if time.monotonic() - used_at < IDLE_LINK_S:
@@ -116,13 +116,13 @@ class Login:
             self._idle.pop()[1].__exit__(None, None, None)
 
 
-class Session:
+class BrowserSession:
     """One browser. `notices` are shown on the next page, once."""
 
     def __init__(self, now: float) -> None:
         self.id = secrets.token_urlsafe(32)
         self.csrf = secrets.token_urlsafe(32)
-        self.logins: dict[str, Login] = {}
+        self.logins: dict[str, ClusterLogin] = {}
         self.notices: list[tuple[str, str]] = []
         self.used_at = now
 
@@ -131,18 +131,18 @@ class Session:
         return hmac.compare_digest(token.encode(), self.csrf.encode())
 
 
-class Sessions:
+class BrowserSessions:
     """All sessions. A session expires after `idle_s` without use."""
 
     def __init__(self, executor: Executor, idle_s: float, now: Clock = time.monotonic) -> None:
         self._executor = executor
         self._idle_s = idle_s
         self._now = now
-        self._sessions: dict[str, Session] = {}
-        self._shared: dict[str, Login] = {}
+        self._sessions: dict[str, BrowserSession] = {}
+        self._shared: dict[str, ClusterLogin] = {}
         self._lock = threading.Lock()
 
-    def find(self, session_id: str, *, used: bool = True) -> Session | None:
+    def find(self, session_id: str, *, used: bool = True) -> BrowserSession | None:
         """The session of a cookie, unless it has expired. `used` resets its idle time."""
         self.expire_idle()
         session = self._sessions.get(session_id)
@@ -150,39 +150,41 @@ class Sessions:
             session.used_at = self._now()
         return session
 
-    def begin(self) -> Session:
+    def begin(self) -> BrowserSession:
         """Create a session. At the limit, evict the least recently used one, preferring those without a login."""
-        session = Session(self._now())
+        session = BrowserSession(self._now())
         with self._lock:
             if len(self._sessions) >= SESSIONS_MAX:
                 self._end(min(self._sessions.values(), key=lambda each: (bool(each.logins), each.used_at)))
             self._sessions[session.id] = session
         return session
 
-    def log_in(self, session: Session, target: Target, connection: Connection, user: str) -> Login:
+    def log_in(
+        self, session: BrowserSession, target: ConsoleCluster, connection: Connection, user: str
+    ) -> ClusterLogin:
         """Store a login that the broker has accepted, and rotate the session id and CSRF token."""
         self.log_out(session, target)
-        login = session.logins[target.name] = Login(target, connection, user, self._executor)
+        login = session.logins[target.name] = ClusterLogin(target, connection, user, self._executor)
         with self._lock:
             self._sessions.pop(session.id, None)
             session.id, session.csrf = secrets.token_urlsafe(32), secrets.token_urlsafe(32)
             self._sessions[session.id] = session
         return login
 
-    def log_out(self, session: Session, target: Target) -> None:
+    def log_out(self, session: BrowserSession, target: ConsoleCluster) -> None:
         """Discard the credentials, and close everything that used them."""
         login = session.logins.pop(target.name, None)
         if login is not None:
             login.close()
 
-    def anonymous_login(self, target: Target) -> Login:
+    def anonymous_login(self, target: ConsoleCluster) -> ClusterLogin:
         """The shared anonymous login for a cluster without authentication."""
         with self._lock:
             if target.name not in self._shared:
-                self._shared[target.name] = Login(target, target.connection, "", self._executor)
+                self._shared[target.name] = ClusterLogin(target, target.connection, "", self._executor)
             return self._shared[target.name]
 
-    def logins(self) -> list[Login]:
+    def logins(self) -> list[ClusterLogin]:
         """Every login that is in use."""
         with self._lock:
             return [*self._shared.values(), *(each for one in self._sessions.values() for each in one.logins.values())]
@@ -201,7 +203,7 @@ class Sessions:
             for login in self._shared.values():
                 login.close()
 
-    def _end(self, session: Session) -> None:
+    def _end(self, session: BrowserSession) -> None:
         self._sessions.pop(session.id, None)
         for login in session.logins.values():
             login.close()

@@ -26,15 +26,15 @@ from moldau.core.base.text import decode_text
 HIDDEN = "•••"
 _KEYS = frozenset({"topics", "value", "key", "headers", "text"})
 
-Field = tuple[str, ...]
+FieldPath = tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
-class Part:
+class FieldMask:
     """What to hide in a key or value: all of it, or some fields."""
 
     whole: bool = False
-    fields: tuple[Field, ...] = ()
+    fields: tuple[FieldPath, ...] = ()
     text: str = HIDDEN
 
     def __bool__(self) -> bool:
@@ -42,11 +42,11 @@ class Part:
 
 
 @dataclass(frozen=True, slots=True)
-class Mask:
+class TopicMask:
     """What to hide in one topic's records."""
 
-    key: Sequence[Part] = ()
-    value: Sequence[Part] = ()
+    key: Sequence[FieldMask] = ()
+    value: Sequence[FieldMask] = ()
     headers: Mapping[str, str] = ()  # type: ignore[assignment]
 
     def __bool__(self) -> bool:
@@ -56,13 +56,13 @@ class Mask:
 @dataclass(frozen=True, slots=True)
 class _Rule:
     topics: tuple[str, ...]
-    key: Part
-    value: Part
+    key: FieldMask
+    value: FieldMask
     headers: tuple[str, ...]
     text: str
 
 
-class Masking:
+class MaskingRules:
     """All rules of a file."""
 
     def __init__(self, rules: Sequence[_Rule] = ()) -> None:
@@ -72,17 +72,17 @@ class Masking:
         """Whether records of these topics have masked parts; `topics` is empty where they are not known."""
         return any(self.of(topic) for topic in topics) if topics else bool(self._rules)
 
-    def of(self, topic: str) -> Mask:
+    def of(self, topic: str) -> TopicMask:
         """The combined rules for a topic."""
         found = [rule for rule in self._rules if any(fnmatchcase(topic, each) for each in rule.topics)]
-        return Mask(
+        return TopicMask(
             [rule.key for rule in found if rule.key],
             [rule.value for rule in found if rule.value],
             {name.lower(): rule.text for rule in found for name in rule.headers},
         )
 
 
-def read(path: str) -> Masking:
+def read(path: str) -> MaskingRules:
     """Load a rules file. Raises ConfigError: ignoring an invalid rule would expose data."""
     try:
         content = tomllib.loads(decode_text(Path(path).read_bytes(), path))
@@ -93,7 +93,7 @@ def read(path: str) -> Masking:
     rules = content.pop("mask", None)
     if content or not isinstance(rules, list) or not rules:
         raise ConfigError(f"{path}: expected only [[mask]] tables")
-    return Masking([_rule(f"{path}: mask {number}", each) for number, each in enumerate(rules, 1)])
+    return MaskingRules([_rule(f"{path}: mask {number}", each) for number, each in enumerate(rules, 1)])
 
 
 def _rule(where: str, table: Any) -> _Rule:
@@ -110,26 +110,26 @@ def _rule(where: str, table: Any) -> _Rule:
     return _Rule(tuple(topics), key, value, tuple(headers), text)
 
 
-def _part(where: str, given: Any, text: str) -> Part:
+def _part(where: str, given: Any, text: str) -> FieldMask:
     if isinstance(given, bool):
-        return Part(whole=given, text=text)
+        return FieldMask(whole=given, text=text)
     if not _names(given):
         raise ConfigError(f"{where} must be true, or a list of fields such as ['email', 'address.street']")
-    return Part(fields=tuple(tuple(each.split(".")) for each in given), text=text)
+    return FieldMask(fields=tuple(tuple(each.split(".")) for each in given), text=text)
 
 
 def _names(given: Any) -> bool:
     return isinstance(given, list) and all(isinstance(each, str) and each for each in given)
 
 
-def without(value: Any, fields: Sequence[Field], text: str) -> Any:
+def mask_fields(value: Any, fields: Sequence[FieldPath], text: str) -> Any:
     """A copy of `value` in which each field is replaced by `text`."""
     for field in fields:
         value = _without(value, field, text)
     return value
 
 
-def _without(value: Any, path: Field, text: str) -> Any:
+def _without(value: Any, path: FieldPath, text: str) -> Any:
     if not path:
         return text
     name, rest = path[0], path[1:]

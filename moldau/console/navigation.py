@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from moldau.console.page import Page
+from moldau.console.page import ConsolePage
 from moldau.console.pages import (
     acls,
     audit,
@@ -25,7 +25,7 @@ from moldau.console.pages import (
     users,
 )
 
-PAGES: tuple[Page, ...] = (
+PAGES: tuple[ConsolePage, ...] = (
     overview.PAGE,
     topics.PAGE,
     topic.PAGE,

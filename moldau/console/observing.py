@@ -6,7 +6,7 @@ import logging
 import threading
 from collections.abc import Sequence
 
-from moldau.console.page import Page
+from moldau.console.page import ConsolePage
 from moldau.console.site import Site
 
 EVERY_S = 10.0
@@ -14,10 +14,10 @@ EVERY_S = 10.0
 log = logging.getLogger("moldau.console")
 
 
-class Observing:
+class BackgroundPoller:
     """Runs from `start` to `stop`. Each round also closes expired sessions."""
 
-    def __init__(self, site: Site, pages: Sequence[Page], every_s: float = EVERY_S) -> None:
+    def __init__(self, site: Site, pages: Sequence[ConsolePage], every_s: float = EVERY_S) -> None:
         self._site = site
         self._pages = pages
         self._every_s = every_s

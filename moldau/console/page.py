@@ -14,33 +14,33 @@ from urllib.parse import urlencode
 
 from starlette.responses import HTMLResponse, RedirectResponse, Response
 
-from moldau.console.logins import Login, Session
+from moldau.console.logins import BrowserSession, ClusterLogin
 from moldau.console.site import Site
-from moldau.console.watching import may_here
-from moldau.security.acl import Operation
+from moldau.console.watching import is_allowed_on_cluster
+from moldau.security.acl import AclOperation
 
-Handler = Callable[["Context"], Response]
+PageHandler = Callable[["PageContext"], Response]
 
 
-class Route(NamedTuple):
+class PageRoute(NamedTuple):
     """`path` is relative to the cluster: `/topics/{topic}` is served at `/c/CLUSTER/topics/{topic}`."""
 
     method: str
     path: str
-    handler: Handler
+    handler: PageHandler
 
 
-def get(path: str, handler: Handler) -> Route:
-    return Route("GET", path, handler)
+def get(path: str, handler: PageHandler) -> PageRoute:
+    return PageRoute("GET", path, handler)
 
 
-def post(path: str, handler: Handler) -> Route:
+def post(path: str, handler: PageHandler) -> PageRoute:
     """A route that changes something. The handler is called only if the CSRF token is valid."""
-    return Route("POST", path, handler)
+    return PageRoute("POST", path, handler)
 
 
 @dataclass(frozen=True, slots=True)
-class Page:
+class ConsolePage:
     """`title` is the navigation entry that links to `path`; a page without a title has none.
 
     `observe` is called in the background every few seconds for each active login. `needs` is the cluster operation that
@@ -49,19 +49,19 @@ class Page:
 
     path: str
     title: str
-    routes: Sequence[Route]
-    observe: Callable[[Login], None] | None = None
-    needs: Operation | None = None
+    routes: Sequence[PageRoute]
+    observe: Callable[[ClusterLogin], None] | None = None
+    needs: AclOperation | None = None
 
 
 @dataclass(frozen=True, slots=True)
-class Context:
+class PageContext:
     """One request. `params` are the path parameters."""
 
     site: Site
-    pages: Sequence[Page]
-    session: Session
-    login: Login
+    pages: Sequence[ConsolePage]
+    session: BrowserSession
+    login: ClusterLogin
     params: Mapping[str, str]
     query: Mapping[str, str]
     form: Mapping[str, str]
@@ -76,9 +76,13 @@ class Context:
         return self.site.options.registry or self.login.target.registry
 
     @property
-    def navigation(self) -> list[Page]:
+    def navigation(self) -> list[ConsolePage]:
         """The pages in this user's navigation."""
-        return [page for page in self.pages if page.title and (page.needs is None or may_here(self.login, page.needs))]
+        return [
+            page
+            for page in self.pages
+            if page.title and (page.needs is None or is_allowed_on_cluster(self.login, page.needs))
+        ]
 
     def url(self, *parts: str, **query: Any) -> str:
         """The URL of a view of this cluster: `url("topics", name, tab="settings")`."""

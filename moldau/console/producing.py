@@ -19,7 +19,7 @@ _BASE64_HEADER = "base64:"
 Headers = Sequence[tuple[str, bytes | None]]
 
 
-class Field(NamedTuple):
+class RecordField(NamedTuple):
     """A key or value in a form. `schema`: a subject or an id, where `form` is SCHEMA."""
 
     form: str
@@ -27,7 +27,7 @@ class Field(NamedTuple):
     schema: str = ""
 
 
-class Sent(NamedTuple):
+class ProducedAt(NamedTuple):
     """The partition and offset of a produced record."""
 
     partition: int
@@ -36,7 +36,7 @@ class Sent(NamedTuple):
 
 def send(
     connection: Connection, topic: str, key: bytes | None, value: bytes | None, headers: Headers, partition: int = -1
-) -> Sent:
+) -> ProducedAt:
     """Write a record and wait until it is acknowledged. Raises KafkaException, Unreachable."""
     from confluent_kafka import KafkaException
 
@@ -60,20 +60,20 @@ def send(
     error, message = told[0]
     if error is not None:
         raise KafkaException(error)
-    return Sent(message.partition(), message.offset())
+    return ProducedAt(message.partition(), message.offset())
 
 
-def as_field(data: bytes | None) -> Field:
+def as_field(data: bytes | None) -> RecordField:
     """A form field that reproduces exactly these bytes."""
     if data is None:
-        return Field(NONE, "")
+        return RecordField(NONE, "")
     try:
         text = data.decode()
     except UnicodeDecodeError:
-        return Field(BASE64, b64encode(data).decode())
+        return RecordField(BASE64, b64encode(data).decode())
     # Browsers normalize line ends and drop other control characters.
     kept = not any(ord(each) < 0x20 and each not in "\n\t" for each in text)
-    return Field(TEXT, text) if kept else Field(BASE64, b64encode(data).decode())
+    return RecordField(TEXT, text) if kept else RecordField(BASE64, b64encode(data).decode())
 
 
 def from_field(name: str, form: str, text: str) -> bytes | None:

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from moldau.console.masking import Mask, Part, without
+from moldau.console.masking import FieldMask, TopicMask, mask_fields
 from moldau.core.protocol.batch import Record
 from moldau.registry.formats import exact_json
 from moldau.registry.formats.exact_json import OPAQUE_BYTES, UNKNOWN_FIELDS
@@ -24,7 +24,7 @@ UNDECODED = "Hidden: some fields of this topic are masked, and this cannot be de
 _OPAQUE = (("**", OPAQUE_BYTES), ("**", UNKNOWN_FIELDS))  # undecoded data may contain a masked field
 
 
-class Content(NamedTuple):
+class DisplayContent(NamedTuple):
     """A key, value or header. `kind`: null, text, json, bytes, masked, or a schema's (avro, protobuf, json schema).
 
     `value` is what filters see: a string or a JSON value. `raw` is None if anything is masked.
@@ -58,16 +58,16 @@ class Content(NamedTuple):
                     waiting += each
 
 
-class Shown(NamedTuple):
+class DisplayRecord(NamedTuple):
     """A decoded and masked record. A `masked` one cannot be resent."""
 
     topic: str
     partition: int
     offset: int
     timestamp: int
-    key: Content
-    value: Content
-    headers: Sequence[tuple[str, Content]]
+    key: DisplayContent
+    value: DisplayContent
+    headers: Sequence[tuple[str, DisplayContent]]
     size: int
     masked: bool
 
@@ -80,18 +80,18 @@ class Shown(NamedTuple):
             yield from content.texts()
 
 
-NULL = Content("null", None, "", None)
+NULL = DisplayContent("null", None, "", None)
 
 
-class Reader:
+class DisplayDecoder:
     """Decodes and masks the records of one topic."""
 
-    def __init__(self, topic: str, mask: Mask, decode: Decode | None = None) -> None:
+    def __init__(self, topic: str, mask: TopicMask, decode: Decode | None = None) -> None:
         self._topic = topic
         self._mask = mask
         self._decode = decode
 
-    def shown(self, partition: int, record: Record) -> Shown:
+    def shown(self, partition: int, record: Record) -> DisplayRecord:
         mask = self._mask
         pairs = [(name, None if value is None else bytes(value)) for name, value in record.headers]
         key = self._content(record.key, pairs, mask.key, is_key=True)
@@ -99,65 +99,65 @@ class Reader:
         headers = [(name, self._header(name, content)) for name, content in pairs]
         size = len(record.key or b"") + len(record.value or b"")
         masked = any(each.kind != "null" and each.raw is None for each in (key, value, *(one for _, one in headers)))
-        return Shown(self._topic, partition, record.offset, record.timestamp, key, value, headers, size, masked)
+        return DisplayRecord(self._topic, partition, record.offset, record.timestamp, key, value, headers, size, masked)
 
-    def _header(self, name: str, value: bytes | None) -> Content:
+    def _header(self, name: str, value: bytes | None) -> DisplayContent:
         instead = self._mask.headers.get(name.lower()) if self._mask.headers else None
         if value is None:
             return NULL
-        return plain(value) if instead is None else Content("masked", instead, instead, None)
+        return plain(value) if instead is None else DisplayContent("masked", instead, instead, None)
 
-    def _content(self, data: Any, headers: Headers, parts: Sequence[Part], *, is_key: bool) -> Content:
+    def _content(self, data: Any, headers: Headers, parts: Sequence[FieldMask], *, is_key: bool) -> DisplayContent:
         if data is None:
             return NULL
         data = bytes(data)
         for part in parts:
             if part.whole:
-                return Content("masked", part.text, part.text, None)
+                return DisplayContent("masked", part.text, part.text, None)
         found = self._decoded(data, headers, is_key) or plain(data)
         if not parts:
             return found
         if not found.structured or found.problem:
-            return Content("masked", None, UNDECODED, None)
+            return DisplayContent("masked", None, UNDECODED, None)
         try:
             value = found.value
             for part in parts:
                 opaque = _OPAQUE if found.kind == "protobuf" else ()
-                value = without(value, (*part.fields, *opaque), part.text)
+                value = mask_fields(value, (*part.fields, *opaque), part.text)
         except RecursionError:
-            return Content("masked", None, UNDECODED, None)
-        return Content(found.kind, value, written(value), None, found.schema)
+            return DisplayContent("masked", None, UNDECODED, None)
+        return DisplayContent(found.kind, value, json_text(value), None, found.schema)
 
-    def _decoded(self, data: bytes, headers: Headers, is_key: bool) -> Content | None:
+    def _decoded(self, data: bytes, headers: Headers, is_key: bool) -> DisplayContent | None:
         known = None if self._decode is None else self._decode(data, headers, is_key)
         if known is None:
             return None
         value, kind, schema, problem = known
         if problem:
             return plain(data)._replace(schema=schema, problem=problem)
-        return Content(kind.lower() or "json", value, written(value), data, schema)
+        return DisplayContent(kind.lower() or "json", value, json_text(value), data, schema)
 
 
-def plain(data: bytes) -> Content:
+def plain(data: bytes) -> DisplayContent:
     """Interpret data without a schema: as JSON, text, or hexadecimal bytes."""
     try:
         text = data.decode()
     except UnicodeDecodeError:
-        return Content("bytes", data.hex(), data.hex(" "), data)
+        return DisplayContent("bytes", data.hex(), data.hex(" "), data)
     start = data[:1000]
     if (len(start) - len(start.translate(None, CONTROLS))) * CONTROLS_SHARE > len(start):
-        return Content("bytes", text, data.hex(" "), data)
+        return DisplayContent("bytes", text, data.hex(" "), data)
     start = data.lstrip()[:1]
     if start and start[0] in NUMBERS_FROM:
         try:
             value = exact_json.loads(data)
-            return Content("json" if isinstance(value, dict | list) else "text", value, text, data)
+            return DisplayContent("json" if isinstance(value, dict | list) else "text", value, text, data)
         except (msgspec.DecodeError, RecursionError, ValueError):
             pass
-    return Content("text", text, text, data)
+    return DisplayContent("text", text, text, data)
 
 
-def written(value: Any) -> str:
+def json_text(value: Any) -> str:
     """A value as JSON; a string unchanged."""
     if isinstance(value, str):
         return value
@@ -167,7 +167,7 @@ def written(value: Any) -> str:
         return str(value)
 
 
-def pretty(content: Content) -> str:
+def pretty(content: DisplayContent) -> str:
     """The content's text, indented if it is JSON."""
     if not content.structured:
         return content.text
@@ -177,7 +177,7 @@ def pretty(content: Content) -> str:
         return content.text
 
 
-def as_object(record: Shown, *, raw: bool = False) -> Mapping[str, Any]:
+def as_object(record: DisplayRecord, *, raw: bool = False) -> Mapping[str, Any]:
     """The record in the format of `moldau consume --output ndjson`, without masked data.
 
     With `raw`, keys and values keep their bytes even if a schema decodes them.
@@ -198,7 +198,7 @@ def as_object(record: Shown, *, raw: bool = False) -> Mapping[str, Any]:
     return shown
 
 
-def _put(target: dict[str, Any], name: str, content: Content, *, raw: bool = False) -> None:
+def _put(target: dict[str, Any], name: str, content: DisplayContent, *, raw: bool = False) -> None:
     """Add the decoded form of masked or schema-decoded content, otherwise the exact bytes."""
     if content.kind == "null":
         target[name] = None

@@ -12,9 +12,18 @@ from moldau.client.cluster_state import cluster_state
 from moldau.client.errors import NotFound
 from moldau.client.group_state import commit, one_group
 from moldau.client.model import EARLIEST, LATEST
-from moldau.client.offsets_by_time import offsets_by_time
-from moldau.client.reset import Bounds, Step, Target, To, parse_target, parse_topics, plan, read_plan
-from moldau.client.wire import Brokers
+from moldau.client.offsets_by_time import list_offsets
+from moldau.client.reset import (
+    OffsetBounds,
+    OffsetChange,
+    ResetStrategy,
+    ResetTarget,
+    parse_target,
+    parse_topics,
+    plan,
+    read_plan,
+)
+from moldau.client.wire import BrokerPool
 from moldau.console.failures import PageError
 
 Key = tuple[str, int]
@@ -31,7 +40,7 @@ KINDS = {
 }
 
 
-def target_of(kind: str, value: str, now_ms: int) -> Target:
+def target_of(kind: str, value: str, now_ms: int) -> ResetTarget:
     """Parse the form's reset strategy. Raises PageError."""
     text = value.strip()
     if kind == "time":
@@ -54,12 +63,12 @@ def target_of(kind: str, value: str, now_ms: int) -> Target:
 
 
 _KINDS = {
-    "earliest": To.EARLIEST,
-    "latest": To.LATEST,
-    "time": To.TIME,
-    "ago": To.TIME,
-    "shift": To.SHIFT,
-    "offset": To.OFFSET,
+    "earliest": ResetStrategy.EARLIEST,
+    "latest": ResetStrategy.LATEST,
+    "time": ResetStrategy.TIME,
+    "ago": ResetStrategy.TIME,
+    "shift": ResetStrategy.SHIFT,
+    "offset": ResetStrategy.OFFSET,
 }
 _EXAMPLES = {
     "time": "a time looks like 2026-11-24T08:00.",
@@ -88,7 +97,9 @@ def _duration(text: str) -> str:
     return f"-{_UNITS[unit].format(digits)}" if digits and unit in _UNITS else text.upper()
 
 
-def planned(brokers: Brokers, group: str, kind: str, value: str, topics: Sequence[str], now_ms: int) -> list[Step]:
+def plan_reset(
+    brokers: BrokerPool, group: str, kind: str, value: str, topics: Sequence[str], now_ms: int
+) -> list[OffsetChange]:
     """The new offset of each partition, clamped to its range. Raises PageError for invalid input.
 
     `topics` holds TOPIC or TOPIC:0,1. If it is empty, all partitions with a committed offset are reset.
@@ -120,15 +131,15 @@ def planned(brokers: Brokers, group: str, kind: str, value: str, topics: Sequenc
     bounds = _bounds(brokers, state.leaders, keys)
     if kind == EACH:
         return [
-            Step(step.topic, step.partition, step.current, min(max(held.start, step.new), held.end))
+            OffsetChange(step.topic, step.partition, step.current, min(max(held.start, step.new), held.end))
             for step in given
             if (held := bounds[step.topic, step.partition])
         ]
     target = target_of(kind, value, now_ms)
-    if target.kind is To.TIME:
-        at = offsets_by_time(brokers, state.leaders, dict.fromkeys(keys, target.number))
+    if target.kind is ResetStrategy.TIME:
+        at = list_offsets(brokers, state.leaders, dict.fromkeys(keys, target.number))
         bounds = {
-            key: Bounds(held.start, held.end, at[key].offset if key in at else -1) for key, held in bounds.items()
+            key: OffsetBounds(held.start, held.end, at[key].offset if key in at else -1) for key, held in bounds.items()
         }
     try:
         return plan(target, committed, bounds)
@@ -136,13 +147,13 @@ def planned(brokers: Brokers, group: str, kind: str, value: str, topics: Sequenc
         raise PageError(f"{error}.") from None
 
 
-def _bounds(brokers: Brokers, leaders: Mapping[Key, int], keys: Sequence[Key]) -> dict[Key, Bounds]:
-    starts = offsets_by_time(brokers, leaders, dict.fromkeys(keys, EARLIEST))
-    ends = offsets_by_time(brokers, leaders, dict.fromkeys(keys, LATEST))
+def _bounds(brokers: BrokerPool, leaders: Mapping[Key, int], keys: Sequence[Key]) -> dict[Key, OffsetBounds]:
+    starts = list_offsets(brokers, leaders, dict.fromkeys(keys, EARLIEST))
+    ends = list_offsets(brokers, leaders, dict.fromkeys(keys, LATEST))
     silent = [key for key in keys if key not in starts or key not in ends]
     if silent:
         raise PageError(f"The leader of {silent[0][0]}-{silent[0][1]} did not report its offsets: try again.", 503)
-    return {key: Bounds(starts[key].offset, ends[key].offset) for key in keys}
+    return {key: OffsetBounds(starts[key].offset, ends[key].offset) for key in keys}
 
 
 def _keys(wanted: Mapping[str, frozenset[int]], partitions: Mapping[str, Sequence[int]]) -> list[Key]:
@@ -152,12 +163,12 @@ def _keys(wanted: Mapping[str, frozenset[int]], partitions: Mapping[str, Sequenc
     return [(name, number) for name in sorted(wanted) for number in sorted(wanted[name] or partitions[name])]
 
 
-def plan_text(steps: Sequence[Step]) -> str:
+def plan_text(steps: Sequence[OffsetChange]) -> str:
     """A plan as the text of a form field."""
     return "\n".join(f"{step.topic},{step.partition},{step.new}" for step in steps)
 
 
-def apply(brokers: Brokers, group: str, text: str) -> int:
+def apply(brokers: BrokerPool, group: str, text: str) -> int:
     """Commit a plan and return the number of offsets. Raises PageError, KafkaError."""
     try:
         steps = read_plan(text.splitlines(), {})

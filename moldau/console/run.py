@@ -10,21 +10,21 @@ import uvicorn
 
 from moldau.console.app import build
 from moldau.console.navigation import PAGES
-from moldau.console.site import Options, Site
-from moldau.console.targets import TOKEN, Target
+from moldau.console.site import ConsoleOptions, Site
+from moldau.console.targets import TOKEN, ConsoleCluster
 from moldau.core.base.errors import ConfigError, MoldauError
 from moldau.worker.http_server import listen
 
-KEPT_S = 75  # longer than the keep-alive of proxies, which could otherwise reuse a closing connection
+KEEP_ALIVE_S = 75  # longer than the keep-alive of proxies, which could otherwise reuse a closing connection
 SWITCH_S = 0.001  # a short GIL switch interval, so that background polling does not delay requests
-END_S = 3  # the time for responses in progress at shutdown
+SHUTDOWN_S = 3  # the time for responses in progress at shutdown
 
 Say = Callable[[str], None]
 
 
-def run(targets: Sequence[Target], host: str, port: int, options: Options, say: Say) -> None:
+def run(targets: Sequence[ConsoleCluster], host: str, port: int, options: ConsoleOptions, say: Say) -> None:
     """Serve until SIGTERM or Ctrl-C. Raises ConfigError if the address cannot be bound."""
-    remarks = [remark for target in targets if (remark := greeting(target, options))]
+    remarks = [remark for target in targets if (remark := startup_notice(target, options))]
     try:
         listening = listen(host, port)  # before the ready line, so that its readers can connect at once
     except OSError as error:
@@ -36,8 +36,8 @@ def run(targets: Sequence[Target], host: str, port: int, options: Options, say: 
         access_log=False,
         server_header=False,
         proxy_headers=False,
-        timeout_graceful_shutdown=END_S,
-        timeout_keep_alive=KEPT_S,
+        timeout_graceful_shutdown=SHUTDOWN_S,
+        timeout_keep_alive=KEEP_ALIVE_S,
         lifespan="on",
     )
     sys.setswitchinterval(SWITCH_S)
@@ -50,7 +50,7 @@ def run(targets: Sequence[Target], host: str, port: int, options: Options, say: 
     uvicorn.Server(config).run([listening])
 
 
-def greeting(target: Target, options: Options) -> str:
+def startup_notice(target: ConsoleCluster, options: ConsoleOptions) -> str:
     """The startup message about a cluster's authentication; empty if there is nothing to report.
 
     Raises ConfigError if a cluster without authentication would be exposed to other machines.

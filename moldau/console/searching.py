@@ -14,10 +14,10 @@ from dataclasses import dataclass, field
 from threading import Event
 from typing import NamedTuple
 
-from moldau.client.fetching import BulkReader, OffsetOutOfRange, Part
+from moldau.client.fetching import BulkReader, FetchedPartition, OffsetOutOfRange
 from moldau.client.model import EARLIEST, LATEST
-from moldau.console.expressions import Names
-from moldau.console.records import Reader, Shown
+from moldau.console.expressions import FilterVariables
+from moldau.console.records import DisplayDecoder, DisplayRecord
 
 Key = tuple[str, int]
 
@@ -36,7 +36,7 @@ WAIT_S = 0.25
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class SearchRequest:
     """A search request. Empty `partitions` means all. `at` is the start offset or time (ms), depending on `start`.
 
     `after` holds the offsets at which an earlier search ended, to continue from there.
@@ -48,7 +48,7 @@ class Wanted:
     partitions: Sequence[int] = ()
     limit: int = 50
     text: str = ""  # matched in keys, values and headers, ignoring case
-    passes: Callable[[Names], bool] | None = None
+    passes: Callable[[FilterVariables], bool] | None = None
     after: Mapping[int, int] | None = None
     records_max: int = 1_000_000
     seconds_max: float = 60.0
@@ -58,7 +58,7 @@ class Wanted:
         return bool(self.text) or self.passes is not None
 
 
-class Progress(NamedTuple):
+class SearchProgress(NamedTuple):
     """`skipped` counts the records that a tail did not examine. `problem` says why none arrive at the moment."""
 
     scanned: int
@@ -69,13 +69,13 @@ class Progress(NamedTuple):
     problem: str = ""
 
 
-class Rows(NamedTuple):
+class SearchRows(NamedTuple):
     """Records to append to the list, or to prepend in a live tail."""
 
-    rows: list[Shown]
+    rows: list[DisplayRecord]
 
 
-class End(NamedTuple):
+class SearchEnd(NamedTuple):
     """The last event. `after` has the offset in each partition at which the next search can continue."""
 
     reason: str
@@ -83,16 +83,16 @@ class End(NamedTuple):
     after: Mapping[int, int] | None = None
 
 
-Happening = Progress | Rows | End
+SearchEvent = SearchProgress | SearchRows | SearchEnd
 
 
 @dataclass(slots=True)
-class Search:
+class RecordSearch:
     """One search or live tail of one topic."""
 
-    wanted: Wanted
+    wanted: SearchRequest
     reader: BulkReader
-    records: Reader
+    records: DisplayDecoder
     ended: Event
     now_s: Callable[[], float] = time.monotonic
     _scanned: int = 0
@@ -105,7 +105,7 @@ class Search:
     def __post_init__(self) -> None:
         self._began_s = self.now_s()
 
-    def run(self) -> Iterator[Happening]:
+    def run(self) -> Iterator[SearchEvent]:
         """Yield the events in order."""
         count = self.reader.partitions(self.wanted.topic)
         chosen = [each for each in self.wanted.partitions if each < count] or (
@@ -113,7 +113,7 @@ class Search:
         )
         keys = [(self.wanted.topic, each) for each in chosen]
         if not keys:
-            yield End(f"the topic has {count} partitions, numbered from 0", True)
+            yield SearchEnd(f"the topic has {count} partitions, numbered from 0", True)
         elif self.wanted.start == LIVE:
             yield from self._tail(keys)
         elif self.wanted.start == NEWEST:
@@ -123,7 +123,7 @@ class Search:
 
     # -- oldest first
 
-    def _forwards(self, keys: list[Key]) -> Iterator[Happening]:
+    def _forwards(self, keys: list[Key]) -> Iterator[SearchEvent]:
         ends = self.reader.offsets(keys, LATEST)
         starts = self._starts(keys, ends)
         total = sum(max(0, ends[key] - starts[key]) for key in keys)
@@ -134,16 +134,16 @@ class Search:
             rows, left = found[:room], found[room:]
             sent += len(rows)
             if rows:
-                yield Rows(rows)
+                yield SearchRows(rows)
             yield self._progress(total)
             if sent >= self.wanted.limit:
-                yield End(MORE, False, self._after(left))
+                yield SearchEnd(MORE, False, self._after(left))
                 return
             if finished:
-                yield End(finished, finished == _ALL, None if finished == _ALL else self._after(left))
+                yield SearchEnd(finished, finished == _ALL, None if finished == _ALL else self._after(left))
                 return
 
-    def _after(self, left: list[Shown]) -> dict[int, int]:
+    def _after(self, left: list[DisplayRecord]) -> dict[int, int]:
         """The offsets to continue at: after what was read, but before matches that were not shown."""
         after = {partition: at for (_, partition), at in self._reached.items()}
         for record in left:
@@ -163,7 +163,7 @@ class Search:
 
     # -- newest first
 
-    def _backwards(self, keys: list[Key]) -> Iterator[Happening]:
+    def _backwards(self, keys: list[Key]) -> Iterator[SearchEvent]:
         """Read ranges backwards from the partition ends. A record is shown once no unread one can be newer."""
         first, ends = self.reader.offsets(keys, EARLIEST), self.reader.offsets(keys, LATEST)
         if self.wanted.after is not None:
@@ -172,7 +172,7 @@ class Search:
         tops = {key: end for key, end in ends.items() if end > first[key]}  # offsets below these are still unread
         parts = dict.fromkeys(tops, max(2 * self.wanted.limit // max(len(tops), 2), 1))  # records to read at once
         times: dict[Key, float] = dict.fromkeys(tops, math.inf)  # of the oldest record that was read
-        found: list[Shown] = []
+        found: list[DisplayRecord] = []
         left: dict[int, int] = {}  # per partition, the offset after the newest match that is not shown
         room = self.wanted.limit
         while True:
@@ -180,12 +180,12 @@ class Search:
             sure = [record for record in found if record.timestamp >= unread_s]
             found, room = found[len(sure) :], room - len(sure)
             if sure:
-                yield Rows(sure)
+                yield SearchRows(sure)
             if room <= 0 and (tops or left):
-                yield End(MORE, False, self._below(tops, left))
+                yield SearchEnd(MORE, False, self._below(tops, left))
                 return
             if not tops:
-                yield End(_ALL, True)
+                yield SearchEnd(_ALL, True)
                 return
             chosen = _newest(times, [key for key in tops if len(found) < room or times[key] > found[-1].timestamp])
             starts = {key: max(first[key], tops[key] - parts[key]) for key in chosen}
@@ -201,8 +201,8 @@ class Search:
                 yield self._progress(total)
             if reason != _ALL:  # the next search reads these ranges again; the page drops duplicates
                 if found:
-                    yield Rows(found)
-                yield End(reason, False, self._below(tops, left))
+                    yield SearchRows(found)
+                yield SearchEnd(reason, False, self._below(tops, left))
                 return
             times.update(self._oldest)
             tops = {key: starts.get(key, top) for key, top in tops.items() if starts.get(key, top) > first[key]}
@@ -213,12 +213,12 @@ class Search:
 
     def _scan(
         self, starts: Mapping[Key, int], ends: Mapping[Key, int], each_max: int | None
-    ) -> Iterator[tuple[list[Shown], str]]:
+    ) -> Iterator[tuple[list[DisplayRecord], str]]:
         """Yield the matches between two offsets of each partition in batches; the last has the reason for ending."""
         left = {key for key, start in starts.items() if start < ends[key]}
         self.reader.forget(list(self.reader.positions))
         self.reader.seek({key: starts[key] for key in left})
-        found: list[Shown] = []
+        found: list[DisplayRecord] = []
         held = 0
         of_key = dict.fromkeys(left, 0)
         self._reached, self._oldest = dict(starts), {}
@@ -254,7 +254,7 @@ class Search:
                 found, held, due_s = [], 0, self.now_s() + STEP_S
         yield found, _ALL
 
-    def _read(self, wait_s: float) -> list[Part]:
+    def _read(self, wait_s: float) -> list[FetchedPartition]:
         try:
             return self.reader.read(wait_s)
         except OffsetOutOfRange as gone:  # retention deleted those records meanwhile
@@ -270,20 +270,20 @@ class Search:
             return f"{self.wanted.records_max} records were read: narrow the search, or start elsewhere"
         return ""
 
-    def _match(self, partition: int, record: object) -> Shown | None:
+    def _match(self, partition: int, record: object) -> DisplayRecord | None:
         """The displayable record, if it matches. Masking applies before matching."""
         shown = self.records.shown(partition, record)  # type: ignore[arg-type]
         wanted = self.wanted
         if wanted.text and not any(wanted.text in text.lower() for text in shown.texts()):
             return None
-        if wanted.passes is not None and not wanted.passes(names_of(shown)):
+        if wanted.passes is not None and not wanted.passes(filter_variables(shown)):
             return None
         self._matched += 1
         return shown
 
     # -- live
 
-    def _tail(self, keys: list[Key]) -> Iterator[Happening]:
+    def _tail(self, keys: list[Key]) -> Iterator[SearchEvent]:
         self.reader.seek(self.reader.offsets(keys, LATEST))
         recent: deque[tuple[float, int]] = deque()  # rows of the last second
         flooded = False
@@ -297,14 +297,14 @@ class Search:
             flooded = self._skipped > skipped
             recent.append((began_s, len(rows)))
             if rows:
-                yield Rows(sorted(rows, key=_age, reverse=True))
+                yield SearchRows(sorted(rows, key=_age, reverse=True))
             yield self._progress(0)
             self.ended.wait(max(0.0, TAIL_TURN_S - (self.now_s() - began_s)))
-        yield End("the session has ended", True)
+        yield SearchEnd("the session has ended", True)
 
-    def _newest_of(self, parts: list[Part], room: int) -> list[Shown]:
+    def _newest_of(self, parts: list[FetchedPartition], room: int) -> list[DisplayRecord]:
         """The newest `room` matching records. Without a filter, the others are not decoded."""
-        rows: list[Shown] = []
+        rows: list[DisplayRecord] = []
         looked = 0
         # Quiet partitions first, so that the busy ones share the remaining rows.
         for index, part in enumerate(sorted(parts, key=lambda each: sum(batch.count for batch in each.batches))):
@@ -332,10 +332,10 @@ class Search:
                 self.reader.seek({key: part.end})
         return rows
 
-    def _progress(self, total: int) -> Progress:
+    def _progress(self, total: int) -> SearchProgress:
         share = min(1.0, self._scanned / total) if total else 0.0
         seconds = self.now_s() - self._began_s
-        return Progress(self._scanned, self._matched, self._skipped, seconds, share, self.reader.problem)
+        return SearchProgress(self._scanned, self._matched, self._skipped, seconds, share, self.reader.problem)
 
 
 def _newest(times: Mapping[Key, float], keys: list[Key]) -> list[Key]:
@@ -344,7 +344,7 @@ def _newest(times: Mapping[Key, float], keys: list[Key]) -> list[Key]:
     return unread or sorted(keys, key=lambda key: -times[key])[: (len(keys) + 1) // 2]
 
 
-def names_of(record: Shown) -> Names:
+def filter_variables(record: DisplayRecord) -> FilterVariables:
     """The variables of a filter expression for a record."""
     return {
         "key": record.key.value,
@@ -356,7 +356,7 @@ def names_of(record: Shown) -> Names:
     }
 
 
-def _age(record: Shown) -> tuple[int, int, int]:
+def _age(record: DisplayRecord) -> tuple[int, int, int]:
     return record.timestamp, record.partition, record.offset
 
 

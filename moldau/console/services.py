@@ -12,14 +12,14 @@ from urllib.parse import urlsplit
 from moldau.client.cluster_state import ClusterState
 from moldau.client.connect_rest import ConnectClient, ConnectorStatus
 from moldau.client.group_lag import SINK_GROUP_PREFIX
-from moldau.client.model import may
-from moldau.console.cache import Timed
+from moldau.client.model import is_authorized
+from moldau.console.cache import CachedValue
 from moldau.console.failures import PageError
-from moldau.console.page import Context
-from moldau.console.watching import seen
+from moldau.console.page import PageContext
+from moldau.console.watching import latest_snapshot
 from moldau.core.base.errors import MoldauError
-from moldau.registry.client import RegistryClient, RegistryRefused
-from moldau.security.acl import Operation
+from moldau.registry.client import RegistryClient, RegistryRejected
+from moldau.security.acl import AclOperation
 
 TIMEOUT_S = 5.0
 NOT_LOGGED_IN = 401
@@ -31,7 +31,7 @@ _LOCAL = frozenset({"localhost", "127.0.0.1", "::1"})
 
 
 @contextmanager
-def registry(context: Context) -> Iterator[RegistryClient]:
+def registry(context: PageContext) -> Iterator[RegistryClient]:
     """A registry client. Raises PageError if none is configured, or if it needs credentials that cannot be sent."""
     url = context.registry
     if not url:
@@ -40,7 +40,7 @@ def registry(context: Context) -> Iterator[RegistryClient]:
     client = registry_client(url, settings)
     try:
         yield client
-    except RegistryRefused as refused:
+    except RegistryRejected as refused:
         if refused.status != NOT_LOGGED_IN or not settings.get("sasl.password") or credentials(url, settings):
             raise
         raise PageError(WITHHELD, 403) from None
@@ -65,7 +65,7 @@ def credentials(url: str, settings: Mapping[str, str]) -> dict[str, str]:
     return {"user": settings.get("sasl.username", ""), "password": secret}
 
 
-def connect(context: Context) -> ConnectClient:
+def connect(context: PageContext) -> ConnectClient:
     """A Connect client. Raises PageError if no worker is configured."""
     url = context.site.options.connect
     if not url:
@@ -73,16 +73,16 @@ def connect(context: Context) -> ConnectClient:
     return ConnectClient(url, timeout_s=TIMEOUT_S)
 
 
-def connectors_seen(context: Context) -> Timed[list[ConnectorStatus]]:
+def cached_connectors(context: PageContext) -> CachedValue[list[ConnectorStatus]]:
     """The cached connectors that the user may see; empty if no worker is configured."""
     if not context.site.options.connect:
-        return Timed([], 0.0)
+        return CachedValue([], 0.0)
     try:
         found, age_s, problem = context.login.cached("connectors", lambda _: connect(context).connectors())
-        view = seen(context.login).value
-        return Timed(visible_connectors(found, view.state, view.groups), age_s, problem)
+        view = latest_snapshot(context.login).value
+        return CachedValue(visible_connectors(found, view.state, view.groups), age_s, problem)
     except MoldauError as error:
-        return Timed([], 0.0, str(error))
+        return CachedValue([], 0.0, str(error))
 
 
 def visible_connectors(
@@ -93,10 +93,13 @@ def visible_connectors(
     Teams read each other's topics, so a connector is the user's only if they may write its topics, or see them and its
     consumer group. One that lists no topics (it has a pattern or a prefix) needs a permission on the cluster.
     """
-    if any(may(state.operations, each) for each in (Operation.DESCRIBE, Operation.DESCRIBE_CONFIGS, Operation.ALTER)):
+    if any(
+        is_authorized(state.operations, each)
+        for each in (AclOperation.DESCRIBE, AclOperation.DESCRIBE_CONFIGS, AclOperation.ALTER)
+    ):
         return list(connectors)
     visible = {topic.name for topic in state.topics}
-    writable = {topic.name for topic in state.topics if may(topic.operations, Operation.WRITE)}
+    writable = {topic.name for topic in state.topics if is_authorized(topic.operations, AclOperation.WRITE)}
 
     def is_own(connector: ConnectorStatus) -> bool:
         topics = connector_topics(connector.config)

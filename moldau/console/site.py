@@ -12,15 +12,15 @@ import jinja2
 
 from moldau import __version__
 from moldau.console import filters
-from moldau.console.logins import Sessions
-from moldau.console.masking import Masking
-from moldau.console.targets import Target
+from moldau.console.logins import BrowserSessions
+from moldau.console.masking import MaskingRules
+from moldau.console.targets import ConsoleCluster
 
 REFRESHERS = 4
 
 
 @dataclass(frozen=True, slots=True)
-class Options:
+class ConsoleOptions:
     """`root` is the path prefix behind a reverse proxy, and `public` the HOST[:PORT] there."""
 
     root: str = ""
@@ -30,18 +30,18 @@ class Options:
     connect: str = ""
     idle_s: float = 1800.0
     login_always: bool = False  # the console is reachable from other machines, so a login is required
-    masking: Masking = field(default_factory=Masking)
+    masking: MaskingRules = field(default_factory=MaskingRules)
     shown_characters_max: int = 200_000  # of a key or a value on a record's page
 
 
 class Site:
     """One instance per process."""
 
-    def __init__(self, targets: Sequence[Target], options: Options) -> None:
+    def __init__(self, targets: Sequence[ConsoleCluster], options: ConsoleOptions) -> None:
         self.targets = {target.name: target for target in targets}
         self.options = options
         self.executor = ThreadPoolExecutor(REFRESHERS, "refresh")
-        self.sessions = Sessions(self.executor, options.idle_s)
+        self.sessions = BrowserSessions(self.executor, options.idle_s)
         self._templates = jinja2.Environment(
             loader=jinja2.PackageLoader("moldau.console"),
             autoescape=True,

@@ -10,7 +10,7 @@ ROWS = 100
 
 
 @dataclass(frozen=True, slots=True)
-class Rows:
+class TablePage:
     """One page of a table. `order` is the sort column, with a minus for descending order."""
 
     rows: Sequence[Mapping[str, Any]]
@@ -25,9 +25,9 @@ class Rows:
         return self.first + len(self.rows) - 1
 
 
-def arranged(
+def paginate(
     rows: Iterable[Mapping[str, Any]], query: Mapping[str, str], default: str, columns: Sequence[str], size: int = ROWS
-) -> Rows:
+) -> TablePage:
     """`query` may hold `sort` (one of `columns`; -COLUMN is descending) and `page`. Invalid values are ignored."""
     order = query.get("sort", default)
     column = order.removeprefix("-")
@@ -40,4 +40,4 @@ def arranged(
     asked = query.get("page", "1")
     number = min(max(1, int(asked)), last) if asked.isascii() and asked.isdigit() and len(asked) < 10 else 1
     first = (number - 1) * size
-    return Rows(ordered[first : first + size], order, number, last, len(ordered), first + 1)
+    return TablePage(ordered[first : first + size], order, number, last, len(ordered), first + 1)

@@ -8,12 +8,12 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from moldau.client.config import Connection
-from moldau.client.mechanisms import PASSWORDS, accepted_mechanisms, without_login
+from moldau.client.mechanisms import PASSWORD_MECHANISMS, accepted_mechanisms, without_login
 
 TOKEN = "OAUTHBEARER"
 
 
-class Target:
+class ConsoleCluster:
     """One cluster. `connection` has no credentials, except possibly the console's own client certificate.
 
     `registry` is the URL of the cluster's own schema registry, if any.
@@ -35,7 +35,7 @@ class Target:
 
     def with_password(self, user: str, password: str) -> list[Connection]:
         """One connection per accepted password mechanism: the user may have credentials for only one."""
-        accepted = [each for each in PASSWORDS if each in self.mechanisms()] or [PASSWORDS[0]]
+        accepted = [each for each in PASSWORD_MECHANISMS if each in self.mechanisms()] or [PASSWORD_MECHANISMS[0]]
         return [
             self._as({"sasl.mechanism": each, "sasl.username": user, "sasl.password": password}) for each in accepted
         ]

@@ -10,20 +10,20 @@ from moldau.client.errors import NotFound
 from moldau.client.fetching import BulkReader
 from moldau.client.start import milliseconds
 from moldau.console import searching
-from moldau.console.expressions import BadExpression, compile_expression
+from moldau.console.expressions import InvalidFilter, compile_expression
 from moldau.console.failures import PageError
-from moldau.console.page import Context
-from moldau.console.records import Decode, Headers, Reader, Shown
-from moldau.console.searching import Rows, Search, Wanted
+from moldau.console.page import PageContext
+from moldau.console.records import Decode, DisplayDecoder, DisplayRecord, Headers
+from moldau.console.searching import RecordSearch, SearchRequest, SearchRows
 from moldau.console.services import registry_client
-from moldau.registry.decoding import Decoder
+from moldau.registry.decoding import SchemaDecoder
 
 LIMIT = 50
 LIMIT_MAX = 1000
 STARTS = (searching.NEWEST, searching.OLDEST, searching.OFFSET, searching.TIME, searching.LIVE)
 
 
-def wanted(topic: str, query: Mapping[str, str], limit_max: int = LIMIT_MAX) -> Wanted:
+def parse_search(topic: str, query: Mapping[str, str], limit_max: int = LIMIT_MAX) -> SearchRequest:
     """The search that a query string describes. Raises PageError."""
     start = query.get("from", searching.NEWEST)
     if start not in STARTS:
@@ -32,19 +32,19 @@ def wanted(topic: str, query: Mapping[str, str], limit_max: int = LIMIT_MAX) -> 
     if start == searching.TIME:
         at = _time(query.get("at", ""))
     elif start == searching.OFFSET:
-        at = whole(query, "at", 0, (1 << 63) - 1)
+        at = int_field(query, "at", 0, (1 << 63) - 1)
     partition = query.get("partition", "").strip()
     expression = query.get("filter", "").strip()
     try:
         passes = compile_expression(expression) if expression else None
-    except BadExpression as error:
+    except InvalidFilter as error:
         raise PageError(f"The filter cannot be used: {error}") from None
-    return Wanted(
+    return SearchRequest(
         topic=topic,
         start=start,
         at=at,
-        partitions=(whole(query, "partition", 0, 1 << 31),) if partition else (),
-        limit=max(1, whole(query, "limit", LIMIT, limit_max)),
+        partitions=(int_field(query, "partition", 0, 1 << 31),) if partition else (),
+        limit=max(1, int_field(query, "limit", LIMIT, limit_max)),
         text=query.get("q", "").lower(),
         passes=passes,
         after=_after(query.get("after", "")),
@@ -61,7 +61,7 @@ def _after(text: str) -> dict[int, int] | None:
     return {int(partition): int(offset) for partition, offset in pairs}
 
 
-def whole(query: Mapping[str, str], name: str, default: int, most: int) -> int:
+def int_field(query: Mapping[str, str], name: str, default: int, most: int) -> int:
     """An integer field of a query or form. Raises PageError."""
     text = query.get(name, "").strip()
     if not text:
@@ -81,39 +81,39 @@ def _time(text: str) -> int:
         raise PageError(f"at: {text[:40]!r} is not a time such as 2026-01-31T12:00 (UTC)") from None
 
 
-def bulk_reader(context: Context, *, live: bool = False) -> BulkReader:
+def bulk_reader(context: PageContext, *, live: bool = False) -> BulkReader:
     """A reader with its own connection and the user's credentials."""
     most = searching.TAIL_BYTES if live else 1 << 20
     return BulkReader(context.login.connection, max_bytes=4 * most, partition_max_bytes=most, max_wait_ms=250)
 
 
-def record_reader(context: Context, topic: str) -> Reader:
+def record_reader(context: PageContext, topic: str) -> DisplayDecoder:
     """A decoder that uses the registry, if there is one, and the topic's masking rules."""
-    return Reader(topic, context.site.options.masking.of(topic), _decode(context))
+    return DisplayDecoder(topic, context.site.options.masking.of(topic), _decode(context))
 
 
-def search(context: Context, asked: Wanted, reader: BulkReader) -> Search:
-    return Search(asked, reader, record_reader(context, asked.topic), context.login.ended)
+def search(context: PageContext, asked: SearchRequest, reader: BulkReader) -> RecordSearch:
+    return RecordSearch(asked, reader, record_reader(context, asked.topic), context.login.ended)
 
 
-def one(context: Context, topic: str, partition: int, offset: int) -> Shown:
+def read_record(context: PageContext, topic: str, partition: int, offset: int) -> DisplayRecord:
     """The record at an offset. Raises NotFound."""
-    asked = Wanted(topic, searching.OFFSET, offset, (partition,), limit=1, seconds_max=10.0, records_max=1000)
+    asked = SearchRequest(topic, searching.OFFSET, offset, (partition,), limit=1, seconds_max=10.0, records_max=1000)
     with bulk_reader(context) as reader:
         for each in search(context, asked, reader).run():
-            if isinstance(each, Rows) and each.rows[0].offset == offset:
+            if isinstance(each, SearchRows) and each.rows[0].offset == offset:
                 return each.rows[0]
     raise NotFound(f"Partition {partition} of {topic} has no record at offset {offset}: it may have been deleted.")
 
 
-def _decode(context: Context) -> Decode | None:
+def _decode(context: PageContext) -> Decode | None:
     if not context.registry:
         return None
     if "decoder" not in context.login.store:
         client = registry_client(context.registry, context.login.connection.settings)
         context.login.on_close.append(client.close)
-        context.login.store["decoder"] = Decoder(client)
-    decoder: Decoder = context.login.store["decoder"]
+        context.login.store["decoder"] = SchemaDecoder(client)
+    decoder: SchemaDecoder = context.login.store["decoder"]
 
     def decode(data: bytes, headers: Headers, is_key: bool) -> tuple[Any, str, str, str] | None:
         found = decoder.decode(data, headers, is_key=is_key)

@@ -25,7 +25,7 @@ WINDOW_S = 60.0
 EARLIER_S = 300.0
 
 
-class Direction(Enum):
+class TrendDirection(Enum):
     GROWING = "growing"
     FALLING = "falling"
     STEADY = "steady"
@@ -54,7 +54,7 @@ class _Tier:
                 del each[0]
 
 
-class Series:
+class TimeSeries:
     """A time series with several columns. NaN means unknown."""
 
     def __init__(self, columns: int) -> None:
@@ -97,15 +97,15 @@ class Series:
         spread = sum((time_s - mid_time) ** 2 for time_s, _ in known)
         return sum((time_s - mid_time) * (value - mid_value) for time_s, value in known) / spread
 
-    def direction(self, column: int = 0) -> Direction | None:
+    def direction(self, column: int = 0) -> TrendDirection | None:
         """The trend; None if there is too little data."""
         change = self.change(column)
         if change is None:
             return None
         moved = change * WINDOW_S
         if abs(moved) < max(MOVED_RECORDS, MOVED * self.last(column)):
-            return Direction.STEADY
-        return Direction.GROWING if moved > 0 else Direction.FALLING
+            return TrendDirection.STEADY
+        return TrendDirection.GROWING if moved > 0 else TrendDirection.FALLING
 
 
 class Trends:
@@ -114,7 +114,7 @@ class Trends:
     def __init__(self, columns: int, names_max: int = NAMES_MAX) -> None:
         self._columns = columns
         self._names_max = names_max
-        self._series: dict[str, Series] = {}
+        self._series: dict[str, TimeSeries] = {}
 
     def add(self, now_s: float, values: Mapping[str, tuple[float, ...]]) -> None:
         """Add one sample per name. Series whose name is missing from `values` are dropped."""
@@ -128,9 +128,9 @@ class Trends:
                 del self._series[name]
         for name, numbers in kept.items():
             if name not in self._series:
-                self._series[name] = Series(self._columns)
+                self._series[name] = TimeSeries(self._columns)
             self._series[name].add(now_s, *numbers)
 
-    def of(self, name: str) -> Series:
+    def of(self, name: str) -> TimeSeries:
         """The series of a name; an empty one if the name is unknown."""
-        return self._series.get(name) or Series(self._columns)
+        return self._series.get(name) or TimeSeries(self._columns)

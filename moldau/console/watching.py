@@ -12,19 +12,19 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from moldau.client.cluster_state import ClusterState, cluster_state
-from moldau.client.errors import NotSpoken, Unreachable
+from moldau.client.errors import Unreachable, UnsupportedApi
 from moldau.client.group_lag import GroupLag, LagReader
 from moldau.client.group_state import all_groups
-from moldau.client.log_dirs import LogDirectory, broker_directories
-from moldau.client.model import LATEST, may
-from moldau.client.offsets_by_time import offsets_by_time
-from moldau.client.wire import Brokers
-from moldau.client.wire_admin import Quorum, quorum_state
-from moldau.console.cache import Timed
-from moldau.console.logins import Login
-from moldau.console.trends import Series, Trends
+from moldau.client.log_dirs import LogDirDescription, broker_directories
+from moldau.client.model import LATEST, is_authorized
+from moldau.client.offsets_by_time import list_offsets
+from moldau.client.wire import BrokerPool
+from moldau.client.wire_admin import QuorumInfo, quorum_state
+from moldau.console.cache import CachedValue
+from moldau.console.logins import ClusterLogin
+from moldau.console.trends import TimeSeries, Trends
 from moldau.core.base.errors import KafkaError
-from moldau.security.acl import Operation
+from moldau.security.acl import AclOperation
 
 Clock = Callable[[], float]
 
@@ -44,7 +44,7 @@ class TopicRate(NamedTuple):
 
 
 @dataclass(frozen=True)
-class Seen:
+class ClusterSnapshot:
     """The result of one poll. `directories` and `quorum` are None if the user may not describe them.
 
     `silent` maps each broker whose groups are unknown to the reason.
@@ -54,8 +54,8 @@ class Seen:
     state: ClusterState
     groups: Mapping[str, GroupLag]
     silent: Mapping[int, str]
-    directories: tuple[LogDirectory, ...] | None
-    quorum: Quorum | None
+    directories: tuple[LogDirDescription, ...] | None
+    quorum: QuorumInfo | None
     rates: tuple[TopicRate, ...]
 
     @property
@@ -63,7 +63,7 @@ class Seen:
         return sum(rate.per_s for rate in self.rates)
 
 
-class Watch:
+class ClusterMonitor:
     """Polls for one login and keeps its trends. Polls are serialized; their results can be shared by threads."""
 
     def __init__(self, now: Clock = time.time) -> None:
@@ -73,19 +73,19 @@ class Watch:
         self._ends: dict[str, int] = {}
         self._ends_at = 0.0
         self._slow_at = 0.0
-        self._directories: tuple[LogDirectory, ...] | None = None
-        self._quorum: Quorum | None = None
+        self._directories: tuple[LogDirDescription, ...] | None = None
+        self._quorum: QuorumInfo | None = None
         self._looked_at = 0.0
         self._took_s = 0.0
         self.groups = Trends(2)  # lag in records and in seconds
         self.disks = Trends(1)  # free bytes, by broker and path
-        self.rate = Series(1)  # records produced per second
+        self.rate = TimeSeries(1)  # records produced per second
 
     def is_due(self) -> bool:
         """Whether a background poll is due."""
         return self._now() - self._looked_at >= SHARE * self._took_s
 
-    def poll(self, brokers: Brokers) -> Seen:
+    def poll(self, brokers: BrokerPool) -> ClusterSnapshot:
         """Raises Unreachable, LoginFailed, KafkaError."""
         with self._lock:
             began_s = self._now()
@@ -97,15 +97,17 @@ class Watch:
             if began_s - self._slow_at >= SLOW_S:
                 self._slow_at = began_s
                 self._directories, self._quorum = _directories(brokers), _quorum(brokers)
-            seen = Seen(int(began_s * 1000), state, lag, groups.silent, self._directories, self._quorum, tuple(rates))
+            seen = ClusterSnapshot(
+                int(began_s * 1000), state, lag, groups.silent, self._directories, self._quorum, tuple(rates)
+            )
             self._remember(seen, began_s)
             self._looked_at = self._now()
             self._took_s = self._looked_at - began_s
             return seen
 
-    def _rates(self, brokers: Brokers, state: ClusterState, now_s: float) -> list[TopicRate]:
+    def _rates(self, brokers: BrokerPool, state: ClusterState, now_s: float) -> list[TopicRate]:
         """The rates of the topics that received records since the last poll, the busiest first."""
-        found = offsets_by_time(brokers, state.leaders, dict.fromkeys(state.leaders, LATEST))
+        found = list_offsets(brokers, state.leaders, dict.fromkeys(state.leaders, LATEST))
         ends: dict[str, int] = {}
         for (topic, _), end in found.items():
             ends[topic] = ends.get(topic, 0) + end.offset
@@ -118,7 +120,7 @@ class Watch:
         ]
         return sorted(rates, key=lambda rate: -rate.per_s)
 
-    def _remember(self, seen: Seen, now_s: float) -> None:
+    def _remember(self, seen: ClusterSnapshot, now_s: float) -> None:
         unknown = float("nan")
         behind = {
             name: (float(lag.records), unknown if (seconds := lag.seconds(seen.at_ms)) is None else seconds)
@@ -131,13 +133,13 @@ class Watch:
         self.rate.add(now_s, seen.records_per_s)
 
 
-def disk_name(directory: LogDirectory) -> str:
+def disk_name(directory: LogDirDescription) -> str:
     """The key of a log directory in the disk trends."""
     return f"{directory.broker}:{directory.path}"
 
 
-def _directories(brokers: Brokers) -> tuple[LogDirectory, ...] | None:
-    found: list[LogDirectory] = []
+def _directories(brokers: BrokerPool) -> tuple[LogDirDescription, ...] | None:
+    found: list[LogDirDescription] = []
     for node_id in sorted(brokers.nodes()):
         try:
             found += broker_directories(brokers, node_id)
@@ -148,31 +150,31 @@ def _directories(brokers: Brokers) -> tuple[LogDirectory, ...] | None:
     return tuple(found)
 
 
-def _quorum(brokers: Brokers) -> Quorum | None:
+def _quorum(brokers: BrokerPool) -> QuorumInfo | None:
     try:
         return quorum_state(brokers)
-    except (KafkaError, NotSpoken, Unreachable):
+    except (KafkaError, UnsupportedApi, Unreachable):
         return None
 
 
-def watch_of(login: Login) -> Watch:
+def monitor_of(login: ClusterLogin) -> ClusterMonitor:
     """This login's monitor."""
-    watch: Watch = login.store.setdefault(KEY, Watch())
+    watch: ClusterMonitor = login.store.setdefault(KEY, ClusterMonitor())
     return watch
 
 
-def seen(login: Login) -> Timed[Seen]:
+def latest_snapshot(login: ClusterLogin) -> CachedValue[ClusterSnapshot]:
     """The latest snapshot, with its age."""
-    return login.cached_with_brokers(KEY, watch_of(login).poll)
+    return login.cached_with_brokers(KEY, monitor_of(login).poll)
 
 
-def may_here(login: Login, operation: Operation) -> bool:
+def is_allowed_on_cluster(login: ClusterLogin, operation: AclOperation) -> bool:
     """Whether the login may perform a cluster operation; True if unknown. It sends no request."""
-    known: Seen | None = login.known(KEY)
-    return known is None or may(known.state.operations, operation)
+    known: ClusterSnapshot | None = login.known(KEY)
+    return known is None or is_authorized(known.state.operations, operation)
 
 
-def observe(login: Login) -> None:
+def observe(login: ClusterLogin) -> None:
     """Poll in the background, so that trends exist when a page is opened."""
-    if watch_of(login).is_due():
-        seen(login)
+    if monitor_of(login).is_due():
+        latest_snapshot(login)

@@ -10,7 +10,7 @@ from typing import Any, Union
 import msgspec
 
 from moldau.eventstore.errors import InvalidEvent, UnknownEvent
-from moldau.eventstore.log import Payload, Stored
+from moldau.eventstore.log import EncodedEvent, StoredEvent
 from moldau.worker.user_code import require_sync, sync_result
 
 Upcast = Callable[[dict[str, Any]], msgspec.Struct]
@@ -21,7 +21,7 @@ _SPARE_DEPTH = 200
 _UNREADABLE = (msgspec.MsgspecError, UnicodeError, RecursionError)
 
 
-class Codec:
+class EventCodec:
     """The event types of one store. `upcast` maps a retired type's name to a function that converts its fields."""
 
     def __init__(self, events: Iterable[type[msgspec.Struct]], upcast: Mapping[str, Upcast]) -> None:
@@ -52,11 +52,11 @@ class Codec:
         self._many = msgspec.json.Decoder(list[union])
         self._encode = msgspec.json.Encoder().encode
 
-    def encode(self, event: msgspec.Struct) -> Payload:
+    def encode(self, event: msgspec.Struct) -> EncodedEvent:
         """Raises TypeError for an event of another store, InvalidEvent for one that could not be read back."""
         return self.round_trip(event)[0]
 
-    def round_trip(self, event: msgspec.Struct) -> tuple[Payload, Any]:
+    def round_trip(self, event: msgspec.Struct) -> tuple[EncodedEvent, Any]:
         """The stored form of an event, and the event that readers will get from it. Raises as `encode`."""
         name = self._names.get(type(event))
         if name is None:
@@ -77,9 +77,9 @@ class Codec:
                 f"{type(event).__name__} was not appended: JSON has no NaN or Infinity, so it would be read back "
                 "with None. Use a Decimal or a string for such values"
             )
-        return Payload(name, data), decoded
+        return EncodedEvent(name, data), decoded
 
-    def may_be(self, stored: Stored, types: Collection[type]) -> bool:
+    def may_be(self, stored: StoredEvent, types: Collection[type]) -> bool:
         """Whether an event that does not decode could be of one of `types`."""
         if stored.type in self._upcast:
             return True
@@ -90,7 +90,7 @@ class Codec:
         tags = [each.__struct_config__.tag for each in types if issubclass(each, msgspec.Struct)]
         return not names or any(name in tags for name in names)
 
-    def decode(self, stored: Stored) -> Any:
+    def decode(self, stored: StoredEvent) -> Any:
         """Raises UnknownEvent."""
         upcast = self._upcast.get(stored.type)
         try:
@@ -113,7 +113,7 @@ class Codec:
             return None
         return found
 
-    def _problem(self, stored: Stored, why: str) -> str:
+    def _problem(self, stored: StoredEvent, why: str) -> str:
         where = (
             f"stream {stored.stream!r}, version {stored.version} (partition {stored.partition}, offset {stored.offset})"
         )

@@ -18,15 +18,15 @@ import msgspec
 
 from moldau.eventstore.decider import Decider
 
-MOST = 1000
-LARGEST = 1000  # a long string counts as several values
+MAX_STATES = 1000
+MAX_STATE_VALUES = 1000  # a long string counts as several values
 
-_TEXT = 64  # characters that count as one value
+_CHARACTERS_PER_VALUE = 64  # characters that count as one value
 # Exact types only: a subclass may have mutable attributes.
 _ATOMS = frozenset({bool, int, float, Decimal, datetime, date, time, timedelta, UUID, type(None)})
 
 
-class Kept(NamedTuple):
+class CachedState(NamedTuple):
     """A state, its version, and the log start offset at the time: a stream can be deleted and start again."""
 
     state: Any
@@ -34,11 +34,11 @@ class Kept(NamedTuple):
     log_start: int
 
 
-class Folded:
+class StateCache:
     def __init__(self) -> None:
-        self._kept: dict[tuple[Decider[Any, Any], str], Kept] = {}  # most recently used last
+        self._kept: dict[tuple[Decider[Any, Any], str], CachedState] = {}  # most recently used last
 
-    def get(self, decider: Decider[Any, Any], stream: str, log_start: int) -> Kept | None:
+    def get(self, decider: Decider[Any, Any], stream: str, log_start: int) -> CachedState | None:
         """The cached state, unless the log start offset has changed."""
         try:
             kept = self._kept.get((decider, stream))
@@ -50,38 +50,38 @@ class Folded:
         """Mark a cached state as the most recently used."""
         self._kept[decider, stream] = self._kept.pop((decider, stream))
 
-    def put(self, decider: Decider[Any, Any], stream: str, kept: Kept) -> None:
+    def put(self, decider: Decider[Any, Any], stream: str, kept: CachedState) -> None:
         """Cache a state if it is immutable and small."""
         try:
             self._kept.pop((decider, stream), None)
         except TypeError:
             return
-        if not is_constant(kept.state):
+        if not is_cacheable(kept.state):
             return
         self._kept[decider, stream] = kept
-        if len(self._kept) > MOST:
+        if len(self._kept) > MAX_STATES:
             del self._kept[next(iter(self._kept))]
 
 
-def is_constant(value: Any) -> bool:
+def is_cacheable(value: Any) -> bool:
     """Whether a value is deeply immutable and small."""
     left, size = [value], 0
     while left:
         value = left.pop()
         size += 1
         if type(value) in (str, bytes):
-            size += len(value) // _TEXT
+            size += len(value) // _CHARACTERS_PER_VALUE
         elif type(value) not in _ATOMS and not isinstance(value, Enum):
-            parts = _parts(value)
+            parts = _members(value)
             if parts is None:
                 return False
             left += parts
-        if size + len(left) > LARGEST:
+        if size + len(left) > MAX_STATE_VALUES:
             return False
     return True
 
 
-def _parts(value: Any) -> Iterable[Any] | None:
+def _members(value: Any) -> Iterable[Any] | None:
     """The members of an immutable container; None for any other value."""
     if isinstance(value, tuple | frozenset):
         return None if hasattr(value, "__dict__") else value

@@ -13,11 +13,11 @@ from moldau.eventstore.index import StreamIndex
 from moldau.eventstore.log import EventLog
 
 # How long another client's open transaction may block a reader.
-HELD_PAUSE_S = 0.02
-HELD_TRIES = 500
+BLOCKED_PAUSE_S = 0.02
+BLOCKED_TRIES = 500
 
 
-class Follower:
+class IndexUpdater:
     def __init__(self, log: EventLog, index: StreamIndex) -> None:
         self._log = log
         self._index = index
@@ -58,9 +58,9 @@ class Follower:
                 await asyncio.sleep(0)  # let other tasks run during a long catch-up
                 continue
             held += 1
-            if held > HELD_TRIES:
+            if held > BLOCKED_TRIES:
                 raise StoreError(
                     f"another client's transaction is open in partition {partition} at offset {position}, and blocks "
                     "later events: find it with `moldau txn list`"
                 )
-            await asyncio.sleep(HELD_PAUSE_S)
+            await asyncio.sleep(BLOCKED_PAUSE_S)

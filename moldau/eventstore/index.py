@@ -14,7 +14,7 @@ import sqlite3
 from collections.abc import Iterable, Sequence
 
 from moldau.eventstore.errors import StoreError
-from moldau.eventstore.log import Page, Stored
+from moldau.eventstore.log import EventPage, StoredEvent
 
 FORMAT = "2"
 CACHE_KIB = 32 << 10  # writes to many streams are interleaved
@@ -30,8 +30,8 @@ CREATE TABLE IF NOT EXISTS joined (stream TEXT PRIMARY KEY, version INTEGER, dat
 """
 # Ids are found by scanning a stream until one has more events than this. An SQL index on ids doubles the time to fill
 # this file, and most streams are short.
-SHORT = 1000
-JOIN_FROM = 100  # `joined` is rewritten after this many new events plus a quarter of those it holds
+ID_INDEX_THRESHOLD = 1000
+JOIN_THRESHOLD = 100  # `joined` is rewritten after this many new events plus a quarter of those it holds
 
 _COLUMNS = "stream, version, partition, offset, time_ms, type, id, data"
 
@@ -64,7 +64,7 @@ class StreamIndex:
         """The log start offset."""
         return self._offsets(partition)[1]
 
-    def add(self, partition: int, page: Page) -> None:
+    def add(self, partition: int, page: EventPage) -> None:
         """Index a page that was fetched at `position`. Another process may have indexed it meanwhile."""
         run = self._database.execute
         if self._offsets(partition) == (page.next_offset, page.start_offset):
@@ -75,7 +75,7 @@ class StreamIndex:
             if page.start_offset > start:
                 run("DELETE FROM events WHERE partition = ? AND offset < ?", (partition, page.start_offset))
                 run("DELETE FROM joined")
-            new: Iterable[Stored] = page.events if known == 0 else (e for e in page.events if e.offset >= known)
+            new: Iterable[StoredEvent] = page.events if known == 0 else (e for e in page.events if e.offset >= known)
             self._database.executemany("INSERT OR REPLACE INTO events VALUES (?, ?, ?, ?, ?, ?, ?, ?)", new)
             values = (partition, max(known, page.next_offset), page.start_offset)
             run("INSERT OR REPLACE INTO positions VALUES (?, ?, ?)", values)
@@ -128,18 +128,18 @@ class StreamIndex:
             return pieces, known
         pieces += [data for _, data in newer]
         version: int = newer[-1][0]
-        if len(newer) >= JOIN_FROM + known // 4:
+        if len(newer) >= JOIN_THRESHOLD + known // 4:
             run("INSERT OR REPLACE INTO joined VALUES (?, ?, ?)", (stream, version, b",".join(pieces)))
         return pieces, version
 
-    def events(self, stream: str, first: int, count: int) -> Sequence[Stored]:
+    def events(self, stream: str, first: int, count: int) -> Sequence[StoredEvent]:
         """Up to `count` events of a stream from version `first` on."""
         query = f"SELECT {_COLUMNS} FROM events WHERE stream = ? AND version >= ? ORDER BY version LIMIT ?"
-        return [Stored(*row) for row in self._database.execute(query, (stream, first, count))]
+        return [StoredEvent(*row) for row in self._database.execute(query, (stream, first, count))]
 
     def appended(self, stream: str, id: str) -> tuple[int, int, int] | None:
         """First version, last version and last offset of what was appended with `id`."""
-        if not self._has_ids and self.version(stream) > SHORT:
+        if not self._has_ids and self.version(stream) > ID_INDEX_THRESHOLD:
             self._database.execute("CREATE INDEX IF NOT EXISTS ids ON events (stream, id)")
             self._has_ids = True
         query = "SELECT min(version), max(version), max(offset) FROM events WHERE stream = ? AND id = ?"

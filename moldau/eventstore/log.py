@@ -6,14 +6,14 @@ from collections.abc import Collection, Sequence
 from typing import NamedTuple, Protocol
 
 
-class Payload(NamedTuple):
+class EncodedEvent(NamedTuple):
     """An event to be written: the name of its type, and its JSON."""
 
     type: str
     data: bytes
 
 
-class Stored(NamedTuple):
+class StoredEvent(NamedTuple):
     """An event in the log. `id` is the id of its append, or empty."""
 
     stream: str
@@ -26,14 +26,14 @@ class Stored(NamedTuple):
     data: bytes
 
 
-class Page(NamedTuple):
+class EventPage(NamedTuple):
     """Consecutive events of a partition. `next_offset` is the next offset to fetch.
 
     `end_offset` is past every acknowledged append; an open transaction may block the events before it. `start_offset`
     is the log start offset.
     """
 
-    events: Sequence[Stored]
+    events: Sequence[StoredEvent]
     next_offset: int
     end_offset: int
     start_offset: int = 0
@@ -49,13 +49,13 @@ class EventLog(Protocol):
     async def open(self) -> None:
         """Create the log if it does not exist. Raises StoreError if it cannot hold events."""
 
-    async def append(self, stream: str, events: Sequence[Payload], expected: int, id: str, trace: str = "") -> int:
+    async def append(self, stream: str, events: Sequence[EncodedEvent], expected: int, id: str, trace: str = "") -> int:
         """Append events atomically to a stream at version `expected`, and return the first offset.
 
         Safe to call again with the same `id`. Raises Conflict.
         """
 
-    async def fetch(self, partition: int, offset: int, wait_s: float = 0) -> Page:
+    async def fetch(self, partition: int, offset: int, wait_s: float = 0) -> EventPage:
         """Events from `offset` on: at least one, if any exist. Only a `fork` may wait (`wait_s`)."""
 
     async def end(self, partition: int) -> int:

@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 
 from moldau.core.protocol.partitioner import partition_of
 from moldau.eventstore.errors import Conflict
-from moldau.eventstore.log import Page, Payload, Stored
+from moldau.eventstore.log import EncodedEvent, EventPage, StoredEvent
 
 PAGE = 500
 
@@ -25,15 +25,15 @@ class MemoryLog:
         self.partitions = partitions
         self.identity = uuid.uuid4().hex
         self._now_ms = now_ms
-        self._events: list[list[Stored]] = [[] for _ in range(partitions)]
-        self._newest: dict[str, Stored] = {}
+        self._events: list[list[StoredEvent]] = [[] for _ in range(partitions)]
+        self._newest: dict[str, StoredEvent] = {}
         self._traces: dict[str, None] = {}  # unbounded, which is fine for a test
         self._more = asyncio.Event()
 
     async def open(self) -> None:
         """Nothing to create."""
 
-    async def append(self, stream: str, events: Sequence[Payload], expected: int, id: str, trace: str = "") -> int:
+    async def append(self, stream: str, events: Sequence[EncodedEvent], expected: int, id: str, trace: str = "") -> int:
         if trace:
             self._traces[trace] = None
         newest = self._newest.get(stream)
@@ -47,13 +47,13 @@ class MemoryLog:
             raise Conflict(stream, expected, actual)
         first, now_ms = len(log), self._now_ms()
         for number, (type, data) in enumerate(events):
-            log.append(Stored(stream, expected + number + 1, partition, first + number, now_ms, type, id, data))
+            log.append(StoredEvent(stream, expected + number + 1, partition, first + number, now_ms, type, id, data))
         self._newest[stream] = log[-1]
         self._more.set()
         self._more = asyncio.Event()
         return first
 
-    async def fetch(self, partition: int, offset: int, wait_s: float = 0) -> Page:
+    async def fetch(self, partition: int, offset: int, wait_s: float = 0) -> EventPage:
         log = self._events[partition]
         if offset >= len(log) and wait_s > 0:
             try:
@@ -63,7 +63,7 @@ class MemoryLog:
             except TimeoutError:
                 pass
         events = log[offset : offset + PAGE]
-        return Page(events, offset + len(events), len(log), traces=self._traces)
+        return EventPage(events, offset + len(events), len(log), traces=self._traces)
 
     async def end(self, partition: int) -> int:
         return len(self._events[partition])

@@ -18,7 +18,7 @@ from moldau.client.config import Connection
 from moldau.client.errors import NotFound, Unreachable
 from moldau.client.event_batches import encode_events, read_events
 from moldau.client.replication_factor import BROKER_DEFAULT, FACTOR_REJECTED, factors_to_try
-from moldau.client.rights import Right, explanation, missing_rights
+from moldau.client.rights import RequiredAcl, explanation, missing_permissions
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.messages.create_topics import (
     CreatableTopic,
@@ -34,7 +34,7 @@ from moldau.core.protocol.messages.describe_configs import (
 )
 from moldau.core.protocol.partitioner import partition_of
 from moldau.eventstore.errors import Conflict, StoreError
-from moldau.eventstore.log import Page, Payload, Stored
+from moldau.eventstore.log import EncodedEvent, EventPage, StoredEvent
 from moldau.worker.backoff import Backoff
 
 CONDITION = "moldau.append.condition"
@@ -64,8 +64,10 @@ class TopicLog:
     async def open(self) -> None:
         topic = self._topic
         operations = "describe-configs,create" if self.partitions else "describe-configs"
-        rights = [Right(operations, "topic", topic.name, optional="read,write")]  # a program may only read or append
-        if missing := await asyncio.to_thread(missing_rights, self._connection, rights):
+        rights = [
+            RequiredAcl(operations, "topic", topic.name, optional="read,write")
+        ]  # a program may only read or append
+        if missing := await asyncio.to_thread(missing_permissions, self._connection, rights):
             raise KafkaError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, explanation(self._connection, missing))
         try:
             await topic.open()
@@ -116,7 +118,7 @@ class TopicLog:
                 f"The topic {name} was not created as an event store and cannot be converted. Choose another name and "
                 f"the store creates the topic, or create it with {CONDITION}=key-version and retention.ms=-1"
             )
-        limits = [f"{key}={values[key]}" for key in ("retention.ms", "retention.bytes") if _limits(values.get(key))]
+        limits = [f"{key}={values[key]}" for key in ("retention.ms", "retention.bytes") if _is_limited(values.get(key))]
         if limits:
             logger.warning(
                 "The event topic %s has %s: old events will be deleted, and their streams can then no longer be "
@@ -135,7 +137,7 @@ class TopicLog:
     def partition_of(self, stream: str) -> int:
         return partition_of(stream.encode(), self.partitions)
 
-    async def append(self, stream: str, events: Sequence[Payload], expected: int, id: str, trace: str = "") -> int:
+    async def append(self, stream: str, events: Sequence[EncodedEvent], expected: int, id: str, trace: str = "") -> int:
         if not self._verified:
             await self._verify_version_check(self.partition_of(stream))
         batch = encode_events(stream, events, expected + 1, id, time.time_ns() // 1_000_000, trace)
@@ -152,7 +154,7 @@ class TopicLog:
                 if found is None:
                     raise
                 if found[3]:  # depends on an open transaction
-                    raise _Pending(stream, expected, int(found[2])) from None
+                    raise _PendingConflict(stream, expected, int(found[2])) from None
                 raise Conflict(stream, expected, int(found[2])) from None
 
         return await self._with_retries(append)
@@ -174,8 +176,8 @@ class TopicLog:
         else:
             raise StoreError(_needs_moldau(self._topic.name))
 
-    async def fetch(self, partition: int, offset: int, wait_s: float = 0) -> Page:
-        async def fetch() -> Page:
+    async def fetch(self, partition: int, offset: int, wait_s: float = 0) -> EventPage:
+        async def fetch() -> EventPage:
             first = offset
             try:
                 found = await self._topic.fetch(partition, first, int(wait_s * 1000))
@@ -188,10 +190,10 @@ class TopicLog:
             for batch in found.batches:
                 for at, time_ms, stream, version, type, id, data, trace in read_events(batch):
                     if at >= first:
-                        events.append(Stored(stream, version, partition, at, time_ms, type, id, data))
+                        events.append(StoredEvent(stream, version, partition, at, time_ms, type, id, data))
                         if trace:
                             traces[trace] = None
-            return Page(events, found.next_offset, found.end_offset, found.start_offset, traces)
+            return EventPage(events, found.next_offset, found.end_offset, found.start_offset, traces)
 
         return await self._with_retries(fetch)
 
@@ -215,7 +217,7 @@ class TopicLog:
         while True:
             try:
                 return await call()
-            except (Unreachable, NotFound, _Pending, KafkaError) as error:
+            except (Unreachable, NotFound, _PendingConflict, KafkaError) as error:
                 retriable = not isinstance(error, KafkaError) or error.code.retriable
                 pause = backoff.failed()
                 if not retriable or time.monotonic() + pause > deadline:
@@ -226,11 +228,11 @@ class TopicLog:
         self._topic.close()
 
 
-class _Pending(Conflict):
+class _PendingConflict(Conflict):
     """The stream's latest version belongs to an open transaction."""
 
 
-def _limits(retention: str | None) -> bool:
+def _is_limited(retention: str | None) -> bool:
     return retention is not None and not retention.startswith("-")
 
 

@@ -33,7 +33,7 @@ from moldau.worker.user_code import require_sync, sync_result
 if TYPE_CHECKING:
     from sqlalchemy import Connection, Engine, Table
 
-    from moldau.eventstore.views import View
+    from moldau.eventstore.views import ViewDatabase
 
 Handler = Callable[["Connection", Recorded], object]
 H = TypeVar("H", bound=Callable[..., None])
@@ -44,7 +44,7 @@ log = logging.getLogger("moldau.eventstore")
 _FIRST_PAUSE_S = 0.5
 _LONGEST_PAUSE_S = 30.0
 
-AT_ONCE = 1000  # events per database transaction
+EVENTS_PER_TRANSACTION = 1000  # events per database transaction
 
 
 class Progress(NamedTuple):
@@ -107,11 +107,11 @@ class Projection:
         Once the view has started, database and cluster outages are retried. Raises EventsDeleted if the events after
         the checkpoint were deleted from the topic; with `skip_deleted` it logs a warning and continues without them.
         """
-        from moldau.eventstore.views import DatabaseAway, MovedOn, View
+        from moldau.eventstore.views import CheckpointConflict, DatabaseUnavailable, ViewDatabase
 
         if progress is not None:
             require_sync(progress, "progress")
-        view = View(self.name, self.tables, self.apply, database)
+        view = ViewDatabase(self.name, self.tables, self.apply, database)
         # One thread, because an SQLite connection belongs to the thread that opened it.
         with ThreadPoolExecutor(1, f"view-{self.name}") as thread:
             try:
@@ -127,10 +127,10 @@ class Projection:
                             progress=progress,
                             skip_deleted=skip_deleted,
                         )
-                    except MovedOn as error:
+                    except CheckpointConflict as error:
                         log.info("%s: resuming from the stored checkpoint", error)
                         rebuild = False
-                    except (DatabaseAway, Unreachable) as error:
+                    except (DatabaseUnavailable, Unreachable) as error:
                         if not view.opened:
                             raise
                         pause = backoff.failed()
@@ -145,7 +145,7 @@ class Projection:
     async def _run(
         self,
         store: Store,
-        view: View,
+        view: ViewDatabase,
         thread: ThreadPoolExecutor,
         *,
         once: bool,
@@ -172,9 +172,9 @@ class Projection:
                         f"the view {self.name} would miss events: {error}. Restore the topic from a backup, or "
                         "continue without them: skip_deleted=True, or --skip-deleted"
                     ) from None
-                for start in range(0, max(1, len(batch.events)), AT_ONCE):
-                    events = batch.events[start : start + AT_ONCE]
-                    last = start + AT_ONCE >= len(batch.events)
+                for start in range(0, max(1, len(batch.events)), EVENTS_PER_TRANSACTION):
+                    events = batch.events[start : start + EVENTS_PER_TRANSACTION]
+                    last = start + EVENTS_PER_TRANSACTION >= len(batch.events)
                     reached = batch.position if last else events[-1].position
                     span = None
                     if store.tracer is not None and events:

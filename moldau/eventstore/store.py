@@ -23,16 +23,16 @@ import msgspec
 from moldau.client.config import Connection, from_java
 from moldau.client.errors import Unreachable
 from moldau.core.base.errors import KafkaError, MoldauError
-from moldau.eventstore.codec import Codec, Upcast
+from moldau.eventstore.codec import EventCodec, Upcast
 from moldau.eventstore.decider import Decider
 from moldau.eventstore.errors import Conflict, EventsDeleted, StoreError, UnknownEvent
-from moldau.eventstore.folded import Folded, Kept
-from moldau.eventstore.following import Follower
+from moldau.eventstore.folded import CachedState, StateCache
+from moldau.eventstore.following import IndexUpdater
 from moldau.eventstore.index import StreamIndex
-from moldau.eventstore.log import EventLog, Page, Payload, Stored
+from moldau.eventstore.log import EncodedEvent, EventLog, EventPage, StoredEvent
 from moldau.eventstore.native import TopicLog
 from moldau.eventstore.positions import Position
-from moldau.eventstore.turns import Turns
+from moldau.eventstore.turns import WriteQueues
 from moldau.worker.tracing import Tracer, ambient_tracer
 from moldau.worker.user_code import sync_result
 
@@ -108,7 +108,7 @@ class Store:
         partitions: int = 1,
         log: EventLog | None = None,
     ) -> None:
-        self._codec = Codec(events, upcast or {})
+        self._codec = EventCodec(events, upcast or {})
         if partitions < 1:
             raise ValueError("partitions must be at least 1")
         self.topic = topic
@@ -118,9 +118,9 @@ class Store:
             log = TopicLog(Connection.build(bootstrap_servers, DEFAULT_SERVER, overrides=given), topic, partitions)
         self._log = log
         self._index_path = "" if index is None else os.fspath(index)
-        self._opened: tuple[StreamIndex, Follower] | None = None
-        self._state_cache = Folded()
-        self._write_queues = Turns()
+        self._opened: tuple[StreamIndex, IndexUpdater] | None = None
+        self._state_cache = StateCache()
+        self._write_queues = WriteQueues()
         self.tracer: Tracer | None = None  # set on opening, if the program has configured OpenTelemetry
 
     def connect(self, connection: Connection) -> None:
@@ -136,8 +136,8 @@ class Store:
         except BaseException:
             await self._log.close()
             raise
-        self._opened = index, Follower(self._log, index)
-        self._state_cache = Folded()
+        self._opened = index, IndexUpdater(self._log, index)
+        self._state_cache = StateCache()
         self.tracer = self.tracer or ambient_tracer()
         return self
 
@@ -172,7 +172,7 @@ class Store:
         return await self._append_payloads(_text(stream, "stream"), payloads, expected, _id_text(id))
 
     async def _append_payloads(
-        self, stream: str, payloads: Sequence[Payload], expected: int | None, id: str | None
+        self, stream: str, payloads: Sequence[EncodedEvent], expected: int | None, id: str | None
     ) -> Appended:
         if not payloads:
             raise ValueError("append: at least one event is required")
@@ -198,7 +198,7 @@ class Store:
                 except Conflict:
                     continue  # another writer was faster
 
-    async def _append(self, stream: str, payloads: Sequence[Payload], expected: int, id: str) -> Appended:
+    async def _append(self, stream: str, payloads: Sequence[EncodedEvent], expected: int, id: str) -> Appended:
         if self.tracer is None:
             return await self._append_once(stream, payloads, expected, id, "")
         span = self.tracer.start(f"append {self.topic}", (), messaging__destination__name=self.topic)
@@ -211,7 +211,7 @@ class Store:
         return appended
 
     async def _append_once(
-        self, stream: str, payloads: Sequence[Payload], expected: int, id: str, trace: str
+        self, stream: str, payloads: Sequence[EncodedEvent], expected: int, id: str, trace: str
     ) -> Appended:
         try:
             offset = await self._log.append(stream, payloads, expected, id, trace)
@@ -278,7 +278,7 @@ class Store:
             except Conflict:
                 continue
             if not id:  # with a caller's id, the stored events may be those of another attempt
-                self._state_cache.put(decider, stream, Kept(state, appended.version, log_start))
+                self._state_cache.put(decider, stream, CachedState(state, appended.version, log_start))
             return appended
 
     # -- reading
@@ -292,7 +292,7 @@ class Store:
         (state, version, _), _ = self._fold(await self._caught_up(stream), decider, stream)
         return state, version
 
-    def _fold(self, index: StreamIndex, decider: Decider[Any, S], stream: str) -> tuple[Kept, Callable[[], S]]:
+    def _fold(self, index: StreamIndex, decider: Decider[Any, S], stream: str) -> tuple[CachedState, Callable[[], S]]:
         """The stream's state, and a function that returns it again as it was before anyone could change it."""
         start = index.start(self._log.partition_of(stream))
         kept = self._state_cache.get(decider, stream, start)
@@ -315,7 +315,7 @@ class Store:
             state = sync_result(decider.initial(), "a decider's initial") if kept is None else kept.state
             return _evolve(decider, state, events)
 
-        folded = Kept(replay(), version, start)
+        folded = CachedState(replay(), version, start)
         self._state_cache.put(decider, stream, folded)
         immutable = self._state_cache.get(decider, stream, start) is folded  # no other state is cached
         return folded, (lambda: folded.state) if immutable else replay
@@ -360,7 +360,7 @@ class Store:
         position = self._begin(after)
         log = self._log.fork()
 
-        def ask(partition: int) -> asyncio.Task[Page]:
+        def ask(partition: int) -> asyncio.Task[EventPage]:
             return asyncio.create_task(_wait_for_more(log, partition, position.offsets[partition]))
 
         asked = {ask(partition): partition for partition in range(self._log.partitions)}
@@ -383,12 +383,14 @@ class Store:
             await asyncio.gather(*asked, return_exceptions=True)
             await log.close()
 
-    def _deleted(self, partition: int, offset: int, page: Page) -> str:
+    def _deleted(self, partition: int, offset: int, page: EventPage) -> str:
         return (
             f"{self.topic}-{partition}: offsets {offset} to {page.start_offset - 1} were deleted before they were read"
         )
 
-    def _batch(self, partition: int, page: Page, position: Position, needed: Collection[type] | None = None) -> Batch:
+    def _batch(
+        self, partition: int, page: EventPage, position: Position, needed: Collection[type] | None = None
+    ) -> Batch:
         if page.start_offset > position.offsets[partition]:
             logger.warning("%s; their events are missing", self._deleted(partition, position.offsets[partition], page))
         events = []
@@ -424,7 +426,7 @@ class Store:
             )
         return Position(after.offsets, self.identity)
 
-    def _recorded(self, stored: Stored, position: Position) -> Recorded:
+    def _recorded(self, stored: StoredEvent, position: Position) -> Recorded:
         event = self._codec.decode(stored)
         return Recorded(event, stored.stream, stored.version, stored.time_ms, stored.id, position)
 
@@ -448,7 +450,7 @@ def _evolve(decider: Decider[Any, S], state: S, events: Iterable[Any]) -> S:
     return sync_result(state, "a decider's evolve")
 
 
-async def _wait_for_more(log: EventLog, partition: int, offset: int) -> Page:
+async def _wait_for_more(log: EventLog, partition: int, offset: int) -> EventPage:
     """The next page, retrying for as long as the broker is unavailable."""
     while True:
         try:

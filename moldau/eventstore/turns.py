@@ -10,24 +10,24 @@ from weakref import WeakValueDictionary
 from moldau.client.errors import Unreachable
 
 
-class _Queue:
+class _WriteQueue:
     def __init__(self) -> None:
         self.lock = asyncio.Lock()
         self.outage: Unreachable | None = None
 
 
-class Turns:
+class WriteQueues:
     """One queue for each stream that is being written."""
 
     def __init__(self) -> None:
-        self._queues: WeakValueDictionary[str, _Queue] = WeakValueDictionary()
+        self._queues: WeakValueDictionary[str, _WriteQueue] = WeakValueDictionary()
 
     @asynccontextmanager
     async def take(self, stream: str) -> AsyncIterator[None]:
         """Wait for the earlier writers. Raises Unreachable if one of them does, so that time-outs do not add up."""
         queue = self._queues.get(stream)
         if queue is None:
-            queue = self._queues[stream] = _Queue()
+            queue = self._queues[stream] = _WriteQueue()
         earlier = queue.outage
         async with queue.lock:
             if queue.outage is not earlier:

@@ -22,7 +22,7 @@ except ModuleNotFoundError as missing:
 
 _CONFLICTS = ("40001", "40P01", "55P03")  # serialization failure, deadlock, lock timeout
 
-EMPTIED = ""  # a checkpoint that means: the tables must be recreated
+REBUILDING = ""  # a checkpoint that means: the tables must be recreated
 
 _METADATA = MetaData()
 PROJECTIONS = Table(
@@ -34,15 +34,15 @@ PROJECTIONS = Table(
 )
 
 
-class MovedOn(StoreError):
+class CheckpointConflict(StoreError):
     """Another process runs the same view and advanced the checkpoint first. Nothing was changed."""
 
 
-class DatabaseAway(StoreError):
+class DatabaseUnavailable(StoreError):
     """The connection failed, or another transaction conflicted. The transaction was not applied."""
 
 
-def _was_in_the_way(error: object) -> bool:
+def _is_conflict(error: object) -> bool:
     """Whether another transaction made this one fail: an SQLite lock, or a PostgreSQL conflict."""
     state = getattr(error, "sqlstate", None) or getattr(error, "pgcode", None)
     return state in _CONFLICTS or getattr(error, "sqlite_errorcode", 0) & 0xFF == sqlite3.SQLITE_BUSY
@@ -83,7 +83,7 @@ def _checkpoint(position: Position) -> str:
     return str(Position(position.offsets))
 
 
-class View:
+class ViewDatabase:
     """`database` is an SQLAlchemy URL, or an engine, which is left open. Raises StoreError for an invalid URL."""
 
     def __init__(
@@ -118,16 +118,18 @@ class View:
         try:
             connection = self._engine.connect()
         except DBAPIError as error:
-            raise DatabaseAway(f"the database cannot be reached: {str(error.orig).strip()}") from None
+            raise DatabaseUnavailable(f"the database cannot be reached: {str(error.orig).strip()}") from None
         with connection:
             try:
                 with _atomic(connection):
                     yield connection
             except DBAPIError as error:
                 if error.connection_invalidated:
-                    raise DatabaseAway(f"the connection to the database broke: {str(error.orig).strip()}") from None
-                if _was_in_the_way(error.orig):
-                    raise DatabaseAway(f"conflict with another transaction: {str(error.orig).strip()}") from None
+                    raise DatabaseUnavailable(
+                        f"the connection to the database broke: {str(error.orig).strip()}"
+                    ) from None
+                if _is_conflict(error.orig):
+                    raise DatabaseUnavailable(f"conflict with another transaction: {str(error.orig).strip()}") from None
                 raise
 
     def open(self, topic: str, partitions: int, *, rebuild: bool) -> Position:
@@ -139,7 +141,7 @@ class View:
             row = connection.execute(select(PROJECTIONS.c.topic, PROJECTIONS.c.position).where(self._row)).first()
             if row is None:
                 self._begin(connection)
-            elif rebuild or row.position == EMPTIED:
+            elif rebuild or row.position == REBUILDING:
                 pass
             elif row.topic != topic:
                 raise StoreError(
@@ -151,9 +153,9 @@ class View:
             # Update the row first, to lock out other processes. If DDL is not transactional, the row also tells the
             # next run that the tables may be incomplete.
             mine = PROJECTIONS.update().where(self._row)
-            claim = mine if rebuild else mine.where(PROJECTIONS.c.position == EMPTIED)
-            if connection.execute(claim.values(topic=topic, position=EMPTIED)).rowcount != 1:
-                raise MovedOn(f"the view {name} was set up by another process just now")
+            claim = mine if rebuild else mine.where(PROJECTIONS.c.position == REBUILDING)
+            if connection.execute(claim.values(topic=topic, position=REBUILDING)).rowcount != 1:
+                raise CheckpointConflict(f"the view {name} was set up by another process just now")
             for metadata, tables in self._tables():
                 metadata.drop_all(connection, tables)
                 metadata.create_all(connection, tables)
@@ -177,9 +179,9 @@ class View:
         name = self._name
         # The row comes first: once it is ours, no other process of this view creates or fills the tables.
         try:
-            connection.execute(PROJECTIONS.insert().values(name=name, topic="", position=EMPTIED))
+            connection.execute(PROJECTIONS.insert().values(name=name, topic="", position=REBUILDING))
         except IntegrityError:
-            raise MovedOn(f"the view {name} was started by another process just now") from None
+            raise CheckpointConflict(f"the view {name} was started by another process just now") from None
         for table in self._view_tables:
             exists = inspect(connection).has_table(table.name, table.schema)
             if exists and connection.execute(select(table).limit(1)).first() is not None:
@@ -203,7 +205,7 @@ class View:
                 self._row, PROJECTIONS.c.topic == self._topic, PROJECTIONS.c.position == _checkpoint(position)
             )
             if connection.execute(mine.values(position=_checkpoint(reached))).rowcount != 1:
-                raise MovedOn(f"another process runs the view {self._name}")
+                raise CheckpointConflict(f"another process runs the view {self._name}")
             self._apply(connection, events)
 
     def close(self) -> None:

@@ -17,67 +17,67 @@ from dataclasses import dataclass, field, replace
 from typing import Protocol
 
 from moldau.client.config import Connection
-from moldau.client.errors import LoginFailed, checked
+from moldau.client.errors import LoginFailed, raise_for_error
 from moldau.client.login import mechanism_of
-from moldau.client.mechanisms import PASSWORDS, accepted_mechanisms, without_login
-from moldau.client.wire import Brokers
+from moldau.client.mechanisms import PASSWORD_MECHANISMS, accepted_mechanisms, without_login
+from moldau.client.wire import BrokerPool
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 from moldau.core.protocol.messages.describe_cluster import DescribeClusterRequest, DescribeClusterResponse
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from moldau.registry import subjects
-from moldau.registry.errors import Refusal, not_stored
-from moldau.security.acl import Operation
+from moldau.registry.errors import RegistryError, store_error
+from moldau.security.acl import AclOperation
 
-VALID_S = 15.0
+CACHE_S = 15.0
 CALLERS_MAX = 1000
 TOPICS_MAX = 20_000  # cached per caller
-CHUNK = 1000  # topics in one request
+TOPICS_PER_REQUEST = 1000  # topics in one request
 UNKNOWN = -(1 << 31)  # the broker did not report the authorized operations
 CLIENT_ID = "moldau-registry-caller"
-NOT_LOGGED_IN = 401
+UNAUTHORIZED = 401
 FAILED_LOGIN = (ErrorCode.SASL_AUTHENTICATION_FAILED, ErrorCode.ILLEGAL_SASL_STATE)
 
-OPERATION_NAMES = {Operation.READ: "read", Operation.WRITE: "write", Operation.ALTER: "alter"}
+OPERATION_NAMES = {AclOperation.READ: "read", AclOperation.WRITE: "write", AclOperation.ALTER: "alter"}
 
 
 class Caller(Protocol):
     """The permissions of an authenticated caller."""
 
-    def allowed(self, operation: Operation, names: Collection[str]) -> Collection[str]:
+    def allowed(self, operation: AclOperation, names: Collection[str]) -> Collection[str]:
         """The subjects among `names` on which the operation is allowed."""
         ...
 
-    def require(self, operation: Operation, subject: str) -> None:
+    def require(self, operation: AclOperation, subject: str) -> None:
         """Raises Refusal if the operation is not allowed."""
         ...
 
-    def require_cluster(self, operation: Operation) -> None: ...
+    def require_cluster(self, operation: AclOperation) -> None: ...
 
 
-class Access(Protocol):
+class CallerAuthenticator(Protocol):
     def caller(self, authorization: str | None) -> Caller:
         """Authenticate the value of an `Authorization` header. Raises Refusal."""
         ...
 
 
-class Open:
+class AllowAll:
     """Allows everything, like a broker without SASL. It is both the authenticator and the caller."""
 
     def caller(self, authorization: str | None) -> Caller:  # noqa: ARG002
         return self
 
-    def allowed(self, operation: Operation, names: Collection[str]) -> Collection[str]:  # noqa: ARG002
+    def allowed(self, operation: AclOperation, names: Collection[str]) -> Collection[str]:  # noqa: ARG002
         return names
 
-    def require(self, operation: Operation, subject: str) -> None:
+    def require(self, operation: AclOperation, subject: str) -> None:
         pass
 
-    def require_cluster(self, operation: Operation) -> None:
+    def require_cluster(self, operation: AclOperation) -> None:
         pass
 
 
 @dataclass
-class _Rights:
+class _AuthorizedOperations:
     """Kafka's authorized-operations bit fields for one login. `mechanism`: the one that the broker accepted."""
 
     until_s: float
@@ -86,7 +86,7 @@ class _Rights:
     topics: dict[str, int] = field(default_factory=dict)
 
 
-class BrokerAccess:
+class BrokerAuthenticator:
     """Logs in to the broker with a caller's credentials: Bearer by OAUTHBEARER, Basic by `connection`'s mechanism.
 
     If that fails, the broker's other password mechanisms are tried: administrators may be in the broker's settings
@@ -97,7 +97,7 @@ class BrokerAccess:
         self._connection = connection
         self._now_s = now_s
         self._secret = secrets.token_bytes(32)
-        self._known: OrderedDict[bytes, _Rights] = OrderedDict()
+        self._known: OrderedDict[bytes, _AuthorizedOperations] = OrderedDict()
         self._lock = threading.Lock()
 
     def caller(self, authorization: str | None) -> Caller:
@@ -110,8 +110,8 @@ class BrokerAccess:
             return caller
         try:
             caller.log_in()
-        except Refusal as refused:
-            if refused.code != NOT_LOGGED_IN or "sasl.mechanism" in credentials:
+        except RegistryError as refused:
+            if refused.code != UNAUTHORIZED or "sasl.mechanism" in credentials:
                 raise
             caller = self._try_other_mechanisms(credentials, first, rights, refused)
         with self._lock:
@@ -121,20 +121,20 @@ class BrokerAccess:
         return caller
 
     def _try_other_mechanisms(
-        self, credentials: Mapping[str, str], tried: str, rights: _Rights, refused: Refusal
-    ) -> _LoggedIn:
+        self, credentials: Mapping[str, str], tried: str, rights: _AuthorizedOperations, refused: RegistryError
+    ) -> _BrokerCaller:
         """Try the broker's other mechanisms. Raises the original error if all fail."""
         try:
             accepted = accepted_mechanisms(without_login(self._connection), CLIENT_ID)
         except MoldauError:
             raise refused from None
-        for mechanism in PASSWORDS:
+        for mechanism in PASSWORD_MECHANISMS:
             if mechanism in accepted and mechanism != tried:
                 caller = self._caller_for(credentials, mechanism, rights)
                 try:
                     caller.log_in()
-                except Refusal as error:
-                    if error.code != NOT_LOGGED_IN:
+                except RegistryError as error:
+                    if error.code != UNAUTHORIZED:
                         raise
                 else:
                     return caller
@@ -142,18 +142,20 @@ class BrokerAccess:
 
     def _own_mechanism(self) -> str:
         mechanism = mechanism_of(self._connection.settings)
-        return mechanism if mechanism in PASSWORDS else PASSWORDS[0]
+        return mechanism if mechanism in PASSWORD_MECHANISMS else PASSWORD_MECHANISMS[0]
 
-    def _caller_for(self, credentials: Mapping[str, str], mechanism: str, rights: _Rights) -> _LoggedIn:
+    def _caller_for(
+        self, credentials: Mapping[str, str], mechanism: str, rights: _AuthorizedOperations
+    ) -> _BrokerCaller:
         rights.mechanism = mechanism
         # Drop the registry's own SASL login. Its TLS certificate stays: with SASL it is not an identity, and a listener
         # may require one from every client.
         kept = {name: text for name, text in self._connection.settings.items() if not name.startswith("sasl.")}
         kept.pop("transactional.id", None)
         settings = {**kept, **credentials, "sasl.mechanism": mechanism, "client.id": CLIENT_ID}
-        return _LoggedIn(replace(self._connection, settings=settings), rights)
+        return _BrokerCaller(replace(self._connection, settings=settings), rights)
 
-    def _rights(self, name: bytes) -> _Rights:
+    def _rights(self, name: bytes) -> _AuthorizedOperations:
         """The cached entry, or an empty one that remembers the last mechanism that worked."""
         with self._lock:
             known = self._known.get(name)
@@ -161,13 +163,13 @@ class BrokerAccess:
                 self._known.move_to_end(name)
                 return known
             self._known.pop(name, None)
-        return _Rights(self._now_s() + VALID_S, "" if known is None else known.mechanism)
+        return _AuthorizedOperations(self._now_s() + CACHE_S, "" if known is None else known.mechanism)
 
 
-class _LoggedIn:
+class _BrokerCaller:
     """An authenticated caller, for one request."""
 
-    def __init__(self, connection: Connection, rights: _Rights) -> None:
+    def __init__(self, connection: Connection, rights: _AuthorizedOperations) -> None:
         self.rights = rights
         self._connection = connection
 
@@ -175,7 +177,7 @@ class _LoggedIn:
         """Raises Refusal."""
         self._fetch_permissions(())
 
-    def allowed(self, operation: Operation, names: Collection[str]) -> Collection[str]:
+    def allowed(self, operation: AclOperation, names: Collection[str]) -> Collection[str]:
         topics = {name: subjects.parse(name).topic for name in names}
         known = self.rights.topics
         missing = set(topics.values()) - known.keys()
@@ -183,46 +185,46 @@ class _LoggedIn:
             self._fetch_permissions(sorted(missing))
         return [name for name, topic in topics.items() if self._may(operation, known.get(topic, 0))]
 
-    def _may(self, operation: Operation, bits: int) -> bool:
+    def _may(self, operation: AclOperation, bits: int) -> bool:
         return bits != UNKNOWN and bool(bits >> operation & 1)
 
-    def require(self, operation: Operation, subject: str) -> None:
+    def require(self, operation: AclOperation, subject: str) -> None:
         if not self.allowed(operation, [subject]):
             topic = subjects.parse(subject).topic
-            raise Refusal(
+            raise RegistryError(
                 40301, f"You may not {OPERATION_NAMES[operation]} subject '{subject}': it counts as topic {topic}"
             )
 
-    def require_cluster(self, operation: Operation) -> None:
+    def require_cluster(self, operation: AclOperation) -> None:
         if not self._may(operation, self.rights.cluster or 0):
-            raise Refusal(
+            raise RegistryError(
                 40301, f"You may not {OPERATION_NAMES[operation]} the cluster, which imports and global settings need"
             )
 
     def _fetch_permissions(self, topics: Collection[str]) -> None:
         rights = self.rights
         try:
-            with Brokers(self._connection) as brokers:
+            with BrokerPool(self._connection) as brokers:
                 if rights.cluster is None:
                     about = brokers.any.ask(DescribeClusterRequest(True), DescribeClusterResponse)
-                    checked(about.error_code, about.error_message)
+                    raise_for_error(about.error_code, about.error_message)
                     rights.cluster = about.cluster_authorized_operations
                 names = list(topics)
-                for start in range(0, len(names), CHUNK):
-                    rights.topics.update(_rights_of(brokers, names[start : start + CHUNK]))
+                for start in range(0, len(names), TOPICS_PER_REQUEST):
+                    rights.topics.update(_authorized_operations(brokers, names[start : start + TOPICS_PER_REQUEST]))
         except LoginFailed as error:
-            raise Refusal(NOT_LOGGED_IN, f"The cluster does not accept this login: {error}") from None
+            raise RegistryError(UNAUTHORIZED, f"The cluster does not accept this login: {error}") from None
         except KafkaError as error:
             if error.code in FAILED_LOGIN:
-                raise Refusal(NOT_LOGGED_IN, f"The cluster does not accept this login: {error.message}") from None
-            raise not_stored(f"Could not get your permissions from the cluster: {error}") from None
+                raise RegistryError(UNAUTHORIZED, f"The cluster does not accept this login: {error.message}") from None
+            raise store_error(f"Could not get your permissions from the cluster: {error}") from None
         except MoldauError as error:
-            raise not_stored(f"Could not get your permissions from the cluster: {error}") from None
+            raise store_error(f"Could not get your permissions from the cluster: {error}") from None
         if len(rights.topics) > TOPICS_MAX:
             rights.topics = {name: rights.topics[name] for name in topics}
 
 
-def _rights_of(brokers: Brokers, topics: list[str]) -> Mapping[str, int]:
+def _authorized_operations(brokers: BrokerPool, topics: list[str]) -> Mapping[str, int]:
     """The authorized operations per topic, also for topics that do not exist."""
     request = MetadataRequest(
         [MetadataRequestTopic(name=name) for name in topics],
@@ -240,11 +242,13 @@ def _credentials(authorization: str | None) -> dict[str, str]:
     if scheme.lower() == "bearer" and value:
         return {"sasl.mechanism": "OAUTHBEARER", "sasl.password": value.strip()}
     if scheme.lower() != "basic":
-        raise Refusal(NOT_LOGGED_IN, "This registry requires the credentials of a cluster user, as Basic or Bearer")
+        raise RegistryError(
+            UNAUTHORIZED, "This registry requires the credentials of a cluster user, as Basic or Bearer"
+        )
     try:
         user, colon, password = base64.b64decode(value, validate=True).decode().partition(":")
     except (binascii.Error, UnicodeDecodeError):
         user = colon = password = ""
     if not (user and colon and password) or "\0" in user + password:
-        raise Refusal(NOT_LOGGED_IN, "Invalid Basic credentials: expected USER:PASSWORD in base64")
+        raise RegistryError(UNAUTHORIZED, "Invalid Basic credentials: expected USER:PASSWORD in base64")
     return {"sasl.username": user, "sasl.password": password}

@@ -18,28 +18,28 @@ from typing import Any
 from moldau import __version__
 from moldau.core.base.prometheus import CONTENT_TYPE as METRICS
 from moldau.core.base.prometheus import Gauges, Sample
-from moldau.registry.access import Access
-from moldau.registry.errors import Refusal
-from moldau.registry.formats import KINDS
-from moldau.registry.leading import Leadership
+from moldau.registry.access import CallerAuthenticator
+from moldau.registry.errors import RegistryError
+from moldau.registry.formats import SCHEMA_TYPES
+from moldau.registry.leading import LeaderElection
 from moldau.registry.rest import checking, ids, media, settings, showing, versions
-from moldau.registry.rest.asking import Answer, Asked
-from moldau.registry.rest.changing import Changes
-from moldau.registry.subjects import DEFAULT
+from moldau.registry.rest.asking import RegistryHandler, RegistryRequest
+from moldau.registry.rest.changing import WriteHandlers
+from moldau.registry.subjects import DEFAULT_CONTEXT
 from moldau.registry.topic import SchemasTopic
-from moldau.worker.http import Handler, Reply, Request, Route, route
+from moldau.worker.http import RestHandler, RestRequest, RestResponse, RestRoute, route
 
-ASK_FOR_LOGIN = {401: {"WWW-Authenticate": 'Basic realm="schema registry"'}}
+CHALLENGE_HEADERS = {401: {"WWW-Authenticate": 'Basic realm="schema registry"'}}
 
 
-class RestApi:
+class RegistryRestApi:
     """`routes` are for an HttpListener."""
 
     def __init__(
         self,
         topic: SchemasTopic,
-        leadership: Leadership,
-        access: Access,
+        leadership: LeaderElection,
+        access: CallerAuthenticator,
         cluster_id: str = "",
         *,
         ca_file: str | None = None,
@@ -48,26 +48,26 @@ class RestApi:
         self._leadership = leadership
         self._access = access
         self._cluster_id = cluster_id
-        self._changes = Changes(topic, leadership, ca_file)
+        self._changes = WriteHandlers(topic, leadership, ca_file)
         self._metrics = self._new_metrics()
 
-    def routes(self) -> list[Route]:
+    def routes(self) -> list[RestRoute]:
         subject, version = "/subjects/{subject}", "/subjects/{subject}/versions/{version}"
-        reads: list[tuple[str, str, Answer]] = [
+        reads: list[tuple[str, str, RegistryHandler]] = [
             ("GET", "/schemas/ids/{id}", ids.schema),
             ("GET", "/schemas/ids/{id}/schema", ids.text),
             ("GET", "/schemas/ids/{id}/subjects", ids.subjects),
             ("GET", "/schemas/ids/{id}/versions", ids.versions),
             ("GET", "/schemas/guids/{guid}", ids.schema_by_guid),
             ("GET", "/schemas/guids/{guid}/ids", ids.ids_of_guid),
-            ("GET", "/schemas/types", lambda _: list(KINDS)),
+            ("GET", "/schemas/types", lambda _: list(SCHEMA_TYPES)),
             ("GET", "/schemas", versions.schemas),
             ("GET", "/subjects", versions.subjects),
             ("POST", subject, versions.find),
-            ("GET", f"{subject}/versions", versions.numbers),
+            ("GET", f"{subject}/versions", versions.version_numbers),
             ("GET", f"{subject}/metadata", versions.by_metadata),
             ("GET", version, versions.version),
-            ("GET", f"{version}/schema", lambda asked: showing.raw(versions.one(asked), asked)),
+            ("GET", f"{version}/schema", lambda asked: showing.raw_response(versions.requested_version(asked), asked)),
             ("GET", f"{version}/referencedby", versions.referenced_by),
             ("POST", f"/compatibility{subject}/versions", checking.against_all),
             ("POST", f"/compatibility{version}", checking.against_one),
@@ -77,7 +77,7 @@ class RestApi:
             ("GET", "/mode/{subject}", settings.mode),
             ("GET", "/contexts", settings.contexts),
         ]
-        writes: list[tuple[str, str, Answer]] = [
+        writes: list[tuple[str, str, RegistryHandler]] = [
             ("POST", f"{subject}/versions", self._changes.register),
             ("DELETE", subject, self._changes.delete_subject),
             ("DELETE", version, self._changes.delete_version),
@@ -90,7 +90,7 @@ class RestApi:
             ("DELETE", "/mode", self._changes.delete_mode),
             ("DELETE", "/mode/{subject}", self._changes.delete_mode),
         ]
-        others: list[tuple[str, str, Answer]] = [
+        others: list[tuple[str, str, RegistryHandler]] = [
             ("GET", "/", lambda _: {}),
             ("GET", "/v1/metadata/id", self._id),
             ("GET", "/v1/metadata/version", lambda _: {"version": __version__, "commitId": ""}),
@@ -98,7 +98,7 @@ class RestApi:
         every = [*reads, *writes, *others]
         return [
             route("GET", "/health", self._health),
-            route("GET", "/metrics", lambda _: Reply(self._metrics.text().encode(), content_type=METRICS)),
+            route("GET", "/metrics", lambda _: RestResponse(self._metrics.text().encode(), content_type=METRICS)),
             *(route(method, path, self._handler(answer)) for method, path, answer in every),
             *(
                 route(method, "/contexts/{context}" + path, self._handler(answer))
@@ -109,23 +109,25 @@ class RestApi:
     def close(self) -> None:
         self._changes.close()
 
-    def _handler(self, answer: Answer) -> Handler:
-        def handle(request: Request) -> Reply:
+    def _handler(self, answer: RegistryHandler) -> RestHandler:
+        def handle(request: RestRequest) -> RestResponse:
             try:
                 media.check(request)
                 caller = self._access.caller(request.headers.get("Authorization"))
-                context = request.path.get("context", DEFAULT).strip(":") or DEFAULT
-                found = answer(Asked(request, caller, self._topic.view, context))
-            except Refusal as refusal:
+                context = request.path.get("context", DEFAULT_CONTEXT).strip(":") or DEFAULT_CONTEXT
+                found = answer(RegistryRequest(request, caller, self._topic.view, context))
+            except RegistryError as refusal:
                 body = {"error_code": refusal.code, "message": str(refusal)}
-                return Reply(body, refusal.status, media.content_type(request), ASK_FOR_LOGIN.get(refusal.status, {}))
-            if isinstance(found, Reply):
+                return RestResponse(
+                    body, refusal.status, media.content_type(request), CHALLENGE_HEADERS.get(refusal.status, {})
+                )
+            if isinstance(found, RestResponse):
                 return found
-            return Reply(found, content_type=media.content_type(request))
+            return RestResponse(found, content_type=media.content_type(request))
 
         return handle
 
-    def _health(self, _request: Request) -> Reply:
+    def _health(self, _request: RestRequest) -> RestResponse:
         """For load balancers and probes. It needs no login, so it shows no subject names."""
         state = self._topic.view.state
         leader = self._leadership.leads or bool(state.leader)
@@ -136,7 +138,7 @@ class RestApi:
             "read_only": self._leadership.read_only,
             "problem": self._topic.problem or ("" if leader else "no registry leads yet"),
         }
-        return Reply(body, 200 if ok else 503)
+        return RestResponse(body, 200 if ok else 503)
 
     def _new_metrics(self) -> Gauges:
         """Served without a login, so they have no labels."""
@@ -151,7 +153,7 @@ class RestApi:
             metrics.add(f"moldau_registry_{name}", text, partial(_sample, read))
         return metrics
 
-    def _id(self, _asked: Asked) -> Any:
+    def _id(self, _asked: RegistryRequest) -> Any:
         clusters = {"kafka-cluster": self._cluster_id, "schema-registry-cluster": self._leadership.group}
         return {"id": "", "scope": {"path": [], "clusters": clusters}}
 

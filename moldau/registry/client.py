@@ -35,7 +35,7 @@ class RegistryNotListening(RegistryUnreachable):
     """The connection failed, so the request was not sent."""
 
 
-class RegistryRefused(MoldauError):
+class RegistryRejected(MoldauError):
     """An error response. `code` is its `error_code`, which is more specific than the HTTP status."""
 
     def __init__(self, status: int, code: int, message: str) -> None:
@@ -44,7 +44,7 @@ class RegistryRefused(MoldauError):
         self.code = code
 
 
-class Reference(NamedTuple):
+class SchemaReference(NamedTuple):
     """A schema reference: `name` in the referring schema stands for `version` of `subject`."""
 
     name: str
@@ -56,13 +56,13 @@ class Reference(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Registered:
+class RegisteredSchema:
     """A registered schema. `subject` and `version` are unknown if it was fetched by id."""
 
     id: int
     kind: str  # AVRO, JSON or PROTOBUF
     text: str
-    references: tuple[Reference, ...] = ()
+    references: tuple[SchemaReference, ...] = ()
     subject: str = ""
     version: int = 0
     fields: Mapping[str, Any] = field(default_factory=dict)  # the whole response
@@ -107,59 +107,59 @@ class RegistryClient:
 
     def subjects(self, *, prefix: str = "", deleted: bool = False) -> list[str]:
         """The names of all subjects; `deleted` includes soft-deleted ones."""
-        found: list[str] = self.request("GET", "/subjects", query=_given(subjectPrefix=prefix, deleted=deleted))
+        found: list[str] = self.request("GET", "/subjects", query=_query(subjectPrefix=prefix, deleted=deleted))
         return found
 
     def contexts(self) -> list[str]:
         """The default context is `.`; it is the only one if the registry does not support contexts."""
         try:
             found: list[str] = self.request("GET", "/contexts")
-        except (RegistryRefused, RegistryUnreachable) as error:
+        except (RegistryRejected, RegistryUnreachable) as error:
             if isinstance(error, RegistryNotListening) or getattr(error, "status", NOT_FOUND) != NOT_FOUND:
                 raise
             return ["."]
         return found
 
     def versions(self, subject: str, *, deleted: bool = False) -> list[int]:
-        found: list[int] = self.request("GET", f"/subjects/{_part(subject)}/versions", query=_given(deleted=deleted))
+        found: list[int] = self.request("GET", f"/subjects/{_quoted(subject)}/versions", query=_query(deleted=deleted))
         return found
 
-    def version(self, subject: str, version: int | str = "latest", *, deleted: bool = False) -> Registered:
-        path = f"/subjects/{_part(subject)}/versions/{_part(str(version))}"
-        return _registered(self.request("GET", path, query=_given(deleted=deleted)))
+    def version(self, subject: str, version: int | str = "latest", *, deleted: bool = False) -> RegisteredSchema:
+        path = f"/subjects/{_quoted(subject)}/versions/{_quoted(str(version))}"
+        return _registered(self.request("GET", path, query=_query(deleted=deleted)))
 
-    def schema(self, schema_id: int, *, subject: str = "", form: str = "") -> Registered:
+    def schema(self, schema_id: int, *, subject: str = "", form: str = "") -> RegisteredSchema:
         """The schema of an id, as records carry it. `form`: see the API's `format`."""
-        query = _given(subject=subject, format=form)
+        query = _query(subject=subject, format=form)
         return _registered({"id": schema_id, **self.request("GET", f"/schemas/ids/{schema_id}", query=query)})
 
-    def schema_by_guid(self, guid: str) -> Registered:
-        return _registered({"id": -1, **self.request("GET", f"/schemas/guids/{_part(guid)}")})
+    def schema_by_guid(self, guid: str) -> RegisteredSchema:
+        return _registered({"id": -1, **self.request("GET", f"/schemas/guids/{_quoted(guid)}")})
 
     def uses(self, schema_id: int, *, deleted: bool = False) -> list[tuple[str, int]]:
         """Subject and version of each place where the schema of an id is registered."""
-        found = self.request("GET", f"/schemas/ids/{schema_id}/versions", query=_given(deleted=deleted))
+        found = self.request("GET", f"/schemas/ids/{schema_id}/versions", query=_query(deleted=deleted))
         return [(each["subject"], each["version"]) for each in found]
 
     def find(
-        self, subject: str, text: str, kind: str = "AVRO", references: Sequence[Reference] = (), **options: bool
-    ) -> Registered:
+        self, subject: str, text: str, kind: str = "AVRO", references: Sequence[SchemaReference] = (), **options: bool
+    ) -> RegisteredSchema:
         """The version of `subject` that has this schema. `options`: normalize, deleted."""
         body = _body(text, kind, references)
-        return _registered(self.request("POST", f"/subjects/{_part(subject)}", body, _given(**options)))
+        return _registered(self.request("POST", f"/subjects/{_quoted(subject)}", body, _query(**options)))
 
     def register(
         self,
         subject: str,
         text: str,
         kind: str = "AVRO",
-        references: Sequence[Reference] = (),
+        references: Sequence[SchemaReference] = (),
         *,
         normalize: bool = False,
     ) -> int:
         """Register the schema under `subject` unless it already is, and return its id."""
         body = _body(text, kind, references)
-        answer = self.request("POST", f"/subjects/{_part(subject)}/versions", body, _given(normalize=normalize))
+        answer = self.request("POST", f"/subjects/{_quoted(subject)}/versions", body, _query(normalize=normalize))
         return int(answer["id"])
 
     def check(
@@ -167,7 +167,7 @@ class RegistryClient:
         subject: str,
         text: str,
         kind: str = "AVRO",
-        references: Sequence[Reference] = (),
+        references: Sequence[SchemaReference] = (),
         *,
         version: int | str | None = None,
     ) -> list[str]:
@@ -175,9 +175,9 @@ class RegistryClient:
 
         `version`: compare with that one only.
         """
-        path = f"/compatibility/subjects/{_part(subject)}/versions"
+        path = f"/compatibility/subjects/{_quoted(subject)}/versions"
         if version is not None:
-            path = f"{path}/{_part(str(version))}"
+            path = f"{path}/{_quoted(str(version))}"
         answer = self.request("POST", path, _body(text, kind, references), {"verbose": "true"})
         if answer["is_compatible"]:
             return []
@@ -186,16 +186,16 @@ class RegistryClient:
     def referenced_by(self, subject: str, version: int | str) -> list[int]:
         """The ids of the schemas that refer to a version."""
         found: list[int] = self.request(
-            "GET", f"/subjects/{_part(subject)}/versions/{_part(str(version))}/referencedby"
+            "GET", f"/subjects/{_quoted(subject)}/versions/{_quoted(str(version))}/referencedby"
         )
         return found
 
     def delete(self, subject: str, version: int | str | None = None, *, permanent: bool = False) -> list[int]:
         """Delete one version or all, and return their numbers. `permanent` requires an earlier soft delete."""
-        path = f"/subjects/{_part(subject)}"
+        path = f"/subjects/{_quoted(subject)}"
         if version is not None:
-            path = f"{path}/versions/{_part(str(version))}"
-        answer = self.request("DELETE", path, query=_given(permanent=permanent))
+            path = f"{path}/versions/{_quoted(str(version))}"
+        answer = self.request("DELETE", path, query=_query(permanent=permanent))
         return answer if isinstance(answer, list) else [answer]
 
     def level(self, subject: str | None = None, *, inherited: bool = True) -> str | None:
@@ -218,14 +218,14 @@ class RegistryClient:
         if mode is None:
             self.request("DELETE", _scoped("mode", subject))
         else:
-            self.request("PUT", _scoped("mode", subject), {"mode": mode}, _given(force=force))
+            self.request("PUT", _scoped("mode", subject), {"mode": mode}, _query(force=force))
 
     def _setting(self, what: str, subject: str | None, field: str, missing: int, *, inherited: bool) -> str | None:
         try:
             answer = self.request(
-                "GET", _scoped(what, subject), query=_given(defaultToGlobal=inherited and bool(subject))
+                "GET", _scoped(what, subject), query=_query(defaultToGlobal=inherited and bool(subject))
             )
-        except RegistryRefused as refused:
+        except RegistryRejected as refused:
             if refused.code in (missing, SUBJECT_NOT_FOUND) and not inherited:
                 return None
             raise
@@ -247,9 +247,9 @@ class RegistryClient:
         if 200 <= status < 300 and answer is not raw:
             return answer
         if isinstance(answer, dict) and "error_code" in answer:
-            raise RegistryRefused(status, int(answer["error_code"]), str(answer.get("message") or f"HTTP {status}"))
+            raise RegistryRejected(status, int(answer["error_code"]), str(answer.get("message") or f"HTTP {status}"))
         if status in (401, 403):
-            raise RegistryRefused(status, status, f"{self.url} rejected the credentials (HTTP {status})")
+            raise RegistryRejected(status, status, f"{self.url} rejected the credentials (HTTP {status})")
         raise RegistryUnreachable(f"{self.url} is not a schema registry: HTTP {status} for {method} {path}")
 
     def __enter__(self) -> Self:
@@ -271,13 +271,13 @@ class RegistryClient:
             raise kind(f"cannot reach the schema registry at {self.url}: {error}{hint}") from None
 
 
-def _registered(answer: Mapping[str, Any]) -> Registered:
-    return Registered(
+def _registered(answer: Mapping[str, Any]) -> RegisteredSchema:
+    return RegisteredSchema(
         id=answer["id"],
         kind=answer.get("schemaType") or "AVRO",
         text=answer.get("schema") or "",
         references=tuple(
-            Reference(each["name"], each["subject"], each["version"]) for each in answer.get("references") or ()
+            SchemaReference(each["name"], each["subject"], each["version"]) for each in answer.get("references") or ()
         ),
         subject=answer.get("subject") or "",
         version=answer.get("version") or 0,
@@ -285,7 +285,7 @@ def _registered(answer: Mapping[str, Any]) -> Registered:
     )
 
 
-def _body(text: str, kind: str, references: Sequence[Reference]) -> dict[str, Any]:
+def _body(text: str, kind: str, references: Sequence[SchemaReference]) -> dict[str, Any]:
     body: dict[str, Any] = {"schema": text}
     if kind != "AVRO":
         body["schemaType"] = kind
@@ -294,14 +294,14 @@ def _body(text: str, kind: str, references: Sequence[Reference]) -> dict[str, An
     return body
 
 
-def _given(**options: str | bool) -> dict[str, str]:
+def _query(**options: str | bool) -> dict[str, str]:
     """The parameters that were set."""
     return {name: "true" if value is True else str(value) for name, value in options.items() if value}
 
 
-def _part(name: str) -> str:
+def _quoted(name: str) -> str:
     return quote(name, safe="")
 
 
 def _scoped(what: str, subject: str | None) -> str:
-    return f"/{what}" if subject is None else f"/{what}/{_part(subject)}"
+    return f"/{what}" if subject is None else f"/{what}/{_quoted(subject)}"

@@ -6,20 +6,25 @@ from collections.abc import Sequence
 from typing import Any
 
 from moldau.registry import contracts, explaining
-from moldau.registry.formats import Schema
-from moldau.registry.parsing import Parser
-from moldau.registry.records import Kind
-from moldau.registry.state import State, Version
+from moldau.registry.formats import ParsedSchema
+from moldau.registry.parsing import SchemaParser
+from moldau.registry.records import KeyType
+from moldau.registry.state import RegistryState, SchemaVersion
 
 
 def incompatibilities(
-    state: State, parser: Parser, subject: str, schema: Schema, others: Sequence[Version], metadata: Any = None
+    state: RegistryState,
+    parser: SchemaParser,
+    subject: str,
+    schema: ParsedSchema,
+    others: Sequence[SchemaVersion],
+    metadata: Any = None,
 ) -> list[str]:
     """Messages about the newest of `others` (oldest first) that `schema` is incompatible with; empty if none."""
-    config = state.effective_setting(Kind.CONFIG, subject)
+    config = state.effective_setting(KeyType.CONFIG, subject)
     level, group = state.level(subject), config.get("compatibilityGroup")
     validates = bool(config.get("validateFields"))
-    found = _reserved(schema, metadata, others[-1].metadata if others else None) if validates else []
+    found = _reserved_field_violations(schema, metadata, others[-1].metadata if others else None) if validates else []
     if group:
         others = [
             each
@@ -36,7 +41,9 @@ def incompatibilities(
     return [*found, explaining.settings(level, validates_fields=validates)] if found else []
 
 
-def _differences(parser: Parser, schema: Schema, version: Version, level: str, *, lenient: bool) -> list[str]:
+def _differences(
+    parser: SchemaParser, schema: ParsedSchema, version: SchemaVersion, level: str, *, lenient: bool
+) -> list[str]:
     if version.kind != schema.kind:
         why = f"the old schema has the type {version.kind}, the new one {schema.kind}"
         return [explaining.difference(schema.kind, "SCHEMA_TYPE_CHANGED", why)]
@@ -44,14 +51,14 @@ def _differences(parser: Parser, schema: Schema, version: Version, level: str, *
     found: list[str] = []
     if level.startswith(("BACKWARD", "FULL")):
         reasons = schema.incompatibilities(old, lenient=lenient)
-        found += [explaining.told(schema.kind, each, reader="new", writer="old") for each in reasons]
+        found += [explaining.format_reason(schema.kind, each, reader="new", writer="old") for each in reasons]
     if level.startswith(("FORWARD", "FULL")):
         reasons = old.incompatibilities(schema, lenient=lenient)
-        found += [explaining.told(schema.kind, each, reader="old", writer="new") for each in reasons]
+        found += [explaining.format_reason(schema.kind, each, reader="old", writer="new") for each in reasons]
     return found
 
 
-def _reserved(schema: Schema, metadata: Any, before: Any) -> list[str]:
+def _reserved_field_violations(schema: ParsedSchema, metadata: Any, before: Any) -> list[str]:
     """A name reserved in the metadata must stay reserved, and no field may use it."""
     names = contracts.reserved_names(metadata)
     lost, taken = contracts.reserved_names(before) - names, names.intersection(schema.fields)

@@ -10,25 +10,25 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from moldau.registry import comparing, contracts, errors, subjects
-from moldau.registry.client import Reference
-from moldau.registry.formats import Schema
+from moldau.registry.client import SchemaReference
+from moldau.registry.formats import ParsedSchema
 from moldau.registry.formats.errors import SchemaError
-from moldau.registry.parsing import Parser
-from moldau.registry.records import TENANT, Key, Kind, Record, encode
-from moldau.registry.state import State, Version, digest_of
+from moldau.registry.parsing import SchemaParser
+from moldau.registry.records import TENANT, KeyType, SchemasKey, SchemasRecord, encode
+from moldau.registry.state import RegistryState, SchemaVersion, digest_of
 from moldau.registry.subjects import context_of
 
-LARGEST = 2**31 - 1
+INT32_MAX = 2**31 - 1
 ANY_VERSION = -1
 
 
 @dataclass(frozen=True, slots=True)
-class Given:
+class SubmittedSchema:
     """A schema as a client sent it. `id` and `version` can be chosen only in IMPORT mode."""
 
     text: str
     kind: str = "AVRO"
-    references: tuple[Reference, ...] = ()
+    references: tuple[SchemaReference, ...] = ()
     metadata: Any = None
     rule_set: Any = None
     id: int | None = None
@@ -36,27 +36,29 @@ class Given:
     normalize: bool = False
 
 
-class Decision(NamedTuple):
-    records: list[Record]
+class RegistryDecision(NamedTuple):
+    records: list[SchemasRecord]
     answer: Any
 
 
-class Canonical(NamedTuple):
+class CanonicalSchema(NamedTuple):
     """A submitted schema in the form in which it would be stored."""
 
-    schema: Schema
+    schema: ParsedSchema
     text: str
-    references: tuple[Reference, ...]
+    references: tuple[SchemaReference, ...]
 
 
-def canonical(state: State, parser: Parser, subject: str, given: Given, *, is_new: bool = True) -> Canonical:
+def canonical(
+    state: RegistryState, parser: SchemaParser, subject: str, given: SubmittedSchema, *, is_new: bool = True
+) -> CanonicalSchema:
     """Raises Refusal. A new schema is checked more strictly than stored ones, for example the types of defaults."""
     strict = is_new and state.mode(subject) != "IMPORT"  # an import accepts what another registry accepted
     there = [parser.referred(subject, each, deleted=not strict) for each in given.references]
     references = tuple(
         each._replace(version=version.version) for each, version in zip(given.references, there, strict=True)
     )
-    config = state.effective_setting(Kind.CONFIG, subject)
+    config = state.effective_setting(KeyType.CONFIG, subject)
     validates = strict and config.get("validateNewSchemas") is not False
     schema = parser.parse(subject, given.kind, given.text, references, strict=validates)
     if given.normalize or config.get("normalize"):
@@ -66,11 +68,13 @@ def canonical(state: State, parser: Parser, subject: str, given: Given, *, is_ne
             raise errors.invalid_schema(error) from None
         references = tuple(sorted(set(references)))
         schema = parser.parse(subject, given.kind, text, references, strict=False)
-        return Canonical(schema, text, references)
-    return Canonical(schema, schema.text, references)
+        return CanonicalSchema(schema, text, references)
+    return CanonicalSchema(schema, schema.text, references)
 
 
-def find(state: State, parser: Parser, subject: str, given: Given, *, deleted: bool = False) -> Version | None:
+def find(
+    state: RegistryState, parser: SchemaParser, subject: str, given: SubmittedSchema, *, deleted: bool = False
+) -> SchemaVersion | None:
     """The newest version of a subject that has this schema. Metadata and rules must match if they are given."""
     return _newest(
         *(state, parser, subject, given),
@@ -80,8 +84,14 @@ def find(state: State, parser: Parser, subject: str, given: Given, *, deleted: b
 
 
 def _newest(
-    state: State, parser: Parser, subject: str, given: Given, *, fits: Callable[[Version], bool], deleted: bool = False
-) -> Version | None:
+    state: RegistryState,
+    parser: SchemaParser,
+    subject: str,
+    given: SubmittedSchema,
+    *,
+    fits: Callable[[SchemaVersion], bool],
+    deleted: bool = False,
+) -> SchemaVersion | None:
     """The newest version with the schema that `fits`. Raises Refusal if the schema is invalid."""
     versions = [each for each in reversed(state.versions(subject, deleted=deleted)) if fits(each)]
     for version in versions:
@@ -92,7 +102,7 @@ def _newest(
     return next((version for version in versions if _is_same(parser, version, given.kind, wanted)), None)
 
 
-def _is_same(parser: Parser, version: Version, kind: str, wanted: Canonical) -> bool:
+def _is_same(parser: SchemaParser, version: SchemaVersion, kind: str, wanted: CanonicalSchema) -> bool:
     """Whether a version has this schema. Text written by another registry may differ in whitespace.
 
     A client that generates its schema from classes inlines the types that the version only references.
@@ -104,11 +114,11 @@ def _is_same(parser: Parser, version: Version, kind: str, wanted: Canonical) -> 
         if is_resolved:
             return parser.of(version).formatted("resolved") == wanted.text
         return version.text == wanted.text or parser.of(version).text == wanted.text
-    except (errors.Refusal, SchemaError):
+    except (errors.RegistryError, SchemaError):
         return False  # it cannot be read
 
 
-def register(state: State, parser: Parser, subject: str, given: Given) -> Decision:
+def register(state: RegistryState, parser: SchemaParser, subject: str, given: SubmittedSchema) -> RegistryDecision:
     """The response is the Version. Nothing is written if it already exists."""
     if not subjects.is_valid(subject):
         raise errors.invalid_subject(subject)
@@ -118,7 +128,7 @@ def register(state: State, parser: Parser, subject: str, given: Given) -> Decisi
             raise errors.invalid_schema("it is empty")
         given = _with_schema_of(latest, given)
     # By default a version inherits the metadata and rules of the previous one.
-    config = state.effective_setting(Kind.CONFIG, subject)
+    config = state.effective_setting(KeyType.CONFIG, subject)
     contracts.check_rules(given.rule_set)
     metadata = given.metadata if given.metadata is not None or latest is None else latest.metadata
     rule_set = given.rule_set if given.rule_set is not None or latest is None else latest.rule_set
@@ -128,7 +138,7 @@ def register(state: State, parser: Parser, subject: str, given: Given) -> Decisi
     extras = metadata or None, rule_set or None
     only = given.version if mode == "IMPORT" else None  # an import may have a schema twice
 
-    def fits(version: Version) -> bool:
+    def fits(version: SchemaVersion) -> bool:
         return (
             given.id in (None, version.id)
             and (version.metadata or None, version.rule_set or None) == extras
@@ -137,7 +147,7 @@ def register(state: State, parser: Parser, subject: str, given: Given) -> Decisi
 
     known = _newest(state, parser, subject, given, fits=fits)
     if known is not None:
-        return Decision([], known)
+        return RegistryDecision([], known)
     _check_mode(state, subject, given)
     wanted = canonical(state, parser, subject, given)
     if mode != "IMPORT":
@@ -154,16 +164,16 @@ def register(state: State, parser: Parser, subject: str, given: Given) -> Decisi
         fields["references"] = [each.fields() for each in wanted.references]
     fields |= {name: extra for name, extra in (("metadata", metadata), ("ruleSet", rule_set)) if extra}
     fields |= {"schema": wanted.text, "deleted": False}
-    records = _put(state, Key(Kind.SCHEMA, subject, number), fields)
+    records = _put(state, SchemasKey(KeyType.SCHEMA, subject, number), fields)
     if not state.has_context(context):
         value = encode({"tenant": TENANT, "context": context})
-        records.insert(0, Record(Key(Kind.CONTEXT, context).encode(), value))
-    made = Version(subject, number, schema_id, given.kind, wanted.text, wanted.references, False, fields)
-    return Decision(records, made)
+        records.insert(0, SchemasRecord(SchemasKey(KeyType.CONTEXT, context).encode(), value))
+    made = SchemaVersion(subject, number, schema_id, given.kind, wanted.text, wanted.references, False, fields)
+    return RegistryDecision(records, made)
 
 
-def _with_schema_of(latest: Version, given: Given) -> Given:
-    return Given(
+def _with_schema_of(latest: SchemaVersion, given: SubmittedSchema) -> SubmittedSchema:
+    return SubmittedSchema(
         text=latest.text,
         kind=latest.kind,
         references=latest.references,
@@ -173,7 +183,7 @@ def _with_schema_of(latest: Version, given: Given) -> Given:
     )
 
 
-def _check_mode(state: State, subject: str, given: Given) -> None:
+def _check_mode(state: RegistryState, subject: str, given: SubmittedSchema) -> None:
     mode = check_writable(state, subject)
     if given.id is not None and mode != "IMPORT":
         raise errors.not_permitted(f"Subject {subject} is not in import mode")
@@ -181,7 +191,7 @@ def _check_mode(state: State, subject: str, given: Given) -> None:
         raise errors.not_permitted(f"Subject {subject} is in import mode: the schema needs its id")
 
 
-def check_writable(state: State, subject: str | None) -> str:
+def check_writable(state: RegistryState, subject: str | None) -> str:
     mode = state.mode(subject)
     if mode in ("READONLY", "READONLY_OVERRIDE"):
         what = "The registry" if subject is None else f"Subject {subject}"
@@ -189,7 +199,7 @@ def check_writable(state: State, subject: str | None) -> str:
     return mode
 
 
-def _version_number(state: State, subject: str, given: Given, mode: str) -> int:
+def _version_number(state: RegistryState, subject: str, given: SubmittedSchema, mode: str) -> int:
     known = state.versions(subject, deleted=True)
     following = known[-1].version + 1 if known else 1
     if given.version in (None, ANY_VERSION, 0):
@@ -197,7 +207,7 @@ def _version_number(state: State, subject: str, given: Given, mode: str) -> int:
     assert given.version is not None
     if mode != "IMPORT" and given.version != following:
         raise errors.invalid_schema(f"version {given.version} cannot be given: the next one is {following}")
-    if not 0 < given.version <= LARGEST:
+    if not 0 < given.version <= INT32_MAX:
         raise errors.invalid_version(given.version)
     there = state.version(subject, given.version)
     if there is not None and not there.is_deleted:
@@ -205,21 +215,21 @@ def _version_number(state: State, subject: str, given: Given, mode: str) -> int:
     return given.version
 
 
-def _schema_id(state: State, context: str, given: Given, digest: bytes) -> int:
+def _schema_id(state: RegistryState, context: str, given: SubmittedSchema, digest: bytes) -> int:
     known = state.id_of(given.kind, digest, context)
     if given.id is None:
         found = known if known is not None else state.largest_id(context) + 1
-        if found > LARGEST:
-            raise errors.not_stored(f"context {context} has no ids left")
+        if found > INT32_MAX:
+            raise errors.store_error(f"context {context} has no ids left")
         return found
-    if not 0 <= given.id <= LARGEST:
+    if not 0 <= given.id <= INT32_MAX:
         raise errors.invalid_schema(f"{given.id} is not an id")
     if any((each.kind, each.digest) != (given.kind, digest) for each in state.with_id(given.id, context)):
         raise errors.not_permitted(f"Overwrite new schema with id {given.id} is not permitted.")
     return given.id
 
 
-def delete_version(state: State, subject: str, number: int, *, permanent: bool) -> Decision:
+def delete_version(state: RegistryState, subject: str, number: int, *, permanent: bool) -> RegistryDecision:
     """The response is the version number."""
     check_writable(state, subject)
     version = state.version(subject, number)
@@ -230,17 +240,17 @@ def delete_version(state: State, subject: str, number: int, *, permanent: bool) 
         raise errors.version_not_deleted(subject, number)
     if not permanent and version.is_deleted:
         raise errors.version_deleted(subject, number)
-    _check_unused(state, [version], permanent=permanent)
-    key = Key(Kind.SCHEMA, subject, number)
+    _check_unreferenced(state, [version], permanent=permanent)
+    key = SchemasKey(KeyType.SCHEMA, subject, number)
     if permanent:
-        return Decision([Record(each, None) for each in state.keys(key)], number)
+        return RegistryDecision([SchemasRecord(each, None) for each in state.keys(key)], number)
     records = _put(state, key, {**version.fields, "deleted": True})
     if len(state.versions(subject)) == 1:
-        records += _without_settings(state, subject)
-    return Decision(records, number)
+        records += _setting_tombstones(state, subject)
+    return RegistryDecision(records, number)
 
 
-def delete_subject(state: State, subject: str, *, permanent: bool) -> Decision:
+def delete_subject(state: RegistryState, subject: str, *, permanent: bool) -> RegistryDecision:
     """The response is the deleted version numbers."""
     check_writable(state, subject)
     every = state.versions(subject, deleted=True)
@@ -252,47 +262,49 @@ def delete_subject(state: State, subject: str, *, permanent: bool) -> Decision:
     if not permanent and not left:
         raise errors.subject_deleted(subject)
     chosen = every if permanent else left
-    _check_unused(state, chosen, permanent=permanent)
+    _check_unreferenced(state, chosen, permanent=permanent)
     numbers = [each.version for each in chosen]
     if permanent:
-        keys = [each for number in numbers for each in state.keys(Key(Kind.SCHEMA, subject, number))]
-        return Decision([Record(each, None) for each in keys], numbers)
+        keys = [each for number in numbers for each in state.keys(SchemasKey(KeyType.SCHEMA, subject, number))]
+        return RegistryDecision([SchemasRecord(each, None) for each in keys], numbers)
     value = encode({"subject": subject, "version": numbers[-1]})
-    deletion = Record(Key(Kind.DELETE_SUBJECT, subject).encode(), value)
-    return Decision([deletion, *_without_settings(state, subject)], numbers)
+    deletion = SchemasRecord(SchemasKey(KeyType.DELETE_SUBJECT, subject).encode(), value)
+    return RegistryDecision([deletion, *_setting_tombstones(state, subject)], numbers)
 
 
-def _check_unused(state: State, versions: Sequence[Version], *, permanent: bool) -> None:
+def _check_unreferenced(state: RegistryState, versions: Sequence[SchemaVersion], *, permanent: bool) -> None:
     """Raises if a version is referenced. A soft-deleted referrer blocks only permanent deletion."""
     for version in versions:
         users = [each for each in state.referring(*version.place, deleted=permanent) if each not in versions]
         if users:
-            raise errors.Referenced(version.subject, version.version, [(each.subject, each.id) for each in users])
+            raise errors.VersionReferenced(
+                version.subject, version.version, [(each.subject, each.id) for each in users]
+            )
 
 
-def _without_settings(state: State, subject: str) -> list[Record]:
+def _setting_tombstones(state: RegistryState, subject: str) -> list[SchemasRecord]:
     """A subject's level and mode are deleted with it."""
-    return [record for kind in (Kind.CONFIG, Kind.MODE) for record in unset_records(state, kind, subject)]
+    return [record for kind in (KeyType.CONFIG, KeyType.MODE) for record in unset_records(state, kind, subject)]
 
 
-def unset_records(state: State, kind: Kind, scope: str | None) -> list[Record]:
+def unset_records(state: RegistryState, kind: KeyType, scope: str | None) -> list[SchemasRecord]:
     if state.setting(kind, scope) is None:
         return []
-    return [Record(key, None) for key in state.keys(Key(kind, scope))]
+    return [SchemasRecord(key, None) for key in state.keys(SchemasKey(kind, scope))]
 
 
-def set_records(state: State, kind: Kind, scope: str | None, fields: dict[str, Any]) -> list[Record]:
+def set_records(state: RegistryState, kind: KeyType, scope: str | None, fields: dict[str, Any]) -> list[SchemasRecord]:
     there = {} if scope is None else {"subject": scope}
-    return _put(state, Key(kind, scope), {**there, **fields})
+    return _put(state, SchemasKey(kind, scope), {**there, **fields})
 
 
-def _put(state: State, key: Key, fields: Mapping[str, Any]) -> list[Record]:
+def _put(state: RegistryState, key: SchemasKey, fields: Mapping[str, Any]) -> list[SchemasRecord]:
     """Write under the current key bytes, and delete equivalent keys: they would reappear after a later deletion."""
     *old, current = state.keys(key)
-    return [*(Record(each, None) for each in old), Record(current, encode(fields))]
+    return [*(SchemasRecord(each, None) for each in old), SchemasRecord(current, encode(fields))]
 
 
-def term(state: State, leader: str) -> Record:
+def leader_record(state: RegistryState, leader: str) -> SchemasRecord:
     """The NOOP record with the leader and the largest ids. A leader writes it first, and with every tombstone."""
     value = encode({"leader": leader, "largestIds": state.largest_ids()})
-    return Record(Key(Kind.NOOP).encode(), value)
+    return SchemasRecord(SchemasKey(KeyType.NOOP).encode(), value)

@@ -14,8 +14,14 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any, NamedTuple
 
 from moldau.core.base.errors import MoldauError
-from moldau.registry.client import Reference, Registered, RegistryClient, RegistryRefused, RegistryUnreachable
-from moldau.registry.formats import Named, Schema, parse
+from moldau.registry.client import (
+    RegisteredSchema,
+    RegistryClient,
+    RegistryRejected,
+    RegistryUnreachable,
+    SchemaReference,
+)
+from moldau.registry.formats import ParsedSchema, ReferencedText, parse
 from moldau.registry.formats.errors import SchemaError
 
 logger = logging.getLogger("moldau.registry")
@@ -32,14 +38,14 @@ REFERENCES_MAX = 1000  # of one schema, including transitive ones
 Headers = Mapping[str, bytes | str | None] | Iterable[tuple[str, bytes | str | None]]
 
 
-class Frame(NamedTuple):
+class SchemaFrame(NamedTuple):
     """A payload and the id of its schema."""
 
     schema: int | str  # an id, or a GUID
     payload: bytes
 
 
-class Decoded(NamedTuple):
+class DecodedValue(NamedTuple):
     """`problem` says why there is no value: the registry is unreachable, the schema unknown, or the data invalid."""
 
     value: Any
@@ -48,60 +54,64 @@ class Decoded(NamedTuple):
     problem: str = ""
 
 
-class _Unknown(NamedTuple):
+class _FailedLookup(NamedTuple):
     """A failed schema lookup, cached until `until_s`."""
 
     problem: str
     until_s: float
 
 
-def frame(data: bytes, headers: Headers | None = None, *, is_key: bool = False) -> Frame | None:
+def frame(data: bytes, headers: Headers | None = None, *, is_key: bool = False) -> SchemaFrame | None:
     """Split off the schema id that a serializer added; None if there is none."""
     if headers:
         pairs = headers.items() if isinstance(headers, Mapping) else headers
         name = KEY_HEADER if is_key else VALUE_HEADER
         marked = next((value for key, value in pairs if key == name and isinstance(value, bytes)), None)
-        found = _numbered(marked) if marked is not None else None
+        found = _split_schema_id(marked) if marked is not None else None
         if found is not None and not found.payload:
-            return Frame(found.schema, data)
-    return _numbered(data)
+            return SchemaFrame(found.schema, data)
+    return _split_schema_id(data)
 
 
-def _numbered(data: bytes) -> Frame | None:
+def _split_schema_id(data: bytes) -> SchemaFrame | None:
     if len(data) >= ID_BYTES and data[0] == BY_ID:
-        return Frame(int.from_bytes(data[1:ID_BYTES], "big"), data[ID_BYTES:])
+        return SchemaFrame(int.from_bytes(data[1:ID_BYTES], "big"), data[ID_BYTES:])
     if len(data) >= GUID_BYTES and data[0] == BY_GUID:
-        return Frame(str(uuid.UUID(bytes=data[1:GUID_BYTES])), data[GUID_BYTES:])
+        return SchemaFrame(str(uuid.UUID(bytes=data[1:GUID_BYTES])), data[GUID_BYTES:])
     return None
 
 
-class Decoder:
+class SchemaDecoder:
     """Decodes with the schemas of one registry, which it caches. Thread-safe."""
 
     def __init__(self, client: RegistryClient, now_s: Callable[[], float] = time.monotonic) -> None:
         self._client = client
         self._now_s = now_s
-        self._schemas: OrderedDict[int | str, Schema | _Unknown] = OrderedDict()
+        self._schemas: OrderedDict[int | str, ParsedSchema | _FailedLookup] = OrderedDict()
         self._lock = threading.Lock()
-        self._outage: _Unknown | None = None
+        self._outage: _FailedLookup | None = None
 
-    def decode(self, data: bytes | None, headers: Headers | None = None, *, is_key: bool = False) -> Decoded | None:
-        """None if `data` has no schema id. Never raises: see `Decoded.problem`."""
+    def decode(
+        self, data: bytes | None, headers: Headers | None = None, *, is_key: bool = False
+    ) -> DecodedValue | None:
+        """None if `data` has no schema id. Never raises: see `DecodedValue.problem`."""
         found = None if data is None else frame(data, headers, is_key=is_key)
         if found is None:
             return None
         schema = self._schema(found.schema)
-        if isinstance(schema, _Unknown):
-            return Decoded(None, found.schema, "", schema.problem)
+        if isinstance(schema, _FailedLookup):
+            return DecodedValue(None, found.schema, "", schema.problem)
         try:
-            return Decoded(schema.decode(found.payload), found.schema, schema.kind)
+            return DecodedValue(schema.decode(found.payload), found.schema, schema.kind)
         except (ValueError, MoldauError) as error:  # SchemaError is a ValueError
-            return Decoded(None, found.schema, schema.kind, f"the data does not fit schema {found.schema}: {error}")
+            return DecodedValue(
+                None, found.schema, schema.kind, f"the data does not fit schema {found.schema}: {error}"
+            )
 
-    def _schema(self, name: int | str) -> Schema | _Unknown:
+    def _schema(self, name: int | str) -> ParsedSchema | _FailedLookup:
         with self._lock:
             known = self._schemas.get(name)
-            if known is not None and not (isinstance(known, _Unknown) and known.until_s <= self._now_s()):
+            if known is not None and not (isinstance(known, _FailedLookup) and known.until_s <= self._now_s()):
                 self._schemas.move_to_end(name)
                 return known
             if self._outage is not None and self._outage.until_s > self._now_s():
@@ -115,31 +125,31 @@ class Decoder:
                     self._schemas.popitem(last=False)
         return loaded
 
-    def _load(self, name: int | str) -> Schema | _Unknown:
+    def _load(self, name: int | str) -> ParsedSchema | _FailedLookup:
         try:
             found = self._client.schema(name) if isinstance(name, int) else self._client.schema_by_guid(name)
-            schema = parse(found.kind, found.text, resolved(self._client, found), strict=False)
+            schema = parse(found.kind, found.text, fetch_references(self._client, found), strict=False)
         except RegistryUnreachable as error:
             with self._lock:
                 if self._outage is None:  # log once per outage
                     logger.warning("records are shown without their schemas: %s", error)
-                self._outage = _Unknown(str(error), self._now_s() + RETRY_S)
+                self._outage = _FailedLookup(str(error), self._now_s() + RETRY_S)
                 return self._outage
-        except RegistryRefused as error:
-            return _Unknown(f"schema {name}: {error}", self._now_s() + UNKNOWN_S)
+        except RegistryRejected as error:
+            return _FailedLookup(f"schema {name}: {error}", self._now_s() + UNKNOWN_S)
         except (ValueError, MoldauError) as error:
-            return _Unknown(f"schema {name} cannot be read: {error}", self._now_s() + UNKNOWN_S)
+            return _FailedLookup(f"schema {name} cannot be read: {error}", self._now_s() + UNKNOWN_S)
         with self._lock:
             self._outage = None
         return schema
 
 
-def resolved(client: RegistryClient, schema: Registered) -> list[Named]:
+def fetch_references(client: RegistryClient, schema: RegisteredSchema) -> list[ReferencedText]:
     """All schemas that `schema` references, dependencies first. Raises what the client raises."""
-    found: dict[str, Named] = {}
-    asked: set[Reference] = set()
+    found: dict[str, ReferencedText] = {}
+    asked: set[SchemaReference] = set()
 
-    def follow(references: Iterable[Reference]) -> None:
+    def follow(references: Iterable[SchemaReference]) -> None:
         for each in references:
             if each in asked:
                 continue
@@ -149,7 +159,7 @@ def resolved(client: RegistryClient, schema: Registered) -> list[Named]:
             # A soft-deleted version still describes the data written with it.
             other = client.version(each.subject, each.version, deleted=True)
             follow(other.references)
-            found.setdefault(each.name, Named(each.name, other.text))
+            found.setdefault(each.name, ReferencedText(each.name, other.text))
 
     follow(schema.references)
     return list(found.values())

@@ -12,7 +12,7 @@ NO_LEADER = 50004
 HIDDEN_REASONS = "the reasons are not shown, because an earlier version refers to a subject that you may not read"
 
 
-class Refusal(MoldauError):
+class RegistryError(MoldauError):
     """Becomes the error response `{"error_code", "message"}`."""
 
     def __init__(self, code: int, message: str) -> None:
@@ -24,76 +24,78 @@ class Refusal(MoldauError):
         return self.code // 100 if self.code >= 10_000 else self.code
 
 
-def subject_not_found(subject: str) -> Refusal:
-    return Refusal(40401, f"Subject '{subject}' not found.")
+def subject_not_found(subject: str) -> RegistryError:
+    return RegistryError(40401, f"Subject '{subject}' not found.")
 
 
-def version_not_found(version: int | str) -> Refusal:
-    return Refusal(40402, f"Version {version} not found.")
+def version_not_found(version: int | str) -> RegistryError:
+    return RegistryError(40402, f"Version {version} not found.")
 
 
-def schema_not_found(name: int | str | None = None) -> Refusal:
-    return Refusal(40403, "Schema not found" if name is None else f"Schema {name} not found")
+def schema_not_found(name: int | str | None = None) -> RegistryError:
+    return RegistryError(40403, "Schema not found" if name is None else f"Schema {name} not found")
 
 
-def subject_deleted(subject: str) -> Refusal:
-    return Refusal(40404, f"Subject '{subject}' was soft deleted. Set permanent=true to delete permanently")
+def subject_deleted(subject: str) -> RegistryError:
+    return RegistryError(40404, f"Subject '{subject}' was soft deleted. Set permanent=true to delete permanently")
 
 
-def subject_not_deleted(subject: str) -> Refusal:
-    return Refusal(40405, f"Subject '{subject}' was not deleted first before being permanently deleted")
+def subject_not_deleted(subject: str) -> RegistryError:
+    return RegistryError(40405, f"Subject '{subject}' was not deleted first before being permanently deleted")
 
 
-def version_deleted(subject: str, version: int) -> Refusal:
+def version_deleted(subject: str, version: int) -> RegistryError:
     text = f"Subject '{subject}' Version {version} was soft deleted. Set permanent=true to delete permanently"
-    return Refusal(40406, text)
+    return RegistryError(40406, text)
 
 
-def version_not_deleted(subject: str, version: int) -> Refusal:
+def version_not_deleted(subject: str, version: int) -> RegistryError:
     text = f"Subject '{subject}' Version {version} was not deleted first before being permanently deleted"
-    return Refusal(40407, text)
+    return RegistryError(40407, text)
 
 
-def context_not_found(context: str) -> Refusal:
-    return Refusal(404, f"There is no context '{context}' that could be deleted")
+def context_not_found(context: str) -> RegistryError:
+    return RegistryError(404, f"There is no context '{context}' that could be deleted")
 
 
-def level_not_set(subject: str) -> Refusal:
-    return Refusal(40408, f"Subject '{subject}' does not have subject-level compatibility configured")
+def level_not_set(subject: str) -> RegistryError:
+    return RegistryError(40408, f"Subject '{subject}' does not have subject-level compatibility configured")
 
 
-def mode_not_set(subject: str) -> Refusal:
-    return Refusal(40409, f"Subject '{subject}' does not have subject-level mode configured")
+def mode_not_set(subject: str) -> RegistryError:
+    return RegistryError(40409, f"Subject '{subject}' does not have subject-level mode configured")
 
 
-def incompatible(subject: str, reasons: list[str]) -> Refusal:
+def incompatible(subject: str, reasons: list[str]) -> RegistryError:
     text = f'Schema being registered is incompatible with an earlier schema for subject "{subject}"'
-    return Refusal(INCOMPATIBLE, f"{text}, details: [{', '.join(reasons)}]")
+    return RegistryError(INCOMPATIBLE, f"{text}, details: [{', '.join(reasons)}]")
 
 
-def invalid_schema(why: object) -> Refusal:
-    return Refusal(INVALID_SCHEMA, f"Invalid schema: {why}")
+def invalid_schema(why: object) -> RegistryError:
+    return RegistryError(INVALID_SCHEMA, f"Invalid schema: {why}")
 
 
-def invalid_version(version: object) -> Refusal:
+def invalid_version(version: object) -> RegistryError:
     text = f"The specified version '{version}' is not a valid version id. Allowed values are 1 to 2^31-1 and 'latest'"
-    return Refusal(42202, text)
+    return RegistryError(42202, text)
 
 
-def invalid_level(level: object) -> Refusal:
+def invalid_level(level: object) -> RegistryError:
     levels = "NONE, BACKWARD, FORWARD, FULL, BACKWARD_TRANSITIVE, FORWARD_TRANSITIVE and FULL_TRANSITIVE"
-    return Refusal(42203, f"Invalid compatibility level {level!r}. Valid values are {levels}")
+    return RegistryError(42203, f"Invalid compatibility level {level!r}. Valid values are {levels}")
 
 
-def invalid_mode(mode: object) -> Refusal:
-    return Refusal(42204, f"Invalid mode {mode!r}. Valid values are READWRITE, READONLY, READONLY_OVERRIDE and IMPORT")
+def invalid_mode(mode: object) -> RegistryError:
+    return RegistryError(
+        42204, f"Invalid mode {mode!r}. Valid values are READWRITE, READONLY, READONLY_OVERRIDE and IMPORT"
+    )
 
 
-def not_permitted(why: str) -> Refusal:
-    return Refusal(42205, why)
+def not_permitted(why: str) -> RegistryError:
+    return RegistryError(42205, why)
 
 
-class Referenced(Refusal):
+class VersionReferenced(RegistryError):
     """A version cannot be deleted. `users`: subject and id of the schemas that refer to it.
 
     If `readable` is given, the message shows only the ids in those subjects.
@@ -110,33 +112,33 @@ class Referenced(Refusal):
         self.subject, self.version, self.users = subject, version, users
 
 
-def invalid_subject(subject: str) -> Refusal:
-    return Refusal(42208, f"The specified subject {subject!r} is not a valid subject name")
+def invalid_subject(subject: str) -> RegistryError:
+    return RegistryError(42208, f"The specified subject {subject!r} is not a valid subject name")
 
 
-def too_large(why: str) -> Refusal:
-    return Refusal(42209, why)
+def too_large(why: str) -> RegistryError:
+    return RegistryError(42209, why)
 
 
-def invalid_rules(why: str) -> Refusal:
-    return Refusal(42210, f"Invalid rule set: {why}")
+def invalid_rules(why: str) -> RegistryError:
+    return RegistryError(42210, f"Invalid rule set: {why}")
 
 
-def context_not_empty(context: str) -> Refusal:
-    return Refusal(42211, f"Context '{context}' has subjects; delete them first, with permanent=true")
+def context_not_empty(context: str) -> RegistryError:
+    return RegistryError(42211, f"Context '{context}' has subjects; delete them first, with permanent=true")
 
 
-def not_stored(why: str) -> Refusal:
-    return Refusal(50001, why)
+def store_error(why: str) -> RegistryError:
+    return RegistryError(50001, why)
 
 
-def timed_out(why: str) -> Refusal:
-    return Refusal(50002, why)
+def timed_out(why: str) -> RegistryError:
+    return RegistryError(50002, why)
 
 
-def not_forwarded(why: str) -> Refusal:
-    return Refusal(50003, why)
+def forwarding_failed(why: str) -> RegistryError:
+    return RegistryError(50003, why)
 
 
-def no_leader(why: str) -> Refusal:
-    return Refusal(NO_LEADER, why)
+def no_leader(why: str) -> RegistryError:
+    return RegistryError(NO_LEADER, why)

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 
 from moldau.registry.formats.errors import excerpt
 
-_TOLD = re.compile(r"(?P<kind>[A-Z_]+) at (?P<path>\S+): (?P<why>.*)", re.DOTALL)
+_REASON = re.compile(r"(?P<kind>[A-Z_]+) at (?P<path>\S+): (?P<why>.*)", re.DOTALL)
 _DIFFERENCE = re.compile(
     r"\{errorType:['\"](?P<kind>\w+)['\"],\s*description:['\"](?P<why>.*?)['\"](?:,\s*additionalInfo:|\})", re.DOTALL
 )
@@ -21,9 +21,9 @@ _VERSION = re.compile(r"\{oldSchemaVersion: (\d+)\}")
 OLD_SCHEMA_MAX = 10_000  # characters of it in a message
 
 
-def told(kind: str, reason: str, *, reader: str, writer: str) -> str:
+def format_reason(kind: str, reason: str, *, reader: str, writer: str) -> str:
     """Format a schema's reason (`KIND at PATH: why`). `reader` and `writer` are each "old" or "new"."""
-    found = _TOLD.fullmatch(reason)
+    found = _REASON.fullmatch(reason)
     error_type, path, why = found.group("kind", "path", "why") if found else ("INCOMPATIBLE", "", reason)
     why = why.replace("this schema", f"the {reader} schema").replace("the other schema", f"the {writer} schema")
     return difference(kind, error_type, f"at path '{path}': {why}" if path else why, path)
@@ -45,7 +45,7 @@ def settings(level: str, *, validates_fields: bool) -> str:
     return f"{{validateFields: '{str(validates_fields).lower()}', compatibility: '{level}'}}"
 
 
-def readable(messages: Sequence[str]) -> list[str]:
+def plain_lines(messages: Sequence[str]) -> list[str]:
     """One plain line per difference. Messages in another format are returned unchanged."""
     text = "\n".join(messages)
     found = [f"{each['kind']}: {each['why']}" for each in _DIFFERENCE.finditer(text)]

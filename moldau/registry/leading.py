@@ -19,11 +19,11 @@ from confluent_kafka import Consumer, KafkaException
 from moldau.client.config import Connection
 from moldau.core.base.errors import MoldauError
 from moldau.registry import errors
-from moldau.registry.deciding import Decision, term
-from moldau.registry.errors import Refusal
+from moldau.registry.deciding import RegistryDecision, leader_record
+from moldau.registry.errors import RegistryError
 from moldau.registry.others import ConfluentGroup
-from moldau.registry.topic import SchemasTopic, View, read_to_end
-from moldau.registry.writing import NotWritten, Uncertain, Writer
+from moldau.registry.topic import RegistryView, SchemasTopic, read_to_end
+from moldau.registry.writing import NotWritten, SchemasWriter, WriteOutcomeUnknown
 from moldau.worker.backoff import Backoff
 
 logger = logging.getLogger("moldau.registry")
@@ -35,7 +35,7 @@ RETRY_S, RETRY_LONGEST_S = 0.2, 5.0
 READ_S = 120.0  # for a new leader to read the topic
 
 
-class NotLeading(MoldauError):
+class NotRegistryLeader(MoldauError):
     """Another registry writes. `address` is its URL; empty where none is known."""
 
     def __init__(self, address: str) -> None:
@@ -43,7 +43,7 @@ class NotLeading(MoldauError):
         self.address = address
 
 
-class Leadership:
+class LeaderElection:
     """`address`: the URL by which other registries reach this one. `write` may be called by any thread."""
 
     def __init__(self, connection: Connection, topic: SchemasTopic, group: str, address: str) -> None:
@@ -55,7 +55,7 @@ class Leadership:
         self._confluent = ConfluentGroup(connection)
         self._confluent_checked_until_s = 0.0
         self._writing = threading.Lock()
-        self._writer: Writer | None = None
+        self._writer: SchemasWriter | None = None
         self._is_assigned = False
         self._stops = threading.Event()
         self._backoff = Backoff(RETRY_S, RETRY_LONGEST_S)
@@ -76,7 +76,7 @@ class Leadership:
             self._thread.join()
         self._confluent.close()
 
-    def write(self, decide: Callable[[View], Decision]) -> Any:
+    def write(self, decide: Callable[[RegistryView], RegistryDecision]) -> Any:
         """Decide a request, write its records and return its response.
 
         Raises NotLeading, or Refusal, also if it is unknown whether the records were written.
@@ -87,7 +87,7 @@ class Leadership:
                 self._check_confluent()  # which may be why nobody leads
             writer = self._writer
             if writer is None:
-                raise NotLeading("" if leader == self.address else leader)
+                raise NotRegistryLeader("" if leader == self.address else leader)
             try:
                 return self._decide_and_store(writer, decide)
             except NotWritten as error:
@@ -96,31 +96,31 @@ class Leadership:
                     raise _not_stored(error) from None
             return self._retry_write(decide)
 
-    def _retry_write(self, decide: Callable[[View], Decision]) -> Any:
+    def _retry_write(self, decide: Callable[[RegistryView], RegistryDecision]) -> Any:
         """Retry with a new producer after nothing was written: transactional ids expire after an idle week."""
         try:
             return self._decide_and_store(self._become_leader(), decide)
-        except Refusal:
+        except RegistryError:
             raise
         except (KafkaException, MoldauError) as error:
             self._resign(_text(error))
             raise _not_stored(error) from None
 
-    def _decide_and_store(self, writer: Writer, decide: Callable[[View], Decision]) -> Any:
+    def _decide_and_store(self, writer: SchemasWriter, decide: Callable[[RegistryView], RegistryDecision]) -> Any:
         """Raises NotWritten, Refusal."""
         decision = decide(self._topic.view)
         if decision.records:
             self._store(writer, decision)
         return decision.answer
 
-    def _store(self, writer: Writer, decision: Decision) -> None:
+    def _store(self, writer: SchemasWriter, decision: RegistryDecision) -> None:
         records = decision.records
         if any(each.value is None for each in records):
             # A tombstone may remove the largest id, which must never be reused.
-            records = [*records, term(self._topic.view.state, self.address)]
+            records = [*records, leader_record(self._topic.view.state, self.address)]
         try:
             last = writer.write(records)
-        except Uncertain as error:
+        except WriteOutcomeUnknown as error:
             self._resign(str(error))
             raise errors.timed_out(f"It is unknown whether the change was stored; retry the request: {error}") from None
         if not self._topic.wait_until(last + 1, self._connection.timeout_s):
@@ -139,7 +139,7 @@ class Leadership:
             try:
                 at_work = self._confluent.is_active()
             except MoldauError as error:
-                raise errors.not_stored(f"Nothing can be written now: {error}") from None
+                raise errors.store_error(f"Nothing can be written now: {error}") from None
             self._confluent_checked_until_s = now_s + CONFLUENT_CHECK_S
             self._set_read_only(
                 f"Confluent's registry is active on topic {self._topic.name} (group {self._confluent.name})"
@@ -220,16 +220,16 @@ class Leadership:
                 self._check_confluent()
                 self._become_leader()
                 self._backoff.succeeded()
-            except Refusal:
+            except RegistryError:
                 self._retry_at_s = now_s + CONFLUENT_CHECK_S  # `read_only` says why
             except (KafkaException, MoldauError) as error:
                 logger.warning("cannot lead yet: %s", _text(error))
                 self._retry_at_s = time.monotonic() + self._backoff.failed()
 
-    def _become_leader(self) -> Writer:
-        writer = Writer(self._connection, self._topic.name, f"{self.group}-{self._topic.name}")
+    def _become_leader(self) -> SchemasWriter:
+        writer = SchemasWriter(self._connection, self._topic.name, f"{self.group}-{self._topic.name}")
         read_to_end(self._topic, READ_S)
-        last = writer.write([term(self._topic.view.state, self.address)])
+        last = writer.write([leader_record(self._topic.view.state, self.address)])
         if not self._topic.wait_until(last + 1, self._connection.timeout_s):
             raise NotWritten("the topic cannot be read")
         self._writer = writer
@@ -237,8 +237,8 @@ class Leadership:
         return writer
 
 
-def _not_stored(error: BaseException) -> Refusal:
-    return errors.not_stored(f"Writing to the schemas topic failed: {_text(error)}")
+def _not_stored(error: BaseException) -> RegistryError:
+    return errors.store_error(f"Writing to the schemas topic failed: {_text(error)}")
 
 
 def _text(error: BaseException) -> str:

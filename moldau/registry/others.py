@@ -5,8 +5,8 @@ from __future__ import annotations
 import time
 
 from moldau.client.config import Connection
-from moldau.client.errors import Unreachable, checked
-from moldau.client.wire import Brokers
+from moldau.client.errors import Unreachable, raise_for_error
+from moldau.client.wire import BrokerPool
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.messages.describe_groups import DescribeGroupsRequest, DescribeGroupsResponse
 from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
@@ -16,7 +16,7 @@ PROTOCOL_TYPE = "sr"
 RETRY_S = 0.1
 
 # The coordinator has moved or is not ready.
-_MOVED = (
+_COORDINATOR_ERRORS = (
     ErrorCode.NOT_COORDINATOR,
     ErrorCode.COORDINATOR_NOT_AVAILABLE,
     ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
@@ -29,7 +29,7 @@ class ConfluentGroup:
     def __init__(self, connection: Connection, name: str = GROUP) -> None:
         self.name = name
         self._connection = connection
-        self._brokers: Brokers | None = None
+        self._brokers: BrokerPool | None = None
         self._coordinator = -1
 
     def is_active(self) -> bool:
@@ -46,7 +46,7 @@ class ConfluentGroup:
                 continue
             except KafkaError as error:
                 self.close()
-                if error.code not in _MOVED or time.monotonic() > deadline:
+                if error.code not in _COORDINATOR_ERRORS or time.monotonic() > deadline:
                     raise
             except BaseException:
                 self.close()
@@ -60,15 +60,15 @@ class ConfluentGroup:
 
     def _has_members(self) -> bool:
         if self._brokers is None:
-            self._brokers = Brokers(self._connection)
+            self._brokers = BrokerPool(self._connection)
         if self._coordinator < 0:
             asked = FindCoordinatorRequest(coordinator_keys=[self.name])
             (found,) = self._brokers.any.ask(asked, FindCoordinatorResponse).coordinators
-            checked(found.error_code, found.error_message)
+            raise_for_error(found.error_code, found.error_message)
             self._coordinator = found.node_id
         link = self._brokers.node(self._coordinator)
         (group,) = link.ask(DescribeGroupsRequest([self.name]), DescribeGroupsResponse).groups
         if group.error_code == ErrorCode.GROUP_ID_NOT_FOUND:
             return False
-        checked(group.error_code, group.error_message)
+        raise_for_error(group.error_code, group.error_message)
         return group.protocol_type == PROTOCOL_TYPE and bool(group.members)

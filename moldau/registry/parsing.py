@@ -7,32 +7,32 @@ from collections import OrderedDict
 from collections.abc import Sequence
 
 from moldau.registry import subjects
-from moldau.registry.client import Reference
+from moldau.registry.client import SchemaReference
 from moldau.registry.errors import invalid_schema
-from moldau.registry.formats import KINDS, Named, Schema, parse
+from moldau.registry.formats import SCHEMA_TYPES, ParsedSchema, ReferencedText, parse
 from moldau.registry.formats.errors import SchemaError
-from moldau.registry.state import State, Version
+from moldau.registry.state import RegistryState, SchemaVersion
 
-KEPT_MAX = 1000
+CACHE_MAX = 1000
 DEPTH_MAX = 100  # of transitive references
 REFERENCES_MAX = 1000
 
-_Key = tuple[str, str, tuple[Named, ...], bool]
+_Key = tuple[str, str, tuple[ReferencedText, ...], bool]
 
 
-class Parser:
+class SchemaParser:
     """Thread-safe."""
 
-    def __init__(self, state: State) -> None:
+    def __init__(self, state: RegistryState) -> None:
         self._state = state
-        self._cache: OrderedDict[_Key, Schema] = OrderedDict()
+        self._cache: OrderedDict[_Key, ParsedSchema] = OrderedDict()
         self._lock = threading.Lock()
 
     def parse(
-        self, subject: str, kind: str, text: str, references: Sequence[Reference] = (), *, strict: bool = True
-    ) -> Schema:
+        self, subject: str, kind: str, text: str, references: Sequence[SchemaReference] = (), *, strict: bool = True
+    ) -> ParsedSchema:
         """References are resolved in the context of `subject`. `strict`: see `formats.parse`. Raises Refusal."""
-        if kind not in KINDS:
+        if kind not in SCHEMA_TYPES:
             raise invalid_schema(f"{kind!r} is not a schema type; use AVRO, JSON or PROTOBUF")
         key = kind, text, tuple(self._resolved(subject, references)), strict
         with self._lock:
@@ -48,20 +48,20 @@ class Parser:
             raise invalid_schema("it is nested too deeply") from None
         with self._lock:
             self._cache[key] = schema
-            if len(self._cache) > KEPT_MAX:
+            if len(self._cache) > CACHE_MAX:
                 self._cache.popitem(last=False)
         return schema
 
-    def of(self, version: Version) -> Schema:
+    def of(self, version: SchemaVersion) -> ParsedSchema:
         """The schema of a stored version."""
         return self.parse(version.subject, version.kind, version.text, version.references, strict=False)
 
-    def referred(self, subject: str, reference: Reference, *, deleted: bool = True) -> Version:
+    def referred(self, subject: str, reference: SchemaReference, *, deleted: bool = True) -> SchemaVersion:
         """The version that a reference points to; -1 means the latest. Raises Refusal.
 
         `deleted` includes soft-deleted versions, which stored schemas may still need.
         """
-        name = subjects.within(reference.subject, subject)
+        name = subjects.qualify(reference.subject, subject)
         state = self._state
         found = state.latest(name) if reference.version == -1 else state.version(name, reference.version)
         if found is None or (found.is_deleted and not deleted):
@@ -69,12 +69,12 @@ class Parser:
             raise invalid_schema(f"it refers to version {number} of subject '{name}', which does not exist")
         return found
 
-    def _resolved(self, subject: str, references: Sequence[Reference]) -> list[Named]:
+    def _resolved(self, subject: str, references: Sequence[SchemaReference]) -> list[ReferencedText]:
         """All referenced schemas, dependencies first."""
-        found: dict[str, Named] = {}
+        found: dict[str, ReferencedText] = {}
         seen: set[tuple[str, str, int]] = set()
 
-        def follow(parent: str, wanted: Sequence[Reference], depth: int) -> None:
+        def follow(parent: str, wanted: Sequence[SchemaReference], depth: int) -> None:
             if depth > DEPTH_MAX or len(seen) > REFERENCES_MAX:
                 raise invalid_schema("it needs too many other schemas")
             for each in wanted:
@@ -83,7 +83,7 @@ class Parser:
                     continue
                 seen.add(place)
                 follow(version.subject, version.references, depth + 1)
-                known = found.setdefault(each.name, Named(each.name, version.text))
+                known = found.setdefault(each.name, ReferencedText(each.name, version.text))
                 if known.text != version.text:
                     raise invalid_schema(f"it refers to two different schemas by the name '{each.name}'")
 

@@ -28,7 +28,7 @@ import msgspec
 TENANT = "default"
 
 
-class Kind(StrEnum):
+class KeyType(StrEnum):
     SCHEMA = "SCHEMA"
     CONFIG = "CONFIG"
     MODE = "MODE"
@@ -38,27 +38,27 @@ class Kind(StrEnum):
     NOOP = "NOOP"
 
 
-class Key(NamedTuple):
+class SchemasKey(NamedTuple):
     """A parsed record key. `name`: a subject or a context; None for a global setting."""
 
-    kind: Kind
+    kind: KeyType
     name: str | None = None
     version: int = 0
 
     def encode(self) -> bytes:
         fields: dict[str, Any] = {"keytype": self.kind.value}
-        if self.kind is Kind.CONTEXT:
+        if self.kind is KeyType.CONTEXT:
             fields |= {"tenant": TENANT, "context": self.name}
         elif self.name is not None:
             fields["subject"] = self.name
-        if self.kind is Kind.SCHEMA:
+        if self.kind is KeyType.SCHEMA:
             fields |= {"version": self.version, "magic": 1}
         else:
             fields["magic"] = 0
         return encode(fields)
 
 
-class Record(NamedTuple):
+class SchemasRecord(NamedTuple):
     """A record to write. A `value` of None is a tombstone."""
 
     key: bytes
@@ -70,24 +70,24 @@ def encode(fields: Mapping[str, Any]) -> bytes:
     return json.dumps(fields, ensure_ascii=False, separators=(",", ":")).encode()
 
 
-def parse_key(data: bytes | None) -> Key | None:
+def parse_key(data: bytes | None) -> SchemasKey | None:
     """None for an unknown key."""
     fields = parse_value(data)
     try:
-        kind = Kind(fields["keytype"])
+        kind = KeyType(fields["keytype"])
     except (KeyError, TypeError, ValueError):
         return None
-    if kind is Kind.NOOP:
-        return Key(kind)
-    name = fields.get("context" if kind is Kind.CONTEXT else "subject")
-    if kind is Kind.CONTEXT and fields.get("tenant", TENANT) != TENANT:
+    if kind is KeyType.NOOP:
+        return SchemasKey(kind)
+    name = fields.get("context" if kind is KeyType.CONTEXT else "subject")
+    if kind is KeyType.CONTEXT and fields.get("tenant", TENANT) != TENANT:
         return None
-    if name is None and kind in (Kind.CONFIG, Kind.MODE, Kind.CLEAR_SUBJECT):
-        return Key(kind)
-    version = fields.get("version", 0) if kind is Kind.SCHEMA else 0
-    if not isinstance(name, str) or not isinstance(version, int) or (kind is Kind.SCHEMA and version < 1):
+    if name is None and kind in (KeyType.CONFIG, KeyType.MODE, KeyType.CLEAR_SUBJECT):
+        return SchemasKey(kind)
+    version = fields.get("version", 0) if kind is KeyType.SCHEMA else 0
+    if not isinstance(name, str) or not isinstance(version, int) or (kind is KeyType.SCHEMA and version < 1):
         return None
-    return Key(kind, name, version)
+    return SchemasKey(kind, name, version)
 
 
 def parse_value(data: bytes | None) -> dict[str, Any]:

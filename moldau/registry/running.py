@@ -9,16 +9,16 @@ from urllib.parse import urlsplit
 
 from moldau.client import denials
 from moldau.client.config import Connection
-from moldau.client.rights import Right, require_rights
-from moldau.client.wire import Brokers
+from moldau.client.rights import RequiredAcl, require_permissions
+from moldau.client.wire import BrokerPool
 from moldau.core.base.errors import ConfigError
-from moldau.registry.access import BrokerAccess, Open
-from moldau.registry.api import RestApi
-from moldau.registry.leading import Leadership
-from moldau.registry.topic import SchemasTopic, make_topic, read_to_end
-from moldau.worker.certificate import Certificate
+from moldau.registry.access import AllowAll, BrokerAuthenticator
+from moldau.registry.api import RegistryRestApi
+from moldau.registry.leading import LeaderElection
+from moldau.registry.topic import SchemasTopic, ensure_topic, read_to_end
+from moldau.worker.certificate import ReloadingCertificate
 from moldau.worker.http import JSON_DEPTH_MAX
-from moldau.worker.http_server import HttpListener
+from moldau.worker.http_server import RestServer
 
 TOPIC = "_schemas"
 GROUP = "moldau-registry"
@@ -27,7 +27,7 @@ START_S = 120.0  # for the topic to be read
 
 
 @dataclass(frozen=True, slots=True)
-class Settings:
+class RegistrySettings:
     """`address`: the URL by which other registries reach this one; "" derives it from the listener.
 
     `names`: accepted host names, if it requires no login. `certificate`: a PEM file with a key and
@@ -44,32 +44,32 @@ class Settings:
     json_depth_max: int = JSON_DEPTH_MAX
 
 
-class Registry:
+class RegistryServer:
     """Serves from `start` to `close`. Raises OSError if it cannot listen, ConfigError for an unsuitable topic."""
 
-    def __init__(self, connection: Connection, settings: Settings) -> None:
+    def __init__(self, connection: Connection, settings: RegistrySettings) -> None:
         self.asks_for_login = connection.settings.get("security.protocol", "").lower().startswith("sasl")
         rights = [
-            Right("read,describe-configs,create", denials.TOPIC, settings.topic),
+            RequiredAcl("read,describe-configs,create", denials.TOPIC, settings.topic),
             # Without these it still serves reads.
-            Right("write", denials.TOPIC, settings.topic, is_vital=False),
-            Right("read", denials.GROUP, settings.group, is_vital=False),
-            Right("write", denials.TRANSACTIONAL_ID, f"{settings.group}-{settings.topic}", is_vital=False),
+            RequiredAcl("write", denials.TOPIC, settings.topic, is_vital=False),
+            RequiredAcl("read", denials.GROUP, settings.group, is_vital=False),
+            RequiredAcl("write", denials.TRANSACTIONAL_ID, f"{settings.group}-{settings.topic}", is_vital=False),
         ]
-        require_rights(connection, rights)
-        make_topic(connection, settings.topic)
-        with Brokers(connection) as brokers:
+        require_permissions(connection, rights)
+        ensure_topic(connection, settings.topic)
+        with BrokerPool(connection) as brokers:
             cluster_id = brokers.metadata().cluster_id or ""
         self._topic = SchemasTopic(connection, settings.topic)
-        self._leadership = Leadership(connection, self._topic, settings.group, settings.address)
-        access = BrokerAccess(connection) if self.asks_for_login else Open()
+        self._leadership = LeaderElection(connection, self._topic, settings.group, settings.address)
+        access = BrokerAuthenticator(connection) if self.asks_for_login else AllowAll()
         ca_file = connection.settings.get("ssl.ca.location")
-        self._api = RestApi(self._topic, self._leadership, access, cluster_id, ca_file=ca_file)
+        self._api = RegistryRestApi(self._topic, self._leadership, access, cluster_id, ca_file=ca_file)
         own = urlsplit(settings.address).hostname
         names = ["*"] if self.asks_for_login else [*settings.names, *([own] if own else [])]
         key_password = connection.settings.get("ssl.key.password", "")
-        tls = Certificate(settings.certificate, key_password).context if settings.certificate else None
-        self._listener = HttpListener(
+        tls = ReloadingCertificate(settings.certificate, key_password).context if settings.certificate else None
+        self._listener = RestServer(
             settings.host,
             settings.port,
             self._api.routes(),

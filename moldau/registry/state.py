@@ -16,9 +16,9 @@ from functools import cached_property
 from typing import Any
 
 from moldau.registry import subjects
-from moldau.registry.client import Reference
-from moldau.registry.records import Key, Kind, encode, parse_key, parse_value
-from moldau.registry.subjects import ANY_CONTEXT, DEFAULT, EVERYWHERE, Subject, context_of
+from moldau.registry.client import SchemaReference
+from moldau.registry.records import KeyType, SchemasKey, encode, parse_key, parse_value
+from moldau.registry.subjects import ANY_CONTEXT, DEFAULT_CONTEXT, GLOBAL_CONTEXT, QualifiedSubject, context_of
 
 logger = logging.getLogger("moldau.registry")
 
@@ -28,7 +28,7 @@ DIGEST_BYTES = 16
 
 
 @dataclass(frozen=True)
-class Version:
+class SchemaVersion:
     """A version of a subject. `fields` are its record's, including unknown ones."""
 
     subject: str
@@ -36,7 +36,7 @@ class Version:
     id: int
     kind: str
     text: str
-    references: tuple[Reference, ...]
+    references: tuple[SchemaReference, ...]
     is_deleted: bool
     fields: Mapping[str, Any]
     stored_at_ms: int = 0  # when its record was written
@@ -69,7 +69,7 @@ class Version:
         return str(uuid.UUID(bytes=self.digest))
 
 
-def digest_of(text: str, references: tuple[Reference, ...], metadata: Any, rule_set: Any) -> bytes:
+def digest_of(text: str, references: tuple[SchemaReference, ...], metadata: Any, rule_set: Any) -> bytes:
     """As Confluent's registry computes it; with metadata or rules it has a form of its own."""
     hashed = hashlib.md5(text.encode(), usedforsecurity=False)
     for each in references:
@@ -80,15 +80,15 @@ def digest_of(text: str, references: tuple[Reference, ...], metadata: Any, rule_
     return hashed.digest()
 
 
-class State:
+class RegistryState:
     def __init__(self) -> None:
         self.leader = ""  # the address in the latest leader record
-        self._subjects: dict[str, dict[int, Version]] = {}
+        self._subjects: dict[str, dict[int, SchemaVersion]] = {}
         # By context and id. Changed in place: thousands of subjects may have the schema "string". Readers take a copy.
-        self._by_id: dict[tuple[str, int], dict[tuple[str, int], Version]] = {}
+        self._by_id: dict[tuple[str, int], dict[tuple[str, int], SchemaVersion]] = {}
         self._by_digest: dict[tuple[str, str, bytes], int] = {}  # context, kind, digest
-        self._settings: dict[Key, dict[str, Any]] = {}
-        self._keys: dict[Key, tuple[bytes, ...]] = {}  # see `keys`; versions with the usual bytes are left out
+        self._settings: dict[SchemasKey, dict[str, Any]] = {}
+        self._keys: dict[SchemasKey, tuple[bytes, ...]] = {}  # see `keys`; versions with the usual bytes are left out
         self._contexts: dict[str, None] = {}
         self._largest: dict[str, int] = {}
 
@@ -99,31 +99,31 @@ class State:
             return
         fields = parse_value(value)
         match found.kind:
-            case Kind.SCHEMA:
+            case KeyType.SCHEMA:
                 if found in self._keys or key != found.encode():
                     self._remember(found, key)
                 self._replay_schema(found, value, fields, stored_at_ms)
-            case Kind.CONFIG | Kind.MODE:
+            case KeyType.CONFIG | KeyType.MODE:
                 self._remember(found, key)
                 if value is None:
                     self._settings.pop(found, None)
                 else:
                     self._settings[found] = fields
-            case Kind.DELETE_SUBJECT:
+            case KeyType.DELETE_SUBJECT:
                 self._soft_delete(found.name or "", fields.get("version"))
-            case Kind.CLEAR_SUBJECT if value is not None:
+            case KeyType.CLEAR_SUBJECT if value is not None:
                 self._clear(found.name)
-            case Kind.CONTEXT:
+            case KeyType.CONTEXT:
                 self._contexts.pop(found.name or "", None)
                 if value is not None:
                     self._contexts[found.name or ""] = None
-            case Kind.NOOP:
+            case KeyType.NOOP:
                 self._replay_leader_record(fields)
 
-    def _remember(self, key: Key, data: bytes) -> None:
+    def _remember(self, key: SchemasKey, data: bytes) -> None:
         self._keys[key] = (*(each for each in self._keys.get(key, ()) if each != data), data)
 
-    def _replay_schema(self, key: Key, value: bytes | None, fields: dict[str, Any], stored_at_ms: int) -> None:
+    def _replay_schema(self, key: SchemasKey, value: bytes | None, fields: dict[str, Any], stored_at_ms: int) -> None:
         if value is None:
             self._remove(key.name or "", key.version)
             return
@@ -143,7 +143,7 @@ class State:
             if isinstance(number, int):
                 self._largest[context] = max(number, self._largest.get(context, 0))
 
-    def _put(self, version: Version) -> None:
+    def _put(self, version: SchemaVersion) -> None:
         context = context_of(version.subject)
         self._subjects[version.subject] = {**self._subjects.get(version.subject, {}), version.version: version}
         place = context, version.id
@@ -194,20 +194,20 @@ class State:
         """Whether a subject, a context, or (None) the registry has a version that is not deleted."""
         return any(_in_scope(name, scope) for name in self.subjects())
 
-    def versions(self, subject: str, *, deleted: bool = False) -> list[Version]:
+    def versions(self, subject: str, *, deleted: bool = False) -> list[SchemaVersion]:
         """Oldest first."""
         found = self._subjects.get(subject, {})
         return [found[number] for number in sorted(found) if deleted or not found[number].is_deleted]
 
-    def version(self, subject: str, number: int) -> Version | None:
+    def version(self, subject: str, number: int) -> SchemaVersion | None:
         """Includes soft-deleted versions."""
         return self._subjects.get(subject, {}).get(number)
 
-    def latest(self, subject: str) -> Version | None:
+    def latest(self, subject: str) -> SchemaVersion | None:
         found = self.versions(subject)
         return found[-1] if found else None
 
-    def with_id(self, schema_id: int, context: str = DEFAULT) -> list[Version]:
+    def with_id(self, schema_id: int, context: str = DEFAULT_CONTEXT) -> list[SchemaVersion]:
         """All versions that have the schema of an id, also deleted ones."""
         return sorted(self._by_id.get((context, schema_id), {}).values(), key=lambda each: each.place)
 
@@ -215,26 +215,26 @@ class State:
         """The id that a context gave to these contents."""
         return self._by_digest.get((context, kind, digest))
 
-    def with_guid(self, digest: bytes) -> list[Version]:
+    def with_guid(self, digest: bytes) -> list[SchemaVersion]:
         """All versions that have these contents, in all contexts."""
         known = list(self._by_digest.items())
         places = [(context, schema_id) for (context, _, each), schema_id in known if each == digest]
         return [version for context, schema_id in places for version in self.with_id(schema_id, context)]
 
-    def referring(self, subject: str, number: int, *, deleted: bool = False) -> Iterator[Version]:
+    def referring(self, subject: str, number: int, *, deleted: bool = False) -> Iterator[SchemaVersion]:
         """The versions whose schemas use this one."""
         for name, versions in list(self._subjects.items()):
             for version in versions.values():
                 if version.references and (deleted or not version.is_deleted):
-                    used = {(subjects.within(each.subject, name), each.version) for each in version.references}
+                    used = {(subjects.qualify(each.subject, name), each.version) for each in version.references}
                     if (subject, number) in used:
                         yield version
 
     def contexts(self) -> list[str]:
-        return sorted({DEFAULT, *list(self._contexts), *(context for context, _ in list(self._by_id))})
+        return sorted({DEFAULT_CONTEXT, *list(self._contexts), *(context for context, _ in list(self._by_id))})
 
     def has_context(self, context: str) -> bool:
-        return context == DEFAULT or context in self._contexts
+        return context == DEFAULT_CONTEXT or context in self._contexts
 
     def largest_id(self, context: str) -> int:
         """The largest id ever assigned."""
@@ -245,63 +245,63 @@ class State:
 
     # Settings
 
-    def setting(self, kind: Kind, scope: str | None) -> dict[str, Any] | None:
+    def setting(self, kind: KeyType, scope: str | None) -> dict[str, Any] | None:
         """The explicit setting of a subject or a context, or (None) the global one."""
-        return self._settings.get(Key(kind, scope))
+        return self._settings.get(SchemasKey(kind, scope))
 
-    def effective_setting(self, kind: Kind, subject: str | None) -> dict[str, Any]:
+    def effective_setting(self, kind: KeyType, subject: str | None) -> dict[str, Any]:
         """The effective setting: a subject inherits each field from its context, then from the global setting."""
-        context = DEFAULT if subject is None else context_of(subject)
-        above = None if context == DEFAULT else str(Subject(context, ""))
+        context = DEFAULT_CONTEXT if subject is None else context_of(subject)
+        above = None if context == DEFAULT_CONTEXT else str(QualifiedSubject(context, ""))
         found: dict[str, Any] = {}
-        for scope in dict.fromkeys((str(Subject(EVERYWHERE, "")), above, subject)):
+        for scope in dict.fromkeys((str(QualifiedSubject(GLOBAL_CONTEXT, "")), above, subject)):
             found |= self.setting(kind, scope) or {}
         return found
 
     def resolve_alias(self, subject: str) -> str:
         """The target of an alias; any other name is returned unchanged."""
-        alias = (self.setting(Kind.CONFIG, subject) or {}).get("alias")
-        return subjects.within(alias, subject) if isinstance(alias, str) and alias else subject
+        alias = (self.setting(KeyType.CONFIG, subject) or {}).get("alias")
+        return subjects.qualify(alias, subject) if isinstance(alias, str) and alias else subject
 
     def aliases(self) -> dict[str, list[str]]:
         """The aliases of each subject that has any."""
         found: dict[str, list[str]] = {}
-        for key in sorted(key for key in list(self._settings) if key.kind is Kind.CONFIG and key.name):
+        for key in sorted(key for key in list(self._settings) if key.kind is KeyType.CONFIG and key.name):
             name = key.name or ""
             if (subject := self.resolve_alias(name)) != name:
                 found.setdefault(subject, []).append(name)
         return found
 
-    def subjects_with_setting(self, kind: Kind, context: str) -> list[str]:
+    def subjects_with_setting(self, kind: KeyType, context: str) -> list[str]:
         """The subjects of a context that have a setting of their own."""
         names = [key.name for key in list(self._settings) if key.kind is kind and key.name]
         return sorted(name for name in names if subjects.parse(name).name and context_of(name) == context)
 
     def level(self, subject: str | None) -> str:
         """The effective compatibility level."""
-        return str(self.effective_setting(Kind.CONFIG, subject).get("compatibilityLevel") or DEFAULT_LEVEL)
+        return str(self.effective_setting(KeyType.CONFIG, subject).get("compatibilityLevel") or DEFAULT_LEVEL)
 
     def mode(self, subject: str | None) -> str:
         """The effective mode. A global READONLY_OVERRIDE overrides the subject's own."""
-        for_all = str((self.setting(Kind.MODE, None) or {}).get("mode") or DEFAULT_MODE)
+        for_all = str((self.setting(KeyType.MODE, None) or {}).get("mode") or DEFAULT_MODE)
         if for_all == "READONLY_OVERRIDE":
             return for_all
-        return str(self.effective_setting(Kind.MODE, subject).get("mode") or DEFAULT_MODE)
+        return str(self.effective_setting(KeyType.MODE, subject).get("mode") or DEFAULT_MODE)
 
-    def keys(self, key: Key) -> tuple[bytes, ...]:
+    def keys(self, key: SchemasKey) -> tuple[bytes, ...]:
         """All encodings of a key that occur in the topic; the last one is current."""
         return self._keys.get(key) or (key.encode(),)
 
 
-def _version(key: Key, fields: dict[str, Any], stored_at_ms: int) -> Version:
+def _version(key: SchemasKey, fields: dict[str, Any], stored_at_ms: int) -> SchemaVersion:
     references = tuple(
-        Reference(str(each["name"]), str(each["subject"]), int(each["version"]))
+        SchemaReference(str(each["name"]), str(each["subject"]), int(each["version"]))
         for each in fields.get("references") or ()
     )
     number, text = fields["id"], fields["schema"]
     if not isinstance(number, int) or not isinstance(text, str):
         raise TypeError("id or schema has another type")
-    return Version(
+    return SchemaVersion(
         subject=key.name or "",
         version=key.version,
         id=number,

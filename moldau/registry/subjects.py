@@ -7,18 +7,18 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-DEFAULT = "."
-EVERYWHERE = ".__GLOBAL"  # its level and mode are the defaults of all contexts
+DEFAULT_CONTEXT = "."
+GLOBAL_CONTEXT = ".__GLOBAL"  # its level and mode are the defaults of all contexts
 ANY_CONTEXT = ":*:"
-LONGEST = 16_384  # characters
+LENGTH_MAX = 16_384  # characters
 
 
-class Subject(NamedTuple):
+class QualifiedSubject(NamedTuple):
     context: str
     name: str
 
     def __str__(self) -> str:
-        return self.name if self.context == DEFAULT else f":{self.context}:{self.name}"
+        return self.name if self.context == DEFAULT_CONTEXT else f":{self.context}:{self.name}"
 
     @property
     def topic(self) -> str:
@@ -29,30 +29,30 @@ class Subject(NamedTuple):
         return self.name
 
 
-def parse(text: str) -> Subject:
+def parse(text: str) -> QualifiedSubject:
     if text.startswith(":."):
         context, colon, name = text[1:].partition(":")
         if colon:
-            return Subject(context, name)
-    return Subject(DEFAULT, text)
+            return QualifiedSubject(context, name)
+    return QualifiedSubject(DEFAULT_CONTEXT, text)
 
 
 def context_of(text: str) -> str:
     return parse(text).context
 
 
-def within(text: str, parent: str) -> str:
+def qualify(text: str, parent: str) -> str:
     """Qualify a name used by the subject `parent`: without a context, it is in that of `parent`."""
     found = parse(text)
-    if found.context == DEFAULT and not text.startswith(":.:"):
-        return str(Subject(context_of(parent), found.name))
+    if found.context == DEFAULT_CONTEXT and not text.startswith(":.:"):
+        return str(QualifiedSubject(context_of(parent), found.name))
     return str(found)
 
 
 def is_valid(text: str) -> bool:
     """Whether something may be registered under the name."""
     name = parse(text).name
-    return 0 < len(text) <= LONGEST and bool(name) and text.isprintable() and name not in ("__GLOBAL", "__EMPTY")
+    return 0 < len(text) <= LENGTH_MAX and bool(name) and text.isprintable() and name not in ("__GLOBAL", "__EMPTY")
 
 
 def matches(text: str, prefix: str) -> bool:

@@ -12,8 +12,8 @@ from moldau.client.errors import NotFound, Unreachable
 from moldau.client.fetching import BulkReader, OffsetOutOfRange
 from moldau.client.model import EARLIEST, LATEST
 from moldau.core.base.errors import ConfigError, MoldauError
-from moldau.registry.parsing import Parser
-from moldau.registry.state import State
+from moldau.registry.parsing import SchemaParser
+from moldau.registry.state import RegistryState
 
 logger = logging.getLogger("moldau.registry")
 
@@ -21,20 +21,20 @@ RETRY_S = 1.0
 MAX_WAIT_MS = 1000  # of a fetch; also how long a stop may take
 
 
-class View(NamedTuple):
+class RegistryView(NamedTuple):
     """The state and its parser. Both are replaced when the topic is read again from the beginning."""
 
-    state: State
-    parser: Parser
+    state: RegistryState
+    parser: SchemaParser
 
 
-def make_topic(connection: Connection, name: str) -> None:
+def ensure_topic(connection: Connection, name: str) -> None:
     """Ensure that the topic exists, compacted, with one partition. Raises ConfigError, KafkaException, Unreachable."""
     from confluent_kafka import KafkaException
 
-    from moldau.client.admin import Cluster
+    from moldau.client.admin import Admin
 
-    cluster = Cluster(connection)
+    cluster = Admin(connection)
     try:
         (topic,) = cluster.topics([name])
     except NotFound:
@@ -69,7 +69,7 @@ class SchemasTopic:
         self._thread = threading.Thread(target=self._run, name="schemas", daemon=True)
 
     @property
-    def view(self) -> View:
+    def view(self) -> RegistryView:
         return self._view
 
     @property
@@ -97,9 +97,9 @@ class SchemasTopic:
             return reader.offsets([key], LATEST, with_open=True)[key]
 
     @staticmethod
-    def _new_view() -> View:
-        state = State()
-        return View(state, Parser(state))
+    def _new_view() -> RegistryView:
+        state = RegistryState()
+        return RegistryView(state, SchemaParser(state))
 
     def _run(self) -> None:
         while not self._stops.is_set():
@@ -140,7 +140,7 @@ class SchemasTopic:
                 if position >= end or self._view is view:
                     self._publish(view, position)
 
-    def _publish(self, view: View, position: int) -> None:
+    def _publish(self, view: RegistryView, position: int) -> None:
         with self._moved:
             self._view = view
             if position != self._position:

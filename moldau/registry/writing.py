@@ -13,7 +13,7 @@ from confluent_kafka import KafkaError, KafkaException
 from moldau.client.config import Connection
 from moldau.core.base.errors import MoldauError
 from moldau.registry.errors import too_large
-from moldau.registry.records import Record
+from moldau.registry.records import SchemasRecord
 
 TRANSACTION_MS = 10_000
 LINGER_MS = 0
@@ -23,11 +23,11 @@ class NotWritten(MoldauError):
     """None of the records was written."""
 
 
-class Uncertain(MoldauError):
+class WriteOutcomeUnknown(MoldauError):
     """The writer is unusable, and it is unknown whether its last records were written."""
 
 
-class Writer:
+class SchemasWriter:
     """Creating one fences the previous writer. Raises KafkaException. Not thread-safe."""
 
     def __init__(self, connection: Connection, topic: str, transactional_id: str) -> None:
@@ -43,7 +43,7 @@ class Writer:
         self._producer = connection.producer(settings)
         self._producer.init_transactions(self._timeout_s)
 
-    def write(self, records: Sequence[Record]) -> int:
+    def write(self, records: Sequence[SchemasRecord]) -> int:
         """Returns the last record's offset. Raises NotWritten, Uncertain, Refusal for a record that is too large."""
         offsets: list[int] = []
         failures: list[KafkaError] = []
@@ -79,7 +79,7 @@ class Writer:
             self._producer.abort_transaction(self._timeout_s)
         except KafkaException as other:
             why = other.args[0].str() if other.args[0].fatal() else error.str()
-            raise Uncertain(why) from None
+            raise WriteOutcomeUnknown(why) from None
         if error.code() == KafkaError.MSG_SIZE_TOO_LARGE:
             raise too_large(f"The schema is larger than a record of topic {self._topic} may be: {error.str()}")
         raise NotWritten(error.str())

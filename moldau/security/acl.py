@@ -19,7 +19,7 @@ CACHE_MAX = 50_000  # cached decisions; a full cache is cleared
 CACHED_NAME_MAX = 500  # longer names are not cached: a request can contain names of any length
 
 
-class Resource(IntEnum):
+class AclResourceType(IntEnum):
     """Kinds of resources; Kafka's numbers."""
 
     UNKNOWN = 0
@@ -32,7 +32,7 @@ class Resource(IntEnum):
     USER = 7
 
 
-class Pattern(IntEnum):
+class PatternType(IntEnum):
     """How an ACL's resource name is matched; Kafka's numbers. ANY and MATCH are for filters only."""
 
     UNKNOWN = 0
@@ -42,7 +42,7 @@ class Pattern(IntEnum):
     PREFIXED = 4
 
 
-class Operation(IntEnum):
+class AclOperation(IntEnum):
     """Kafka's numbers."""
 
     UNKNOWN = 0
@@ -63,7 +63,7 @@ class Operation(IntEnum):
     TWO_PHASE_COMMIT = 15
 
 
-class Permission(IntEnum):
+class AclPermissionType(IntEnum):
     """Kafka's numbers."""
 
     UNKNOWN = 0
@@ -73,41 +73,41 @@ class Permission(IntEnum):
 
 
 # The operations of each resource type, as `authorized_operations` in responses reports them.
-OPERATIONS: dict[Resource, tuple[Operation, ...]] = {
-    Resource.TOPIC: (
-        Operation.READ,
-        Operation.WRITE,
-        Operation.CREATE,
-        Operation.DELETE,
-        Operation.ALTER,
-        Operation.DESCRIBE,
-        Operation.DESCRIBE_CONFIGS,
-        Operation.ALTER_CONFIGS,
+OPERATIONS: dict[AclResourceType, tuple[AclOperation, ...]] = {
+    AclResourceType.TOPIC: (
+        AclOperation.READ,
+        AclOperation.WRITE,
+        AclOperation.CREATE,
+        AclOperation.DELETE,
+        AclOperation.ALTER,
+        AclOperation.DESCRIBE,
+        AclOperation.DESCRIBE_CONFIGS,
+        AclOperation.ALTER_CONFIGS,
     ),
-    Resource.GROUP: (
-        Operation.READ,
-        Operation.DELETE,
-        Operation.DESCRIBE,
-        Operation.DESCRIBE_CONFIGS,
-        Operation.ALTER_CONFIGS,
+    AclResourceType.GROUP: (
+        AclOperation.READ,
+        AclOperation.DELETE,
+        AclOperation.DESCRIBE,
+        AclOperation.DESCRIBE_CONFIGS,
+        AclOperation.ALTER_CONFIGS,
     ),
-    Resource.CLUSTER: (
-        Operation.CREATE,
-        Operation.ALTER,
-        Operation.DESCRIBE,
-        Operation.CLUSTER_ACTION,
-        Operation.DESCRIBE_CONFIGS,
-        Operation.ALTER_CONFIGS,
-        Operation.IDEMPOTENT_WRITE,
+    AclResourceType.CLUSTER: (
+        AclOperation.CREATE,
+        AclOperation.ALTER,
+        AclOperation.DESCRIBE,
+        AclOperation.CLUSTER_ACTION,
+        AclOperation.DESCRIBE_CONFIGS,
+        AclOperation.ALTER_CONFIGS,
+        AclOperation.IDEMPOTENT_WRITE,
     ),
 }
 
 # For each requested operation, the operations of an ALLOW entry that permit it.
 _ALLOWS: dict[int, frozenset[int]] = {
-    operation: frozenset({operation, Operation.ALL}) for operation in range(max(Operation) + 1)
+    operation: frozenset({operation, AclOperation.ALL}) for operation in range(max(AclOperation) + 1)
 }
-_ALLOWS[Operation.DESCRIBE] |= {Operation.READ, Operation.WRITE, Operation.DELETE, Operation.ALTER}
-_ALLOWS[Operation.DESCRIBE_CONFIGS] |= {Operation.ALTER_CONFIGS}
+_ALLOWS[AclOperation.DESCRIBE] |= {AclOperation.READ, AclOperation.WRITE, AclOperation.DELETE, AclOperation.ALTER}
+_ALLOWS[AclOperation.DESCRIBE_CONFIGS] |= {AclOperation.ALTER_CONFIGS}
 
 
 class AclBinding(NamedTuple):
@@ -125,38 +125,38 @@ class AclBinding(NamedTuple):
 class AclFilter(NamedTuple):
     """Selects ACLs. None and ANY match all; the pattern type MATCH selects those that apply to a resource."""
 
-    resource: int = Resource.ANY
+    resource: int = AclResourceType.ANY
     name: str | None = None
-    pattern: int = Pattern.ANY
+    pattern: int = PatternType.ANY
     principal: str | None = None
     host: str | None = None
-    operation: int = Operation.ANY
-    permission: int = Permission.ANY
+    operation: int = AclOperation.ANY
+    permission: int = AclPermissionType.ANY
 
     def matches(self, acl: AclBinding) -> bool:
         return (
-            self.resource in (Resource.ANY, acl.resource)
+            self.resource in (AclResourceType.ANY, acl.resource)
             and self.principal in (None, acl.principal)
             and self.host in (None, acl.host)
-            and self.operation in (Operation.ANY, acl.operation)
-            and self.permission in (Permission.ANY, acl.permission)
+            and self.operation in (AclOperation.ANY, acl.operation)
+            and self.permission in (AclPermissionType.ANY, acl.permission)
             and self._matches_name(acl)
         )
 
     def _matches_name(self, acl: AclBinding) -> bool:
         name, pattern = self.name, self.pattern
-        if pattern not in (Pattern.ANY, Pattern.MATCH, acl.pattern):
+        if pattern not in (PatternType.ANY, PatternType.MATCH, acl.pattern):
             return False
         if name is None or name == acl.name:
             return True
-        if pattern != Pattern.MATCH:
+        if pattern != PatternType.MATCH:
             return False
-        if acl.pattern == Pattern.LITERAL:
+        if acl.pattern == PatternType.LITERAL:
             return acl.name == ANY_NAME
-        return acl.pattern == Pattern.PREFIXED and name.startswith(acl.name)
+        return acl.pattern == PatternType.PREFIXED and name.startswith(acl.name)
 
 
-class Explanation(NamedTuple):
+class AuthorizationResult(NamedTuple):
     """A decision, the ACL that caused it (if any), and the reason in words."""
 
     allowed: bool
@@ -184,9 +184,9 @@ class Authorizer:
         sizes: dict[int, set[int]] = {}
         for acl in acls:
             self._of_type.setdefault(acl.resource, []).append(acl)
-            if acl.pattern == Pattern.LITERAL:
+            if acl.pattern == PatternType.LITERAL:
                 self._literal.setdefault((acl.resource, acl.name), []).append(acl)
-            elif acl.pattern == Pattern.PREFIXED:
+            elif acl.pattern == PatternType.PREFIXED:
                 self._prefixed.setdefault((acl.resource, acl.name), []).append(acl)
                 sizes.setdefault(acl.resource, set()).add(len(acl.name))
         self._prefix_sizes = {resource: sorted(found) for resource, found in sizes.items()}
@@ -207,28 +207,30 @@ class Authorizer:
             self._cache.clear()
         self._cache[key] = allowed
 
-    def explain(self, principal: str, host: str, operation: int, resource: int, name: str) -> Explanation:
+    def explain(self, principal: str, host: str, operation: int, resource: int, name: str) -> AuthorizationResult:
         """Like `allows`, with the reason."""
         if principal in self.super_users:
-            return Explanation(True, None, f"{principal} is a super user")
+            return AuthorizationResult(True, None, f"{principal} is a super user")
         allowing: AclBinding | None = None
         found = False
         for acl in self._acls_for(resource, name):
             found = True
             if acl.principal not in (principal, ANY_USER) or acl.host not in (host, ANY_HOST):
                 continue
-            if acl.permission == Permission.DENY:
-                if acl.operation in (operation, Operation.ALL):
-                    return Explanation(False, acl, "an entry denies it")
-            elif acl.permission == Permission.ALLOW and allowing is None and acl.operation in _ALLOWS[operation]:
+            if acl.permission == AclPermissionType.DENY:
+                if acl.operation in (operation, AclOperation.ALL):
+                    return AuthorizationResult(False, acl, "an entry denies it")
+            elif acl.permission == AclPermissionType.ALLOW and allowing is None and acl.operation in _ALLOWS[operation]:
                 allowing = acl
         if allowing is not None:
-            return Explanation(True, allowing, "an entry allows it")
+            return AuthorizationResult(True, allowing, "an entry allows it")
         if found:
-            return Explanation(False, None, "the resource has entries, and none allows it")
+            return AuthorizationResult(False, None, "the resource has entries, and none allows it")
         if self.allow_without_acl:
-            return Explanation(True, None, "the resource has no entries, and allow.everyone.if.no.acl.found is true")
-        return Explanation(False, None, "the resource has no entries")
+            return AuthorizationResult(
+                True, None, "the resource has no entries, and allow.everyone.if.no.acl.found is true"
+            )
+        return AuthorizationResult(False, None, "the resource has no entries")
 
     def allows_any_resource(self, principal: str, host: str, operation: int, resource: int) -> bool:
         """Whether `principal` may do this on at least one resource of this type (Kafka's rules, KIP-679).
@@ -251,19 +253,19 @@ class Authorizer:
         for acl in self._of_type.get(resource, ()):
             if acl.principal not in (principal, ANY_USER) or acl.host not in (host, ANY_HOST):
                 continue
-            if acl.operation not in (operation, Operation.ALL):
+            if acl.operation not in (operation, AclOperation.ALL):
                 continue
-            if acl.permission == Permission.ALLOW:
+            if acl.permission == AclPermissionType.ALLOW:
                 allowed.append(acl)
-            elif acl.permission == Permission.DENY:
-                if acl.name == ANY_NAME and acl.pattern == Pattern.LITERAL:
+            elif acl.permission == AclPermissionType.DENY:
+                if acl.name == ANY_NAME and acl.pattern == PatternType.LITERAL:
                     return False
                 denied.add((acl.pattern, acl.name))
-        if any(acl.name == ANY_NAME and acl.pattern == Pattern.LITERAL for acl in allowed):
+        if any(acl.name == ANY_NAME and acl.pattern == PatternType.LITERAL for acl in allowed):
             return True
         return any(not _covered(acl, denied) for acl in allowed)
 
-    def operations(self, principal: str, host: str, resource: Resource, name: str) -> int:
+    def operations(self, principal: str, host: str, resource: AclResourceType, name: str) -> int:
         """The authorized operations, as a bit per operation number."""
         return sum(
             1 << operation
@@ -284,6 +286,6 @@ class Authorizer:
 
 def _covered(acl: AclBinding, denied: set[tuple[int, str]]) -> bool:
     """Whether all that `acl` allows is denied by the same literal name or by a prefix of it."""
-    if acl.pattern == Pattern.LITERAL and (Pattern.LITERAL, acl.name) in denied:
+    if acl.pattern == PatternType.LITERAL and (PatternType.LITERAL, acl.name) in denied:
         return True
-    return any((Pattern.PREFIXED, acl.name[:size]) in denied for size in range(1, len(acl.name) + 1))
+    return any((PatternType.PREFIXED, acl.name[:size]) in denied for size in range(1, len(acl.name) + 1))

@@ -17,11 +17,19 @@ from enum import IntEnum
 from typing import TypeVar
 
 from moldau.core.base.errors import MoldauError
-from moldau.security.acl import ANY_HOST, CLUSTER_NAME, AclBinding, Operation, Pattern, Permission, Resource
+from moldau.security.acl import (
+    ANY_HOST,
+    CLUSTER_NAME,
+    AclBinding,
+    AclOperation,
+    AclPermissionType,
+    AclResourceType,
+    PatternType,
+)
 
-KINDS = tuple(each for each in Resource if each > Resource.ANY)
-OPERATIONS = tuple(each for each in Operation if each > Operation.ANY)
-PERMISSIONS = (Permission.ALLOW, Permission.DENY)
+RESOURCE_TYPES = tuple(each for each in AclResourceType if each > AclResourceType.ANY)
+OPERATIONS = tuple(each for each in AclOperation if each > AclOperation.ANY)
+PERMISSIONS = (AclPermissionType.ALLOW, AclPermissionType.DENY)
 
 PREFIXED, FROM, ON = "prefixed", "from", "on"
 _WORD = re.compile(r'\s*(?:(?P<comment>#.*)|"(?P<quoted>(?:[^"\\]|\\.)*)"|(?P<plain>[^\s"#]+))')
@@ -30,7 +38,7 @@ _PLAIN = re.compile(r'[^\s"#]+')
 E = TypeVar("E", bound=IntEnum)
 
 
-class NotAnEntry(MoldauError):
+class AclSyntaxError(MoldauError):
     """The text is not a valid ACL."""
 
 
@@ -45,15 +53,21 @@ def value_of(text: str, among: Sequence[E], what: str) -> E:
     for value in among:
         if word(value) == wanted:
             return value
-    raise NotAnEntry(f"{text} is not a valid {what}: use one of {', '.join(map(word, among))}")
+    raise AclSyntaxError(f"{text} is not a valid {what}: use one of {', '.join(map(word, among))}")
 
 
-def sentence(acl: AclBinding) -> str:
+def format_acl(acl: AclBinding) -> str:
     """Format one ACL. Raises ValueError for unknown enum values."""
-    kind = Resource(acl.resource)
-    parts = [word(Permission(acl.permission)), _written(acl.principal), word(Operation(acl.operation)), ON, word(kind)]
-    if kind != Resource.CLUSTER:
-        parts += [PREFIXED] * (acl.pattern == Pattern.PREFIXED) + [_written(acl.name)]
+    kind = AclResourceType(acl.resource)
+    parts = [
+        word(AclPermissionType(acl.permission)),
+        _written(acl.principal),
+        word(AclOperation(acl.operation)),
+        ON,
+        word(kind),
+    ]
+    if kind != AclResourceType.CLUSTER:
+        parts += [PREFIXED] * (acl.pattern == PatternType.PREFIXED) + [_written(acl.name)]
     if acl.host != ANY_HOST:
         parts += [FROM, _written(acl.host)]
     return " ".join(parts)
@@ -62,37 +76,37 @@ def sentence(acl: AclBinding) -> str:
 def entries(words: Sequence[str]) -> list[AclBinding]:
     """Parse one line; comma-separated operations give one ACL each. Raises AclSyntaxError."""
     if len(words) < 5 or words[3].lower() != ON:
-        raise NotAnEntry(
+        raise AclSyntaxError(
             "expected an ACL of the form: allow|deny PRINCIPAL OPERATION on KIND [prefixed] NAME [from HOST]"
         )
     permission = value_of(words[0], PERMISSIONS, "permission")
     principal = words[1]
     if ":" not in principal:
-        raise NotAnEntry(f"{principal} is not a principal: write User:{principal}")
-    kind = value_of(words[4], KINDS, "resource type")
+        raise AclSyntaxError(f"{principal} is not a principal: write User:{principal}")
+    kind = value_of(words[4], RESOURCE_TYPES, "resource type")
     pattern, name, host = _resource(kind, list(words[5:]))
     operations = [value_of(each, OPERATIONS, "operation") for each in words[2].split(",")]
     return [AclBinding(kind, name, pattern, principal, host, each, permission) for each in operations]
 
 
-def _resource(kind: Resource, rest: list[str]) -> tuple[Pattern, str, str]:
+def _resource(kind: AclResourceType, rest: list[str]) -> tuple[PatternType, str, str]:
     """Pattern type, name and host. The number of words tells them apart, whatever the resource is called."""
-    if kind == Resource.CLUSTER and rest[:1] != [CLUSTER_NAME]:
+    if kind == AclResourceType.CLUSTER and rest[:1] != [CLUSTER_NAME]:
         rest.insert(0, CLUSTER_NAME)
-    pattern = Pattern.LITERAL
+    pattern = PatternType.LITERAL
     if len(rest) in (2, 4) and rest[0].lower() == PREFIXED:
-        pattern = Pattern.PREFIXED
+        pattern = PatternType.PREFIXED
         del rest[0]
     if len(rest) == 3 and rest[1].lower() == FROM:
         return pattern, rest[0], rest[2]
     if len(rest) != 1:
-        raise NotAnEntry(f"after {word(kind)}, expected: [prefixed] NAME [from HOST]")
+        raise AclSyntaxError(f"after {word(kind)}, expected: [prefixed] NAME [from HOST]")
     return pattern, rest[0], ANY_HOST
 
 
 def text(acls: Iterable[AclBinding]) -> str:
     """Format ACLs, one per line, sorted."""
-    return "".join(f"{sentence(acl)}\n" for acl in sorted(acls))
+    return "".join(f"{format_acl(acl)}\n" for acl in sorted(acls))
 
 
 def parse(source: str) -> list[AclBinding]:
@@ -103,8 +117,8 @@ def parse(source: str) -> list[AclBinding]:
             words = _words(line)
             if words:
                 found.update(dict.fromkeys(entries(words)))
-        except NotAnEntry as error:
-            raise NotAnEntry(f"line {number}: {error}") from None
+        except AclSyntaxError as error:
+            raise AclSyntaxError(f"line {number}: {error}") from None
     return list(found)
 
 
@@ -118,7 +132,7 @@ def _words(line: str) -> list[str]:
     while at < len(line):
         match = _WORD.match(line, at)
         if match is None:
-            raise NotAnEntry("a quote is not closed")
+            raise AclSyntaxError("a quote is not closed")
         at = match.end()
         if match["comment"] is not None:
             break
@@ -128,5 +142,5 @@ def _words(line: str) -> list[str]:
         try:
             found.append(json.loads(f'"{match["quoted"]}"'))
         except ValueError:
-            raise NotAnEntry(f'"{match["quoted"]}" is not a valid JSON string') from None
+            raise AclSyntaxError(f'"{match["quoted"]}" is not a valid JSON string') from None
     return found

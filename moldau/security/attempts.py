@@ -12,7 +12,7 @@ MINUTE_MS = 60_000
 ADDRESSES_MAX = 10_000
 
 
-class FailedLogins:
+class FailedLoginLimiter:
     """`per_minute`: 0 for no limit."""
 
     def __init__(self, per_minute: int) -> None:

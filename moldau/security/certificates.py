@@ -20,18 +20,18 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 _BEFORE = timedelta(hours=1)
 
 
-class NotAHost(ValueError):
+class InvalidHostName(ValueError):
     """The text is neither a host name nor an IP address."""
 
 
-class Issued(NamedTuple):
+class KeyAndCertificate(NamedTuple):
     """A private key (PKCS #8, unencrypted) and its certificate, both PEM."""
 
     key: bytes
     certificate: bytes
 
 
-def authority(name: str, now: datetime, days: int) -> Issued:
+def authority(name: str, now: datetime, days: int) -> KeyAndCertificate:
     """Create a self-signed certificate authority."""
     key = ec.generate_private_key(ec.SECP256R1())
     subject = _named(name)
@@ -41,7 +41,7 @@ def authority(name: str, now: datetime, days: int) -> Issued:
     return _signed(builder, key, key)
 
 
-def issue(by: Issued, name: str, hosts: Sequence[str], now: datetime, days: int) -> Issued:
+def issue(by: KeyAndCertificate, name: str, hosts: Sequence[str], now: datetime, days: int) -> KeyAndCertificate:
     """Issue a certificate for a broker at `hosts` (names or addresses), or for a client if there are none.
 
     Raises ValueError when `by` cannot be read.
@@ -123,15 +123,15 @@ def _host(text: str) -> x509.GeneralName:
     except UnicodeError:
         name = ""
     if not name:
-        raise NotAHost(f"{text!r} is neither a name nor an address")
+        raise InvalidHostName(f"{text!r} is neither a name nor an address")
     return x509.DNSName(name)
 
 
 def _signed(
     builder: x509.CertificateBuilder, signer: ec.EllipticCurvePrivateKey, key: ec.EllipticCurvePrivateKey
-) -> Issued:
+) -> KeyAndCertificate:
     certificate = builder.sign(signer, hashes.SHA256())
-    return Issued(
+    return KeyAndCertificate(
         key.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()),
         certificate.public_bytes(serialization.Encoding.PEM),
     )

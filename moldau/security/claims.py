@@ -14,8 +14,8 @@ import re
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from moldau.security.errors import TokenRefused
-from moldau.security.oauthbearer import Bearer, Wanted
+from moldau.security.errors import InvalidToken
+from moldau.security.oauthbearer import ExpectedClaims, ValidatedToken
 
 TOKEN_CHARACTERS_MAX = 32 * 1024
 KEY_ID_CHARACTERS_MAX = 1000
@@ -30,7 +30,7 @@ _PART = re.compile(r"[-_A-Za-z0-9]*")
 _YEAR_10000_S = 253_402_300_800
 
 
-class Token(NamedTuple):
+class UnverifiedJwt(NamedTuple):
     """A parsed, unverified token."""
 
     text: str
@@ -39,33 +39,35 @@ class Token(NamedTuple):
     claims: Mapping[str, Any]
 
 
-def parse(text: str, *, unsigned: bool = False) -> Token:
+def parse(text: str, *, unsigned: bool = False) -> UnverifiedJwt:
     """Parse a token. With `unsigned`, only unsigned tokens are accepted. Raises InvalidToken."""
     if len(text) > TOKEN_CHARACTERS_MAX:
-        raise TokenRefused(f"it is longer than {TOKEN_CHARACTERS_MAX} characters")
+        raise InvalidToken(f"it is longer than {TOKEN_CHARACTERS_MAX} characters")
     parts = text.split(".")
     if len(parts) != 3:
-        raise TokenRefused("it does not have three parts")
+        raise InvalidToken("it does not have three parts")
     header, claims = (_object(part) for part in parts[:2])
     signature = _decoded(parts[2])
     algorithm, key_id = header.get("alg"), header.get("kid", "")
     if "crit" in header or "b64" in header:
-        raise TokenRefused("its header has unsupported extensions (crit, b64)")
+        raise InvalidToken("its header has unsupported extensions (crit, b64)")
     kind = header.get("typ", "JWT")
     if not isinstance(kind, str) or kind.lower().removeprefix("application/") not in _TYPES:
-        raise TokenRefused("its type (typ) is not JWT")
+        raise InvalidToken("its type (typ) is not JWT")
     if unsigned:
         if algorithm != UNSIGNED or signature:
-            raise TokenRefused("it is signed, and only unsigned tokens are accepted here")
-        return Token(text, UNSIGNED, "", claims)
+            raise InvalidToken("it is signed, and only unsigned tokens are accepted here")
+        return UnverifiedJwt(text, UNSIGNED, "", claims)
     if not isinstance(algorithm, str) or algorithm not in ALGORITHMS:
-        raise TokenRefused(f"its algorithm is not one of {', '.join(sorted(ALGORITHMS))}")
+        raise InvalidToken(f"its algorithm is not one of {', '.join(sorted(ALGORITHMS))}")
     if not isinstance(key_id, str) or not 0 < len(key_id) <= KEY_ID_CHARACTERS_MAX:
-        raise TokenRefused("its header does not name the key (kid)")
-    return Token(text, algorithm, key_id, claims)
+        raise InvalidToken("its header does not name the key (kid)")
+    return UnverifiedJwt(text, algorithm, key_id, claims)
 
 
-def bearer_of(claims: Mapping[str, Any], wanted: Wanted, now_ms: int, *, unsigned: bool = False) -> Bearer:
+def validate_claims(
+    claims: Mapping[str, Any], wanted: ExpectedClaims, now_ms: int, *, unsigned: bool = False
+) -> ValidatedToken:
     """Validate the claims, and return the subject and expiry time. Raises InvalidToken.
 
     As in Kafka, an `unsigned` token need not say when it was issued, and may name an audience where none is expected.
@@ -74,20 +76,20 @@ def bearer_of(claims: Mapping[str, Any], wanted: Wanted, now_ms: int, *, unsigne
     if "iat" in claims or not unsigned:
         _time(claims, "iat")
     if now_ms - wanted.clock_skew_ms >= expires_ms:
-        raise TokenRefused("it has expired")
+        raise InvalidToken("it has expired")
     if "nbf" in claims and now_ms + wanted.clock_skew_ms < _time(claims, "nbf"):
-        raise TokenRefused("it is not valid yet (nbf)")
+        raise InvalidToken("it is not valid yet (nbf)")
     if wanted.issuer and claims.get("iss") != wanted.issuer:
-        raise TokenRefused("its issuer (iss) is missing or not the expected one")
+        raise InvalidToken("its issuer (iss) is missing or not the expected one")
     if wanted.audiences or not unsigned:
         _check_audience(claims, wanted.audiences)
     subject = claims.get(wanted.subject_claim)
     if not isinstance(subject, str) or not subject.strip() or len(subject) > SUBJECT_CHARACTERS_MAX:
-        raise TokenRefused(f"its claim {wanted.subject_claim} is missing, empty or too long")
+        raise InvalidToken(f"its claim {wanted.subject_claim} is missing, empty or too long")
     if not subject.isprintable():
-        raise TokenRefused(f"its claim {wanted.subject_claim} has unprintable characters")
+        raise InvalidToken(f"its claim {wanted.subject_claim} has unprintable characters")
     # A token that is valid only because of the clock skew expires when the skew is used up.
-    return Bearer(subject, expires_ms if expires_ms > now_ms else expires_ms + wanted.clock_skew_ms)
+    return ValidatedToken(subject, expires_ms if expires_ms > now_ms else expires_ms + wanted.clock_skew_ms)
 
 
 def _check_audience(claims: Mapping[str, Any], expected: tuple[str, ...]) -> None:
@@ -95,18 +97,18 @@ def _check_audience(claims: Mapping[str, Any], expected: tuple[str, ...]) -> Non
     found = claims.get("aud", [])
     audiences = [found] if isinstance(found, str) else found
     if not isinstance(audiences, list) or not all(isinstance(each, str) for each in audiences):
-        raise TokenRefused("its audience (aud) is neither a string nor a list of strings")
+        raise InvalidToken("its audience (aud) is neither a string nor a list of strings")
     if ("aud" in claims or expected) and not set(audiences) & set(expected):
-        raise TokenRefused("it is for another audience (sasl.oauthbearer.expected.audience), or for none")
+        raise InvalidToken("it is for another audience (sasl.oauthbearer.expected.audience), or for none")
 
 
 def _time(claims: Mapping[str, Any], name: str) -> int:
     """A time of the claims in milliseconds."""
     value = claims.get(name)
     if isinstance(value, bool) or not isinstance(value, (int, float)) or not math.isfinite(value):
-        raise TokenRefused(f"its claim {name} is missing or not a number")
+        raise InvalidToken(f"its claim {name} is missing or not a number")
     if not 0 <= value < _YEAR_10000_S:
-        raise TokenRefused(f"its claim {name} is out of range")
+        raise InvalidToken(f"its claim {name} is out of range")
     return int(value * 1000)
 
 
@@ -114,9 +116,9 @@ def _object(part: str) -> dict[str, Any]:
     try:
         found = json.loads(_decoded(part).decode(), object_pairs_hook=_once, parse_constant=_no_number)
     except (ValueError, RecursionError):
-        raise TokenRefused("its header or its claims are not JSON") from None
+        raise InvalidToken("its header or its claims are not JSON") from None
     if not isinstance(found, dict):
-        raise TokenRefused("its header or its claims are not a JSON object")
+        raise InvalidToken("its header or its claims are not a JSON object")
     return found
 
 
@@ -139,5 +141,5 @@ def _decoded(part: str) -> bytes:
     except binascii.Error:
         data = None
     if data is None or base64.urlsafe_b64encode(data).decode() != padded:
-        raise TokenRefused("it is not written in base64url")
+        raise InvalidToken("it is not written in base64url")
     return data

@@ -9,13 +9,13 @@ class AuthenticationFailed(MoldauError):
     """The credentials are invalid. The message is sent to the peer, so it reveals nothing new."""
 
 
-class OutOfTurn(MoldauError):
+class IllegalSaslState(MoldauError):
     """A SASL message arrived in the wrong state."""
 
 
-class TokenRefused(MoldauError):
+class InvalidToken(MoldauError):
     """An OAUTHBEARER token is invalid. The message is for the broker's log and never contains the token."""
 
 
-class UnknownKey(TokenRefused):
+class UnknownSigningKey(InvalidToken):
     """A token names a key that is not in the key set; a refresh may bring it."""

@@ -11,7 +11,7 @@ from __future__ import annotations
 UNKNOWN_KEY_MS = 10_000
 
 
-class KeyTimes:
+class KeyRefreshSchedule:
     """The schedule of one key set."""
 
     def __init__(self, refresh_ms: int, backoff_ms: int, backoff_max_ms: int) -> None:

@@ -14,8 +14,8 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from moldau.core.base.pending import Pending
-from moldau.security.errors import AuthenticationFailed, TokenRefused
-from moldau.security.sasl import Answer, Exchange
+from moldau.security.errors import AuthenticationFailed, InvalidToken
+from moldau.security.sasl import SaslResult, SaslServer
 from moldau.security.scram import saslname_decoded
 
 MECHANISM = "OAUTHBEARER"
@@ -28,14 +28,14 @@ _FIRST = re.compile(
 _AUTH = re.compile(r"(?P<scheme>\w+) +(?P<token>[-_~+/.A-Za-z0-9]+=*)", re.ASCII)
 
 
-class Bearer(NamedTuple):
+class ValidatedToken(NamedTuple):
     """The subject of a valid token, and its expiry time (wall clock)."""
 
     subject: str
     expires_ms: int
 
 
-class Wanted(NamedTuple):
+class ExpectedClaims(NamedTuple):
     """The requirements on a token's claims."""
 
     issuer: str = ""  # empty: any
@@ -45,28 +45,28 @@ class Wanted(NamedTuple):
 
 
 # Validates a token.
-Checker = Callable[[str], Pending[Bearer | TokenRefused]]
+TokenValidator = Callable[[str], Pending[ValidatedToken | InvalidToken]]
 
 
-class BearerExchange(Exchange):
+class OAuthBearerSaslServer(SaslServer):
     """One authentication. The client is not told why its token is rejected."""
 
-    def __init__(self, check: Checker) -> None:
+    def __init__(self, check: TokenValidator) -> None:
         self._check = check
         self._refused = False
 
-    def step(self, token: bytes) -> bytes | Pending[Answer]:
+    def step(self, token: bytes) -> bytes | Pending[SaslResult]:
         if self._refused:
             raise AuthenticationFailed(_REFUSAL if token == _ACKNOWLEDGED else "Invalid OAUTHBEARER message")
         authzid, bearer_token = parse_first(token)
-        answer: Pending[Answer] = Pending()
+        answer: Pending[SaslResult] = Pending()
         checking = self._check(bearer_token)
         answer.on_abandoned = checking.abandon
         checking.then(lambda bearer: answer.complete(self._checked(authzid, bearer)))
         return answer
 
-    def _checked(self, authzid: str, bearer: Bearer | TokenRefused) -> Answer:
-        if isinstance(bearer, TokenRefused):
+    def _checked(self, authzid: str, bearer: ValidatedToken | InvalidToken) -> SaslResult:
+        if isinstance(bearer, InvalidToken):
             self._refused = True
             return _REFUSAL.encode()
         if authzid and authzid != bearer.subject:

@@ -7,7 +7,7 @@ import secrets
 from collections.abc import Mapping
 
 from moldau.security.errors import AuthenticationFailed
-from moldau.security.sasl import Exchange
+from moldau.security.sasl import SaslServer
 
 PARTS = 3
 # Digests of equal length are compared, so that timing does not reveal the password's length.
@@ -15,7 +15,7 @@ _KEY = secrets.token_bytes(32)
 _NOBODYS = secrets.token_urlsafe(32)  # compared for an unknown user
 
 
-class PlainExchange(Exchange):
+class PlainSaslServer(SaslServer):
     """One authentication by name and password. `users`: password by user name."""
 
     def __init__(self, users: Mapping[str, str]) -> None:

@@ -26,7 +26,7 @@ class NoRuleMatches(Exception):
     """No rule matches a distinguished name."""
 
 
-class Rule(NamedTuple):
+class PrincipalMappingRule(NamedTuple):
     """`pattern` None: the name as it is."""
 
     pattern: re.Pattern[str] | None
@@ -44,11 +44,11 @@ class Rule(NamedTuple):
         return _CASES[self.case](self.pattern.sub(lambda found: _expanded(template, found), name))
 
 
-class PrincipalRules:
+class SslPrincipalMapper:
     """The parsed value of `ssl.principal.mapping.rules`. Raises ValueError for an invalid rule."""
 
     def __init__(self, text: str) -> None:
-        self._rules: list[Rule] = []
+        self._rules: list[PrincipalMappingRule] = []
         for found in _SPLITTER.finditer(text.strip()):
             rule = _rule(found.group(1))
             if rule is not None:
@@ -63,13 +63,13 @@ class PrincipalRules:
         raise NoRuleMatches(f"no rule of ssl.principal.mapping.rules matches {distinguished_name}")
 
 
-def _rule(text: str) -> Rule | None:
+def _rule(text: str) -> PrincipalMappingRule | None:
     """Parse one rule; None for an empty one."""
     found = _PARSER.match(text)
     if found is None or found.end() != len(text):
         raise ValueError(f"Invalid rule: {text}")
     if found.group(1) is not None:
-        return Rule(None, "", "")
+        return PrincipalMappingRule(None, "", "")
     if found.group(2) is None:
         return None
     pattern = found.group(2)
@@ -82,7 +82,7 @@ def _rule(text: str) -> Rule | None:
             compiled = re.compile(re.sub(r"\(\?<(?=[A-Za-z])", "(?P<", pattern), re.ASCII)
     except (re.error, Warning) as error:
         raise ValueError(f"Invalid rule: {text}: {error}") from None
-    return Rule(compiled, found.group(3), found.group(4))
+    return PrincipalMappingRule(compiled, found.group(3), found.group(4))
 
 
 def _literal_where_no_group(template: str, groups: int) -> str:

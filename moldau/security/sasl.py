@@ -14,16 +14,16 @@ from collections.abc import Callable, Mapping
 from enum import Enum
 
 from moldau.core.base.pending import Pending
-from moldau.security.errors import AuthenticationFailed, OutOfTurn
+from moldau.security.errors import AuthenticationFailed, IllegalSaslState
 
 TOKENS_MAX = 8  # messages of one exchange; no mechanism needs more than three
 
 
 # The response to a SASL message, or the failure.
-Answer = bytes | AuthenticationFailed
+SaslResult = bytes | AuthenticationFailed
 
 
-class Exchange(ABC):
+class SaslServer(ABC):
     """One authentication by one mechanism."""
 
     user: str | None = None  # set once authenticated
@@ -32,11 +32,11 @@ class Exchange(ABC):
     by_token = False  # authenticated by a delegation token, which may not create tokens
 
     @abstractmethod
-    def step(self, token: bytes) -> bytes | Pending[Answer]:
+    def step(self, token: bytes) -> bytes | Pending[SaslResult]:
         """The response to the client's next message. Raises AuthenticationFailed."""
 
 
-class State(Enum):
+class SaslState(Enum):
     HANDSHAKE = "handshake"
     TOKENS = "tokens"
     CHECKING = "checking"
@@ -44,15 +44,15 @@ class State(Enum):
     FAILED = "failed"
 
 
-class Dialogue:
+class SaslServerAuthenticator:
     """`mechanisms`: a factory of `SaslServer` for each enabled mechanism, by name."""
 
-    def __init__(self, mechanisms: Mapping[str, Callable[[], Exchange]], token_bytes_max: int) -> None:
+    def __init__(self, mechanisms: Mapping[str, Callable[[], SaslServer]], token_bytes_max: int) -> None:
         self._mechanisms = mechanisms
         self._token_bytes_max = token_bytes_max
-        self._exchange: Exchange | None = None
+        self._exchange: SaslServer | None = None
         self._tokens = 0
-        self.state = State.HANDSHAKE
+        self.state = SaslState.HANDSHAKE
         self.mechanism = ""
         self.user: str | None = None  # the last authenticated user
         self.expires_ms: int | None = None  # when its credential expires (wall clock)
@@ -73,27 +73,27 @@ class Dialogue:
 
         Raises IllegalSaslState during an exchange or after a failure.
         """
-        if self.state not in (State.HANDSHAKE, State.DONE):
-            raise OutOfTurn("SaslHandshake was received during an authentication")
+        if self.state not in (SaslState.HANDSHAKE, SaslState.DONE):
+            raise IllegalSaslState("SaslHandshake was received during an authentication")
         again = self.user is not None and mechanism != self.mechanism
         begin = self._mechanisms.get(mechanism)
         if begin is None or again:
-            self.state = State.FAILED
+            self.state = SaslState.FAILED
             return False
         self.mechanism = mechanism
         self._exchange = begin()
         self._tokens = 0
-        self.state = State.TOKENS
+        self.state = SaslState.TOKENS
         return True
 
-    def step(self, token: bytes) -> bytes | Pending[Answer]:
+    def step(self, token: bytes) -> bytes | Pending[SaslResult]:
         """The response to the client's next token. After the last one `state` is DONE and `user` is set.
 
         Raises AuthenticationFailed or IllegalSaslState.
         """
         exchange = self._exchange
-        if self.state is not State.TOKENS or exchange is None:
-            raise OutOfTurn("a SASL token was received without a handshake")
+        if self.state is not SaslState.TOKENS or exchange is None:
+            raise IllegalSaslState("a SASL token was received without a handshake")
         self._tokens += 1
         try:
             if len(token) > self._token_bytes_max or self._tokens > TOKENS_MAX:
@@ -103,29 +103,29 @@ class Dialogue:
                 self._finish(exchange)
                 return answer
         except AuthenticationFailed:
-            self.state = State.FAILED
+            self.state = SaslState.FAILED
             raise
-        self.state = State.CHECKING
-        checked: Pending[Answer] = Pending(answer.abandon)
+        self.state = SaslState.CHECKING
+        checked: Pending[SaslResult] = Pending(answer.abandon)
         answer.then(lambda value: checked.complete(self._checked(exchange, value)))
         return checked
 
-    def _checked(self, exchange: Exchange, answer: Answer) -> Answer:
-        self.state = State.TOKENS
+    def _checked(self, exchange: SaslServer, answer: SaslResult) -> SaslResult:
+        self.state = SaslState.TOKENS
         try:
             if isinstance(answer, AuthenticationFailed):
                 raise answer
             self._finish(exchange)
         except AuthenticationFailed as error:
-            self.state = State.FAILED
+            self.state = SaslState.FAILED
             return error
         return answer
 
-    def _finish(self, exchange: Exchange) -> None:
+    def _finish(self, exchange: SaslServer) -> None:
         if exchange.user is None:
             return
         if self.user is not None and exchange.user != self.user:
             raise AuthenticationFailed("Cannot change principals during re-authentication")
         self.user, self.expires_ms, self.by_token = exchange.user, exchange.expires_ms, exchange.by_token
         self._exchange = None
-        self.state = State.DONE
+        self.state = SaslState.DONE

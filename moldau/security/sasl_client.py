@@ -11,19 +11,19 @@ import hmac
 from collections.abc import Generator
 
 from moldau.security.errors import AuthenticationFailed
-from moldau.security.scram import ITERATIONS_MAX, Mechanism, salted_password
+from moldau.security.scram import ITERATIONS_MAX, ScramMechanism, salted_password
 
 PLAIN = "PLAIN"
-SCRAM = {each.sasl_name: each for each in Mechanism}
+SCRAM = {each.sasl_name: each for each in ScramMechanism}
 OAUTHBEARER = "OAUTHBEARER"
 MECHANISMS = (PLAIN, *SCRAM)  # those that use a name and a password
 SERVER_FIRST_FIELDS = 3  # r, s and i of the server's first message
 
 # Yields the client's messages; each response of the server is sent in.
-Dialogue = Generator[bytes, bytes, None]
+SaslClientMessages = Generator[bytes, bytes, None]
 
 
-def dialogue(mechanism: str, user: str, password: str, nonce: str) -> Dialogue:
+def client_messages(mechanism: str, user: str, password: str, nonce: str) -> SaslClientMessages:
     """The client's messages in one of MECHANISMS, or in OAUTHBEARER: there the password is the token.
 
     The generator raises AuthenticationFailed if a SCRAM server's message or signature is invalid.
@@ -33,17 +33,17 @@ def dialogue(mechanism: str, user: str, password: str, nonce: str) -> Dialogue:
     return _plain(user, password) if mechanism == PLAIN else _scram(SCRAM[mechanism], user, password, nonce)
 
 
-def _plain(user: str, password: str) -> Dialogue:
+def _plain(user: str, password: str) -> SaslClientMessages:
     yield f"\0{user}\0{password}".encode()
 
 
-def _bearer(token: str) -> Dialogue:
+def _bearer(token: str) -> SaslClientMessages:
     refusal = yield f"n,,\x01auth=Bearer {token}\x01\x01".encode()
     if refusal:  # the broker sent an error, and fails the authentication once that is acknowledged
         yield b"\x01"
 
 
-def _scram(mechanism: Mechanism, user: str, password: str, nonce: str) -> Dialogue:
+def _scram(mechanism: ScramMechanism, user: str, password: str, nonce: str) -> SaslClientMessages:
     name = user.replace("=", "=3D").replace(",", "=2C")
     client_first_bare = f"n={name},r={nonce}"
     server_first = (yield f"n,,{client_first_bare}".encode()).decode(errors="replace")

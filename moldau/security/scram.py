@@ -21,7 +21,7 @@ from typing import NamedTuple
 
 from moldau.core.base.pending import Pending
 from moldau.security.errors import AuthenticationFailed
-from moldau.security.sasl import Answer, Exchange
+from moldau.security.sasl import SaslResult, SaslServer
 
 ITERATIONS_MIN = 4096
 ITERATIONS_MAX = 16384
@@ -40,7 +40,7 @@ _ESCAPE = re.compile("=2C|=3D|=")
 _LETTERS = b"0123456789abcdefghijklmnopqrstuvwxyz"
 
 
-class Mechanism(IntEnum):
+class ScramMechanism(IntEnum):
     """Kafka's numbers."""
 
     SCRAM_SHA_256 = 1
@@ -53,10 +53,10 @@ class Mechanism(IntEnum):
     @property
     def digest(self) -> str:
         """The hash's name."""
-        return "sha256" if self is Mechanism.SCRAM_SHA_256 else "sha512"
+        return "sha256" if self is ScramMechanism.SCRAM_SHA_256 else "sha512"
 
 
-class Credential(NamedTuple):
+class ScramCredential(NamedTuple):
     """A stored SCRAM credential. Neither the password nor the client key can be derived from it."""
 
     salt: bytes
@@ -68,56 +68,56 @@ class Credential(NamedTuple):
         return f"Credential(iterations={self.iterations})"
 
 
-class Known(NamedTuple):
+class ScramLookupResult(NamedTuple):
     """The result of looking up a name: its credential, the `user` it authenticates, and its expiry (wall clock).
 
     `like`: for an unknown name, another user's credential, whose shape the fake one imitates.
     """
 
-    credential: Credential | None
+    credential: ScramCredential | None
     user: str = ""
     expires_ms: int | None = None
-    like: Credential | None = None
+    like: ScramCredential | None = None
 
 
 # Looks up a name; the second argument tells whether it is a delegation token id.
-Lookup = Callable[[str, bool], Known | Pending[Known]]
+ScramLookup = Callable[[str, bool], ScramLookupResult | Pending[ScramLookupResult]]
 
 
-def salted_password(mechanism: Mechanism, password: str, salt: bytes, iterations: int) -> bytes:
+def salted_password(mechanism: ScramMechanism, password: str, salt: bytes, iterations: int) -> bytes:
     """SaltedPassword of RFC 5802; slow on purpose."""
     return hashlib.pbkdf2_hmac(mechanism.digest, password.encode(), salt, iterations)
 
 
-def credential(mechanism: Mechanism, salted: bytes, salt: bytes, iterations: int) -> Credential:
+def credential(mechanism: ScramMechanism, salted: bytes, salt: bytes, iterations: int) -> ScramCredential:
     """What is stored of a salted password."""
     client_key = hmac.digest(salted, b"Client Key", mechanism.digest)
     stored_key = hashlib.new(mechanism.digest, client_key).digest()
-    return Credential(salt, stored_key, hmac.digest(salted, b"Server Key", mechanism.digest), iterations)
+    return ScramCredential(salt, stored_key, hmac.digest(salted, b"Server Key", mechanism.digest), iterations)
 
 
-class ScramExchange(Exchange):
+class ScramSaslServer(SaslServer):
     """One authentication. `nonce`: the server's random part. `secret`: seeds the fake salts of unknown users."""
 
-    def __init__(self, mechanism: Mechanism, lookup: Lookup, nonce: str, secret: bytes) -> None:
+    def __init__(self, mechanism: ScramMechanism, lookup: ScramLookup, nonce: str, secret: bytes) -> None:
         self._mechanism = mechanism
         self._lookup = lookup
         self._nonce = nonce
         self._secret = secret
         self._name = ""
-        self._known = Known(None)
-        self._used: Credential | None = None  # the real credential, or a fake one that no proof matches
+        self._known = ScramLookupResult(None)
+        self._used: ScramCredential | None = None  # the real credential, or a fake one that no proof matches
         self._binding = b""
         self._said = ""  # the messages so far that the signatures cover
 
-    def step(self, token: bytes) -> bytes | Pending[Answer]:
+    def step(self, token: bytes) -> bytes | Pending[SaslResult]:
         try:
             text = token.decode()
         except UnicodeDecodeError:
             raise _malformed() from None
         return self._first(text) if self._used is None else self._final(text, self._used)
 
-    def _first(self, text: str) -> bytes | Pending[Answer]:
+    def _first(self, text: str) -> bytes | Pending[SaslResult]:
         match = _CLIENT_FIRST.fullmatch(text)
         if match is None or match["extensions"].startswith(",m="):
             raise _malformed()
@@ -132,13 +132,13 @@ class ScramExchange(Exchange):
         extensions = dict(pair.split("=", 1) for pair in match["extensions"].split(",") if pair)
         self.by_token = extensions.get(BY_TOKEN, "").lower() == "true"
         found = self._lookup(self._name, self.by_token)
-        if isinstance(found, Known):
+        if isinstance(found, ScramLookupResult):
             return self._challenge(match["bare"], found)
-        answer: Pending[Answer] = Pending(found.abandon)
+        answer: Pending[SaslResult] = Pending(found.abandon)
         found.then(lambda known: answer.complete(self._challenge(match["bare"], known)))
         return answer
 
-    def _challenge(self, said: str, known: Known) -> bytes:
+    def _challenge(self, said: str, known: ScramLookupResult) -> bytes:
         self._known = known
         self.claimed = None if known.credential is None else known.user
         self._used = known.credential or self._fake_credential()
@@ -147,7 +147,7 @@ class ScramExchange(Exchange):
         self._said = f"{said},{answer}"
         return answer.encode()
 
-    def _final(self, text: str, used: Credential) -> bytes:
+    def _final(self, text: str, used: ScramCredential) -> bytes:
         match = _CLIENT_FINAL.fullmatch(text)
         if match is None or self.user is not None:
             raise _malformed()
@@ -169,15 +169,15 @@ class ScramExchange(Exchange):
         self.user, self.expires_ms = self._known.user, self._known.expires_ms
         return b"v=" + base64.b64encode(hmac.digest(used.server_key, said, digest))
 
-    def _fake_credential(self) -> Credential:
+    def _fake_credential(self) -> ScramCredential:
         seed = hmac.digest(self._secret, f"{self._mechanism.sasl_name} {self._name}".encode(), self._mechanism.digest)
         like = self._known.like
         if like is None:
-            return Credential(seed[:SALT_BYTES], seed, seed, ITERATIONS_MIN)
+            return ScramCredential(seed[:SALT_BYTES], seed, seed, ITERATIONS_MIN)
         salt = hashlib.shake_256(seed).digest(len(like.salt))
         if like.salt.isalnum():  # Kafka's tools write letters and digits
             salt = bytes(_LETTERS[each % len(_LETTERS)] for each in salt)
-        return Credential(salt, seed, seed, like.iterations)
+        return ScramCredential(salt, seed, seed, like.iterations)
 
 
 def saslname_decoded(text: str) -> str:

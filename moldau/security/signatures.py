@@ -16,9 +16,9 @@ from typing import Any
 from jose import jwk, jws
 from jose.exceptions import JOSEError
 
-from moldau.security.claims import Token, bearer_of, parse
-from moldau.security.errors import TokenRefused, UnknownKey
-from moldau.security.oauthbearer import Bearer, Wanted
+from moldau.security.claims import UnverifiedJwt, parse, validate_claims
+from moldau.security.errors import InvalidToken, UnknownSigningKey
+from moldau.security.oauthbearer import ExpectedClaims, ValidatedToken
 
 KEYS_MAX = 100
 RSA_BITS_MIN = 2048
@@ -57,21 +57,21 @@ def keys_from(text: bytes) -> Keys:
     return keys
 
 
-def verify(text: str, keys: Keys, wanted: Wanted, now_ms: int) -> Bearer:
+def verify(text: str, keys: Keys, wanted: ExpectedClaims, now_ms: int) -> ValidatedToken:
     """Verify a signed token and its claims. Raises InvalidToken or UnknownSigningKey."""
     token = parse(text)
     key = keys.get((token.key_id, token.algorithm))
     if key is None:
-        raise UnknownKey("the key set has no key for its id (kid) and algorithm")
+        raise UnknownSigningKey("the key set has no key for its id (kid) and algorithm")
     _check_signature(token, key)
-    return bearer_of(token.claims, wanted, now_ms)
+    return validate_claims(token.claims, wanted, now_ms)
 
 
-def _check_signature(token: Token, key: Any) -> None:
+def _check_signature(token: UnverifiedJwt, key: Any) -> None:
     try:
         jws.verify(token.text, key, algorithms=[token.algorithm])
     except JOSEError:
-        raise TokenRefused("its signature is invalid") from None
+        raise InvalidToken("its signature is invalid") from None
 
 
 def _algorithms(entry: Any) -> tuple[str, ...]:

@@ -34,7 +34,7 @@ _BLOCK = re.compile(r"-----BEGIN ([A-Z ]+)-----([A-Za-z0-9+/=\s]+)-----END \1---
 _LINE = 64  # characters, as RFC 7468 wants them
 
 
-class Element(NamedTuple):
+class DerElement(NamedTuple):
     """One value of DER. `whole` includes its tag and length."""
 
     tag: int
@@ -42,14 +42,14 @@ class Element(NamedTuple):
     whole: bytes
 
 
-class Certificate(NamedTuple):
+class CertificateInfo(NamedTuple):
     """`subject` as Java's `X500Principal.getName()` writes it, `ends_at` in seconds since 1970."""
 
     subject: str
     ends_at: int
 
 
-def certificate(der: bytes) -> Certificate:
+def certificate(der: bytes) -> CertificateInfo:
     """Parse one certificate. Raises ValueError."""
     try:
         (whole,) = _elements(der)
@@ -57,12 +57,12 @@ def certificate(der: bytes) -> Certificate:
         if parts[0].tag == _VERSION:
             del parts[0]
         _, end = _elements(parts[3].content)
-        return Certificate(_name(parts[4].content), _seconds(end))
+        return CertificateInfo(_name(parts[4].content), _seconds(end))
     except (IndexError, StopIteration, UnicodeDecodeError) as error:
         raise ValueError(f"not a certificate: {error}") from None
 
 
-def in_pem(text: bytes) -> list[Certificate]:
+def in_pem(text: bytes) -> list[CertificateInfo]:
     """The certificates of a PEM file, in their order. Raises ValueError."""
     import binascii
 
@@ -83,7 +83,7 @@ def pem_lines(text: str) -> str:
     return _BLOCK.sub(block, text.replace("\\r", "").replace("\\n", "\n"))
 
 
-def _elements(data: bytes) -> Iterator[Element]:
+def _elements(data: bytes) -> Iterator[DerElement]:
     at = 0
     while at < len(data):
         begin = at
@@ -95,11 +95,11 @@ def _elements(data: bytes) -> Iterator[Element]:
             at += count
         if at + length > len(data):
             raise ValueError("a value reaches past its end")
-        yield Element(tag, data[at : at + length], data[begin : at + length])
+        yield DerElement(tag, data[at : at + length], data[begin : at + length])
         at += length
 
 
-def _seconds(time: Element) -> int:
+def _seconds(time: DerElement) -> int:
     text = time.content.decode("ascii")
     if time.tag == _UTC_TIME:  # two digits of the year: 1950 to 2049
         text = ("19" if text[:2] >= "50" else "20") + text
@@ -112,7 +112,7 @@ def _name(sequence: bytes) -> str:
     return ",".join("+".join(map(_attribute, part)) for part in reversed(parts))
 
 
-def _attribute(pair: Element) -> str:
+def _attribute(pair: DerElement) -> str:
     kind, value = _elements(pair.content)
     dotted = _dotted(kind.content)
     name = _NAMES.get(dotted)

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from moldau.streams.expressions import Expr, as_expr
-from moldau.streams.schema import Kind, Schema, kind_of
+from moldau.streams.schema import FieldType, FieldTypes, type_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,14 +25,14 @@ class Aggregate:
         name = getattr(self.function, "__name__", "") if self.function is not None else self.of
         return f"{self.kind}({'' if name is None else name})"
 
-    def result(self, schema: Schema) -> Kind:
+    def result(self, schema: FieldTypes) -> FieldType:
         """The result type. Raises TypeError or ValueError if it cannot be computed over `schema`."""
         if self.of is None:
-            return Kind.INT if self.kind == "count" else Kind.OTHER
-        kind = kind_of(self.of, schema)
-        if self.kind in ("sum", "mean") and kind not in (Kind.INT, Kind.FLOAT):
+            return FieldType.INT if self.kind == "count" else FieldType.OTHER
+        kind = type_of(self.of, schema)
+        if self.kind in ("sum", "mean") and kind not in (FieldType.INT, FieldType.FLOAT):
             raise TypeError(f"{self!r} needs a number, not {kind.value}")
-        return {"count": Kind.INT, "mean": Kind.FLOAT}.get(self.kind, kind)
+        return {"count": FieldType.INT, "mean": FieldType.FLOAT}.get(self.kind, kind)
 
 
 def count(of: str | Expr | None = None) -> Aggregate:

@@ -7,13 +7,13 @@ from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
 from moldau.streams.errors import need_engine
-from moldau.streams.plan import Plan
-from moldau.streams.schema import Kind, value_type
-from moldau.streams.topology import AHEAD, IDLE, Source, Step, Stream, TableSource, _checked_name
+from moldau.streams.plan import ExecutionPlan
+from moldau.streams.schema import FieldType, value_type
+from moldau.streams.topology import AHEAD, IDLE, SourceNode, Step, Stream, TableSource, checked_name
 from moldau.streams.windows import milliseconds
 
 if TYPE_CHECKING:
-    from moldau.streams.engine import Engine
+    from moldau.streams.engine import StreamEngine
     from moldau.streams.queries import TableView
 
 DEFAULT_SERVERS = "localhost:9092"
@@ -29,12 +29,12 @@ class App:
     def __init__(
         self, name: str, *, bootstrap_servers: str | None = None, settings: Mapping[str, str] | None = None
     ) -> None:
-        self.name = _checked_name(name, "an app")
+        self.name = checked_name(name, "an app")
         self.bootstrap_servers = bootstrap_servers
         self.settings = dict(settings or {})
         self._roots: list[Step] = []
         self._tables: set[str] = set()
-        self._engine: Callable[[], Engine | None] = lambda: None
+        self._engine: Callable[[], StreamEngine | None] = lambda: None
 
     def stream(
         self,
@@ -62,14 +62,14 @@ class App:
         a record whose time is further ahead of the clock.
         """
         found = value_type(value)
-        if timestamp is not None and not (found.is_struct and found.schema.get(timestamp) is Kind.INT):
+        if timestamp is not None and not (found.is_struct and found.schema.get(timestamp) is FieldType.INT):
             raise ValueError(f"timestamp={timestamp!r} must be an int field of {value.__name__}")
         if errors not in ERRORS:
             raise ValueError(f"errors must be {' or '.join(map(repr, ERRORS))}, not {errors!r}")
         if dead_letters is not None:
-            _checked_name(dead_letters, "a topic")
+            checked_name(dead_letters, "a topic")
         times = None if idle is None else milliseconds(idle, "idle"), milliseconds(ahead, "ahead")
-        source = Source(_checked_name(topic, "a topic"), timestamp, errors, dead_letters, partitioned_by_key, *times)
+        source = SourceNode(checked_name(topic, "a topic"), timestamp, errors, dead_letters, partitioned_by_key, *times)
         root = Step(source, found)
         self._roots.append(root)
         return Stream(root, self._register)
@@ -79,13 +79,13 @@ class App:
 
         `partitioned_by_key` is as for `stream`: a join then needs no copy of the table.
         """
-        return TableSource(_checked_name(topic, "a topic"), value_type(value), partitioned_by_key)
+        return TableSource(checked_name(topic, "a topic"), value_type(value), partitioned_by_key)
 
-    def plan(self) -> Plan:
+    def plan(self) -> ExecutionPlan:
         """The execution plan."""
         if not self._roots:
             raise ValueError(f"{self.name} reads nothing: it needs app.stream(...)")
-        return Plan(self.name, self._roots)
+        return ExecutionPlan(self.name, self._roots)
 
     def run(self, *, http: str | None = None, once: bool = False) -> None:
         """Run until SIGTERM or Ctrl-C, or with `once` to the end of the input. Call it from the main thread.
@@ -109,7 +109,7 @@ class App:
 
         return TableView(lambda: self._engine(), table)
 
-    def attach(self, engine: Callable[[], Engine | None]) -> None:
+    def attach(self, engine: Callable[[], StreamEngine | None]) -> None:
         """For runners: make views read from `engine`."""
         self._engine = engine
 

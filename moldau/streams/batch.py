@@ -21,10 +21,10 @@ TIME = "\0time"
 STREAM_TIME = "\0stream_time"
 ROW = "\0row"
 ORIGIN = "\0origin"
-OWN = (KEY, TIME, STREAM_TIME, ROW, ORIGIN)
+INTERNAL_COLUMNS = (KEY, TIME, STREAM_TIME, ROW, ORIGIN)
 
 
-class Batch:
+class ColumnBatch:
     """`rows` may be a function that builds them lazily, for batches that started as columns."""
 
     __slots__ = ("_rows", "frame", "value")
@@ -62,16 +62,18 @@ class Batch:
             self.frame = self.frame.with_columns(_column(name, values, self.value) for name in missing)
         return self.frame
 
-    def copied(self) -> Batch:
+    def copied(self) -> ColumnBatch:
         """The same records with values of their own, which a user's function may change."""
-        return Batch(self.frame.with_columns(numbered(ROW, len(self))), self.value, self.value.copies(self.selected()))
+        return ColumnBatch(
+            self.frame.with_columns(row_numbers(ROW, len(self))), self.value, self.value.copies(self.selected())
+        )
 
-    def having(self, frame: pl.DataFrame) -> Batch:
+    def having(self, frame: pl.DataFrame) -> ColumnBatch:
         """A batch with the same rows and a filtered `frame`."""
-        return Batch(frame, self.value, self._rows)
+        return ColumnBatch(frame, self.value, self._rows)
 
 
-def numbered(name: str, count: int) -> pl.Series:
+def row_numbers(name: str, count: int) -> pl.Series:
     return pl.Series(name, np.arange(count, dtype=np.uint32))
 
 

@@ -6,12 +6,12 @@ from bisect import bisect_right, insort
 from typing import NamedTuple
 
 from moldau.streams.stream_time import UNKNOWN
-from moldau.streams.topology import Group
+from moldau.streams.topology import Grouping
 
 _RANGES_MAX = 1000
 
 
-class Closing(NamedTuple):
+class ClosedWindow(NamedTuple):
     """A window that was closed early because a source partition was idle."""
 
     closed_ms: int
@@ -19,17 +19,17 @@ class Closing(NamedTuple):
     size: int  # bytes of state, estimated
 
 
-class Closings:
+class ClosedWindows:
     """Windows are identified by their start. Every source partition has passed those before `final_before`."""
 
-    def __init__(self, group: Group) -> None:
+    def __init__(self, group: Grouping) -> None:
         self._group = group
         self.final_before = UNKNOWN
-        self.revisable: dict[int, Closing] = {}  # in order of closing
+        self.revisable: dict[int, ClosedWindow] = {}  # in order of closing
         self.expired: list[tuple[int, int]] = []  # sorted ranges [from, to) of windows whose state was dropped
         self._size = 0
 
-    def put(self, window: int, closing: Closing) -> None:
+    def put(self, window: int, closing: ClosedWindow) -> None:
         known = self.revisable.get(window)
         self._size += closing.size - (known.size if known else 0)
         self.revisable[window] = closing

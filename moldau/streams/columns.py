@@ -10,15 +10,15 @@ from typing import Any
 
 import polars as pl
 
-from moldau.streams.expressions import Column, Expr, Literal, Operation
-from moldau.streams.schema import Kind, Schema, kind_of
+from moldau.streams.expressions import Expr, FieldExpr, LiteralExpr, OperationExpr
+from moldau.streams.schema import FieldType, FieldTypes, type_of
 
-DTYPES: dict[Kind, Any] = {
-    Kind.INT: pl.Int64,
-    Kind.FLOAT: pl.Float64,
-    Kind.STR: pl.String,
-    Kind.BOOL: pl.Boolean,
-    Kind.BYTES: pl.Binary,
+DTYPES: dict[FieldType, Any] = {
+    FieldType.INT: pl.Int64,
+    FieldType.FLOAT: pl.Float64,
+    FieldType.STR: pl.String,
+    FieldType.BOOL: pl.Boolean,
+    FieldType.BYTES: pl.Binary,
 }
 
 _BINARY: dict[str, Callable[[Any, Any], Any]] = {
@@ -53,22 +53,22 @@ _UNARY: dict[str, Callable[[Any], Any]] = {
 _MAY_OVERFLOW = frozenset("+-*")
 
 
-def to_polars(expr: Expr, schema: Schema) -> pl.Expr:
-    """Raises as `kind_of`."""
-    kind = kind_of(expr, schema)
-    if isinstance(expr, Column):
+def to_polars(expr: Expr, schema: FieldTypes) -> pl.Expr:
+    """Raises as `type_of`."""
+    kind = type_of(expr, schema)
+    if isinstance(expr, FieldExpr):
         return pl.col(expr.name)
-    if isinstance(expr, Literal):
+    if isinstance(expr, LiteralExpr):
         return pl.lit(expr.value, dtype=DTYPES.get(kind))
-    assert isinstance(expr, Operation)
+    assert isinstance(expr, OperationExpr)
     if expr.name == "is_in":
         values = expr.of[1]
-        assert isinstance(values, Literal)
+        assert isinstance(values, LiteralExpr)
         return to_polars(expr.of[0], schema).is_in(list(values.value))
     inner = [to_polars(each, schema) for each in expr.of]
     if len(inner) == 1:
         return _UNARY[expr.name](inner[0])  # type: ignore[no-any-return]
-    if kind is Kind.INT and expr.name in _MAY_OVERFLOW:
+    if kind is FieldType.INT and expr.name in _MAY_OVERFLOW:
         wide = [each.cast(pl.Int128) for each in inner]
         return _BINARY[expr.name](*wide).cast(pl.Int64)  # type: ignore[no-any-return]
     return _BINARY[expr.name](*inner)  # type: ignore[no-any-return]

@@ -10,16 +10,16 @@ import msgspec
 
 from moldau.core.protocol.partitioner import partition_of
 from moldau.streams.app import App
-from moldau.streams.engine import Engine
+from moldau.streams.engine import StreamEngine
 from moldau.streams.records import from_lists
-from moldau.streams.rejections import Headers, Written
-from moldau.streams.snapshot import Saved
-from moldau.streams.stored import Log
-from moldau.streams.stream_time import Clock, Follows
+from moldau.streams.rejections import Headers, OffsetCallback
+from moldau.streams.snapshot import LoadedSnapshot
+from moldau.streams.stored import Changelog
+from moldau.streams.stream_time import ClockMode, EngineClock
 from moldau.streams.windows import milliseconds
 
 
-class Record(NamedTuple):
+class DriverRecord(NamedTuple):
     key: bytes | None
     value: bytes | None
     timestamp: int
@@ -43,16 +43,18 @@ class TestDriver:
 
     def __init__(self, app: App, *, partitions: int = 1, now_ms: int | None = None, strict_clock: bool = False) -> None:
         self.now_ms = 1_700_000_000_000 if now_ms is None else now_ms
-        self._clock = Clock(follows=Follows.NONE if strict_clock else Follows.ALL if now_ms is None else Follows.NEAR)
+        self._clock = EngineClock(
+            follows=ClockMode.NONE if strict_clock else ClockMode.ALL if now_ms is None else ClockMode.NEAR
+        )
         self._plan = app.plan()
         app.attach(lambda: self._engine)
         self._partitions = partitions
-        self._topics: dict[str, list[list[Record]]] = {}
+        self._topics: dict[str, list[list[DriverRecord]]] = {}
         self._positions: dict[tuple[str, int], int] = {}
         self._times: dict[tuple[str, int], str] = {}
         self._read: dict[str, int] = {}
-        self._order: dict[str, list[Record]] = {}
-        self._saved: dict[tuple[str, int], Saved] = {}
+        self._order: dict[str, list[DriverRecord]] = {}
+        self._saved: dict[tuple[str, int], LoadedSnapshot] = {}
         self._start()
 
     @property
@@ -115,9 +117,9 @@ class TestDriver:
         """Take snapshots of the state for the next `restart`."""
         for place, state in self._engine.states().items():
             taken = state.snapshot()
-            self._saved[place] = Saved(taken.offset, taken.times, list(taken.frames()))
+            self._saved[place] = LoadedSnapshot(taken.offset, taken.times, list(taken.frames()))
 
-    def read(self, topic: str) -> list[Record]:
+    def read(self, topic: str) -> list[DriverRecord]:
         """The records written to a topic since the last call, in write order."""
         records = self._order.get(topic, [])
         begin = self._read.get(topic, 0)
@@ -126,7 +128,7 @@ class TestDriver:
 
     def _start(self) -> None:
         inputs = self._plan.inputs
-        self._engine = Engine(self._plan, dict.fromkeys(inputs, self._partitions), self._write, self._clock)
+        self._engine = StreamEngine(self._plan, dict.fromkeys(inputs, self._partitions), self._write, self._clock)
         for topic in inputs:
             for partition in range(self._partitions):
                 logs = {name: self._kept(name, partition) for name in self._engine.logs(topic)}
@@ -135,14 +137,14 @@ class TestDriver:
                 if self._engine.is_replayed(topic):
                     self._positions[topic, partition] = logs[topic].end
 
-    def _kept(self, topic: str, partition: int) -> Log:
+    def _kept(self, topic: str, partition: int) -> Changelog:
         """A changelog, from its snapshot's offset if there is one."""
         records = self._log(topic)[partition]
         saved = self._saved.get((topic, partition))
         begin = 0 if saved is None else saved.offset
-        return Log([(each.key, each.value) for each in records[begin:]], len(records), saved)
+        return Changelog([(each.key, each.value) for each in records[begin:]], len(records), saved)
 
-    def _feed(self, topic: str, partition: int, position: int, records: list[Record]) -> None:
+    def _feed(self, topic: str, partition: int, position: int, records: list[DriverRecord]) -> None:
         columns = from_lists(
             [each.key for each in records],
             [each.value for each in records],
@@ -152,7 +154,7 @@ class TestDriver:
         self._engine.feed(topic, partition, columns)
         self._positions[topic, partition] = position + len(records)
 
-    def _log(self, topic: str) -> list[list[Record]]:
+    def _log(self, topic: str) -> list[list[DriverRecord]]:
         return self._topics.setdefault(topic, [[] for _ in range(self._partitions)])
 
     def _write(
@@ -163,11 +165,11 @@ class TestDriver:
         timestamp: int | None = None,
         partition: int = -1,
         headers: Headers | None = None,
-        written: Written | None = None,
+        written: OffsetCallback | None = None,
     ) -> None:
         if partition < 0:
             partition = 0 if key is None else partition_of(key, self._partitions)
-        record = Record(key, value, self.now_ms if timestamp is None else timestamp, partition, headers or ())
+        record = DriverRecord(key, value, self.now_ms if timestamp is None else timestamp, partition, headers or ())
         if written is not None:
             written(len(self._log(topic)[partition]))
         self._log(topic)[partition].append(record)

@@ -12,48 +12,48 @@ from collections.abc import Mapping
 import polars as pl
 
 from moldau.streams.batch import KEY
-from moldau.streams.formats import ValueFormat
-from moldau.streams.joining import LOOKUP_SHAPE, Joining, Lookup
-from moldau.streams.moving import Carried, Parts, TableCopy
+from moldau.streams.formats import ValueSerde
+from moldau.streams.joining import LOOKUP_SHAPE, JoinTable, StreamTableJoin
+from moldau.streams.moving import AggregateRepartitioner, JoinRepartitioner, TableCopier
 from moldau.streams.partials import Aggregator
-from moldau.streams.plan import JoinPlan, Plan, TablePlan
-from moldau.streams.records import Records
-from moldau.streams.rejections import Headers, Original, Policy, Rejections, Write
-from moldau.streams.steps import Runner, result_batch
-from moldau.streams.stored import Log
-from moldau.streams.stream_time import UNKNOWN, Clock, StreamTime
-from moldau.streams.tables import Table
-from moldau.streams.tasks import Flow, JoinTask, LookupTask, MergeTask, SourceTask, StreamReader, Task
-from moldau.streams.topology import Aggregation, Step, steps
+from moldau.streams.plan import ExecutionPlan, JoinPlan, TablePlan
+from moldau.streams.records import RecordColumns
+from moldau.streams.rejections import DroppedRecords, ErrorPolicy, Headers, OriginalRecord, RecordWriter
+from moldau.streams.steps import StepRunner, result_batch
+from moldau.streams.stored import Changelog
+from moldau.streams.stream_time import UNKNOWN, EngineClock, StreamTime
+from moldau.streams.tables import TablePartition
+from moldau.streams.tasks import JoinTask, LookupTask, MergeTask, SourceTask, StreamReader, StreamTask, Subtopology
+from moldau.streams.topology import AggregationNode, Step, steps
 
 Partition = tuple[str, int]
-Logs = Mapping[str, Log]
+Logs = Mapping[str, Changelog]
 
 REVISION = "moldau.revision"
 
 
-class Engine:
+class StreamEngine:
     """Runs all tasks. `partitions`: the partition count of each topic. The caller keeps `clock` current."""
 
     def __init__(
         self,
-        plan: Plan,
+        plan: ExecutionPlan,
         partitions: Mapping[str, int],
-        write: Write,
-        clock: Clock | None = None,
+        write: RecordWriter,
+        clock: EngineClock | None = None,
         topic_ids: Mapping[str, str] | None = None,
     ) -> None:
-        self.clock = clock or Clock()
+        self.clock = clock or EngineClock()
         self.topic_ids = topic_ids or {}
         self._warned: set[str] = set()
         self.plan = plan
         self.write = write
         self.dropped: Counter[str] = Counter()
         self.fed: Counter[str] = Counter()  # records, by topic
-        self.tables: dict[tuple[str, int], Table] = {}
-        self._lookups: dict[tuple[str, int], Lookup] = {}
+        self.tables: dict[tuple[str, int], TablePartition] = {}
+        self._lookups: dict[tuple[str, int], JoinTable] = {}
         self.partitions = partitions
-        self._tasks: dict[Partition, Task] = {}
+        self._tasks: dict[Partition, StreamTask] = {}
         self._merges = {table.repartition: table for table in plan.tables.values() if table.repartition}
         self._joins = {join.repartition: join for join in plan.joins.values() if join.repartition}
         self._sides: dict[str, list[JoinPlan]] = {}
@@ -75,7 +75,7 @@ class Engine:
                 return Aggregator(table.what).columns_shape
         return LOOKUP_SHAPE
 
-    def states(self) -> dict[Partition, Table | Lookup]:
+    def states(self) -> dict[Partition, TablePartition | JoinTable]:
         """The state that can be snapshotted, by changelog partition."""
         tables = {(table.changelog, partition): table for (_, partition), table in self.tables.items()}
         return {**tables, **{(self.plan.joins[name].table, at): each for (name, at), each in self._lookups.items()}}
@@ -109,8 +109,8 @@ class Engine:
         elif topic in self._joins:
             join = self._joins[topic]
             flow = self._flow(join.step, topic, partition, int(times) if times else UNKNOWN, logs)
-            joining = Joining(join, self._lookup(join, partition))
-            self._tasks[topic, partition] = JoinTask(join.what.name, joining, flow, _before(join), times)
+            joining = StreamTableJoin(join, self._lookup(join, partition))
+            self._tasks[topic, partition] = JoinTask(join.what.name, joining, flow, _step_before(join), times)
         else:
             self._tasks[topic, partition] = self._source(topic, partition, times, logs)
 
@@ -123,7 +123,7 @@ class Engine:
             if (plan.repartition or plan.source) == topic:
                 self.tables.pop((plan.what.name, partition), None)
 
-    def feed(self, topic: str, partition: int, records: Records) -> None:
+    def feed(self, topic: str, partition: int, records: RecordColumns) -> None:
         """Process records. Raises TaskFailed."""
         self.fed[topic] += len(records)
         self._tasks[topic, partition].feed(records)
@@ -150,13 +150,13 @@ class Engine:
             streams.append(StreamReader((topic, partition), flow, time, self._warned))
         place = (partition, self.partitions[topic])
         copies = [
-            TableCopy(join, place, self.partitions[join.table], self.write, self._drop)
+            TableCopier(join, place, self.partitions[join.table], self.write, self._drop)
             for join in self.plan.table_sources.get(topic, [])
         ]
         return SourceTask(streams, copies)
 
-    def _flow(self, root: Step, topic: str, partition: int, time: int, logs: Logs) -> Flow:
-        flow = Flow(root, self.write, self._policy(root))
+    def _flow(self, root: Step, topic: str, partition: int, time: int, logs: Logs) -> Subtopology:
+        flow = Subtopology(root, self.write, self._policy(root))
         place = (partition, self.partitions[topic])
         for plan in self.plan.tables.values():
             if plan.root is not root:
@@ -164,55 +164,55 @@ class Engine:
             if plan.repartition:
                 separate = plan.what.reduces and flow.policy.source.tolerant
                 targets = self.partitions[plan.repartition]
-                flow.attach(plan.step, Parts(plan, place, targets, self.write, separate=separate))
+                flow.attach(plan.step, AggregateRepartitioner(plan, place, targets, self.write, separate=separate))
             else:
                 table = self._table(plan, partition)
                 table.restore(logs[plan.changelog], time)
                 flow.attach(plan.step, table)
         for join in self.plan.joins.values():
             if join.root is root and not join.repartition:
-                flow.attach(join.step, Joining(join, self._lookup(join, partition)))
+                flow.attach(join.step, StreamTableJoin(join, self._lookup(join, partition)))
             elif join.root is root:
-                later = [step.what.group for _, step in steps([join.step]) if isinstance(step.what, Aggregation)]
+                later = [step.what.group for _, step in steps([join.step]) if isinstance(step.what, AggregationNode)]
                 targets = self.partitions[join.repartition]
-                flow.attach(join.step, Carried(join, place, targets, self.write, later))
+                flow.attach(join.step, JoinRepartitioner(join, place, targets, self.write, later))
         return flow
 
-    def _lookup(self, join: JoinPlan, partition: int) -> Lookup:
+    def _lookup(self, join: JoinPlan, partition: int) -> JoinTable:
         place = (join.what.name, partition)
         if place not in self._lookups:
-            self._lookups[place] = Lookup(join)
+            self._lookups[place] = JoinTable(join)
         return self._lookups[place]
 
-    def _table(self, plan: TablePlan, partition: int) -> Table:
-        runner = Runner(self.write, _no_aggregation)
+    def _table(self, plan: TablePlan, partition: int) -> TablePartition:
+        runner = StepRunner(self.write, _no_aggregation)
         policy = self._policy(plan.root)
-        table: Table
+        table: TablePartition
 
         def results(frame: pl.DataFrame, revision: int) -> None:
             batch = result_batch(frame, plan.step, table.now_ms)
 
-            def original(at: int) -> Original:
-                value = ValueFormat(batch.value).encode(batch.rows[at])
-                return Original(plan.what.name, partition, None, batch.frame[KEY][at], value, None)
+            def original(at: int) -> OriginalRecord:
+                value = ValueSerde(batch.value).encode(batch.rows[at])
+                return OriginalRecord(plan.what.name, partition, None, batch.frame[KEY][at], value, None)
 
             headers: Headers | None = [(REVISION, str(revision).encode())] if revision else None
-            runner.run(plan.step, batch, Rejections(policy, len(batch), original), headers)
+            runner.run(plan.step, batch, DroppedRecords(policy, len(batch), original), headers)
 
         topics = (policy.source.topic, plan.repartition)
         inputs = {topic: self.topic_ids[topic] for topic in topics if topic in self.topic_ids}
-        table = Table(Aggregator(plan.what), (plan.changelog, partition), self.write, results, policy, inputs)
+        table = TablePartition(Aggregator(plan.what), (plan.changelog, partition), self.write, results, policy, inputs)
         self.tables[plan.what.name, partition] = table
         return table
 
-    def _policy(self, root: Step) -> Policy:
-        return Policy(self.plan.stream_of(root), self.write, self.dropped, self.clock)
+    def _policy(self, root: Step) -> ErrorPolicy:
+        return ErrorPolicy(self.plan.stream_of(root), self.write, self.dropped, self.clock)
 
     def _drop(self, reason: str, number: int) -> None:
         self.dropped[reason] += number
 
 
-def _before(join: JoinPlan) -> Step:
+def _step_before(join: JoinPlan) -> Step:
     """The step whose values come into the join."""
     return next(step for _, step in steps([join.root]) if join.step in step.next)
 

@@ -22,14 +22,14 @@ class StateMismatch(MoldauError):
         )
 
 
-class TopicMissing(MoldauError):
+class MissingSourceTopic(MoldauError):
     """An input topic does not exist."""
 
     def __init__(self, topic: str) -> None:
         super().__init__(f"topic {topic} does not exist; create it with `moldau topic create {topic}`")
 
 
-class PartitionsDiffer(MoldauError):
+class NotCopartitioned(MoldauError):
     """Both sides of a join are partitioned by key, but are not co-partitioned."""
 
     def __init__(self, join: str, stream: str, streams: int, table: str, tables: int) -> None:
@@ -49,7 +49,7 @@ def need_engine() -> None:
         raise MissingExtra(f"running a stream program needs polars and numpy: {install_command('streams')}")
 
 
-class TopicRecreated(MoldauError):
+class SourceTopicRecreated(MoldauError):
     """A topic is not the one that the committed offsets and the state belong to."""
 
     def __init__(self, topic: str) -> None:

@@ -17,80 +17,80 @@ class Expr:
     """
 
     def __eq__(self, other: object) -> Expr:  # type: ignore[override]
-        return Operation("==", (self, _expr(other)))
+        return OperationExpr("==", (self, _expr(other)))
 
     def __ne__(self, other: object) -> Expr:  # type: ignore[override]
-        return Operation("!=", (self, _expr(other)))
+        return OperationExpr("!=", (self, _expr(other)))
 
     __hash__ = None  # type: ignore[assignment]
 
     def __lt__(self, other: object) -> Expr:
-        return Operation("<", (self, _expr(other)))
+        return OperationExpr("<", (self, _expr(other)))
 
     def __le__(self, other: object) -> Expr:
-        return Operation("<=", (self, _expr(other)))
+        return OperationExpr("<=", (self, _expr(other)))
 
     def __gt__(self, other: object) -> Expr:
-        return Operation(">", (self, _expr(other)))
+        return OperationExpr(">", (self, _expr(other)))
 
     def __ge__(self, other: object) -> Expr:
-        return Operation(">=", (self, _expr(other)))
+        return OperationExpr(">=", (self, _expr(other)))
 
     def __add__(self, other: object) -> Expr:
-        return Operation("+", (self, _expr(other)))
+        return OperationExpr("+", (self, _expr(other)))
 
     def __radd__(self, other: object) -> Expr:
-        return Operation("+", (_expr(other), self))
+        return OperationExpr("+", (_expr(other), self))
 
     def __sub__(self, other: object) -> Expr:
-        return Operation("-", (self, _expr(other)))
+        return OperationExpr("-", (self, _expr(other)))
 
     def __rsub__(self, other: object) -> Expr:
-        return Operation("-", (_expr(other), self))
+        return OperationExpr("-", (_expr(other), self))
 
     def __mul__(self, other: object) -> Expr:
-        return Operation("*", (self, _expr(other)))
+        return OperationExpr("*", (self, _expr(other)))
 
     def __rmul__(self, other: object) -> Expr:
-        return Operation("*", (_expr(other), self))
+        return OperationExpr("*", (_expr(other), self))
 
     def __truediv__(self, other: object) -> Expr:
-        return Operation("/", (self, _expr(other)))
+        return OperationExpr("/", (self, _expr(other)))
 
     def __rtruediv__(self, other: object) -> Expr:
-        return Operation("/", (_expr(other), self))
+        return OperationExpr("/", (_expr(other), self))
 
     def __floordiv__(self, other: object) -> Expr:
-        return Operation("//", (self, _expr(other)))
+        return OperationExpr("//", (self, _expr(other)))
 
     def __mod__(self, other: object) -> Expr:
-        return Operation("%", (self, _expr(other)))
+        return OperationExpr("%", (self, _expr(other)))
 
     def __and__(self, other: object) -> Expr:
-        return Operation("&", (self, _expr(other)))
+        return OperationExpr("&", (self, _expr(other)))
 
     def __or__(self, other: object) -> Expr:
-        return Operation("|", (self, _expr(other)))
+        return OperationExpr("|", (self, _expr(other)))
 
     def __invert__(self) -> Expr:
-        return Operation("~", (self,))
+        return OperationExpr("~", (self,))
 
     def __bool__(self) -> bool:
         raise TypeError("an expression is neither true nor false: write & for and, | for or, ~ for not")
 
     def is_null(self) -> Expr:
-        return Operation("is_null", (self,))
+        return OperationExpr("is_null", (self,))
 
     def is_not_null(self) -> Expr:
         return ~self.is_null()
 
     def fill_null(self, value: object) -> Expr:
         """`value` where this is null."""
-        return Operation("fill_null", (self, _expr(value)))
+        return OperationExpr("fill_null", (self, _expr(value)))
 
     def is_in(self, values: Collection[object]) -> Expr:
         """Whether it is one of `values`."""
-        return Operation("is_in", (self, Literal(tuple(values))))
+        return OperationExpr("is_in", (self, LiteralExpr(tuple(values))))
 
     @property
     def str(self) -> TextMethods:
@@ -105,27 +105,27 @@ class TextMethods:
         self._text = text
 
     def starts_with(self, prefix: str) -> Expr:
-        return Operation("str.starts_with", (self._text, Literal(prefix)))
+        return OperationExpr("str.starts_with", (self._text, LiteralExpr(prefix)))
 
     def ends_with(self, suffix: str) -> Expr:
-        return Operation("str.ends_with", (self._text, Literal(suffix)))
+        return OperationExpr("str.ends_with", (self._text, LiteralExpr(suffix)))
 
     def contains(self, part: str) -> Expr:
         """Whether it contains `part` literally, not as a regular expression."""
-        return Operation("str.contains", (self._text, Literal(part)))
+        return OperationExpr("str.contains", (self._text, LiteralExpr(part)))
 
     def to_lowercase(self) -> Expr:
-        return Operation("str.to_lowercase", (self._text,))
+        return OperationExpr("str.to_lowercase", (self._text,))
 
     def to_uppercase(self) -> Expr:
-        return Operation("str.to_uppercase", (self._text,))
+        return OperationExpr("str.to_uppercase", (self._text,))
 
     def len_chars(self) -> Expr:
-        return Operation("str.len_chars", (self._text,))
+        return OperationExpr("str.len_chars", (self._text,))
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Column(Expr):
+class FieldExpr(Expr):
     name: str
 
     def __repr__(self) -> str:
@@ -133,7 +133,7 @@ class Column(Expr):
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Literal(Expr):
+class LiteralExpr(Expr):
     value: Any
 
     def __repr__(self) -> str:
@@ -141,7 +141,7 @@ class Literal(Expr):
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Operation(Expr):
+class OperationExpr(Expr):
     name: str
     of: tuple[Expr, ...]
 
@@ -154,22 +154,22 @@ class Operation(Expr):
 
 def col(name: str) -> Expr:
     """The field `name` of each row's value."""
-    return Column(name)
+    return FieldExpr(name)
 
 
 def as_expr(field: str | Expr) -> Expr:
     """A field by its name, or an expression as it is."""
-    return Column(field) if isinstance(field, str) else field
+    return FieldExpr(field) if isinstance(field, str) else field
 
 
 def fields_of(expr: Expr) -> Iterator[str]:
     """The fields an expression reads."""
-    if isinstance(expr, Column):
+    if isinstance(expr, FieldExpr):
         yield expr.name
-    elif isinstance(expr, Operation):
+    elif isinstance(expr, OperationExpr):
         for inner in expr.of:
             yield from fields_of(inner)
 
 
 def _expr(value: object) -> Expr:
-    return value if isinstance(value, Expr) else Literal(value)
+    return value if isinstance(value, Expr) else LiteralExpr(value)

@@ -13,7 +13,7 @@ from typing import Any
 
 import msgspec
 
-from moldau.streams.schema import PYTHON_TYPES, Kind, ValueType
+from moldau.streams.schema import PYTHON_TYPES, FieldType, ValueType
 
 _PLAIN: dict[Any, Callable[[bytes], Any]] = {str: lambda data: data.decode(), bytes: bytes}
 
@@ -30,7 +30,7 @@ class Broken(Exception):
         self.index = index
 
 
-class ValueFormat:
+class ValueSerde:
     """Reads and writes the values of one type."""
 
     def __init__(self, value: ValueType) -> None:
@@ -128,6 +128,6 @@ def key_of(values: Sequence[Any]) -> bytes:
     return value.encode() if isinstance(value, str) else to_json(value)
 
 
-def stored_row(kinds: Sequence[Kind]) -> Any:
+def stored_row(kinds: Sequence[FieldType]) -> Any:
     """A type for a row of stored columns, as `msgspec.msgpack.Decoder` takes it."""
     return tuple[tuple(PYTHON_TYPES[kind] | None for kind in kinds)]  # type: ignore[misc]

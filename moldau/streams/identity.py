@@ -18,7 +18,7 @@ from itertools import count
 
 from moldau.client.config import Connection
 from moldau.client.group_state import coordinator_of
-from moldau.client.wire import Brokers
+from moldau.client.wire import BrokerPool
 from moldau.core.protocol.messages.leave_group import LeaveGroupRequest, LeaveGroupResponse, MemberIdentity
 from moldau.streams import state_dir
 
@@ -27,7 +27,7 @@ logger = logging.getLogger("moldau.streams")
 _FILE_BYTES = 4096
 
 
-class Identity:
+class ProcessIdentity:
     """This process's transactional id and member id, held until `close`."""
 
     def __init__(self, app: str, directory: str) -> None:
@@ -74,7 +74,7 @@ class Identity:
         """Remove the killed process from the group. Raises MoldauError if the cluster cannot be reached."""
         if self._killed_member:
             request = LeaveGroupRequest(self._app, members=[MemberIdentity(self._killed_member)])
-            with Brokers(connection) as brokers:
+            with BrokerPool(connection) as brokers:
                 # An error in the response means that it is gone already, or that its session will time out.
                 coordinator_of(brokers, self._app)[0].ask(request, LeaveGroupResponse)
             self._killed_member = ""

@@ -9,23 +9,23 @@ from typing import Any
 import msgspec
 import polars as pl
 
-from moldau.streams.batch import KEY, ORIGIN, OWN, ROW, Batch, numbered
-from moldau.streams.formats import Broken, ValueFormat
+from moldau.streams.batch import INTERNAL_COLUMNS, KEY, ORIGIN, ROW, ColumnBatch, row_numbers
+from moldau.streams.formats import Broken, ValueSerde
 from moldau.streams.plan import JoinPlan
-from moldau.streams.rejections import NULL_KEY, UNMATCHED, Rejections
-from moldau.streams.snapshot import Snapshot
-from moldau.streams.stored import Log, marked_read, read_mark
+from moldau.streams.rejections import NULL_KEY, UNMATCHED, DroppedRecords
+from moldau.streams.snapshot import PendingSnapshot
+from moldau.streams.stored import Changelog, copied_marker, parse_copied_marker
 
 LOOKUP_SHAPE = "values by key"
 _DECODED_MAX = 1 << 17
 _ROWS = 1 << 13  # rows per frame, so that other threads get the GIL in between
 
 
-class Lookup:
+class JoinTable:
     """The table side: the latest value of each key."""
 
     def __init__(self, plan: JoinPlan) -> None:
-        self._format = ValueFormat(plan.what.table.value)
+        self._format = ValueSerde(plan.what.table.value)
         self._is_nested = plan.what.table.value.is_nested
         self._values: dict[bytes, bytes] = {}
         self._decoded: dict[bytes, Any] = {}  # those that were looked up
@@ -38,7 +38,7 @@ class Lookup:
         """Whether everything that the source topic held at startup is loaded."""
         return len(self._read) == self._expected
 
-    def restore(self, log: Log, *, whole: bool) -> None:
+    def restore(self, log: Changelog, *, whole: bool) -> None:
         """Load the table's topic. `whole`: it is the source topic itself, not a copy that may be incomplete."""
         if whole:
             self._expected = 0
@@ -47,16 +47,16 @@ class Lookup:
         self.put(log.pairs)
         self.offset = log.end
 
-    def snapshot(self) -> Snapshot:
+    def snapshot(self) -> PendingSnapshot:
         values = self._values.copy()
-        marks = [read_mark(partition, self._expected) for partition in self._read]
-        return Snapshot(self.offset, LOOKUP_SHAPE, b"", lambda: _frames(chain(marks, values.items())))
+        marks = [copied_marker(partition, self._expected) for partition in self._read]
+        return PendingSnapshot(self.offset, LOOKUP_SHAPE, b"", lambda: _frames(chain(marks, values.items())))
 
     def put(self, pairs: Iterable[tuple[bytes | None, bytes | None]]) -> None:
         for key, value in pairs:
             if key is None:
                 continue
-            partition = marked_read(key)
+            partition = parse_copied_marker(key)
             if partition is not None:
                 self._read.add(partition)
                 # A process that started before partitions were added reports fewer.
@@ -85,16 +85,16 @@ def _frames(pairs: Iterator[tuple[bytes, bytes]]) -> Iterator[pl.DataFrame]:
         yield pl.DataFrame(rows, schema={"key": pl.Binary, "value": pl.Binary}, orient="row")
 
 
-class Joining:
+class StreamTableJoin:
     """The stream side: joins records with the table."""
 
-    def __init__(self, plan: JoinPlan, lookup: Lookup) -> None:
+    def __init__(self, plan: JoinPlan, lookup: JoinTable) -> None:
         self._plan = plan
         self._lookup = lookup
         self._row = plan.step.value
         self._missing = (None,) * len(plan.what.table.value.schema)
 
-    def matched(self, batch: Batch, rejections: Rejections) -> Batch:
+    def matched(self, batch: ColumnBatch, rejections: DroppedRecords) -> ColumnBatch:
         """The records joined with the table's values for their keys. A null key matches nothing."""
         rows, places = [], []
         left_out: dict[str, list[int]] = {NULL_KEY: [], UNMATCHED: []}
@@ -118,4 +118,6 @@ class Joining:
             places.append(place)
         for reason, found in left_out.items():
             rejections.count(reason, found)
-        return Batch(batch.frame.select(OWN)[places].with_columns(numbered(ROW, len(rows))), self._row, rows)
+        return ColumnBatch(
+            batch.frame.select(INTERNAL_COLUMNS)[places].with_columns(row_numbers(ROW, len(rows))), self._row, rows
+        )

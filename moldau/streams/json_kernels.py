@@ -14,7 +14,7 @@ from numba import njit
 # JSON types, of fields and of values.
 TEXT, INTEGER, FRACTION, LITERAL, NULL = 1, 2, 3, 4, 5
 
-_MOST_DIGITS = 18  # more could overflow 64 bits
+_MAX_DIGITS = 18  # more could overflow 64 bits
 _QUOTE, _BACKSLASH, _SPACE, _COMMA, _COLON = 34, 92, 32, 44, 58
 _OPEN, _CLOSE, _LINE, _MINUS, _POINT, _ZERO, _NINE = 123, 125, 10, 45, 46, 48, 57
 _TRUE = np.frombuffer(b"true", np.uint8)
@@ -49,7 +49,7 @@ def _number(data: Any, at: int) -> Any:
     at += negative
     begin, value = at, np.int64(0)
     while _ZERO <= data[at] <= _NINE:
-        if at - begin == _MOST_DIGITS:
+        if at - begin == _MAX_DIGITS:
             return INTEGER, 0, -1
         value = value * 10 + np.int64(data[at] - _ZERO)
         at += 1
@@ -61,7 +61,7 @@ def _number(data: Any, at: int) -> Any:
     begin = at
     while _ZERO <= data[at] <= _NINE:
         at += 1
-    return FRACTION, 0, at if 0 < at - begin <= _MOST_DIGITS else -1
+    return FRACTION, 0, at if 0 < at - begin <= _MAX_DIGITS else -1
 
 
 @njit(cache=True, nogil=True)

@@ -10,30 +10,30 @@ from contextlib import suppress
 
 import polars as pl
 
-from moldau.streams.batch import KEY, ORIGIN, STREAM_TIME, TIME, Batch
+from moldau.streams.batch import KEY, ORIGIN, STREAM_TIME, TIME, ColumnBatch
 from moldau.streams.columns import to_polars
 from moldau.streams.errors import TaskFailed, Unwritable
 from moldau.streams.expressions import fields_of
-from moldau.streams.formats import ValueFormat, key_of
+from moldau.streams.formats import ValueSerde, key_of
 from moldau.streams.partials import Aggregator
 from moldau.streams.plan import JoinPlan, TablePlan
-from moldau.streams.records import Records
-from moldau.streams.rejections import NULL_KEY, Rejections, Write
-from moldau.streams.stored import NO_KEY, CarriedRecord, PartsFormat, encode_carried, encode_time, read_mark
-from moldau.streams.stream_time import Progress
-from moldau.streams.topology import Group
+from moldau.streams.records import RecordColumns
+from moldau.streams.rejections import NULL_KEY, DroppedRecords, RecordWriter
+from moldau.streams.stored import NO_KEY, JoinRecord, RepartitionFormat, copied_marker, encode_join_record, encode_time
+from moldau.streams.stream_time import TimeProgress
+from moldau.streams.topology import Grouping
 
 # Stream time is repeated at this interval, for targets that have restarted.
-_AGAIN_MS = 10_000
+_REPEAT_MS = 10_000
 
 Dropped = Callable[[str, int], None]
 
 
-class Times:
+class StreamTimeBroadcaster:
     """Broadcasts a source partition's stream time to all partitions of a repartition topic."""
 
     def __init__(
-        self, topic: str, source: tuple[int, int], targets: int, groups: Iterable[Group], write: Write
+        self, topic: str, source: tuple[int, int], targets: int, groups: Iterable[Grouping], write: RecordWriter
     ) -> None:
         self._topic = topic
         self._source = source  # partition and partition count
@@ -43,12 +43,12 @@ class Times:
         self._sent: object = None
         self._sent_ms = 0
 
-    def broadcast(self, progress: Progress, now_ms: int) -> None:
+    def broadcast(self, progress: TimeProgress, now_ms: int) -> None:
         """Windows wait for a partition until it reports a time, or that it is idle."""
-        if not self._groups or (progress == Progress() and self._sent is None):
+        if not self._groups or (progress == TimeProgress() and self._sent is None):
             return
         closing = [progress.idle, *(group.closed_before(time) for group in self._groups for time in progress[:2])]
-        if closing == self._sent and now_ms - self._sent_ms < _AGAIN_MS:
+        if closing == self._sent and now_ms - self._sent_ms < _REPEAT_MS:
             return
         self._sent, self._sent_ms = closing, now_ms
         told = encode_time(*self._source, progress)
@@ -56,23 +56,25 @@ class Times:
             self._write(self._topic, None, told, None, target)
 
 
-class Parts:
+class AggregateRepartitioner:
     """Sends partial aggregates to the partition that owns their key."""
 
-    def __init__(self, plan: TablePlan, source: tuple[int, int], targets: int, write: Write, *, separate: bool) -> None:
+    def __init__(
+        self, plan: TablePlan, source: tuple[int, int], targets: int, write: RecordWriter, *, separate: bool
+    ) -> None:
         self._separate = separate
         self.aggregator = Aggregator(plan.what)
         self._topic = plan.repartition
         self._write = write
-        self._format = PartsFormat(self.aggregator)
-        self._times = Times(plan.repartition, source, targets, [plan.what.group], write)
+        self._format = RepartitionFormat(self.aggregator)
+        self._times = StreamTimeBroadcaster(plan.repartition, source, targets, [plan.what.group], write)
         self._new: list[pl.DataFrame] = []
 
     def add(self, parts: pl.DataFrame) -> None:
         if parts.height:
             self._new.append(parts)
 
-    def commit(self, progress: Progress, now_ms: int) -> None:
+    def commit(self, progress: TimeProgress, now_ms: int) -> None:
         if self._new:
             for key, value in self._format.encode(self._merged()):
                 self._write(self._topic, key, value)
@@ -86,7 +88,7 @@ class Parts:
         return pl.concat(self._new)
 
 
-class Carried:
+class JoinRepartitioner:
     """Sends stream records to the partition that owns their join key."""
 
     def __init__(
@@ -94,16 +96,16 @@ class Carried:
         plan: JoinPlan,
         source: tuple[int, int],
         targets: int,
-        write: Write,
-        groups: Iterable[Group],
+        write: RecordWriter,
+        groups: Iterable[Grouping],
     ) -> None:
         self._plan = plan
         self._write = write
         self._partition = source[0] % targets
-        self._times = Times(plan.repartition, source, targets, groups, write)
+        self._times = StreamTimeBroadcaster(plan.repartition, source, targets, groups, write)
 
-    def add(self, batch: Batch, rejections: Rejections) -> None:
-        form, without_key = ValueFormat(batch.value), []
+    def add(self, batch: ColumnBatch, rejections: DroppedRecords) -> None:
+        form, without_key = ValueSerde(batch.value), []
         for keyed in rejections.attempt(batch, self._keyed):
             rows = keyed.frame.select(KEY, TIME, STREAM_TIME, ORIGIN).iter_rows()
             for (key, time, stream_time, origin), value in zip(rows, keyed.selected(), strict=True):
@@ -116,7 +118,7 @@ class Carried:
                     rejections.fail(origin, error)
                     continue
                 _, partition, offset, *_ = rejections.original(origin)
-                carried = encode_carried(CarriedRecord(stream_time, data, time, partition, offset or 0))
+                carried = encode_join_record(JoinRecord(stream_time, data, time, partition, offset or 0))
                 try:
                     if key is None:
                         self._write(self._plan.repartition, NO_KEY, carried, None, self._partition)
@@ -126,7 +128,7 @@ class Carried:
                     rejections.fail(origin, error)
         rejections.count(NULL_KEY, without_key)
 
-    def _keyed(self, batch: Batch) -> Batch:
+    def _keyed(self, batch: ColumnBatch) -> ColumnBatch:
         on = self._plan.what.on
         if on is None:
             return batch
@@ -135,14 +137,16 @@ class Carried:
         keys = [None if value is None else key_of([value]) for value in found]
         return batch.having(frame.with_columns(pl.Series(KEY, keys, dtype=pl.Binary)))
 
-    def commit(self, progress: Progress, now_ms: int) -> None:
+    def commit(self, progress: TimeProgress, now_ms: int) -> None:
         self._times.broadcast(progress, now_ms)
 
 
-class TableCopy:
+class TableCopier:
     """Copies a partition of a table's source topic to the join's co-partitioned topic."""
 
-    def __init__(self, plan: JoinPlan, source: tuple[int, int], targets: int, write: Write, dropped: Dropped) -> None:
+    def __init__(
+        self, plan: JoinPlan, source: tuple[int, int], targets: int, write: RecordWriter, dropped: Dropped
+    ) -> None:
         self._plan = plan
         self._topic = plan.table
         self._source = source
@@ -151,7 +155,7 @@ class TableCopy:
         self._dropped = dropped
         self._marked = False
 
-    def feed(self, records: Records) -> None:
+    def feed(self, records: RecordColumns) -> None:
         for key, value, offset in zip(records.keys.to_list(), records.values, records.offsets.tolist(), strict=True):
             if key is None:
                 self._dropped(NULL_KEY, 1)
@@ -168,4 +172,4 @@ class TableCopy:
         if not self._marked:
             self._marked = True
             for target in range(self._targets):
-                self._write(self._topic, *read_mark(*self._source), None, target)
+                self._write(self._topic, *copied_marker(*self._source), None, target)

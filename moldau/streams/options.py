@@ -13,7 +13,7 @@ COMMIT_INTERVAL_MS = 100  # as Kafka Streams with exactly_once_v2
 
 
 @dataclass(frozen=True, slots=True)
-class Options:
+class StreamsConfig:
     commit_interval_ms: int = option(
         "commit.interval.ms",
         COMMIT_INTERVAL_MS,
@@ -55,9 +55,9 @@ def _default_state_dir(environment: Mapping[str, str]) -> str:
     return os.path.join("/var/lib" if base.startswith("~") else base, "moldau", "streams")
 
 
-def taken_out(connection: Connection) -> tuple[Options, Connection]:
+def split_settings(connection: Connection) -> tuple[StreamsConfig, Connection]:
     """The program's own settings, and the connection without them. Raises ConfigError."""
-    rows = table(Options)
+    rows = table(StreamsConfig)
     own = {key: value for key, value in connection.settings.items() if key in rows}
     others = {key: value for key, value in connection.settings.items() if key not in rows}
-    return parse(Options, own), replace(connection, settings=others)
+    return parse(StreamsConfig, own), replace(connection, settings=others)

@@ -16,13 +16,13 @@ import numpy.typing as npt
 import polars as pl
 
 from moldau.streams.aggregates import Aggregate
-from moldau.streams.batch import KEY, ORIGIN, ROW, STREAM_TIME, TIME, Batch
+from moldau.streams.batch import KEY, ORIGIN, ROW, STREAM_TIME, TIME, ColumnBatch
 from moldau.streams.columns import DTYPES, to_polars
-from moldau.streams.expressions import Column, fields_of
-from moldau.streams.formats import ValueFormat
-from moldau.streams.schema import Kind
+from moldau.streams.expressions import FieldExpr, fields_of
+from moldau.streams.formats import ValueSerde
+from moldau.streams.schema import FieldType
 from moldau.streams.stream_time import FUTURE
-from moldau.streams.topology import KEY_FIELD, WINDOW_END, WINDOW_START, Aggregation
+from moldau.streams.topology import KEY_FIELD, WINDOW_END, WINDOW_START, AggregationNode
 
 WINDOW = "\0window"
 NO_WINDOW = 0
@@ -36,16 +36,16 @@ _HUGE_SUM = 1 << 56  # 128 of them overflow
 _NOTHING = np.empty(0, np.uint32)
 
 
-class Part(NamedTuple):
+class PartialColumn(NamedTuple):
     """A column of partial aggregates: how it is computed from rows, and how two are merged."""
 
     name: str
-    kind: Kind
+    kind: FieldType
     compute: pl.Expr
     merge: str  # sum, min, max or reduce
 
 
-class Partials(NamedTuple):
+class PartialAggregates(NamedTuple):
     """The parts of one batch, a row per group and window with RECORDS and ORIGIN, and the dropped records' origins."""
 
     frame: pl.DataFrame
@@ -57,16 +57,16 @@ class Partials(NamedTuple):
 class Aggregator:
     """Computes, merges and finishes the parts of one aggregation."""
 
-    def __init__(self, what: Aggregation) -> None:
+    def __init__(self, what: AggregationNode) -> None:
         self.what = what
         self.group = list(what.group.kinds)
         self.keys = [*self.group, WINDOW]
         self.parts = [part for name, each in what.aggregates.items() for part in _parts(name, each, what)]
-        self.kinds = [*what.group.kinds.values(), Kind.INT, *(part.kind for part in self.parts)]
+        self.kinds = [*what.group.kinds.values(), FieldType.INT, *(part.kind for part in self.parts)]
         self.columns = [*self.keys, *(part.name for part in self.parts)]
         self.schema = {name: DTYPES[kind] for name, kind in zip(self.columns, self.kinds, strict=True)}
         self.repartition_schema = self.schema | dict.fromkeys(PROVENANCE, pl.Int64)
-        self._format = ValueFormat(what.of)
+        self._format = ValueSerde(what.of)
         sums = [name for name, each in what.aggregates.items() if each.kind == "sum"]
         self._integer_sums = [name for name in sums if self.schema[name] == pl.Int64]
         exprs = [*what.group.by.values(), *(each.of for each in what.aggregates.values() if each.of is not None)]
@@ -76,7 +76,7 @@ class Aggregator:
         self._computed = [
             to_polars(expr, what.of.schema).alias(name)
             for name, expr in self._by.items()
-            if not isinstance(expr, Column)
+            if not isinstance(expr, FieldExpr)
         ]
 
     @property
@@ -105,7 +105,7 @@ class Aggregator:
         """The state schema with its column types, which a snapshot also depends on."""
         return f"{self.shape} as ({', '.join(kind.value for kind in self.kinds)})"
 
-    def partial(self, batch: Batch, *, separate: bool = False) -> Partials:
+    def partial(self, batch: ColumnBatch, *, separate: bool = False) -> PartialAggregates:
         """The parts of a batch. Raises pl.exceptions.InvalidOperationError where an integer overflows.
 
         `separate`: one part for each record, so that a merge that fails can name the record.
@@ -141,7 +141,7 @@ class Aggregator:
         parts.columns = [*self.columns, RECORDS, ORIGIN]
         if self.what.reduces:
             parts = self._reduced(parts, lambda rows: [batch.rows[index] for index in rows])
-        return Partials(parts, late, future, without_key)
+        return PartialAggregates(parts, late, future, without_key)
 
     def has_huge_sum(self, parts: pl.DataFrame) -> bool:
         """Whether a part is likely to overflow the state. Its records then stay separate, so that they fail alone."""
@@ -154,7 +154,7 @@ class Aggregator:
             return [frame[KEY].cast(pl.String).alias(f"\0by_{KEY_FIELD}")]
         computed = frame.select(self._computed) if self._computed else frame
         return [
-            frame[expr.name].alias(name) if isinstance(expr, Column) else computed[name]
+            frame[expr.name].alias(name) if isinstance(expr, FieldExpr) else computed[name]
             for name, expr in self._by.items()
         ]
 
@@ -191,29 +191,32 @@ class Aggregator:
         return parts.with_columns(pl.Series(part.name, folded, dtype=pl.Binary))
 
 
-def _parts(name: str, aggregate: Aggregate, what: Aggregation) -> list[Part]:
+def _parts(name: str, aggregate: Aggregate, what: AggregationNode) -> list[PartialColumn]:
     if aggregate.kind == "reduce":
-        return [Part(name, Kind.BYTES, pl.col(ROW), "reduce")]
+        return [PartialColumn(name, FieldType.BYTES, pl.col(ROW), "reduce")]
     if aggregate.of is None:
-        return [Part(name, Kind.INT, pl.len().cast(pl.Int64), "sum")]
+        return [PartialColumn(name, FieldType.INT, pl.len().cast(pl.Int64), "sum")]
     of, kind = to_polars(aggregate.of, what.of.schema), aggregate.result(what.of.schema)
     present = of.count().cast(pl.Int64)
     if aggregate.kind == "count":
-        return [Part(name, Kind.INT, present, "sum")]
+        return [PartialColumn(name, FieldType.INT, present, "sum")]
     if aggregate.kind == "mean":
         total = of.cast(pl.Float64).sum()
-        return [Part(f"{name}\0sum", Kind.FLOAT, total, "sum"), Part(f"{name}\0count", Kind.INT, present, "sum")]
+        return [
+            PartialColumn(f"{name}\0sum", FieldType.FLOAT, total, "sum"),
+            PartialColumn(f"{name}\0count", FieldType.INT, present, "sum"),
+        ]
     if aggregate.kind == "sum":
-        return [Part(name, kind, _sum(of, kind), "sum")]
-    return [Part(name, kind, of.min() if aggregate.kind == "min" else of.max(), aggregate.kind)]
+        return [PartialColumn(name, kind, _sum(of, kind), "sum")]
+    return [PartialColumn(name, kind, of.min() if aggregate.kind == "min" else of.max(), aggregate.kind)]
 
 
-def _sum(of: pl.Expr, kind: Kind) -> pl.Expr:
+def _sum(of: pl.Expr, kind: FieldType) -> pl.Expr:
     # Polars would wrap around; the strict cast back raises.
-    return of.cast(pl.Int128).sum().cast(pl.Int64) if kind is Kind.INT else of.sum()
+    return of.cast(pl.Int128).sum().cast(pl.Int64) if kind is FieldType.INT else of.sum()
 
 
-def _merged(part: Part) -> pl.Expr:
+def _merged(part: PartialColumn) -> pl.Expr:
     column = pl.col(part.name)
     if part.merge == "reduce":
         return column

@@ -18,11 +18,11 @@ from urllib.parse import quote, urlencode
 import msgspec
 
 from moldau.client.config import split_address
-from moldau.client.errors import NoAddress
+from moldau.client.errors import InvalidAddress
 from moldau.client.http_client import HttpClient, HttpFailure
-from moldau.client.model import Member
+from moldau.client.model import MemberDescription
 from moldau.core.base.errors import MoldauError
-from moldau.worker.http import Refused
+from moldau.worker.http import RestError
 
 _TIMEOUT_S = 10.0
 _KNOWN_S = 1.0  # how long a description of the group is used
@@ -31,7 +31,7 @@ _RESPONSE_MAX = 64 << 20
 _ANYWHERE = ("0.0.0.0", "::")
 
 
-class Share(msgspec.Struct):
+class QueryResponse(msgspec.Struct):
     """One process's part of a table. `member`: its group member id. `closed_before`: earlier windows are final."""
 
     member: str
@@ -41,15 +41,15 @@ class Share(msgspec.Struct):
     rows: list[dict[str, Any]]
 
 
-_share = msgspec.json.Decoder(Share)
+_share = msgspec.json.Decoder(QueryResponse)
 
 
-def announced(client_id: str, address: str) -> str:
+def client_id_with_address(client_id: str, address: str) -> str:
     """A client id that advertises `address`, which is empty if the process serves no queries."""
     return f"{client_id}@{address}"
 
 
-def reachable(address: str) -> str:
+def advertised_address(address: str) -> str:
     """The address to advertise for a listener: this machine's name if it listens on all interfaces."""
     host, port = split_address(address)
     return f"{socket.gethostname()}:{port}" if host in _ANYWHERE else address
@@ -60,35 +60,35 @@ def share_path(table: str, asked: Mapping[str, str]) -> str:
     return f"/shares/{quote(table, safe='')}?{urlencode(asked)}"
 
 
-class Peers:
+class QueryPeers:
     """The other processes. `members` describes the group, and `own` returns this member's id. Thread-safe."""
 
-    def __init__(self, members: Callable[[], Sequence[Member]], own: Callable[[], str]) -> None:
+    def __init__(self, members: Callable[[], Sequence[MemberDescription]], own: Callable[[], str]) -> None:
         self._members = members
         self.own = own
         self._lock = Lock()
-        self._known: list[Member] = []
+        self._known: list[MemberDescription] = []
         self._known_until_s = 0.0
 
-    def shares(self, topic: str, partitions: Iterable[int], path: str) -> list[Share]:
+    def shares(self, topic: str, partitions: Iterable[int], path: str) -> list[QueryResponse]:
         """The responses of the owners of these partitions. Fails with 503 if one does not respond."""
         wanted = {(topic, partition) for partition in partitions}
         return [self._ask(member, path) for member in self._others() if wanted.intersection(member.assignment)]
 
-    def _others(self) -> list[Member]:
+    def _others(self) -> list[MemberDescription]:
         with self._lock:
             if time.monotonic() > self._known_until_s:
                 try:
                     self._known = [member for member in self._members() if member.id != self.own()]
                 except MoldauError as error:
-                    raise Refused(503, f"the program's other processes are not known: {error}") from None
+                    raise RestError(503, f"the program's other processes are not known: {error}") from None
                 self._known_until_s = time.monotonic() + _KNOWN_S
             return self._known
 
-    def _ask(self, member: Member, path: str) -> Share:
+    def _ask(self, member: MemberDescription, path: str) -> QueryResponse:
         address = member.client_id.rpartition("@")[2]
         if "@" not in member.client_id or not address:
-            raise Refused(503, f"a process at {member.host} has a part of this table, and answers no queries")
+            raise RestError(503, f"a process at {member.host} has a part of this table, and answers no queries")
         try:
             client = HttpClient(*split_address(address), timeout_s=_TIMEOUT_S, response_max=_RESPONSE_MAX)
             # Every listener accepts this host name, whatever its address is called.
@@ -98,11 +98,11 @@ class Peers:
                 if found.member == member.id:
                     return found
             elif status == 400:
-                raise Refused(400, msgspec.json.decode(content)["message"])
+                raise RestError(400, msgspec.json.decode(content)["message"])
             reason = f"it answers with status {status}" if status != 200 else "another process answers there"
-        except (HttpFailure, msgspec.MsgspecError, NoAddress) as error:
+        except (HttpFailure, msgspec.MsgspecError, InvalidAddress) as error:
             reason = str(error) or type(error).__name__
-        raise Refused(
+        raise RestError(
             503,
             f"a part of this table is with the process at {member.host}, and {address} cannot be asked: {reason}. "
             "Start each process with an address that the others reach: --http HOST:PORT, or application.server",

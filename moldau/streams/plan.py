@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from moldau.streams.topology import Aggregation, Join, Source, Step, steps
+from moldau.streams.topology import AggregationNode, JoinNode, SourceNode, Step, steps
 
 
 @dataclass(frozen=True, slots=True)
@@ -14,7 +14,7 @@ class TablePlan:
 
     root: Step  # the source or join before it
     step: Step
-    what: Aggregation
+    what: AggregationNode
     source: str  # the topic its records come from
     repartition: str
     changelog: str
@@ -30,7 +30,7 @@ class JoinPlan:
 
     root: Step
     step: Step
-    what: Join
+    what: JoinNode
     source: str
     repartition: str
     table: str
@@ -42,19 +42,19 @@ class JoinPlan:
         return self.repartition or self.source
 
 
-class Plan:
+class ExecutionPlan:
     def __init__(self, app: str, roots: Sequence[Step]) -> None:
         self.app = app
         self.sources: dict[str, list[Step]] = {}
         self.tables: dict[str, TablePlan] = {}
         self.joins: dict[str, JoinPlan] = {}
-        joined = [step.what.table for _, step in steps(list(roots)) if isinstance(step.what, Join)]
+        joined = [step.what.table for _, step in steps(list(roots)) if isinstance(step.what, JoinNode)]
         self._copied = {table.topic for table in joined if not table.partitioned_by_key}
         for root in roots:
-            assert isinstance(root.what, Source)
+            assert isinstance(root.what, SourceNode)
             self.sources.setdefault(root.what.topic, []).append(root)
         for root in roots:
-            assert isinstance(root.what, Source)
+            assert isinstance(root.what, SourceNode)
             self._add(root, root, root.what.topic, by_key=root.what.partitioned_by_key)
 
     @property
@@ -80,11 +80,11 @@ class Plan:
         own += [each for join in self.joins.values() for each in (join.repartition, join.table if join.copied else "")]
         return [topic for topic in own if topic]
 
-    def stream_of(self, root: Step) -> Source:
+    def stream_of(self, root: Step) -> SourceNode:
         """The stream that a source or a join belongs to."""
-        while isinstance(root.what, Join):
+        while isinstance(root.what, JoinNode):
             root = self.joins[root.what.name].root
-        assert isinstance(root.what, Source)
+        assert isinstance(root.what, SourceNode)
         return root.what
 
     def _add(self, step: Step, root: Step, source: str, *, by_key: bool) -> None:
@@ -94,18 +94,18 @@ class Plan:
         """
         for following in step.next:
             what = following.what
-            if isinstance(what, Aggregation):
+            if isinstance(what, AggregationNode):
                 repartition = f"{self.app}-{what.name}-repartition" if what.group.needs_repartition else ""
                 changelog = f"{self.app}-{what.name}-changelog"
                 self.tables[what.name] = TablePlan(root, following, what, source, repartition, changelog)
-            elif isinstance(what, Join):
+            elif isinstance(what, JoinNode):
                 join = self.joins[what.name] = self._join(following, what, root, source, by_key=by_key)
                 if join.repartition:
                     self._add(following, following, join.repartition, by_key=True)
                     continue
             self._add(following, root, source, by_key=by_key)
 
-    def _join(self, step: Step, what: Join, root: Step, source: str, *, by_key: bool) -> JoinPlan:
+    def _join(self, step: Step, what: JoinNode, root: Step, source: str, *, by_key: bool) -> JoinPlan:
         topic = what.table.topic
         # If a topic is also read as a stream, the table is read from a copy.
         copied = topic in self._copied or topic in self.sources
@@ -120,11 +120,11 @@ class Plan:
         lines = [f"{self.app}:"]
         for depth, step in steps([root for roots in self.sources.values() for root in roots]):
             lines.append(f"{'  ' * (depth + 1)}{step.what}")
-            if isinstance(step.what, Aggregation):
+            if isinstance(step.what, AggregationNode):
                 table = self.tables[step.what.name]
                 kept = [f"through {table.repartition}"] if table.repartition else []
                 lines.append(f"{'  ' * (depth + 2)}({', '.join([*kept, f'state in {table.changelog}'])})")
-            elif isinstance(step.what, Join):
+            elif isinstance(step.what, JoinNode):
                 join = self.joins[step.what.name]
                 through = f"through {join.repartition}, " if join.repartition else ""
                 lines.append(f"{'  ' * (depth + 2)}({through}the table in {join.table})")

@@ -15,16 +15,16 @@ import numpy as np
 import polars as pl
 
 from moldau.streams.expressions import Expr, fields_of
-from moldau.streams.schema import Kind, ValueType
-from moldau.streams.topology import Aggregation, Filter, Source, Step
+from moldau.streams.schema import FieldType, ValueType
+from moldau.streams.topology import AggregationNode, FilterNode, SourceNode, Step
 
-_MOST_FIELDS = 60  # the fields seen are bits of one integer
+_MAX_FIELDS = 60  # the fields seen are bits of one integer
 _LONGEST_PAUSE = 64  # batches
 
-_INTEGER, _TEXT = Kind.INT, Kind.STR
+_INTEGER, _TEXT = FieldType.INT, FieldType.STR
 
 
-class Projection:
+class JsonProjection:
     """Created by `projection_of`."""
 
     def __init__(self, value: ValueType, needed: Iterable[str], kernels: ModuleType) -> None:
@@ -76,31 +76,31 @@ class Projection:
         return pl.Series(name, array)
 
 
-def projection_of(root: Step) -> Projection | None:
+def projection_of(root: Step) -> JsonProjection | None:
     """The projection for a source's steps; None if they need whole values, or the values are not flat."""
     kernels = _kernels()
-    needed = _needed(root)
-    assert isinstance(root.what, Source)
+    needed = _needed_fields(root)
+    assert isinstance(root.what, SourceNode)
     if kernels is None or needed is None or not _is_flat(root.value):
         return None
     if root.what.timestamp is not None:
         needed.append(root.what.timestamp)
     if any(root.value.schema[name] not in (_INTEGER, _TEXT) for name in needed):
         return None
-    return Projection(root.value, dict.fromkeys(needed), kernels)
+    return JsonProjection(root.value, dict.fromkeys(needed), kernels)
 
 
-def _needed(step: Step) -> list[str] | None:
+def _needed_fields(step: Step) -> list[str] | None:
     """The fields that the steps after `step` read; None if one needs whole values."""
     found: list[str] = []
     for following in step.next:
         what = following.what
-        if isinstance(what, Filter) and isinstance(what.predicate, Expr):
-            later = _needed(following)
+        if isinstance(what, FilterNode) and isinstance(what.predicate, Expr):
+            later = _needed_fields(following)
             if later is None:
                 return None
             found += [*fields_of(what.predicate), *later]
-        elif isinstance(what, Aggregation) and not what.reduces:
+        elif isinstance(what, AggregationNode) and not what.reduces:
             exprs = [*what.group.by.values(), *(each.of for each in what.aggregates.values() if each.of is not None)]
             found += [name for expr in exprs for name in fields_of(expr)]
         else:
@@ -118,7 +118,7 @@ def _is_flat(value: ValueType) -> bool:
     return (
         plain
         and not any(hooks)
-        and 0 < len(fields) <= _MOST_FIELDS
+        and 0 < len(fields) <= _MAX_FIELDS
         and all(field.type in (int, str, float, bool) for field in fields)
     )
 

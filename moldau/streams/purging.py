@@ -20,7 +20,7 @@ _LAST_S = 3.0
 Partition = tuple[str, int]
 
 
-class Purging:
+class RepartitionPurger:
     """Purges on a thread every `interval_ms`, from `start` to `close`. `committed` returns the committed offsets."""
 
     def __init__(

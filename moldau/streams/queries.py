@@ -14,15 +14,15 @@ import polars as pl
 
 from moldau.core.base.prometheus import CONTENT_TYPE, Gauges, Sample
 from moldau.core.protocol.partitioner import partition_of
-from moldau.streams.engine import Engine
+from moldau.streams.engine import StreamEngine
 from moldau.streams.formats import key_of, named_floats, stored_row
-from moldau.streams.peers import Peers, Share, share_path
-from moldau.streams.schema import Kind
-from moldau.streams.tables import Table
+from moldau.streams.peers import QueryPeers, QueryResponse, share_path
+from moldau.streams.schema import FieldType
+from moldau.streams.tables import TablePartition
 from moldau.streams.topology import REDUCED
-from moldau.worker.http import Refused, Reply, Request, Route, route
+from moldau.worker.http import RestError, RestRequest, RestResponse, RestRoute, route
 
-MOST_ROWS = 10_000
+MAX_ROWS = 10_000
 _NEVER = 1 << 62  # after every window
 _Milliseconds = Annotated[int, msgspec.Meta(ge=-(1 << 62), le=1 << 62)]
 
@@ -32,7 +32,7 @@ Row = dict[str, Any]
 class TableView:
     """One table. `engine` returns the running engine, or None."""
 
-    def __init__(self, engine: Callable[[], Engine | None], name: str) -> None:
+    def __init__(self, engine: Callable[[], StreamEngine | None], name: str) -> None:
         self._engine = engine
         self._name = name
 
@@ -89,7 +89,7 @@ class TableView:
     def _latest(self) -> int:
         return max(self.windows(), default=0)
 
-    def _tables(self) -> Iterator[Table]:
+    def _tables(self) -> Iterator[TablePartition]:
         engine = self._engine()
         if engine is not None:
             yield from [table for (name, _), table in list(engine.tables.items()) if name == self._name]
@@ -101,30 +101,32 @@ def _readable(row: Row) -> Row:
     return row
 
 
-def http_routes(engine: Callable[[], Engine | None], metrics: Gauges, peers: Peers | None = None) -> list[Route]:
+def http_routes(
+    engine: Callable[[], StreamEngine | None], metrics: Gauges, peers: QueryPeers | None = None
+) -> list[RestRoute]:
     """`/`, `/tables/NAME`, `/tables/NAME/KEY`, `/metrics`, and `/shares/NAME` for the program's other processes."""
 
-    def running() -> Engine:
+    def running() -> StreamEngine:
         found = engine()
         if found is None:
-            raise Refused(503, "the program is not running yet")
+            raise RestError(503, "the program is not running yet")
         return found
 
-    def status(_request: Request) -> Any:
+    def status(_request: RestRequest) -> Any:
         plan = running().plan
         return {"app": plan.app, "tables": list(plan.tables), "dropped": dict(running().dropped)}
 
-    def asked(request: Request) -> TableQuery:
+    def asked(request: RestRequest) -> TableQuery:
         name = request.path["name"]
         if name not in running().plan.tables:
-            raise Refused(404, f"there is no table {name}; there is {', '.join(running().plan.tables) or 'none'}")
+            raise RestError(404, f"there is no table {name}; there is {', '.join(running().plan.tables) or 'none'}")
         return TableQuery(running(), name, peers)
 
-    def table(request: Request) -> Any:
+    def table(request: RestRequest) -> Any:
         first = _first(request.query.get("first", "100"))
         return asked(request).rows(request.query.get("window", ""), request.query.get("by", ""), first)
 
-    def row(request: Request) -> Any:
+    def row(request: RestRequest) -> Any:
         return asked(request).row(request.query.get("window", ""), request.path["key"])
 
     return [
@@ -132,14 +134,14 @@ def http_routes(engine: Callable[[], Engine | None], metrics: Gauges, peers: Pee
         route("GET", "/tables/{name}", table),
         route("GET", "/tables/{name}/{key}", row),
         route("GET", "/shares/{name}", lambda request: asked(request).share(request.query)),
-        route("GET", "/metrics", lambda _: Reply(metrics.text().encode(), content_type=CONTENT_TYPE)),
+        route("GET", "/metrics", lambda _: RestResponse(metrics.text().encode(), content_type=CONTENT_TYPE)),
     ]
 
 
 class TableQuery:
     """A query of a whole table, across all processes."""
 
-    def __init__(self, engine: Engine, name: str, peers: Peers | None) -> None:
+    def __init__(self, engine: StreamEngine, name: str, peers: QueryPeers | None) -> None:
         self._view = TableView(lambda: engine, name)
         self._plan = engine.plan.tables[name]
         self._topic = self._plan.repartition or self._plan.source
@@ -162,9 +164,9 @@ class TableQuery:
         for share in self._shares({"window": str(start), "key": key}, self._partition(group)):
             if share.rows:
                 return dict(named_floats(share.rows[0]))
-        raise Refused(404, f"{self._plan.what.name} has no row {key}{f' in window {start}' if start else ''}")
+        raise RestError(404, f"{self._plan.what.name} has no row {key}{f' in window {start}' if start else ''}")
 
-    def share(self, query: Mapping[str, str]) -> Share:
+    def share(self, query: Mapping[str, str]) -> QueryResponse:
         """This process's part of the response to a query from `rows` or `row`."""
         view, window, first = self._view, _start(query.get("window", "0")), _first(query.get("first", "0"))
         if "key" in query:
@@ -174,9 +176,9 @@ class TableQuery:
             try:
                 found = view.rows(window, by=query.get("by", ""), first=first)
             except ValueError as error:
-                raise Refused(400, str(error)) from None
+                raise RestError(400, str(error)) from None
         own = self._peers.own() if self._peers is not None else ""
-        return Share(own, view.partitions(), view.windows(), view.closed_before(), found)
+        return QueryResponse(own, view.partitions(), view.windows(), view.closed_before(), found)
 
     def _window(self, text: str) -> int:
         """Resolve `latest` (the default), `closed` or a time in ms to a window's start."""
@@ -191,7 +193,7 @@ class TableQuery:
         before = min(share.closed_before for share in shares)
         closed = max((window for window in windows if window < before), default=None)
         if closed is None:
-            raise Refused(404, "no window has closed yet")
+            raise RestError(404, "no window has closed yet")
         return closed
 
     def _partition(self, group: Sequence[Any]) -> int | None:
@@ -200,7 +202,7 @@ class TableQuery:
         key = key_of(group) if self._plan.repartition and is_exact else b""
         return partition_of(key, self._partitions) if key else None
 
-    def _shares(self, asked: Mapping[str, str], partition: int | None = None) -> list[Share]:
+    def _shares(self, asked: Mapping[str, str], partition: int | None = None) -> list[QueryResponse]:
         """The responses of the owners of one partition, or of all. Fails with 503 unless each has exactly one owner."""
         wanted = set(range(self._partitions)) if partition is None else {partition}
         shares = [self.share(asked)]
@@ -211,11 +213,11 @@ class TableQuery:
         if found != sorted(wanted):
             moving = sorted(each for each in wanted if found.count(each) != 1)
             name = self._plan.what.name
-            raise Refused(503, f"partitions {moving} of {name} are on their way to a process; ask again in a moment")
+            raise RestError(503, f"partitions {moving} of {name} are on their way to a process; ask again in a moment")
         return sorted(shares, key=lambda share: share.partitions)
 
 
-def counted(engine: Callable[[], Engine | None], program: str) -> Gauges:
+def stream_metrics(engine: Callable[[], StreamEngine | None], program: str) -> Gauges:
     """The program's Prometheus metrics."""
     metrics = Gauges()
 
@@ -243,23 +245,23 @@ def _start(text: str) -> int:
     try:
         return msgspec.json.decode(text, type=_Milliseconds)
     except msgspec.DecodeError:
-        raise Refused(400, f"window is latest, closed or a time in ms, not {text!r}") from None
+        raise RestError(400, f"window is latest, closed or a time in ms, not {text!r}") from None
 
 
 def _first(text: str) -> int:
-    if not text.isdecimal() or int(text) > MOST_ROWS:
-        raise Refused(400, f"first is a number up to {MOST_ROWS}, not {text!r}")
+    if not text.isdecimal() or int(text) > MAX_ROWS:
+        raise RestError(400, f"first is a number up to {MAX_ROWS}, not {text!r}")
     return int(text)
 
 
-def _key(text: str, kinds: Sequence[Kind]) -> tuple[Any, ...]:
+def _key(text: str, kinds: Sequence[FieldType]) -> tuple[Any, ...]:
     """Parse a key in its record format: a string unchanged, anything else as JSON."""
-    if list(kinds) == [Kind.STR]:
+    if list(kinds) == [FieldType.STR]:
         return (text,)
     try:
         found: tuple[Any, ...] = msgspec.json.decode(text if len(kinds) > 1 else f"[{text}]", type=stored_row(kinds))
     except (msgspec.DecodeError, RecursionError) as error:
-        raise Refused(
+        raise RestError(
             400, f"{text!r} is no key: several fields are a JSON array, a number is a number ({error})"
         ) from None
     return found

@@ -14,7 +14,7 @@ import numpy as np
 import numpy.typing as npt
 import polars as pl
 
-from moldau.client.fetching import Part
+from moldau.client.fetching import FetchedPartition
 from moldau.core.base.errors import CorruptData
 from moldau.core.protocol.batch import HEADER_SIZE, RecordBatch
 from moldau.core.protocol.compression import decompress
@@ -22,7 +22,7 @@ from moldau.core.protocol.compression import decompress
 Numbers = npt.NDArray[np.int64]
 
 
-class Records:
+class RecordColumns:
     """Records of one partition. `lines` holds all values, where none is null and none has a line feed."""
 
     __slots__ = ("_values", "keys", "lines", "offsets", "timestamps")
@@ -43,26 +43,26 @@ class Records:
             self._values = self._values()
         return self._values  # type: ignore[no-any-return]
 
-    def slice(self, start: int, stop: int) -> Records:
+    def slice(self, start: int, stop: int) -> RecordColumns:
         at = slice(start, stop)
-        return Records(self.keys[at], self.values[at], self.timestamps[at], self.offsets[at])
+        return RecordColumns(self.keys[at], self.values[at], self.timestamps[at], self.offsets[at])
 
-    def only(self, places: Sequence[int]) -> Records:
+    def only(self, places: Sequence[int]) -> RecordColumns:
         """The records at the given indexes."""
         values = self.values
         at = np.asarray(places, dtype=np.int64)
-        return Records(self.keys[at], [values[place] for place in places], self.timestamps[at], self.offsets[at])
+        return RecordColumns(self.keys[at], [values[place] for place in places], self.timestamps[at], self.offsets[at])
 
 
 def from_lists(
     keys: Sequence[bytes | None], values: Sequence[bytes | None], timestamps: Sequence[int], offsets: Sequence[int]
-) -> Records:
-    return Records(
+) -> RecordColumns:
+    return RecordColumns(
         pl.Series(keys, dtype=pl.Binary), values, np.asarray(timestamps, np.int64), np.asarray(offsets, np.int64)
     )
 
 
-def columns(part: Part) -> Records:
+def columns(part: FetchedPartition) -> RecordColumns:
     """Raises CorruptData."""
     kernels = _kernels()
     return _one_by_one(part) if kernels is None else _compiled(part, kernels)
@@ -77,7 +77,7 @@ def _kernels() -> ModuleType | None:
     return kernels
 
 
-def _one_by_one(part: Part) -> Records:
+def _one_by_one(part: FetchedPartition) -> RecordColumns:
     records = list(part.records())
     return from_lists(
         [record.key for record in records],
@@ -87,8 +87,8 @@ def _one_by_one(part: Part) -> Records:
     )
 
 
-def _compiled(part: Part, kernels: ModuleType) -> Records:
-    packed = [(batch, _unpacked(batch)) for batch in part.batches]
+def _compiled(part: FetchedPartition, kernels: ModuleType) -> RecordColumns:
+    packed = [(batch, _decompressed(batch)) for batch in part.batches]
     total, count = sum(len(data) for _, data in packed), sum(batch.count for batch, _ in packed)
     keys, values = np.empty(total, np.uint8), np.empty(total + count, np.uint8)
     key_ends, value_ends = np.zeros(count + 1, np.int64), np.zeros(count + 1, np.int64)
@@ -122,7 +122,7 @@ def _compiled(part: Part, kernels: ModuleType) -> Records:
             timestamps[of_batch] += batch.base_timestamp
     one_line_each = with_lines == 0 and bool(value_there.all())
     found_values = values[: int(place[2])].data
-    records = Records(
+    records = RecordColumns(
         _binary(keys[: int(place[1])], key_ends, key_there),
         lambda: _slices(found_values, value_ends, value_there),
         timestamps,
@@ -133,7 +133,7 @@ def _compiled(part: Part, kernels: ModuleType) -> Records:
     return records if new.all() else records.only(np.flatnonzero(new).tolist())
 
 
-def _unpacked(batch: RecordBatch) -> bytes:
+def _decompressed(batch: RecordBatch) -> bytes:
     packed = bytes(batch.data()[HEADER_SIZE:])
     data = decompress(batch.codec, packed) if batch.codec else packed
     if not 0 <= batch.count <= len(data):

@@ -25,7 +25,7 @@ def fingerprint(topic: str | None, key: object, value: object) -> int:
     return hash((topic, key or None, value or None))
 
 
-class Refusals:
+class RejectedRecords:
     """Outlives the sessions of a process. `news` counts new findings."""
 
     def __init__(self) -> None:

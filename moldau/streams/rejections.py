@@ -9,10 +9,10 @@ from typing import NamedTuple, Protocol, TypeVar
 import numpy as np
 import numpy.typing as npt
 
-from moldau.streams.batch import ORIGIN, Batch
+from moldau.streams.batch import ORIGIN, ColumnBatch
 from moldau.streams.errors import TaskFailed, Unwritable
-from moldau.streams.stream_time import Clock
-from moldau.streams.topology import Source
+from moldau.streams.stream_time import EngineClock
+from moldau.streams.topology import SourceNode
 
 # The names of the counters.
 NULL_VALUE = "null-value"
@@ -28,11 +28,11 @@ _MESSAGE_MAX = 2000  # characters in a header
 
 T = TypeVar("T")
 Headers = list[tuple[str, str | bytes | None]]
-Written = Callable[[int], None]
+OffsetCallback = Callable[[int], None]
 Places = npt.NDArray[np.uint32]
 
 
-class Write(Protocol):
+class RecordWriter(Protocol):
     """Write a record. `partition` -1 partitions by key. `written` receives the offset before the commit.
 
     Raises Unwritable for a record that the broker will never accept, and WriteFailed for a transient error.
@@ -46,11 +46,11 @@ class Write(Protocol):
         timestamp: int | None = None,
         partition: int = -1,
         headers: Headers | None = None,
-        written: Written | None = None,
+        written: OffsetCallback | None = None,
     ) -> None: ...
 
 
-class Original(NamedTuple):
+class OriginalRecord(NamedTuple):
     """A record and where it was read. The result of a table has no offset, and `topic` names the table."""
 
     topic: str
@@ -61,22 +61,22 @@ class Original(NamedTuple):
     timestamp: int | None
 
 
-class Policy:
+class ErrorPolicy:
     """A stream's policy for records that fail."""
 
-    def __init__(self, source: Source, write: Write, dropped: Counter[str], clock: Clock) -> None:
+    def __init__(self, source: SourceNode, write: RecordWriter, dropped: Counter[str], clock: EngineClock) -> None:
         self.source = source
         self.dropped = dropped
         self._write = write
         self._clock = clock
 
-    def fail(self, record: Original, error: Exception) -> None:
+    def fail(self, record: OriginalRecord, error: Exception) -> None:
         """Raises TaskFailed unless the stream tolerates errors."""
         if not self.source.tolerant:
             raise TaskFailed(f"{_where(record)}: {str(error) or type(error).__name__}{_HINT}") from error
         self.dead_letter(record, type(error).__name__, str(error))
 
-    def dead_letter(self, record: Original, exception: str, message: str) -> None:
+    def dead_letter(self, record: OriginalRecord, exception: str, message: str) -> None:
         """Write a record to the dead letter topic, if there is one, with Kafka Streams' headers."""
         if self.source.dead_letters is None:
             return
@@ -98,10 +98,10 @@ class Policy:
             raise TaskFailed(f"{_where(record)}: {message}; its dead letter was rejected: {error}") from error
 
 
-class Rejections:
+class DroppedRecords:
     """The dropped records of one batch. A record counts once, however many branches drop it."""
 
-    def __init__(self, policy: Policy, count: int, original: Callable[[int], Original]) -> None:
+    def __init__(self, policy: ErrorPolicy, count: int, original: Callable[[int], OriginalRecord]) -> None:
         self.original = original
         self._policy = policy
         self._counted = np.zeros(count, np.bool_)
@@ -127,7 +127,7 @@ class Rejections:
             self._reported.add(place)
             self._policy.dead_letter(self.original(place), "FutureTimestamp", message)
 
-    def attempt(self, batch: Batch, compute: Callable[[Batch], T]) -> Iterator[T]:
+    def attempt(self, batch: ColumnBatch, compute: Callable[[ColumnBatch], T]) -> Iterator[T]:
         """Run a computation that has no side effects. If it raises, bisect the batch to find the failing records."""
         try:
             result = compute(batch)
@@ -143,7 +143,7 @@ class Rejections:
         yield from self.attempt(batch.having(batch.frame[half:]), compute)
 
 
-def _where(record: Original) -> str:
+def _where(record: OriginalRecord) -> str:
     if record.offset is None:
         return f"the result for key {record.key!r} of table {record.topic}"
     return f"{record.topic}-{record.partition}, offset {record.offset}"

@@ -15,12 +15,12 @@ from typing import Any
 
 import msgspec
 
-from moldau.streams.expressions import Column, Expr, Literal, Operation
+from moldau.streams.expressions import Expr, FieldExpr, LiteralExpr, OperationExpr
 
 TEXT_FIELD = "value"  # the field name of a plain string or number in expressions
 
 
-class Kind(Enum):
+class FieldType(Enum):
     """A column's type. Only Python functions can use OTHER."""
 
     INT = "int"
@@ -31,11 +31,11 @@ class Kind(Enum):
     OTHER = "other"
 
 
-_KINDS = {int: Kind.INT, float: Kind.FLOAT, str: Kind.STR, bool: Kind.BOOL, bytes: Kind.BYTES}
-PYTHON_TYPES: dict[Kind, Any] = {kind: python_type for python_type, kind in _KINDS.items()}
-_NUMBERS = (Kind.INT, Kind.FLOAT)
+_KINDS = {int: FieldType.INT, float: FieldType.FLOAT, str: FieldType.STR, bool: FieldType.BOOL, bytes: FieldType.BYTES}
+PYTHON_TYPES: dict[FieldType, Any] = {kind: python_type for python_type, kind in _KINDS.items()}
+_NUMBERS = (FieldType.INT, FieldType.FLOAT)
 
-Schema = Mapping[str, Kind]
+FieldTypes = Mapping[str, FieldType]
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +43,7 @@ class ValueType:
     """The type of a topic's values, and its fields."""
 
     type: Any
-    schema: Schema
+    schema: FieldTypes
 
     @property
     def is_struct(self) -> bool:
@@ -52,7 +52,7 @@ class ValueType:
     @property
     def is_nested(self) -> bool:
         """Whether a field may hold something mutable."""
-        return Kind.OTHER in self.schema.values()
+        return FieldType.OTHER in self.schema.values()
 
     def copies(self, values: Sequence[Any]) -> list[Any]:
         """Values that share nothing mutable with the given ones."""
@@ -71,57 +71,59 @@ def value_type(kind: Any) -> ValueType:
     raise TypeError(f"the value type must be a msgspec.Struct, str, bytes, int, float or bool, not {kind!r}")
 
 
-def _kind(annotation: Any) -> Kind:
+def _kind(annotation: Any) -> FieldType:
     if typing.get_origin(annotation) in (typing.Union, types.UnionType):
         kinds = [inner for inner in typing.get_args(annotation) if inner is not type(None)]
-        return _kind(kinds[0]) if len(kinds) == 1 else Kind.OTHER
+        return _kind(kinds[0]) if len(kinds) == 1 else FieldType.OTHER
     if typing.get_origin(annotation) is typing.Annotated:
         return _kind(typing.get_args(annotation)[0])
-    return _KINDS.get(annotation, Kind.OTHER)
+    return _KINDS.get(annotation, FieldType.OTHER)
 
 
-def kind_of(expr: Expr, schema: Schema) -> Kind:
+def type_of(expr: Expr, schema: FieldTypes) -> FieldType:
     """The type of an expression. Raises ValueError for an unknown field, TypeError for a type error."""
-    if isinstance(expr, Column):
+    if isinstance(expr, FieldExpr):
         if expr.name not in schema:
             raise ValueError(f"there is no field {expr.name!r}; the fields are {', '.join(schema)}")
-        if schema[expr.name] is Kind.OTHER:
+        if schema[expr.name] is FieldType.OTHER:
             raise TypeError(f"the field {expr.name!r} has a type that expressions cannot use: use a Python function")
         return schema[expr.name]
-    if isinstance(expr, Literal):
-        return _KINDS.get(type(expr.value), Kind.OTHER)
-    if isinstance(expr, Operation):
+    if isinstance(expr, LiteralExpr):
+        return _KINDS.get(type(expr.value), FieldType.OTHER)
+    if isinstance(expr, OperationExpr):
         return _operation(expr, schema)
     raise TypeError(f"{expr!r} is not an expression")
 
 
-def _operation(expr: Operation, schema: Schema) -> Kind:
+def _operation(expr: OperationExpr, schema: FieldTypes) -> FieldType:
     if expr.name == "is_in":
-        kind_of(expr.of[0], schema)
-        return Kind.BOOL
-    kinds = [kind_of(inner, schema) for inner in expr.of]
+        type_of(expr.of[0], schema)
+        return FieldType.BOOL
+    kinds = [type_of(inner, schema) for inner in expr.of]
     name = expr.name
     if name in ("&", "|", "~"):
-        return _only(expr, kinds, (Kind.BOOL,), Kind.BOOL)
+        return _only(expr, kinds, (FieldType.BOOL,), FieldType.BOOL)
     if name in ("+", "-", "*", "//", "%"):
-        if name == "+" and set(kinds) == {Kind.STR}:
-            return Kind.STR
-        return _only(expr, kinds, _NUMBERS, Kind.FLOAT if Kind.FLOAT in kinds else Kind.INT)
+        if name == "+" and set(kinds) == {FieldType.STR}:
+            return FieldType.STR
+        return _only(expr, kinds, _NUMBERS, FieldType.FLOAT if FieldType.FLOAT in kinds else FieldType.INT)
     if name == "/":
-        return _only(expr, kinds, _NUMBERS, Kind.FLOAT)
+        return _only(expr, kinds, _NUMBERS, FieldType.FLOAT)
     if name.startswith("str."):
-        given = Kind.INT if name.endswith("len_chars") else Kind.STR if name.endswith("case") else Kind.BOOL
-        return _only(expr, kinds, (Kind.STR,), given)
+        given = (
+            FieldType.INT if name.endswith("len_chars") else FieldType.STR if name.endswith("case") else FieldType.BOOL
+        )
+        return _only(expr, kinds, (FieldType.STR,), given)
     if name == "is_null":
-        return Kind.BOOL
+        return FieldType.BOOL
     if len(set(kinds)) > 1 and not set(kinds) <= set(_NUMBERS):
         raise TypeError(f"{expr!r} compares {kinds[0].value} with {kinds[1].value}")
     if name == "fill_null":
-        return Kind.FLOAT if Kind.FLOAT in kinds else kinds[0]
-    return Kind.BOOL
+        return FieldType.FLOAT if FieldType.FLOAT in kinds else kinds[0]
+    return FieldType.BOOL
 
 
-def _only(expr: Operation, kinds: list[Kind], allowed: tuple[Kind, ...], given: Kind) -> Kind:
+def _only(expr: OperationExpr, kinds: list[FieldType], allowed: tuple[FieldType, ...], given: FieldType) -> FieldType:
     for kind in kinds:
         if kind not in allowed:
             raise TypeError(f"{expr!r} needs {' or '.join(each.value for each in allowed)}, not {kind.value}")

@@ -4,7 +4,7 @@ A restart then reads the changelog from the snapshot's offset instead of from th
 
     magic     8 bytes
     blocks    each: its length (u64) and the CRC-32C of its data (u32), both big-endian, then the data
-      first   the `Header`, in msgpack
+      first   the `SnapshotFileHeader`, in msgpack
       others  the rows, each block an Arrow file
     end       a block of length 0
 
@@ -33,7 +33,7 @@ _BLOCK = struct.Struct(">QI")
 _BLOCK_BYTES = 16 << 20  # approximate; bounds the memory that writing needs
 
 
-class Header(msgspec.Struct, frozen=True):
+class SnapshotFileHeader(msgspec.Struct, frozen=True):
     """`offset`: where to resume reading the changelog. `times`: the changelog's "times" value, or empty."""
 
     topic: str
@@ -45,7 +45,7 @@ class Header(msgspec.Struct, frozen=True):
     taken_ms: int
 
 
-class Snapshot(NamedTuple):
+class PendingSnapshot(NamedTuple):
     """State to save. `frames` returns the rows and may be called on another thread."""
 
     offset: int
@@ -54,7 +54,7 @@ class Snapshot(NamedTuple):
     frames: Callable[[], Iterable[pl.DataFrame]]
 
 
-class Saved(NamedTuple):
+class LoadedSnapshot(NamedTuple):
     """A snapshot that was read."""
 
     offset: int
@@ -62,14 +62,14 @@ class Saved(NamedTuple):
     frames: list[pl.DataFrame]
 
 
-class Damaged(Exception):
+class CorruptStateSnapshot(Exception):
     """A snapshot file is corrupt or incomplete."""
 
 
-_header = msgspec.msgpack.Decoder(Header)
+_header = msgspec.msgpack.Decoder(SnapshotFileHeader)
 
 
-def save(files: Files, path: str, header: Header, frames: Iterable[pl.DataFrame]) -> None:
+def save(files: Files, path: str, header: SnapshotFileHeader, frames: Iterable[pl.DataFrame]) -> None:
     """Replace the snapshot at `path`. On OSError the old one stays and no temporary file is left."""
     temporary = f"{path}.{os.getpid()}-{get_ident()}{TEMPORARY}"  # another process may be writing it too
     handle = files.open_write(temporary)
@@ -91,13 +91,13 @@ def save(files: Files, path: str, header: Header, frames: Iterable[pl.DataFrame]
     files.sync_directory(os.path.dirname(path))
 
 
-def load(files: Files, path: str) -> tuple[Header, Iterator[pl.DataFrame]]:
+def load(files: Files, path: str) -> tuple[SnapshotFileHeader, Iterator[pl.DataFrame]]:
     """The header and a lazy iterator of the rows. The call and the iterator raise Damaged and OSError."""
     blocks = _blocks(files, path)
     try:
         header = _header.decode(next(blocks))
     except (StopIteration, msgspec.MsgspecError) as error:
-        raise Damaged(f"its header is invalid: {error}") from None
+        raise CorruptStateSnapshot(f"its header is invalid: {error}") from None
     return header, (pl.read_ipc(io.BytesIO(block)) for block in blocks)
 
 
@@ -137,19 +137,19 @@ def _blocks(files: Files, path: str) -> Iterator[bytes]:
     handle = files.open_read(path)
     try:
         if files.pread(handle, len(_MAGIC), 0) != _MAGIC:
-            raise Damaged("its magic bytes are wrong")
+            raise CorruptStateSnapshot("its magic bytes are wrong")
         position, size = len(_MAGIC), files.size(handle)
         while True:
             head = files.pread(handle, _BLOCK.size, position)
             position += _BLOCK.size
             length, checksum = _BLOCK.unpack(head) if len(head) == _BLOCK.size else (size, 0)
             if position + length > size:
-                raise Damaged("it is truncated")
+                raise CorruptStateSnapshot("it is truncated")
             if not length and not checksum:
                 return
             data = files.pread(handle, length, position)
             if google_crc32c.value(data) != checksum:
-                raise Damaged(f"the checksum at byte {position} does not match")
+                raise CorruptStateSnapshot(f"the checksum at byte {position} does not match")
             yield data
             position += length
     finally:

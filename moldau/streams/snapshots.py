@@ -15,15 +15,22 @@ from typing import NamedTuple, Protocol
 import polars as pl
 
 from moldau.core.base.files import Files, OsFiles
-from moldau.streams.snapshot import Damaged, Header, Saved, Snapshot, load, save
-from moldau.streams.state_dir import OLD_MS, clean, make, path_of
+from moldau.streams.snapshot import (
+    CorruptStateSnapshot,
+    LoadedSnapshot,
+    PendingSnapshot,
+    SnapshotFileHeader,
+    load,
+    save,
+)
+from moldau.streams.state_dir import MAX_SNAPSHOT_AGE_MS, clean, make, path_of
 
 logger = logging.getLogger("moldau.streams")
 
 # Unchanged state is saved again after this time, because old snapshots are not used.
-_AGAIN_MS = 3_600_000
+_REFRESH_MS = 3_600_000
 # Writing takes at most one part in this many of the time.
-_LEAST_PAUSE = 10
+_MIN_PAUSE_FACTOR = 10
 _LAST_WRITE_S = 10.0
 
 Partition = tuple[str, int]
@@ -36,11 +43,11 @@ class Stateful(Protocol):
     def offset(self) -> int:
         """The state includes at least the changelog's records before this offset."""
 
-    def snapshot(self) -> Snapshot:
+    def snapshot(self) -> PendingSnapshot:
         """As of the last commit."""
 
 
-class Extent(NamedTuple):
+class ChangelogExtent(NamedTuple):
     """The topic id, log start offset and log end offset of a changelog partition."""
 
     topic_id: bytes
@@ -48,7 +55,7 @@ class Extent(NamedTuple):
     end: int
 
 
-class Snapshots:
+class StateSnapshotManager:
     """Not thread-safe. With `interval_ms` 0, snapshots are neither taken nor used."""
 
     def __init__(
@@ -67,9 +74,9 @@ class Snapshots:
         self._topic_ids: dict[Partition, bytes] = {}
         self._saved: dict[Partition, tuple[int, int]] = {}  # offset and time
         self._writing: Thread | None = None
-        self.tombstones_ms: Callable[[str], int] = lambda _: OLD_MS  # a topic's delete.retention.ms
+        self.tombstones_ms: Callable[[str], int] = lambda _: MAX_SNAPSHOT_AGE_MS  # a topic's delete.retention.ms
 
-    def find(self, place: Partition, extent: Extent, shape: str) -> Saved | None:
+    def find(self, place: Partition, extent: ChangelogExtent, shape: str) -> LoadedSnapshot | None:
         """A usable snapshot, or None. `shape`: the state schema that the program needs."""
         self._topic_ids[place] = extent.topic_id
         self._saved.pop(place, None)
@@ -78,12 +85,12 @@ class Snapshots:
             return None
         try:
             header, frames = load(self._files, path)
-            reason = _unfit(header, place, extent, shape) or self._too_old(header)
+            reason = _why_unusable(header, place, extent, shape) or self._too_old(header)
             if not reason:
-                saved = Saved(header.offset, header.times, list(frames))
+                saved = LoadedSnapshot(header.offset, header.times, list(frames))
                 self._saved[place] = header.offset, header.taken_ms
                 return saved
-        except Damaged as damage:
+        except CorruptStateSnapshot as damage:
             reason = f"it is corrupt: {damage}"
         except (OSError, pl.exceptions.PolarsError) as error:
             reason = str(error)
@@ -100,10 +107,10 @@ class Snapshots:
                 self._writing.join(_LAST_WRITE_S)
             if self._writing.is_alive():
                 return
-        wanted: dict[Partition, tuple[bytes, Snapshot]] = {}
+        wanted: dict[Partition, tuple[bytes, PendingSnapshot]] = {}
         for place, state in states().items():
             offset, saved_ms = self._saved.get(place, (-1, 0))
-            if place in self._topic_ids and (state.offset != offset or now_ms - saved_ms > _AGAIN_MS):
+            if place in self._topic_ids and (state.offset != offset or now_ms - saved_ms > _REFRESH_MS):
                 wanted[place] = self._topic_ids[place], state.snapshot()
         self._due_ms = now_ms + self._interval_ms
         self._writing = Thread(target=self._write, args=(wanted, now_ms), name="snapshots", daemon=True)
@@ -111,19 +118,19 @@ class Snapshots:
         if last:
             self._writing.join(_LAST_WRITE_S)
 
-    def _write(self, wanted: Mapping[Partition, tuple[bytes, Snapshot]], now_ms: int) -> None:
+    def _write(self, wanted: Mapping[Partition, tuple[bytes, PendingSnapshot]], now_ms: int) -> None:
         try:
             self._make_directory(self._directory)
             for place, (topic_id, snapshot) in wanted.items():
-                header = Header(*place, topic_id, snapshot.offset, snapshot.shape, snapshot.times, now_ms)
+                header = SnapshotFileHeader(*place, topic_id, snapshot.offset, snapshot.shape, snapshot.times, now_ms)
                 save(self._files, path_of(self._directory, *place), header, snapshot.frames())
                 self._saved[place] = snapshot.offset, now_ms
             clean(self._directory, self._files, now_ms)
         except OSError as error:
             logger.warning("cannot write snapshots to %s: %s", self._directory, error)
-        self._due_ms = max(self._due_ms, now_ms + _LEAST_PAUSE * (self._now_ms() - now_ms))
+        self._due_ms = max(self._due_ms, now_ms + _MIN_PAUSE_FACTOR * (self._now_ms() - now_ms))
 
-    def _too_old(self, header: Header) -> str:
+    def _too_old(self, header: SnapshotFileHeader) -> str:
         """Compaction eventually removes tombstones, so an old snapshot could bring deleted keys back."""
         age_ms, kept_ms = self._now_ms() - header.taken_ms, self.tombstones_ms(header.topic)
         if 2 * abs(age_ms) > kept_ms:  # the brokers' clocks may differ from ours
@@ -131,7 +138,7 @@ class Snapshots:
         return ""
 
 
-def _unfit(header: Header, place: Partition, extent: Extent, shape: str) -> str:
+def _why_unusable(header: SnapshotFileHeader, place: Partition, extent: ChangelogExtent, shape: str) -> str:
     """Why a snapshot is unusable; empty if it is usable."""
     if (header.topic, header.partition) != place:
         return f"it belongs to {header.topic}-{header.partition}"

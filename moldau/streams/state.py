@@ -17,14 +17,14 @@ import polars as pl
 
 from moldau.streams.partials import WINDOW, Aggregator
 
-_LEAST_FOLDED = 4096  # rows; a separate layer is not worthwhile for fewer
-_TIMES_LARGER = 4  # than the next newer frame
-_LOOKED_UP = 8  # use the index if a frame has this many times the rows wanted; otherwise a scan is faster
+_MIN_LAYER_ROWS = 4096  # rows; a separate layer is not worthwhile for fewer
+_GROWTH_FACTOR = 4  # than the next newer frame
+_INDEX_THRESHOLD = 8  # use the index if a frame has this many times the rows wanted; otherwise a scan is faster
 
 Hashes = npt.NDArray[np.uint64]
 
 
-class _Frame:
+class _Layer:
     """An immutable layer."""
 
     __slots__ = ("_index", "_keys", "rows")
@@ -37,7 +37,7 @@ class _Frame:
     def having(self, by: pl.DataFrame, hashes: Hashes) -> pl.DataFrame:
         """The rows with the keys of `by`. `hashes` are the hashes of those keys, sorted and unique."""
         rows = self.rows
-        if rows.height > _LOOKED_UP * len(hashes):
+        if rows.height > _INDEX_THRESHOLD * len(hashes):
             if self._index is None:
                 own = _hashes(rows, self._keys)
                 order = own.arg_sort().to_numpy()
@@ -58,13 +58,13 @@ def _hashes(rows: pl.DataFrame, keys: Sequence[str]) -> pl.Series:
     return rows.select(exact).fill_nan(0.0).hash_rows()
 
 
-class Layers:
+class LayeredFrame:
     """Rows by key; a later row replaces an earlier one."""
 
     __slots__ = ("_keys", "_older", "_recent")
 
     def __init__(self, empty: pl.DataFrame, keys: Sequence[str]) -> None:
-        self._older: tuple[_Frame, ...] = ()  # the newest last
+        self._older: tuple[_Layer, ...] = ()  # the newest last
         self._recent = empty
         self._keys = keys
 
@@ -99,13 +99,13 @@ class Layers:
         self._fold()
 
     def _fold(self) -> None:
-        if self._recent.height <= _LEAST_FOLDED:
+        if self._recent.height <= _MIN_LAYER_ROWS:
             return
         rows, older = self._recent, list(self._older)
-        while older and older[-1].rows.height < _TIMES_LARGER * rows.height:
+        while older and older[-1].rows.height < _GROWTH_FACTOR * rows.height:
             rows = _replaced(older.pop().rows, rows, self._keys)
         # In this order: queries of other threads read `_recent` first.
-        self._older = (*older, _Frame(rows, self._keys))
+        self._older = (*older, _Layer(rows, self._keys))
         self._recent = self._recent.clear()
 
     def all(self) -> pl.DataFrame:
@@ -126,9 +126,9 @@ class Layers:
         """Bytes, estimated."""
         return int(self._recent.estimated_size() + sum(each.rows.estimated_size() for each in self._older))
 
-    def copy(self) -> Layers:
+    def copy(self) -> LayeredFrame:
         """An independent copy. It is cheap because frames are immutable."""
-        found = Layers(self._recent, self._keys)
+        found = LayeredFrame(self._recent, self._keys)
         found._older = self._older
         return found
 
@@ -139,11 +139,11 @@ def _replaced(older: pl.DataFrame, newer: pl.DataFrame, keys: Sequence[str]) -> 
     return pl.concat([older.join(newer, on=keys, how="anti"), newer])
 
 
-class State:
+class AggregateStore:
     def __init__(self, aggregator: Aggregator) -> None:
         self._aggregator = aggregator
         self._empty = pl.DataFrame(schema=aggregator.schema)
-        self._windows: dict[int, Layers] = {}
+        self._windows: dict[int, LayeredFrame] = {}
 
     def merge(self, parts: pl.DataFrame) -> pl.DataFrame:
         """Merge the parts of a batch and return the new state of their groups. If it raises, nothing has changed."""
@@ -171,7 +171,7 @@ class State:
         for window, part in _by_window(rows):
             self._layers(window).put(part)
 
-    def copy(self) -> list[Layers]:
+    def copy(self) -> list[LayeredFrame]:
         """All rows as they are now, for another thread."""
         return [layers.copy() for layers in self._windows.values()]
 
@@ -207,9 +207,9 @@ class State:
         """The row of the one group in a window that `where` matches, if any."""
         return self._windows[start].find(where) if start in self._windows else self._empty
 
-    def _layers(self, window: int) -> Layers:
+    def _layers(self, window: int) -> LayeredFrame:
         if window not in self._windows:
-            self._windows[window] = Layers(self._empty, self._aggregator.keys)
+            self._windows[window] = LayeredFrame(self._empty, self._aggregator.keys)
         return self._windows[window]
 
 

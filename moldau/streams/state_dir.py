@@ -10,7 +10,7 @@ from contextlib import suppress
 
 from moldau.core.base.files import Files
 
-OLD_MS = 24 * 3_600_000  # no snapshot is used for longer
+MAX_SNAPSHOT_AGE_MS = 24 * 3_600_000  # no snapshot is used for longer
 _TEMPORARY_MS = 3_600_000  # a temporary file this old was left by a killed process
 
 _SUFFIX = ".snapshot"
@@ -32,7 +32,7 @@ def clean(directory: str, files: Files, now_ms: int) -> None:
     """Remove the stale files of reassigned partitions and of killed processes."""
     for name in files.list(directory):
         path = os.path.join(directory, name)
-        kept_ms = _TEMPORARY_MS if name.endswith(TEMPORARY) else OLD_MS
+        kept_ms = _TEMPORARY_MS if name.endswith(TEMPORARY) else MAX_SNAPSHOT_AGE_MS
         with suppress(FileNotFoundError):  # other processes of the program clean too
             if _is_ours(name) and now_ms - files.modified_ms(path) > kept_ms:
                 files.unlink(path)

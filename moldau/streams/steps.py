@@ -12,26 +12,36 @@ from typing import Any
 import numpy as np
 import polars as pl
 
-from moldau.streams.batch import KEY, ORIGIN, OWN, ROW, STREAM_TIME, TIME, Batch, numbered
+from moldau.streams.batch import INTERNAL_COLUMNS, KEY, ORIGIN, ROW, STREAM_TIME, TIME, ColumnBatch, row_numbers
 from moldau.streams.columns import to_polars
 from moldau.streams.errors import WriteFailed
 from moldau.streams.expressions import Expr, fields_of
-from moldau.streams.formats import ValueFormat, key_of
-from moldau.streams.rejections import Headers, Rejections, Write
+from moldau.streams.formats import ValueSerde, key_of
+from moldau.streams.rejections import DroppedRecords, Headers, RecordWriter
 from moldau.streams.schema import ValueType
-from moldau.streams.topology import REDUCED, WINDOW_END, Aggregation, Filter, Join, Map, Sink, Step, calls_functions
+from moldau.streams.topology import (
+    REDUCED,
+    WINDOW_END,
+    AggregationNode,
+    FilterNode,
+    JoinNode,
+    MapNode,
+    SinkNode,
+    Step,
+    calls_functions,
+)
 
 
-class Runner:
+class StepRunner:
     """`hand_over` takes the batches that reach an aggregation or a join."""
 
-    def __init__(self, write: Write, hand_over: Callable[[Step, Batch, Rejections], None]) -> None:
+    def __init__(self, write: RecordWriter, hand_over: Callable[[Step, ColumnBatch, DroppedRecords], None]) -> None:
         self._write = write
         self._forward = hand_over
-        self._formats: dict[int, ValueFormat] = {}  # cached by the id of their source object
+        self._formats: dict[int, ValueSerde] = {}  # cached by the id of their source object
         self._conditions: dict[int, pl.Expr] = {}
 
-    def run(self, step: Step, batch: Batch, rejections: Rejections, headers: Headers | None = None) -> None:
+    def run(self, step: Step, batch: ColumnBatch, rejections: DroppedRecords, headers: Headers | None = None) -> None:
         """Run the steps after `step` on its output `batch`. `headers` are added to the records that are written."""
         if not len(batch):
             return
@@ -39,20 +49,20 @@ class Runner:
             what = following.what
             # Branches run one after the other, so the last one may change the values.
             own = batch.copied() if following is not step.next[-1] and calls_functions(following) else batch
-            if isinstance(what, Filter):
+            if isinstance(what, FilterNode):
                 for kept in self._filtered(what.predicate, own, rejections):
                     self.run(following, kept, rejections, headers)
-            elif isinstance(what, Map):
+            elif isinstance(what, MapNode):
                 self.run(following, _mapped(what, following.value, own, rejections), rejections, headers)
-            elif isinstance(what, Aggregation | Join):
+            elif isinstance(what, AggregationNode | JoinNode):
                 self._forward(following, own, rejections)
-            elif isinstance(what, Sink):
+            elif isinstance(what, SinkNode):
                 self._send(what.topic, own, rejections, headers)
 
-    def _send(self, topic: str, batch: Batch, rejections: Rejections, headers: Headers | None) -> None:
+    def _send(self, topic: str, batch: ColumnBatch, rejections: DroppedRecords, headers: Headers | None) -> None:
         form = self._formats.get(id(batch.value))
         if form is None:
-            form = self._formats[id(batch.value)] = ValueFormat(batch.value)
+            form = self._formats[id(batch.value)] = ValueSerde(batch.value)
         keys, times = batch.frame[KEY].to_list(), batch.frame[TIME].to_list()
         for place, (key, value, time) in enumerate(zip(keys, batch.selected(), times, strict=True)):
             try:
@@ -62,7 +72,7 @@ class Runner:
             except Exception as error:  # noqa: BLE001 - the value cannot be encoded, or the broker will never accept it
                 rejections.fail(batch.frame[ORIGIN][place], error)
 
-    def _filtered(self, predicate: Any, batch: Batch, rejections: Rejections) -> Iterator[Batch]:
+    def _filtered(self, predicate: Any, batch: ColumnBatch, rejections: DroppedRecords) -> Iterator[ColumnBatch]:
         if not isinstance(predicate, Expr):
             kept = _called(lambda value: _truth(predicate(value)), batch, rejections)
             return iter([batch.having(batch.frame.filter(pl.Series([each is True for each in kept])))])
@@ -83,7 +93,7 @@ def _truth(result: object) -> bool:
     return bool(result)
 
 
-def _called(function: Callable[[Any], Any], batch: Batch, rejections: Rejections) -> list[Any]:
+def _called(function: Callable[[Any], Any], batch: ColumnBatch, rejections: DroppedRecords) -> list[Any]:
     """The function's result for each value, or _FAILED."""
     results: list[Any] = []
     for value in batch.selected():
@@ -95,8 +105,8 @@ def _called(function: Callable[[Any], Any], batch: Batch, rejections: Rejections
     return results
 
 
-def _mapped(what: Map, value: ValueType, batch: Batch, rejections: Rejections) -> Batch:
-    own = batch.frame.select(OWN)
+def _mapped(what: MapNode, value: ValueType, batch: ColumnBatch, rejections: DroppedRecords) -> ColumnBatch:
+    own = batch.frame.select(INTERNAL_COLUMNS)
     if what.many:
         lists = _called(lambda each: list(what.function(each)), batch, rejections)
         results = [each for found in lists if found is not _FAILED for each in found]
@@ -106,13 +116,13 @@ def _mapped(what: Map, value: ValueType, batch: Batch, rejections: Rejections) -
         results = [each for each in found if each is not _FAILED]
         if len(results) < len(found):
             own = own.filter(pl.Series([each is not _FAILED for each in found]))
-    return Batch(own.with_columns(numbered(ROW, len(results))), value, results)
+    return ColumnBatch(own.with_columns(row_numbers(ROW, len(results))), value, results)
 
 
-def result_batch(results: pl.DataFrame, table: Step, now: int) -> Batch:
+def result_batch(results: pl.DataFrame, table: Step, now: int) -> ColumnBatch:
     """A table's results as records: the key is the group, the timestamp the window's last millisecond."""
     what = table.what
-    assert isinstance(what, Aggregation)
+    assert isinstance(what, AggregationNode)
     keys = [key_of(row) for row in results.select(list(what.group.kinds)).iter_rows()]
     own = [
         pl.Series(KEY, keys, dtype=pl.Binary),
@@ -120,11 +130,11 @@ def result_batch(results: pl.DataFrame, table: Step, now: int) -> Batch:
             TIME, results[WINDOW_END] - 1 if what.group.window is not None else [now] * len(keys), dtype=pl.Int64
         ),
         pl.Series(STREAM_TIME, [now] * len(keys), dtype=pl.Int64),
-        numbered(ROW, len(keys)),
-        numbered(ORIGIN, len(keys)),
+        row_numbers(ROW, len(keys)),
+        row_numbers(ORIGIN, len(keys)),
     ]
     if what.reduces:
-        values = ValueFormat(table.value).decode(results[REDUCED].to_list())
-        return Batch(pl.DataFrame(own), table.value, values)
+        values = ValueSerde(table.value).decode(results[REDUCED].to_list())
+        return ColumnBatch(pl.DataFrame(own), table.value, values)
     row = table.value.type
-    return Batch(results.with_columns(own), table.value, lambda: [row(*each) for each in results.iter_rows()])
+    return ColumnBatch(results.with_columns(own), table.value, lambda: [row(*each) for each in results.iter_rows()])

@@ -1,12 +1,12 @@
 r"""The record formats of changelog and repartition topics, in msgpack.
 
     changelog    key    [window, group...]            value  [part...], or null once the window is dropped
-                 key    "times"                       value  a `Checkpoint`
-                 key    "closed:WINDOW"               value  a `Closing`, or null: the window cannot be corrected
+                 key    "times"                       value  a `TableCheckpoint`
+                 key    "closed:WINDOW"               value  a `ClosedWindow`, or null: the window cannot be corrected
                  key    "shape"                       value  the state schema, as text
     repartition  key    the group's record key        value  [3, window, group..., part..., records, partition, offset]
                  key    null                          value  [4, source partition, their count, shown, closing, idle]
-    of a join    key    the table's key               value  a `CarriedRecord`
+    of a join    key    the table's key               value  a `JoinRecord`
                  key    null                          value  [4, source partition, their count, shown, closing, idle]
     its table    key    the table's key               value  as in the source topic
                  key    "\0moldau.read:N"              value  the partition count: source partition N is fully copied
@@ -26,12 +26,12 @@ from typing import Any, NamedTuple
 import msgspec
 import polars as pl
 
-from moldau.streams.closings import Closing
+from moldau.streams.closings import ClosedWindow
 from moldau.streams.formats import key_of, stored_row
 from moldau.streams.partials import Aggregator
-from moldau.streams.schema import Kind
-from moldau.streams.snapshot import Saved
-from moldau.streams.stream_time import UNKNOWN, Progress, combined
+from moldau.streams.schema import FieldType
+from moldau.streams.snapshot import LoadedSnapshot
+from moldau.streams.stream_time import UNKNOWN, TimeProgress, combined_progress
 
 TIMES_KEY = msgspec.msgpack.encode("times")
 SHAPE_KEY = msgspec.msgpack.encode("shape")
@@ -44,7 +44,7 @@ _ARRAY_16 = 0xDC  # msgpack: two bytes of length follow
 _CLOSED = "closed:"
 
 
-class Checkpoint(msgspec.Struct):
+class TableCheckpoint(msgspec.Struct):
     """What a table's partition stores besides its rows. None: an earlier version did not store it."""
 
     expected: int = 0  # source partitions
@@ -53,10 +53,10 @@ class Checkpoint(msgspec.Struct):
     expired: list[tuple[int, int]] = []
     grouping: str | None = None
     inputs: dict[str, str] = {}  # topic ids by name
-    revisable: dict[int, Closing] = {}  # in snapshots only: a changelog has a record for each
+    revisable: dict[int, ClosedWindow] = {}  # in snapshots only: a changelog has a record for each
 
 
-class CarriedRecord(msgspec.Struct, array_like=True):
+class JoinRecord(msgspec.Struct, array_like=True):
     """A repartitioned record for a join, with its source location. Earlier versions wrote the first two fields."""
 
     stream_time: int
@@ -67,19 +67,19 @@ class CarriedRecord(msgspec.Struct, array_like=True):
 
 
 _encode = msgspec.msgpack.encode
-_checkpoint = msgspec.msgpack.Decoder(Checkpoint | tuple[int, dict[int, int | None]])
-_closing = msgspec.msgpack.Decoder(Closing)
-_carried = msgspec.msgpack.Decoder(CarriedRecord)
+_checkpoint = msgspec.msgpack.Decoder(TableCheckpoint | tuple[int, dict[int, int | None]])
+_closing = msgspec.msgpack.Decoder(ClosedWindow)
+_carried = msgspec.msgpack.Decoder(JoinRecord)
 
 Pair = tuple[bytes | None, bytes | None]
 
 
-class Log(NamedTuple):
+class Changelog(NamedTuple):
     """The records of a changelog partition up to `end`, and the snapshot that they follow."""
 
     pairs: Sequence[Pair]
     end: int = 0
-    saved: Saved | None = None
+    saved: LoadedSnapshot | None = None
 
 
 class ChangelogFormat:
@@ -89,7 +89,7 @@ class ChangelogFormat:
         self._aggregator = aggregator
         groups = len(aggregator.group)
         kinds = aggregator.kinds
-        self._key = msgspec.msgpack.Decoder(stored_row([Kind.INT, *kinds[:groups]]))
+        self._key = msgspec.msgpack.Decoder(stored_row([FieldType.INT, *kinds[:groups]]))
         self._value = msgspec.msgpack.Decoder(stored_row(kinds[groups + 1 :]))
         self._groups = groups
 
@@ -130,11 +130,11 @@ def _is_text(key: bytes) -> bool:
     return key[0] >> 5 == 0b101
 
 
-def closing_record(window: int, closing: Closing | None) -> tuple[bytes, bytes | None]:
+def closing_record(window: int, closing: ClosedWindow | None) -> tuple[bytes, bytes | None]:
     return _encode(f"{_CLOSED}{window}"), None if closing is None else _encode(closing)
 
 
-def restored_checkpoint(records: Mapping[bytes, bytes | None], saved: bytes) -> Checkpoint:
+def restored_checkpoint(records: Mapping[bytes, bytes | None], saved: bytes) -> TableCheckpoint:
     """The checkpoint of a snapshot, updated by the changelog's records after it."""
     revisable = _decode_checkpoint(saved).revisable
     for key, value in records.items():
@@ -147,14 +147,14 @@ def restored_checkpoint(records: Mapping[bytes, bytes | None], saved: bytes) -> 
     return msgspec.structs.replace(_decode_checkpoint(records.get(TIMES_KEY) or saved), revisable=revisable)
 
 
-def _decode_checkpoint(value: bytes) -> Checkpoint:
-    found = _checkpoint.decode(value) if value else Checkpoint()
-    if isinstance(found, Checkpoint):
+def _decode_checkpoint(value: bytes) -> TableCheckpoint:
+    found = _checkpoint.decode(value) if value else TableCheckpoint()
+    if isinstance(found, TableCheckpoint):
         return found
     # A partition without records held no window open, so the results up to the others' time were written.
     expected, times = found
     least = min((time for time in times.values() if time is not None), default=UNKNOWN)
-    return Checkpoint(expected, {partition: least if time is None else time for partition, time in times.items()})
+    return TableCheckpoint(expected, {partition: least if time is None else time for partition, time in times.items()})
 
 
 class SourceTimes:
@@ -164,7 +164,7 @@ class SourceTimes:
 
     def __init__(self, expected: int = 0, shown: Mapping[int, int] | None = None) -> None:
         self.expected = expected
-        self._sources = {partition: Progress(time, time) for partition, time in (shown or {}).items()}
+        self._sources = {partition: TimeProgress(time, time) for partition, time in (shown or {}).items()}
 
     def take(self, value: bytes) -> None:
         """Apply a value from `encode_time`."""
@@ -172,27 +172,27 @@ class SourceTimes:
         self.expected = max(self.expected, partitions)  # a source may not have seen added partitions yet
         if kind != _TIME:
             told = [UNKNOWN, UNKNOWN, True] if told[0] is None else [told[0], told[0]]
-        self._sources[partition] = Progress(*told)
+        self._sources[partition] = TimeProgress(*told)
 
-    def progress(self) -> Progress:
+    def progress(self) -> TimeProgress:
         """Unknown until every source partition has reported."""
         if not self.expected or len(self._sources) < self.expected:
-            return Progress()
-        return combined(self._sources.values())
+            return TimeProgress()
+        return combined_progress(self._sources.values())
 
     def shown(self) -> dict[int, int]:
         return {partition: each.shown for partition, each in self._sources.items()}
 
 
-class PartsFormat:
+class RepartitionFormat:
     """The records of a repartition topic."""
 
     def __init__(self, aggregator: Aggregator) -> None:
         self._aggregator = aggregator
         groups = len(aggregator.group)
-        kinds = [Kind.INT, Kind.INT, *aggregator.kinds[:groups], *aggregator.kinds[groups + 1 :]]
+        kinds = [FieldType.INT, FieldType.INT, *aggregator.kinds[:groups], *aggregator.kinds[groups + 1 :]]
         self._earlier = msgspec.msgpack.Decoder(stored_row(kinds))
-        self._row = msgspec.msgpack.Decoder(stored_row([*kinds, Kind.INT, Kind.INT, Kind.INT]))
+        self._row = msgspec.msgpack.Decoder(stored_row([*kinds, FieldType.INT, FieldType.INT, FieldType.INT]))
         self._groups = groups
 
     def encode(self, parts: pl.DataFrame) -> Iterator[tuple[bytes, bytes]]:
@@ -213,26 +213,26 @@ class PartsFormat:
         return pl.DataFrame(rows, schema=self._aggregator.repartition_schema, orient="row")
 
 
-def encode_time(partition: int, partitions: int, progress: Progress) -> bytes:
+def encode_time(partition: int, partitions: int, progress: TimeProgress) -> bytes:
     return _encode((_TIME, partition, partitions, *progress))
 
 
-def encode_carried(record: CarriedRecord) -> bytes:
+def encode_join_record(record: JoinRecord) -> bytes:
     return _encode(record)
 
 
-def decode_carried(value: bytes) -> CarriedRecord:
+def decode_join_record(value: bytes) -> JoinRecord:
     return _carried.decode(value)
 
 
 _READ = b"\0moldau.read:"
 
 
-def read_mark(partition: int, partitions: int) -> tuple[bytes, bytes]:
+def copied_marker(partition: int, partitions: int) -> tuple[bytes, bytes]:
     """The marker record that says a source partition of a table is fully copied."""
     return _READ + str(partition).encode(), str(partitions).encode()
 
 
-def marked_read(key: bytes) -> int | None:
-    """The source partition of a `read_mark`; None for an ordinary key."""
+def parse_copied_marker(key: bytes) -> int | None:
+    """The source partition of a `copied_marker`; None for an ordinary key."""
     return int(key[len(_READ) :]) if key.startswith(_READ) else None

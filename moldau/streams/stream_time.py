@@ -13,15 +13,15 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from moldau.streams.topology import Source
+from moldau.streams.topology import SourceNode
 
-Times = npt.NDArray[np.int64]
+Timestamps = npt.NDArray[np.int64]
 
 UNKNOWN = -(1 << 62)  # below every timestamp
 FUTURE = 1 << 62  # replaces the stream time of a record that is too far ahead of the clock
 
 
-class Follows(Enum):
+class ClockMode(Enum):
     """Which future records move a test's clock forward. None move a real clock."""
 
     NONE = 0
@@ -30,16 +30,16 @@ class Follows(Enum):
 
 
 @dataclass(slots=True)
-class Clock:
+class EngineClock:
     """Shared by the tasks of an engine. `once`: the program ends at the end of its input, so no time passes."""
 
     now_ms: int = FUTURE
     once: bool = False
-    follows: Follows = Follows.NONE
+    follows: ClockMode = ClockMode.NONE
     followed_ms: int = UNKNOWN
 
 
-class Progress(NamedTuple):
+class TimeProgress(NamedTuple):
     """Windows that end before `shown` are final. Those before `closing` get a result, which may be corrected."""
 
     shown: int = UNKNOWN
@@ -47,17 +47,17 @@ class Progress(NamedTuple):
     idle: bool = False
 
 
-def combined(sources: Collection[Progress]) -> Progress:
+def combined_progress(sources: Collection[TimeProgress]) -> TimeProgress:
     """The progress of several partitions: an idle one keeps no window open."""
     active = [each.closing for each in sources if not each.idle]
     closing = min(active) if active else max(each.closing for each in sources)
-    return Progress(min(each.shown for each in sources), closing, not active)
+    return TimeProgress(min(each.shown for each in sources), closing, not active)
 
 
 class StreamTime:
     """The time of one source partition. `stored` is what `encode` returned."""
 
-    def __init__(self, source: Source, clock: Clock, stored: str = "") -> None:
+    def __init__(self, source: SourceNode, clock: EngineClock, stored: str = "") -> None:
         shown, _, quiet = stored.partition("+")
         self.shown = int(shown) if shown else UNKNOWN
         self._source = source
@@ -72,7 +72,7 @@ class StreamTime:
         quiet_ms = self._earlier_quiet_ms + self._quiet_ms
         return f"{self.shown}+{quiet_ms}" if quiet_ms else str(self.shown)
 
-    def observe(self, timestamps: Times) -> Times:
+    def observe(self, timestamps: Timestamps) -> Timestamps:
         """Advance by a batch's timestamps. Returns the stream time at each record, or FUTURE."""
         self._quiet_since_ms, self._quiet_ms, self._earlier_quiet_ms = None, 0, 0
         running = np.maximum.accumulate(timestamps)
@@ -84,15 +84,15 @@ class StreamTime:
         self.shown = int(running[-1])
         return running if future is None else np.where(future, FUTURE, running)
 
-    def _future(self, timestamps: Times) -> tuple[npt.NDArray[np.bool_], int]:
+    def _future(self, timestamps: Timestamps) -> tuple[npt.NDArray[np.bool_], int]:
         """Which records are too far ahead, and the time that no record may move the partition beyond."""
         clock, ahead_ms = self._clock, self._source.ahead_ms
-        if clock.follows is Follows.NONE:
+        if clock.follows is ClockMode.NONE:
             return timestamps > clock.now_ms + ahead_ms, clock.now_ms
         future = np.zeros(len(timestamps), np.bool_)
         latest = max(clock.now_ms, clock.followed_ms)
         for index, timestamp in enumerate(timestamps.tolist()):
-            if clock.follows is Follows.NEAR and timestamp > latest + ahead_ms:
+            if clock.follows is ClockMode.NEAR and timestamp > latest + ahead_ms:
                 future[index] = True
             else:
                 latest = max(latest, timestamp)
@@ -105,15 +105,15 @@ class StreamTime:
             self._quiet_since_ms = fetched_ms
         self._quiet_ms = max(self._quiet_ms, fetched_ms - self._quiet_since_ms)
 
-    def progress(self) -> Progress:
+    def progress(self) -> TimeProgress:
         idle_ms, empty = self._source.idle_ms, self.shown == UNKNOWN
         if self._quiet_since_ms is not None:
             if self._clock.once:
-                return Progress(self.shown, self.shown, empty)
+                return TimeProgress(self.shown, self.shown, empty)
             if idle_ms is not None and empty:
-                if self._clock.follows is Follows.ALL:  # a test that does not set the clock waits for nothing
-                    return Progress(idle=True)
-                return Progress(idle=max(self._quiet_ms, self._clock.followed_ms - self._quiet_since_ms) >= idle_ms)
+                if self._clock.follows is ClockMode.ALL:  # a test that does not set the clock waits for nothing
+                    return TimeProgress(idle=True)
+                return TimeProgress(idle=max(self._quiet_ms, self._clock.followed_ms - self._quiet_since_ms) >= idle_ms)
             if idle_ms is not None and self._quiet_ms >= idle_ms:
-                return Progress(self.shown, self.shown + self._earlier_quiet_ms + self._quiet_ms, idle=True)
-        return Progress(self.shown, self.shown)
+                return TimeProgress(self.shown, self.shown + self._earlier_quiet_ms + self._quiet_ms, idle=True)
+        return TimeProgress(self.shown, self.shown)

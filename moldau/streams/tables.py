@@ -8,24 +8,24 @@ from collections.abc import Callable, Iterator, Mapping
 import msgspec
 import polars as pl
 
-from moldau.streams.closings import Closing, Closings
+from moldau.streams.closings import ClosedWindow, ClosedWindows
 from moldau.streams.errors import StateMismatch
 from moldau.streams.formats import Broken, key_of
 from moldau.streams.partials import OFFSET, PARTITION, RECORDS, WINDOW, Aggregator
-from moldau.streams.rejections import BROKEN, EXPIRED, Original, Policy, Write
-from moldau.streams.snapshot import Snapshot
-from moldau.streams.state import State
+from moldau.streams.rejections import BROKEN, EXPIRED, ErrorPolicy, OriginalRecord, RecordWriter
+from moldau.streams.snapshot import PendingSnapshot
+from moldau.streams.state import AggregateStore
 from moldau.streams.stored import (
     SHAPE_KEY,
     TIMES_KEY,
+    Changelog,
     ChangelogFormat,
-    Checkpoint,
-    Log,
     SourceTimes,
+    TableCheckpoint,
     closing_record,
     restored_checkpoint,
 )
-from moldau.streams.stream_time import UNKNOWN, Progress
+from moldau.streams.stream_time import UNKNOWN, TimeProgress
 
 logger = logging.getLogger("moldau.streams")
 
@@ -33,21 +33,21 @@ _WINDOW_BYTES = 1024  # what a window costs besides its rows
 _WARN_AGAIN_MS = 60_000
 
 
-class Table:
+class TablePartition:
     """`results` takes results and their revision, 0 for the first. `inputs`: the ids of the topics that it reads."""
 
     def __init__(
         self,
         aggregator: Aggregator,
         place: tuple[str, int],
-        write: Write,
+        write: RecordWriter,
         results: Callable[[pl.DataFrame, int], None],
-        policy: Policy,
+        policy: ErrorPolicy,
         inputs: Mapping[str, str],
     ) -> None:
         self.aggregator = aggregator
         self._group = aggregator.what.group
-        self.state = State(aggregator)
+        self.state = AggregateStore(aggregator)
         self.times = SourceTimes()  # used if the input is repartitioned
         self.now_ms = 0  # of the last commit
         self.changelog, self.partition = place
@@ -58,7 +58,7 @@ class Table:
         self._format = ChangelogFormat(aggregator)
         self._new: list[pl.DataFrame] = []
         self._shape_kept = False
-        self._closings = Closings(self._group)
+        self._closings = ClosedWindows(self._group)
         self._kept = b""  # the last checkpoint written to the changelog
         self._closing_before = UNKNOWN  # as of the last commit; goes back when an idle partition resumes
         self._warned_ms = UNKNOWN
@@ -66,7 +66,7 @@ class Table:
         self.is_idle = False  # receives no records, so queries do not wait for it
         self.offset = 0  # the state includes at least the changelog's records before this offset
 
-    def restore(self, log: Log, time: int) -> None:
+    def restore(self, log: Changelog, time: int) -> None:
         """Rebuild the state from its changelog. `time`: the source's, where nothing was repartitioned.
 
         Raises StateMismatch.
@@ -95,7 +95,7 @@ class Table:
             self._closings.put(window, closing)
         self.closed_before = max([self._closings.final_before, *(window + 1 for window in stored.revisable)])
 
-    def _check(self, stored: Checkpoint) -> None:
+    def _check(self, stored: TableCheckpoint) -> None:
         if stored.grouping not in (None, self.aggregator.grouping):
             raise self.mismatch(f"it is grouped by {stored.grouping}, and the program by {self.aggregator.grouping}")
         for topic, topic_id in stored.inputs.items():
@@ -106,15 +106,17 @@ class Table:
     def mismatch(self, reason: str) -> StateMismatch:
         return StateMismatch(self.aggregator.what.name, reason)
 
-    def snapshot(self) -> Snapshot:
+    def snapshot(self) -> PendingSnapshot:
         """As of the last commit."""
         rows = self.state.copy()
         times = msgspec.msgpack.encode(self._checkpoint(self._closings.revisable))
-        return Snapshot(self.offset, self.aggregator.columns_shape, times, lambda: (layers.all() for layers in rows))
+        return PendingSnapshot(
+            self.offset, self.aggregator.columns_shape, times, lambda: (layers.all() for layers in rows)
+        )
 
-    def _checkpoint(self, revisable: dict[int, Closing]) -> Checkpoint:
+    def _checkpoint(self, revisable: dict[int, ClosedWindow]) -> TableCheckpoint:
         times, closings, grouping = self.times, self._closings, self.aggregator.grouping
-        return Checkpoint(
+        return TableCheckpoint(
             times.expected, times.shown(), closings.final_before, closings.expired, grouping, self._inputs, revisable
         )
 
@@ -122,7 +124,7 @@ class Table:
         if parts.height:
             self._new.append(parts)
 
-    def commit(self, progress: Progress, now_ms: int) -> None:
+    def commit(self, progress: TimeProgress, now_ms: int) -> None:
         """Merge the added parts, and close the windows that have ended."""
         self.now_ms = now_ms
         self.is_idle = progress.idle and progress.closing == UNKNOWN
@@ -138,7 +140,7 @@ class Table:
             self._kept = checkpoint
             self._write(self.changelog, TIMES_KEY, checkpoint, None, self.partition)
 
-    def _commit_windows(self, parts: list[pl.DataFrame], progress: Progress) -> None:
+    def _commit_windows(self, parts: list[pl.DataFrame], progress: TimeProgress) -> None:
         closings = self._closings
         final = max(closings.final_before, self._before(progress.shown))
         before = max(final, self._before(progress.closing))
@@ -210,7 +212,9 @@ class Table:
             error = OverflowError(f"a sum of table {self.aggregator.what.name} overflows 64 bits")
         if part[RECORDS] > 1:
             error.args = (f"{error} (in the aggregate of {part[RECORDS]} records of key {key!r} from this offset on)",)
-        self._policy.fail(Original(self._policy.source.topic, part[PARTITION], part[OFFSET], key, value, None), error)
+        self._policy.fail(
+            OriginalRecord(self._policy.source.topic, part[PARTITION], part[OFFSET], key, value, None), error
+        )
         self._policy.dropped[BROKEN] += part[RECORDS]
 
     def _log(self, changed: pl.DataFrame) -> None:
@@ -248,7 +252,7 @@ class Table:
                 self._keep_revisable(window, self.now_ms, 0)
 
     def _keep_revisable(self, window: int, closed_ms: int, revision: int) -> None:
-        closing = Closing(closed_ms, revision, _WINDOW_BYTES + self.state.size(window))
+        closing = ClosedWindow(closed_ms, revision, _WINDOW_BYTES + self.state.size(window))
         self._closings.put(window, closing)
         self._write(self.changelog, *closing_record(window, closing), None, self.partition)
 

@@ -19,19 +19,27 @@ import msgspec
 import numpy as np
 import polars as pl
 
-from moldau.streams.batch import KEY, ORIGIN, ROW, STREAM_TIME, TIME, Batch, numbered
+from moldau.streams.batch import KEY, ORIGIN, ROW, STREAM_TIME, TIME, ColumnBatch, row_numbers
 from moldau.streams.errors import StateMismatch
-from moldau.streams.formats import Broken, ValueFormat
-from moldau.streams.joining import Joining, Lookup
-from moldau.streams.moving import Carried, Parts, TableCopy
-from moldau.streams.partials import OFFSET, PARTITION, RECORDS, Aggregator, Partials
+from moldau.streams.formats import Broken, ValueSerde
+from moldau.streams.joining import JoinTable, StreamTableJoin
+from moldau.streams.moving import AggregateRepartitioner, JoinRepartitioner, TableCopier
+from moldau.streams.partials import OFFSET, PARTITION, RECORDS, Aggregator, PartialAggregates
 from moldau.streams.projection import projection_of
-from moldau.streams.records import Records
-from moldau.streams.rejections import LATE, NULL_KEY, NULL_VALUE, Original, Policy, Rejections, Write
-from moldau.streams.steps import Runner
-from moldau.streams.stored import NO_KEY, PartsFormat, SourceTimes, decode_carried
-from moldau.streams.stream_time import UNKNOWN, Progress, StreamTime, Times
-from moldau.streams.tables import Table
+from moldau.streams.records import RecordColumns
+from moldau.streams.rejections import (
+    LATE,
+    NULL_KEY,
+    NULL_VALUE,
+    DroppedRecords,
+    ErrorPolicy,
+    OriginalRecord,
+    RecordWriter,
+)
+from moldau.streams.steps import StepRunner
+from moldau.streams.stored import NO_KEY, RepartitionFormat, SourceTimes, decode_join_record
+from moldau.streams.stream_time import UNKNOWN, StreamTime, TimeProgress, Timestamps
+from moldau.streams.tables import TablePartition
 from moldau.streams.topology import Step
 
 logger = logging.getLogger("moldau.streams")
@@ -40,8 +48,8 @@ _LAST_MS = 1 << 61  # leaves room for the arithmetic of windows
 _SECONDS = range(10**9, 10**10)  # as seconds these are the years 2001 to 2286, as milliseconds early 1970
 
 
-class Task(Protocol):
-    def feed(self, records: Records) -> None:
+class StreamTask(Protocol):
+    def feed(self, records: RecordColumns) -> None:
         """Raises TaskFailed, and WriteFailed as `write` does."""
 
     def wait(self, now_ms: int | None) -> None:
@@ -53,38 +61,38 @@ class Task(Protocol):
         """The stream time to store with the committed offset."""
 
 
-Target = Parts | Table | Carried | Joining
+Target = AggregateRepartitioner | TablePartition | JoinRepartitioner | StreamTableJoin
 
 
-class Flow:
+class Subtopology:
     """The steps after a source or a join, up to the next repartitioning."""
 
-    def __init__(self, root: Step, write: Write, policy: Policy) -> None:
+    def __init__(self, root: Step, write: RecordWriter, policy: ErrorPolicy) -> None:
         self.root = root
         self.policy = policy
-        self._runner = Runner(write, self._forward)
+        self._runner = StepRunner(write, self._forward)
         self._targets: dict[int, Target] = {}  # by the id of their step
-        self._locate: Callable[[Any], tuple[Times, Times]]
+        self._locate: Callable[[Any], tuple[Timestamps, Timestamps]]
 
     def attach(self, step: Step, target: Target) -> None:
         self._targets[id(step)] = target
 
-    def run(self, batch: Batch, rejections: Rejections, partitions: Times, offsets: Times) -> None:
+    def run(self, batch: ColumnBatch, rejections: DroppedRecords, partitions: Timestamps, offsets: Timestamps) -> None:
         """`partitions` and `offsets`: where the records were read, by origin."""
         self._locate = lambda origins: (partitions[origins], offsets[origins])
         self._runner.run(self.root, batch, rejections)
 
-    def commit(self, progress: Progress, now_ms: int) -> None:
+    def commit(self, progress: TimeProgress, now_ms: int) -> None:
         for target in self._targets.values():
-            if not isinstance(target, Joining):
+            if not isinstance(target, StreamTableJoin):
                 target.commit(progress, now_ms)
 
-    def _forward(self, step: Step, batch: Batch, rejections: Rejections) -> None:
+    def _forward(self, step: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
         target = self._targets[id(step)]
-        if isinstance(target, Joining):
+        if isinstance(target, StreamTableJoin):
             self._runner.run(step, target.matched(batch, rejections), rejections)
             return
-        if isinstance(target, Carried):
+        if isinstance(target, JoinRepartitioner):
             target.add(batch, rejections)
             return
         for parts in rejections.attempt(batch, partial(self._partial, target.aggregator)):
@@ -98,7 +106,7 @@ class Flow:
             records = frame.drop_in_place(RECORDS).cast(pl.Int64)
             target.add(frame.hstack([records, pl.Series(PARTITION, partitions), pl.Series(OFFSET, offsets)]))
 
-    def _partial(self, aggregator: Aggregator, batch: Batch) -> Partials:
+    def _partial(self, aggregator: Aggregator, batch: ColumnBatch) -> PartialAggregates:
         """A reduce that raises is left to the table, which applies records in order and can name the failing one."""
         if not aggregator.what.reduces:
             parts = aggregator.partial(batch)
@@ -112,27 +120,27 @@ class Flow:
 class StreamReader:
     """One stream in one source partition: decodes its records, finds their time and runs its steps."""
 
-    def __init__(self, place: tuple[str, int], flow: Flow, time: StreamTime, warned: set[str]) -> None:
+    def __init__(self, place: tuple[str, int], flow: Subtopology, time: StreamTime, warned: set[str]) -> None:
         self.flow = flow
         self.time = time
         self._place = place
         self._field = flow.policy.source.timestamp
-        self._format = ValueFormat(flow.root.value)
+        self._format = ValueSerde(flow.root.value)
         self._projection = projection_of(flow.root)
         self._warned = warned  # topics whose timestamps look like seconds
 
-    def feed(self, records: Records) -> None:
-        def original(at: int) -> Original:
+    def feed(self, records: RecordColumns) -> None:
+        def original(at: int) -> OriginalRecord:
             offset, timestamp = int(records.offsets[at]), int(records.timestamps[at])
-            return Original(*self._place, offset, records.keys[at], records.values[at], timestamp)
+            return OriginalRecord(*self._place, offset, records.keys[at], records.values[at], timestamp)
 
-        rejections = Rejections(self.flow.policy, len(records), original)
+        rejections = DroppedRecords(self.flow.policy, len(records), original)
         batch = self._projected(records) or self._decoded(records) or self._one_by_one(records, rejections)
         if batch is not None:
             partitions = np.broadcast_to(np.int64(self._place[1]), len(records))
             self.flow.run(batch, rejections, partitions, records.offsets)
 
-    def _projected(self, records: Records) -> Batch | None:
+    def _projected(self, records: RecordColumns) -> ColumnBatch | None:
         """A batch with only the columns that the steps need; None if whole values must be decoded."""
         if self._projection is None or records.lines is None:
             return None
@@ -142,9 +150,11 @@ class StreamReader:
         timestamps = records.timestamps if self._field is None else columns[self._field].to_numpy()
         if not _are_valid(timestamps):
             return None
-        return Batch(self._frame(records.keys, timestamps).hstack(list(columns.values())), self.flow.root.value, ())
+        return ColumnBatch(
+            self._frame(records.keys, timestamps).hstack(list(columns.values())), self.flow.root.value, ()
+        )
 
-    def _decoded(self, records: Records) -> Batch | None:
+    def _decoded(self, records: RecordColumns) -> ColumnBatch | None:
         """A batch of whole values; None if a record is invalid."""
         rows = None if records.lines is None else self._format.decode_lines(records.lines, len(records))
         timestamps = records.timestamps
@@ -159,9 +169,9 @@ class StreamReader:
             return None
         if not _are_valid(timestamps):
             return None
-        return Batch(self._frame(records.keys, timestamps), self.flow.root.value, rows)
+        return ColumnBatch(self._frame(records.keys, timestamps), self.flow.root.value, rows)
 
-    def _one_by_one(self, records: Records, rejections: Rejections) -> Batch | None:
+    def _one_by_one(self, records: RecordColumns, rejections: DroppedRecords) -> ColumnBatch | None:
         rows, places, times, nulls = [], [], [], []
         for place, (value, time) in enumerate(zip(records.values, records.timestamps.tolist(), strict=True)):
             if value is None:
@@ -179,9 +189,9 @@ class StreamReader:
         if not rows:
             return None
         frame = self._frame(records.keys[places], np.asarray(times, np.int64))
-        return Batch(frame.with_columns(pl.Series(ORIGIN, places, dtype=pl.UInt32)), self.flow.root.value, rows)
+        return ColumnBatch(frame.with_columns(pl.Series(ORIGIN, places, dtype=pl.UInt32)), self.flow.root.value, rows)
 
-    def _frame(self, keys: pl.Series, timestamps: Times) -> pl.DataFrame:
+    def _frame(self, keys: pl.Series, timestamps: Timestamps) -> pl.DataFrame:
         """The columns that every batch has."""
         topic = self._place[0]
         if int(timestamps[0]) in _SECONDS and topic not in self._warned:
@@ -193,7 +203,7 @@ class StreamReader:
         )
 
 
-def _are_valid(timestamps: Times) -> bool:
+def _are_valid(timestamps: Timestamps) -> bool:
     return bool(timestamps.view(np.uint64).max() <= _LAST_MS)  # negative ones are huge without their sign
 
 
@@ -204,11 +214,11 @@ def _checked(timestamp: int | None) -> int:
 
 
 class SourceTask:
-    def __init__(self, streams: Sequence[StreamReader], copies: Sequence[TableCopy]) -> None:
+    def __init__(self, streams: Sequence[StreamReader], copies: Sequence[TableCopier]) -> None:
         self._streams = streams
         self._copies = copies
 
-    def feed(self, records: Records) -> None:
+    def feed(self, records: RecordColumns) -> None:
         for copy in self._copies:
             copy.feed(records)
         for stream in self._streams:
@@ -230,13 +240,13 @@ class SourceTask:
 
 
 class MergeTask:
-    def __init__(self, table: Table) -> None:
+    def __init__(self, table: TablePartition) -> None:
         self._table = table
-        self._format = PartsFormat(table.aggregator)
+        self._format = RepartitionFormat(table.aggregator)
 
-    def feed(self, records: Records) -> None:
+    def feed(self, records: RecordColumns) -> None:
         try:
-            parts = self._format.decode(_split(records, self._table.times).values)  # type: ignore[arg-type]
+            parts = self._format.decode(_without_time_records(records, self._table.times).values)  # type: ignore[arg-type]
             self._table.aggregator.check(parts)
         except (msgspec.ValidationError, Broken) as error:
             raise self._table.mismatch(f"a value in its repartition topic has another type: {error}") from None
@@ -253,10 +263,10 @@ class MergeTask:
 
 
 class LookupTask:
-    def __init__(self, lookups: Sequence[Lookup]) -> None:
+    def __init__(self, lookups: Sequence[JoinTable]) -> None:
         self._lookups = lookups
 
-    def feed(self, records: Records) -> None:
+    def feed(self, records: RecordColumns) -> None:
         keys = records.keys.to_list()
         for lookup in self._lookups:
             lookup.put(zip(keys, records.values, strict=True))
@@ -271,20 +281,20 @@ class LookupTask:
 
 
 class JoinTask:
-    def __init__(self, name: str, joining: Joining, flow: Flow, left: Step, times: str) -> None:
+    def __init__(self, name: str, joining: StreamTableJoin, flow: Subtopology, left: Step, times: str) -> None:
         self._name = name
         self._joining = joining
         self._flow = flow
         self._value = left.value
-        self._left = ValueFormat(left.value)
+        self._left = ValueSerde(left.value)
         self._times = SourceTimes()
         self._shown = int(times) if times else UNKNOWN  # until every source partition has reported again
 
-    def feed(self, records: Records) -> None:
-        records = _split(records, self._times)
+    def feed(self, records: RecordColumns) -> None:
+        records = _without_time_records(records, self._times)
         if not len(records):
             return
-        carried = [decode_carried(value or b"") for value in records.values]
+        carried = [decode_join_record(value or b"") for value in records.values]
         try:
             rows = self._left.decode([each.value for each in carried])
         except Broken:
@@ -294,13 +304,15 @@ class JoinTask:
         times = [time if each.timestamp is None else each.timestamp for each, time in written]
         topic = self._flow.policy.source.topic
 
-        def original(at: int) -> Original:
-            return Original(topic, carried[at].partition, carried[at].offset, keys[at], carried[at].value, times[at])
+        def original(at: int) -> OriginalRecord:
+            return OriginalRecord(
+                topic, carried[at].partition, carried[at].offset, keys[at], carried[at].value, times[at]
+            )
 
-        rejections = Rejections(self._flow.policy, len(records), original)
+        rejections = DroppedRecords(self._flow.policy, len(records), original)
         stream_times = np.asarray([each.stream_time for each in carried], np.int64)
         own = {KEY: pl.Series(keys, dtype=pl.Binary), TIME: np.asarray(times, np.int64), STREAM_TIME: stream_times}
-        frame = pl.DataFrame(own).with_columns(numbered(ORIGIN, len(keys)))
+        frame = pl.DataFrame(own).with_columns(row_numbers(ORIGIN, len(keys)))
         if rows is None:
             rows, broken = self._left.decode_valid([each.value for each in carried])
             if not self._flow.policy.source.tolerant:
@@ -310,7 +322,7 @@ class JoinTask:
             for each in broken:
                 rejections.fail(each.index, each)
             frame = frame.filter(~pl.col(ORIGIN).is_in([each.index for each in broken]))
-        batch = Batch(frame.with_columns(numbered(ROW, len(rows))), self._value, rows)
+        batch = ColumnBatch(frame.with_columns(row_numbers(ROW, len(rows))), self._value, rows)
         partitions = np.asarray([each.partition for each in carried], np.int64)
         offsets = np.asarray([each.offset for each in carried], np.int64)
         self._flow.run(self._joining.matched(batch, rejections), rejections, partitions, offsets)
@@ -321,13 +333,13 @@ class JoinTask:
     def commit(self, now_ms: int) -> None:
         shown, closing, idle = self._times.progress()
         self._shown = max(self._shown, shown)
-        self._flow.commit(Progress(self._shown, max(self._shown, closing), idle), now_ms)
+        self._flow.commit(TimeProgress(self._shown, max(self._shown, closing), idle), now_ms)
 
     def times(self) -> str:
         return "" if self._shown == UNKNOWN else str(self._shown)
 
 
-def _split(records: Records, times: SourceTimes) -> Records:
+def _without_time_records(records: RecordColumns, times: SourceTimes) -> RecordColumns:
     """Apply the stream time records (null key) to `times`, and return the others."""
     if not records.keys.null_count():
         return records

@@ -8,14 +8,14 @@ from __future__ import annotations
 import zlib
 from collections.abc import Mapping
 
-from moldau.streams.errors import TopicRecreated
-from moldau.streams.plan import Plan
+from moldau.streams.errors import SourceTopicRecreated
+from moldau.streams.plan import ExecutionPlan
 
 
-class TopicIds:
+class OffsetMetadataCodec:
     """An offset depends on its own topic, on the program's topics, and on the tables that were copied into those."""
 
-    def __init__(self, plan: Plan, ids: Mapping[str, str]) -> None:
+    def __init__(self, plan: ExecutionPlan, ids: Mapping[str, str]) -> None:
         self._ids = ids
         self._shared = [*plan.internal_topics, *plan.table_sources]
         self._texts = {topic: ",".join(f"{name}={id_}" for name, (_, id_) in self._of(topic).items()) for topic in ids}
@@ -33,7 +33,7 @@ class TopicIds:
         stored = dict(each.partition("=")[::2] for each in text.split(","))
         for name, (each, id_) in self._of(topic).items():
             if stored.get(name, id_) != id_:
-                raise TopicRecreated(each)
+                raise SourceTopicRecreated(each)
         return times
 
 

@@ -7,11 +7,11 @@ from collections.abc import Mapping
 
 from confluent_kafka import KafkaException
 
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.client.errors import NotFound
 from moldau.core.base.errors import ErrorCode
-from moldau.streams.errors import PartitionsDiffer, StateMismatch, TopicMissing
-from moldau.streams.plan import JoinPlan, Plan
+from moldau.streams.errors import MissingSourceTopic, NotCopartitioned, StateMismatch
+from moldau.streams.plan import ExecutionPlan, JoinPlan
 
 logger = logging.getLogger("moldau.streams")
 
@@ -22,7 +22,7 @@ _REPARTITION = {"cleanup.policy": "delete", "retention.ms": "-1", "segment.bytes
 _CHANGELOG = {"cleanup.policy": "compact", "segment.bytes": _SEGMENT_BYTES}
 
 
-def prepare(cluster: Cluster, plan: Plan) -> dict[str, int]:
+def prepare_topics(cluster: Admin, plan: ExecutionPlan) -> dict[str, int]:
     """Create missing internal topics, and return the partition count of each topic that the program reads.
 
     Raises TopicMissing, StateMismatch, KafkaException.
@@ -33,9 +33,9 @@ def prepare(cluster: Cluster, plan: Plan) -> dict[str, int]:
     for table in plan.tables.values():
         count = partitions[table.source]
         if table.repartition:
-            partitions[table.repartition] = _made(cluster, table.repartition, count, _REPARTITION)
+            partitions[table.repartition] = _ensure_topic(cluster, table.repartition, count, _REPARTITION)
         needed = partitions[table.repartition or table.source]
-        found = _made(cluster, table.changelog, needed, _CHANGELOG)
+        found = _ensure_topic(cluster, table.changelog, needed, _CHANGELOG)
         if found != needed:
             raise StateMismatch(
                 table.what.name, f"{table.changelog} has {found} partitions, but its input has {needed}"
@@ -43,12 +43,12 @@ def prepare(cluster: Cluster, plan: Plan) -> dict[str, int]:
     return partitions
 
 
-def topic_ids(cluster: Cluster, plan: Plan) -> dict[str, str]:
+def topic_ids(cluster: Admin, plan: ExecutionPlan) -> dict[str, str]:
     """The id of each topic that the program reads, after `prepare`."""
     return {topic.name: topic.id for topic in cluster.new_topics(list({*plan.inputs, *plan.internal_topics}))}
 
 
-def _prepare_join(cluster: Cluster, join: JoinPlan, known: Mapping[str, int]) -> dict[str, int]:
+def _prepare_join(cluster: Admin, join: JoinPlan, known: Mapping[str, int]) -> dict[str, int]:
     """The partition counts of both sides, which must be equal for co-partitioning."""
     found = {}
     if not join.repartition:
@@ -56,19 +56,19 @@ def _prepare_join(cluster: Cluster, join: JoinPlan, known: Mapping[str, int]) ->
     if not join.copied:
         found[join.table] = _partitions(cluster, join.table)
     if len(set(found.values())) > 1:
-        raise PartitionsDiffer(join.what.name, join.source, found[join.source], join.table, found[join.table])
+        raise NotCopartitioned(join.what.name, join.source, found[join.source], join.table, found[join.table])
     count = max(found.values(), default=0) or max(known[join.source], known[join.what.table.topic])
     if join.repartition:
-        found[join.repartition] = _made(cluster, join.repartition, count, _REPARTITION)
+        found[join.repartition] = _ensure_topic(cluster, join.repartition, count, _REPARTITION)
     if join.copied:
-        found[join.table] = _made(cluster, join.table, count, _CHANGELOG)
+        found[join.table] = _ensure_topic(cluster, join.table, count, _CHANGELOG)
     if len(set(found.values())) > 1:
         sides = ", ".join(f"{topic} has {number}" for topic, number in found.items())
         raise StateMismatch(join.what.name, f"both sides of a join need the same number of partitions, but {sides}")
     return found
 
 
-def reset(cluster: Cluster, plan: Plan) -> list[str]:
+def reset(cluster: Admin, plan: ExecutionPlan) -> list[str]:
     """Delete the program's internal topics and consumer group. Returns the names of what was deleted."""
     deleted = []
     for topic in plan.internal_topics:
@@ -81,7 +81,7 @@ def reset(cluster: Cluster, plan: Plan) -> list[str]:
     return deleted
 
 
-def tombstones_kept_ms(cluster: Cluster, topic: str) -> int:
+def delete_retention_ms(cluster: Admin, topic: str) -> int:
     """A topic's delete.retention.ms; 0 if it cannot be read."""
     try:
         configs = cluster.topic_configs(topic)
@@ -91,21 +91,21 @@ def tombstones_kept_ms(cluster: Cluster, topic: str) -> int:
     return next((int(each.value or 0) for each in configs if each.name == "delete.retention.ms"), 0)
 
 
-def _partitions(cluster: Cluster, topic: str) -> int:
+def _partitions(cluster: Admin, topic: str) -> int:
     if not _exists(cluster, topic):
-        raise TopicMissing(topic)
+        raise MissingSourceTopic(topic)
     (found,) = cluster.topics([topic])
     return len(found.partitions)
 
 
-def _exists(cluster: Cluster, topic: str) -> bool:
+def _exists(cluster: Admin, topic: str) -> bool:
     try:
         return bool(cluster.topics([topic]))
     except NotFound:
         return False
 
 
-def _made(cluster: Cluster, topic: str, partitions: int, configs: dict[str, str]) -> int:
+def _ensure_topic(cluster: Admin, topic: str, partitions: int, configs: dict[str, str]) -> int:
     if _exists(cluster, topic):  # CreateTopics would need the right to create it
         return _partitions(cluster, topic)
     try:

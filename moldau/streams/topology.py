@@ -18,7 +18,7 @@ import msgspec
 
 from moldau.streams.aggregates import Aggregate
 from moldau.streams.expressions import Expr, as_expr
-from moldau.streams.schema import PYTHON_TYPES, Kind, ValueType, kind_of, value_type
+from moldau.streams.schema import PYTHON_TYPES, FieldType, ValueType, type_of, value_type
 from moldau.streams.windows import Tumbling, milliseconds
 from moldau.worker.user_code import require_sync
 
@@ -40,18 +40,18 @@ _NAME = re.compile(r"[A-Za-z0-9._-]{1,150}")
 class Step:
     """A node of the topology: its operation, its output type, and the steps after it."""
 
-    what: What
+    what: TopologyNode
     value: ValueType
     next: list[Step] = field(default_factory=list)
 
-    def then(self, what: What, value: ValueType) -> Step:
+    def then(self, what: TopologyNode, value: ValueType) -> Step:
         step = Step(what, value)
         self.next.append(step)
         return step
 
 
 @dataclass(frozen=True, eq=False)
-class Source:
+class SourceNode:
     """A source topic. `timestamp`: the field with the event time in ms; by default the record's timestamp."""
 
     topic: str
@@ -72,7 +72,7 @@ class Source:
 
 
 @dataclass(frozen=True, eq=False)
-class Filter:
+class FilterNode:
     predicate: Expr | Callable[[Any], object]
 
     def __str__(self) -> str:
@@ -80,7 +80,7 @@ class Filter:
 
 
 @dataclass(frozen=True, eq=False)
-class Map:
+class MapNode:
     function: Callable[[Any], Any]
     many: bool
 
@@ -89,11 +89,11 @@ class Map:
 
 
 @dataclass(frozen=True, eq=False)
-class Group:
+class Grouping:
     """The grouping of an aggregation. Without `by` it is the record key."""
 
     by: Mapping[str, Expr]
-    kinds: Mapping[str, Kind]
+    kinds: Mapping[str, FieldType]
     window: Tumbling | None
     grace_ms: int
     keep_ms: int = 0  # how long a closed window stays queryable
@@ -112,9 +112,9 @@ class Group:
 
 
 @dataclass(frozen=True, eq=False)
-class Aggregation:
+class AggregationNode:
     name: str
-    group: Group
+    group: Grouping
     aggregates: Mapping[str, Aggregate]
     of: ValueType
 
@@ -134,7 +134,7 @@ class Aggregation:
 
 
 @dataclass(frozen=True, eq=False)
-class Sink:
+class SinkNode:
     topic: str
 
     def __str__(self) -> str:
@@ -151,7 +151,7 @@ class TableSource:
 
 
 @dataclass(frozen=True, eq=False)
-class Join:
+class JoinNode:
     """A stream-table join on a field, or on the record key."""
 
     name: str
@@ -164,7 +164,7 @@ class Join:
         return f"{kind} {self.table.topic} on {'key' if self.on is None else repr(self.on)}"
 
 
-What = Source | Filter | Map | Aggregation | Join | Sink
+TopologyNode = SourceNode | FilterNode | MapNode | AggregationNode | JoinNode | SinkNode
 
 
 class Stream:
@@ -177,35 +177,35 @@ class Stream:
     def filter(self, predicate: Expr | Callable[[Any], object]) -> Stream:
         """Keep the records for which `predicate` is true: an expression, or a function of the value."""
         if isinstance(predicate, Expr):
-            if kind_of(predicate, self._step.value.schema) is not Kind.BOOL:
+            if type_of(predicate, self._step.value.schema) is not FieldType.BOOL:
                 raise TypeError(f"a filter needs a condition, but {predicate!r} is not boolean")
         elif not callable(predicate):
             raise TypeError(f"a filter takes an expression or a function, not {predicate!r}")
         else:
             require_sync(predicate, "the function of filter")
-        return self._then(Filter(predicate), self._step.value)
+        return self._then(FilterNode(predicate), self._step.value)
 
     def map(self, function: Callable[[Any], Any], *, value: Any = None) -> Stream:
         """Transform each value. `value` is the result type; by default the function's return annotation."""
         require_sync(function, "the function of map")
-        return self._then(Map(function, many=False), _returned(function, value, many=False))
+        return self._then(MapNode(function, many=False), _result_type(function, value, many=False))
 
     def flat_map(self, function: Callable[[Any], Any], *, value: Any = None) -> Stream:
         """Transform each value into zero or more values of type `value`."""
         require_sync(function, "the function of flat_map")
-        return self._then(Map(function, many=True), _returned(function, value, many=True))
+        return self._then(MapNode(function, many=True), _result_type(function, value, many=True))
 
     def group_by(self, *fields: str, **named: Expr) -> Grouped:
         """Group by fields or by named expressions. Records where one of them is null are dropped and counted."""
         by = {**{name: as_expr(name) for name in fields}, **named}
         if not by:
             raise ValueError("group_by needs a field; group_by_key() groups by the record's key")
-        kinds = {name: kind_of(expr, self._step.value.schema) for name, expr in by.items()}
-        return Grouped(self._step, self._register, Group(by, kinds, None, 0))
+        kinds = {name: type_of(expr, self._step.value.schema) for name, expr in by.items()}
+        return Grouped(self._step, self._register, Grouping(by, kinds, None, 0))
 
     def group_by_key(self) -> Grouped:
         """Group by the record key, as a string, without repartitioning."""
-        return Grouped(self._step, self._register, Group({}, {KEY_FIELD: Kind.STR}, None, 0))
+        return Grouped(self._step, self._register, Grouping({}, {KEY_FIELD: FieldType.STR}, None, 0))
 
     def join(
         self, table: TableSource, on: str | Expr | None = None, *, how: str = "inner", prefix: str = "", name: str = ""
@@ -219,25 +219,29 @@ class Stream:
         if how not in ("inner", "left"):
             raise ValueError(f"how must be 'inner' or 'left', not {how!r}")
         expr = None if on is None else as_expr(on)
-        if expr is not None and kind_of(expr, self._step.value.schema) not in (Kind.STR, Kind.INT, Kind.BYTES):
+        if expr is not None and type_of(expr, self._step.value.schema) not in (
+            FieldType.STR,
+            FieldType.INT,
+            FieldType.BYTES,
+        ):
             raise TypeError(f"{expr!r} cannot be a join key: it must be a str, an int or bytes")
         joined = _joined_type(self._step.value, table, prefix, how == "left")
-        what = Join(_checked_name(name or f"{table.topic}-join", "a join"), table, expr, how == "left")
+        what = JoinNode(checked_name(name or f"{table.topic}-join", "a join"), table, expr, how == "left")
         self._register(what.name)
         return self._then(what, joined)
 
     def to(self, topic: str) -> None:
         """Write the records into a topic."""
-        self._step.then(Sink(_checked_name(topic, "a topic")), self._step.value)
+        self._step.then(SinkNode(checked_name(topic, "a topic")), self._step.value)
 
-    def _then(self, what: What, value: ValueType) -> Stream:
+    def _then(self, what: TopologyNode, value: ValueType) -> Stream:
         return Stream(self._step.then(what, value), self._register)
 
 
 class Grouped:
     """Grouped records. `aggregate` or `reduce` turns them into a table."""
 
-    def __init__(self, step: Step, register: Callable[[str], None], group: Group) -> None:
+    def __init__(self, step: Step, register: Callable[[str], None], group: Grouping) -> None:
         self._step = step
         self._register = register
         self._group = group
@@ -264,7 +268,7 @@ class Grouped:
         if not isinstance(revise_bytes, int) or revise_bytes < 0:
             raise ValueError(f"revise_bytes must be a number of bytes, not {revise_bytes!r}")
         budget = milliseconds(revise_for, "revise_for"), revise_bytes
-        group = Group(self._group.by, self._group.kinds, window, milliseconds(grace, "grace"), keep_ms, *budget)
+        group = Grouping(self._group.by, self._group.kinds, window, milliseconds(grace, "grace"), keep_ms, *budget)
         return Grouped(self._step, self._register, group)
 
     def aggregate(self, name: str, **aggregates: Aggregate) -> Table:
@@ -278,11 +282,11 @@ class Grouped:
             raise ValueError(f"{name} has two columns named {', '.join(sorted(taken))}")
         fields = dict(self._group.kinds)
         if self._group.window is not None:
-            fields |= {WINDOW_START: Kind.INT, WINDOW_END: Kind.INT}
+            fields |= {WINDOW_START: FieldType.INT, WINDOW_END: FieldType.INT}
         row = msgspec.defstruct(
             name, [(column, PYTHON_TYPES[kind] | None) for column, kind in {**fields, **kinds}.items()]
         )
-        return self._table(Aggregation(name, self._group, aggregates, self._step.value), value_type(row))
+        return self._table(AggregationNode(name, self._group, aggregates, self._step.value), value_type(row))
 
     def reduce(self, name: str, function: Callable[[Any, Any], Any]) -> Table:
         """A table named `name` with one value per group: `function(a, b)` combines two values.
@@ -291,10 +295,10 @@ class Grouped:
         """
         require_sync(function, "the function of reduce")
         aggregates = {REDUCED: Aggregate("reduce", function=function)}
-        return self._table(Aggregation(name, self._group, aggregates, self._step.value), self._step.value)
+        return self._table(AggregationNode(name, self._group, aggregates, self._step.value), self._step.value)
 
-    def _table(self, what: Aggregation, value: ValueType) -> Table:
-        self._register(_checked_name(what.name, "a table"))
+    def _table(self, what: AggregationNode, value: ValueType) -> Table:
+        self._register(checked_name(what.name, "a table"))
         return Table(self._step.then(what, value), self._register)
 
 
@@ -304,7 +308,7 @@ class Table(Stream):
     @property
     def name(self) -> str:
         what = self._step.what
-        assert isinstance(what, Aggregation)
+        assert isinstance(what, AggregationNode)
         return what.name
 
     def group_by(self, *fields: str, **named: Expr) -> Grouped:  # noqa: ARG002
@@ -330,9 +334,9 @@ def steps(roots: list[Step]) -> Iterator[tuple[int, Step]]:
 def calls_functions(step: Step) -> bool:
     """Whether this step or one after it runs a user's function."""
     return any(
-        isinstance(what, Map)
-        or (isinstance(what, Filter) and not isinstance(what.predicate, Expr))
-        or (isinstance(what, Aggregation) and what.reduces)
+        isinstance(what, MapNode)
+        or (isinstance(what, FilterNode) and not isinstance(what.predicate, Expr))
+        or (isinstance(what, AggregationNode) and what.reduces)
         for what in (each.what for _, each in steps([step]))
     )
 
@@ -354,7 +358,7 @@ def _joined_type(left: ValueType, table: TableSource, prefix: str, optional: boo
     return value_type(msgspec.defstruct(f"{left.type.__name__}Joined", list({**ours, **theirs}.items()), rename=names))
 
 
-def _returned(function: Callable[[Any], Any], given: Any, *, many: bool) -> ValueType:
+def _result_type(function: Callable[[Any], Any], given: Any, *, many: bool) -> ValueType:
     if given is None:
         hints = typing.get_type_hints(function) if hasattr(function, "__annotations__") else {}
         given = hints.get("return")
@@ -369,7 +373,7 @@ def _name(function: object) -> str:
     return repr(function) if isinstance(function, Expr) else getattr(function, "__name__", repr(function))
 
 
-def _checked_name(name: str, what: str) -> str:
+def checked_name(name: str, what: str) -> str:
     if not isinstance(name, str) or not _NAME.fullmatch(name) or name in (".", ".."):
         raise ValueError(f"{name!r} is not a valid name for {what}: use up to 150 letters, digits, '.', '_' and '-'")
     return name

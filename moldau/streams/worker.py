@@ -23,44 +23,44 @@ from typing import Any
 
 from confluent_kafka import OFFSET_INVALID, Consumer, KafkaException, Message, Producer, TopicPartition
 
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.client.config import Connection
-from moldau.client.denials import GROUP, TOPIC, TRANSACTIONAL_ID, denial, naming
+from moldau.client.denials import GROUP, TOPIC, TRANSACTIONAL_ID, authorization_error, explain_authorization
 from moldau.client.errors import Unreachable
-from moldau.client.fetching import BulkReader, OffsetOutOfRange, Part
+from moldau.client.fetching import BulkReader, FetchedPartition, OffsetOutOfRange
 from moldau.client.model import EARLIEST, LATEST
-from moldau.client.rights import Right, require_rights
+from moldau.client.rights import RequiredAcl, require_permissions
 from moldau.client.time_limit import call_within
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.batch import RecordBatch
-from moldau.streams.engine import Engine, Partition
+from moldau.streams.engine import Partition, StreamEngine
 from moldau.streams.errors import Unwritable, WriteFailed
-from moldau.streams.identity import Identity
-from moldau.streams.options import Options, taken_out
-from moldau.streams.peers import announced
-from moldau.streams.plan import Plan
-from moldau.streams.records import Records, columns
-from moldau.streams.refusals import PERMANENT, Refusals, fingerprint
-from moldau.streams.rejections import Headers, Written
-from moldau.streams.rights import rights_of
-from moldau.streams.snapshots import Extent, Snapshots
-from moldau.streams.stored import Log
-from moldau.streams.stream_time import Clock
-from moldau.streams.topic_ids import TopicIds
-from moldau.streams.topics import prepare, tombstones_kept_ms, topic_ids
+from moldau.streams.identity import ProcessIdentity
+from moldau.streams.options import StreamsConfig, split_settings
+from moldau.streams.peers import client_id_with_address
+from moldau.streams.plan import ExecutionPlan
+from moldau.streams.records import RecordColumns, columns
+from moldau.streams.refusals import PERMANENT, RejectedRecords, fingerprint
+from moldau.streams.rejections import Headers, OffsetCallback
+from moldau.streams.rights import required_acls
+from moldau.streams.snapshots import ChangelogExtent, StateSnapshotManager
+from moldau.streams.stored import Changelog
+from moldau.streams.stream_time import EngineClock
+from moldau.streams.topic_ids import OffsetMetadataCodec
+from moldau.streams.topics import delete_retention_ms, prepare_topics, topic_ids
 from moldau.streams.topology import calls_functions
 from moldau.worker.backoff import Backoff
-from moldau.worker.stopping import Stopping
-from moldau.worker.tracing import HEADER, Span, Tracer, tracer_of
+from moldau.worker.stopping import ShutdownFlag
+from moldau.worker.tracing import HEADER, Span, Tracer, tracer_from_environment
 
 logger = logging.getLogger("moldau.streams")
 
 _TRANSACTION_TIMEOUT_MS = 10_000  # the longest that a killed process's transaction blocks readers
-_ANSWER_S = 30.0
+_REQUEST_TIMEOUT_S = 30.0
 _OFFSETS_S = _TRANSACTION_TIMEOUT_MS / 1000  # the broker aborts the transaction after this
 _GRACE_S = 1.0  # lets the client's own, more informative timeout fire first
 _READ_S = 0.02
-_STILL_S = 1.0  # records in internal topics arrive within this time
+_ONCE_IDLE_S = 1.0  # records in internal topics arrive within this time
 _PIECE_RECORDS = 1 << 16  # fed at once; between pieces a commit may be due
 _PIECE_S = 0.3  # target time per piece if user functions run: several times a commit's duration
 _FIRST_PIECE, _LARGEST_PIECE = 1, 4096  # records; a function may become slow at any time
@@ -70,30 +70,30 @@ _FIRST_WAIT_S, _LONGEST_WAIT_S = 0.2, 10.0
 _ONCE_TRIES = 7  # consecutive failures (about 12 seconds) before a `once` run gives up
 
 
-class Worker:
+class StreamWorker:
     """Runs sessions until a stop is requested. Raises the errors that retrying cannot fix."""
 
     def __init__(
         self,
-        plan: Plan,
+        plan: ExecutionPlan,
         connection: Connection,
-        stopping: Stopping,
+        stopping: ShutdownFlag,
         *,
         commit_interval_ms: int | None = None,
         once: bool = False,
     ) -> None:
         """`once`: request a stop at the end of the input. Raises ConfigError."""
-        self.options, self.connection = taken_out(connection)
+        self.options, self.connection = split_settings(connection)
         if commit_interval_ms is not None:
             self.options = replace(self.options, commit_interval_ms=commit_interval_ms)
         self._plan = plan
         self._stopping = stopping
-        self._snapshots = Snapshots(self.options.directory(plan.app), self.options.snapshot_interval_ms)
+        self._snapshots = StateSnapshotManager(self.options.directory(plan.app), self.options.snapshot_interval_ms)
         self._once = once
-        self._tracer = tracer_of(plan.app)
-        self._refusals = Refusals()
-        self.engine: Engine | None = None  # the current one, for queries
-        self._session: Session | None = None
+        self._tracer = tracer_from_environment(plan.app)
+        self._refusals = RejectedRecords()
+        self.engine: StreamEngine | None = None  # the current one, for queries
+        self._session: WorkerSession | None = None
 
     @property
     def member(self) -> str:
@@ -113,20 +113,20 @@ class Worker:
     def run(self) -> None:
         """Raises TaskFailed, StateMismatch, TopicMissing, LoginFailed, CorruptData; with `once` also outages."""
         # All sessions share one transactional id, so each immediately aborts what the last one left open.
-        with closing(Identity(self._plan.app, self.options.directory(self._plan.app))) as identity:
-            require_rights(self.connection, rights_of(self._plan, identity.transactional_id))
+        with closing(ProcessIdentity(self._plan.app, self.options.directory(self._plan.app))) as identity:
+            require_permissions(self.connection, required_acls(self._plan, identity.transactional_id))
             self._run(identity)
 
-    def _run(self, identity: Identity) -> None:
+    def _run(self, identity: ProcessIdentity) -> None:
         backoff = Backoff(_FIRST_WAIT_S, _LONGEST_WAIT_S)
         while not self._stopping.is_requested:
             news = self._refusals.findings
             try:
-                cluster = Cluster(self.connection)
-                partitions = prepare(cluster, self._plan)
-                self._snapshots.tombstones_ms = partial(tombstones_kept_ms, cluster)
+                cluster = Admin(self.connection)
+                partitions = prepare_topics(cluster, self._plan)
+                self._snapshots.tombstones_ms = partial(delete_retention_ms, cluster)
                 ids = topic_ids(cluster, self._plan)
-                session = Session(
+                session = WorkerSession(
                     self._plan.app,
                     self.connection,
                     self._stopping,
@@ -140,7 +140,7 @@ class Worker:
                 if self._session is not None:
                     session.inherit(self._session)
                 self._session = session
-                engine = Engine(self._plan, partitions, session.write, Clock(once=self._once), ids)
+                engine = StreamEngine(self._plan, partitions, session.write, EngineClock(once=self._once), ids)
                 engine.fed.update(session.fed)
                 engine.dropped.update(session.dropped)
                 self.engine = engine
@@ -153,7 +153,7 @@ class Worker:
                 if self._session is not None and self._session.written_topics:
                     # A denied write only shows as a failed delivery, and trying again cannot help.
                     written = sorted(self._session.written_topics)
-                    require_rights(self.connection, [Right("write", TOPIC, topic) for topic in written])
+                    require_permissions(self.connection, [RequiredAcl("write", TOPIC, topic) for topic in written])
                 wait_s = backoff.failed()
                 if self._once and backoff.tries == _ONCE_TRIES:
                     raise
@@ -164,18 +164,18 @@ class Worker:
             self._tracer.close()
 
 
-class Session:
+class WorkerSession:
     """One membership of the group, with one producer."""
 
     def __init__(
         self,
         app: str,
         connection: Connection,
-        stopping: Stopping,
-        options: Options,
-        snapshots: Snapshots,
-        identity: Identity,
-        refusals: Refusals,
+        stopping: ShutdownFlag,
+        options: StreamsConfig,
+        snapshots: StateSnapshotManager,
+        identity: ProcessIdentity,
+        refusals: RejectedRecords,
         tracer: Tracer | None = None,
     ) -> None:
         self._app = app
@@ -183,7 +183,7 @@ class Session:
         self._commit_interval_s = options.commit_interval_ms / 1000
         self._snapshots = snapshots
         self._connection = connection
-        client_id = announced(connection.settings.get("client.id", "moldau"), options.application_server)
+        client_id = client_id_with_address(connection.settings.get("client.id", "moldau"), options.application_server)
         member = replace(connection, settings={**connection.settings, "client.id": client_id})
         self._identity = identity
         self._refusals = refusals
@@ -215,12 +215,12 @@ class Session:
         )
         self.written_topics: set[str] = set()
         self._reader = BulkReader(connection)
-        self._parts: deque[Part] = deque()  # read and not yet fed
-        self._rest: Records | None = None  # of the first part, if it is fed in pieces
+        self._parts: deque[FetchedPartition] = deque()  # read and not yet fed
+        self._rest: RecordColumns | None = None  # of the first part, if it is fed in pieces
         self._piece: dict[Partition, int] = {}  # how many records are fed at once
         self._has_functions = False
-        self._engine: Engine
-        self._ids: TopicIds
+        self._engine: StreamEngine
+        self._ids: OffsetMetadataCodec
         self._assigned: list[Partition] | None = None  # a new assignment that is not initialized yet
         self._open: set[Partition] = set()
         self._waiting: dict[Partition, int] = {}  # start offsets of joins that wait for their table
@@ -237,7 +237,7 @@ class Session:
         self.dropped: Counter[str] = Counter()
         self.slow_until: dict[Partition, int] = {}  # the last offset of a slow piece
 
-    def inherit(self, earlier: Session) -> None:
+    def inherit(self, earlier: WorkerSession) -> None:
         """Take over what outlasts a failed session."""
         self.fed, self.dropped, self.slow_until = earlier.fed, earlier.dropped, earlier.slow_until
 
@@ -256,11 +256,11 @@ class Session:
         timestamp: int | None = None,
         partition: int = -1,
         headers: Headers | None = None,
-        written: Written | None = None,
+        written: OffsetCallback | None = None,
     ) -> None:
         """Write a record in the open transaction, beginning one if needed. Raises WriteFailed, Unwritable."""
         self.written_topics.add(topic)
-        delivered = self._refusals.delivered if written is None else _offset_told(written, self._refusals)
+        delivered = self._refusals.delivered if written is None else _offset_callback(written, self._refusals)
         suspect = None
         if self._refusals.suspects and (found := fingerprint(topic, key, value)) in self._refusals.suspects:
             if reason := self._refusals.reason(found, timestamp):
@@ -292,7 +292,7 @@ class Session:
         """Wait for the delivery reports. `alone`: the fingerprint, if only one record is in flight."""
         self._refusals.take_error()
         try:
-            left = self._producer.flush(_ANSWER_S)
+            left = self._producer.flush(_REQUEST_TIMEOUT_S)
         except KafkaException as error:
             raise WriteFailed(str(error)) from error
         if rejected := self._refusals.take_error():
@@ -302,15 +302,15 @@ class Session:
         if left:
             raise WriteFailed("the broker does not respond")
 
-    def run(self, engine: Engine, topics: list[str], committed: Any) -> None:
+    def run(self, engine: StreamEngine, topics: list[str], committed: Any) -> None:
         """Run until a stop is requested or an error is raised. `committed` is called after each commit."""
         self._engine = engine
-        self._ids = TopicIds(engine.plan, engine.topic_ids)
+        self._ids = OffsetMetadataCodec(engine.plan, engine.topic_ids)
         self._has_functions = any(calls_functions(root) for roots in engine.plan.sources.values() for root in roots)
         clean = False
         try:
-            with naming("write", TRANSACTIONAL_ID, self._transactional_id):
-                self._producer.init_transactions(_ANSWER_S)
+            with explain_authorization("write", TRANSACTIONAL_ID, self._transactional_id):
+                self._producer.init_transactions(_REQUEST_TIMEOUT_S)
             self._consumer.subscribe(topics, on_assign=self._assign, on_revoke=self._revoke, on_lost=self._lose)
             due = busy_s = time.monotonic()
             while not self._stopping.is_requested:
@@ -326,7 +326,7 @@ class Session:
                     self._snapshots.take(engine.states)
                     due = time.monotonic() + self._commit_interval_s
                     busy_s = due if is_busy else busy_s
-                    if self.once and due - busy_s > _STILL_S:
+                    if self.once and due - busy_s > _ONCE_IDLE_S:
                         self._stopping.request()
             if self._owns_partitions:
                 self._commit()
@@ -340,7 +340,7 @@ class Session:
         if self._identity.has_predecessor and self.member:
             self._identity.remove_predecessor(self._connection)
         message = self._consumer.poll(0)
-        denied = message and denial(message.error(), "read", GROUP, self._app)
+        denied = message and authorization_error(message.error(), "read", GROUP, self._app)
         if denied:
             raise denied
 
@@ -413,7 +413,7 @@ class Session:
             if (topic, partition) in self._open
         ]
         self._send_offsets(positions)
-        self._producer.commit_transaction(_ANSWER_S)
+        self._producer.commit_transaction(_REQUEST_TIMEOUT_S)
         self.committed = reached
         self.fed, self.dropped = self._engine.fed.copy(), self._engine.dropped.copy()
         self._in_transaction = False
@@ -489,7 +489,7 @@ class Session:
                 f"{', '.join(sorted(grown))} has more partitions now: restarting the session",
             )
         asked = [TopicPartition(topic, partition) for topic, partition in new]
-        known = self._consumer.committed(asked, _ANSWER_S)
+        known = self._consumer.committed(asked, _REQUEST_TIMEOUT_S)
         times = {place: self._ids.times(place[0], each.metadata or "") for place, each in zip(new, known, strict=True)}
         logs = {place: [(log, place[1]) for log in self._engine.logs(place[0])] for place in new}
         state = self._read_changelogs({log for each in logs.values() for log in each})
@@ -505,7 +505,7 @@ class Session:
         self._owns_partitions = True
         logger.info("assigned %d partitions of %d topics", len(self._open), len({topic for topic, _ in self._open}))
 
-    def _read_changelogs(self, logs: set[Partition]) -> dict[Partition, Log] | None:
+    def _read_changelogs(self, logs: set[Partition]) -> dict[Partition, Changelog] | None:
         """Read changelog partitions to their end. Returns None if a rebalance or a stop interrupts."""
         if not logs:
             return {}
@@ -515,7 +515,7 @@ class Session:
             first = reader.offsets(logs, EARLIEST)
             saved = {}
             for log in logs:
-                extent = Extent(reader.topic_id(log[0]), first[log], ends[log])
+                extent = ChangelogExtent(reader.topic_id(log[0]), first[log], ends[log])
                 saved[log] = self._snapshots.find(log, extent, self._engine.shape(log[0]))
             reader.seek({log: first[log] if each is None else each.offset for log, each in saved.items()})
             # Keep only the last record of a key: a source topic may hold years of changes.
@@ -531,14 +531,14 @@ class Session:
                     read += len(records)
         snapshots = sum(each is not None for each in saved.values())
         logger.info("restored state from %d snapshots and %d records of %d changelogs", snapshots, read, len(logs))
-        return {log: Log(list(latest[log].items()), ends[log], saved[log]) for log in logs}
+        return {log: Changelog(list(latest[log].items()), ends[log], saved[log]) for log in logs}
 
     def _end(self, *, clean: bool) -> None:
         self._reader.close()
         self._end_span(sys.exc_info()[1])
         try:
             if self._in_transaction:
-                self._producer.abort_transaction(_ANSWER_S if clean else 1.0)
+                self._producer.abort_transaction(_REQUEST_TIMEOUT_S if clean else 1.0)
         except KafkaException as error:
             logger.debug("the last transaction was not aborted: %s", error)
         self._owns_partitions = False  # do not commit when closing revokes the partitions
@@ -547,7 +547,7 @@ class Session:
             self._producer.poll(0)  # the reports of rejected records
 
 
-def _offset_told(written: Written, refusals: Refusals) -> Callable[[Any, Message], None]:
+def _offset_callback(written: OffsetCallback, refusals: RejectedRecords) -> Callable[[Any, Message], None]:
     """A delivery callback that passes the offset to `written`."""
 
     def delivered(error: Any, message: Message) -> None:
@@ -558,7 +558,7 @@ def _offset_told(written: Written, refusals: Refusals) -> Callable[[Any, Message
     return delivered
 
 
-def pieces(part: Part, most: int = _PIECE_RECORDS) -> Iterator[Part]:
+def pieces(part: FetchedPartition, most: int = _PIECE_RECORDS) -> Iterator[FetchedPartition]:
     """Split a part at batch boundaries into pieces of about `most` records."""
     position, batches, count = part.position, list[RecordBatch](), 0
     for batch in part.batches:

@@ -29,7 +29,7 @@ class MissingClient(MoldauError):
     """The library is not installed; says how to install it."""
 
 
-class Factory:
+class ClientFactory:
     """Creates clients of one kind for one test, connected to its broker."""
 
     def __init__(self, bootstrap_servers: str, keep: Keep) -> None:
@@ -53,7 +53,7 @@ class Factory:
         return client
 
 
-class ProducerFactory(Factory):
+class ProducerFactory(ClientFactory):
     """Producers. Records not yet sent are flushed at the end of the test, for five seconds at most."""
 
     def __call__(self, config: Mapping[str, Any] | None = None) -> confluent_kafka.Producer:
@@ -85,7 +85,7 @@ class ProducerFactory(Factory):
         return self._closed_at_end(module.KafkaProducer(bootstrap_servers=self.bootstrap_servers, **settings))
 
 
-class ConsumerFactory(Factory):
+class ConsumerFactory(ClientFactory):
     """Consumers that read from the beginning, each in a group of its own unless one is named."""
 
     def __call__(
@@ -117,7 +117,7 @@ class ConsumerFactory(Factory):
         )
 
 
-class AdminFactory(Factory):
+class AdminFactory(ClientFactory):
     """Admin clients."""
 
     def __call__(self, config: Mapping[str, Any] | None = None) -> AdminClient:

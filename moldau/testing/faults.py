@@ -18,12 +18,12 @@ from moldau.core.protocol.messages.metadata import (
     MetadataResponseBroker,
     MetadataResponseTopic,
 )
-from moldau.core.protocol.registry import APIS, Api
+from moldau.core.protocol.registry import APIS, ApiSpec
 from moldau.core.replication.partition import Partition
-from moldau.core.server.context import Context
-from moldau.core.server.refusals import refusal
-from moldau.core.server.registry import Handler, Table
-from moldau.core.server.session import NO_ANSWER, CloseConnection
+from moldau.core.server.context import RequestContext
+from moldau.core.server.refusals import error_response
+from moldau.core.server.registry import DispatchTable, Handler
+from moldau.core.server.session import NO_RESPONSE, CloseConnection
 from moldau.embedded import Broker
 from moldau.testing.full_disk import FullDisk
 from moldau.testing.moved_clock import MovedClock
@@ -33,17 +33,17 @@ PRODUCE, METADATA = 0, 3
 MESSAGE = "error injected by a test"
 
 
-class Run(Protocol):
+class RunOnLoop(Protocol):
     """Runs a call on the broker's loop and gives its result."""
 
     def __call__(self, call: Callable[[], T]) -> T: ...
 
 
-class Asked(NamedTuple):
+class InterceptedRequest(NamedTuple):
     """One request, and the API's own handler."""
 
     handler: Handler
-    ctx: Context
+    ctx: RequestContext
     request: Any
     version: int
 
@@ -55,7 +55,7 @@ class Asked(NamedTuple):
 class Fault:
     """What happens to the next requests of one API. As a context manager it ends with the block."""
 
-    def __init__(self, api: Api, times: int | None, client_id: str | None) -> None:
+    def __init__(self, api: ApiSpec, times: int | None, client_id: str | None) -> None:
         if times is not None and times < 1:
             raise ValueError(f"times={times} would affect no request: use 1 or more, or None for all")
         self.api = api
@@ -83,7 +83,7 @@ class Fault:
     ) -> None:
         self.cancel()
 
-    def meets(self, asked: Asked) -> bool:
+    def meets(self, asked: InterceptedRequest) -> bool:
         """Whether this fault applies to the request."""
         return self.left != 0 and (self._client_id is None or self._client_id == asked.ctx.client_id)
 
@@ -95,26 +95,26 @@ class Fault:
             self.hits += 1
             self._met.notify_all()
 
-    def serve(self, asked: Asked) -> Any:
+    def serve(self, asked: InterceptedRequest) -> Any:
         """Handle an affected request."""
         return asked.served()
 
 
-class Failing(Fault):
+class ErrorFault(Fault):
     """Returns an error without handling the request."""
 
     code = ErrorCode.NONE
 
-    def meets(self, asked: Asked) -> bool:
+    def meets(self, asked: InterceptedRequest) -> bool:
         """A Metadata request for no topics only discovers brokers and cannot carry an error, so it passes."""
         no_topics = self.api.key == METADATA and asked.version > 0 and asked.request.topics == []
         return not no_topics and super().meets(asked)
 
-    def serve(self, asked: Asked) -> Any:
+    def serve(self, asked: InterceptedRequest) -> Any:
         _, ctx, request, version = asked
         if self.api.key == PRODUCE and request.acks == 0:
             raise CloseConnection(f"{MESSAGE}: {self.code.name}, and acks=0 has no response")
-        answer = refusal(self.api, request, version, self.code, MESSAGE)
+        answer = error_response(self.api, request, version, self.code, MESSAGE)
         if self.api.key == METADATA:
             answer = _metadata(answer, ctx, self.code)
         if answer is None:
@@ -122,37 +122,37 @@ class Failing(Fault):
         return answer
 
 
-class Delayed(Fault):
+class DelayFault(Fault):
     """Handles the request at once and delays the response, like a slow network or broker."""
 
     seconds = 0.0
 
-    def serve(self, asked: Asked) -> Any:
+    def serve(self, asked: InterceptedRequest) -> Any:
         answer = asked.served()
-        if answer is NO_ANSWER:
+        if answer is NO_RESPONSE:
             return answer
-        return _Late(answer, asked.ctx.services.loop, self.seconds)
+        return _DelayedResponse(answer, asked.ctx.services.loop, self.seconds)
 
 
-class Disconnecting(Fault):
+class DisconnectFault(Fault):
     """Closes the connection, before the request is handled or after, so that only the response is lost."""
 
     served = False
 
-    def serve(self, asked: Asked) -> Any:
+    def serve(self, asked: InterceptedRequest) -> Any:
         if self.served:
             answer = asked.served()
             if isinstance(answer, Pending):
-                answer.then(_let_go)
+                answer.then(_release_records)
             else:
-                _let_go(answer)
+                _release_records(answer)
         raise CloseConnection(f"disconnect injected by a test for {self.api.name}")
 
 
 class Frozen:
     """A partition whose appends are not acknowledged. As a context manager it thaws at the end of the block."""
 
-    def __init__(self, partition: Partition, run: Run) -> None:
+    def __init__(self, partition: Partition, run: RunOnLoop) -> None:
         self._partition = partition
         self._run = run
         self._frozen = False
@@ -206,7 +206,7 @@ class Faults:
     `run` executes calls on the broker's loop. Without it they must come from that loop, and cannot use `Fault.wait`.
     """
 
-    def __init__(self, broker: Broker, run: Run | None = None) -> None:
+    def __init__(self, broker: Broker, run: RunOnLoop | None = None) -> None:
         self._broker = broker
         self._run = run or _here
         self._interceptors: dict[int, _Interceptor] = {}
@@ -220,7 +220,7 @@ class Faults:
         The response lists everything that was requested. If the API version has no error field, and for acks=0, the
         connection closes, as a broker's would.
         """
-        fault = Failing(_api(api), times, client_id)
+        fault = ErrorFault(_api(api), times, client_id)
         fault.code = error if isinstance(error, ErrorCode) else _code(error)
         if fault.code is ErrorCode.NONE:
             raise ValueError("NONE is not an error: clients would take the dropped request for a success")
@@ -230,7 +230,7 @@ class Faults:
         """Delay responses by `seconds`. Later responses on the same connection wait too."""
         if not seconds >= 0:
             raise ValueError(f"a response cannot be delayed by {seconds} seconds")
-        fault = Delayed(_api(api), times, client_id)
+        fault = DelayFault(_api(api), times, client_id)
         fault.seconds = seconds
         return self._set(fault)
 
@@ -238,7 +238,7 @@ class Faults:
         self, api: str | int, *, times: int | None = 1, client_id: str | None = None, served: bool = False
     ) -> Fault:
         """Close the connection instead of responding. With `served` the request takes effect first."""
-        fault = Disconnecting(_api(api), times, client_id)
+        fault = DisconnectFault(_api(api), times, client_id)
         fault.served = served
         return self._set(fault)
 
@@ -325,7 +325,7 @@ class Faults:
 class _Interceptor:
     """Wraps the handler of one API while it has faults."""
 
-    def __init__(self, table: Table, key: int) -> None:
+    def __init__(self, table: DispatchTable, key: int) -> None:
         self._table = table
         self._key = key
         self._handler = table.handler(key)
@@ -346,7 +346,7 @@ class _Interceptor:
         self._table.set_handler(self._key, self._handler)
 
     def __call__(self, ctx: Any, request: Any, version: int) -> Any:
-        asked = Asked(self._handler, ctx, request, version)
+        asked = InterceptedRequest(self._handler, ctx, request, version)
         for fault in self._faults:
             if fault.meets(asked):
                 if fault.left == 1:
@@ -356,7 +356,7 @@ class _Interceptor:
         return asked.served()
 
 
-class _Late(Pending[Any]):
+class _DelayedResponse(Pending[Any]):
     """A response that is delayed once it is complete."""
 
     __slots__ = ("_inner", "_loop", "_seconds", "_timer")
@@ -382,10 +382,10 @@ class _Late(Pending[Any]):
             self._inner.abandon()
         else:
             self._timer.cancel()
-            _let_go(self._inner)
+            _release_records(self._inner)
 
 
-def _let_go(answer: Any) -> None:
+def _release_records(answer: Any) -> None:
     """Release the file slices of a response that is never sent."""
     for topic in getattr(answer, "responses", ()):
         for part in getattr(topic, "partitions", ()):
@@ -394,7 +394,7 @@ def _let_go(answer: Any) -> None:
                 records.release()
 
 
-def _metadata(answer: Any, ctx: Context, code: ErrorCode) -> MetadataResponse:
+def _metadata(answer: Any, ctx: RequestContext, code: ErrorCode) -> MetadataResponse:
     """A Metadata error response that still lists the broker. A request for all topics gets an error for each."""
     if answer is None:
         failed = [MetadataResponseTopic(code, topic.name, topic.id) for topic in ctx.image.topics_by_id.values()]
@@ -413,7 +413,7 @@ def _ended(_fault: Fault) -> None:
     """Cancelling a fault that was never installed does nothing."""
 
 
-def _api(name: str | int) -> Api:
+def _api(name: str | int) -> ApiSpec:
     if isinstance(name, int):
         if name in APIS:
             return APIS[name]

@@ -15,9 +15,9 @@ from typing import Any, Self, TypeVar
 
 from moldau.core.base.errors import KafkaError, Refusal, StorageError
 from moldau.core.base.pending import Pending
-from moldau.core.metadata.creation import Created, NewTopic
-from moldau.core.metadata.topics import DoomedTopic
-from moldau.core.server.broker import settled
+from moldau.core.metadata.creation import CreatedTopic, NewTopic
+from moldau.core.metadata.topics import TopicToDelete
+from moldau.core.server.broker import wait_for_pending
 from moldau.core.server.run import loop_factory
 from moldau.embedded import Broker, Value
 from moldau.testing.faults import Faults
@@ -116,13 +116,13 @@ class ThreadedBroker:
         wanted = NewTopic(name, partitions, configs=texts)
         outcome = self._settle(lambda: self._embedded.server.controller.create_topics([wanted]))
         made = outcome if isinstance(outcome, Refusal) else outcome[name]
-        if not isinstance(made, Created):
+        if not isinstance(made, CreatedTopic):
             raise KafkaError(made.code, made.message)
         return name
 
     def delete_topic(self, name: str) -> None:
         """Delete a topic. Raises KafkaError."""
-        outcome = self._settle(lambda: self._embedded.server.controller.delete_topics([DoomedTopic(name)]))
+        outcome = self._settle(lambda: self._embedded.server.controller.delete_topics([TopicToDelete(name)]))
         refusal = outcome if isinstance(outcome, Refusal) else outcome[0].refusal
         if refusal is not None:
             raise KafkaError(refusal.code, refusal.message)
@@ -148,7 +148,7 @@ class ThreadedBroker:
 
     def _settle(self, call: Callable[[], Pending[T]]) -> T:
         async def run() -> T:
-            return await settled(call())
+            return await wait_for_pending(call())
 
         return self._await(run())
 

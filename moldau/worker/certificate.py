@@ -11,7 +11,7 @@ from moldau.core.base.errors import ConfigError
 logger = logging.getLogger("moldau.worker")
 
 
-class Certificate:
+class ReloadingCertificate:
     """A PEM file with key and certificate, or a directory with tls.key and tls.crt. Raises ConfigError."""
 
     def __init__(self, path: str, password: str = "") -> None:

@@ -19,7 +19,7 @@ NO_CONTENT = 204
 _NAME = re.compile(r"\{(\w+)\}")
 
 
-class Refused(Exception):
+class RestError(Exception):
     """Becomes an error response in Kafka Connect's format: `{"error_code", "message"}`."""
 
     def __init__(self, status: int, message: str) -> None:
@@ -27,7 +27,7 @@ class Refused(Exception):
         self.status = status
 
 
-class Request(NamedTuple):
+class RestRequest(NamedTuple):
     """`path` and `query` hold the decoded parameters; `query_pairs` also has those that are repeated.
 
     Header names are case-insensitive. `target` is the path and query string as received.
@@ -44,11 +44,11 @@ class Request(NamedTuple):
 
     def json(self) -> Any:
         """The decoded body. Raises Refused if it is not JSON or is nested too deeply."""
-        too_deep = Refused(400, f"the request's body is nested deeper than {self.json_depth_max} levels")
+        too_deep = RestError(400, f"the request's body is nested deeper than {self.json_depth_max} levels")
         try:
             value = msgspec.json.decode(self.body)
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
-            raise Refused(400, f"the request's body is not valid JSON: {error}") from None
+            raise RestError(400, f"the request's body is not valid JSON: {error}") from None
         except RecursionError:
             raise too_deep from None
         if _is_too_deep(value, self.json_depth_max):
@@ -64,7 +64,7 @@ def _is_too_deep(value: Any, depth_max: int) -> bool:
     return any(isinstance(each, dict | list) for each in level)
 
 
-class Reply(NamedTuple):
+class RestResponse(NamedTuple):
     """`body`: bytes are sent unchanged, None is an empty body, anything else is encoded as JSON."""
 
     body: Any = None
@@ -73,24 +73,24 @@ class Reply(NamedTuple):
     headers: Mapping[str, str] = {}
 
 
-Handler = Callable[[Request], Any]
+RestHandler = Callable[[RestRequest], Any]
 
 
-class Route(NamedTuple):
+class RestRoute(NamedTuple):
     method: str
     pattern: re.Pattern[str]
-    handler: Handler
+    handler: RestHandler
 
 
-def route(method: str, path: str, handler: Handler) -> Route:
+def route(method: str, path: str, handler: RestHandler) -> RestRoute:
     """`path` is a template such as `/connectors/{name}/status`. `handler` may block; it returns a Reply or its body."""
     pattern = "".join(
         f"(?P<{piece}>[^/]+)" if index % 2 else re.escape(piece) for index, piece in enumerate(_NAME.split(path))
     )
-    return Route(method, re.compile(f"{pattern}/?"), handler)
+    return RestRoute(method, re.compile(f"{pattern}/?"), handler)
 
 
-def find_route(routes: Sequence[Route], method: str, path: str) -> tuple[Handler, dict[str, str]]:
+def find_route(routes: Sequence[RestRoute], method: str, path: str) -> tuple[RestHandler, dict[str, str]]:
     """The handler and the decoded path parameters. Raises Refused.
 
     `path` is matched while still percent-encoded, so a parameter may contain `/`. Starlette's router decodes it first.
@@ -102,5 +102,5 @@ def find_route(routes: Sequence[Route], method: str, path: str) -> tuple[Handler
                 return each.handler, {name: unquote(value) for name, value in found.groupdict().items()}
             allowed.add(each.method)
     if allowed:
-        raise Refused(405, f"{path} takes {', '.join(sorted(allowed))}, not {method}")
-    raise Refused(404, f"there is nothing at {path}")
+        raise RestError(405, f"{path} takes {', '.join(sorted(allowed))}, not {method}")
+    raise RestError(404, f"there is nothing at {path}")

@@ -32,7 +32,7 @@ from starlette.types import Receive, Scope, Send
 from uvicorn.protocols.http.h11_impl import H11Protocol
 from uvicorn.server import ServerState
 
-from moldau.worker.http import JSON_DEPTH_MAX, REQUESTS_MAX, Refused, Reply, Request, Route, find_route
+from moldau.worker.http import JSON_DEPTH_MAX, REQUESTS_MAX, RestError, RestRequest, RestResponse, RestRoute, find_route
 
 try:
     from uvloop import new_event_loop
@@ -69,7 +69,7 @@ def listen(host: str, port: int) -> socket.socket:
     return listening
 
 
-class HttpListener:
+class RestServer:
     """Serves `routes` from `start` to `close`. Raises OSError if it cannot listen.
 
     `names`: accepted host names besides IP addresses and this machine's name; "*" accepts all, for routes that require
@@ -80,7 +80,7 @@ class HttpListener:
         self,
         host: str,
         port: int,
-        routes: Sequence[Route],
+        routes: Sequence[RestRoute],
         *,
         keep_alive: bool = False,
         names: Collection[str] = (),
@@ -95,7 +95,7 @@ class HttpListener:
         self._connections_max = CONNECTIONS_MAX if keep_alive else REQUESTS_MAX
         self._connections: set[asyncio.Task[None]] = set()  # including those in the TLS handshake
         names = {"", "localhost", host, socket.gethostname(), *map(str.lower, names)}
-        self._app = _Application(routes, names, json_depth_max, self._may_keep_alive)
+        self._app = _RestApplication(routes, names, json_depth_max, self._may_keep_alive)
         self._config = uvicorn.Config(
             self._app, ws="none", lifespan="off", log_config=None, proxy_headers=False, timeout_keep_alive=INACTIVITY_S
         )
@@ -242,11 +242,15 @@ class _HttpConnection(H11Protocol):
             self.abort()
 
 
-class _Application:
+class _RestApplication:
     """The ASGI application. A request holds one of REQUESTS_MAX slots from reading its body to writing its response."""
 
     def __init__(
-        self, routes: Sequence[Route], names: Collection[str], json_depth_max: int, may_keep_alive: Callable[[], bool]
+        self,
+        routes: Sequence[RestRoute],
+        names: Collection[str],
+        json_depth_max: int,
+        may_keep_alive: Callable[[], bool],
     ) -> None:
         self._routes = tuple(routes)
         self._names = names
@@ -272,15 +276,15 @@ class _Application:
         has_unread_body = headers.get("Content-Length", "0") != "0" or "Transfer-Encoding" in headers
         try:
             if method not in METHODS:
-                raise Refused(501, f"the method {method} is not supported")
+                raise RestError(501, f"the method {method} is not supported")
             self._check_origin(headers)
             handler, parameters = find_route(self._routes, method, urlsplit(target).path)
             body = await _read_body(incoming) if has_unread_body else b""
             has_unread_body = False
             pairs = parse_qsl(query, keep_blank_values=True)
-            request = Request(parameters, dict(pairs), body, pairs, headers, method, target, self._json_depth_max)
+            request = RestRequest(parameters, dict(pairs), body, pairs, headers, method, target, self._json_depth_max)
             reply = await self.threads.run(lambda: _encoded(handler(request)))
-        except Refused as error:
+        except RestError as error:
             reply = _error_reply(error.status, str(error))
         except requests.ClientDisconnect:
             raise
@@ -293,24 +297,24 @@ class _Application:
         host = headers.get("Host", "")
         name = urlsplit(f"//{host}").hostname or ""
         if not (name in self._names or "*" in self._names or _is_address(name)):
-            raise Refused(403, f"this worker is not called {name}: use its address")
+            raise RestError(403, f"this worker is not called {name}: use its address")
         origin = headers.get("Origin")
         if origin is not None and urlsplit(origin).netloc != host:
-            raise Refused(403, "a web page of another origin may not use this worker")
+            raise RestError(403, "a web page of another origin may not use this worker")
 
 
 class _HandlerThreads:
     """Runs blocking handlers on daemon threads. With Starlette's pool, a stuck handler would block process exit."""
 
     def __init__(self) -> None:
-        self._calls: SimpleQueue[tuple[Callable[[], Reply], Future[Reply]] | None] = SimpleQueue()
+        self._calls: SimpleQueue[tuple[Callable[[], RestResponse], Future[RestResponse]] | None] = SimpleQueue()
         self._started = self._busy = 0
 
-    async def run(self, call: Callable[[], Reply]) -> Reply:
+    async def run(self, call: Callable[[], RestResponse]) -> RestResponse:
         if self._busy == self._started:
             threading.Thread(target=self._work, name="http-handler", daemon=True).start()
             self._started += 1
-        result: Future[Reply] = Future()
+        result: Future[RestResponse] = Future()
         result.set_running_or_notify_cancel()
         self._calls.put((call, result))
         self._busy += 1
@@ -342,7 +346,7 @@ def _merged_headers(incoming: requests.Request) -> Headers:
 
 
 async def _read_body(incoming: requests.Request) -> bytes:
-    too_large = Refused(413, f"a body may have {BODY_MAX} bytes")
+    too_large = RestError(413, f"a body may have {BODY_MAX} bytes")
     if int(incoming.headers.get("Content-Length", "0")) > BODY_MAX:
         raise too_large
     body = bytearray()
@@ -354,22 +358,22 @@ async def _read_body(incoming: requests.Request) -> bytes:
                     raise too_large
                 timeout.reschedule(asyncio.get_running_loop().time() + INACTIVITY_S)
     except TimeoutError:
-        raise Refused(408, f"the rest of the request's body did not arrive within {INACTIVITY_S} s") from None
+        raise RestError(408, f"the rest of the request's body did not arrive within {INACTIVITY_S} s") from None
     return bytes(body)
 
 
-def _encoded(result: Any) -> Reply:
-    reply = result if isinstance(result, Reply) else Reply(result)
+def _encoded(result: Any) -> RestResponse:
+    reply = result if isinstance(result, RestResponse) else RestResponse(result)
     if isinstance(reply.body, bytes):
         return reply
     return reply._replace(body=b"" if reply.body is None else msgspec.json.encode(reply.body))
 
 
-def _error_reply(status: int, message: str) -> Reply:
-    return _encoded(Reply({"error_code": status, "message": message}, status))
+def _error_reply(status: int, message: str) -> RestResponse:
+    return _encoded(RestResponse({"error_code": status, "message": message}, status))
 
 
-def _response(reply: Reply, *, close: bool) -> Response:
+def _response(reply: RestResponse, *, close: bool) -> Response:
     headers = {"Server": "moldau", "Date": formatdate(usegmt=True), "Content-Type": reply.content_type}
     headers |= {**reply.headers, "X-Content-Type-Options": "nosniff"}
     if close:

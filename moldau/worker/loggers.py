@@ -9,7 +9,7 @@ import logging
 import time
 from typing import Any
 
-from moldau.worker.http import Refused
+from moldau.worker.http import RestError
 
 # Log4j's names, which Kafka's tools send and show.
 _LEVELS = {
@@ -27,22 +27,22 @@ _changed_ms: dict[str, int] = {}
 
 def levels() -> dict[str, Any]:
     """Every logger whose level was set, and the root."""
-    return {name: _shown(name, logger) for name, logger in _loggers().items() if logger.level or name == "root"}
+    return {name: _describe(name, logger) for name, logger in _loggers().items() if logger.level or name == "root"}
 
 
 def level(name: str) -> dict[str, Any]:
     """The effective level of a logger. Raises Refused if it does not exist."""
     logger = _loggers().get(name)
     if logger is None:
-        raise Refused(404, f"Logger {name} not found.")
-    return _shown(name, logger)
+        raise RestError(404, f"Logger {name} not found.")
+    return _describe(name, logger)
 
 
 def set_level(name: str, level: str) -> list[str]:
     """Set the level of a logger and its descendants, and return their names. Raises Refused."""
     number = _LEVELS.get(level.upper())
     if number is None:
-        raise Refused(404, f"invalid log level '{level}'.")
+        raise RestError(404, f"invalid log level '{level}'.")
     everything = _loggers()
     below = [each for each in everything if name == "root" or each == name or each.startswith(f"{name}.")]
     for each in {*below, name}:
@@ -58,6 +58,6 @@ def _loggers() -> dict[str, logging.Logger]:
     return {"root": logging.root, **dict(sorted(found.items()))}
 
 
-def _shown(name: str, logger: logging.Logger) -> dict[str, Any]:
+def _describe(name: str, logger: logging.Logger) -> dict[str, Any]:
     number = logger.getEffectiveLevel()
     return {"level": _NAMES.get(number, logging.getLevelName(number)), "last_modified": _changed_ms.get(name)}

@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from types import FrameType
 
 
-class Stopping:
+class ShutdownFlag:
     """Whether shutdown was requested. Shared by all threads."""
 
     def __init__(self) -> None:
@@ -31,7 +31,7 @@ class Stopping:
 
 
 @contextmanager
-def stopped_by_signals(stopping: Stopping) -> Iterator[None]:
+def shutdown_on_signals(stopping: ShutdownFlag) -> Iterator[None]:
     """Within this block, SIGTERM and SIGINT request shutdown. Main thread only."""
 
     def ask(number: int, _frame: FrameType | None) -> None:

@@ -22,7 +22,7 @@ LINKS_MAX = 128
 _ENDPOINTS = ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "OTEL_EXPORTER_OTLP_ENDPOINT")
 
 
-class TracingMissing(MoldauError):
+class TracingNotInstalled(MoldauError):
     """Tracing is enabled, but its packages are not installed."""
 
 
@@ -35,7 +35,7 @@ class Span:
         self.traceparent = f"00-{context.trace_id:032x}-{context.span_id:016x}-{int(context.trace_flags):02x}"
 
     def add(self, **attributes: str | int) -> None:
-        self._span.set_attributes(_named(attributes))
+        self._span.set_attributes(_dotted_names(attributes))
 
     def end(self, error: BaseException | None = None) -> None:
         if error is not None:
@@ -59,7 +59,7 @@ class Tracer:
         contexts = list(found.values())[:LINKS_MAX]
         parent = trace.set_span_in_context(trace.NonRecordingSpan(contexts[0])) if len(contexts) == 1 else None
         links = [trace.Link(context) for context in contexts] if len(contexts) > 1 else []
-        named = _named({"messaging.system": "kafka", **attributes})
+        named = _dotted_names({"messaging.system": "kafka", **attributes})
         return Span(self._tracer.start_span(name, context=parent, links=links, attributes=named))
 
     def close(self) -> None:
@@ -74,7 +74,7 @@ def ambient_tracer() -> Tracer | None:
     return None if trace is None or isinstance(provider, trace.ProxyTracerProvider) else Tracer(provider)
 
 
-def tracer_of(service: str, environment: Mapping[str, str] = os.environ) -> Tracer | None:
+def tracer_from_environment(service: str, environment: Mapping[str, str] = os.environ) -> Tracer | None:
     """The tracer that the environment configures, or None. Raises TracingMissing."""
     kind = environment.get("OTEL_TRACES_EXPORTER", "otlp")
     if environment.get("OTEL_SDK_DISABLED", "").lower() == "true" or kind == "none":
@@ -94,7 +94,7 @@ def tracer_of(service: str, environment: Mapping[str, str] = os.environ) -> Trac
 
             exporter = OTLPSpanExporter()
     except ImportError as error:
-        raise TracingMissing(f"traces need {error.name}: {install_command('otel')}") from None
+        raise TracingNotInstalled(f"traces need {error.name}: {install_command('otel')}") from None
     named = "OTEL_SERVICE_NAME" in environment or "service.name=" in environment.get("OTEL_RESOURCE_ATTRIBUTES", "")
     provider = TracerProvider(resource=Resource.create({} if named else {"service.name": service}))
     provider.add_span_processor(BatchSpanProcessor(exporter))
@@ -115,7 +115,7 @@ def _context(header: str | bytes | None) -> Any:
     return context if len(parts[1]) == 32 and len(parts[2]) == 16 and context.is_valid else None
 
 
-def _named(attributes: Mapping[str, str | int]) -> dict[str, str | int]:
+def _dotted_names(attributes: Mapping[str, str | int]) -> dict[str, str | int]:
     return {name.replace("__", "."): value for name, value in attributes.items()}
 
 

@@ -10,10 +10,10 @@ from typing import TypeVar
 
 T = TypeVar("T")
 
-_OURS = str(Path(__file__).parents[1])
+_PACKAGE_DIR = str(Path(__file__).parents[1])
 
 
-def blamed(error: BaseException) -> str:
+def describe_user_error(error: BaseException) -> str:
     """`FILE, line N: ValueError: message`, for the innermost frame outside Moldau and Python's import system."""
     place = ""
     if isinstance(error, SyntaxError) and error.filename:
@@ -22,7 +22,7 @@ def blamed(error: BaseException) -> str:
     else:
         what = " ".join(str(error).split())
         for frame in traceback.extract_tb(error.__traceback__):
-            if not frame.filename.startswith((_OURS, "<frozen ")):
+            if not frame.filename.startswith((_PACKAGE_DIR, "<frozen ")):
                 place = f"{frame.filename}, line {frame.lineno}: "
     return f"{place}{type(error).__name__}: {what}"
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from confluent_kafka import KafkaException
 
-from moldau.cli.acknowledgements import Acknowledgements
+from moldau.cli.acknowledgements import AckMonitor
 from moldau.client.config import Connection
-from moldau.client.diagnosis import TroubleWatch
+from moldau.client.diagnosis import FailureWatch
 
 
 class Clock:
@@ -17,7 +17,7 @@ class Clock:
         return self.now_s
 
 
-class Looks(TroubleWatch):
+class Looks(FailureWatch):
     """Counts how often the cluster is asked."""
 
     def __init__(self) -> None:
@@ -35,7 +35,7 @@ def clock() -> Clock:
 
 def test_the_cause_is_looked_for_while_nothing_is_acknowledged(clock: Clock) -> None:
     looks = Looks()
-    acknowledgements = Acknowledgements(looks, timeout_s=1000, now_s=clock)
+    acknowledgements = AckMonitor(looks, timeout_s=1000, now_s=clock)
     seen = []
     for seconds, sent, missing in (
         (2, 5, 5),
@@ -54,7 +54,7 @@ def test_the_cause_is_looked_for_while_nothing_is_acknowledged(clock: Clock) -> 
 
 
 def test_who_can_only_wait_does_so_for_the_timeout(clock: Clock) -> None:
-    acknowledgements = Acknowledgements(Looks(), timeout_s=10, now_s=clock)
+    acknowledgements = AckMonitor(Looks(), timeout_s=10, now_s=clock)
     for _ in range(4):
         clock.now_s += 5
         acknowledgements.check(1, 1, waiting=False)
@@ -65,5 +65,5 @@ def test_who_can_only_wait_does_so_for_the_timeout(clock: Clock) -> None:
 def test_errors_of_the_client_are_looked_into_at_once(clock: Clock) -> None:
     looks = Looks()
     looks("an error")
-    Acknowledgements(looks, timeout_s=10, now_s=clock).check(0, 0, waiting=False)
+    AckMonitor(looks, timeout_s=10, now_s=clock).check(0, 0, waiting=False)
     assert looks.number == 1

@@ -10,7 +10,7 @@ import pytest
 from moldau.cli.errors import Exit
 from moldau.cli.main import run
 from moldau.core.server.config import STANDARD_AUTHORIZER
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 
 CLUSTER = """
 acls = ['allow User:müller read on topic prefixed "a b"', "deny User:* write on topic orders from 10.0.0.1"]
@@ -31,7 +31,7 @@ mechanisms = ["SCRAM-SHA-256", "SCRAM-SHA-512"]
 
 @pytest.fixture(scope="module")
 def bootstrap(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    with InProcess(tmp_path_factory.mktemp("apply")) as broker:
+    with InProcessBroker(tmp_path_factory.mktemp("apply")) as broker:
         yield f"127.0.0.1:{broker.port}"
 
 
@@ -66,7 +66,7 @@ def test_an_export_makes_another_cluster_the_same(
     monkeypatch.chdir(tmp_path)
     (tmp_path / "cluster.toml").write_text(CLUSTER)
     settings = {"authorizer.class.name": STANDARD_AUTHORIZER, "super.users": "User:ANONYMOUS"}
-    with InProcess(tmp_path / "one", settings) as one, InProcess(tmp_path / "other", settings) as other:
+    with InProcessBroker(tmp_path / "one", settings) as one, InProcessBroker(tmp_path / "other", settings) as other:
         here, there = (["-b", f"127.0.0.1:{broker.port}"] for broker in (one, other))
         assert run(["apply", "-f", "cluster.toml", "--yes", *here]) == Exit.OK
         capsys.readouterr()

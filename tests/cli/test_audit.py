@@ -10,18 +10,20 @@ import pytest
 from moldau.cli.errors import Exit
 from moldau.cli.main import run
 from moldau.core.base.files import OsFiles
-from moldau.security.audit.events import Kind, Maker
+from moldau.security.audit.events import AuditEventFactory, AuditEventType
 from moldau.security.audit.files import AuditFiles
-from moldau.security.audit.journal import Journal
+from moldau.security.audit.journal import AuditJournal
 
 
 @pytest.fixture
 def head(tmp_path: Path) -> str:
     """Two files in tmp_path; what their last line is known by."""
-    maker = Maker("c", 1, "r")
+    maker = AuditEventFactory("c", 1, "r")
     files = AuditFiles(OsFiles(), str(tmp_path), 1 << 30)
-    journal = Journal(files.end(), 600, lambda told: maker.event(Kind.OPENED, 0, told))
-    files.write(journal.write([maker.event(Kind.ADMINISTRATION, 0, {}), maker.event(Kind.CLOSED, 0, {})]))
+    journal = AuditJournal(files.end(), 600, lambda told: maker.event(AuditEventType.OPENED, 0, told))
+    files.write(
+        journal.write([maker.event(AuditEventType.ADMINISTRATION, 0, {}), maker.event(AuditEventType.CLOSED, 0, {})])
+    )
     files.close()
     return f"{journal.sequence}:{journal.chain}"
 

@@ -9,12 +9,12 @@ import pytest
 
 from moldau.cli.errors import Exit
 from moldau.cli.main import run
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 
 
 def test_there_and_back(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     data = ["--data-dir", f"{tmp_path}/data"]
-    with InProcess(tmp_path / "data"):
+    with InProcessBroker(tmp_path / "data"):
         pass
     assert run(["backup", f"{tmp_path}/monday", *data, "--output", "json"]) == Exit.OK
     shown = json.loads(capsys.readouterr().out)
@@ -29,7 +29,7 @@ def test_there_and_back(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> N
 def test_a_timer_keeps_the_last_ones(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with InProcess(tmp_path / "data"):
+    with InProcessBroker(tmp_path / "data"):
         pass
     command = ["backup", f"{tmp_path}/backups", "--keep", "2", "--data-dir", f"{tmp_path}/data", "--output", "json"]
     made = []
@@ -45,7 +45,7 @@ def test_a_timer_keeps_the_last_ones(
 
 def test_a_place_that_is_taken_or_full_is_named(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     data = ["--data-dir", f"{tmp_path}/data"]
-    with InProcess(tmp_path / "data"):
+    with InProcessBroker(tmp_path / "data"):
         pass
     for name, problem in (
         ("data/backup", "is in the data directory"),

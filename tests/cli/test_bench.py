@@ -52,7 +52,7 @@ class FakeProducer:
 @pytest.fixture
 def cluster(monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
     made = FakeCluster()
-    monkeypatch.setattr(bench, "Cluster", made)
+    monkeypatch.setattr(bench, "Admin", made)
     monkeypatch.setattr(Connection, "producer", lambda *_: FakeProducer())
     return made
 

@@ -12,7 +12,7 @@ import pytest
 
 from moldau.cli.errors import Exit
 from moldau.cli.main import run
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.ports import free_port
 
 NOT_READY = {"ready": False, "reasons": ["it is stopping"], "node_id": 1, "cluster_id": "c", "version": "1"}
@@ -45,7 +45,7 @@ def http(status: str, body: str) -> bytes:
 
 
 def test_a_broker_that_is_ready(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    with InProcess(tmp_path, {"moldau.metrics.listener": "0.0.0.0:0"}) as broker:
+    with InProcessBroker(tmp_path, {"moldau.metrics.listener": "0.0.0.0:0"}) as broker:
         endpoint = broker.broker.monitoring.endpoint
         assert endpoint is not None
         assert run(["check", str(endpoint)]) == Exit.OK

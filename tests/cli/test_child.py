@@ -10,13 +10,13 @@ from pathlib import Path
 import pytest
 
 from moldau.cli import child
-from moldau.cli.child import LOG_NAME, BrokerChild, free_port
+from moldau.cli.child import LOG_NAME, QuickstartBroker, free_port
 from moldau.cli.errors import CliError
 
 
 @pytest.fixture
 def play(monkeypatch: pytest.MonkeyPatch) -> object:
-    """Makes `BrokerChild.start` run these Python programs, one after another, instead of brokers."""
+    """Makes `QuickstartBroker.start` run these Python programs, one after another, instead of brokers."""
 
     def choose(*programs: str) -> None:
         left = list(programs)
@@ -33,7 +33,7 @@ def play(monkeypatch: pytest.MonkeyPatch) -> object:
 
 TELL = """
 import sys, time
-from moldau.core.server.notify import Notifier
+from moldau.core.server.notify import SystemdNotifier as Notifier
 tell = Notifier(sys.argv[1]).send
 """
 READY = "tell('READY=1', 'STATUS=serving'); time.sleep(60)"
@@ -42,7 +42,7 @@ LOCKED = "tell('ERRNO=11', 'STATUS=in use'); sys.exit('error: locked')"
 
 def test_it_waits_until_the_broker_serves_and_stops_it(play, tmp_path: Path) -> None:  # type: ignore[no-untyped-def]
     play(READY)
-    broker = BrokerChild.start(tmp_path / "new")
+    broker = QuickstartBroker.start(tmp_path / "new")
     assert (broker.log_path, broker.address.startswith("127.0.0.1:")) == (tmp_path / "new" / LOG_NAME, True)
     broker.check()
     broker.stop()
@@ -54,14 +54,14 @@ def test_a_broker_that_does_not_start_is_quoted(play, tmp_path: Path) -> None:  
     (tmp_path / LOG_NAME).write_text("moldau is ready: of an earlier run\n")
     play("sys.exit('error: topic in use by another process already')")  # words decide nothing
     with pytest.raises(CliError, match="did not start:\n  error: topic in use by another process already") as error:
-        BrokerChild.start(tmp_path)
+        QuickstartBroker.start(tmp_path)
     assert str(tmp_path / LOG_NAME) in (error.value.hint or "")
 
 
 def test_a_folder_that_cannot_be_made_is_named_with_the_way_out(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with pytest.raises(CliError, match=r"cannot write to .*/file/data: Not a directory") as error:
-        BrokerChild.start(tmp_path / "file" / "data")
+        QuickstartBroker.start(tmp_path / "file" / "data")
     assert "--data-dir" in (error.value.hint or "")
 
 
@@ -69,7 +69,7 @@ def test_a_directory_whose_broker_is_stopping_is_tried_again(  # type: ignore[no
     play, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     play(LOCKED, LOCKED, READY)
-    BrokerChild.start(tmp_path).stop()
+    QuickstartBroker.start(tmp_path).stop()
     assert capsys.readouterr().err == f"{tmp_path} is in use by another process. Waiting up to 15 s for it to exit.\n"
 
 
@@ -79,7 +79,7 @@ def test_a_port_that_was_taken_meanwhile_is_chosen_anew(tmp_path: Path, monkeypa
         other.listen()
         ports = [other.getsockname()[1], free_port(0)]
         monkeypatch.setattr(child, "free_port", lambda _wanted: ports.pop(0))
-        broker = BrokerChild.start(tmp_path)
+        broker = QuickstartBroker.start(tmp_path)
     broker.stop()
     assert not ports
 
@@ -100,17 +100,17 @@ def test_a_directory_that_stays_in_use_is_an_error(  # type: ignore[no-untyped-d
     monkeypatch.setattr(child, "listening_holder", lambda _data_dir: listeners)
     play(LOCKED)
     with pytest.raises(CliError, match=found) as error:
-        BrokerChild.start(tmp_path)
+        QuickstartBroker.start(tmp_path)
     at = listeners[0] if len(listeners) == 1 else "HOST:PORT"
     assert f"`moldau quickstart -b {at}`" in (error.value.hint or "")
 
 
 def test_a_broker_that_has_the_directory_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(child, "_STOPS_LISTENING_S", 0.0)
-    broker = BrokerChild.start(tmp_path)
+    broker = QuickstartBroker.start(tmp_path)
     try:
         with pytest.raises(CliError, match=f"in use by the broker at {broker.address}"):
-            BrokerChild.start(tmp_path)
+            QuickstartBroker.start(tmp_path)
     finally:
         broker.stop()
 
@@ -119,7 +119,7 @@ def test_a_long_log_is_turned_over(play, tmp_path: Path, monkeypatch: pytest.Mon
     monkeypatch.setattr(child, "_LOG_BYTES", 10)
     (tmp_path / LOG_NAME).write_text("long enough to be turned over\n")
     play(READY)
-    BrokerChild.start(tmp_path).stop()
+    QuickstartBroker.start(tmp_path).stop()
     assert "turned over" in (tmp_path / f"{LOG_NAME}.1").read_text()
     assert "turned over" not in (tmp_path / LOG_NAME).read_text()
 

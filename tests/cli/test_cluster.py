@@ -12,31 +12,31 @@ from moldau.cli.errors import Exit
 from moldau.cli.main import run
 from moldau.client import features, log_dirs, replica_health, wire_admin
 from moldau.client.errors import LoginFailed, NotListening
-from moldau.client.features import ServedApi
-from moldau.client.log_dirs import LogDirectory
-from moldau.client.model import Partition, Topic
-from moldau.client.wire_admin import Quorum, Replica
+from moldau.client.features import ApiVersionRange
+from moldau.client.log_dirs import LogDirDescription
+from moldau.client.model import PartitionInfo, TopicDescription
+from moldau.client.wire_admin import QuorumInfo, QuorumNodeInfo
 from moldau.core.base.errors import ErrorCode, KafkaError
 from tests.support.fake_cluster import FakeCluster
 
 
-def topic(*partitions: Partition) -> Topic:
-    return Topic("t", "id", False, partitions)
+def topic(*partitions: PartitionInfo) -> TopicDescription:
+    return TopicDescription("t", "id", False, partitions)
 
 
 @pytest.fixture
 def cluster(monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
-    made = FakeCluster({"t": topic(Partition(0, 1, (1, 2), (1, 2)))})
-    monkeypatch.setattr(commands, "Cluster", made)
+    made = FakeCluster({"t": topic(PartitionInfo(0, 1, (1, 2), (1, 2)))})
+    monkeypatch.setattr(commands, "Admin", made)
     monkeypatch.setattr(wire_admin, "quorum", lambda _: quorum_of(0))
     monkeypatch.setattr(replica_health, "damaged_replicas", lambda _: [])
     return made
 
 
-def quorum_of(*silent_ms: int) -> Quorum:
+def quorum_of(*silent_ms: int) -> QuorumInfo:
     """Voters that their leader, the first, heard of so long ago; and an observer that is gone."""
-    replicas = [Replica(n, "dir", "voter", 9, 0, ms) for n, ms in enumerate(silent_ms, 1)]
-    return Quorum(1, 5, 9, (*replicas, Replica(9, "dir", "observer", 9, 0, 60_000)))
+    replicas = [QuorumNodeInfo(n, "dir", "voter", 9, 0, ms) for n, ms in enumerate(silent_ms, 1)]
+    return QuorumInfo(1, 5, 9, (*replicas, QuorumNodeInfo(9, "dir", "observer", 9, 0, 60_000)))
 
 
 def test_info_and_brokers(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
@@ -50,7 +50,7 @@ def test_info_and_brokers(cluster: FakeCluster, capsys: pytest.CaptureFixture[st
 def test_health(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["cluster", "health"]) == Exit.OK
     assert capsys.readouterr().out == "healthy  brokers 2  controller 1  partitions 1\n"
-    cluster.held["t"] = topic(Partition(0, -1, (1,), ()), Partition(1, 2, (1, 2), (2,)))
+    cluster.held["t"] = topic(PartitionInfo(0, -1, (1,), ()), PartitionInfo(1, 2, (1, 2), (2,)))
     assert run(["cluster", "health"]) == Exit.CHECK_FAILED
     assert capsys.readouterr().out.splitlines() == [
         "NOT healthy  brokers 2  controller 1  partitions 2",
@@ -64,7 +64,7 @@ def test_health(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> Non
 def test_no_unclean_election_is_suggested_while_no_replica_runs(
     cluster: FakeCluster, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    cluster.held["t"] = topic(Partition(0, -1, (7,), (7,)))
+    cluster.held["t"] = topic(PartitionInfo(0, -1, (7,), (7,)))
     assert run(["cluster", "health"]) == Exit.CHECK_FAILED
     assert capsys.readouterr().out.splitlines()[1:] == ["  without a leader: t-0"]
 
@@ -88,7 +88,7 @@ def test_a_controller_that_is_gone_is_not_healthy(
         "  no contact to controller 4",
     ]
 
-    def refused(_connection: object) -> Quorum:
+    def refused(_connection: object) -> QuorumInfo:
         raise KafkaError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
 
     monkeypatch.setattr(wire_admin, "quorum", refused)
@@ -99,7 +99,7 @@ def test_a_watch_ends_once_all_is_well(
     cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     healthy = cluster.held["t"]
-    cluster.held["t"] = topic(Partition(0, -1, (1,), ()))
+    cluster.held["t"] = topic(PartitionInfo(0, -1, (1,), ()))
 
     def heal(_seconds: float) -> None:
         cluster.held["t"] = healthy
@@ -118,16 +118,16 @@ def test_a_watch_outlasts_the_restart_of_the_broker_that_it_asks(
     def away(_connection: object) -> FakeCluster:
         raise problems[0]
 
-    monkeypatch.setattr(commands, "Cluster", away)
+    monkeypatch.setattr(commands, "Admin", away)
     assert run(["cluster", "health"]) == Exit.TIMEOUT
-    restarted = SimpleNamespace(sleep=lambda _: monkeypatch.setattr(commands, "Cluster", cluster))
+    restarted = SimpleNamespace(sleep=lambda _: monkeypatch.setattr(commands, "Admin", cluster))
     monkeypatch.setattr("moldau.cli.cluster.time", restarted)
     capsys.readouterr()
     assert run(["cluster", "health", "--watch", "--exit-when-healthy"]) == Exit.OK
     said = capsys.readouterr()
     assert said.err == "no broker answers at here:1: trying again\n"
     assert said.out == "healthy  brokers 2  controller 1  partitions 1\n"
-    monkeypatch.setattr(commands, "Cluster", away)
+    monkeypatch.setattr(commands, "Admin", away)
     del problems[0]
     assert run(["cluster", "health", "--watch"]) == Exit.DENIED  # waiting does not help
 
@@ -149,7 +149,7 @@ def test_only_a_broker_that_is_away_is_forgotten(
 ) -> None:
     forgotten: list[int] = []
     monkeypatch.setattr(wire_admin, "unregister_broker", lambda _, node: forgotten.append(node))
-    cluster.held["t"] = topic(Partition(0, 1, (1, 7), (1,)))
+    cluster.held["t"] = topic(PartitionInfo(0, 1, (1, 7), (1,)))
     assert run(["cluster", "unregister", "2", "--yes"]) == Exit.ERROR
     assert "broker 2 is running" in capsys.readouterr().err
     assert run(["cluster", "unregister", "7"]) == Exit.USAGE  # nobody can be asked
@@ -162,9 +162,11 @@ def test_only_a_broker_that_is_away_is_forgotten(
 def test_what_our_own_codec_asks(
     cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(log_dirs, "log_directories", lambda _: [LogDirectory(1, "/d", 0, 2, 300, 1000, 700)])
-    monkeypatch.setattr(wire_admin, "quorum", lambda _: Quorum(1, 5, 9, (Replica(1, "dir", "leader", 9, 0),)))
-    monkeypatch.setattr(features, "served_apis", lambda _: [ServedApi(0, "Produce", 3, 13)])
+    monkeypatch.setattr(log_dirs, "log_directories", lambda _: [LogDirDescription(1, "/d", 0, 2, 300, 1000, 700)])
+    monkeypatch.setattr(
+        wire_admin, "quorum", lambda _: QuorumInfo(1, 5, 9, (QuorumNodeInfo(1, "dir", "leader", 9, 0),))
+    )
+    monkeypatch.setattr(features, "supported_apis", lambda _: [ApiVersionRange(0, "Produce", 3, 13)])
     assert run(["cluster", "logdirs"]) == Exit.OK
     assert capsys.readouterr().out.splitlines()[1].split() == ["1", "/d", "0", "2", "300", "700", "1000"]
     assert run(["cluster", "quorum"]) == Exit.OK

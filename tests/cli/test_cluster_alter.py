@@ -8,13 +8,13 @@ import pytest
 
 from moldau.cli.errors import Exit
 from tests.support.commands import Commands
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 
 
 def test_files_secrets_and_mistakes(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     file = tmp_path / "new.properties"
     file.write_text("log.retention.ms=7000000\r\nmy.plugin.password=hunter2\r\n", encoding="utf-16")
-    with InProcess(tmp_path / "data") as broker:
+    with InProcessBroker(tmp_path / "data") as broker:
         moldau = Commands(f"127.0.0.1:{broker.port}", capsys)
         rows = moldau.json(f"cluster alter 1 --from-file {file}")
         assert [row["value"] for row in rows] == ["7000000", "[hidden]"]

@@ -8,11 +8,11 @@ import pytest
 
 from moldau.cli.errors import Exit
 from tests.support.commands import Commands
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 
 
 def test_selecting_partitions(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    with InProcess(tmp_path) as broker:
+    with InProcessBroker(tmp_path) as broker:
         moldau = Commands(f"127.0.0.1:{broker.port}", capsys)
         moldau("topic create t -p 1")
         assert moldau.json("cluster elect --unclean") == []  # nothing to lose, so nothing to confirm

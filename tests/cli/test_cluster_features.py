@@ -8,11 +8,11 @@ import pytest
 
 from moldau.cli.errors import Exit
 from tests.support.commands import Commands
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 
 
 def test_mistakes_change_nothing(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    with InProcess(tmp_path) as broker:
+    with InProcessBroker(tmp_path) as broker:
         moldau = Commands(f"127.0.0.1:{broker.port}", capsys)
         before = moldau.json("cluster features")
         assert "cluster downgrade" in moldau("cluster upgrade --feature group.version=0", Exit.USAGE)

@@ -11,14 +11,14 @@ from moldau.cli import cluster_nodes as commands
 from moldau.cli.errors import Exit
 from moldau.cli.main import run
 from moldau.client import wire_admin
-from moldau.client.model import Config, Partition, Topic
-from moldau.client.reassignments import Reassignment
-from moldau.client.wire_admin import Nodes, Quorum, Replica
+from moldau.client.model import ConfigDescription, PartitionInfo, TopicDescription
+from moldau.client.reassignments import PartitionReassignment
+from moldau.client.wire_admin import ClusterNodes, QuorumInfo, QuorumNodeInfo
 from moldau.core.base.errors import ErrorCode, KafkaError
 from tests.support.fake_cluster import FakeCluster
 
 ADDRESSES = {1: ("here", 9092), 2: ("there", 9092), 3: ("gone", 9092)}
-KNOWN = Nodes("its-id", {"kraft.version": 1}, ADDRESSES, frozenset({3}), {1: ("here", 9093)}, "CONTROLLER")
+KNOWN = ClusterNodes("its-id", {"kraft.version": 1}, ADDRESSES, frozenset({3}), {1: ("here", 9093)}, "CONTROLLER")
 
 
 class Rig:
@@ -29,20 +29,20 @@ class Rig:
         self.asked: list[tuple[object, ...]] = []
         self.voters: tuple[int, ...] = (1, 2, 3)
         monkeypatch.setattr(commands, "LOOK_S", 0)
-        monkeypatch.setattr(commands, "under_way", lambda _: [])
-        monkeypatch.setattr(commands, "Cluster", self.cluster)
-        monkeypatch.setattr(commands, "confined_topics", lambda *_: {})
+        monkeypatch.setattr(commands, "list_reassignments", lambda _: [])
+        monkeypatch.setattr(commands, "Admin", self.cluster)
+        monkeypatch.setattr(commands, "constrained_topics", lambda *_: {})
         monkeypatch.setattr(commands, "reassign", self.reassign)
         monkeypatch.setattr(wire_admin, "nodes", lambda _: KNOWN)
-        monkeypatch.setattr(wire_admin, "take_vote", lambda _, *who: self.asked.append(("take vote", *who)))
+        monkeypatch.setattr(wire_admin, "remove_voter", lambda _, *who: self.asked.append(("take vote", *who)))
         monkeypatch.setattr(wire_admin, "unregister_broker", lambda _, id: self.asked.append(("forget", id)))
         monkeypatch.setattr(wire_admin, "quorum", lambda _: self.quorum())
 
-    def quorum(self) -> Quorum:
-        return Quorum(1, 5, 9, tuple(Replica(id, f"dir-{id}", "voter", 9, 0) for id in self.voters))
+    def quorum(self) -> QuorumInfo:
+        return QuorumInfo(1, 5, 9, tuple(QuorumNodeInfo(id, f"dir-{id}", "voter", 9, 0) for id in self.voters))
 
     def hold(self, *replicas: int, leader: int = 1) -> None:
-        self.cluster.held["t"] = Topic("t", "id", False, (Partition(0, leader, replicas, replicas),))
+        self.cluster.held["t"] = TopicDescription("t", "id", False, (PartitionInfo(0, leader, replicas, replicas),))
 
     def reassign(self, _connection: object, targets: dict[tuple[str, int], tuple[int, ...]]) -> None:
         self.asked.append(("move", targets))
@@ -81,10 +81,10 @@ def test_the_active_controller_is_to_be_stopped_once_it_has_found_the_next(
 ) -> None:
     voters = rig.quorum()
     others = replace(voters, leader=2, replicas=voters.replicas[1:])
-    found = replace(others, replicas=(*others.replicas, Replica(1, "dir-1", "observer", 9, 0)))
+    found = replace(others, replicas=(*others.replicas, QuorumNodeInfo(1, "dir-1", "observer", 9, 0)))
     answers = [voters, None, others, found, found]
 
-    def quorum(_connection: object) -> Quorum:
+    def quorum(_connection: object) -> QuorumInfo:
         if answer := answers.pop(0):
             return answer
         raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
@@ -105,12 +105,12 @@ def test_a_second_call_waits_for_the_moves_of_the_first(rig: Rig, monkeypatch: p
     rig.hold(1, 3)
     looks = iter(range(2 * commands.IDLE_LOOKS, -1, -1))
 
-    def under_way(_connection: object) -> list[Reassignment]:
+    def under_way(_connection: object) -> list[PartitionReassignment]:
         if not next(looks):
             rig.hold(1)
-        return [Reassignment("t", 0, (1, 3), (1,), (3,))]
+        return [PartitionReassignment("t", 0, (1, 3), (1,), (3,))]
 
-    monkeypatch.setattr(commands, "under_way", under_way)
+    monkeypatch.setattr(commands, "list_reassignments", under_way)
     assert run(["cluster", "leave", "3", "--yes"]) == Exit.OK
     assert rig.asked == [("take vote", 3, "dir-3"), ("forget", 3)]
 
@@ -153,7 +153,7 @@ def test_the_controllers_that_stay_can_decide(
     assert "node 1 is the only controller" in capsys.readouterr().err
     rig.voters = (1, 2)
     assert run(["cluster", "leave", "2", "--yes"]) == Exit.OK  # its vote goes before it stops
-    joins = [Config(commands.AUTO_JOIN, "true", "STATIC_BROKER_CONFIG")]
+    joins = [ConfigDescription(commands.AUTO_JOIN, "true", "STATIC_BROKER_CONFIG")]
     monkeypatch.setattr(rig.cluster, "broker_configs", lambda _: joins, raising=False)
     assert run(["cluster", "leave", "2", "--yes"]) == Exit.ERROR  # it would get it back
     assert "the other one would lose its majority" in capsys.readouterr().err

@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from moldau.cli.coding import Decoding, Encoding
+from moldau.cli.coding import SchemaDeserializer, SchemaSerializer
 from moldau.cli.errors import Exit
 from moldau.cli.format import as_json
 from moldau.cli.main import run
@@ -53,7 +53,7 @@ def held(monkeypatch: pytest.MonkeyPatch) -> FakeConnection:
 def test_what_fits_is_json_and_the_rest_stays(client: RegistryClient, capsys: pytest.CaptureFixture[str]) -> None:
     client.register("orders-value", ORDER)
     client.register("orders-key", '"string"')
-    decode = Decoding(client)
+    decode = SchemaDeserializer(client)
     record = FakeMessage(b"\0\0\0\0\1\x0e", b"\0\0\0\0\2\x02a")
     decode(record)
     assert json.loads(msgspec.json.encode(as_json(record)))["value"] == {"id": 7}
@@ -68,12 +68,12 @@ def test_what_fits_is_json_and_the_rest_stays(client: RegistryClient, capsys: py
 def test_json_becomes_what_serializers_write(client: RegistryClient) -> None:
     client.register("orders-value", ORDER)
     client.register("orders-key", '"string"')
-    assert Encoding(client.schema(1), client)(b'{"id": 7}') == b"\0\0\0\0\1\x0e"
+    assert SchemaSerializer(client.schema(1), client)(b'{"id": 7}') == b"\0\0\0\0\1\x0e"
     for text in (b"a", b'"a"'):
-        assert Encoding(client.schema(2), client)(text) == b"\0\0\0\0\2\x02a"
-    assert Encoding(client.schema(2), client)(b"7") == b"\0\0\0\0\2\x027"
+        assert SchemaSerializer(client.schema(2), client)(text) == b"\0\0\0\0\2\x02a"
+    assert SchemaSerializer(client.schema(2), client)(b"7") == b"\0\0\0\0\2\x027"
     with pytest.raises(SchemaError, match="id"):
-        Encoding(client.schema(1), client)(b"{}")
+        SchemaSerializer(client.schema(1), client)(b"{}")
 
 
 def test_produce_and_consume(

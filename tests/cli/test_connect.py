@@ -12,7 +12,7 @@ from moldau.cli.errors import Exit
 from moldau.cli.main import run
 from moldau.connect import SourceBatch
 from tests.support.connectors import Lines, written
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 
 WORKER = "listeners=http://127.0.0.1:0\noffset.storage.partitions=1\n"
 
@@ -29,7 +29,7 @@ def test_through_topics_and_out_again(tmp_path: Path, capsys: pytest.CaptureFixt
     sink = tmp_path / "sink.toml"
     lines = '[connectors.out]\n"connector.class" = "tests.support.connectors:JsonLines"\ntopics = ["lines"]\n'
     sink.write_text(f'{lines}file = "{tmp_path}/out"')
-    with InProcess(tmp_path / "broker") as broker:
+    with InProcessBroker(tmp_path / "broker") as broker:
         address = f"127.0.0.1:{broker.port}"
         worker, source = files(tmp_path, **{"connector.class": "FileStreamSource"})
         assert run(["connect", "run", "--once", worker, source, "-b", address]) == Exit.OK
@@ -63,7 +63,7 @@ def test_every_connector_that_fails_is_named_with_its_reason(
     Path(worker).write_text(f"{WORKER}moldau.restart.delay.ms=1\n")
     other = tmp_path / "other.json"
     other.write_text(Path(source).read_text().replace('"lines"', '"more"'))
-    with InProcess(tmp_path / "broker") as broker:
+    with InProcessBroker(tmp_path / "broker") as broker:
         command = ["connect", "run", "--once", worker, source, str(other), "-b", f"127.0.0.1:{broker.port}"]
         assert run(command) == Exit.ERROR
     *_, other_one, first = capsys.readouterr().err.splitlines()

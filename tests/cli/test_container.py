@@ -30,7 +30,7 @@ def test_without_anything_it_listens_everywhere() -> None:
     ],
 )
 def test_listeners_follow_from_the_advertised_ones(advertised: str, listeners: str) -> None:
-    assert container.everywhere(advertised) == listeners
+    assert container.wildcard_listeners(advertised) == listeners
     assert container.defaults({"KAFKA_ADVERTISED_LISTENERS": advertised})["listeners"] == listeners
 
 

@@ -9,18 +9,18 @@ from pathlib import Path
 import pytest
 
 from moldau.cli import doctor_cluster, doctor_machine
-from moldau.cli.doctor_findings import Finding, Status
+from moldau.cli.doctor_findings import CheckResult, CheckStatus
 from moldau.cli.errors import Exit
 from moldau.cli.main import run
 
 
 @pytest.fixture(autouse=True)
 def _looks(monkeypatch: pytest.MonkeyPatch) -> None:
-    def machine(data_dir: str) -> Iterator[Finding]:
-        yield Finding("machine", Status.WARN, data_dir, "buy another")
+    def machine(data_dir: str) -> Iterator[CheckResult]:
+        yield CheckResult("machine", CheckStatus.WARN, data_dir, "buy another")
 
-    def cluster(_connection: object, *, write: bool) -> Iterator[Finding]:
-        yield Finding("cluster", Status.FAIL if write else Status.OK, f"write {write}")
+    def cluster(_connection: object, *, write: bool) -> Iterator[CheckResult]:
+        yield CheckResult("cluster", CheckStatus.FAIL if write else CheckStatus.OK, f"write {write}")
 
     monkeypatch.setattr(doctor_machine, "machine", machine)
     monkeypatch.setattr(doctor_cluster, "cluster", cluster)

@@ -10,12 +10,22 @@ from typing import Any
 import pytest
 
 from moldau.cli import doctor_cluster
-from moldau.cli.doctor_cluster import Broker, addresses, cluster, is_local, log_dirs, partitions, protocol, skew, some
-from moldau.cli.doctor_findings import Status
+from moldau.cli.doctor_cluster import (
+    AdvertisedAddress,
+    abbreviated,
+    addresses,
+    cluster,
+    is_local,
+    log_dirs,
+    partitions,
+    protocol,
+    skew,
+)
+from moldau.cli.doctor_findings import CheckStatus
 from moldau.client.config import Connection
 from moldau.testing.full_disk import FullDisk
 from tests.support.certificates import Site
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.ports import refusing_port
 
 
@@ -26,25 +36,25 @@ def connection(port: int) -> Connection:
 def test_nobody_listens() -> None:
     with refusing_port() as port:
         (found,) = cluster(connection(port), write=False)
-    assert (found.check, found.status) == ("bootstrap", Status.FAIL)
+    assert (found.check, found.status) == ("bootstrap", CheckStatus.FAIL)
 
 
 def test_something_listens_that_is_no_kafka() -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         bootstrap, metadata = cluster(connection(listener.getsockname()[1]), write=False)
-    assert bootstrap.status is Status.OK
-    assert (metadata.check, metadata.status) == ("metadata", Status.FAIL)
+    assert bootstrap.status is CheckStatus.OK
+    assert (metadata.check, metadata.status) == ("metadata", CheckStatus.FAIL)
 
 
 def test_what_it_speaks(tmp_path: Path) -> None:
-    with InProcess(tmp_path) as broker:
+    with InProcessBroker(tmp_path) as broker:
         found = protocol(connection(broker.port))
-        assert found.status is Status.OK
+        assert found.status is CheckStatus.OK
         assert "metadata.version" in found.found
     with refusing_port() as port:
-        assert protocol(connection(port)).status is Status.SKIPPED
+        assert protocol(connection(port)).status is CheckStatus.SKIPPED
         over_tls = Connection.build(f"localhost:{port}", "", overrides={"security.protocol": "ssl"})
-        assert protocol(over_tls).status is Status.SKIPPED
+        assert protocol(over_tls).status is CheckStatus.SKIPPED
 
 
 def dialled(host: str, port: int, timeout_s: float) -> str:
@@ -54,26 +64,26 @@ def dialled(host: str, port: int, timeout_s: float) -> str:
 @pytest.mark.parametrize(
     ("host", "bootstrap", "status"),
     [
-        ("kafka.example", "kafka.example:9092", Status.OK),
-        ("inside", "kafka.example:9092", Status.FAIL),
-        ("localhost", "kafka.example:9092", Status.WARN),
-        ("127.0.0.1", "localhost:9092,[::1]:9092", Status.OK),
-        ("::1", "localhost:9092,other:9092", Status.WARN),
+        ("kafka.example", "kafka.example:9092", CheckStatus.OK),
+        ("inside", "kafka.example:9092", CheckStatus.FAIL),
+        ("localhost", "kafka.example:9092", CheckStatus.WARN),
+        ("127.0.0.1", "localhost:9092,[::1]:9092", CheckStatus.OK),
+        ("::1", "localhost:9092,other:9092", CheckStatus.WARN),
     ],
 )
-def test_advertised_addresses(host: str, bootstrap: str, status: Status) -> None:
-    (found,) = addresses([Broker(1, host, 9092)], bootstrap, 1.0, dialled)
-    assert (found.status, bool(found.hint)) == (status, status is not Status.OK)
+def test_advertised_addresses(host: str, bootstrap: str, status: CheckStatus) -> None:
+    (found,) = addresses([AdvertisedAddress(1, host, 9092)], bootstrap, 1.0, dialled)
+    assert (found.status, bool(found.hint)) == (status, status is not CheckStatus.OK)
     assert found.found.startswith(f"broker 1 at {host}:9092")
 
 
 def test_a_certificate_without_the_advertised_address(tmp_path: Path) -> None:
     site = Site(tmp_path / "certs", hosts=["localhost"])
     tls = {"security.protocol": "SSL", "ssl.ca.location": site.ca}
-    with InProcess(tmp_path / "data", site.settings()) as broker:
+    with InProcessBroker(tmp_path / "data", site.settings()) as broker:
         found = cluster(Connection.build(f"localhost:{broker.port}", "", "", tls), write=False)
         (advertised,) = (each for each in found if each.check == "advertised")
-    assert advertised.status is Status.FAIL
+    assert advertised.status is CheckStatus.FAIL
     assert "IP address mismatch" in advertised.found
     assert "certificate" in advertised.hint
 
@@ -86,22 +96,22 @@ def test_a_login_that_is_refused(tmp_path: Path) -> None:
         "listener.name.sasl_plaintext.plain.sasl.jaas.config": 'PlainLoginModule required user_alice="secret";',
     }
     login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.username": "alice"}
-    with InProcess(tmp_path, settings) as broker:
+    with InProcessBroker(tmp_path, settings) as broker:
         wrong = Connection.build(f"127.0.0.1:{broker.port}", "", "", {**login, "sasl.password": "wrong"})
         reached, refused = cluster(wrong, write=False)
-    assert (reached.check, reached.status) == ("bootstrap", Status.OK)
-    assert (refused.check, refused.status) == ("login", Status.FAIL)
+    assert (reached.check, reached.status) == ("bootstrap", CheckStatus.OK)
+    assert (refused.check, refused.status) == ("login", CheckStatus.FAIL)
 
 
 def test_a_disk_that_is_full(tmp_path: Path) -> None:
     disk = FullDisk()
-    with InProcess(tmp_path, files=disk) as broker:
-        assert log_dirs(connection(broker.port)).status is Status.OK
+    with InProcessBroker(tmp_path, files=disk) as broker:
+        assert log_dirs(connection(broker.port)).status is CheckStatus.OK
         disk.full = True
         found = log_dirs(connection(broker.port))
         disk.full = False
-    assert (found.status, "the disk is full" in found.found) == (Status.FAIL, True)
-    assert log_dirs(connection(broker.port)).status is Status.SKIPPED
+    assert (found.status, "the disk is full" in found.found) == (CheckStatus.FAIL, True)
+    assert log_dirs(connection(broker.port)).status is CheckStatus.SKIPPED
 
 
 def test_what_is_local() -> None:
@@ -128,7 +138,7 @@ def test_an_unclean_election_is_named_where_a_replica_runs() -> None:
 def test_one_replica_is_a_warning_only_in_a_cluster() -> None:
     topics = {"single": topic((1, [1], [1])), "safe": topic((1, [1, 2], [1, 2]))}
     (found,) = doctor_cluster.single_replicas(topics, 2)
-    assert (found.status, found.found) == (Status.WARN, "topics with one replica on 2 brokers: single")
+    assert (found.status, found.found) == (CheckStatus.WARN, "topics with one replica on 2 brokers: single")
     assert list(doctor_cluster.single_replicas(topics, 1)) == []
 
 
@@ -137,7 +147,7 @@ def test_compaction_that_waits_for_a_replica() -> None:
     lagging = doctor_cluster.out_of_sync(topics)
     assert lagging == {"table": {2}, "events": {3}}
     (found,) = doctor_cluster.compaction(lagging, {"table"})
-    assert found.status is Status.WARN
+    assert found.status is CheckStatus.WARN
     assert found.found.startswith("delayed in table:")
     assert "broker 2," in found.hint
     assert list(doctor_cluster.compaction(lagging, set())) == []
@@ -145,28 +155,28 @@ def test_compaction_that_waits_for_a_replica() -> None:
 
 def test_partitions() -> None:
     (fine,) = partitions({"t": topic((1, [1], [1]))}, 1)
-    assert (fine.status, fine.found) == (Status.OK, "1, all with a leader and in sync")
+    assert (fine.status, fine.found) == (CheckStatus.OK, "1, all with a leader and in sync")
     leaderless, behind = partitions({"t": topic((-1, [1], [1]), (2, [1, 2], [2]))}, 2)
-    assert (leaderless.status, leaderless.found) == (Status.FAIL, "without a leader: t-0")
-    assert (behind.status, behind.found) == (Status.WARN, "replicas out of sync: t-1")
+    assert (leaderless.status, leaderless.found) == (CheckStatus.FAIL, "without a leader: t-0")
+    assert (behind.status, behind.found) == (CheckStatus.WARN, "replicas out of sync: t-1")
     *_, replication = partitions({"__consumer_offsets": topic((1, [1], [1]))}, 3)
-    assert (replication.check, replication.status) == ("replication", Status.WARN)
+    assert (replication.check, replication.status) == ("replication", CheckStatus.WARN)
 
 
 def test_long_lists_are_cut() -> None:
-    assert some([f"t-{index}" for index in range(9)]) == "t-0, t-1, t-2, t-3, t-4 and 4 more"
+    assert abbreviated([f"t-{index}" for index in range(9)]) == "t-0, t-1, t-2, t-3, t-4 and 4 more"
 
 
 @pytest.mark.parametrize(
     ("after_ms", "took_ms", "status", "words"),
     [
-        (3, 10, Status.OK, "within 10 ms"),
-        (-20, 10, Status.OK, "within 20 ms"),
-        (5010, 10, Status.WARN, "5.0 s ahead of"),
-        (-90_000, 10, Status.FAIL, "90.0 s behind"),
+        (3, 10, CheckStatus.OK, "within 10 ms"),
+        (-20, 10, CheckStatus.OK, "within 20 ms"),
+        (5010, 10, CheckStatus.WARN, "5.0 s ahead of"),
+        (-90_000, 10, CheckStatus.FAIL, "90.0 s behind"),
     ],
 )
-def test_the_brokers_clock(after_ms: float, took_ms: float, status: Status, words: str) -> None:
+def test_the_brokers_clock(after_ms: float, took_ms: float, status: CheckStatus, words: str) -> None:
     found = skew(after_ms, took_ms)
     assert found.status is status
     assert found.found.startswith(words)

@@ -4,25 +4,25 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.cli.doctor_findings import Finding, Status, exit_code, graded, lines
+from moldau.cli.doctor_findings import CheckResult, CheckStatus, check_result, exit_code, lines
 from moldau.cli.errors import Exit
 
-FINE = Finding("disk", Status.OK, "large")
-POOR = Finding("descriptors", Status.WARN, "few", "allow more")
-BROKEN = Finding("clock", Status.FAIL, "stopped", "wind it up")
+FINE = CheckResult("disk", CheckStatus.OK, "large")
+POOR = CheckResult("descriptors", CheckStatus.WARN, "few", "allow more")
+BROKEN = CheckResult("clock", CheckStatus.FAIL, "stopped", "wind it up")
 
 
 @pytest.mark.parametrize(
     ("findings", "strict", "code"),
     [
         ([], True, Exit.OK),
-        ([FINE, Finding("x", Status.SKIPPED, "?")], True, Exit.OK),
+        ([FINE, CheckResult("x", CheckStatus.SKIPPED, "?")], True, Exit.OK),
         ([FINE, POOR], False, Exit.OK),
         ([FINE, POOR], True, Exit.CHECK_FAILED),
         ([FINE, BROKEN], False, Exit.CHECK_FAILED),
     ],
 )
-def test_what_they_come_to(findings: list[Finding], strict: bool, code: Exit) -> None:
+def test_what_they_come_to(findings: list[CheckResult], strict: bool, code: Exit) -> None:
     assert exit_code(findings, strict=strict) == code
 
 
@@ -37,6 +37,11 @@ def test_for_people() -> None:
 
 
 def test_a_hint_comes_with_a_problem_only() -> None:
-    assert graded("a", "b", None, "do") == Finding("a", Status.OK, "b")
-    assert graded("a", "b", Status.FAIL, "do").row() == {"check": "a", "status": "fail", "found": "b", "hint": "do"}
+    assert check_result("a", "b", None, "do") == CheckResult("a", CheckStatus.OK, "b")
+    assert check_result("a", "b", CheckStatus.FAIL, "do").row() == {
+        "check": "a",
+        "status": "fail",
+        "found": "b",
+        "hint": "do",
+    }
     assert FINE.row()["hint"] is None

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from moldau.cli import doctor_machine as machine
-from moldau.cli.doctor_findings import Finding, Status
+from moldau.cli.doctor_findings import CheckResult, CheckStatus
 
 GIB = 1 << 30
 
@@ -30,18 +30,18 @@ def test_this_machine_has_every_check(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("base", "arguments", "system", "status"),
     [
-        ("/usr", "'--enable-shared'", "linux", Status.OK),
-        ("/root/.pyenv/versions/3.11", "'--prefix=/root/.pyenv'", "linux", Status.WARN),
-        ("/opt/python", "'--enable-optimizations' '--with-lto'", "linux", Status.OK),
-        ("/opt/homebrew", "", "darwin", Status.OK),
+        ("/usr", "'--enable-shared'", "linux", CheckStatus.OK),
+        ("/root/.pyenv/versions/3.11", "'--prefix=/root/.pyenv'", "linux", CheckStatus.WARN),
+        ("/opt/python", "'--enable-optimizations' '--with-lto'", "linux", CheckStatus.OK),
+        ("/opt/homebrew", "", "darwin", CheckStatus.OK),
     ],
 )
-def test_a_python_without_optimisations(base: str, arguments: str, system: str, status: Status) -> None:
+def test_a_python_without_optimisations(base: str, arguments: str, system: str, status: CheckStatus) -> None:
     assert machine.python(base, arguments, system).status is status
 
 
 def test_libraries_that_are_missing_or_slow(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert machine.event_loop().status is Status.OK
+    assert machine.event_loop().status is CheckStatus.OK
     monkeypatch.setitem(sys.modules, "uvloop", None)
     assert machine.event_loop().hint == "pip install uvloop"
     monkeypatch.setattr(machine, "LIBRARIES", ("click", "no-such-library"))
@@ -49,57 +49,63 @@ def test_libraries_that_are_missing_or_slow(monkeypatch: pytest.MonkeyPatch) -> 
     slow = types.ModuleType("google_crc32c")
     slow.implementation = "python"  # type: ignore[attr-defined]
     monkeypatch.setattr(importlib, "import_module", lambda _name: slow)
-    assert machine.checksums().status is Status.FAIL
+    assert machine.checksums().status is CheckStatus.FAIL
 
 
 @pytest.mark.parametrize(
     ("soft", "hard", "status"),
     [
-        (1024, 4096, Status.WARN),
-        (1024, 1 << 20, Status.OK),
-        (1024, resource.RLIM_INFINITY, Status.OK),
+        (1024, 4096, CheckStatus.WARN),
+        (1024, 1 << 20, CheckStatus.OK),
+        (1024, resource.RLIM_INFINITY, CheckStatus.OK),
     ],
 )
-def test_descriptors(soft: int, hard: int, status: Status) -> None:
+def test_descriptors(soft: int, hard: int, status: CheckStatus) -> None:
     assert machine.descriptors(soft, hard).status is status
 
 
 def test_memory(tmp_path: Path) -> None:
     table = tmp_path / "meminfo"
-    assert machine.memory(table).status is Status.SKIPPED
+    assert machine.memory(table).status is CheckStatus.SKIPPED
     table.write_text("MemTotal: 1000000 kB\nMemAvailable:     100000 kB\n")
-    assert machine.memory(table).status is Status.WARN
+    assert machine.memory(table).status is CheckStatus.WARN
     table.write_text("MemAvailable: 8388608 kB\n")
-    assert machine.memory(table) == Finding("memory", Status.OK, "8.0 GiB available")
+    assert machine.memory(table) == CheckResult("memory", CheckStatus.OK, "8.0 GiB available")
 
 
 @pytest.mark.parametrize(
     ("state", "status"),
-    [(None, Status.SKIPPED), (-1, Status.SKIPPED), (5, Status.WARN), (0, Status.OK), (1, Status.OK)],
+    [
+        (None, CheckStatus.SKIPPED),
+        (-1, CheckStatus.SKIPPED),
+        (5, CheckStatus.WARN),
+        (0, CheckStatus.OK),
+        (1, CheckStatus.OK),
+    ],
 )
-def test_the_clock(state: int | None, status: Status) -> None:
+def test_the_clock(state: int | None, status: CheckStatus) -> None:
     assert machine.clock(state).status is status
 
 
 def test_room_and_speed() -> None:
     place = Path("/data")
-    assert [machine.room(place, free).status for free in (100 * GIB, 5 * GIB, GIB // 2)] == [
-        Status.OK,
-        Status.WARN,
-        Status.FAIL,
+    assert [machine.disk_space(place, free).status for free in (100 * GIB, 5 * GIB, GIB // 2)] == [
+        CheckStatus.OK,
+        CheckStatus.WARN,
+        CheckStatus.FAIL,
     ]
     assert [machine.syncs(place, took).status for took in (0.001, 2.0, 20.0, 200.0)] == [
-        Status.WARN,
-        Status.OK,
-        Status.WARN,
-        Status.FAIL,
+        CheckStatus.WARN,
+        CheckStatus.OK,
+        CheckStatus.WARN,
+        CheckStatus.FAIL,
     ]
 
 
 def test_a_directory_that_may_not_be_written(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "access", lambda *_: False)
     found = {each.check: each for each in machine.disk(tmp_path)}
-    assert found["data directory"].status is Status.WARN
+    assert found["data directory"].status is CheckStatus.WARN
     assert "sync" not in found
 
 
@@ -109,7 +115,7 @@ def test_a_disk_that_fails(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> N
 
     monkeypatch.setattr(machine, "measure", broken)
     found = {each.check: each for each in machine.disk(tmp_path)}
-    assert found["sync"].status is Status.FAIL
+    assert found["sync"].status is CheckStatus.FAIL
 
 
 def test_a_slow_disk_is_not_measured_for_long(tmp_path: Path) -> None:
@@ -119,9 +125,10 @@ def test_a_slow_disk_is_not_measured_for_long(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("kind", "status"), [("ext4", Status.OK), ("tmpfs", Status.WARN), ("nfs4", Status.WARN), ("", Status.SKIPPED)]
+    ("kind", "status"),
+    [("ext4", CheckStatus.OK), ("tmpfs", CheckStatus.WARN), ("nfs4", CheckStatus.WARN), ("", CheckStatus.SKIPPED)],
 )
-def test_file_systems(kind: str, status: Status) -> None:
+def test_file_systems(kind: str, status: CheckStatus) -> None:
     assert machine.file_system(Path("/data"), kind).status is status
 
 

@@ -14,7 +14,7 @@ from moldau.cli.errors import Exit
 from moldau.cli.main import run
 from moldau.client.offsets_by_time import delete_records
 from moldau.eventstore.native import TopicLog
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.stores import connection_to
 
 SHOP = """
@@ -42,7 +42,7 @@ def paid(database, recorded):
 
 @pytest.fixture(scope="module")
 def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    with InProcess(tmp_path_factory.mktemp("broker")) as running:
+    with InProcessBroker(tmp_path_factory.mktemp("broker")) as running:
         yield f"127.0.0.1:{running.port}"
 
 

@@ -12,7 +12,7 @@ from moldau.cli.errors import Exit
 from moldau.cli.groups import lag
 from moldau.cli.main import run
 from moldau.client import group_state
-from moldau.client.model import GroupState, Member
+from moldau.client.model import GroupDescription, MemberDescription
 from tests.support.fake_cluster import FakeCluster, a_topic
 from tests.support.saved_text import saved
 
@@ -20,7 +20,7 @@ from tests.support.saved_text import saved
 @pytest.fixture
 def cluster(monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
     made = FakeCluster(ends={("a", 0): 10, ("a", 1): 5, ("b", 0): 3})
-    monkeypatch.setattr(groups, "Cluster", made)
+    monkeypatch.setattr(groups, "Admin", made)
     return made
 
 
@@ -50,8 +50,10 @@ def test_describe_shows_members_offsets_and_lag(cluster: FakeCluster, capsys: py
 def test_a_group_whose_members_wait_for_partitions(
     cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    member = Member("m-1", "client", "/127.0.0.1", None, (("a", 0), ("a", 1)), (("a", 1),), epoch=4, classic=False)
-    group = GroupState("next", "assigning", "consumer", 1, "uniform", (member,), epoch=6, assignment_epoch=5)
+    member = MemberDescription(
+        "m-1", "client", "/127.0.0.1", None, (("a", 0), ("a", 1)), (("a", 1),), epoch=4, classic=False
+    )
+    group = GroupDescription("next", "assigning", "consumer", 1, "uniform", (member,), epoch=6, assignment_epoch=5)
     monkeypatch.setattr(group_state, "describe_group", lambda _connection, _name, _kind: group)
     assert run(["group", "describe", "next"]) == Exit.OK
     lines = capsys.readouterr().out.splitlines()
@@ -176,7 +178,7 @@ def test_delete_offsets(
     cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     asked: list[object] = []
-    monkeypatch.setattr(group_state, "delete_committed", lambda _, group, keys: asked.append((group, keys)))
+    monkeypatch.setattr(group_state, "delete_offsets_of_group", lambda _, group, keys: asked.append((group, keys)))
     assert run(["group", "delete-offsets", "billing", "-t", "a", "--dry-run"]) == Exit.OK
     assert (asked, "would delete 1 offsets" in capsys.readouterr().err) == ([], True)
     assert run(["group", "delete-offsets", "billing", "-t", "a:0", "-t", "b:5", "--yes"]) == Exit.OK

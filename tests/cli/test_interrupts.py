@@ -14,7 +14,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from moldau.cli.interrupts import Ending, check_readers, held_interrupts, interrupted_by_signals
+from moldau.cli.interrupts import ShutdownGuard, check_pipe_open, deferred_interrupts, interrupted_by_signals
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
@@ -51,7 +51,7 @@ def interrupt() -> None:
 
 @pytest.mark.usefixtures("_ctrl_c_raises")
 def test_a_held_interrupt_comes_when_it_is_let_through() -> None:
-    with held_interrupts() as let_through:
+    with deferred_interrupts() as let_through:
         let_through()
         interrupt()
         with pytest.raises(KeyboardInterrupt):
@@ -61,13 +61,13 @@ def test_a_held_interrupt_comes_when_it_is_let_through() -> None:
 
 @pytest.mark.usefixtures("_ctrl_c_raises")
 def test_a_held_interrupt_is_not_lost_at_the_end() -> None:
-    with pytest.raises(KeyboardInterrupt), held_interrupts():
+    with pytest.raises(KeyboardInterrupt), deferred_interrupts():
         interrupt()
 
 
 @pytest.mark.usefixtures("_ctrl_c_raises")
 def test_the_second_interrupt_is_not_held() -> None:
-    with held_interrupts() as let_through:
+    with deferred_interrupts() as let_through:
         interrupt()
         with pytest.raises(KeyboardInterrupt):
             interrupt()
@@ -77,7 +77,7 @@ def test_the_second_interrupt_is_not_held() -> None:
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_an_ending_begins_at_the_next_check_and_only_once(number: signal.Signals) -> None:
     before = signal.getsignal(number)
-    with Ending(grace_s=60) as ending:
+    with ShutdownGuard(grace_s=60) as ending:
         ending.check()
         os.kill(os.getpid(), number)
         with pytest.raises(KeyboardInterrupt):
@@ -87,7 +87,7 @@ def test_an_ending_begins_at_the_next_check_and_only_once(number: signal.Signals
 
 
 def test_a_signal_that_nobody_checked_for_is_not_lost() -> None:
-    with pytest.raises(KeyboardInterrupt), Ending(grace_s=60):
+    with pytest.raises(KeyboardInterrupt), ShutdownGuard(grace_s=60):
         os.kill(os.getpid(), signal.SIGINT)
 
 
@@ -100,7 +100,7 @@ def test_work_that_does_not_come_to_an_end_is_ended(begin: str, capfd: pytest.Ca
         codes.append(code)
         ended.set()
 
-    with Ending(grace_s=0, end=end) as ending:
+    with ShutdownGuard(grace_s=0, end=end) as ending:
         ending.exit_message = lambda: "something is left over"
         if begin == "signal":
             os.kill(os.getpid(), signal.SIGINT)
@@ -115,7 +115,7 @@ def test_work_that_does_not_come_to_an_end_is_ended(begin: str, capfd: pytest.Ca
 
 
 def test_work_that_ends_in_time_is_let_be() -> None:
-    with Ending(grace_s=60, end=lambda _: pytest.fail("it had a minute")) as ending:
+    with ShutdownGuard(grace_s=60, end=lambda _: pytest.fail("it had a minute")) as ending:
         ending.begin()
 
 
@@ -145,13 +145,13 @@ def test_ctrl_c_ends_a_command_whose_broker_does_not_answer(command: list[str]) 
 def test_a_pipe_without_readers_is_noticed_without_a_write() -> None:
     reader, writer = os.pipe()
     with os.fdopen(writer, "wb") as output:
-        check_readers(output)
+        check_pipe_open(output)
         os.close(reader)
         with pytest.raises(BrokenPipeError):
-            check_readers(output)
+            check_pipe_open(output)
 
 
 def test_output_that_is_no_pipe_has_no_readers_to_lose() -> None:
-    check_readers(io.BytesIO())
+    check_pipe_open(io.BytesIO())
     with open(os.devnull, "wb") as output:
-        check_readers(output)
+        check_pipe_open(output)

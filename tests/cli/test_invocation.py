@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from moldau.cli.invocation import activation, as_typed, program
+from moldau.cli.invocation import activation_command, command_prefix, with_invocation
 
 
 @pytest.fixture
@@ -38,11 +38,11 @@ def test_an_environment_that_is_not_active(
     environment: Path, monkeypatch: pytest.MonkeyPatch, typed: str, said: str
 ) -> None:
     monkeypatch.setattr(sys, "argv", [typed])
-    assert program() == said
-    assert as_typed("`moldau serve` starts a broker") == f"`{said} serve` starts a broker"
-    assert activation() == "source ~/'my project/.venv/bin/activate'"
+    assert command_prefix() == said
+    assert with_invocation("`moldau serve` starts a broker") == f"`{said} serve` starts a broker"
+    assert activation_command() == "source ~/'my project/.venv/bin/activate'"
     (environment / "activate").unlink()
-    assert activation() == "alias moldau=~/'my project/.venv/bin/moldau'"
+    assert activation_command() == "alias moldau=~/'my project/.venv/bin/moldau'"
 
 
 def test_an_active_environment_is_not_active_in_a_new_terminal(
@@ -50,8 +50,8 @@ def test_an_active_environment_is_not_active_in_a_new_terminal(
 ) -> None:
     monkeypatch.setenv("PATH", f"{environment}:/nowhere")
     monkeypatch.setattr(sys, "argv", [str(environment / "moldau")])
-    assert program() == "moldau"
-    assert activation().startswith("source ")
+    assert command_prefix() == "moldau"
+    assert activation_command().startswith("source ")
 
 
 def test_a_command_that_every_terminal_knows(
@@ -61,5 +61,5 @@ def test_a_command_that_every_terminal_knows(
     (tmp_path / "moldau").symlink_to(environment / "moldau")
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setattr(sys, "argv", [str(tmp_path / "moldau")])
-    assert program() == "moldau"
-    assert activation() == ""
+    assert command_prefix() == "moldau"
+    assert activation_command() == ""

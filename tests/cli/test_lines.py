@@ -11,8 +11,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from moldau.cli.lines import line_batches, look_through
-from moldau.core.base.text import NotText
+from moldau.cli.lines import line_batches, prevalidate_file
+from moldau.core.base.text import TextDecodeError
 
 
 @contextmanager
@@ -44,7 +44,7 @@ def test_a_file_is_read_again_from_where_it_stood(tmp_path: Path) -> None:
     seen: list[bytes] = []
     with opened(file) as descriptor:
         os.read(descriptor, len(b"title\n"))
-        look_through(descriptor, seen.extend)
+        prevalidate_file(descriptor, seen.extend)
         assert seen == all_lines(descriptor) == [b"one", b"two"]
 
 
@@ -52,7 +52,7 @@ def test_a_pipe_is_not_looked_through() -> None:
     reader, writer = os.pipe()
     os.write(writer, b"one\n")
     os.close(writer)
-    look_through(reader, lambda _: pytest.fail("nothing can be read twice here"))
+    prevalidate_file(reader, lambda _: pytest.fail("nothing can be read twice here"))
     assert all_lines(reader) == [b"one"]
     os.close(reader)
 
@@ -61,8 +61,8 @@ def test_where_every_line_will_do_only_another_encoding_is_looked_through(tmp_pa
     file = tmp_path / "lines"
     file.write_bytes(b"\xe9\n")
     with opened(file) as descriptor:
-        look_through(descriptor, None)
+        prevalidate_file(descriptor, None)
         assert all_lines(descriptor) == [b"\xe9"]
     file.write_bytes("\ufeffone\ntwo".encode("utf-16-le") + b"\0")
-    with opened(file) as descriptor, pytest.raises(NotText, match="standard input, line 2"):
-        look_through(descriptor, None)
+    with opened(file) as descriptor, pytest.raises(TextDecodeError, match="standard input, line 2"):
+        prevalidate_file(descriptor, None)

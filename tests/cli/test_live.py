@@ -8,15 +8,15 @@ from typing import Any
 import pytest
 from rich.console import Console
 
-from moldau.cli.live import LiveView, Picture, Rate, Row, render
+from moldau.cli.live import CounterRate, LiveView, LiveViewState, SourceRow, render
 
 ROWS = [
-    Row("/var/log/syslog", "11-24 14:49", {"error": 2, "info": 1}, {"error": 5, "info": 1200}),
-    Row("/var/log/dpkg.log", "11-24 14:00", {"plain": 1}, {"plain": 7}),
+    SourceRow("/var/log/syslog", "11-24 14:49", {"error": 2, "info": 1}, {"error": 5, "info": 1200}),
+    SourceRow("/var/log/dpkg.log", "11-24 14:00", {"plain": 1}, {"plain": 7}),
 ]
 
 
-def picture(**given: Any) -> Picture:
+def picture(**given: Any) -> LiveViewState:
     facts: dict[str, Any] = {
         "address": "127.0.0.1:9092",
         "topic": "logs",
@@ -30,10 +30,10 @@ def picture(**given: Any) -> Picture:
         "left_out": 0,
         "notes": [],
     }
-    return Picture(**{**facts, **given})
+    return LiveViewState(**{**facts, **given})
 
 
-def shown(what: Picture, rows: int = 10, width: int = 130) -> str:
+def shown(what: LiveViewState, rows: int = 10, width: int = 130) -> str:
     console = Console(file=io.StringIO(), width=width, force_terminal=False)
     console.print(render(what, rows, width))
     text: str = console.file.getvalue()  # type: ignore[attr-defined]
@@ -65,8 +65,8 @@ MANY = {"critical": 4, "error": 12345, "warning": 77, "info": 123456, "debug": 5
 @pytest.mark.parametrize("width", [60, 80, 100])
 def test_a_narrow_terminal_keeps_the_sources_and_whole_commands(width: int) -> None:
     rows = [
-        Row("/var/log/apt/history.log", "11-24 14:49", MANY, MANY),
-        Row(f"/{'x' * 90}/app.log", "", {}, {"info": 1}),
+        SourceRow("/var/log/apt/history.log", "11-24 14:49", MANY, MANY),
+        SourceRow(f"/{'x' * 90}/app.log", "", {}, {"info": 1}),
     ]
     text = shown(picture(rows=rows, address="127.0.0.1:34567"), width=width)
     lines = text.splitlines()
@@ -78,7 +78,7 @@ def test_a_narrow_terminal_keeps_the_sources_and_whole_commands(width: int) -> N
 
 
 def test_it_fits_the_screen() -> None:
-    many = [Row(f"/{number}", "11-24 14:49", {}, {"plain": number}) for number in range(1, 20)]
+    many = [SourceRow(f"/{number}", "11-24 14:49", {}, {"plain": number}) for number in range(1, 20)]
     text = shown(picture(rows=many, left_out=3, notes=["mind the address"]), 4)
     assert "/19" in text
     assert "/15" not in text
@@ -96,7 +96,7 @@ def test_the_view_draws_on_its_console() -> None:
 
 
 def test_rates_are_of_the_last_seconds() -> None:
-    rate = Rate()
+    rate = CounterRate()
     assert rate.at(0.0, 0) == 0.0
     assert rate.at(2.0, 10) == 5.0
     assert rate.at(6.0, 10) == 0.0

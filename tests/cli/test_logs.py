@@ -11,7 +11,7 @@ import pytest
 from moldau.cli.errors import Exit
 from moldau.cli.main import run
 from moldau.core.log.checkpoints import encode_epochs, encode_offsets
-from moldau.core.log.producers import ProducerStates
+from moldau.core.log.producers import ProducerStateManager
 from moldau.core.protocol.batch import Record, build_batch
 
 
@@ -26,7 +26,7 @@ def partition(tmp_path: Path) -> Path:
     (path / f"{0:020d}.log").write_bytes(b"".join(batches))
     (path / "leader-epoch-checkpoint").write_bytes(encode_epochs([(0, 0), (4, 2)]))
     (tmp_path / "recovery-point-offset-checkpoint").write_bytes(encode_offsets({("orders", 0): 3}))
-    states = ProducerStates()
+    states = ProducerStateManager()
     states.replay(7, 1, 0, 2, 0, 1000)
     (path / f"{3:020d}.snapshot").write_bytes(states.encode_snapshot())
     return path

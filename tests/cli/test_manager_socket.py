@@ -6,15 +6,15 @@ import sys
 
 import pytest
 
-from moldau.cli.manager_socket import ManagerSocket
-from moldau.core.server.notify import READY, Notifier
+from moldau.cli.manager_socket import NotifyListener
+from moldau.core.server.notify import READY, SystemdNotifier
 
 
 @pytest.mark.parametrize("system", ["linux", "darwin"])
 def test_messages_in_their_order(system: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "platform", system)
-    with ManagerSocket() as manager:
-        child = Notifier(manager.address)
+    with NotifyListener() as manager:
+        child = SystemdNotifier(manager.address)
         child.send(READY, "STATUS=serving a=b")
         child.send("ERRNO=11")
         assert manager.receive(20.0) == {"READY": "1", "STATUS": "serving a=b"}

@@ -14,7 +14,7 @@ from moldau.cli.errors import CliError, Exit
 from moldau.cli.options import DEFAULT_BOOTSTRAP, KEY_VALUE, client_overrides, connection_options, output_option
 from moldau.client import diagnosis
 from moldau.client.config import Connection
-from moldau.client.errors import DiskTrouble
+from moldau.client.errors import LogDirUnwritable
 from tests.support.saved_text import saved
 
 
@@ -94,14 +94,14 @@ def test_waiting_has_bounds(seconds: str) -> None:
 def test_the_cause_is_looked_for_when_an_error_does_not_name_it(
     monkeypatch: pytest.MonkeyPatch, code: int, shown: str
 ) -> None:
-    monkeypatch.setattr(diagnosis, "find_cause", lambda _connection: DiskTrouble("the disk is full"))
+    monkeypatch.setattr(diagnosis, "find_cause", lambda _connection: LogDirUnwritable("the disk is full"))
 
     @click.command()
     @connection_options
     def failing(connection: Connection) -> None:
         raise KafkaException(KafkaError(code, "as it was"))
 
-    with pytest.raises((KafkaException, DiskTrouble), match=shown):
+    with pytest.raises((KafkaException, LogDirUnwritable), match=shown):
         CliRunner().invoke(failing, [], catch_exceptions=False)
 
 

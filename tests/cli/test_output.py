@@ -13,13 +13,13 @@ from confluent_kafka import KafkaError
 from moldau.cli.errors import CliError, Exit
 from moldau.cli.output import (
     ROWS_PER_PAGE,
-    Troubles,
+    ClientErrorPrinter,
     confirm,
     emit_object,
     emit_pages,
     emit_rows,
-    end_of_path,
     message,
+    shorten_path,
     table,
 )
 
@@ -89,13 +89,13 @@ def test_confirm_needs_a_yes_or_a_terminal(monkeypatch: pytest.MonkeyPatch, caps
 
 
 def test_of_a_long_path_the_end_is_kept() -> None:
-    assert end_of_path("/var/log/syslog", 15) == "/var/log/syslog"
-    assert end_of_path("/var/log/syslog", 7) == "…syslog"
+    assert shorten_path("/var/log/syslog", 15) == "/var/log/syslog"
+    assert shorten_path("/var/log/syslog", 7) == "…syslog"
 
 
 def test_a_trouble_is_told_once_a_minute(capsys: pytest.CaptureFixture[str]) -> None:
     now_s = 5.0
-    tell = Troubles(lambda: now_s)
+    tell = ClientErrorPrinter(lambda: now_s)
     down, unknown = KafkaError(KafkaError._TRANSPORT, "down"), KafkaError(KafkaError._RESOLVE, "who?")
     for error in (down, unknown, down, down):
         tell(error)

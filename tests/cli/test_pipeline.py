@@ -13,15 +13,15 @@ from confluent_kafka import KafkaError, KafkaException
 
 from moldau.cli import acknowledgements, pipeline
 from moldau.cli.errors import CliError
-from moldau.cli.pipeline import STATE_NAME, Pipeline
+from moldau.cli.pipeline import STATE_NAME, LogPipeline
 from moldau.client import diagnosis
-from moldau.client.errors import DiskTrouble
-from moldau.client.model import Key
-from moldau.connect.files.positions import HEADER, Chunk, position_header
+from moldau.client.errors import LogDirUnwritable
+from moldau.client.model import PartitionKey
+from moldau.connect.files.positions import HEADER, LineChunk, position_header
 from tests.support.fake_client import FakeConnection, FakeTopic, fake_connection
 from tests.support.fake_cluster import FakeCluster
 
-Make = Callable[[], Pipeline]
+Make = Callable[[], LogPipeline]
 
 
 class TopicCluster(FakeCluster):
@@ -29,7 +29,7 @@ class TopicCluster(FakeCluster):
 
     topic: FakeTopic
 
-    def offsets(self, partitions: Iterable[Key], *, latest: bool) -> dict[Key, int]:
+    def offsets(self, partitions: Iterable[PartitionKey], *, latest: bool) -> dict[PartitionKey, int]:
         return {key: self.topic.bounds(key[1])[latest] for key in partitions}
 
 
@@ -38,22 +38,22 @@ def connection(monkeypatch: pytest.MonkeyPatch) -> FakeConnection:
     topic = FakeTopic("logs", {number: [] for number in range(pipeline.PARTITIONS)})
     cluster = TopicCluster()
     cluster.topic = topic
-    monkeypatch.setattr(pipeline, "Cluster", cluster)
+    monkeypatch.setattr(pipeline, "Admin", cluster)
     monkeypatch.setattr(pipeline, "_POLL_S", 0.001)
     return fake_connection(topic)
 
 
 @pytest.fixture
 def make(connection: FakeConnection, tmp_path: Path) -> Make:
-    return lambda: Pipeline(connection, "logs", tmp_path)
+    return lambda: LogPipeline(connection, "logs", tmp_path)
 
 
-def chunk(key: str, *texts: bytes, at: int = 0) -> Chunk:
+def chunk(key: str, *texts: bytes, at: int = 0) -> LineChunk:
     lines = []
     for text in texts:
         lines.append((text, at, at + len(text) + 1))
         at += len(text) + 1
-    return Chunk(key, f"1-{key}-1-0", lines)
+    return LineChunk(key, f"1-{key}-1-0", lines)
 
 
 def test_every_line_is_counted_once_though_two_members_read_it(make: Make) -> None:
@@ -136,13 +136,13 @@ def test_a_line_that_cannot_be_written_ends_it(make: Make, connection: FakeConne
 def test_a_full_disk_is_said_instead_of_waiting(
     make: Make, connection: FakeConnection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(diagnosis, "find_lasting_cause", lambda _connection: DiskTrouble("the disk is full"))
+    monkeypatch.setattr(diagnosis, "find_lasting_cause", lambda _connection: LogDirUnwritable("the disk is full"))
     monkeypatch.setattr(acknowledgements, "_LOOK_S", -1.0)
     made = make()
     made.feed([chunk("/a", b"x")])
     made.serve()
     connection.producers[0].stuck = 1
-    with pytest.raises(DiskTrouble, match="the disk is full"):
+    with pytest.raises(LogDirUnwritable, match="the disk is full"):
         made.flush()
 
 
@@ -152,7 +152,7 @@ def test_a_cluster_that_takes_nothing_more_is_not_waited_for(
     object.__setattr__(connection, "timeout_s", -1.0)
     monkeypatch.setattr(pipeline, "_LEAVE_S", 0.0)
     answered = threading.Event()
-    monkeypatch.setattr(Pipeline, "_count_until_stopped", lambda _self, _number: answered.wait() and None)
+    monkeypatch.setattr(LogPipeline, "_count_until_stopped", lambda _self, _number: answered.wait() and None)
     made = make()
     made.start()
     made.feed([chunk("/a", b"x")])

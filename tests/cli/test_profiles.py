@@ -57,17 +57,17 @@ def test_the_project_wins_and_is_looked_for_up_to_the_git_root(home: Path) -> No
     (project / ".git").mkdir()
     (home / ".moldau.toml").write_text('current = "outside"')
     assert profiles.project_file(inner) is None
-    assert profiles.active(inner, None) == Profile("user:1")
+    assert profiles.active_profile(inner, None) == Profile("user:1")
     (project / ".moldau.toml").write_text('[profile.prod]\nbootstrap = "project:1"\nsettings.x = true\n')
     assert profiles.project_file(inner) == project / ".moldau.toml"
-    assert profiles.active(inner, None) == Profile("project:1", "", {"x": "true"})
-    assert profiles.active(inner, "other") == Profile("other:1")
+    assert profiles.active_profile(inner, None) == Profile("project:1", "", {"x": "true"})
+    assert profiles.active_profile(inner, "other") == Profile("other:1")
     with pytest.raises(ConfigError, match="available profiles: other, prod"):
-        profiles.active(inner, "none")
+        profiles.active_profile(inner, "none")
 
 
 def test_nothing_anywhere(home: Path) -> None:
-    assert profiles.active(home, None) == Profile()
+    assert profiles.active_profile(home, None) == Profile()
 
 
 @pytest.mark.parametrize(

@@ -15,7 +15,7 @@ from moldau.cli import child, pipeline, quickstart
 from moldau.cli.errors import Exit
 from moldau.cli.main import run
 from moldau.client import config
-from moldau.client.model import Key
+from moldau.client.model import PartitionKey
 from tests.support.fake_client import FakeTopic, fake_connection
 from tests.support.fake_cluster import FakeCluster
 
@@ -42,7 +42,7 @@ def brokers(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[FakeBroker]
     topic = FakeTopic("logs", {number: [] for number in range(pipeline.PARTITIONS)})
 
     class TopicCluster(FakeCluster):
-        def offsets(self, partitions: Iterable[Key], *, latest: bool) -> dict[Key, int]:
+        def offsets(self, partitions: Iterable[PartitionKey], *, latest: bool) -> dict[PartitionKey, int]:
             return {key: topic.bounds(key[1])[latest] for key in partitions}
 
     made: list[FakeBroker] = []
@@ -53,9 +53,9 @@ def brokers(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[FakeBroker]
         return made[-1]
 
     connection = fake_connection(topic)
-    monkeypatch.setattr(pipeline, "Cluster", TopicCluster())
+    monkeypatch.setattr(pipeline, "Admin", TopicCluster())
     monkeypatch.setattr(pipeline, "_POLL_S", 0.001)
-    monkeypatch.setattr(child.BrokerChild, "start", start)
+    monkeypatch.setattr(child.QuickstartBroker, "start", start)
     monkeypatch.setattr(config.Connection, "build", lambda *_args, **_kwargs: connection)
     monkeypatch.setattr(quickstart, "DEFAULT_FOLDER", str(tmp_path / "var-log"))
     return made
@@ -160,7 +160,7 @@ def test_lines_that_are_not_counted_fail_it(
     log = tmp_path / "a.log"
     log.write_text("one\n")
     monkeypatch.setattr(pipeline, "_STALLED_S", 0.0)
-    monkeypatch.setattr(pipeline.Pipeline, "start", lambda _self: None)
+    monkeypatch.setattr(pipeline.LogPipeline, "start", lambda _self: None)
     assert run(["quickstart", "--once", "--data-dir", str(tmp_path / "data"), str(log)]) == Exit.CHECK_FAILED
     assert brokers[0].stopped
 
@@ -177,11 +177,11 @@ def test_ctrl_c_while_it_starts_waits_until_it_has_started(
     log, started = tmp_path / "a.log", []
     log.write_text("one\n")
 
-    def start(self: pipeline.Pipeline) -> None:
+    def start(self: pipeline.LogPipeline) -> None:
         os.kill(os.getpid(), signal.SIGINT)
         started.append(self)
 
-    monkeypatch.setattr(pipeline.Pipeline, "start", start)
+    monkeypatch.setattr(pipeline.LogPipeline, "start", start)
     assert run(["quickstart", "--once", "--data-dir", str(tmp_path / "data"), str(log)]) == Exit.INTERRUPTED
     assert started
     assert brokers[0].stopped
@@ -192,10 +192,10 @@ def test_sigterm_ends_it_in_order(brokers: list[FakeBroker], tmp_path: Path, mon
     log = tmp_path / "a.log"
     log.write_text("one\n")
 
-    def interrupt(_self: pipeline.Pipeline) -> None:
+    def interrupt(_self: pipeline.LogPipeline) -> None:
         os.kill(os.getpid(), signal.SIGTERM)
 
-    monkeypatch.setattr(pipeline.Pipeline, "serve", interrupt)
+    monkeypatch.setattr(pipeline.LogPipeline, "serve", interrupt)
     before = signal.getsignal(signal.SIGTERM)
     assert run(["quickstart", "--once", "--data-dir", str(tmp_path / "data"), str(log)]) == Exit.INTERRUPTED
     assert brokers[0].stopped

@@ -9,9 +9,9 @@ import pytest
 from confluent_kafka import KafkaError, KafkaException
 
 from moldau.cli.errors import CliError, Exit
-from moldau.cli.reading import Reader
+from moldau.cli.reading import CliConsumer
 from moldau.client import diagnosis
-from moldau.client.errors import AdvertisedUnreachable, DiskTrouble, NotFound
+from moldau.client.errors import AdvertisedUnreachable, LogDirUnwritable, NotFound
 from tests.support.fake_client import FakeConnection, FakeConsumer, FakeMessage, FakeTopic, fake_connection
 
 
@@ -28,7 +28,7 @@ def read(connection: FakeConnection, **given: Any) -> list[bytes | None]:
     options: dict[str, Any] = {"start": "start", "stop": True, "count": None, "group": None, "partitions": ()}
     keep = given.pop("keep", None)
     values: list[bytes | None] = []
-    with Reader(connection, ["topic"], **{**options, **given}) as reader:
+    with CliConsumer(connection, ["topic"], **{**options, **given}) as reader:
         reader.keep = keep
         for batch in reader.batches():
             values += [message.value() for message in batch]
@@ -136,7 +136,7 @@ def test_a_group_lives_on_when_its_partitions_move(stop: bool) -> None:
 
 def test_partitions_that_went_while_a_batch_was_written_are_their_next_owners() -> None:
     connection = fake_connection(topic(2))
-    with Reader(connection, ["topic"], start="start", stop=True, count=None, group="g", partitions=()) as reader:
+    with CliConsumer(connection, ["topic"], start="start", stop=True, count=None, group="g", partitions=()) as reader:
         assert len(next(reader.batches())) == 2
         connection.consumers[0].assign([])
         reader.store_offsets()
@@ -169,7 +169,7 @@ def test_a_pager_that_did_not_read_for_long_ends_nothing(capsys: pytest.CaptureF
 
 
 @pytest.mark.parametrize(
-    ("cause", "ends"), [(DiskTrouble("full"), False), (AdvertisedUnreachable("nobody is there"), True)]
+    ("cause", "ends"), [(LogDirUnwritable("full"), False), (AdvertisedUnreachable("nobody is there"), True)]
 )
 def test_only_what_keeps_records_from_being_read_ends_it(
     cause: Exception, ends: bool, monkeypatch: pytest.MonkeyPatch
@@ -177,7 +177,7 @@ def test_only_what_keeps_records_from_being_read_ends_it(
     monkeypatch.setattr(diagnosis, "find_lasting_cause", lambda _connection: cause)
     held = topic(1)
     connection = fake_connection(held)
-    with Reader(connection, ["topic"], start="end", stop=False, count=1, group=None, partitions=()) as reader:
+    with CliConsumer(connection, ["topic"], start="end", stop=False, count=1, group=None, partitions=()) as reader:
         consumer = connection.consumers[0]
         polls = iter([lambda _timeout: None, consumer.poll])  # the first one brings nothing
         monkeypatch.setattr(consumer, "poll", lambda timeout: next(polls)(timeout))
@@ -193,7 +193,7 @@ def test_only_what_keeps_records_from_being_read_ends_it(
 def test_an_end_that_never_comes_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
     connection = fake_connection(topic(1))
     object.__setattr__(connection, "timeout_s", 0.0)
-    with Reader(connection, ["topic"], start="start", stop=True, count=None, group=None, partitions=()) as reader:
+    with CliConsumer(connection, ["topic"], start="start", stop=True, count=None, group=None, partitions=()) as reader:
         monkeypatch.setattr(connection.consumers[0], "poll", lambda _timeout: None)
         with pytest.raises(KafkaException, match="_TIMED_OUT"):
             next(reader.batches())
@@ -217,7 +217,7 @@ def test_a_group_begins_where_it_is_told_without_a_commit() -> None:
 )
 def test_what_a_group_cannot_do(given: dict[str, Any]) -> None:
     with pytest.raises(CliError) as error:
-        Reader(
+        CliConsumer(
             fake_connection(topic(1)),
             ["topic"],
             **{"start": "start", "stop": True, "count": None, "partitions": (), "group": "g", **given},

@@ -10,24 +10,24 @@ import pytest
 from moldau.cli import reassign as commands
 from moldau.cli.errors import Exit
 from moldau.cli.main import run
-from moldau.client.model import Partition, Topic
-from moldau.client.reassignments import Reassignment
+from moldau.client.model import PartitionInfo, TopicDescription
+from moldau.client.reassignments import PartitionReassignment
 from tests.support.fake_cluster import FakeCluster
 
 
-def cluster_with(monkeypatch: pytest.MonkeyPatch, replicas: tuple[int, ...], *moving: Reassignment) -> None:
+def cluster_with(monkeypatch: pytest.MonkeyPatch, replicas: tuple[int, ...], *moving: PartitionReassignment) -> None:
     """Brokers 1 and 2 run, and there is one partition."""
-    topic = Topic("t", "id", False, (Partition(0, replicas[0], replicas, replicas),))
-    monkeypatch.setattr(commands, "Cluster", FakeCluster({"t": topic}))
-    monkeypatch.setattr(commands, "under_way", lambda _: list(moving))
-    monkeypatch.setattr(commands, "confined_topics", lambda *_: {})
+    topic = TopicDescription("t", "id", False, (PartitionInfo(0, replicas[0], replicas, replicas),))
+    monkeypatch.setattr(commands, "Admin", FakeCluster({"t": topic}))
+    monkeypatch.setattr(commands, "list_reassignments", lambda _: list(moving))
+    monkeypatch.setattr(commands, "constrained_topics", lambda *_: {})
     monkeypatch.setattr(commands, "partition_sizes", lambda _: {})
 
 
 def test_a_partition_that_moves_keeps_its_number_of_replicas(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    cluster_with(monkeypatch, (2, 1), Reassignment("t", 0, (2, 1), (2,), (1,)))
+    cluster_with(monkeypatch, (2, 1), PartitionReassignment("t", 0, (2, 1), (2,), (1,)))
     assert run(["reassign", "plan", "--without", "2", "--output", "json"]) == Exit.OK
     assert [(each["from"], each["to"]) for each in json.loads(capsys.readouterr().out)] == [([2], [1])]
 

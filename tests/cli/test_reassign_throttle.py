@@ -11,10 +11,10 @@ from moldau.cli import reassign_throttle
 from moldau.cli.errors import Exit
 from moldau.cli.reassign_throttle import RATE
 from moldau.client.errors import NotListening
-from moldau.client.reassignments import Reassignment
+from moldau.client.reassignments import PartitionReassignment
 from moldau.client.replication_throttle import FOLLOWERS, LEADERS, RATES
 from tests.support.commands import Commands
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 
 
 @pytest.mark.parametrize(
@@ -33,24 +33,29 @@ def test_what_is_no_rate(text: str) -> None:
 def test_wait_outlasts_a_restart_and_removes_the_throttle(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    moving = [Reassignment("t", 0, (1, 2), (2,), ())]
-    script: list[list[Reassignment] | BaseException] = [moving, KeyboardInterrupt(), moving, NotListening("down")]
+    moving = [PartitionReassignment("t", 0, (1, 2), (2,), ())]
+    script: list[list[PartitionReassignment] | BaseException] = [
+        moving,
+        KeyboardInterrupt(),
+        moving,
+        NotListening("down"),
+    ]
 
-    def under_way(_connection: object) -> list[Reassignment]:
+    def under_way(_connection: object) -> list[PartitionReassignment]:
         step = script.pop(0) if script else []
         if isinstance(step, BaseException):
             raise step
         return step
 
     monkeypatch.setattr(reassign_throttle, "POLL_S", 0)
-    with InProcess(tmp_path) as broker:
+    with InProcessBroker(tmp_path) as broker:
         moldau = Commands(f"127.0.0.1:{broker.port}", capsys)
         moldau(f"topic create t -X {LEADERS}=0:1")
         moldau(f"topic create always -X {FOLLOWERS}=*")
         moldau(f"cluster alter 1 --set {RATES[0]}=5")
         assert "1 partitions are throttled but not being moved" in moldau("reassign status")
         assert "no partition is being copied" in moldau("reassign throttle 1MB", Exit.NOT_FOUND)
-        monkeypatch.setattr(reassign_throttle, "under_way", under_way)
+        monkeypatch.setattr(reassign_throttle, "list_reassignments", under_way)
         assert "the moves continue" in moldau("reassign wait", Exit.INTERRUPTED)
         assert "down: trying again\nthe moves have ended\nremoved the throttle of 1" in moldau("reassign wait")
         assert "no partition is throttled" in moldau("reassign throttle off")

@@ -13,7 +13,7 @@ import pytest
 
 from moldau.cli.errors import Exit
 from moldau.cli.main import run
-from moldau.cli.reading import Reader
+from moldau.cli.reading import CliConsumer
 from moldau.client import config
 from tests.support.fake_client import FakeConnection, FakeTopic, fake_connection
 
@@ -140,13 +140,13 @@ def test_wrong_usage(
 def test_json_is_whole_after_ctrl_c(
     held: FakeConnection, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    batches = Reader.batches
+    batches = CliConsumer.batches
 
-    def interrupted(reader: Reader, between: Callable[[], None]) -> Iterator[Any]:
+    def interrupted(reader: CliConsumer, between: Callable[[], None]) -> Iterator[Any]:
         yield next(batches(reader, between))
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(Reader, "batches", interrupted)
+    monkeypatch.setattr(CliConsumer, "batches", interrupted)
     assert run(["consume", "topic", "--output", "json"]) == Exit.INTERRUPTED
     assert json.loads(capsys.readouterr().out)
 

@@ -8,12 +8,12 @@ import pytest
 
 from moldau.cli.errors import Exit
 from moldau.cli.main import run
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.ports import refusing_port
 
 
 def test_an_address_that_is_taken(tmp_path, capsys: pytest.CaptureFixture[str]) -> None:
-    with InProcess(tmp_path) as broker, socket.create_server(("127.0.0.1", 0)) as taken:
+    with InProcessBroker(tmp_path) as broker, socket.create_server(("127.0.0.1", 0)) as taken:
         listener = f"127.0.0.1:{taken.getsockname()[1]}"
         assert run(["registry", "-b", f"127.0.0.1:{broker.port}", "--listener", listener]) == Exit.ERROR
     assert f"the registry cannot listen on {listener}: " in capsys.readouterr().err

@@ -13,9 +13,9 @@ from moldau.cli import profiles
 from moldau.cli.errors import Exit
 from moldau.cli.main import run
 from moldau.cli.profiles import Profile, Profiles
-from moldau.registry.access import Open
-from moldau.registry.api import RestApi
-from moldau.worker.http_server import HttpListener
+from moldau.registry.access import AllowAll
+from moldau.registry.api import RegistryRestApi
+from moldau.worker.http_server import RestServer
 from tests.support.ports import refusing_port
 from tests.support.registries import MemoryLeader, MemoryTopic
 
@@ -27,8 +27,8 @@ def url(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
     monkeypatch.chdir(tmp_path)
     topic = MemoryTopic()
-    api = RestApi(cast(Any, topic), cast(Any, MemoryLeader(topic)), Open())
-    listener = HttpListener("127.0.0.1", 0, api.routes(), keep_alive=True)
+    api = RegistryRestApi(cast(Any, topic), cast(Any, MemoryLeader(topic)), AllowAll())
+    listener = RestServer("127.0.0.1", 0, api.routes(), keep_alive=True)
     listener.start()
     monkeypatch.setenv("MOLDAU_REGISTRY", f"http://{listener.address}")
     (tmp_path / "order.avsc").write_text(json.dumps(ORDER))

@@ -12,7 +12,7 @@ from moldau.cli.main import run
 from moldau.client.config import Connection
 from moldau.streams import App, running
 from tests.support.admin import make_topic
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 
 PROGRAM = """
 from moldau.streams import App, count
@@ -31,7 +31,7 @@ def _program(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_reset_deletes_snapshots_too(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    with InProcess(tmp_path / "broker") as broker:
+    with InProcessBroker(tmp_path / "broker") as broker:
         address = f"127.0.0.1:{broker.port}"
         make_topic(address, "lines", 1)
         state = tmp_path / "state" / "words"

@@ -15,7 +15,7 @@ from tests.support.fake_cluster import FakeCluster, a_topic
 @pytest.fixture
 def cluster(monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
     made = FakeCluster({"a": a_topic("a")}, {("a", 1): 12})
-    monkeypatch.setattr(topics, "Cluster", made)
+    monkeypatch.setattr(topics, "Admin", made)
     return made
 
 

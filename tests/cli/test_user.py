@@ -15,7 +15,7 @@ import pytest
 from moldau.cli.errors import CliError, Exit
 from moldau.cli.main import run
 from moldau.cli.user import _ms, password_from, user
-from moldau.core.base.text import NotText
+from moldau.core.base.text import TextDecodeError
 from tests.support.saved_text import saved
 
 
@@ -39,7 +39,7 @@ def test_a_password_in_a_file_as_people_save_it(tmp_path: Path) -> None:
         file.write_bytes(content)
         assert password_from("a", password_file=str(file), generate=False) == "pässword", form
     file.write_bytes("pässword".encode("latin-1"))
-    with pytest.raises(NotText, match="is not UTF-8 text"):
+    with pytest.raises(TextDecodeError, match="is not UTF-8 text"):
         password_from("a", password_file=str(file), generate=False)
 
 

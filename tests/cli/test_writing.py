@@ -10,9 +10,9 @@ from confluent_kafka import KafkaError, KafkaException
 
 from moldau.cli import writing
 from moldau.cli.errors import CliError, Exit
-from moldau.cli.writing import Shape, Writer
+from moldau.cli.writing import CliProducer, ProduceOptions
 from moldau.client import diagnosis
-from moldau.client.errors import DiskTrouble, NotFound
+from moldau.client.errors import LogDirUnwritable, NotFound
 from tests.support.fake_client import FakeConnection, FakeTopic, fake_connection
 
 
@@ -22,7 +22,7 @@ def connection(**given: Any) -> FakeConnection:
 
 def written(lines: list[bytes], **shape: Any) -> list[tuple[bytes | None, bytes | None, int, Any]]:
     made = connection()
-    writer = Writer(made, "topic", Shape(**shape))
+    writer = CliProducer(made, "topic", ProduceOptions(**shape))
     writer.write(lines)
     writer.flush()
     assert (writer.records, writer.bytes) == (
@@ -59,14 +59,14 @@ def test_an_escape_as_separator_is_explained() -> None:
 
 def test_nothing_of_a_batch_is_written_when_one_of_its_lines_is_no_record() -> None:
     made = connection()
-    writer = Writer(made, "topic", Shape(key_separator=":"))
+    writer = CliProducer(made, "topic", ProduceOptions(key_separator=":"))
     with pytest.raises(CliError, match=r"line 2 has no ':' in it \(nothing was written\)"):
         writer.write([b"k:v", b"v", b"k:w"])
     assert made.producers[0].produced == []
 
 
 def test_lines_and_what_is_written_are_counted_over_batches() -> None:
-    writer = Writer(connection(), "topic", Shape(form="ndjson"))
+    writer = CliProducer(connection(), "topic", ProduceOptions(form="ndjson"))
     writer.write([b'{"value": "a"}', b""])
     with pytest.raises(CliError, match=r"line 4 is not a record: .*\(records written before it: 1\)"):
         writer.write([b"  ", b"{"])
@@ -77,22 +77,22 @@ def test_lines_and_what_is_written_are_counted_over_batches() -> None:
 )
 def test_blank_lines_that_can_be_no_record_are_passed_over(shape: dict[str, str], line: bytes) -> None:
     made = connection()
-    writer = Writer(made, "topic", Shape(**shape))  # type: ignore[arg-type]
+    writer = CliProducer(made, "topic", ProduceOptions(**shape))  # type: ignore[arg-type]
     writer.write([line, b"", b" \t", line, b""])
     assert [value for _, _, value, _, _ in made.producers[0].produced] == [b"v", b"v"]
 
 
 def test_a_topic_that_had_to_be_made_is_said(capsys: pytest.CaptureFixture[str]) -> None:
-    Writer(connection(), "topic", Shape())
+    CliProducer(connection(), "topic", ProduceOptions())
     assert capsys.readouterr().err == ""
-    Writer(connection(absent=2), "topic", Shape())
+    CliProducer(connection(absent=2), "topic", ProduceOptions())
     assert capsys.readouterr().err == "Topic topic did not exist: created it with 2 partitions.\n"
 
 
 def test_a_topic_that_nobody_makes_is_not_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(writing, "_CREATION_S", 0.0)
     with pytest.raises(NotFound, match="topic topic does not exist, and the cluster does not auto-create it"):
-        Writer(connection(absent=1_000_000), "topic", Shape())
+        CliProducer(connection(absent=1_000_000), "topic", ProduceOptions())
 
 
 def test_an_empty_separator_is_refused() -> None:
@@ -157,14 +157,14 @@ def test_another_code_page_is_named() -> None:
 
 def test_a_full_queue_waits() -> None:
     made = connection(room=2)
-    writer = Writer(made, "topic", Shape())
+    writer = CliProducer(made, "topic", ProduceOptions())
     writer.write([b"%d" % number for number in range(7)])
     assert len(made.producers[0].produced) == 7
 
 
 def test_a_wait_for_the_cluster_can_be_ended(monkeypatch: pytest.MonkeyPatch) -> None:
     made = connection()
-    writer = Writer(made, "topic", Shape())
+    writer = CliProducer(made, "topic", ProduceOptions())
     made.producers[0].stuck = 1
     writer.check = _interrupt
     with pytest.raises(KeyboardInterrupt):
@@ -179,18 +179,18 @@ def _interrupt() -> None:
 
 
 def test_what_keeps_the_cluster_from_taking_records_is_raised(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(diagnosis, "find_lasting_cause", lambda _connection: DiskTrouble("the disk is full"))
+    monkeypatch.setattr(diagnosis, "find_lasting_cause", lambda _connection: LogDirUnwritable("the disk is full"))
     made = connection()
-    writer = Writer(made, "topic", Shape())
+    writer = CliProducer(made, "topic", ProduceOptions())
     writer.idle()
     made.producers[0].settings["error_cb"](KafkaError(KafkaError._TRANSPORT))
-    with pytest.raises(DiskTrouble, match="the disk is full"):
+    with pytest.raises(LogDirUnwritable, match="the disk is full"):
         writer.idle()
 
 
 def test_a_refused_record_is_an_error() -> None:
     made = connection()
-    writer = Writer(made, "topic", Shape())
+    writer = CliProducer(made, "topic", ProduceOptions())
     made.producers[0].refuse = KafkaError(KafkaError.MSG_SIZE_TOO_LARGE)
     with pytest.raises(KafkaException):
         writer.write([b"a"])
@@ -200,7 +200,7 @@ def test_a_refused_record_is_an_error() -> None:
 
 def test_what_is_left_behind_is_said(capsys: pytest.CaptureFixture[str]) -> None:
     made = connection()
-    writer = Writer(made, "topic", Shape())
+    writer = CliProducer(made, "topic", ProduceOptions())
     writer.flush_after_error(1.0)
     assert capsys.readouterr().err == ""
     made.producers[0].stuck = 3
@@ -210,13 +210,13 @@ def test_what_is_left_behind_is_said(capsys: pytest.CaptureFixture[str]) -> None
 
 def test_topics_and_partitions_are_checked_first() -> None:
     with pytest.raises(NotFound, match="no partition 5, only 0 to 1"):
-        Writer(connection(), "topic", Shape(partition=5))
+        CliProducer(connection(), "topic", ProduceOptions(partition=5))
     with pytest.raises(KafkaException):
-        Writer(connection(writable=False), "topic", Shape())
+        CliProducer(connection(writable=False), "topic", ProduceOptions())
 
 
 def test_settings_of_the_producer() -> None:
     made = connection()
-    Writer(made, "topic", Shape(acks="1", compression="zstd"))
+    CliProducer(made, "topic", ProduceOptions(acks="1", compression="zstd"))
     settings = made.producers[0].settings
     assert (settings["acks"], settings["enable.idempotence"], settings["compression.type"]) == ("1", False, "zstd")

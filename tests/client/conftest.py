@@ -8,18 +8,18 @@ from pathlib import Path
 import pytest
 
 from moldau.client.config import Connection
-from moldau.client.wire import Brokers
-from tests.support.inprocess import InProcess
+from moldau.client.wire import BrokerPool
+from tests.support.inprocess import InProcessBroker
 
 
 @pytest.fixture(scope="session")
 def shared_connection(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Connection]:
     directory: Path = tmp_path_factory.mktemp("shared")
-    with InProcess(directory, {"moldau.durability": "page-cache", "offsets.topic.num.partitions": "1"}) as broker:
+    with InProcessBroker(directory, {"moldau.durability": "page-cache", "offsets.topic.num.partitions": "1"}) as broker:
         yield Connection.build(f"127.0.0.1:{broker.port}", "")
 
 
 @pytest.fixture
-def brokers(shared_connection: Connection) -> Iterator[Brokers]:
-    with Brokers(shared_connection) as links:
+def brokers(shared_connection: Connection) -> Iterator[BrokerPool]:
+    with BrokerPool(shared_connection) as links:
         yield links

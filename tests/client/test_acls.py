@@ -9,25 +9,27 @@ import pytest
 from moldau.client import acls
 from moldau.client.config import Connection
 from moldau.core.base.errors import ErrorCode, KafkaError
-from moldau.security.acl import AclBinding, AclFilter, Operation, Pattern, Permission, Resource
+from moldau.security.acl import AclBinding, AclFilter, AclOperation, AclPermissionType, AclResourceType, PatternType
 from tests.support.guarded import SETTINGS
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 
-ENTRY = AclBinding(Resource.TOPIC, "t", Pattern.LITERAL, "User:a", "*", Operation.READ, Permission.ALLOW)
+ENTRY = AclBinding(
+    AclResourceType.TOPIC, "t", PatternType.LITERAL, "User:a", "*", AclOperation.READ, AclPermissionType.ALLOW
+)
 
 
 @pytest.fixture(scope="module")
 def connection(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Connection]:
     settings = {**SETTINGS, "super.users": "User:root;User:ANONYMOUS"}
-    with InProcess(tmp_path_factory.mktemp("acls"), settings) as broker:
+    with InProcessBroker(tmp_path_factory.mktemp("acls"), settings) as broker:
         yield Connection.build(f"127.0.0.1:{broker.port}", "")
 
 
 def test_entries_come_and_go(connection: Connection) -> None:
-    denied = ENTRY._replace(operation=Operation.WRITE, permission=Permission.DENY)
+    denied = ENTRY._replace(operation=AclOperation.WRITE, permission=AclPermissionType.DENY)
     acls.create_acls(connection, [ENTRY, denied])
     assert acls.acls(connection) == [ENTRY, denied]
-    assert acls.acls(connection, AclFilter(permission=Permission.DENY)) == [denied]
+    assert acls.acls(connection, AclFilter(permission=AclPermissionType.DENY)) == [denied]
     assert acls.delete_acls(connection, [AclFilter(*denied)]) == 1
     assert acls.acls(connection) == [ENTRY]
 
@@ -39,9 +41,9 @@ def test_a_refusal_is_raised(connection: Connection) -> None:
 
 
 def test_rules_beside_the_entries(connection: Connection) -> None:
-    told = acls.rules(connection)
-    assert told == acls.Rules(frozenset({"User:root", "User:ANONYMOUS"}), True)
+    told = acls.authorizer_settings(connection)
+    assert told == acls.AuthorizerSettings(frozenset({"User:root", "User:ANONYMOUS"}), True)
     authorizer = told.authorizer([ENTRY])
-    assert authorizer.allows("User:root", "h", Operation.WRITE, Resource.TOPIC, "t")
-    assert not authorizer.allows("User:b", "h", Operation.WRITE, Resource.TOPIC, "t")
-    assert authorizer.allows("User:b", "h", Operation.WRITE, Resource.TOPIC, "other")
+    assert authorizer.allows("User:root", "h", AclOperation.WRITE, AclResourceType.TOPIC, "t")
+    assert not authorizer.allows("User:b", "h", AclOperation.WRITE, AclResourceType.TOPIC, "t")
+    assert authorizer.allows("User:b", "h", AclOperation.WRITE, AclResourceType.TOPIC, "other")

@@ -12,10 +12,10 @@ from confluent_kafka import ConsumerGroupState, ConsumerGroupType, KafkaError, K
 from confluent_kafka.admin import ConfigSource
 
 from moldau.client import admin, diagnosis
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.client.config import Connection
-from moldau.client.errors import AdvertisedUnreachable, DiskTrouble, NotFound
-from moldau.client.model import Config, GroupState, Member, Partition
+from moldau.client.errors import AdvertisedUnreachable, LogDirUnwritable, NotFound
+from moldau.client.model import ConfigDescription, GroupDescription, MemberDescription, PartitionInfo
 from moldau.core.base import errors
 
 
@@ -60,8 +60,8 @@ def fake(monkeypatch: pytest.MonkeyPatch) -> FakeAdmin:
 
 
 @pytest.fixture
-def cluster(fake: FakeAdmin) -> Cluster:
-    return Cluster(Connection.build("x:1", ""))
+def cluster(fake: FakeAdmin) -> Admin:
+    return Admin(Connection.build("x:1", ""))
 
 
 def topic(name: str) -> Any:
@@ -72,23 +72,23 @@ def topic(name: str) -> Any:
     return SimpleNamespace(name=name, topic_id="a+b/c", is_internal=False, partitions=partitions)
 
 
-def test_topics(fake: FakeAdmin, cluster: Cluster) -> None:
+def test_topics(fake: FakeAdmin, cluster: Admin) -> None:
     fake.give("list_topics", SimpleNamespace(topics={"b": None, "a": None}, cluster_id="c"))
     fake.give("describe_topics", {"a": done(topic("a")), "b": done(topic("b"))})
     found = cluster.topics()
     assert [item.name for item in found] == ["a", "b"]
     assert found[0].id == "a-b_c"
-    assert found[0].partitions == (Partition(0, 1, (1, 2), (1,)), Partition(1, -1, (1,), ()))
+    assert found[0].partitions == (PartitionInfo(0, 1, (1, 2), (1,)), PartitionInfo(1, -1, (1,), ()))
     assert found[0].replication_factor == 2
 
 
-def test_no_topics_at_all(fake: FakeAdmin, cluster: Cluster) -> None:
+def test_no_topics_at_all(fake: FakeAdmin, cluster: Admin) -> None:
     fake.give("list_topics", SimpleNamespace(topics={}, cluster_id="c"), SimpleNamespace(topics={}, cluster_id="c"))
     assert cluster.topics() == []
     assert cluster.id() == "c"
 
 
-def test_a_missing_topic_is_not_found(fake: FakeAdmin, cluster: Cluster) -> None:
+def test_a_missing_topic_is_not_found(fake: FakeAdmin, cluster: Admin) -> None:
     fake.give("describe_topics", {"a": done(KafkaError.UNKNOWN_TOPIC_OR_PART)}, {"a": done(29)})
     with pytest.raises(NotFound, match="topic a does not exist"):
         cluster.topics(["a"])
@@ -96,27 +96,27 @@ def test_a_missing_topic_is_not_found(fake: FakeAdmin, cluster: Cluster) -> None
         cluster.topics(["a"])
 
 
-def test_a_topic_that_is_deleted_meanwhile_is_left_out(fake: FakeAdmin, cluster: Cluster) -> None:
+def test_a_topic_that_is_deleted_meanwhile_is_left_out(fake: FakeAdmin, cluster: Admin) -> None:
     fake.give("list_topics", SimpleNamespace(topics={"a": None, "b": None}))
     fake.give("describe_topics", {"a": done(3), "b": done(topic("b"))})
     assert [topic.name for topic in cluster.topics()] == ["b"]
 
 
-def test_new_topics_are_waited_for(fake: FakeAdmin, cluster: Cluster) -> None:
+def test_new_topics_are_waited_for(fake: FakeAdmin, cluster: Admin) -> None:
     fake.give("describe_topics", {"a": done(KafkaError.UNKNOWN_TOPIC_OR_PART)}, {"a": done(topic("a"))})
     assert [item.name for item in cluster.new_topics(["a"])] == ["a"]
     fake.give("describe_topics", {"a": done(KafkaError.UNKNOWN_TOPIC_OR_PART)})
     with pytest.raises(NotFound):
-        Cluster(Connection.build("x:1", "", "", {}, -1.0)).new_topics(["a"])
+        Admin(Connection.build("x:1", "", "", {}, -1.0)).new_topics(["a"])
 
 
-def test_orders_are_repeated_while_a_coordinator_loads(fake: FakeAdmin, cluster: Cluster) -> None:
+def test_orders_are_repeated_while_a_coordinator_loads(fake: FakeAdmin, cluster: Admin) -> None:
     fake.give("list_consumer_groups", done(14), done(15), done(SimpleNamespace(errors=[], valid=[])))
     assert cluster.groups() == []
     assert len(fake.asked) == 3
 
 
-def test_offsets_are_committed_once_their_coordinator_is_there(fake: FakeAdmin, cluster: Cluster) -> None:
+def test_offsets_are_committed_once_their_coordinator_is_there(fake: FakeAdmin, cluster: Admin) -> None:
     answers = [SimpleNamespace(topic_partitions=[SimpleNamespace(error=error)]) for error in (KafkaError(16), None)]
     fake.give("alter_consumer_group_offsets", *({"g": done(answer)} for answer in answers))
     cluster.commit("g", {("t", 0): 5})
@@ -126,10 +126,10 @@ def test_offsets_are_committed_once_their_coordinator_is_there(fake: FakeAdmin, 
 def test_orders_are_given_up_in_time(fake: FakeAdmin) -> None:
     fake.give("list_consumer_groups", done(14))
     with pytest.raises(KafkaException):
-        Cluster(Connection.build("x:1", "", "", {}, -1.0)).groups()
+        Admin(Connection.build("x:1", "", "", {}, -1.0)).groups()
 
 
-def test_create_and_delete(fake: FakeAdmin, cluster: Cluster) -> None:
+def test_create_and_delete(fake: FakeAdmin, cluster: Admin) -> None:
     fake.give("create_topics", {"a": done(None)})
     fake.give("delete_topics", {"a": done(None)})
     cluster.create_topic("a", 3, -1, {"retention.ms": "5"})
@@ -138,7 +138,7 @@ def test_create_and_delete(fake: FakeAdmin, cluster: Cluster) -> None:
     assert (new[0].topic, new[0].num_partitions, new[0].config, names) == ("a", 3, {"retention.ms": "5"}, ["a"])
 
 
-def test_configs(fake: FakeAdmin, cluster: Cluster) -> None:
+def test_configs(fake: FakeAdmin, cluster: Admin) -> None:
     def entry(value: str, source: ConfigSource) -> Any:
         return SimpleNamespace(value=value, source=source.value)
 
@@ -146,11 +146,11 @@ def test_configs(fake: FakeAdmin, cluster: Cluster) -> None:
     resource = admin.ConfigResource(admin.ResourceType.TOPIC, "t")
     fake.give("describe_configs", {resource: done(entries)})
     found = cluster.topic_configs("t")
-    assert found == [Config("a", "1", "DYNAMIC_TOPIC_CONFIG"), Config("b", "2", "DEFAULT_CONFIG")]
+    assert found == [ConfigDescription("a", "1", "DYNAMIC_TOPIC_CONFIG"), ConfigDescription("b", "2", "DEFAULT_CONFIG")]
     assert [config.own for config in found] == [True, False]
 
 
-def test_offsets_leave_out_what_has_no_leader(fake: FakeAdmin, cluster: Cluster) -> None:
+def test_offsets_leave_out_what_has_no_leader(fake: FakeAdmin, cluster: Admin) -> None:
     at = SimpleNamespace(offset=7)
     fake.give(
         "list_offsets",
@@ -163,7 +163,7 @@ def test_offsets_leave_out_what_has_no_leader(fake: FakeAdmin, cluster: Cluster)
         cluster.offsets([("a", 0)], latest=False)
 
 
-def test_groups(fake: FakeAdmin, cluster: Cluster) -> None:
+def test_groups(fake: FakeAdmin, cluster: Admin) -> None:
     def group(name: str) -> Any:
         return SimpleNamespace(
             group_id=name, state=ConsumerGroupState.PREPARING_REBALANCING, type=ConsumerGroupType.CLASSIC
@@ -175,8 +175,8 @@ def test_groups(fake: FakeAdmin, cluster: Cluster) -> None:
         done(SimpleNamespace(errors=[KafkaError(7)], valid=[])),
     )
     assert cluster.groups() == [
-        GroupState("a", "preparing-rebalancing", "classic"),
-        GroupState("b", "preparing-rebalancing", "classic"),
+        GroupDescription("a", "preparing-rebalancing", "classic"),
+        GroupDescription("b", "preparing-rebalancing", "classic"),
     ]
     with pytest.raises(KafkaException):
         cluster.groups()
@@ -195,14 +195,14 @@ def group_answer(state: ConsumerGroupState) -> Any:
     )
 
 
-def test_a_group(fake: FakeAdmin, cluster: Cluster) -> None:
+def test_a_group(fake: FakeAdmin, cluster: Admin) -> None:
     fake.give("describe_consumer_groups", {"g": done(group_answer(ConsumerGroupState.STABLE))})
     found = cluster.group("g")
     assert (found.state, found.assignor, found.coordinator) == ("stable", "range", 1)
-    assert found.members == (Member("m", "c", "/h", "i", (("t", 0), ("t", 1))),)
+    assert found.members == (MemberDescription("m", "c", "/h", "i", (("t", 0), ("t", 1))),)
 
 
-def test_a_group_that_is_not_there(fake: FakeAdmin, cluster: Cluster) -> None:
+def test_a_group_that_is_not_there(fake: FakeAdmin, cluster: Admin) -> None:
     dead = {"g": done(group_answer(ConsumerGroupState.DEAD))}
     fake.give("describe_consumer_groups", dead, {"g": done(KafkaError.GROUP_ID_NOT_FOUND)}, {"g": done(30)})
     for _ in range(2):
@@ -212,13 +212,13 @@ def test_a_group_that_is_not_there(fake: FakeAdmin, cluster: Cluster) -> None:
         cluster.group("g")
 
 
-def test_committed(fake: FakeAdmin, cluster: Cluster) -> None:
+def test_committed(fake: FakeAdmin, cluster: Admin) -> None:
     offsets = [TopicPartition("t", 0, 5), TopicPartition("t", 1, -1001)]
     fake.give("list_consumer_group_offsets", {"g": done(SimpleNamespace(topic_partitions=offsets))})
     assert cluster.committed("g") == {("t", 0): 5}
 
 
-def test_changes_of_a_topic(fake: FakeAdmin, cluster: Cluster) -> None:
+def test_changes_of_a_topic(fake: FakeAdmin, cluster: Admin) -> None:
     resource = admin.ConfigResource(admin.ResourceType.TOPIC, "t")
     fake.give("incremental_alter_configs", {resource: done(None)})
     fake.give("create_partitions", {"t": done(None)})
@@ -236,20 +236,20 @@ def test_changes_of_a_topic(fake: FakeAdmin, cluster: Cluster) -> None:
     assert (new.topic, new.new_total_count, at.offset) == ("t", 4, 5)
 
 
-def test_description(fake: FakeAdmin, cluster: Cluster) -> None:
+def test_description(fake: FakeAdmin, cluster: Admin) -> None:
     nodes = [SimpleNamespace(id=number, host="h", port=9092, rack=None) for number in (2, 1)]
     fake.give("describe_cluster", done(SimpleNamespace(cluster_id="c", controller=None, nodes=nodes)))
     found = cluster.description()
     assert (found.id, found.controller, [broker.id for broker in found.brokers]) == ("c", -1, [1, 2])
 
 
-def test_offsets_at(fake: FakeAdmin, cluster: Cluster) -> None:
+def test_offsets_at(fake: FakeAdmin, cluster: Admin) -> None:
     fake.give("list_offsets", {TopicPartition("t", 0): done(SimpleNamespace(offset=-1))})
     assert cluster.offsets_at({("t", 0): 1000}) == {("t", 0): -1}
     assert cluster.offsets_at({}) == {}
 
 
-def test_commit_and_delete_a_group(fake: FakeAdmin, cluster: Cluster) -> None:
+def test_commit_and_delete_a_group(fake: FakeAdmin, cluster: Admin) -> None:
     good = SimpleNamespace(error=None)
     bad = SimpleNamespace(error=KafkaError(25))
     fake.give(
@@ -264,13 +264,13 @@ def test_commit_and_delete_a_group(fake: FakeAdmin, cluster: Cluster) -> None:
     cluster.delete_group("g")
 
 
-def test_broker_configs(fake: FakeAdmin, cluster: Cluster) -> None:
+def test_broker_configs(fake: FakeAdmin, cluster: Admin) -> None:
     entry = SimpleNamespace(value="1", source=ConfigSource.STATIC_BROKER_CONFIG.value)
     fake.give("describe_configs", {admin.ConfigResource(admin.ResourceType.BROKER, "7"): done({"a": entry})})
-    assert cluster.broker_configs(7) == [Config("a", "1", "STATIC_BROKER_CONFIG")]
+    assert cluster.broker_configs(7) == [ConfigDescription("a", "1", "STATIC_BROKER_CONFIG")]
 
 
-def test_waiting_ends_once_it_is_in_vain(monkeypatch: pytest.MonkeyPatch, fake: FakeAdmin, cluster: Cluster) -> None:
+def test_waiting_ends_once_it_is_in_vain(monkeypatch: pytest.MonkeyPatch, fake: FakeAdmin, cluster: Admin) -> None:
     """An answer that never comes: the client reports an error, and the cluster turns out to be out of reach."""
     monkeypatch.setattr(admin, "_CHECK_EVERY_S", 0.0)
     monkeypatch.setattr(diagnosis, "find_lasting_cause", lambda _connection: AdvertisedUnreachable("elsewhere"))
@@ -281,17 +281,17 @@ def test_waiting_ends_once_it_is_in_vain(monkeypatch: pytest.MonkeyPatch, fake: 
 
 
 def test_a_coordinator_that_cannot_come_is_not_waited_for(
-    monkeypatch: pytest.MonkeyPatch, fake: FakeAdmin, cluster: Cluster
+    monkeypatch: pytest.MonkeyPatch, fake: FakeAdmin, cluster: Admin
 ) -> None:
     monkeypatch.setattr(diagnosis, "USUAL_WAIT_S", -1.0)
-    monkeypatch.setattr(diagnosis, "find_lasting_cause", lambda _connection: DiskTrouble("full"))
+    monkeypatch.setattr(diagnosis, "find_lasting_cause", lambda _connection: LogDirUnwritable("full"))
     fake.give("delete_consumer_groups", {"g": done(KafkaError.COORDINATOR_NOT_AVAILABLE)})
-    with pytest.raises(DiskTrouble, match="full"):
+    with pytest.raises(LogDirUnwritable, match="full"):
         cluster.delete_group("g")
 
 
 def test_input_that_librdkafka_would_change_or_choke_on(shared_connection: Connection) -> None:
-    cluster = Cluster(shared_connection)
+    cluster = Admin(shared_connection)
     cluster.create_topic("kept", 1, 1, {})
     for change in (
         lambda: cluster.delete_topic("kept\0 and more"),

@@ -10,13 +10,13 @@ from typing import Any
 import pytest
 import uvloop
 
-from moldau.client.async_link import AsyncLink
-from moldau.client.errors import LoginFailed, NotSpoken, Unreachable
+from moldau.client.async_link import AsyncBrokerConnection
+from moldau.client.errors import LoginFailed, Unreachable, UnsupportedApi
 from moldau.core.base.errors import CorruptData, KafkaError
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataResponse
 from tests.support.certificates import OURS, authority, issued
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 
 VERSIONS = bytes.fromhex("00000010 00000001 0000 00000001 0003 0000 000d")
 
@@ -24,14 +24,14 @@ VERSIONS = bytes.fromhex("00000010 00000001 0000 00000001 0003 0000 000d")
 @pytest.mark.parametrize("run", [asyncio.run, uvloop.run])
 def test_many_requests_are_under_way_at_once(tmp_path: Path, run: Callable[[Any], None]) -> None:
     async def case(port: int) -> None:
-        link = await AsyncLink.open(("127.0.0.1", port), {}, 30)
+        link = await AsyncBrokerConnection.open(("127.0.0.1", port), {}, 30)
         answers = [link.ask(MetadataRequest([]), MetadataResponse) for _ in range(50)]
         assert {answer.brokers[0].port for answer in await asyncio.gather(*answers)} == {port}
         link.close()
         with pytest.raises(Unreachable):
             await link.ask(MetadataRequest([]), MetadataResponse)
 
-    with InProcess(tmp_path) as broker:
+    with InProcessBroker(tmp_path) as broker:
         run(case(broker.port))
 
 
@@ -58,18 +58,18 @@ def test_tls_and_sasl(tmp_path: Path) -> None:
 
     async def case(port: int) -> None:
         address = "127.0.0.1", port
-        link = await AsyncLink.open(address, login, 30)
+        link = await AsyncBrokerConnection.open(address, login, 30)
         assert (await link.ask(MetadataRequest([]), MetadataResponse)).brokers
         link.close()
         with pytest.raises(KafkaError):
-            await AsyncLink.open(address, {**login, "sasl.password": "wrong"}, 30)
+            await AsyncBrokerConnection.open(address, {**login, "sasl.password": "wrong"}, 30)
         with pytest.raises(LoginFailed, match="SCRAM-SHA-256 is not enabled"):
-            await AsyncLink.open(address, {**login, "sasl.mechanism": "SCRAM-SHA-256"}, 30)
+            await AsyncBrokerConnection.open(address, {**login, "sasl.mechanism": "SCRAM-SHA-256"}, 30)
         trusted.write_bytes(authority("somebody else").certificate)
         with pytest.raises(LoginFailed, match="TLS with"):
-            await AsyncLink.open(address, login, 30)
+            await AsyncBrokerConnection.open(address, login, 30)
 
-    with InProcess(tmp_path / "data", settings) as broker:
+    with InProcessBroker(tmp_path / "data", settings) as broker:
         asyncio.run(case(broker.port))
 
 
@@ -101,20 +101,20 @@ async def _served(answers: list[bytes], case: Callable[[int], Awaitable[None]]) 
 def test_ends_that_misbehave() -> None:
     async def closes(port: int) -> None:
         with pytest.raises(Unreachable, match="closed the connection"):
-            await AsyncLink.open(("127.0.0.1", port), {}, 30)
+            await AsyncBrokerConnection.open(("127.0.0.1", port), {}, 30)
 
     async def lacks_an_api(port: int) -> None:
-        link = await AsyncLink.open(("127.0.0.1", port), {}, 30)
-        with pytest.raises(NotSpoken, match="does not support ApiVersions"):
+        link = await AsyncBrokerConnection.open(("127.0.0.1", port), {}, 30)
+        with pytest.raises(UnsupportedApi, match="does not support ApiVersions"):
             link.ask(ApiVersionsRequest(), ApiVersionsResponse)
         link.close()
 
     async def lies(port: int) -> None:
         with pytest.raises(CorruptData):
-            await AsyncLink.open(("127.0.0.1", port), {}, 30)
+            await AsyncBrokerConnection.open(("127.0.0.1", port), {}, 30)
 
     async def is_silent(port: int) -> None:
-        link = await AsyncLink.open(("127.0.0.1", port), {}, 30)
+        link = await AsyncBrokerConnection.open(("127.0.0.1", port), {}, 30)
         link._timeout_s = 0.01
         with pytest.raises(Unreachable, match="in time"):
             await link.ask(MetadataRequest([]), MetadataResponse)
@@ -127,15 +127,15 @@ def test_ends_that_misbehave() -> None:
 
 def test_nobody_there() -> None:
     with pytest.raises(Unreachable, match=r"no broker answers at 127\.0\.0\.1:1"):
-        asyncio.run(AsyncLink.open(("127.0.0.1", 1), {}, 30))
+        asyncio.run(AsyncBrokerConnection.open(("127.0.0.1", 1), {}, 30))
 
 
 def test_a_deadline_that_has_passed_on_uvloop(tmp_path: Path) -> None:
     async def case(port: int) -> None:
-        link = await AsyncLink.open(("127.0.0.1", port), {}, 30)
+        link = await AsyncBrokerConnection.open(("127.0.0.1", port), {}, 30)
         link._set_timer(0)  # for this uvloop gives a Handle, not a TimerHandle
         assert (await link.ask(MetadataRequest([]), MetadataResponse)).brokers
         link.close()
 
-    with InProcess(tmp_path) as broker:
+    with InProcessBroker(tmp_path) as broker:
         uvloop.run(case(broker.port))

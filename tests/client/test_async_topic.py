@@ -8,22 +8,22 @@ from collections.abc import Iterator
 
 import pytest
 
-from moldau.client.async_topic import AsyncTopic, Leader, MadeAgain
+from moldau.client.async_topic import AsyncTopic, LeaderAndEpoch, TopicIdChanged
 from moldau.client.errors import NotFound, Unreachable
 from moldau.core.base.errors import ErrorCode, KafkaError
 from tests.support.admin import make_topic
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.log_batches import make_batch
 from tests.support.stores import connection_to
 
 
 @pytest.fixture(scope="module")
-def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcess]:
-    with InProcess(tmp_path_factory.mktemp("broker")) as running:
+def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcessBroker]:
+    with InProcessBroker(tmp_path_factory.mktemp("broker")) as running:
         yield running
 
 
-def test_batches_are_appended_and_read(broker: InProcess) -> None:
+def test_batches_are_appended_and_read(broker: InProcessBroker) -> None:
     make_topic(f"127.0.0.1:{broker.port}", "orders", 2, {})
 
     async def case() -> None:
@@ -44,14 +44,14 @@ def test_batches_are_appended_and_read(broker: InProcess) -> None:
         with pytest.raises(KafkaError):
             await topic.append(1, make_batch(timestamp=1 << 50))
         topic.id = bytes([1]) * 16
-        with pytest.raises(MadeAgain):
+        with pytest.raises(TopicIdChanged):
             await topic.open()
         topic.close()
 
     asyncio.run(case())
 
 
-def test_a_topic_that_is_not_there(broker: InProcess) -> None:
+def test_a_topic_that_is_not_there(broker: InProcessBroker) -> None:
     async def case() -> None:
         topic = AsyncTopic(connection_to(broker.port), "nothing")
         with pytest.raises(NotFound, match="There is no topic nothing"):
@@ -61,7 +61,7 @@ def test_a_topic_that_is_not_there(broker: InProcess) -> None:
     asyncio.run(case())
 
 
-def test_a_name_that_no_topic_can_have(broker: InProcess) -> None:
+def test_a_name_that_no_topic_can_have(broker: InProcessBroker) -> None:
     async def case() -> None:
         topic = AsyncTopic(connection_to(broker.port), "no topic!")
         with pytest.raises(KafkaError, match="topic no topic!: INVALID_TOPIC_EXCEPTION"):
@@ -71,19 +71,19 @@ def test_a_name_that_no_topic_can_have(broker: InProcess) -> None:
     asyncio.run(case())
 
 
-def test_a_frozen_former_leader_is_not_waited_for(broker: InProcess) -> None:
+def test_a_frozen_former_leader_is_not_waited_for(broker: InProcessBroker) -> None:
     make_topic(f"127.0.0.1:{broker.port}", "moved", 1, {})
 
     async def case(frozen: tuple[str, int]) -> None:
         topic = AsyncTopic(connection_to(broker.port), "moved")
         await topic.open()
-        topic.leaders[0], topic._responsive = Leader(frozen, 0), frozen
+        topic.leaders[0], topic._responsive = LeaderAndEpoch(frozen, 0), frozen
         topic.brokers.append(frozen)
         with pytest.raises(Unreachable, match="was closed"):  # not a time-out
             await topic.append(0, make_batch())
         assert await topic.append(0, make_batch()) == 0
         topic.id = bytes([1]) * 16
-        with pytest.raises(MadeAgain):
+        with pytest.raises(TopicIdChanged):
             await topic.end(0)
         topic.close()
 

@@ -8,13 +8,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from moldau.client.balancing import CannotPlace, Move, copied_bytes, plan
+from moldau.client.balancing import PartitionMove, PlacementImpossible, copied_bytes, plan
 from tests.support.counted_calls import calls_in
 
 RACKS = {1: "a", 2: "a", 3: "b", 4: "b"}
 
 
-def after(partitions: dict[tuple[str, int], list[int]], moves: list[Move]) -> dict[tuple[str, int], tuple[int, ...]]:
+def after(
+    partitions: dict[tuple[str, int], list[int]], moves: list[PartitionMove]
+) -> dict[tuple[str, int], tuple[int, ...]]:
     changed = {(move.topic, move.partition): move.after for move in moves}
     return {key: changed.get(key, tuple(replicas)) for key, replicas in partitions.items()}
 
@@ -33,7 +35,7 @@ def test_a_new_broker_gets_its_share() -> None:
 
 def test_a_broker_is_emptied() -> None:
     moves = plan({("t", 0): [3, 1], ("t", 1): [1, 2]}, {1: "", 2: ""})
-    assert moves == [Move("t", 0, (3, 1), (1, 2))] or moves == [Move("t", 0, (3, 1), (2, 1))]
+    assert moves == [PartitionMove("t", 0, (3, 1), (1, 2))] or moves == [PartitionMove("t", 0, (3, 1), (2, 1))]
 
 
 def test_leaders_are_spread_without_copies() -> None:
@@ -44,7 +46,7 @@ def test_leaders_are_spread_without_copies() -> None:
 
 
 def test_what_cannot_be_placed() -> None:
-    with pytest.raises(CannotPlace, match="t-0 needs 3 brokers, but only these can host it: 1, 2"):
+    with pytest.raises(PlacementImpossible, match="t-0 needs 3 brokers, but only these can host it: 1, 2"):
         plan({("t", 0): [1]}, {1: "", 2: ""}, factor=3)
 
 
@@ -53,12 +55,12 @@ def test_some_topics_stay_on_some_brokers() -> None:
     moves = plan(partitions, {1: "", 2: ""}, confined={"ours": [1]})
     assert {move.topic for move in moves} == {"any"}
     assert len(moves) == 4
-    with pytest.raises(CannotPlace, match="only these support its configs"):
+    with pytest.raises(PlacementImpossible, match="only these support its configs"):
         plan({("ours", 0): [1]}, {2: ""}, confined={"ours": [1]})
 
 
 def test_partitions_that_stay_count() -> None:
-    assert plan({("t", 0): [1]}, {1: "", 2: ""}, besides=[[1], [1]]) == [Move("t", 0, (1,), (2,))]
+    assert plan({("t", 0): [1]}, {1: "", 2: ""}, besides=[[1], [1]]) == [PartitionMove("t", 0, (1,), (2,))]
 
 
 @given(

@@ -11,12 +11,12 @@ import pytest
 from confluent_kafka.admin import AdminClient, NewPartitions
 
 from moldau.client import bulk_producer
-from moldau.client.bulk_producer import RECORD_BYTES, BulkProducer, serves
+from moldau.client.bulk_producer import RECORD_BYTES, BulkProducer, supports_settings
 from moldau.client.config import Connection
 from moldau.client.errors import Unreachable
 from moldau.client.fetching import BulkReader
 from moldau.client.model import LATEST
-from moldau.client.same_key import MOST
+from moldau.client.same_key import RECORDS_MAX
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.partitioner import partition_of
 from tests.support.admin import make_topic
@@ -71,7 +71,9 @@ def test_what_is_committed_is_there_once_and_in_order(
 def test_large_and_many_records_are_cut_into_batches(
     shared_connection: Connection, topic: str, producer: BulkProducer
 ) -> None:
-    values = [b"%d" % number for number in range(2 * MOST + 5)] + [bytes([number]) * 300_000 for number in range(20)]
+    values = [b"%d" % number for number in range(2 * RECORDS_MAX + 5)] + [
+        bytes([number]) * 300_000 for number in range(20)
+    ]
     producer.append(topic, b"k", values)
     producer.commit()
     assert read(shared_connection, topic)[partition_of(b"k", 3)] == [(b"k", value) for value in values]
@@ -81,7 +83,7 @@ def test_what_is_not_committed_is_aborted(shared_connection: Connection, topic: 
     for lost in (b"closed", b"left open"):
         one = BulkProducer(shared_connection, topic, 60_000)
         one.open()
-        one.append(topic, b"k", [lost] * MOST)  # so many that some are sent
+        one.append(topic, b"k", [lost] * RECORDS_MAX)  # so many that some are sent
         if lost == b"closed":
             one.close()
     with closing(BulkProducer(shared_connection, topic, 60_000)) as other:
@@ -111,7 +113,7 @@ def test_nothing_is_under_way_when_it_aborts(
     monkeypatch.setattr(BulkProducer, "_end", ends)
     producer = BulkProducer(shared_connection, topic, 60_000)
     producer.open()
-    producer.append(topic, b"k", [b"lost"] * 2 * MOST)
+    producer.append(topic, b"k", [b"lost"] * 2 * RECORDS_MAX)
     (address,) = producer._sent
     if not connected:
         producer._leaders.link(address).close()
@@ -137,7 +139,7 @@ def test_after_a_rest_it_finds_new_partitions(
     admin = AdminClient({"bootstrap.servers": shared_connection.bootstrap})
     admin.create_partitions([NewPartitions(topic, 7)])[topic].result(30)
     monkeypatch.setattr(bulk_producer, "_IDLE_S", 0.0)
-    monkeypatch.setattr(bulk_producer, "_FRESH_S", 1e12)  # the machine runs for less than that
+    monkeypatch.setattr(bulk_producer, "_METADATA_MAX_AGE_S", 1e12)  # the machine runs for less than that
     producer.append(topic, b"k", [b"second"])
     producer.commit()
     found = read(shared_connection, topic)
@@ -165,4 +167,4 @@ def test_a_record_that_is_too_large_is_refused(topic: str, producer: BulkProduce
     ],
 )
 def test_it_knows_which_settings_it_follows(settings: dict[str, str], served: bool) -> None:
-    assert serves(settings) is served
+    assert supports_settings(settings) is served

@@ -7,18 +7,18 @@ from pathlib import Path
 import pytest
 
 from moldau.client.config import Connection
-from moldau.client.wire_admin import nodes, quorum, take_vote
+from moldau.client.wire_admin import nodes, quorum, remove_voter
 from moldau.core.base.errors import ErrorCode, KafkaError
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 
 
 def test_a_node_that_is_alone(tmp_path: Path) -> None:
-    with InProcess(tmp_path, {"node.id": "5"}) as running:
+    with InProcessBroker(tmp_path, {"node.id": "5"}) as running:
         connection = Connection.build(f"127.0.0.1:{running.port}", "")
         found = nodes(connection)
         assert (found.brokers, found.controllers.keys()) == ({5: ("127.0.0.1", running.port)}, {5})
         assert (found.away, found.listener, found.levels["kraft.version"]) == (frozenset(), "CONTROLLER", 1)
         (only,) = quorum(connection).replicas
         with pytest.raises(KafkaError) as refused:
-            take_vote(connection, 5, only.directory_id)
+            remove_voter(connection, 5, only.directory_id)
         assert refused.value.code == ErrorCode.VOTER_NOT_FOUND

@@ -11,7 +11,7 @@ import pytest
 from moldau.client.config import Connection, from_java, split_address
 from moldau.client.errors import Unreachable
 from moldau.core.base.errors import KafkaError
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 
 OAUTH = {"sasl.mechanism": "OAUTHBEARER", "sasl.oauthbearer.token.endpoint.url": "https://login/token"}
 
@@ -168,7 +168,7 @@ def test_one_refused_login_is_enough(tmp_path: Path) -> None:
         "listener.name.sasl_plaintext.plain.sasl.jaas.config": 'PlainLoginModule required user_alice="secret";',
     }
     login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.username": "alice"}
-    with InProcess(tmp_path, settings) as broker:
+    with InProcessBroker(tmp_path, settings) as broker:
         address = f"127.0.0.1:{broker.port}"
         Connection.build(address, "", "", {**login, "sasl.password": "secret"}).check()
         wrong = Connection.build(address, "", "", {**login, "sasl.password": "wrong"})
@@ -185,7 +185,7 @@ def refusal(connection: Connection) -> str:
 
 
 def test_why_a_server_that_listens_lets_nobody_in(tmp_path: Path) -> None:
-    with InProcess(tmp_path) as broker:
+    with InProcessBroker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         tls = Connection.build(address, "", "", {"security.protocol": "SSL"})
         login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.username": "a"}
@@ -197,6 +197,6 @@ def test_why_a_server_that_listens_lets_nobody_in(tmp_path: Path) -> None:
 
 def test_an_advertised_address_that_cannot_be_reached(tmp_path: Path) -> None:
     nowhere = {"listeners": "PLAINTEXT://127.0.0.1:0", "advertised.listeners": "PLAINTEXT://127.0.0.1:1"}
-    with InProcess(tmp_path, nowhere) as broker:
+    with InProcessBroker(tmp_path, nowhere) as broker:
         why = refusal(Connection.build(f"127.0.0.1:{broker.port}", ""))
         assert "127.0.0.1:1/1: Connect to ipv4#127.0.0.1:1 failed" in why

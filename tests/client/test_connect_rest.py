@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from moldau.client.connect_rest import ConnectClient, ConnectRefused, ConnectUnreachable, TaskStatus
+from moldau.client.connect_rest import ConnectClient, ConnectRejected, ConnectUnreachable, TaskStatus
 from moldau.core.base.errors import ConfigError
-from moldau.worker.http import Refused, Reply, Request, route
-from moldau.worker.http_server import HttpListener
+from moldau.worker.http import RestError, RestRequest, RestResponse, route
+from moldau.worker.http_server import RestServer
 
 TRACE = "org.apache.kafka.connect.errors.ConnectException: <b>no</b>\n\tat java.lang.Thread.run"
 STATUS = {
@@ -25,8 +25,8 @@ STATUS = {
 INFO = {"name": "a b/c", "config": {"topics": "t"}, "tasks": [], "type": "sink"}
 
 
-def refuse(_: Request) -> Any:
-    raise Refused(409, "Cannot complete request momentarily due to stale configuration")
+def refuse(_: RestRequest) -> Any:
+    raise RestError(409, "Cannot complete request momentarily due to stale configuration")
 
 
 @pytest.fixture
@@ -35,11 +35,11 @@ def client() -> Iterator[ConnectClient]:
         route("GET", "/base/connectors", lambda request: {"a b/c": {"status": STATUS, "info": INFO}}),
         route("GET", "/base/connectors/{name}", lambda request: INFO if request.path["name"] == "a b/c" else None),
         route("GET", "/base/connectors/{name}/status", lambda _: STATUS),
-        route("PUT", "/base/connectors/{name}/pause", lambda _: Reply(status=202)),
+        route("PUT", "/base/connectors/{name}/pause", lambda _: RestResponse(status=202)),
         route("PUT", "/base/connectors/{name}/resume", refuse),
-        route("GET", "/base/connector-plugins", lambda _: Reply(b"<html>", 502, "text/html")),
+        route("GET", "/base/connector-plugins", lambda _: RestResponse(b"<html>", 502, "text/html")),
     ]
-    listener = HttpListener("127.0.0.1", 0, routes)
+    listener = RestServer("127.0.0.1", 0, routes)
     listener.start()
     yield ConnectClient(f"http://user:pass%20word@{listener.address}/base/")
     listener.close()
@@ -54,7 +54,7 @@ def test_status(client: ConnectClient) -> None:
 
 def test_answers_without_a_body_and_refusals(client: ConnectClient) -> None:
     client.pause("a b/c")
-    with pytest.raises(ConnectRefused, match="momentarily") as refused:
+    with pytest.raises(ConnectRejected, match="momentarily") as refused:
         client.resume("a b/c")
     assert refused.value.status == 409
 

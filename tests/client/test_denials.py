@@ -7,36 +7,38 @@ from pathlib import Path
 import pytest
 from confluent_kafka import KafkaError, KafkaException
 
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.client.config import Connection
-from moldau.client.denials import GROUP, TOPIC, TRANSACTIONAL_ID, denial, naming
+from moldau.client.denials import GROUP, TOPIC, TRANSACTIONAL_ID, authorization_error, explain_authorization
 from tests.support.guarded import SETTINGS
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 
 
 def test_only_denials_of_that_resource_are_named() -> None:
     error = KafkaError(29, "Authorization failed.")
     with (
         pytest.raises(KafkaException, match="Authorization failed: requires read on topic t") as named,
-        naming("read", TOPIC, "t"),
+        explain_authorization("read", TOPIC, "t"),
     ):
         raise KafkaException(error)
     assert named.value.args[0].code() == 29
-    assert denial(error, "read", GROUP, "g") is None
-    fatal = denial(KafkaError(-150, "x: TRANSACTIONAL_ID_AUTHORIZATION_FAILED"), "write", TRANSACTIONAL_ID, "id")
+    assert authorization_error(error, "read", GROUP, "g") is None
+    fatal = authorization_error(
+        KafkaError(-150, "x: TRANSACTIONAL_ID_AUTHORIZATION_FAILED"), "write", TRANSACTIONAL_ID, "id"
+    )
     assert fatal is not None
     assert str(fatal.args[0].str()).endswith("requires write on transactional-id id")
-    assert denial(None, "read", GROUP, "g") is None
+    assert authorization_error(None, "read", GROUP, "g") is None
     for other in (KafkaException(error), KafkaException("a text")):
-        with pytest.raises(KafkaException) as same, naming("read", GROUP, "g"):
+        with pytest.raises(KafkaException) as same, explain_authorization("read", GROUP, "g"):
             raise other
         assert same.value is other
 
 
 def test_what_a_cluster_denies(tmp_path: Path) -> None:
     closed = {**SETTINGS, "allow.everyone.if.no.acl.found": "false"}
-    with InProcess(tmp_path, closed) as broker:
-        cluster = Cluster(Connection.build(f"127.0.0.1:{broker.port}", ""))
+    with InProcessBroker(tmp_path, closed) as broker:
+        cluster = Admin(Connection.build(f"127.0.0.1:{broker.port}", ""))
         with pytest.raises(KafkaException, match="requires create on topic t"):
             cluster.create_topic("t", 1, 1, {})
         with pytest.raises(KafkaException, match="requires describe on topic t"):

@@ -10,21 +10,21 @@ from pathlib import Path
 import pytest
 
 from moldau.client.config import Connection
-from moldau.client.diagnosis import advertised_trouble, connect, disk_trouble, find_cause, find_lasting_cause
+from moldau.client.diagnosis import check_advertised_addresses, check_log_dirs, connect, find_cause, find_lasting_cause
 from moldau.client.errors import (
     AdvertisedUnreachable,
     AdvertisedUntrusted,
-    DiskTrouble,
-    NoAnswer,
+    LogDirUnwritable,
     NoQuorum,
     NotListening,
-    NotServed,
+    ResponseTimeout,
+    ServerUnresponsive,
 )
-from moldau.client.log_dirs import LogDirectory
+from moldau.client.log_dirs import LogDirDescription
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.testing.full_disk import FullDisk
 from tests.support.certificates import Site
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.ports import refusing_port
 
 
@@ -35,7 +35,7 @@ def to(port: int, **settings: str) -> Connection:
 
 
 def test_a_cluster_that_is_well(tmp_path: Path) -> None:
-    with InProcess(tmp_path) as broker:
+    with InProcessBroker(tmp_path) as broker:
         assert find_cause(to(broker.port)) is None
         assert find_lasting_cause(to(broker.port)) is None
 
@@ -53,7 +53,7 @@ def test_something_that_is_no_broker(monkeypatch: pytest.MonkeyPatch) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         connection = Connection.build(f"127.0.0.1:{silent.getsockname()[1]}", "", timeout_s=0.2)
         found = find_cause(connection)
-    assert isinstance(found, NotServed)
+    assert isinstance(found, ServerUnresponsive)
     assert "accepts connections but does not respond to requests" in str(found)
 
 
@@ -66,7 +66,7 @@ def test_a_wrong_password(tmp_path: Path) -> None:
         "listener.name.sasl_plaintext.plain.sasl.jaas.config": jaas,
     }
     login = {"security_protocol": "SASL_PLAINTEXT", "sasl_mechanism": "PLAIN", "sasl_username": "alice"}
-    with InProcess(tmp_path, settings) as broker:
+    with InProcessBroker(tmp_path, settings) as broker:
         found = find_cause(to(broker.port, **login, sasl_password="wrong"))
         assert isinstance(found, KafkaError)
         assert found.code is ErrorCode.SASL_AUTHENTICATION_FAILED
@@ -77,7 +77,7 @@ def test_a_wrong_password(tmp_path: Path) -> None:
 def misadvertised(tmp_path: Path) -> Iterator[Connection]:
     with refusing_port() as port:
         settings = {"listeners": "PLAINTEXT://127.0.0.1:0", "advertised.listeners": f"PLAINTEXT://127.0.0.1:{port}"}
-        with InProcess(tmp_path, settings) as broker:
+        with InProcessBroker(tmp_path, settings) as broker:
             yield to(broker.port)
 
 
@@ -90,7 +90,7 @@ def test_an_advertised_address_that_cannot_be_reached(misadvertised: Connection)
 def test_a_certificate_without_the_advertised_address(tmp_path: Path) -> None:
     site = Site(tmp_path / "certs", hosts=["localhost"])
     tls = {"security.protocol": "SSL", "ssl.ca.location": site.ca}
-    with InProcess(tmp_path / "data", site.settings()) as broker:
+    with InProcessBroker(tmp_path / "data", site.settings()) as broker:
         connection = Connection.build(f"localhost:{broker.port}", "", "", tls)
         for found in (find_cause(connection), find_lasting_cause(connection)):
             assert isinstance(found, AdvertisedUntrusted)
@@ -102,9 +102,9 @@ def test_a_certificate_without_the_advertised_address(tmp_path: Path) -> None:
 
 def test_the_first_broker_that_cannot_be_reached_is_named() -> None:
     nodes = {3: ("c", 3), 1: ("a", 1), 2: ("b", 2)}
-    found = advertised_trouble(to(1), nodes, lambda host, _port, _timeout_s: "" if host == "a" else "no way")
+    found = check_advertised_addresses(to(1), nodes, lambda host, _port, _timeout_s: "" if host == "a" else "no way")
     assert "broker 2 advertises b:2 (advertised.listeners): no way" in str(found)
-    assert advertised_trouble(to(1), nodes, lambda *_: "") is None
+    assert check_advertised_addresses(to(1), nodes, lambda *_: "") is None
 
 
 def test_why_no_connection_opens() -> None:
@@ -118,23 +118,23 @@ def test_why_no_connection_opens() -> None:
 
 def test_a_full_disk(tmp_path: Path) -> None:
     disk = FullDisk()
-    with InProcess(tmp_path, files=disk) as broker:
+    with InProcessBroker(tmp_path, files=disk) as broker:
         disk.full = True
         for found in (find_cause(to(broker.port)), find_lasting_cause(to(broker.port))):
-            assert isinstance(found, DiskTrouble)
+            assert isinstance(found, LogDirUnwritable)
             assert str(found) == f"the disk is full: 0 KiB are left for log directory {tmp_path} of broker 1"
         disk.full = False
 
 
 def test_directories_that_take_no_records() -> None:
-    well = LogDirectory(1, "/a", 0, 1, 10, 1 << 40, 1 << 30)
-    unknown = LogDirectory(1, "/a", 0, 1, 10, -1, -1)
-    assert disk_trouble([well, unknown]) is None
-    failed = disk_trouble([well, LogDirectory(2, "/b", ErrorCode.KAFKA_STORAGE_ERROR, 0, 0, -1, -1)])
+    well = LogDirDescription(1, "/a", 0, 1, 10, 1 << 40, 1 << 30)
+    unknown = LogDirDescription(1, "/a", 0, 1, 10, -1, -1)
+    assert check_log_dirs([well, unknown]) is None
+    failed = check_log_dirs([well, LogDirDescription(2, "/b", ErrorCode.KAFKA_STORAGE_ERROR, 0, 0, -1, -1)])
     assert str(failed) == "log directory /b of broker 2 has failed: KAFKA_STORAGE_ERROR"
 
 
-@pytest.mark.parametrize("error", [NoAnswer("in time"), KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)])
+@pytest.mark.parametrize("error", [ResponseTimeout("in time"), KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)])
 def test_without_a_quorum_no_address_is_blamed(
     misadvertised: Connection, monkeypatch: pytest.MonkeyPatch, error: Exception
 ) -> None:

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from moldau.client.event_batches import Event, encode_events, read_events
+from moldau.client.event_batches import EventRecord, encode_events, read_events
 from moldau.core.base.errors import CorruptData
 from moldau.core.protocol.batch import Record, RecordBatch, build_batch
 
@@ -16,7 +16,7 @@ def test_what_is_written_is_read(stream: str, events: list[tuple[str, bytes]], v
     batch = RecordBatch(encode_events(stream, events, version, id, 99))
     assert batch.is_intact()
     assert list(read_events(batch)) == [
-        Event(number, 99, stream, version + number, type, id, data) for number, (type, data) in enumerate(events)
+        EventRecord(number, 99, stream, version + number, type, id, data) for number, (type, data) in enumerate(events)
     ]
 
 
@@ -32,7 +32,7 @@ def test_records_of_other_writers_are_read() -> None:
         Record(6, 98, None, b"x" * 300, [("moldau.type", b"t")]),
     ]
     found = list(read_events(RecordBatch(build_batch(records, base_offset=5, compression="zstd"))))
-    assert found == [Event(5, 100, "a", 2, "", "", b""), Event(6, 98, "", 0, "t", "", b"x" * 300)]
+    assert found == [EventRecord(5, 100, "a", 2, "", "", b""), EventRecord(6, 98, "", 0, "t", "", b"x" * 300)]
 
 
 def test_broken_records() -> None:

@@ -15,27 +15,27 @@ from confluent_kafka.admin import AdminClient
 from moldau.client.config import Connection
 from moldau.client.fetching import BulkReader, OffsetOutOfRange
 from moldau.client.model import EARLIEST, LATEST
-from moldau.core.base.descriptors import allow_many_files
+from moldau.core.base.descriptors import raise_open_files_limit
 from moldau.core.base.errors import ErrorCode, KafkaError
 from tests.support.admin import make_topic
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 
 
 @pytest.fixture
-def broker(tmp_path: Path) -> Iterator[InProcess]:
-    with InProcess(tmp_path) as running:
+def broker(tmp_path: Path) -> Iterator[InProcessBroker]:
+    with InProcessBroker(tmp_path) as running:
         yield running
 
 
-def address(broker: InProcess) -> str:
+def address(broker: InProcessBroker) -> str:
     return f"127.0.0.1:{broker.port}"
 
 
-def connection(broker: InProcess) -> Connection:
+def connection(broker: InProcessBroker) -> Connection:
     return Connection.build(address(broker), "")
 
 
-def produce(broker: InProcess, topic: str, values: list[str], partition: int = 0, **settings: str) -> None:
+def produce(broker: InProcessBroker, topic: str, values: list[str], partition: int = 0, **settings: str) -> None:
     producer = Producer({"bootstrap.servers": address(broker), **settings})
     for value in values:
         producer.produce(topic, value, partition=partition)
@@ -53,7 +53,7 @@ def values(reader: BulkReader, count: int) -> list[tuple[int, str]]:
     return found
 
 
-def test_every_record_of_every_partition_once_and_in_order(broker: InProcess) -> None:
+def test_every_record_of_every_partition_once_and_in_order(broker: InProcessBroker) -> None:
     make_topic(address(broker), "orders", 2)
     sent = {partition: [f"{partition}-{number}" for number in range(500)] for partition in (0, 1)}
     for partition, texts in sent.items():
@@ -67,7 +67,7 @@ def test_every_record_of_every_partition_once_and_in_order(broker: InProcess) ->
         assert reader.read(0.0) == []
 
 
-def test_partitions_with_much_to_read_do_not_keep_others_waiting(broker: InProcess) -> None:
+def test_partitions_with_much_to_read_do_not_keep_others_waiting(broker: InProcessBroker) -> None:
     make_topic(address(broker), "orders", 4)
     for partition in range(4):
         for number in range(12):  # each a batch of its own
@@ -77,10 +77,10 @@ def test_partitions_with_much_to_read_do_not_keep_others_waiting(broker: InProce
         assert {partition for partition, _ in values(reader, 12)} == {0, 1, 2, 3}
 
 
-def test_a_process_with_thousands_of_open_files_reads_too(broker: InProcess) -> None:
+def test_a_process_with_thousands_of_open_files_reads_too(broker: InProcessBroker) -> None:
     make_topic(address(broker), "orders", 1)
     produce(broker, "orders", ["a"])
-    allow_many_files()
+    raise_open_files_limit()
     with ExitStack() as files:
         for _ in range(1100):
             files.enter_context(open(os.devnull))
@@ -89,7 +89,7 @@ def test_a_process_with_thousands_of_open_files_reads_too(broker: InProcess) -> 
         assert values(reader, 1) == [(0, "a")]
 
 
-def test_only_an_empty_fetch_at_the_high_watermark_counts_as_empty(broker: InProcess) -> None:
+def test_only_an_empty_fetch_at_the_high_watermark_counts_as_empty(broker: InProcessBroker) -> None:
     make_topic(address(broker), "orders", 2)
     quiet, blocked = ("orders", 0), ("orders", 1)
     producer = Producer({"bootstrap.servers": address(broker), "transactional.id": "open"})
@@ -121,7 +121,7 @@ def test_only_an_empty_fetch_at_the_high_watermark_counts_as_empty(broker: InPro
     producer.abort_transaction(30)
 
 
-def test_from_the_middle_of_a_batch(broker: InProcess) -> None:
+def test_from_the_middle_of_a_batch(broker: InProcessBroker) -> None:
     make_topic(address(broker), "orders", 1)
     produce(broker, "orders", ["a", "b", "c", "d"], **{"linger.ms": "100"})
     with BulkReader(connection(broker)) as reader:
@@ -130,7 +130,7 @@ def test_from_the_middle_of_a_batch(broker: InProcess) -> None:
         assert [text for _, text in values(reader, 2)] == ["c", "d"]
 
 
-def test_another_position_while_an_answer_is_under_way(broker: InProcess) -> None:
+def test_another_position_while_an_answer_is_under_way(broker: InProcessBroker) -> None:
     make_topic(address(broker), "orders", 1)
     produce(broker, "orders", ["a", "b"])
     with BulkReader(connection(broker)) as reader:
@@ -143,7 +143,7 @@ def test_another_position_while_an_answer_is_under_way(broker: InProcess) -> Non
         assert reader.read(0.0) == []
 
 
-def test_only_what_was_committed(broker: InProcess) -> None:
+def test_only_what_was_committed(broker: InProcessBroker) -> None:
     make_topic(address(broker), "orders", 1)
     producer = Producer({"bootstrap.servers": address(broker), "transactional.id": "t"})
     producer.init_transactions()
@@ -159,7 +159,7 @@ def test_only_what_was_committed(broker: InProcess) -> None:
         assert [text for _, text in values(all_of_it, 3)] == ["0", "1", "2"]
 
 
-def test_the_end_behind_an_open_transaction(broker: InProcess) -> None:
+def test_the_end_behind_an_open_transaction(broker: InProcessBroker) -> None:
     make_topic(address(broker), "orders", 1)
     producer = Producer({"bootstrap.servers": address(broker), "transactional.id": "t"})
     producer.init_transactions()
@@ -172,7 +172,7 @@ def test_the_end_behind_an_open_transaction(broker: InProcess) -> None:
     producer.abort_transaction()
 
 
-def test_offsets_by_time_and_ends(broker: InProcess) -> None:
+def test_offsets_by_time_and_ends(broker: InProcessBroker) -> None:
     make_topic(address(broker), "orders", 2)
     produce(broker, "orders", ["a", "b"], partition=1)
     keys = [("orders", 0), ("orders", 1)]
@@ -186,7 +186,7 @@ def test_offsets_by_time_and_ends(broker: InProcess) -> None:
         assert reader.offsets(keys[1:], LATEST) == {("orders", 1): 2}
 
 
-def test_reading_up_to_where_the_log_ended(broker: InProcess) -> None:
+def test_reading_up_to_where_the_log_ended(broker: InProcessBroker) -> None:
     make_topic(address(broker), "orders", 3)
     for partition, count in ((0, 1), (1, 40)):
         produce(broker, "orders", ["x" * 100] * count, partition)
@@ -201,7 +201,7 @@ def test_reading_up_to_where_the_log_ended(broker: InProcess) -> None:
         assert dict(reader.positions) == {}
 
 
-def test_a_position_that_is_gone(broker: InProcess) -> None:
+def test_a_position_that_is_gone(broker: InProcessBroker) -> None:
     make_topic(address(broker), "orders", 2)
     produce(broker, "orders", ["a"], partition=1)
     with BulkReader(connection(broker)) as reader:
@@ -215,7 +215,7 @@ def test_a_position_that_is_gone(broker: InProcess) -> None:
         assert values(reader, 1) == [(0, "b")]
 
 
-def test_a_topic_that_was_made_again_is_another_one(broker: InProcess) -> None:
+def test_a_topic_that_was_made_again_is_another_one(broker: InProcessBroker) -> None:
     make_topic(address(broker), "orders", 1)
     produce(broker, "orders", ["a"])
     with BulkReader(connection(broker), max_wait_ms=50) as reader:
@@ -230,7 +230,7 @@ def test_a_topic_that_was_made_again_is_another_one(broker: InProcess) -> None:
 
 
 def test_a_broker_that_is_away_is_waited_for(tmp_path: Path) -> None:
-    with InProcess(tmp_path) as broker:
+    with InProcessBroker(tmp_path) as broker:
         make_topic(address(broker), "orders", 1)
         produce(broker, "orders", ["a"])
         reader = BulkReader(connection(broker), max_wait_ms=50)
@@ -239,7 +239,7 @@ def test_a_broker_that_is_away_is_waited_for(tmp_path: Path) -> None:
         port = broker.port
     assert reader.read(0.3) == []
     assert str(port) in reader.problem or "connection" in reader.problem
-    with InProcess(tmp_path, {"listeners": f"PLAINTEXT://127.0.0.1:{port}"}) as broker:
+    with InProcessBroker(tmp_path, {"listeners": f"PLAINTEXT://127.0.0.1:{port}"}) as broker:
         produce(broker, "orders", ["b"])
         assert values(reader, 1) == [(0, "b")]
         assert reader.problem == ""

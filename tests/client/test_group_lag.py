@@ -10,16 +10,16 @@ from moldau.client.cluster_state import cluster_state
 from moldau.client.config import Connection
 from moldau.client.group_lag import GroupLag, LagReader, PartitionLag
 from moldau.client.group_state import all_groups, commit
-from moldau.client.model import GroupState, Member
+from moldau.client.model import GroupDescription, MemberDescription
 from moldau.client.offsets_by_time import delete_records
-from moldau.client.wire import Brokers
+from moldau.client.wire import BrokerPool
 from tests.support.admin import make_topic
 
 NOW_MS = int(time.time() * 1000)
 AGE_S = 600
 
 
-def test_lag_of_real_groups(brokers: Brokers, shared_connection: Connection) -> None:
+def test_lag_of_real_groups(brokers: BrokerPool, shared_connection: Connection) -> None:
     make_topic(shared_connection.bootstrap, "late", 2)
     producer = Producer({"bootstrap.servers": shared_connection.bootstrap, "linger.ms": 0})
     for number in range(10):  # one each minute
@@ -43,21 +43,23 @@ def test_lag_of_real_groups(brokers: Brokers, shared_connection: Connection) -> 
 
 
 def test_what_is_not_known() -> None:
-    group = GroupState("g", "stable", "classic", 1)
+    group = GroupDescription("g", "stable", "classic", 1)
     parts = (PartitionLag("t", 0, None, 5), PartitionLag("t", 1, 3, None), PartitionLag("t", 2, 3, 4))
     lag = GroupLag(group, parts)
     assert (lag.records, lag.unknown, lag.seconds(0)) == (1, 2, None)
 
 
-def test_a_sink_without_commits_lags_from_the_oldest_record(brokers: Brokers, shared_connection: Connection) -> None:
+def test_a_sink_without_commits_lags_from_the_oldest_record(brokers: BrokerPool, shared_connection: Connection) -> None:
     make_topic(shared_connection.bootstrap, "unread", 2)
     producer = Producer({"bootstrap.servers": shared_connection.bootstrap})
     for _ in range(5):
         producer.produce("unread", b"x", partition=0, timestamp=NOW_MS - 1000 * AGE_S)
     producer.flush()
     delete_records(shared_connection, {("unread", 0): 2})
-    member = Member("m", "c", "h", None, (("unread", 0), ("unread", 1)))
-    groups = {name: GroupState(name, "stable", "classic", 1, members=(member,)) for name in ("connect-s", "other")}
+    member = MemberDescription("m", "c", "h", None, (("unread", 0), ("unread", 1)))
+    groups = {
+        name: GroupDescription(name, "stable", "classic", 1, members=(member,)) for name in ("connect-s", "other")
+    }
     found = LagReader().read(brokers, cluster_state(brokers).leaders, groups, NOW_MS)
     assert [(lag.records, lag.unknown) for lag in found.values()] == [(3, 0), (0, 2)]
     assert round(found["connect-s"].seconds(NOW_MS) or 0, -1) == AGE_S

@@ -7,14 +7,14 @@ import pytest
 from moldau.client.config import Connection
 from moldau.client.errors import NotFound
 from moldau.client.group_state import all_groups, commit, coordinator_of, delete_group, one_group
-from moldau.client.model import may
-from moldau.client.wire import Brokers
+from moldau.client.model import is_authorized
+from moldau.client.wire import BrokerPool
 from moldau.core.base.errors import KafkaError
 from moldau.core.protocol.messages.consumer_group_heartbeat import (
     ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatResponse,
 )
-from moldau.security.acl import Operation
+from moldau.security.acl import AclOperation
 from tests.support.admin import make_topic
 
 KEY = ("read", 1)
@@ -30,7 +30,7 @@ def topic(shared_connection: Connection) -> None:
 _topics: set[str] = set()
 
 
-def join(brokers: Brokers, group: str, member: str = "m1") -> int:
+def join(brokers: BrokerPool, group: str, member: str = "m1") -> int:
     """Have a member of a KIP-848 group; its epoch."""
     asked = ConsumerGroupHeartbeatRequest(
         group, member, 0, rebalance_timeout_ms=60_000, subscribed_topic_names=["read"], topic_partitions=[]
@@ -41,21 +41,21 @@ def join(brokers: Brokers, group: str, member: str = "m1") -> int:
     return answer.member_epoch
 
 
-def leave(brokers: Brokers, group: str, member: str = "m1") -> None:
+def leave(brokers: BrokerPool, group: str, member: str = "m1") -> None:
     brokers.any.ask(ConsumerGroupHeartbeatRequest(group, member, -1), ConsumerGroupHeartbeatResponse)
 
 
-def test_positions_of_a_group_without_members(brokers: Brokers) -> None:
+def test_positions_of_a_group_without_members(brokers: BrokerPool) -> None:
     commit(brokers, "quiet", {KEY: 0, ("read", 0): 0})
     group = all_groups(brokers).groups["quiet"]
     assert (group.state, group.kind, group.committed) == ("empty", "classic", {KEY: 0, ("read", 0): 0})
-    assert may(group.operations, Operation.DELETE)
+    assert is_authorized(group.operations, AclOperation.DELETE)
     assert one_group(brokers, "quiet") == group
     delete_group(brokers, "quiet")
     assert "quiet" not in all_groups(brokers).groups
 
 
-def test_members_of_a_kip_848_group(brokers: Brokers) -> None:
+def test_members_of_a_kip_848_group(brokers: BrokerPool) -> None:
     epoch = join(brokers, "new")
     try:
         group = one_group(brokers, "new")
@@ -71,7 +71,7 @@ def test_members_of_a_kip_848_group(brokers: Brokers) -> None:
         leave(brokers, "new")
 
 
-def test_a_group_that_is_not_there(brokers: Brokers) -> None:
+def test_a_group_that_is_not_there(brokers: BrokerPool) -> None:
     with pytest.raises(NotFound, match="nobody"):
         one_group(brokers, "nobody")
     with pytest.raises(NotFound, match="nobody"):

@@ -8,18 +8,18 @@ import pytest
 
 from moldau.client.config import Connection
 from moldau.client.errors import Unreachable
-from moldau.client.leaders import Leaders
+from moldau.client.leaders import LeaderCache
 from moldau.core.base.errors import ErrorCode, KafkaError
 from tests.support.admin import make_topic
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.ports import refusing_port
 
 
 def test_leaders_and_their_connections(tmp_path: Path) -> None:
-    with InProcess(tmp_path) as broker:
+    with InProcessBroker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         make_topic(address, "orders", 2)
-        leaders = Leaders(Connection.build(address, ""))
+        leaders = LeaderCache(Connection.build(address, ""))
         leaders.refresh(["orders"])
         found = leaders.of(("orders", 1))
         assert found is not None
@@ -38,4 +38,4 @@ def test_leaders_and_their_connections(tmp_path: Path) -> None:
 
 def test_no_broker_is_there() -> None:
     with refusing_port() as port, pytest.raises(Unreachable, match=str(port)):
-        Leaders(Connection.build(f"127.0.0.1:{port}", "")).refresh(["orders"])
+        LeaderCache(Connection.build(f"127.0.0.1:{port}", "")).refresh(["orders"])

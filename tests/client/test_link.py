@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from moldau.client.config import Connection
-from moldau.client.errors import LoginFailed, NotSpoken, TlsFailed, Unreachable, checked
-from moldau.client.link import BrokerLink, try_login
-from moldau.client.wire import Brokers
+from moldau.client.errors import LoginFailed, TlsFailed, Unreachable, UnsupportedApi, raise_for_error
+from moldau.client.link import BrokerConnection, try_login
+from moldau.client.wire import BrokerPool
 from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError
 from moldau.core.protocol.messages.alter_user_scram_credentials import (
     AlterUserScramCredentialsRequest,
@@ -21,14 +21,14 @@ from moldau.core.protocol.messages.alter_user_scram_credentials import (
     ScramCredentialUpsertion,
 )
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataResponse
-from moldau.security.scram import Mechanism, salted_password
+from moldau.security.scram import ScramMechanism, salted_password
 from tests.support.certificates import OURS, authority, issued
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 
 
 @pytest.fixture(scope="module")
 def address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, int]]:
-    with InProcess(tmp_path_factory.mktemp("broker")) as broker:
+    with InProcessBroker(tmp_path_factory.mktemp("broker")) as broker:
         yield "127.0.0.1", broker.port
 
 
@@ -44,12 +44,14 @@ def test_getting_in_by_sasl(tmp_path: Path) -> None:
         "connection.failed.authentication.delay.ms": "0",
         "listener.name.sasl_plaintext.plain.sasl.jaas.config": 'PlainLoginModule required user_alice="secret";',
     }
-    salted = salted_password(Mechanism.SCRAM_SHA_256, "secret", b"salt", 4096)
-    user = ScramCredentialUpsertion("alice", Mechanism.SCRAM_SHA_256, 4096, b"salt", salted)
-    with InProcess(tmp_path, settings) as broker:
+    salted = salted_password(ScramMechanism.SCRAM_SHA_256, "secret", b"salt", 4096)
+    user = ScramCredentialUpsertion("alice", ScramMechanism.SCRAM_SHA_256, 4096, b"salt", salted)
+    with InProcessBroker(tmp_path, settings) as broker:
 
         def ask(mechanism: str, password: str = "secret") -> None:
-            with Brokers(Connection.build(f"127.0.0.1:{broker.port}", "", "", login(mechanism, password))) as brokers:
+            with BrokerPool(
+                Connection.build(f"127.0.0.1:{broker.port}", "", "", login(mechanism, password))
+            ) as brokers:
                 made = brokers.any.ask(AlterUserScramCredentialsRequest([], [user]), AlterUserScramCredentialsResponse)
                 assert [row.error_code for row in made.results] == [0]
                 assert brokers.nodes()
@@ -83,7 +85,7 @@ def test_certificates_that_nobody_trusts(tmp_path: Path) -> None:
     keys, trusted = tmp_path / "keys.pem", tmp_path / "trusted.pem"
     keys.write_bytes(broker.key + broker.certificate)
     settings = {"listeners": "SSL://127.0.0.1:0", "ssl.keystore.type": "PEM", "ssl.keystore.location": str(keys)}
-    with InProcess(tmp_path / "data", settings) as running:
+    with InProcessBroker(tmp_path / "data", settings) as running:
         there = ("127.0.0.1", running.port)
         # Of the certificates that a machine trusts, librdkafka may know more.
         try_login(there, 30.0, {"security.protocol": "ssl"})
@@ -95,9 +97,9 @@ def test_certificates_that_nobody_trusts(tmp_path: Path) -> None:
 
 
 def test_error_codes() -> None:
-    checked(0)
+    raise_for_error(0)
     with pytest.raises(KafkaError, match="not now") as raised:
-        checked(15, "not now")
+        raise_for_error(15, "not now")
     assert raised.value.code is ErrorCode.COORDINATOR_NOT_AVAILABLE
 
 
@@ -109,7 +111,7 @@ NO_APIS = struct.pack(">ihi", 1, 0, 0)
     ("answers", "error"),
     [
         ([], Unreachable),
-        ([NO_APIS], NotSpoken),
+        ([NO_APIS], UnsupportedApi),
         ([struct.pack(">i", 7) + VERSIONS[4:]], CorruptData),
         ([VERSIONS, struct.pack(">ib", 2, 0) + b"\xff" * 9], CorruptData),
         ([VERSIONS, None], CorruptData),
@@ -119,7 +121,7 @@ def test_ends_that_misbehave(answers: list[bytes | None], error: type[Exception]
     with socket.create_server(("127.0.0.1", 0)) as server:
         thread = threading.Thread(target=_serve, args=(server, answers))
         thread.start()
-        with pytest.raises(error), BrokerLink(server.getsockname(), "test", 30.0) as link:
+        with pytest.raises(error), BrokerConnection(server.getsockname(), "test", 30.0) as link:
             link.ask(MetadataRequest(topics=[]), MetadataResponse)
         thread.join()
 

@@ -8,24 +8,24 @@ import ssl
 import pytest
 
 from moldau.client.errors import LoginFailed
-from moldau.client.login import dialogue, tls_context
-from moldau.security.scram import Known, Mechanism, ScramExchange, credential, salted_password
+from moldau.client.login import sasl_dialogue, tls_context
+from moldau.security.scram import ScramLookupResult, ScramMechanism, ScramSaslServer, credential, salted_password
 from tests.support.certificates import bare_authority, issued_by
 from tests.support.tls import shake_hands, strict_context
 
 LOGIN = {"sasl.mechanism": "SCRAM-SHA-512", "sasl.username": "a=b,c", "sasl.password": "secret"}
 
 
-def server() -> ScramExchange:
-    mechanism = Mechanism.SCRAM_SHA_512
+def server() -> ScramSaslServer:
+    mechanism = ScramMechanism.SCRAM_SHA_512
     known = credential(mechanism, salted_password(mechanism, "secret", b"salt", 4096), b"salt", 4096)
-    return ScramExchange(
-        mechanism, lambda name, _by_token: Known(known if name == "a=b,c" else None, name), "theirs", b""
+    return ScramSaslServer(
+        mechanism, lambda name, _by_token: ScramLookupResult(known if name == "a=b,c" else None, name), "theirs", b""
     )
 
 
 def test_both_sides_prove_themselves() -> None:
-    here, there = dialogue(LOGIN, "mine"), server()
+    here, there = sasl_dialogue(LOGIN, "mine"), server()
     final = here.send(there.step(next(here)))
     with pytest.raises(StopIteration):
         here.send(there.step(final))
@@ -33,7 +33,7 @@ def test_both_sides_prove_themselves() -> None:
 
 
 def test_a_broker_that_does_not_know_the_password() -> None:
-    here, there = dialogue(LOGIN, "mine"), server()
+    here, there = sasl_dialogue(LOGIN, "mine"), server()
     here.send(there.step(next(here)))
     with pytest.raises(LoginFailed, match="it may be another server"):
         here.send(b"v=" + base64.b64encode(bytes(64)))
@@ -43,7 +43,7 @@ def test_a_broker_that_does_not_know_the_password() -> None:
     "told", [b"", b"r=other,s=c2FsdA==,i=4096", b"r=mine1,s=c2FsdA==,i=x", b"r=mine1,s=,i=99999999"]
 )
 def test_a_broker_that_talks_nonsense(told: bytes) -> None:
-    here = dialogue(LOGIN, "mine")
+    here = sasl_dialogue(LOGIN, "mine")
     next(here)
     with pytest.raises(LoginFailed):
         here.send(told)
@@ -55,7 +55,7 @@ def test_a_broker_that_talks_nonsense(told: bytes) -> None:
 )
 def test_settings_that_do_not_do(changed: dict[str, str], words: str) -> None:
     with pytest.raises(LoginFailed, match=words):
-        dialogue({**LOGIN, **changed}, "mine")
+        sasl_dialogue({**LOGIN, **changed}, "mine")
 
 
 def test_an_authority_without_key_usage(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -75,12 +75,12 @@ def test_what_is_checked_of_the_broker() -> None:
 
 
 def test_an_access_token_is_said_once() -> None:
-    said = dialogue({"sasl.mechanism": "OAUTHBEARER", "sasl.password": "t.o.k"}, "unused")
+    said = sasl_dialogue({"sasl.mechanism": "OAUTHBEARER", "sasl.password": "t.o.k"}, "unused")
     assert next(said) == b"n,,\x01auth=Bearer t.o.k\x01\x01"
     with pytest.raises(StopIteration):
         said.send(b"")
-    refused = dialogue({"sasl.mechanism": "OAUTHBEARER", "sasl.password": "old"}, "unused")
+    refused = sasl_dialogue({"sasl.mechanism": "OAUTHBEARER", "sasl.password": "old"}, "unused")
     next(refused)
     assert refused.send(b'{"status":"invalid_token"}') == b"\x01"
     with pytest.raises(LoginFailed, match="needs an access token"):
-        dialogue({"sasl.mechanism": "OAUTHBEARER"}, "unused")
+        sasl_dialogue({"sasl.mechanism": "OAUTHBEARER"}, "unused")

@@ -9,7 +9,7 @@ import pytest
 from moldau.client.config import Connection
 from moldau.client.errors import NotListening
 from moldau.client.mechanisms import accepted_mechanisms, without_login
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.logins import SETTINGS
 from tests.support.ports import refusing_port
 
@@ -22,7 +22,7 @@ def test_without_login() -> None:
 
 
 def test_what_a_listener_accepts(tmp_path: Path) -> None:
-    with InProcess(tmp_path, SETTINGS) as broker:
+    with InProcessBroker(tmp_path, SETTINGS) as broker:
         connection = Connection.build(f"127.0.0.1:{broker.port}", "")
         assert set(accepted_mechanisms(connection, "me")) == {"PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"}
 

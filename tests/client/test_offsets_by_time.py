@@ -8,14 +8,14 @@ from confluent_kafka import Producer
 from moldau.client.config import Connection
 from moldau.client.errors import Unreachable
 from moldau.client.model import EARLIEST, LATEST
-from moldau.client.offsets_by_time import Found, offsets_by_time
-from moldau.client.wire import Brokers
+from moldau.client.offsets_by_time import OffsetAndTimestamp, list_offsets
+from moldau.client.wire import BrokerPool
 from tests.support.admin import make_topic
 
 NOW_MS = 1_700_000_000_000
 
 
-def test_what_a_partition_has_at_a_time(brokers: Brokers, shared_connection: Connection) -> None:
+def test_what_a_partition_has_at_a_time(brokers: BrokerPool, shared_connection: Connection) -> None:
     make_topic(shared_connection.bootstrap, "times", 2)
     producer = Producer({"bootstrap.servers": shared_connection.bootstrap, "linger.ms": 0})
     for number in range(3):
@@ -23,9 +23,14 @@ def test_what_a_partition_has_at_a_time(brokers: Brokers, shared_connection: Con
         producer.flush()
     leaders = {("times", 0): 1, ("times", 1): 1, ("times", 2): 9}
     asked = dict.fromkeys([*leaders, ("times", 3)], LATEST)
-    assert offsets_by_time(brokers, leaders, asked) == {("times", 0): Found(0, -1), ("times", 1): Found(3, -1)}
-    assert offsets_by_time(brokers, leaders, {("times", 1): EARLIEST})["times", 1].offset == 0
-    assert offsets_by_time(brokers, leaders, {("times", 1): NOW_MS + 1}) == {("times", 1): Found(1, NOW_MS + 1000)}
-    assert offsets_by_time(brokers, leaders, {("times", 1): NOW_MS + 9000}) == {("times", 1): Found(-1, -1)}
+    assert list_offsets(brokers, leaders, asked) == {
+        ("times", 0): OffsetAndTimestamp(0, -1),
+        ("times", 1): OffsetAndTimestamp(3, -1),
+    }
+    assert list_offsets(brokers, leaders, {("times", 1): EARLIEST})["times", 1].offset == 0
+    assert list_offsets(brokers, leaders, {("times", 1): NOW_MS + 1}) == {
+        ("times", 1): OffsetAndTimestamp(1, NOW_MS + 1000)
+    }
+    assert list_offsets(brokers, leaders, {("times", 1): NOW_MS + 9000}) == {("times", 1): OffsetAndTimestamp(-1, -1)}
     with pytest.raises(Unreachable, match="broker 9"):
-        offsets_by_time(brokers, leaders, asked, strict=True)
+        list_offsets(brokers, leaders, asked, strict=True)

@@ -30,7 +30,7 @@ def answering(monkeypatch: pytest.MonkeyPatch, answer: Any) -> list[Any]:
         asked.append(request)
         return answer
 
-    monkeypatch.setattr(quotas, "Brokers", lambda _: nullcontext(SimpleNamespace(any=SimpleNamespace(ask=ask))))
+    monkeypatch.setattr(quotas, "BrokerPool", lambda _: nullcontext(SimpleNamespace(any=SimpleNamespace(ask=ask))))
     return asked
 
 
@@ -40,7 +40,7 @@ NOWHERE = Connection("localhost:1", {})
 def test_quotas_are_told(monkeypatch: pytest.MonkeyPatch) -> None:
     entry = EntryData([EntityData("user", None)], [ValueData("producer_byte_rate", 5.0)])
     answering(monkeypatch, DescribeClientQuotasResponse(entries=[entry]))
-    assert quotas.quotas(NOWHERE) == [quotas.Quota({"user": None}, "producer_byte_rate", 5.0)]
+    assert quotas.quotas(NOWHERE) == [quotas.ClientQuota({"user": None}, "producer_byte_rate", 5.0)]
 
 
 def test_set_and_remove(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -11,12 +11,12 @@ import pytest
 from moldau.client import reassignments
 from moldau.client.config import Connection
 from moldau.client.reassignments import (
-    confined_topics,
+    constrained_topics,
     decode_plan,
     encode_plan,
+    list_reassignments,
     partition_sizes,
     reassign,
-    under_way,
 )
 from moldau.core.base.errors import KafkaError
 from moldau.core.protocol.messages.alter_partition_reassignments import (
@@ -53,7 +53,7 @@ def answering(monkeypatch: pytest.MonkeyPatch, answer: Any) -> list[Any]:
 
     link = SimpleNamespace(ask=ask)
     brokers = SimpleNamespace(any=link, node=lambda _id: link, nodes=lambda: {1: None, 2: None})
-    monkeypatch.setattr(reassignments, "Brokers", lambda _: nullcontext(brokers))
+    monkeypatch.setattr(reassignments, "BrokerPool", lambda _: nullcontext(brokers))
     return asked
 
 
@@ -101,7 +101,7 @@ def test_what_is_asked_and_refused(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_what_is_under_way(monkeypatch: pytest.MonkeyPatch) -> None:
     ongoing = OngoingTopicReassignment("t", [OngoingPartitionReassignment(0, [3, 1], [3], [1])])
     answering(monkeypatch, ListPartitionReassignmentsResponse(topics=[ongoing]))
-    assert under_way(NOWHERE) == [reassignments.Reassignment("t", 0, (3, 1), (3,), (1,))]
+    assert list_reassignments(NOWHERE) == [reassignments.PartitionReassignment("t", 0, (3, 1), (3,), (1,))]
 
 
 def test_the_largest_replica_says_how_large_a_partition_is(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -127,5 +127,5 @@ def test_topics_with_settings_of_moldau_stay_on_its_brokers(monkeypatch: pytest.
 
     for ids, found in (((1, 2), {"special": [1]}), ((1,), {}), ((2,), {})):
         brokers = SimpleNamespace(node=link, nodes=lambda ids=ids: dict.fromkeys(ids))
-        monkeypatch.setattr(reassignments, "Brokers", lambda _, brokers=brokers: nullcontext(brokers))
-        assert confined_topics(NOWHERE, ["plain", "special"]) == found
+        monkeypatch.setattr(reassignments, "BrokerPool", lambda _, brokers=brokers: nullcontext(brokers))
+        assert constrained_topics(NOWHERE, ["plain", "special"]) == found

@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from moldau.client.offsets_by_time import Found
-from moldau.client.record_ages import PRECISE_MS, PRECISION, ROUNDS_MAX, Key, record_times
+from moldau.client.offsets_by_time import OffsetAndTimestamp
+from moldau.client.record_ages import PRECISE_MS, PRECISION, ROUNDS_MAX, PartitionKey, record_times
 
 NOW_MS = 1_800_000_000_000
 
@@ -20,13 +20,15 @@ class Logs:
         self.logs = logs
         self.rounds = 0
 
-    def ask(self, times: Mapping[Key, int]) -> dict[Key, Found]:
+    def ask(self, times: Mapping[PartitionKey, int]) -> dict[PartitionKey, OffsetAndTimestamp]:
         self.rounds += 1
         return {key: self._first(self.logs[key[1]], ms) for key, ms in times.items() if key[1] < len(self.logs)}
 
     @staticmethod
-    def _first(log: list[tuple[int, int]], ms: int) -> Found:
-        return next((Found(offset, time) for offset, time in log if time >= ms), Found(-1, -1))
+    def _first(log: list[tuple[int, int]], ms: int) -> OffsetAndTimestamp:
+        return next(
+            (OffsetAndTimestamp(offset, time) for offset, time in log if time >= ms), OffsetAndTimestamp(-1, -1)
+        )
 
 
 ages = st.one_of(st.integers(0, 10_000), st.integers(0, 100 * 86_400_000), st.integers(0, NOW_MS))

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.client.config import Connection
 from moldau.eventstore import Store
 from tests.support.accounts import EVENTS
@@ -24,7 +24,7 @@ def test_replicas_of_our_topics(tmp_path: Path, brokers: int, default: int, expe
             pass
 
     with Nodes(tmp_path, {"default.replication.factor": str(default)}, nodes=brokers) as nodes:
-        cluster = Cluster(Connection.build(nodes.bootstrap, ""))
+        cluster = Admin(Connection.build(nodes.bootstrap, ""))
         wait_until("all brokers are known", lambda: len(cluster.description().brokers) == brokers)
         cluster.create_replicated_topic("offsets", 1, -1, {})
         cluster.create_replicated_topic("chosen", 1, 1, {})

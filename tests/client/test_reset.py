@@ -6,7 +6,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from moldau.client.reset import Bounds, Step, Target, To, parse_target, parse_topics, plan, read_plan
+from moldau.client.reset import (
+    OffsetBounds,
+    OffsetChange,
+    ResetStrategy,
+    ResetTarget,
+    parse_target,
+    parse_topics,
+    plan,
+    read_plan,
+)
 
 NOW = 1_700_000_000_000
 
@@ -14,23 +23,23 @@ NOW = 1_700_000_000_000
 @pytest.mark.parametrize(
     ("text", "target"),
     [
-        ("earliest", Target(To.EARLIEST)),
-        ("start", Target(To.EARLIEST)),
-        ("latest", Target(To.LATEST)),
-        ("end", Target(To.LATEST)),
-        ("current", Target(To.CURRENT)),
-        ("17", Target(To.OFFSET, 17)),
-        ("+3", Target(To.SHIFT, 3)),
-        ("-3", Target(To.SHIFT, -3)),
-        ("@1000", Target(To.TIME, 1000)),
-        ("@2023-11-14T22:13:20Z", Target(To.TIME, NOW)),
-        ("-PT1H30M", Target(To.TIME, NOW - 5_400_000)),
-        ("P1DT1S", Target(To.TIME, NOW - 86_401_000)),
-        ("-P1W", Target(To.TIME, NOW - 604_800_000)),
-        ("-P99999999999999999999D", Target(To.TIME, 0)),
+        ("earliest", ResetTarget(ResetStrategy.EARLIEST)),
+        ("start", ResetTarget(ResetStrategy.EARLIEST)),
+        ("latest", ResetTarget(ResetStrategy.LATEST)),
+        ("end", ResetTarget(ResetStrategy.LATEST)),
+        ("current", ResetTarget(ResetStrategy.CURRENT)),
+        ("17", ResetTarget(ResetStrategy.OFFSET, 17)),
+        ("+3", ResetTarget(ResetStrategy.SHIFT, 3)),
+        ("-3", ResetTarget(ResetStrategy.SHIFT, -3)),
+        ("@1000", ResetTarget(ResetStrategy.TIME, 1000)),
+        ("@2023-11-14T22:13:20Z", ResetTarget(ResetStrategy.TIME, NOW)),
+        ("-PT1H30M", ResetTarget(ResetStrategy.TIME, NOW - 5_400_000)),
+        ("P1DT1S", ResetTarget(ResetStrategy.TIME, NOW - 86_401_000)),
+        ("-P1W", ResetTarget(ResetStrategy.TIME, NOW - 604_800_000)),
+        ("-P99999999999999999999D", ResetTarget(ResetStrategy.TIME, 0)),
     ],
 )
-def test_parse(text: str, target: Target) -> None:
+def test_parse(text: str, target: ResetTarget) -> None:
     assert parse_target(text, NOW) == target
 
 
@@ -47,22 +56,22 @@ def test_topics() -> None:
             parse_topics([wrong])
 
 
-HELD = {("a", 0): Bounds(10, 20, 15), ("a", 1): Bounds(0, 0)}
+HELD = {("a", 0): OffsetBounds(10, 20, 15), ("a", 1): OffsetBounds(0, 0)}
 
 
 @pytest.mark.parametrize(
     ("target", "news"),
     [
-        (Target(To.EARLIEST), [10, 0]),
-        (Target(To.LATEST), [20, 0]),
-        (Target(To.TIME, 5), [15, 0]),
-        (Target(To.OFFSET, 3), [10, 0]),
-        (Target(To.OFFSET, 17), [17, 0]),
-        (Target(To.OFFSET, 99), [20, 0]),
-        (Target(To.CURRENT), [12, 0]),
+        (ResetTarget(ResetStrategy.EARLIEST), [10, 0]),
+        (ResetTarget(ResetStrategy.LATEST), [20, 0]),
+        (ResetTarget(ResetStrategy.TIME, 5), [15, 0]),
+        (ResetTarget(ResetStrategy.OFFSET, 3), [10, 0]),
+        (ResetTarget(ResetStrategy.OFFSET, 17), [17, 0]),
+        (ResetTarget(ResetStrategy.OFFSET, 99), [20, 0]),
+        (ResetTarget(ResetStrategy.CURRENT), [12, 0]),
     ],
 )
-def test_plan(target: Target, news: list[int]) -> None:
+def test_plan(target: ResetTarget, news: list[int]) -> None:
     steps = plan(target, {("a", 0): 12}, HELD)
     assert [(step.topic, step.partition, step.current) for step in steps] == [("a", 0, 12), ("a", 1, None)]
     assert [step.new for step in steps] == news
@@ -70,26 +79,30 @@ def test_plan(target: Target, news: list[int]) -> None:
 
 
 def test_a_move_needs_somewhere_to_start() -> None:
-    assert plan(Target(To.SHIFT, -1), {("a", 0): 12}, {("a", 0): HELD["a", 0]}) == [Step("a", 0, 12, 11)]
+    assert plan(ResetTarget(ResetStrategy.SHIFT, -1), {("a", 0): 12}, {("a", 0): HELD["a", 0]}) == [
+        OffsetChange("a", 0, 12, 11)
+    ]
     with pytest.raises(ValueError, match="a-1 has no committed offset"):
-        plan(Target(To.SHIFT, 1), {("a", 0): 12}, HELD)
+        plan(ResetTarget(ResetStrategy.SHIFT, 1), {("a", 0): 12}, HELD)
 
 
 @given(
-    kind=st.sampled_from(To),
+    kind=st.sampled_from(ResetStrategy),
     number=st.integers(-100, 100),
     held=st.tuples(st.integers(0, 50), st.integers(0, 50), st.integers(-1, 60)),
     current=st.integers(0, 120),
 )
-def test_no_step_leaves_the_partition(kind: To, number: int, held: tuple[int, int, int], current: int) -> None:
-    bounds = Bounds(held[0], held[0] + held[1], held[2])
-    (step,) = plan(Target(kind, number), {("t", 0): current}, {("t", 0): bounds})
+def test_no_step_leaves_the_partition(
+    kind: ResetStrategy, number: int, held: tuple[int, int, int], current: int
+) -> None:
+    bounds = OffsetBounds(held[0], held[0] + held[1], held[2])
+    (step,) = plan(ResetTarget(kind, number), {("t", 0): current}, {("t", 0): bounds})
     assert bounds.start <= step.new <= bounds.end
 
 
 def test_a_plan_from_a_file() -> None:
     lines = ["# mine", "b,0,5", "", "a, 1, 7", "b,0,6"]
-    assert read_plan(lines, {("b", 0): 2}) == [Step("a", 1, None, 7), Step("b", 0, 2, 6)]
+    assert read_plan(lines, {("b", 0): 2}) == [OffsetChange("a", 1, None, 7), OffsetChange("b", 0, 2, 6)]
     for wrong in ("a,1", "a,x,1", "a,1,-1", "a,²,1"):
         with pytest.raises(ValueError, match="line 1"):
             read_plan([wrong], {})

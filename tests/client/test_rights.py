@@ -12,15 +12,15 @@ import pytest
 from confluent_kafka import KafkaException
 
 from moldau.client.acls import create_acls
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.client.config import Connection
 from moldau.client.declared.ledger import Ledger
 from moldau.client.denials import GROUP, TOPIC, TRANSACTIONAL_ID
-from moldau.client.rights import Right, missing_rights, require_rights
+from moldau.client.rights import RequiredAcl, missing_permissions, require_permissions
 from moldau.core.base.errors import KafkaError
 from moldau.eventstore.native import TopicLog
 from moldau.security import acl_text
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.logins import SETTINGS
 from tests.support.teams import advised, team_in
 
@@ -31,7 +31,7 @@ RULES = {
 
 
 def test_the_reported_commands_add_what_is_missing(tmp_path: Path) -> None:
-    with InProcess(tmp_path, {**SETTINGS, **RULES, "moldau.durability": "page-cache"}) as broker:
+    with InProcessBroker(tmp_path, {**SETTINGS, **RULES, "moldau.durability": "page-cache"}) as broker:
         login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.username": "alice"}
         admin = Connection.build(f"127.0.0.1:{broker.port}", "", overrides={**login, "sasl.password": "secret"})
         bob = replace(admin, settings={**admin.settings, "sasl.username": "bob", "sasl.password": "b"})
@@ -39,17 +39,17 @@ def test_the_reported_commands_add_what_is_missing(tmp_path: Path) -> None:
         def allow(text: str) -> None:
             create_acls(admin, acl_text.entries(["allow", "User:bob", *shlex.split(text)]))
 
-        Cluster(admin).create_topic("old", 1, 1, {})
+        Admin(admin).create_topic("old", 1, 1, {})
         allow("read on topic old")
         allow("read on topic new")
         rights = [
-            Right("read,write,create", TOPIC, "old"),
-            Right("read,create", TOPIC, "new"),
-            Right("read", GROUP, "my group"),
-            Right("write", TRANSACTIONAL_ID, "app-1", prefix="app-"),
+            RequiredAcl("read,write,create", TOPIC, "old"),
+            RequiredAcl("read,create", TOPIC, "new"),
+            RequiredAcl("read", GROUP, "my group"),
+            RequiredAcl("write", TRANSACTIONAL_ID, "app-1", prefix="app-"),
         ]
         with pytest.raises(KafkaException) as denied:
-            require_rights(bob, rights)
+            require_permissions(bob, rights)
         commands = re.findall("`moldau acl create allow User:bob (.*?)`", denied.value.args[0].str())
         assert commands == [
             "write on topic old",
@@ -59,14 +59,14 @@ def test_the_reported_commands_add_what_is_missing(tmp_path: Path) -> None:
         ]
         for command in commands:
             allow(command)
-        assert missing_rights(bob, rights) == []
+        assert missing_permissions(bob, rights) == []
 
         with pytest.raises(KafkaException, match="allow User:bob write,create,read on topic _moldau-applied-red`"):
-            Ledger(bob, Cluster(bob), "red").prepare()
+            Ledger(bob, Admin(bob), "red").prepare()
         with pytest.raises(KafkaException, match="if teams share this cluster, use --set NAME"):
-            Ledger(bob, Cluster(bob), "default").prepare()
+            Ledger(bob, Admin(bob), "default").prepare()
         allow("read,write,create on topic _moldau-applied")
-        assert Ledger(bob, Cluster(bob), "red").topic == "_moldau-applied"
+        assert Ledger(bob, Admin(bob), "red").topic == "_moldau-applied"
 
 
 def test_an_event_store_that_only_reads_or_only_appends(tmp_path: Path) -> None:
@@ -91,13 +91,13 @@ def test_an_event_store_that_only_reads_or_only_appends(tmp_path: Path) -> None:
 def test_a_user_who_only_compares_finds_a_set_in_the_shared_topic(tmp_path: Path) -> None:
     with team_in(tmp_path) as team:
         team.allow("describe on topic _moldau-applied")
-        Ledger(team.bob, Cluster(team.bob), "red").load()  # a topic that does not exist needs no READ
+        Ledger(team.bob, Admin(team.bob), "red").load()  # a topic that does not exist needs no READ
         team.create("_moldau-applied")
         producer = team.admin.producer({})
         producer.produce("_moldau-applied", b"{}", b'["red","topic","orders",""]')
         assert producer.flush(60) == 0
         for right in ("read on topic _moldau-applied", "read on topic prefixed _"):
             team.allow(right)
-            ledger = Ledger(team.bob, Cluster(team.bob), "red")
+            ledger = Ledger(team.bob, Admin(team.bob), "red")
             ledger.load()
             assert [key.name for key in ledger.made] == ["orders"]

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from moldau.client.same_key import MOST, SameKey
+from moldau.client.same_key import RECORDS_MAX, SameKeyEncoder
 from moldau.core.protocol.batch import Record, RecordBatch, build_batch, pack_batch
 
 
@@ -22,7 +22,7 @@ def read(written: bytes, count: int) -> list[tuple[int, int, bytes | None, bytes
 )
 @settings(max_examples=200, deadline=None)
 def test_they_are_what_the_codec_writes(key: bytes, runs: list[list[bytes]]) -> None:
-    writer, written, values = SameKey(key), b"", list[bytes]()
+    writer, written, values = SameKeyEncoder(key), b"", list[bytes]()
     for run in runs:
         written += writer.write(len(values), run)
         values += run
@@ -33,11 +33,11 @@ def test_they_are_what_the_codec_writes(key: bytes, runs: list[list[bytes]]) -> 
 
 @pytest.mark.parametrize("size", [0, 1, 20_000])
 def test_a_whole_batch(size: int) -> None:
-    values = [bytes([number % 256]) * (size if number % 5000 == 0 else number % 3) for number in range(MOST)]
-    found = read(SameKey(b"k").write(0, values), MOST)
+    values = [bytes([number % 256]) * (size if number % 5000 == 0 else number % 3) for number in range(RECORDS_MAX)]
+    found = read(SameKeyEncoder(b"k").write(0, values), RECORDS_MAX)
     assert found == [(place, 77, b"k", value, 0) for place, value in enumerate(values)]
 
 
 def test_many_lengths() -> None:
     values = [b"x" * number for number in range(6000)]
-    assert [each[3] for each in read(SameKey(b"").write(0, values), len(values))] == values
+    assert [each[3] for each in read(SameKeyEncoder(b"").write(0, values), len(values))] == values

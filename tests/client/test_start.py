@@ -6,27 +6,27 @@ from datetime import datetime
 
 import pytest
 
-from moldau.client.start import From, Start, parse_start
+from moldau.client.start import StartKind, StartOffset, parse_start
 
 
 @pytest.mark.parametrize(
     ("text", "start"),
     [
-        ("start", Start(From.START)),
-        ("earliest", Start(From.START)),
-        ("end", Start(From.END)),
-        ("latest", Start(From.END)),
-        ("-10", Start(From.BEFORE_END, 10)),
-        ("0", Start(From.OFFSET, 0)),
-        ("123", Start(From.OFFSET, 123)),
-        ("@1700000000000", Start(From.TIME, 1700000000000)),
-        ("@2023-11-14T22:13:20+00:00", Start(From.TIME, 1700000000000)),
-        ("@2023-11-14T22:13:20Z", Start(From.TIME, 1700000000000)),
-        ("@1950-01-01T00:00Z", Start(From.TIME, 0)),
-        ("@2023-11-14", Start(From.TIME, int(datetime(2023, 11, 14).timestamp() * 1000))),
+        ("start", StartOffset(StartKind.START)),
+        ("earliest", StartOffset(StartKind.START)),
+        ("end", StartOffset(StartKind.END)),
+        ("latest", StartOffset(StartKind.END)),
+        ("-10", StartOffset(StartKind.BEFORE_END, 10)),
+        ("0", StartOffset(StartKind.OFFSET, 0)),
+        ("123", StartOffset(StartKind.OFFSET, 123)),
+        ("@1700000000000", StartOffset(StartKind.TIME, 1700000000000)),
+        ("@2023-11-14T22:13:20+00:00", StartOffset(StartKind.TIME, 1700000000000)),
+        ("@2023-11-14T22:13:20Z", StartOffset(StartKind.TIME, 1700000000000)),
+        ("@1950-01-01T00:00Z", StartOffset(StartKind.TIME, 0)),
+        ("@2023-11-14", StartOffset(StartKind.TIME, int(datetime(2023, 11, 14).timestamp() * 1000))),
     ],
 )
-def test_parse(text: str, start: Start) -> None:
+def test_parse(text: str, start: StartOffset) -> None:
     assert parse_start(text) == start
 
 
@@ -55,14 +55,14 @@ def test_what_it_cannot_be(text: str) -> None:
 @pytest.mark.parametrize(
     ("start", "offset"),
     [
-        (Start(From.START), 5),
-        (Start(From.END), 20),
-        (Start(From.BEFORE_END, 3), 17),
-        (Start(From.BEFORE_END, 100), 5),
-        (Start(From.OFFSET, 12), 12),
-        (Start(From.OFFSET, 0), 5),
-        (Start(From.OFFSET, 99), 20),
+        (StartOffset(StartKind.START), 5),
+        (StartOffset(StartKind.END), 20),
+        (StartOffset(StartKind.BEFORE_END, 3), 17),
+        (StartOffset(StartKind.BEFORE_END, 100), 5),
+        (StartOffset(StartKind.OFFSET, 12), 12),
+        (StartOffset(StartKind.OFFSET, 0), 5),
+        (StartOffset(StartKind.OFFSET, 99), 20),
     ],
 )
-def test_offset_in_a_partition(start: Start, offset: int) -> None:
+def test_offset_in_a_partition(start: StartOffset, offset: int) -> None:
     assert start.offset(5, 20) == offset

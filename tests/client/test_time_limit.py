@@ -6,7 +6,7 @@ import threading
 
 import pytest
 
-from moldau.client.errors import NoAnswer
+from moldau.client.errors import ResponseTimeout
 from moldau.client.time_limit import call_within
 
 
@@ -23,7 +23,7 @@ def test_what_a_call_raises_reaches_its_caller() -> None:
 
 def test_a_call_without_end_is_left_behind() -> None:
     answer = threading.Event()
-    with pytest.raises(NoAnswer, match=r"^commit offsets: no response within 0\.01 s$"):
+    with pytest.raises(ResponseTimeout, match=r"^commit offsets: no response within 0\.01 s$"):
         call_within(0.01, "commit offsets", answer.wait)
     (left,) = [thread for thread in threading.enumerate() if thread.name == "commit offsets"]
     assert left.daemon  # else it would hold up the end of the process

@@ -11,26 +11,26 @@ from moldau.client.config import Connection
 from moldau.client.errors import NotFound
 from moldau.core.base.errors import KafkaError
 from tests.support.asks import fetch_one, new_name, new_topic
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.transactional import Producer
 from tests.support.wire import Wire
 
 
 @pytest.fixture(scope="module")
-def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcess]:
+def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcessBroker]:
     settings = {"transaction.partition.verification.enable": "false"}  # so that transactions can hang
-    with InProcess(tmp_path_factory.mktemp("broker"), settings) as started:
+    with InProcessBroker(tmp_path_factory.mktemp("broker"), settings) as started:
         yield started
 
 
 @pytest.fixture
-def wire(broker: InProcess) -> Iterator[Wire]:
+def wire(broker: InProcessBroker) -> Iterator[Wire]:
     with broker.connect() as connection:
         yield connection
 
 
 @pytest.fixture
-def connection(broker: InProcess) -> Connection:
+def connection(broker: InProcessBroker) -> Connection:
     return Connection(f"{broker.host}:{broker.port}", {})
 
 
@@ -64,13 +64,13 @@ def test_what_hangs_is_found_and_ended(wire: Wire, connection: Connection) -> No
     known.produce(topic, partition=1)
     lost.begin()
     lost.produce(topic, version=9)
-    (found,) = transactions.hanging(connection, 0)
+    (found,) = transactions.find_hanging(connection, 0)
     assert (found.partition, found.start_offset, found.producer_id) == ((topic.name, 0), 0, lost.id)
-    assert transactions.hanging(connection, 3_600_000) == []
+    assert transactions.find_hanging(connection, 3_600_000) == []
     with pytest.raises(NotFound):
-        transactions.end_hanging(connection, (topic.name, 0), 7)
+        transactions.abort_hanging(connection, (topic.name, 0), 7)
     with pytest.raises(KafkaError, match="is not hanging"):
-        transactions.end_hanging(connection, (topic.name, 1), 0)
-    assert transactions.end_hanging(connection, (topic.name, 0), 0) == found
+        transactions.abort_hanging(connection, (topic.name, 1), 0)
+    assert transactions.abort_hanging(connection, (topic.name, 0), 0) == found
     assert fetch_one(wire, topic).last_stable_offset == 2
-    assert transactions.hanging(connection, 0) == []
+    assert transactions.find_hanging(connection, 0) == []

@@ -6,15 +6,15 @@ import pytest
 
 from moldau.client import diagnosis
 from moldau.client.config import Connection
-from moldau.client.diagnosis import TroubleWatch
-from moldau.client.errors import DiskTrouble
+from moldau.client.diagnosis import FailureWatch
+from moldau.client.errors import LogDirUnwritable
 
 
 def test_the_cluster_is_asked_only_after_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
     asked: list[Connection] = []
     monkeypatch.setattr(diagnosis, "find_lasting_cause", asked.append)
     connection = Connection.build("x:1", "")
-    watch = TroubleWatch(connection)
+    watch = FailureWatch(connection)
     watch.check()
     assert asked == []
     watch("an error of the client")
@@ -26,7 +26,7 @@ def test_the_cluster_is_asked_only_after_an_error(monkeypatch: pytest.MonkeyPatc
 def test_a_long_wait_is_looked_into_once(monkeypatch: pytest.MonkeyPatch) -> None:
     asked: list[Connection] = []
     monkeypatch.setattr(diagnosis, "find_lasting_cause", asked.append)
-    watch = TroubleWatch(Connection.build("x:1", ""))
+    watch = FailureWatch(Connection.build("x:1", ""))
     looks = []
     for waited_s in (0.1, 1.9, 2.1, 2.2, 9.0, 0.1, 2.1):
         watch.check(waited_s)
@@ -35,6 +35,6 @@ def test_a_long_wait_is_looked_into_once(monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 def test_a_lasting_cause_is_raised(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(diagnosis, "find_lasting_cause", lambda _connection: DiskTrouble("full"))
-    with pytest.raises(DiskTrouble, match="full"):
-        TroubleWatch(Connection.build("x:1", "")).look()
+    monkeypatch.setattr(diagnosis, "find_lasting_cause", lambda _connection: LogDirUnwritable("full"))
+    with pytest.raises(LogDirUnwritable, match="full"):
+        FailureWatch(Connection.build("x:1", "")).look()

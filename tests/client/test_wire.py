@@ -9,20 +9,20 @@ from collections.abc import Iterator
 import pytest
 
 from moldau.client.config import Connection
-from moldau.client.errors import NoAnswer, NotListening, Unreachable
-from moldau.client.wire import Brokers
+from moldau.client.errors import NotListening, ResponseTimeout, Unreachable
+from moldau.client.wire import BrokerPool
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataResponse
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 
 
 @pytest.fixture(scope="module")
 def connection(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Connection]:
-    with InProcess(tmp_path_factory.mktemp("broker")) as broker:
+    with InProcessBroker(tmp_path_factory.mktemp("broker")) as broker:
         yield Connection.build(f"127.0.0.1:1,127.0.0.1:{broker.port}", "")
 
 
 def test_any_broker_and_each_by_its_id(connection: Connection) -> None:
-    with Brokers(connection) as brokers:
+    with BrokerPool(connection) as brokers:
         answer = brokers.any.ask(MetadataRequest(topics=[]), MetadataResponse)
         (node,) = brokers.nodes()
         assert answer.brokers[0].node_id == node
@@ -32,7 +32,10 @@ def test_any_broker_and_each_by_its_id(connection: Connection) -> None:
 
 
 def test_nobody_there() -> None:
-    with Brokers(Connection.build("127.0.0.1:1", "")) as brokers, pytest.raises(Unreachable, match="no broker answers"):
+    with (
+        BrokerPool(Connection.build("127.0.0.1:1", "")) as brokers,
+        pytest.raises(Unreachable, match="no broker answers"),
+    ):
         _ = brokers.any
 
 
@@ -45,7 +48,7 @@ def test_every_server_has_its_share_of_the_time(monkeypatch: pytest.MonkeyPatch)
 
     monkeypatch.setattr(socket, "create_connection", swallow)
     with (
-        Brokers(Connection.build("a:1,b:2,c:3,d:4", "", timeout_s=8.0)) as brokers,
+        BrokerPool(Connection.build("a:1,b:2,c:3,d:4", "", timeout_s=8.0)) as brokers,
         pytest.raises(NotListening, match=r"at a:1: timed out; .* at d:4: timed out"),
     ):
         _ = brokers.any
@@ -56,9 +59,12 @@ def test_a_server_that_takes_connections_and_says_nothing_is_passed_over(connect
     with socket.create_server(("127.0.0.1", 0)) as silent:
         here = f"127.0.0.1:{silent.getsockname()[1]}"
         working = connection.bootstrap.rpartition(",")[2]
-        with Brokers(Connection.build(f"{here},{working}", "", timeout_s=2.0)) as brokers:
+        with BrokerPool(Connection.build(f"{here},{working}", "", timeout_s=2.0)) as brokers:
             assert brokers.nodes()
-        with Brokers(Connection.build(f"{here},{here}", "", timeout_s=0.2)) as brokers, pytest.raises(NoAnswer):
+        with (
+            BrokerPool(Connection.build(f"{here},{here}", "", timeout_s=0.2)) as brokers,
+            pytest.raises(ResponseTimeout),
+        ):
             brokers.nodes()
 
 
@@ -71,13 +77,13 @@ def test_a_server_that_did_not_answer_is_asked_once(connection: Connection, monk
         return connect(address, timeout_s)
 
     monkeypatch.setattr(socket, "create_connection", counted)
-    with Brokers(connection) as brokers:
+    with BrokerPool(connection) as brokers:
         assert brokers.any is brokers.any
     assert len(dialled) == 2
 
 
 def test_a_link_that_broke_is_replaced(connection: Connection) -> None:
-    with Brokers(connection) as brokers:
+    with BrokerPool(connection) as brokers:
         (node,) = brokers.nodes()
         link = brokers.any
         with socket.socket(fileno=os.dup(link.fileno())) as same:

@@ -8,9 +8,9 @@ import pytest
 
 from moldau.client import features, group_state, log_dirs, model, wire_admin
 from moldau.client.config import Connection
-from moldau.client.features import ServedApi
-from moldau.client.log_dirs import LogDirectory
-from moldau.client.wire_admin import Replica
+from moldau.client.features import ApiVersionRange
+from moldau.client.log_dirs import LogDirDescription
+from moldau.client.wire_admin import QuorumNodeInfo
 from moldau.core.base.errors import KafkaError
 from moldau.core.base.ids import uuid_text
 from moldau.core.protocol.codec import encoder
@@ -95,7 +95,7 @@ def test_log_directories(monkeypatch: pytest.MonkeyPatch) -> None:
     result = DescribeLogDirsResult(0, "/d", [topic], total_bytes=1000, usable_bytes=700)
     fake = answering(monkeypatch, {DescribeLogDirsRequest: DescribeLogDirsResponse(results=[result])})
     found = log_dirs.log_directories(CONNECTION)
-    assert found == [LogDirectory(node, "/d", 0, 2, 150, 1000, 700) for node in (1, 2)]
+    assert found == [LogDirDescription(node, "/d", 0, 2, 150, 1000, 700) for node in (1, 2)]
     assert [each for each in fake.asked if isinstance(each, int)] == [1, 2]
     answering(monkeypatch, {DescribeLogDirsRequest: DescribeLogDirsResponse(error_code=31)})
     with pytest.raises(KafkaError):
@@ -113,9 +113,9 @@ def test_quorum(monkeypatch: pytest.MonkeyPatch) -> None:
     found = wire_admin.quorum(CONNECTION)
     assert (found.leader, found.epoch, found.high_watermark) == (1, 5, 88)
     assert found.replicas == (
-        Replica(1, uuid_text(b"\1" * 16), "leader", 90, 0),
-        Replica(2, uuid_text(b"\2" * 16), "voter", 80, 10),
-        Replica(3, uuid_text(b"\3" * 16), "observer", 70, 20),
+        QuorumNodeInfo(1, uuid_text(b"\1" * 16), "leader", 90, 0),
+        QuorumNodeInfo(2, uuid_text(b"\2" * 16), "voter", 80, 10),
+        QuorumNodeInfo(3, uuid_text(b"\3" * 16), "observer", 70, 20),
     )
 
 
@@ -124,7 +124,7 @@ def test_committed_offsets_are_deleted_at_the_coordinator(monkeypatch: pytest.Mo
     parts = [OffsetDeleteResponsePartition(0), OffsetDeleteResponsePartition(1)]
     deleted = OffsetDeleteResponse(topics=[OffsetDeleteResponseTopic("t", parts)])
     fake = answering(monkeypatch, {FindCoordinatorRequest: found, OffsetDeleteRequest: deleted})
-    group_state.delete_committed(CONNECTION, "g", [("t", 0), ("t", 1)])
+    group_state.delete_offsets_of_group(CONNECTION, "g", [("t", 0), ("t", 1)])
     assert fake.asked[1] == 2
     request = fake.asked[2]
     assert [(topic.name, [part.partition_index for part in topic.partitions]) for topic in request.topics] == [
@@ -132,7 +132,7 @@ def test_committed_offsets_are_deleted_at_the_coordinator(monkeypatch: pytest.Mo
     ]
     parts[1].error_code = 86
     with pytest.raises(KafkaError, match="t-1 cannot be deleted"):
-        group_state.delete_committed(CONNECTION, "g", [("t", 0)])
+        group_state.delete_offsets_of_group(CONNECTION, "g", [("t", 0)])
 
 
 def test_members_of_a_classic_group(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -146,14 +146,17 @@ def test_members_of_a_classic_group(monkeypatch: pytest.MonkeyPatch) -> None:
     found = FindCoordinatorResponse(coordinators=[Coordinator("g", 2)])
     answering(monkeypatch, {FindCoordinatorRequest: found, DescribeGroupsRequest: described})
     assert list(group_state.describe_group(CONNECTION, "g", "classic").members) == [
-        model.Member("m-1", "me", "/10.0.0.1", None, (("a", 2), ("b", 0), ("b", 1))),
-        model.Member("m-2", "you", "/10.0.0.2", "two", ()),
+        model.MemberDescription("m-1", "me", "/10.0.0.1", None, (("a", 2), ("b", 0), ("b", 1))),
+        model.MemberDescription("m-2", "you", "/10.0.0.2", "two", ()),
     ]
 
 
 def test_served_apis(monkeypatch: pytest.MonkeyPatch) -> None:
     answering(monkeypatch, {})
-    assert features.served_apis(CONNECTION) == [ServedApi(0, "Produce", 3, 13), ServedApi(9999, "", 0, 0)]
+    assert features.supported_apis(CONNECTION) == [
+        ApiVersionRange(0, "Produce", 3, 13),
+        ApiVersionRange(9999, "", 0, 0),
+    ]
 
 
 def test_a_consumer_group(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -166,9 +169,9 @@ def test_a_consumer_group(monkeypatch: pytest.MonkeyPatch) -> None:
     found = FindCoordinatorResponse(coordinators=[Coordinator("g", 2, "b", 1)])
     answers = {FindCoordinatorRequest: found, ConsumerGroupDescribeRequest: ConsumerGroupDescribeResponse(0, [group])}
     fake = answering(monkeypatch, answers)
-    first = model.Member("m-1", "", "", None, (), (("a", 2), ("b", 0), ("b", 1)), epoch=3, classic=False)
-    second = model.Member("m-2", "", "", None, (), (), epoch=2, classic=True, pattern="a.*")
-    expected = model.GroupState(
+    first = model.MemberDescription("m-1", "", "", None, (), (("a", 2), ("b", 0), ("b", 1)), epoch=3, classic=False)
+    second = model.MemberDescription("m-2", "", "", None, (), (), epoch=2, classic=True, pattern="a.*")
+    expected = model.GroupDescription(
         "g", "reconciling", "consumer", 2, "uniform", (first, second), epoch=3, assignment_epoch=3
     )
     assert group_state.describe_group(CONNECTION, "g", "consumer") == expected

@@ -15,7 +15,7 @@ from typing import Any
 import google_crc32c
 
 from moldau.core.base.ids import uuid_from_text
-from moldau.core.protocol.schema import Field, schema_of
+from moldau.core.protocol.schema import FieldSpec, schema_of
 
 # Fields that hold moments: of the broker's clock where they lie within the run, else near the time that scenarios send,
 # which they count from (`Ask.now`, a while before the run).
@@ -126,7 +126,7 @@ class Plainer:
             return {str(key): self.plain(each) for key, each in value.items()}
         return value
 
-    def _field(self, owner: str, field: Field, value: Any) -> Any:
+    def _field(self, owner: str, field: FieldSpec, value: Any) -> Any:
         if value is None:
             return None
         if field.type == "array":
@@ -137,7 +137,7 @@ class Plainer:
             return self._number("id", bytes(value)) if any(value) else "<zero id>"
         return self.scalar(field.name, value)
 
-    def _array(self, owner: str, field: Field, values: list[Any]) -> Any:
+    def _array(self, owner: str, field: FieldSpec, values: list[Any]) -> Any:
         names = NAMED_LISTS.get(f"{owner}.{field.name}")
         if names is None:
             return [self.plain(each) for each in (sorted(values) if f"{owner}.{field.name}" in SETS else values)]
@@ -240,5 +240,5 @@ def shown(data: bytes) -> str:
     return f"<{len(data)} bytes {sha256(data).hexdigest()[:16]}>"
 
 
-def _fields(value: Any) -> tuple[Field, ...]:
+def _fields(value: Any) -> tuple[FieldSpec, ...]:
     return schema_of(type(value)).fields

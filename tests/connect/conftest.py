@@ -7,31 +7,31 @@ from pathlib import Path
 
 import pytest
 
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.client.config import Connection
 from tests.support.admin import make_topic
-from tests.support.connect_rig import Rig
-from tests.support.inprocess import InProcess
+from tests.support.connect_rig import ConnectRig
+from tests.support.inprocess import InProcessBroker
 
 
 @pytest.fixture(scope="session")
 def connection(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Connection]:
-    with InProcess(tmp_path_factory.mktemp("broker")) as broker:
+    with InProcessBroker(tmp_path_factory.mktemp("broker")) as broker:
         yield Connection.build(f"127.0.0.1:{broker.port}", "")
 
 
-def delete_topics(cluster: Cluster) -> None:
+def delete_topics(cluster: Admin) -> None:
     for topic in cluster.topics():
         if not topic.name.startswith("__"):
             cluster.delete_topic(topic.name)
 
 
 @pytest.fixture
-def rig(tmp_path: Path, connection: Connection) -> Iterator[Rig]:
-    cluster = Cluster(connection)
+def rig(tmp_path: Path, connection: Connection) -> Iterator[ConnectRig]:
+    cluster = Admin(connection)
     delete_topics(cluster)  # a client that outlived its test may have created a topic again
     make_topic(connection.bootstrap, "lines", 1)
-    yield Rig(tmp_path, connection)
+    yield ConnectRig(tmp_path, connection)
     delete_topics(cluster)
     for group in cluster.groups():
         cluster.delete_group(group.name)

@@ -14,7 +14,7 @@ from moldau.client.errors import Unreachable
 from moldau.connect import bulk_source_task
 from moldau.connect.bulk_source_task import BulkSourceTask
 from moldau.connect.source_task import SourceTask
-from tests.support.connect_rig import Rig, until
+from tests.support.connect_rig import ConnectRig, until
 
 FILES = {"connector.class": "FileStreamSource"}
 
@@ -33,7 +33,7 @@ def lives(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     return begun
 
 
-def test_lines_come_in_bulk_and_go_on_after_a_restart(rig: Rig, lives: list[str]) -> None:
+def test_lines_come_in_bulk_and_go_on_after_a_restart(rig: ConnectRig, lives: list[str]) -> None:
     for _ in range(3):
         rig.grow(5000)
         with rig.worker() as worker:
@@ -44,7 +44,7 @@ def test_lines_come_in_bulk_and_go_on_after_a_restart(rig: Rig, lives: list[str]
 
 
 def test_after_any_trouble_it_goes_on_one_by_one_and_then_in_bulk(
-    rig: Rig, lives: list[str], monkeypatch: pytest.MonkeyPatch
+    rig: ConnectRig, lives: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(bulk_source_task, "_LONGEST_S", 0.3)
     broken = ["append", "commit", "commit", "open"]
@@ -72,7 +72,7 @@ def test_after_any_trouble_it_goes_on_one_by_one_and_then_in_bulk(
     assert "SourceTask" in lives
 
 
-def test_however_short_a_life_one_by_one_is_it_gets_on(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_however_short_a_life_one_by_one_is_it_gets_on(rig: ConnectRig, monkeypatch: pytest.MonkeyPatch) -> None:
     """A start may take longer than such a life is to last."""
 
     def refuses(*_given: Any) -> None:
@@ -88,7 +88,7 @@ def test_however_short_a_life_one_by_one_is_it_gets_on(rig: Rig, monkeypatch: py
     assert rig.values() == rig.expected()
 
 
-def test_nothing_begins_anew_after_a_stop(rig: Rig, lives: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_nothing_begins_anew_after_a_stop(rig: ConnectRig, lives: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
     """Where no broker answers, that would take long."""
     begun = threading.Event()
 
@@ -111,7 +111,9 @@ def test_nothing_begins_anew_after_a_stop(rig: Rig, lives: list[str], monkeypatc
 
 
 @pytest.mark.parametrize("step", ["open", "append"])
-def test_a_life_that_stores_nothing_does_not_go_well(rig: Rig, monkeypatch: pytest.MonkeyPatch, step: str) -> None:
+def test_a_life_that_stores_nothing_does_not_go_well(
+    rig: ConnectRig, monkeypatch: pytest.MonkeyPatch, step: str
+) -> None:
     """However long it lasts: the start may be slow, or the source idle until what is refused comes."""
     pauses: list[float] = []
     real = SourceTask.__init__
@@ -134,7 +136,7 @@ def test_a_life_that_stores_nothing_does_not_go_well(rig: Rig, monkeypatch: pyte
     assert pauses[:3] == [0.002, 0.004, 0.008]
 
 
-def test_the_servers_of_its_producer_are_followed(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_servers_of_its_producer_are_followed(rig: ConnectRig, monkeypatch: pytest.MonkeyPatch) -> None:
     asked: list[str] = []
     real = BulkProducer.__init__
 
@@ -158,7 +160,9 @@ def test_the_servers_of_its_producer_are_followed(rig: Rig, monkeypatch: pytest.
         {"producer.override.enable.idempotence": "true"},
     ],
 )
-def test_settings_that_only_librdkafka_has_are_followed(rig: Rig, lives: list[str], more: dict[str, str]) -> None:
+def test_settings_that_only_librdkafka_has_are_followed(
+    rig: ConnectRig, lives: list[str], more: dict[str, str]
+) -> None:
     rig.grow(10)
     with rig.worker() as worker:
         worker.create(rig.source(**more) | FILES)
@@ -166,7 +170,7 @@ def test_settings_that_only_librdkafka_has_are_followed(rig: Rig, lives: list[st
     assert lives == ["SourceTask"]
 
 
-def test_a_topic_is_made_and_lines_of_many_files_keep_their_order(rig: Rig, lives: list[str]) -> None:
+def test_a_topic_is_made_and_lines_of_many_files_keep_their_order(rig: ConnectRig, lives: list[str]) -> None:
     folder = rig.input.parent / "many"
     folder.mkdir()
     for number in range(30):

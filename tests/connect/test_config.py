@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from moldau.connect import BadSettings
-from moldau.connect.config import WorkerSettings, check
+from moldau.connect.config import WorkerSettings, validate_config
 from moldau.connect.converters import JsonConverter, StringConverter
 
 SOURCE = {"name": "a", "connector.class": "tests.support.connectors:Lines", "file": "f", "topic": "t"}
@@ -14,25 +14,25 @@ SINK = {"name": "b", "connector.class": "tests.support.connectors:JsonLines", "f
 
 def problems(given: dict[str, str], worker: dict[str, str] | None = None) -> dict[str, str]:
     with pytest.raises(BadSettings) as raised:
-        check(given, WorkerSettings(worker or {}))
+        validate_config(given, WorkerSettings(worker or {}))
     return raised.value.problems
 
 
 def test_each_gets_its_settings() -> None:
-    config = check({**SOURCE, "batch.size": "5", "producer.override.linger.ms": "7"}, WorkerSettings({}))
+    config = validate_config({**SOURCE, "batch.size": "5", "producer.override.linger.ms": "7"}, WorkerSettings({}))
     assert config.own == {"file": "f", "topic": "t", "batch.size": "5"}
     assert config.client == {"linger.ms": "7"}
     assert config.is_source
-    assert check({**SINK, "tasks.max": "3"}, WorkerSettings({})).tasks == 3
+    assert validate_config({**SINK, "tasks.max": "3"}, WorkerSettings({})).tasks == 3
 
 
 def test_converters_of_the_worker_and_of_a_connector() -> None:
-    plain = check(SOURCE, WorkerSettings({}))
+    plain = validate_config(SOURCE, WorkerSettings({}))
     assert isinstance(plain.key_converter, StringConverter)
     assert plain.value_converter.encode({"a": 1}, None) == b'{"a":1}'
     worker = WorkerSettings({"value.converter": "JsonConverter", "value.converter.schemas.enable": "false"})
-    assert check(SOURCE, worker).value_converter.encode({"a": 1}, None) == b'{"a":1}'
-    own = check({**SOURCE, "value.converter": "org.apache.kafka.connect.json.JsonConverter"}, worker)
+    assert validate_config(SOURCE, worker).value_converter.encode({"a": 1}, None) == b'{"a":1}'
+    own = validate_config({**SOURCE, "value.converter": "org.apache.kafka.connect.json.JsonConverter"}, worker)
     assert isinstance(own.value_converter, JsonConverter)
     assert b"schema" in (own.value_converter.encode({"a": 1}, None) or b"")
 
@@ -85,7 +85,7 @@ def test_a_file_of_kafka_connect_for_the_worker() -> None:
     )
     assert worker.client == {"bootstrap.servers": "b:9092", "sasl.mechanism": "PLAIN"}
     assert worker.ignored == ["config.storage.topic", "plugin.path"]
-    assert check(SOURCE, worker).client == {"linger.ms": "9"}
+    assert validate_config(SOURCE, worker).client == {"linger.ms": "9"}
     with pytest.raises(BadSettings, match=r"offset\.storage\.topics"):
         WorkerSettings({"offset.storage.topics": "x"})
     with pytest.raises(BadSettings, match=r"value\.converter"):

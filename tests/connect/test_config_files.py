@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.connect.config_files import Found, read
+from moldau.connect.config_files import ConfigFiles, read
 from moldau.core.base.errors import ConfigError
 
 LOGS = {"name": "logs", "connector.class": "X", "batch.size": "5", "on": "true"}
@@ -24,7 +24,7 @@ LOGS = {"name": "logs", "connector.class": "X", "batch.size": "5", "on": "true"}
 )
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_one_connector_in_each_format(name: str, content: str, encoding: str) -> None:
-    assert read({name: content.encode(encoding)}) == Found({}, [LOGS])
+    assert read({name: content.encode(encoding)}) == ConfigFiles({}, [LOGS])
 
 
 def test_a_worker_and_several_connectors() -> None:

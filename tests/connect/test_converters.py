@@ -15,7 +15,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from moldau.connect import BadSettings, Schema
-from moldau.connect.converters import ConversionFailed, JsonConverter, infer, make
+from moldau.connect.converters import ConversionFailed, JsonConverter, create_converter, infer_schema
 from moldau.connect.records import Texts
 
 ROW = {
@@ -62,7 +62,7 @@ def test_every_type_comes_back(decimals: str) -> None:
     for _ in range(2):  # the second time from what is remembered
         found = converter.decode(converter.encode(ROW, None))
         assert found.value == ROW
-        assert found.schema == infer(ROW)
+        assert found.schema == infer_schema(ROW)
 
 
 def test_json_without_schema() -> None:
@@ -117,8 +117,8 @@ def test_lists_and_maps_with_schemas() -> None:
 def test_json_that_is_ready() -> None:
     ready = msgspec.Raw(b'{"a":1}')
     assert JsonConverter({"schemas.enable": "false"}).encode(ready, None) == b'{"a":1}'
-    assert make("StringConverter", {}).encode(ready, None) == b'{"a":1}'
-    assert make("ByteArrayConverter", {}).encode(ready, None) == b'{"a":1}'
+    assert create_converter("StringConverter", {}).encode(ready, None) == b'{"a":1}'
+    assert create_converter("ByteArrayConverter", {}).encode(ready, None) == b'{"a":1}'
 
 
 def test_decimals_as_numbers_keep_all_digits() -> None:
@@ -131,11 +131,11 @@ def test_decimals_as_numbers_keep_all_digits() -> None:
 
 
 def test_text() -> None:
-    text = make("org.apache.kafka.connect.storage.StringConverter", {})
+    text = create_converter("org.apache.kafka.connect.storage.StringConverter", {})
     assert text.encode("Žofín", None) == "Žofín".encode()
     assert text.encode({"a": 1}, None) == b'{"a":1}'
     assert text.decode("Žofín".encode()).value == "Žofín"
-    latin = make("StringConverter", {"converter.encoding": "latin-1"})
+    latin = create_converter("StringConverter", {"converter.encoding": "latin-1"})
     assert latin.decode(b"\xe9").value == "é"
 
 
@@ -150,14 +150,14 @@ def test_text() -> None:
     ],
 )
 def test_many_values_become_what_each_becomes(name: str, settings: dict[str, str], values: Sequence[Any]) -> None:
-    converter = make(name, settings)
+    converter = create_converter(name, settings)
     assert list(converter.encode_all(values)) == [converter.encode(value, None) for value in values]
 
 
 @pytest.mark.parametrize("contents", [[b'{"a":1}', None, b"7"], [b'"x"', b"[]"], [None, None], []])
 @pytest.mark.parametrize("name", ["JsonConverter", "StringConverter", "ByteArrayConverter"])
 def test_many_contents_are_read_as_each_is(name: str, contents: list[bytes | None]) -> None:
-    converter = make(name, {"schemas.enable": "false"} if name == "JsonConverter" else {})
+    converter = create_converter(name, {"schemas.enable": "false"} if name == "JsonConverter" else {})
     values, schemas = converter.decode_all(contents)
     found = list(zip(values, islice(schemas, len(contents)), strict=True))
     assert found == [tuple(converter.decode(content)) for content in contents]
@@ -220,7 +220,7 @@ def test_rows_of_ever_new_fields_are_not_learned_for_ever() -> None:
 
 def test_values_with_schemas_are_no_rows() -> None:
     assert JsonConverter({}).decode_rows([b'{"schema":null,"payload":{"a":1}}']) is None
-    assert make("StringConverter", {}).decode_rows([b"a"]) is None
+    assert create_converter("StringConverter", {}).decode_rows([b"a"]) is None
 
 
 def test_one_content_of_many_that_cannot_be_read_is_said() -> None:
@@ -230,7 +230,7 @@ def test_one_content_of_many_that_cannot_be_read_is_said() -> None:
 
 @pytest.mark.parametrize("name", ["JsonConverter", "StringConverter", "ByteArrayConverter"])
 def test_a_tombstone_stays_one(name: str) -> None:
-    converter = make(name, {})
+    converter = create_converter(name, {})
     assert converter.encode(None, None) is None
     assert converter.decode(None).value is None
 
@@ -247,7 +247,7 @@ def test_a_tombstone_stays_one(name: str) -> None:
 )
 def test_bytes_that_cannot_be_read(name: str, content: bytes, why: str) -> None:
     with pytest.raises(ConversionFailed, match=why):
-        make(name, {}).decode(content)
+        create_converter(name, {}).decode(content)
 
 
 @pytest.mark.parametrize("value", [object(), datetime(2024, 1, 1), Decimal("nan"), "\ud800"])
@@ -258,8 +258,8 @@ def test_values_that_cannot_be_written(value: object) -> None:
 
 def test_settings_of_converters_are_checked() -> None:
     with pytest.raises(BadSettings, match=r"schemas\.enabled"):
-        make("JsonConverter", {"schemas.enabled": "true"})
+        create_converter("JsonConverter", {"schemas.enabled": "true"})
     with pytest.raises(BadSettings, match="available: JsonConverter"):
-        make("io.confluent.connect.avro.AvroConverter", {})
+        create_converter("io.confluent.connect.avro.AvroConverter", {})
     with pytest.raises(BadSettings, match="unknown encoding"):
-        make("StringConverter", {"converter.encoding": "odd"})
+        create_converter("StringConverter", {"converter.encoding": "odd"})

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from moldau.client.fetching import BulkReader
-from tests.support.connect_rig import Rig, until
+from tests.support.connect_rig import ConnectRig, until
 from tests.support.connectors import written
 
 
-def test_refused_records_go_to_the_dead_letter_topic(rig: Rig) -> None:
+def test_refused_records_go_to_the_dead_letter_topic(rig: ConnectRig) -> None:
     rig.grow(3)
     dead = {"errors.tolerance": "all", "errors.deadletterqueue.topic.name": "dead"}
     with rig.worker() as worker:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.connect.offsets import changes_of, sink_offsets
+from moldau.connect.offsets import parse_offset_changes, sink_offsets
 from moldau.connect.records import TopicPartition
 from moldau.core.base.errors import ConfigError
 
@@ -25,10 +25,10 @@ from moldau.core.base.errors import ConfigError
 )
 def test_what_cannot_be_says_why(body: object, why: str) -> None:
     with pytest.raises(ConfigError, match=why):
-        sink_offsets(changes_of(body))
+        sink_offsets(parse_offset_changes(body))
 
 
 def test_numbers_may_be_text() -> None:
     place = {"kafka_topic": "t", "kafka_partition": "1"}
     given = {"offsets": [{"partition": place, "offset": {"kafka_offset": "7"}}]}
-    assert sink_offsets(changes_of(given)) == {TopicPartition("t", 1): 7}
+    assert sink_offsets(parse_offset_changes(given)) == {TopicPartition("t", 1): 7}

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.connect.config import WorkerSettings
-from moldau.connect.offsets import shown
+from moldau.connect.offsets import list_offsets
 from moldau.connect.offsets_topic import offsets_topic
-from tests.support.connect_rig import Rig, until
+from tests.support.connect_rig import ConnectRig, until
 from tests.support.teams import team_in
 
 
@@ -20,12 +20,12 @@ def test_a_source_stays_with_the_topic_that_it_started_with(tmp_path: Path, topi
         team.create("lines")
         team.allow("write on topic lines", "write on transactional-id red.connect-lines-0")
         team.allow(f"read,write,create,describe-configs on topic {topic}")
-        rig = Rig(tmp_path, team.bob)
+        rig = ConnectRig(tmp_path, team.bob)
         rig.grow(3)
         with rig.worker(group_id="red.connect") as worker:
             config = worker.create(rig.source()).config
-            until(lambda: bool(Cluster(team.bob).topics()[1:]) and bool(shown(config, worker.settings, team.bob)))
-        assert {each.name for each in Cluster(team.bob).topics()} == {"lines", topic}
+            until(lambda: bool(Admin(team.bob).topics()[1:]) and bool(list_offsets(config, worker.settings, team.bob)))
+        assert {each.name for each in Admin(team.bob).topics()} == {"lines", topic}
         team.allow("all on topic *")
         assert offsets_topic(team.bob, worker.settings, "lines") == topic
         named = WorkerSettings({"group.id": "red.connect", "offset.storage.topic": "named"})

@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 
 from moldau.connect.rest import RestApi
-from moldau.connect.worker import Worker
-from moldau.worker.http_server import HttpListener
-from tests.support.connect_rig import Rig, until
+from moldau.connect.worker import ConnectWorker
+from moldau.worker.http_server import RestServer
+from tests.support.connect_rig import ConnectRig, until
 
 Answer = tuple[int, Any]
 
@@ -44,16 +44,16 @@ def _parsed(content: bytes) -> Any:
 
 
 @contextmanager
-def serving(worker: Worker) -> Iterator[Api]:
-    listener: HttpListener
-    listener = HttpListener("127.0.0.1", 0, RestApi(worker, lambda: listener.address).routes())
+def serving(worker: ConnectWorker) -> Iterator[Api]:
+    listener: RestServer
+    listener = RestServer("127.0.0.1", 0, RestApi(worker, lambda: listener.address).routes())
     listener.start()
     yield Api(listener.address)
     listener.close()
 
 
 @pytest.fixture
-def api(rig: Rig) -> Iterator[Api]:
+def api(rig: ConnectRig) -> Iterator[Api]:
     with rig.worker() as worker, serving(worker) as api:
         yield api
 
@@ -62,7 +62,7 @@ def state(api: Api, name: str) -> str:
     return str(api("GET", f"/connectors/{name}/status")[1]["tasks"][0]["state"])
 
 
-def test_the_life_of_a_connector(api: Api, rig: Rig) -> None:
+def test_the_life_of_a_connector(api: Api, rig: ConnectRig) -> None:
     config = rig.source()
     assert api("GET", "/connectors") == (200, [])
     info = {"name": "lines", "config": config, "tasks": [{"connector": "lines", "task": 0}], "type": "source"}
@@ -96,7 +96,7 @@ def test_the_life_of_a_connector(api: Api, rig: Rig) -> None:
     assert api("GET", "/connectors/lines")[0] == 404
 
 
-def test_settings_are_changed(api: Api, rig: Rig) -> None:
+def test_settings_are_changed(api: Api, rig: ConnectRig) -> None:
     config = rig.source()
     assert api("PUT", "/connectors/lines/config", config)[0] == 201
     assert api("PUT", "/connectors/lines/config", {**config, "batch.size": 7})[0] == 200
@@ -104,7 +104,7 @@ def test_settings_are_changed(api: Api, rig: Rig) -> None:
     assert api("GET", "/connectors/lines/config") == (200, {**config, "topic": "others"})
 
 
-def test_a_sink_and_its_offsets(api: Api, rig: Rig) -> None:
+def test_a_sink_and_its_offsets(api: Api, rig: ConnectRig) -> None:
     api("POST", "/connectors", {"name": "lines", "config": rig.source()})
     api("POST", "/connectors", {"name": "out", "config": rig.sink(), "initial_state": "RUNNING"})
     rig.grow(3)
@@ -126,7 +126,7 @@ ALTERED = {"message": "The offsets for this connector have been altered successf
 
 
 @pytest.mark.parametrize("exactly_once", ["enabled", "disabled"])
-def test_the_offsets_of_a_source_are_changed(rig: Rig, exactly_once: str) -> None:
+def test_the_offsets_of_a_source_are_changed(rig: ConnectRig, exactly_once: str) -> None:
     with rig.worker(exactly_once_source_support=exactly_once) as worker, serving(worker) as api:
         api("POST", "/connectors", {"name": "lines", "config": rig.source()})
         rig.grow(4)
@@ -150,7 +150,7 @@ def test_the_offsets_of_a_source_are_changed(rig: Rig, exactly_once: str) -> Non
         until(lambda: len(rig.values()) == 9)
 
 
-def test_the_offsets_of_a_sink_are_changed(api: Api, rig: Rig) -> None:
+def test_the_offsets_of_a_sink_are_changed(api: Api, rig: ConnectRig) -> None:
     api("POST", "/connectors", {"name": "lines", "config": rig.source()})
     api("POST", "/connectors", {"name": "out", "config": rig.sink()})
     rig.grow(3)
@@ -177,7 +177,7 @@ def test_the_offsets_of_a_sink_are_changed(api: Api, rig: Rig) -> None:
     until(lambda: written() == 7)
 
 
-def test_topics_that_connectors_use(api: Api, rig: Rig) -> None:
+def test_topics_that_connectors_use(api: Api, rig: ConnectRig) -> None:
     api("POST", "/connectors", {"name": "lines", "config": rig.source()})
     api("POST", "/connectors", {"name": "out", "config": rig.sink()})
     rig.grow(1)
@@ -191,7 +191,7 @@ def test_topics_that_connectors_use(api: Api, rig: Rig) -> None:
     assert api("PUT", "/connectors/nobody/topics/reset") == (202, None)
 
 
-def test_refusals(api: Api, rig: Rig) -> None:
+def test_refusals(api: Api, rig: ConnectRig) -> None:
     config = rig.source()
     api("POST", "/connectors", {"name": "lines", "config": config, "initial_state": "STOPPED"})
     assert api("POST", "/connectors", {"name": "lines", "config": config})[0] == 409
@@ -210,7 +210,7 @@ def test_refusals(api: Api, rig: Rig) -> None:
         assert api(method, path)[0] == 404
 
 
-def test_plugins_and_validation(api: Api, rig: Rig) -> None:
+def test_plugins_and_validation(api: Api, rig: ConnectRig) -> None:
     kind = rig.source()["connector.class"]
     assert isinstance(api("GET", "/connector-plugins")[1], list)
     settings = {each["name"]: each for each in api("GET", f"/connector-plugins/{kind}/config")[1]}
@@ -231,7 +231,7 @@ def test_the_worker_itself(api: Api) -> None:
 
 
 @pytest.mark.parametrize("depth", [101, 900, 20_000])
-def test_deep_json_is_a_client_error(api: Api, rig: Rig, depth: int) -> None:
+def test_deep_json_is_a_client_error(api: Api, rig: ConnectRig, depth: int) -> None:
     assert api("POST", "/connectors", {"name": "lines", "config": rig.source(), "initial_state": "STOPPED"})[0] == 201
     body = b'{"config":' * depth + b"1" + b"}" * depth
     for method, path in (

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.client.connect_rest import ConnectClient, ConnectRefused
+from moldau.client.connect_rest import ConnectClient, ConnectRejected
 from moldau.connect.rest import RestApi
-from moldau.worker.http_server import HttpListener
-from tests.support.connect_rig import Rig, until
+from moldau.worker.http_server import RestServer
+from tests.support.connect_rig import ConnectRig, until
 
 
-def test_a_connector_from_the_first_setting_to_its_end(rig: Rig) -> None:
+def test_a_connector_from_the_first_setting_to_its_end(rig: ConnectRig) -> None:
     config = rig.source()
     with rig.worker() as worker:
-        listener: HttpListener
-        listener = HttpListener("127.0.0.1", 0, RestApi(worker, lambda: listener.address).routes())
+        listener: RestServer
+        listener = RestServer("127.0.0.1", 0, RestApi(worker, lambda: listener.address).routes())
         listener.start()
         client = ConnectClient(listener.address)
         without_topic = {name: value for name, value in config.items() if name != "topic"}
@@ -33,7 +33,7 @@ def test_a_connector_from_the_first_setting_to_its_end(rig: Rig) -> None:
         assert isinstance(client.offsets("lines"), list)
         client.stop("lines")
         client.delete("lines")
-        with pytest.raises(ConnectRefused, match="lines"):
+        with pytest.raises(ConnectRejected, match="lines"):
             client.connector("lines")
         assert client.connectors() == []
         listener.close()

@@ -12,8 +12,8 @@ from confluent_kafka import KafkaException
 from moldau.client.config import Connection
 from moldau.connect import rights
 from moldau.connect.config import WorkerSettings
-from moldau.connect.worker import Worker
-from tests.support.connect_rig import QUICK, Rig, until
+from moldau.connect.worker import ConnectWorker
+from tests.support.connect_rig import QUICK, ConnectRig, until
 from tests.support.teams import advised, team_in
 
 
@@ -23,7 +23,7 @@ def test_a_connector_with_its_own_login_is_checked_with_that(monkeypatch: pytest
     def record(connection: Connection, wanted: list[object]) -> None:
         asked.extend(f"{connection.settings['sasl.username']}: {right}" for right in wanted)
 
-    monkeypatch.setattr(rights, "require_rights", record)
+    monkeypatch.setattr(rights, "require_permissions", record)
     worker = Connection("localhost:9092", {"sasl.username": "worker"})
     config: Any = SimpleNamespace(given={"topic": "t"}, client={"sasl.username": "red"})
     rights.require_source_rights(worker, config, "offsets", "id")
@@ -57,7 +57,7 @@ def test_a_denied_dead_letter_topic_is_named(tmp_path: Path, caplog: pytest.LogC
         team.create("lines", "bad")
         team.allow("read on topic lines", "read on group connect-out", "describe on topic bad")
         team.produce("lines", b"no JSON")
-        rig = Rig(tmp_path, team.bob)
+        rig = ConnectRig(tmp_path, team.bob)
         with rig.worker() as worker:
             worker.create(rig.sink(**{"errors.tolerance": "all", "errors.deadletterqueue.topic.name": "bad"}))
             until(lambda: "Authorization failed: requires write on topic bad" in caplog.text)
@@ -67,8 +67,8 @@ def test_a_denied_dead_letter_topic_is_named(tmp_path: Path, caplog: pytest.LogC
 
 def test_once_does_not_try_again_without_rights(tmp_path: Path) -> None:
     with team_in(tmp_path / "data") as team:
-        worker = Worker(WorkerSettings(QUICK), team.bob, once=True)
-        (task,) = worker.create(Rig(tmp_path, team.bob).source()).tasks
+        worker = ConnectWorker(WorkerSettings(QUICK), team.bob, once=True)
+        (task,) = worker.create(ConnectRig(tmp_path, team.bob).source()).tasks
         until(lambda: not task.alive)
         worker.close()
     assert "write on topic lines" in advised(task.failure)

@@ -10,13 +10,13 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 
 from moldau.connect import worker
 from moldau.connect.sink_task import commit
-from moldau.connect.tasks import State
+from moldau.connect.tasks import TaskState
 from moldau.worker.tracing import Tracer
-from tests.support.connect_rig import Rig, until
+from tests.support.connect_rig import ConnectRig, until
 from tests.support.connectors import written
 
 
-def test_through_a_topic_into_a_sink(rig: Rig) -> None:
+def test_through_a_topic_into_a_sink(rig: ConnectRig) -> None:
     rig.grow(500)
     with rig.worker() as worker:
         worker.create(rig.source())
@@ -30,17 +30,17 @@ def test_through_a_topic_into_a_sink(rig: Rig) -> None:
     assert written(rig.output) == [str(line) for line in range(510)]
 
 
-def test_a_record_that_the_sink_refuses_stops_it(rig: Rig) -> None:
+def test_a_record_that_the_sink_refuses_stops_it(rig: ConnectRig) -> None:
     rig.grow(3)
     with rig.worker() as worker:
         worker.create(rig.source("Tombstones"))
         (task,) = worker.create(rig.sink()).tasks
-        until(lambda: task.state is State.FAILED)
+        until(lambda: task.state is TaskState.FAILED)
         assert task.trace.startswith("lines-0, offset 1: the target rejects it: it has no value")
         assert written(rig.output) == []
 
 
-def test_a_sink_that_answers_late_gets_each_record_once(rig: Rig) -> None:
+def test_a_sink_that_answers_late_gets_each_record_once(rig: ConnectRig) -> None:
     rig.grow(50)
     with rig.worker() as worker:
         worker.create(rig.source("Tombstones"))
@@ -48,23 +48,23 @@ def test_a_sink_that_answers_late_gets_each_record_once(rig: Rig) -> None:
             rig.sink("SlowToAnswer", **{"errors.tolerance": "all", "consumer.override.max.poll.records": "7"})
         ).tasks
         until(lambda: len(written(rig.output)) == 25)
-        assert task.state is State.RUNNING
+        assert task.state is TaskState.RUNNING
     assert written(rig.output) == [str(line) for line in range(0, 50, 2)]
 
 
-def test_a_record_that_cannot_be_read_keeps_none_before_it_from_the_target(rig: Rig) -> None:
+def test_a_record_that_cannot_be_read_keeps_none_before_it_from_the_target(rig: ConnectRig) -> None:
     producer = rig.connection.producer({})
     for value in (b"1", b"2", b"no json", b"3"):
         producer.produce("lines", value, partition=0)
     producer.flush()
     with rig.worker(value_converter_schemas_enable="false") as worker:
         (task,) = worker.create(rig.sink("SlowToAnswer", **{"consumer.override.max.poll.records": "1"})).tasks
-        until(lambda: task.state is State.FAILED)
+        until(lambda: task.state is TaskState.FAILED)
         assert task.trace.startswith("lines-0, offset 2: ")
     assert set(written(rig.output)) == {1, 2}  # a new start may write some again
 
 
-def test_records_with_the_same_fields_come_as_rows(rig: Rig) -> None:
+def test_records_with_the_same_fields_come_as_rows(rig: ConnectRig) -> None:
     producer = rig.connection.producer({})
     for value in (b'{"a": 1, "b": 2}', b'{"b": 4, "a": 3}', b'{"a": 6, "b": null}'):
         producer.produce("lines", value, partition=0)
@@ -75,22 +75,22 @@ def test_records_with_the_same_fields_come_as_rows(rig: Rig) -> None:
     assert written(rig.output) == [{"row": {"a": 1, "b": 2}}, {"row": {"a": 3, "b": 4}}, {"row": {"a": 6, "b": None}}]
 
 
-def test_a_refused_row_is_named_by_its_offset(rig: Rig) -> None:
+def test_a_refused_row_is_named_by_its_offset(rig: ConnectRig) -> None:
     producer = rig.connection.producer({})
     for value in (b'{"a": 1}', b'{"a": "x"}'):
         producer.produce("lines", value, partition=0)
     producer.flush()
     with rig.worker(value_converter_schemas_enable="false") as worker:
         (task,) = worker.create(rig.sink("RowLines")).tasks
-        until(lambda: task.state is State.FAILED)
+        until(lambda: task.state is TaskState.FAILED)
         assert task.trace.startswith("lines-0, offset 1: the target rejects it: x is a text")
 
 
-def test_a_trace_leads_from_the_source_to_the_sink(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_trace_leads_from_the_source_to_the_sink(rig: ConnectRig, monkeypatch: pytest.MonkeyPatch) -> None:
     exporter = InMemorySpanExporter()
     provider = TracerProvider()
     provider.add_span_processor(SimpleSpanProcessor(exporter))
-    monkeypatch.setattr(worker, "tracer_of", lambda service: Tracer(provider))
+    monkeypatch.setattr(worker, "tracer_from_environment", lambda service: Tracer(provider))
     rig.grow(2)
     with rig.worker() as running:
         running.create(rig.source())

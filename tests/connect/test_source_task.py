@@ -6,13 +6,13 @@ import pytest
 
 from moldau.client.fetching import BulkReader
 from moldau.connect import SourceBatch, SourceRecord
-from moldau.connect.tasks import State, summary
-from tests.support.connect_rig import Rig, until
+from moldau.connect.tasks import TaskState, summary
+from tests.support.connect_rig import ConnectRig, until
 from tests.support.connectors import Lines
 
 
 @pytest.mark.parametrize("support", ["enabled", "disabled"])
-def test_a_source_goes_on_where_the_last_worker_ended(rig: Rig, support: str) -> None:
+def test_a_source_goes_on_where_the_last_worker_ended(rig: ConnectRig, support: str) -> None:
     for _ in range(3):
         rig.grow(100)
         with rig.worker(exactly_once_source_support=support) as worker:
@@ -21,16 +21,16 @@ def test_a_source_goes_on_where_the_last_worker_ended(rig: Rig, support: str) ->
     assert rig.values() == rig.expected()
 
 
-def test_a_failed_task_starts_again_by_itself(rig: Rig) -> None:
+def test_a_failed_task_starts_again_by_itself(rig: ConnectRig) -> None:
     rig.grow(30)
     with rig.worker() as worker:
         task = worker.create(rig.source("Failing")).tasks[0]
         until(lambda: task.restarts > 3 and len(rig.values()) == 30)
     assert rig.values() == rig.expected()
-    assert "the source broke" in task.trace or task.state is State.RUNNING
+    assert "the source broke" in task.trace or task.state is TaskState.RUNNING
 
 
-def test_two_workers_with_one_source_double_nothing(rig: Rig) -> None:
+def test_two_workers_with_one_source_double_nothing(rig: ConnectRig) -> None:
     rig.grow(100)
     with rig.worker() as one, rig.worker() as other:
         for worker in (one, other):
@@ -57,7 +57,7 @@ class Mixed(Lines):
         return SourceBatch(records, batch.partition, batch.position)
 
 
-def test_records_of_all_kinds_keep_their_order_and_parts(rig: Rig) -> None:
+def test_records_of_all_kinds_keep_their_order_and_parts(rig: ConnectRig) -> None:
     rig.grow(1)
     with rig.worker() as worker:
         (task,) = worker.create(
@@ -77,7 +77,7 @@ def test_records_of_all_kinds_keep_their_order_and_parts(rig: Rig) -> None:
     assert records[6].timestamp == 78
 
 
-def test_the_file_source_reads_into_a_topic(rig: Rig) -> None:
+def test_the_file_source_reads_into_a_topic(rig: ConnectRig) -> None:
     rig.grow(5000)
     with rig.worker() as worker:
         worker.create(rig.source() | {"connector.class": "FileStreamSource"})
@@ -85,7 +85,7 @@ def test_the_file_source_reads_into_a_topic(rig: Rig) -> None:
     assert rig.values() == rig.expected()
 
 
-def test_records_wait_for_room_in_the_producer_and_stay_in_order(rig: Rig) -> None:
+def test_records_wait_for_room_in_the_producer_and_stay_in_order(rig: ConnectRig) -> None:
     rig.grow(3000)
     few = {"producer.override.queue.buffering.max.messages": "700", "producer.override.linger.ms": "0"}
     with rig.worker() as worker:
@@ -94,7 +94,7 @@ def test_records_wait_for_room_in_the_producer_and_stay_in_order(rig: Rig) -> No
     assert rig.values() == rig.expected()
 
 
-def test_a_line_that_is_too_large_is_passed_over_alone(rig: Rig) -> None:
+def test_a_line_that_is_too_large_is_passed_over_alone(rig: ConnectRig) -> None:
     with rig.input.open("w") as file:
         file.write(f"first\n{'x' * 2000}\nlast\n")
     small = {"errors.tolerance": "all", "producer.override.message.max.bytes": "1500"}
@@ -105,7 +105,7 @@ def test_a_line_that_is_too_large_is_passed_over_alone(rig: Rig) -> None:
     assert rig.values() == [b'"first"', b'"last"']
 
 
-def test_one_record_of_many_that_cannot_be_written_is_passed_over_alone(rig: Rig) -> None:
+def test_one_record_of_many_that_cannot_be_written_is_passed_over_alone(rig: ConnectRig) -> None:
     with rig.worker() as worker:
         task = worker.create(rig.source("HalfText", **{"errors.tolerance": "all"})).tasks[0]
         until(lambda: len(rig.values()) >= 2)
@@ -115,7 +115,7 @@ def test_one_record_of_many_that_cannot_be_written_is_passed_over_alone(rig: Rig
 
 @pytest.mark.parametrize("support", ["enabled", "disabled"])
 @pytest.mark.parametrize("kind", ["tests.support.connectors:Lines", "FileStreamSource"])
-def test_a_record_that_the_cluster_refuses_is_explained(rig: Rig, kind: str, support: str) -> None:
+def test_a_record_that_the_cluster_refuses_is_explained(rig: ConnectRig, kind: str, support: str) -> None:
     rig.grow(3)
     with rig.worker(exactly_once_source_support=support) as worker:
         task = worker.create(rig.source(topic="..") | {"connector.class": kind}).tasks[0]

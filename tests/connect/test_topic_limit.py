@@ -8,17 +8,17 @@ import random
 import pytest
 from confluent_kafka import KafkaError, KafkaException
 
-from moldau.client.admin import Cluster
-from tests.support.connect_rig import Rig, until
+from moldau.client.admin import Admin
+from tests.support.connect_rig import ConnectRig, until
 
 
 @pytest.mark.parametrize("limit", ["topic", "hidden", "producer"])
 def test_neither_a_long_line_nor_a_full_batch_stops_the_task(
-    rig: Rig, monkeypatch: pytest.MonkeyPatch, limit: str
+    rig: ConnectRig, monkeypatch: pytest.MonkeyPatch, limit: str
 ) -> None:
-    described = Cluster.topic_configs
+    described = Admin.topic_configs
 
-    def denied(cluster: Cluster, topic: str) -> object:
+    def denied(cluster: Admin, topic: str) -> object:
         if topic != "small":
             return described(cluster, topic)
         raise KafkaException(KafkaError(KafkaError.TOPIC_AUTHORIZATION_FAILED))
@@ -27,9 +27,9 @@ def test_neither_a_long_line_nor_a_full_batch_stops_the_task(
     if limit == "producer":
         settings["producer.override.max.request.size"] = "70000"
     else:
-        Cluster(rig.connection).create_topic("small", 1, 1, {"max.message.bytes": "70000"})
+        Admin(rig.connection).create_topic("small", 1, 1, {"max.message.bytes": "70000"})
     if limit == "hidden":
-        monkeypatch.setattr(Cluster, "topic_configs", denied)
+        monkeypatch.setattr(Admin, "topic_configs", denied)
     rng = random.Random(1)
     lines = [rng.randbytes(size).hex() for size in (5, 100_000, *[100] * 1000)]
     rig.input.write_text("\n".join(lines) + "\n")

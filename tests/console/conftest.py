@@ -7,19 +7,19 @@ from collections.abc import Iterator
 import pytest
 
 from tests.support.browser import Chromium
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.web import Web
 
 
 @pytest.fixture(scope="session")
-def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcess]:
-    with InProcess(tmp_path_factory.mktemp("console")) as started:
+def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcessBroker]:
+    with InProcessBroker(tmp_path_factory.mktemp("console")) as started:
         yield started
         assert started.errors == []
 
 
 @pytest.fixture
-def web(broker: InProcess) -> Iterator[Web]:
+def web(broker: InProcessBroker) -> Iterator[Web]:
     with Web({"here": f"127.0.0.1:{broker.port}"}) as started:
         yield started
 

@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 
 from moldau.client.config import Connection
-from moldau.console.site import Options
+from moldau.console.site import ConsoleOptions
 from moldau.core.base.errors import KafkaError
-from moldau.core.server.bearer_config import URL
+from moldau.core.server.bearer_config import JWKS_URL_KEY
 from moldau.core.server.config import STANDARD_AUTHORIZER
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.issuer import AUDIENCE, claims, key_set, token
 from tests.support.ports import refusing_port
 from tests.support.web import Web
@@ -59,9 +59,9 @@ def test_a_cluster_that_is_away() -> None:
     assert "no broker answers" in page.text
 
 
-def test_below_the_path_of_a_proxy(broker: InProcess) -> None:
+def test_below_the_path_of_a_proxy(broker: InProcessBroker) -> None:
     address = f"127.0.0.1:{broker.port}"
-    with Web({"here": address}, Options(root="/kafka", public="example.com", secure=True)) as web:
+    with Web({"here": address}, ConsoleOptions(root="/kafka", public="example.com", secure=True)) as web:
         kept = web.client.get("/kafka/c/here/topics")
         taken_off = web.client.get("/c/here/topics", headers={"host": "example.com"})
         for page in (kept, taken_off):
@@ -72,8 +72,8 @@ def test_below_the_path_of_a_proxy(broker: InProcess) -> None:
         assert "Path=/kafka" in kept.headers["set-cookie"]
 
 
-def test_without_logins_only_this_machine_gets_in(broker: InProcess) -> None:
-    with Web({"here": f"127.0.0.1:{broker.port}"}, Options(login_always=True)) as web:
+def test_without_logins_only_this_machine_gets_in(broker: InProcessBroker) -> None:
+    with Web({"here": f"127.0.0.1:{broker.port}"}, ConsoleOptions(login_always=True)) as web:
         assert web.get("/topics").status == 403
 
 
@@ -91,8 +91,8 @@ SASL = {
 
 
 @pytest.fixture(scope="module")
-def closed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcess]:
-    with InProcess(tmp_path_factory.mktemp("closed"), SASL) as started:
+def closed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcessBroker]:
+    with InProcessBroker(tmp_path_factory.mktemp("closed"), SASL) as started:
         yield started
 
 
@@ -104,7 +104,7 @@ def log_in(web: Web, user: str, password: str, then: str = "") -> str:
     return f"{answer.status_code} {answer.url.path} {answer.text}"
 
 
-def test_who_wants_in_logs_in_as_the_clusters_user(closed: InProcess) -> None:
+def test_who_wants_in_logs_in_as_the_clusters_user(closed: InProcessBroker) -> None:
     given = Connection.build(f"127.0.0.1:{closed.port}", "", "", {"sasl.username": "alice", "sasl.password": "secret"})
     with Web({"here": given}) as web:
         asked = web.get("/topics?q=x")
@@ -125,7 +125,7 @@ def test_who_wants_in_logs_in_as_the_clusters_user(closed: InProcess) -> None:
         assert "Log in to here" in web.get("/topics").text
 
 
-def test_a_login_that_the_broker_takes_back(closed: InProcess) -> None:
+def test_a_login_that_the_broker_takes_back(closed: InProcessBroker) -> None:
     with Web({"here": f"127.0.0.1:{closed.port}"}) as web:
         log_in(web, "alice", "secret")
         (login,) = web.site.sessions.logins()
@@ -139,7 +139,7 @@ def test_a_login_that_the_broker_takes_back(closed: InProcess) -> None:
         assert login.ended.is_set()
 
 
-def test_who_may_see_little_is_offered_little(closed: InProcess) -> None:
+def test_who_may_see_little_is_offered_little(closed: InProcessBroker) -> None:
     with Web({"here": f"127.0.0.1:{closed.port}"}) as web:
         log_in(web, "alice", "secret")
         web.post("/topics", {"name": "hers"})
@@ -161,9 +161,9 @@ def test_an_access_token_logs_in(tmp_path: Path) -> None:
         "sasl.enabled.mechanisms": "OAUTHBEARER",
         "sasl.oauthbearer.expected.audience": AUDIENCE,
         "connection.failed.authentication.delay.ms": "10",
-        URL: (tmp_path / "keys.json").as_uri(),
+        JWKS_URL_KEY: (tmp_path / "keys.json").as_uri(),
     }
-    with InProcess(tmp_path / "data", settings) as broker, Web({"here": f"127.0.0.1:{broker.port}"}) as web:
+    with InProcessBroker(tmp_path / "data", settings) as broker, Web({"here": f"127.0.0.1:{broker.port}"}) as web:
         for given, status in (("no.to.ken", 401), (token(claims(int(time.time()))), 200)):
             csrf = web.client.get("/c/here/login").text.partition('name="csrf" value="')[2].partition('"')[0]
             answer = web.client.post("/c/here/login", data={"csrf": csrf, "token": given})

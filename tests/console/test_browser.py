@@ -17,7 +17,7 @@ from playwright.sync_api import Page, expect
 from moldau.client.config import Connection
 from moldau.client.users import set_password
 from moldau.console.producing import send
-from moldau.security.scram import Mechanism
+from moldau.security.scram import ScramMechanism
 from tests.support.admin import make_topic
 from tests.support.broker import MoldauBroker
 from tests.support.browser import DESKTOP, PHONE, Chromium, Tab
@@ -53,7 +53,7 @@ class Served:
             return False
 
     def fill(self) -> None:
-        set_password(self.connection, "alice", PASSWORD, [Mechanism.SCRAM_SHA_512])
+        set_password(self.connection, "alice", PASSWORD, [ScramMechanism.SCRAM_SHA_512])
         make_topic(self.broker.bootstrap, "orders", 3)
         producer = self.connection.producer({})
         for number in range(300):

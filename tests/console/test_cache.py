@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from moldau.console.cache import Cache
+from moldau.console.cache import RefreshingCache
 from moldau.core.base.errors import ErrorCode, KafkaError
 
 
@@ -35,7 +35,7 @@ class Clock:
 
 def test_old_values_are_shown_while_new_ones_come() -> None:
     clock, later, numbers = Clock(), Later(), iter(range(10))
-    cache = Cache(later, fresh_s=4, stale_s=30, now=clock)
+    cache = RefreshingCache(later, fresh_s=4, stale_s=30, now=clock)
     assert cache.get("a", lambda: next(numbers)) == (0, 0.0, "")
     clock.now = 3
     assert cache.get("a", lambda: next(numbers)) == (0, 3.0, "")
@@ -52,7 +52,7 @@ def test_old_values_are_shown_while_new_ones_come() -> None:
 
 def test_the_last_good_value_stays_with_its_problem() -> None:
     clock = Clock()
-    cache = Cache(Later(), now=clock)
+    cache = RefreshingCache(Later(), now=clock)
 
     def fail() -> int:
         raise OSError("the cluster is away")
@@ -66,7 +66,7 @@ def test_the_last_good_value_stays_with_its_problem() -> None:
 
 def test_nobody_waits_twice_for_a_cluster_that_hangs() -> None:
     clock, later = Clock(), Later()
-    cache = Cache(later, fresh_s=4, stale_s=12, now=clock)
+    cache = RefreshingCache(later, fresh_s=4, stale_s=12, now=clock)
 
     def hang() -> int:
         clock.now += 10
@@ -87,7 +87,7 @@ def test_nobody_waits_twice_for_a_cluster_that_hangs() -> None:
 
 def test_what_is_not_allowed_any_more_is_not_shown() -> None:
     clock = Clock()
-    cache = Cache(Later(), now=clock)
+    cache = RefreshingCache(Later(), now=clock)
     assert cache.get("a", lambda: 7).value == 7
     clock.now = 100
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from moldau.client.connect_rest import SettingCheck
-from moldau.console.connector_form import config_of, fields, is_secret, shown
+from moldau.console.connector_form import config_of, fields, is_secret, redacted_config
 
 
 @pytest.mark.parametrize(
@@ -22,7 +22,7 @@ from moldau.console.connector_form import config_of, fields, is_secret, shown
 )
 def test_what_is_secret(name: str, value: str, secret: bool) -> None:
     assert is_secret(name, value) is secret
-    assert shown({name: value}) == {name: "hidden" if secret else value}
+    assert redacted_config({name: value}) == {name: "hidden" if secret else value}
 
 
 def test_what_matters_comes_first() -> None:

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from moldau.console.differences import Line, differences, pretty
+from moldau.console.differences import DiffLine, differences, pretty
 
 
 def test_changed_lines_with_their_neighbours() -> None:
     before = "\n".join("abcdefghijklmnop")
     assert differences(before, before) == []
     found = differences(before, before.replace("b", "B").replace("o\np", "o"))
-    assert found[:3] == [Line("", " a"), Line("removed", "-b"), Line("added", "+B")]
-    assert Line("place", "⋯") in found
-    assert found[-1] == Line("removed", "-p")
+    assert found[:3] == [DiffLine("", " a"), DiffLine("removed", "-b"), DiffLine("added", "+B")]
+    assert DiffLine("place", "⋯") in found
+    assert found[-1] == DiffLine("removed", "-p")
 
 
 def test_json_is_laid_out_and_other_texts_are_kept() -> None:

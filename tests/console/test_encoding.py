@@ -8,7 +8,7 @@ import pytest
 
 from moldau.console.encoding import encode
 from moldau.console.failures import PageError
-from moldau.registry.client import Registered, RegistryClient
+from moldau.registry.client import RegisteredSchema, RegistryClient
 from moldau.registry.formats import parse
 from moldau.registry.formats.errors import SchemaError
 from tests.support.surroundings import ORDER
@@ -17,11 +17,11 @@ from tests.support.surroundings import ORDER
 class Registry:
     """One schema, under the id 7 and as the latest of orders-value."""
 
-    def schema(self, schema_id: int) -> Registered:
+    def schema(self, schema_id: int) -> RegisteredSchema:
         assert schema_id == 7
-        return Registered(7, "AVRO", ORDER)
+        return RegisteredSchema(7, "AVRO", ORDER)
 
-    def version(self, subject: str) -> Registered:
+    def version(self, subject: str) -> RegisteredSchema:
         assert subject == "orders-value"
         return self.schema(7)
 

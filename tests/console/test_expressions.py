@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.console.expressions import BadExpression, compile_expression
+from moldau.console.expressions import InvalidFilter, compile_expression
 from moldau.registry.formats import exact_json
 
 NAMES = {
@@ -61,7 +61,7 @@ def test_what_passes(text: str) -> None:
     ],
 )
 def test_what_is_refused(text: str) -> None:
-    with pytest.raises(BadExpression):
+    with pytest.raises(InvalidFilter):
         compile_expression(text)
 
 

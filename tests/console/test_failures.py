@@ -6,7 +6,7 @@ import confluent_kafka
 import pytest
 
 from moldau.client.errors import LoginFailed, NotFound, NotListening
-from moldau.console.failures import PageError, describe
+from moldau.console.failures import PageError, describe_error
 from moldau.core.base.errors import CorruptData, ErrorCode, InvariantBroken, KafkaError
 
 
@@ -25,12 +25,12 @@ from moldau.core.base.errors import CorruptData, ErrorCode, InvariantBroken, Kaf
     ],
 )
 def test_every_kind(error: Exception, status: int) -> None:
-    known = describe(error)
+    known = describe_error(error)
     assert known is not None
     assert known[0] == status
     assert "no" in known[1]
 
 
 def test_bugs_are_none() -> None:
-    assert describe(InvariantBroken("x")) is None
-    assert describe(KeyError("x")) is None
+    assert describe_error(InvariantBroken("x")) is None
+    assert describe_error(KeyError("x")) is None

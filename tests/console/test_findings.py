@@ -7,33 +7,33 @@ from typing import Any
 from moldau.client.cluster_state import ClusterState
 from moldau.client.connect_rest import ConnectorStatus, TaskStatus
 from moldau.client.group_lag import GroupLag, PartitionLag
-from moldau.client.log_dirs import LogDirectory
-from moldau.client.model import Broker, GroupState, Member, Partition, Topic
-from moldau.client.wire_admin import Quorum, Replica
+from moldau.client.log_dirs import LogDirDescription
+from moldau.client.model import BrokerNode, GroupDescription, MemberDescription, PartitionInfo, TopicDescription
+from moldau.client.wire_admin import QuorumInfo, QuorumNodeInfo
 from moldau.console.findings import Severity, connector_findings, findings
 from moldau.console.trends import Trends
-from moldau.console.watching import Seen
+from moldau.console.watching import ClusterSnapshot
 
 NOW_S = 1_800_000_000.0
 GIB = 1 << 30
 
 
-def state(*partitions: Partition, controller: int = 1) -> ClusterState:
-    brokers = tuple(Broker(node, "host", 9092, None) for node in (1, 2))
-    return ClusterState("c", controller, brokers, (Topic("orders", "", False, partitions),))
+def state(*partitions: PartitionInfo, controller: int = 1) -> ClusterState:
+    brokers = tuple(BrokerNode(node, "host", 9092, None) for node in (1, 2))
+    return ClusterState("c", controller, brokers, (TopicDescription("orders", "", False, partitions),))
 
 
 def found(
     cluster: ClusterState | None = None,
     groups: tuple[GroupLag, ...] = (),
-    directories: tuple[LogDirectory, ...] = (),
-    quorum: Quorum | None = None,
+    directories: tuple[LogDirDescription, ...] = (),
+    quorum: QuorumInfo | None = None,
     lags: Trends | None = None,
     disks: Trends | None = None,
 ) -> list[tuple[Severity, str]]:
-    fine = state(Partition(0, 1, (1, 2), (1, 2)))
+    fine = state(PartitionInfo(0, 1, (1, 2), (1, 2)))
     by_name = {lag.group.name: lag for lag in groups}
-    seen = Seen(int(NOW_S * 1000), cluster or fine, by_name, {}, directories, quorum, ())
+    seen = ClusterSnapshot(int(NOW_S * 1000), cluster or fine, by_name, {}, directories, quorum, ())
     every = findings(seen, lags or Trends(2), disks or Trends(1))
     assert all(each.step.endswith(".") for each in every)
     return [(each.severity, each.text) for each in every]
@@ -51,7 +51,7 @@ def test_nothing_is_wrong() -> None:
 
 
 def test_partitions_and_brokers() -> None:
-    parts = (Partition(0, -1, (3,), ()), Partition(1, 1, (1, 3), (1,)), Partition(2, 1, (1, 2, 3), (1, 2)))
+    parts = (PartitionInfo(0, -1, (3,), ()), PartitionInfo(1, 1, (1, 3), (1,)), PartitionInfo(2, 1, (1, 2, 3), (1, 2)))
     assert found(state(*parts)) == [
         (Severity.PROBLEM, "Broker 3 is down"),
         (Severity.PROBLEM, "1 offline partition: orders-0"),
@@ -62,12 +62,12 @@ def test_partitions_and_brokers() -> None:
 
 
 def test_controllers_that_are_silent() -> None:
-    replicas = tuple(Replica(node, "", "voter", 1, 0, 9000 if node == 3 else 10) for node in (1, 2, 3))
-    assert found(quorum=Quorum(1, 1, 1, replicas)) == [(Severity.WARNING, "No contact to controller 3")]
+    replicas = tuple(QuorumNodeInfo(node, "", "voter", 1, 0, 9000 if node == 3 else 10) for node in (1, 2, 3))
+    assert found(quorum=QuorumInfo(1, 1, 1, replicas)) == [(Severity.WARNING, "No contact to controller 3")]
 
 
-def disk(usable: int, error: int = 0) -> LogDirectory:
-    return LogDirectory(1, "/data", error, 5, GIB, 100 * GIB, usable)
+def disk(usable: int, error: int = 0) -> LogDirDescription:
+    return LogDirDescription(1, "/data", error, 5, GIB, 100 * GIB, usable)
 
 
 def test_disks() -> None:
@@ -84,7 +84,7 @@ def test_disks() -> None:
 
 
 def group(members: int = 1, age_s: float = 600, **more: Any) -> GroupLag:
-    of = GroupState("g", "stable", "classic", 1, members=(Member("m", "c", "h", None, ()),) * members)
+    of = GroupDescription("g", "stable", "classic", 1, members=(MemberDescription("m", "c", "h", None, ()),) * members)
     return GroupLag(of, (PartitionLag("orders", 0, 100, 1100, int((NOW_S - age_s) * 1000), **more),))
 
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.console.guard import Guard
+from moldau.console.guard import RequestGuard
 
 
 async def nothing(*_: object) -> None: ...
 
 
-GUARD = Guard(nothing, "console.example:8443")
+GUARD = RequestGuard(nothing, "console.example:8443")
 
 
 @pytest.mark.parametrize(

@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 
 from moldau.client.config import Connection
-from moldau.console.logins import SESSIONS_MAX, STREAMS_MAX, Login, Sessions
-from moldau.console.targets import Target
+from moldau.console.logins import SESSIONS_MAX, STREAMS_MAX, BrowserSessions, ClusterLogin
+from moldau.console.targets import ConsoleCluster
 from tests.support.certificates import OURS, authority, issued
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 
-TARGET = Target("here", Connection.build("localhost:1", ""))
+TARGET = ConsoleCluster("here", Connection.build("localhost:1", ""))
 
 
 class Clock:
@@ -23,8 +23,8 @@ class Clock:
         return self.now
 
 
-def sessions(clock: Clock) -> Sessions:
-    return Sessions(ThreadPoolExecutor(1), 60.0, clock)
+def sessions(clock: Clock) -> BrowserSessions:
+    return BrowserSessions(ThreadPoolExecutor(1), 60.0, clock)
 
 
 def test_idle_sessions_end_with_all_their_logins() -> None:
@@ -85,8 +85,8 @@ def test_streams_are_bounded() -> None:
         assert room
 
 
-def test_connections_are_used_again(broker: InProcess) -> None:
-    target = Target("here", Connection.build(f"127.0.0.1:{broker.port}", ""))
+def test_connections_are_used_again(broker: InProcessBroker) -> None:
+    target = ConsoleCluster("here", Connection.build(f"127.0.0.1:{broker.port}", ""))
     kept = sessions(Clock())
     login = kept.anonymous_login(target)
     with login.brokers() as first:
@@ -115,8 +115,8 @@ def test_topics_are_changed_with_whatever_lets_the_console_in(
         monkeypatch.setenv(trusted_by, str(trusted))
     else:
         settings[trusted_by] = str(trusted)
-    with InProcess(tmp_path / "data", listener) as broker, ThreadPoolExecutor(1) as executor:
-        target = Target("c", Connection.build(f"127.0.0.1:{broker.port}", "", "", settings))
-        admin = Login(target, target.with_password("alice", "secret")[0], "alice", executor).admin()
+    with InProcessBroker(tmp_path / "data", listener) as broker, ThreadPoolExecutor(1) as executor:
+        target = ConsoleCluster("c", Connection.build(f"127.0.0.1:{broker.port}", "", "", settings))
+        admin = ClusterLogin(target, target.with_password("alice", "secret")[0], "alice", executor).admin()
         admin.create_topic("t", 2, 1, {})
         assert len(admin.new_topics(["t"])[0].partitions) == 2

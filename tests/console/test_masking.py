@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from moldau.console.masking import HIDDEN, read, without
+from moldau.console.masking import HIDDEN, mask_fields, read
 from moldau.core.base.errors import ConfigError
 
 VALUE = {"email": "e", "a": {"email": "x", "street": "s"}, "cards": [{"number": 1, "b": 2}, {"number": 3}], "a.b": 4}
@@ -28,7 +28,7 @@ VALUE = {"email": "e", "a": {"email": "x", "street": "s"}, "cards": [{"number": 
     ],
 )
 def test_fields(path: str, changed: dict[str, Any]) -> None:
-    assert without(VALUE, [tuple(path.split("."))], HIDDEN) == {**VALUE, **changed}
+    assert mask_fields(VALUE, [tuple(path.split("."))], HIDDEN) == {**VALUE, **changed}
 
 
 def written(tmp_path: Path, text: str) -> str:

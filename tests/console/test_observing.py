@@ -3,23 +3,23 @@
 from __future__ import annotations
 
 from moldau.client.config import Connection
-from moldau.console.logins import Login
-from moldau.console.observing import Observing
-from moldau.console.page import Page
-from moldau.console.site import Options, Site
-from moldau.console.targets import Target
+from moldau.console.logins import ClusterLogin
+from moldau.console.observing import BackgroundPoller
+from moldau.console.page import ConsolePage
+from moldau.console.site import ConsoleOptions, Site
+from moldau.console.targets import ConsoleCluster
 
 
 def test_every_login_in_use_is_looked_at() -> None:
     seen: list[str] = []
 
-    def fail(login: Login) -> None:
+    def fail(login: ClusterLogin) -> None:
         raise OSError(login.target.name)
 
-    pages = [Page("/a", "A", [], fail), Page("/b", "B", [], lambda login: seen.append(login.target.name))]
-    target = Target("here", Connection.build("localhost:1", ""))
-    site = Site([target], Options())
-    observing = Observing(site, pages)
+    pages = [ConsolePage("/a", "A", [], fail), ConsolePage("/b", "B", [], lambda login: seen.append(login.target.name))]
+    target = ConsoleCluster("here", Connection.build("localhost:1", ""))
+    site = Site([target], ConsoleOptions())
+    observing = BackgroundPoller(site, pages)
     observing.poll()
     site.sessions.anonymous_login(target)
     observing.poll()

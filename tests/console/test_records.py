@@ -6,15 +6,15 @@ import msgspec
 import pytest
 
 from moldau.console.expressions import compile_expression
-from moldau.console.masking import HIDDEN, Mask, Part
-from moldau.console.records import UNDECODED, Reader, as_object, plain, pretty
+from moldau.console.masking import HIDDEN, FieldMask, TopicMask
+from moldau.console.records import UNDECODED, DisplayDecoder, as_object, plain, pretty
 from moldau.core.protocol.batch import Record
 
-EMAIL = Mask(value=[Part(fields=(("email",),))])
+EMAIL = TopicMask(value=[FieldMask(fields=(("email",),))])
 
 
-def shown(value: bytes | None, mask: Mask = Mask(), key: bytes | None = None, headers: tuple = ()):  # noqa: B008
-    return Reader("t", mask).shown(0, Record(7, 1000, key, value, headers))
+def shown(value: bytes | None, mask: TopicMask = TopicMask(), key: bytes | None = None, headers: tuple = ()):  # noqa: B008
+    return DisplayDecoder("t", mask).shown(0, Record(7, 1000, key, value, headers))
 
 
 @pytest.mark.parametrize(
@@ -53,14 +53,14 @@ def test_a_schemas_problem_tells_nothing_of_a_masked_record() -> None:
     def decode(data: bytes, *_: object) -> tuple[object, str, str, str]:
         return None, "AVRO", "3", f"cannot read {data!r}"
 
-    record = Reader("t", EMAIL, decode).shown(0, Record(0, 0, None, b'{"email": "secret"}'))
+    record = DisplayDecoder("t", EMAIL, decode).shown(0, Record(0, 0, None, b'{"email": "secret"}'))
     assert "secret" not in repr(record)
-    open_one = Reader("t", Mask(), decode).shown(0, Record(0, 0, None, b"x"))
+    open_one = DisplayDecoder("t", TopicMask(), decode).shown(0, Record(0, 0, None, b"x"))
     assert "cannot read" in open_one.value.problem
 
 
 def test_keys_and_headers_too() -> None:
-    mask = Mask(key=[Part(whole=True)], headers={"token": HIDDEN})
+    mask = TopicMask(key=[FieldMask(whole=True)], headers={"token": HIDDEN})
     record = shown(b"v", mask, b"secret", (("Token", b"secret"), ("other", None)))
     assert "secret" not in repr(record)
     assert [content.kind for _, content in record.headers] == ["masked", "null"]
@@ -90,14 +90,14 @@ def test_masking_keeps_digits_and_hides_undecoded_protobuf_data() -> None:
     assert "0.12345678901234567891" in shown(b'{"email": "a", "n": 0.12345678901234567891}', EMAIL).value.text
     value = {"more": {"@bytes": "secret"}, "@unknown_fields": {"1": ["secret"]}}
     assert "secret" not in repr(
-        Reader("t", EMAIL, lambda *_: (value, "PROTOBUF", "1", "")).shown(0, Record(0, 0, None, b"x"))
+        DisplayDecoder("t", EMAIL, lambda *_: (value, "PROTOBUF", "1", "")).shown(0, Record(0, 0, None, b"x"))
     )
 
 
 def test_exports_keep_bytes_that_are_not_decoded() -> None:
     record = Record(0, 0, None, b"\0\0\0\0\0\xff")
-    failed = Reader("t", Mask(), lambda *_: (None, "", "0", "no such schema")).shown(0, record)
-    decoded = Reader("t", Mask(), lambda *_: ({"a": 1}, "AVRO", "0", "")).shown(0, record)
+    failed = DisplayDecoder("t", TopicMask(), lambda *_: (None, "", "0", "no such schema")).shown(0, record)
+    decoded = DisplayDecoder("t", TopicMask(), lambda *_: ({"a": 1}, "AVRO", "0", "")).shown(0, record)
     assert as_object(failed)["value_base64"] == as_object(decoded, raw=True)["value_base64"] == record.value
     assert as_object(decoded)["value"] == {"a": 1}
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.client.reset import Step, Target, To
+from moldau.client.reset import OffsetChange, ResetStrategy, ResetTarget
 from moldau.console.failures import PageError
 from moldau.console.resetting import KINDS, plan_text, target_of
 
@@ -14,19 +14,19 @@ NOW_MS = 1_700_000_000_000
 @pytest.mark.parametrize(
     ("kind", "value", "target"),
     [
-        ("earliest", "", Target(To.EARLIEST)),
-        ("latest", "", Target(To.LATEST)),
-        ("time", "2023-11-14T22:13:20", Target(To.TIME, NOW_MS)),
-        ("time", "1700000000000", Target(To.TIME, NOW_MS)),
-        ("ago", "90 min", Target(To.TIME, NOW_MS - 5_400_000)),
-        ("ago", "2d", Target(To.TIME, NOW_MS - 172_800_000)),
-        ("ago", "pt1h", Target(To.TIME, NOW_MS - 3_600_000)),
-        ("shift", "100", Target(To.SHIFT, 100)),
-        ("shift", "-100", Target(To.SHIFT, -100)),
-        ("offset", "17", Target(To.OFFSET, 17)),
+        ("earliest", "", ResetTarget(ResetStrategy.EARLIEST)),
+        ("latest", "", ResetTarget(ResetStrategy.LATEST)),
+        ("time", "2023-11-14T22:13:20", ResetTarget(ResetStrategy.TIME, NOW_MS)),
+        ("time", "1700000000000", ResetTarget(ResetStrategy.TIME, NOW_MS)),
+        ("ago", "90 min", ResetTarget(ResetStrategy.TIME, NOW_MS - 5_400_000)),
+        ("ago", "2d", ResetTarget(ResetStrategy.TIME, NOW_MS - 172_800_000)),
+        ("ago", "pt1h", ResetTarget(ResetStrategy.TIME, NOW_MS - 3_600_000)),
+        ("shift", "100", ResetTarget(ResetStrategy.SHIFT, 100)),
+        ("shift", "-100", ResetTarget(ResetStrategy.SHIFT, -100)),
+        ("offset", "17", ResetTarget(ResetStrategy.OFFSET, 17)),
     ],
 )
-def test_targets(kind: str, value: str, target: Target) -> None:
+def test_targets(kind: str, value: str, target: ResetTarget) -> None:
     assert target_of(kind, value, NOW_MS) == target
     assert kind in KINDS
 
@@ -40,4 +40,4 @@ def test_what_a_field_cannot_hold(kind: str, value: str) -> None:
 
 
 def test_a_plan_as_text() -> None:
-    assert plan_text([Step("a", 0, None, 5), Step("a", 1, 2, 7)]) == "a,0,5\na,1,7"
+    assert plan_text([OffsetChange("a", 0, None, 5), OffsetChange("a", 1, 2, 7)]) == "a,0,5\na,1,7"

@@ -7,27 +7,27 @@ import socket
 import pytest
 
 from moldau.client.config import Connection
-from moldau.console.run import greeting, run
-from moldau.console.site import Options
-from moldau.console.targets import Target
+from moldau.console.run import run, startup_notice
+from moldau.console.site import ConsoleOptions
+from moldau.console.targets import ConsoleCluster
 from moldau.core.base.errors import ConfigError
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.ports import refusing_port
 
 
-def test_a_cluster_without_logins_is_not_for_other_machines(broker: InProcess) -> None:
-    target = Target("here", Connection.build(f"127.0.0.1:{broker.port}", ""))
-    assert greeting(target, Options()) == ""
+def test_a_cluster_without_logins_is_not_for_other_machines(broker: InProcessBroker) -> None:
+    target = ConsoleCluster("here", Connection.build(f"127.0.0.1:{broker.port}", ""))
+    assert startup_notice(target, ConsoleOptions()) == ""
     with pytest.raises(ConfigError, match="anyone who reaches the console"):
-        greeting(target, Options(login_always=True))
+        startup_notice(target, ConsoleOptions(login_always=True))
 
 
 def test_a_cluster_that_is_away_does_not_stop_the_start() -> None:
     with refusing_port() as port:
-        said = greeting(Target("here", Connection.build(f"127.0.0.1:{port}", "")), Options())
+        said = startup_notice(ConsoleCluster("here", Connection.build(f"127.0.0.1:{port}", "")), ConsoleOptions())
     assert "will try again" in said
 
 
 def test_an_address_that_is_taken() -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken, pytest.raises(ConfigError, match="cannot listen"):
-        run([], "127.0.0.1", taken.getsockname()[1], Options(), print)
+        run([], "127.0.0.1", taken.getsockname()[1], ConsoleOptions(), print)

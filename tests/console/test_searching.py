@@ -8,12 +8,12 @@ from typing import Any
 
 import pytest
 
-from moldau.client.fetching import Part
+from moldau.client.fetching import FetchedPartition
 from moldau.client.model import EARLIEST, LATEST
 from moldau.console.expressions import compile_expression
-from moldau.console.masking import Mask
-from moldau.console.records import Reader
-from moldau.console.searching import ROWS_PER_S, End, Progress, Rows, Search, Wanted
+from moldau.console.masking import TopicMask
+from moldau.console.records import DisplayDecoder
+from moldau.console.searching import ROWS_PER_S, RecordSearch, SearchEnd, SearchProgress, SearchRequest, SearchRows
 from moldau.core.protocol.batch import Record
 
 Key = tuple[str, int]
@@ -57,7 +57,7 @@ class Log:
         for key in list(keys):
             self.positions.pop(key, None)
 
-    def read(self, _: float) -> list[Part]:
+    def read(self, _: float) -> list[FetchedPartition]:
         parts = []
         for key, position in list(self.positions.items()):
             stop = min(position + BATCH, self.ends[key])
@@ -65,18 +65,20 @@ class Log:
                 value = b'{"n": %d}'
                 records = [Record(n, 10 * n + key[1], b"k%d" % n, value % n) for n in range(position, stop)]
                 self.read_count += len(records)
-                parts.append(Part(*key, position, stop, [Batch(records)], self.ends[key]))  # type: ignore[list-item]
+                parts.append(FetchedPartition(*key, position, stop, [Batch(records)], self.ends[key]))  # type: ignore[list-item]
                 self.positions[key] = stop
         return parts
 
 
-def happened(log: Log, clock: Any = None, **asked: Any) -> tuple[list[tuple[int, int]], End]:
-    search = Search(Wanted("t", **asked), log, Reader("t", Mask()), Event(), clock or (lambda: 0.0))  # type: ignore[arg-type]
+def happened(log: Log, clock: Any = None, **asked: Any) -> tuple[list[tuple[int, int]], SearchEnd]:
+    search = RecordSearch(
+        SearchRequest("t", **asked), log, DisplayDecoder("t", TopicMask()), Event(), clock or (lambda: 0.0)
+    )  # type: ignore[arg-type]
     found: list[tuple[int, int]] = []
     for each in search.run():
-        if isinstance(each, Rows):
+        if isinstance(each, SearchRows):
             found += [(row.partition, row.offset) for row in each.rows]
-        elif isinstance(each, End):
+        elif isinstance(each, SearchEnd):
             return found, each
     raise AssertionError("no end")
 
@@ -178,10 +180,10 @@ class Turns:
 def test_a_tail_shows_some_and_counts_the_others(text: str) -> None:
     log = Log({0: 1000})
     turns = Turns(log, 25_000, 40)
-    search = Search(Wanted("t", "live", text=text), log, Reader("t", Mask()), turns, turns)  # type: ignore[arg-type]
+    search = RecordSearch(SearchRequest("t", "live", text=text), log, DisplayDecoder("t", TopicMask()), turns, turns)  # type: ignore[arg-type]
     events = list(search.run())
-    rows = [row for each in events if isinstance(each, Rows) for row in each.rows]
-    last = [each for each in events if isinstance(each, Progress)][-1]
+    rows = [row for each in events if isinstance(each, SearchRows) for row in each.rows]
+    last = [each for each in events if isinstance(each, SearchProgress)][-1]
     assert ROWS_PER_S * 9 <= len(rows) <= ROWS_PER_S * 10
     assert last.matched <= last.scanned
     assert len(rows) + last.skipped == log.ends["t", 0] - 25_000 - 1000
@@ -191,8 +193,8 @@ def test_a_tail_shows_some_and_counts_the_others(text: str) -> None:
 def test_a_slow_topic_is_shown_whole() -> None:
     log = Log({0: 5})
     turns = Turns(log, 3, 8)
-    search = Search(Wanted("t", "live"), log, Reader("t", Mask()), turns, turns)  # type: ignore[arg-type]
-    rows = [row.offset for each in search.run() if isinstance(each, Rows) for row in reversed(each.rows)]
+    search = RecordSearch(SearchRequest("t", "live"), log, DisplayDecoder("t", TopicMask()), turns, turns)  # type: ignore[arg-type]
+    rows = [row.offset for each in search.run() if isinstance(each, SearchRows) for row in reversed(each.rows)]
     assert rows == list(range(5, 26))
 
 
@@ -200,6 +202,6 @@ def test_a_busy_partition_does_not_hide_the_others() -> None:
     log = Log({0: 0, 1: 0, 2: 0})
     log.positions = {("t", 0): 0, ("t", 1): 0, ("t", 2): 0}
     log.ends = {("t", 0): 90, ("t", 1): 2, ("t", 2): 80}
-    search = Search(Wanted("t", "live"), log, Reader("t", Mask()), Event())  # type: ignore[arg-type]
+    search = RecordSearch(SearchRequest("t", "live"), log, DisplayDecoder("t", TopicMask()), Event())  # type: ignore[arg-type]
     rows = search._newest_of(log.read(0), 12)
     assert sorted(row.partition for row in rows) == [0] * 5 + [1] * 2 + [2] * 5

@@ -10,14 +10,14 @@ import pytest
 
 from moldau.client.cluster_state import ClusterState
 from moldau.client.connect_rest import ConnectorStatus
-from moldau.client.model import Topic
+from moldau.client.model import TopicDescription
 from moldau.console.failures import PageError
 from moldau.console.services import credentials, registry, registry_client, visible_connectors
-from moldau.registry.client import RegistryRefused, RegistryUnreachable
-from moldau.security.acl import Operation
-from moldau.worker.certificate import Certificate
-from moldau.worker.http import Reply, route
-from moldau.worker.http_server import HttpListener
+from moldau.registry.client import RegistryRejected, RegistryUnreachable
+from moldau.security.acl import AclOperation
+from moldau.worker.certificate import ReloadingCertificate
+from moldau.worker.http import RestResponse, route
+from moldau.worker.http_server import RestServer
 from tests.support.certificates import Site
 from tests.support.web import Web
 
@@ -45,7 +45,7 @@ def test_credentials_stay_where_nobody_else_can_read_them(
 def test_the_clusters_authority_is_trusted_for_the_registry(tmp_path: Path) -> None:
     site = Site(tmp_path)
     routes = [route("GET", "/subjects", lambda _: ["orders-value"])]
-    listener = HttpListener("127.0.0.1", 0, routes, tls=Certificate(site.broker).context)
+    listener = RestServer("127.0.0.1", 0, routes, tls=ReloadingCertificate(site.broker).context)
     listener.start()
     url = f"https://{listener.address}"
     with registry_client(url, {"ssl.ca.location": site.ca}) as client:
@@ -57,10 +57,10 @@ def test_the_clusters_authority_is_trusted_for_the_registry(tmp_path: Path) -> N
 
 def test_a_registry_that_is_not_told_who_asks() -> None:
     """Its own words ask for a login that the user has given."""
-    refusal = Reply(b'{"error_code": 401, "message": "login"}', 401)
-    listener = HttpListener("127.0.0.2", 0, [route("GET", "/subjects", lambda _: refusal)])
+    refusal = RestResponse(b'{"error_code": 401, "message": "login"}', 401)
+    listener = RestServer("127.0.0.2", 0, [route("GET", "/subjects", lambda _: refusal)])
     listener.start()
-    for settings, raised in ((LOGIN, PageError), ({}, RegistryRefused)):
+    for settings, raised in ((LOGIN, PageError), ({}, RegistryRejected)):
         login = SimpleNamespace(connection=SimpleNamespace(settings=settings))
         context: Any = SimpleNamespace(registry=f"http://{listener.address}", login=login)
         with pytest.raises(raised, match="login"), registry(context) as client:
@@ -85,8 +85,8 @@ def test_a_team_sees_only_the_connectors_of_its_topics() -> None:
         "any": {"topics.regex": "."},
     }
     every = [ConnectorStatus(name, "sink", "RUNNING", "", (), config) for name, config in configs.items()]
-    topics = (Topic("a", "", False, ()),)
-    team, admin = (ClusterState("", 0, (), topics, operations=bits) for bits in (0, 1 << Operation.DESCRIBE))
+    topics = (TopicDescription("a", "", False, ()),)
+    team, admin = (ClusterState("", 0, (), topics, operations=bits) for bits in (0, 1 << AclOperation.DESCRIBE))
     assert [each.name for each in visible_connectors(every, team)] == ["own"]
     assert visible_connectors(every, admin) == every
 
@@ -96,5 +96,5 @@ def test_reading_a_topic_does_not_show_the_connectors_of_other_teams() -> None:
         ConnectorStatus("blue.source", "source", "RUNNING", "", (), {"topic": "public"}),
         *(ConnectorStatus(name, "sink", "RUNNING", "", (), {"topics": "public"}) for name in ("blue.sink", "red.sink")),
     ]
-    red = ClusterState("", 0, (), (Topic("public", "", False, (), 1 << Operation.READ),), operations=0)
+    red = ClusterState("", 0, (), (TopicDescription("public", "", False, (), 1 << AclOperation.READ),), operations=0)
     assert [each.name for each in visible_connectors(every, red, {"connect-red.sink"})] == ["red.sink"]

@@ -16,7 +16,7 @@ import pytest
 
 from moldau.client.config import Connection
 from moldau.client.group_state import commit
-from moldau.client.wire import Brokers
+from moldau.client.wire import BrokerPool
 from moldau.core.protocol.messages.produce import ProduceResponse
 from tests.conftest import Result
 from tests.support import scale
@@ -62,7 +62,7 @@ def console(broker: MoldauBroker, tmp_path_factory: pytest.TempPathFactory) -> I
     names = [f"t-{number}" for number in range(TOPICS)]
     make_topics(broker.bootstrap, names)
     make_topic(broker.bootstrap, "busy")
-    with Brokers(Connection.build(broker.bootstrap, "")) as brokers:
+    with BrokerPool(Connection.build(broker.bootstrap, "")) as brokers:
         for number in range(GROUPS):
             commit(brokers, f"g-{number}", {(name, 0): 0 for name in names[number : number + 5]})
     with Console(tmp_path_factory.mktemp("console"), ["-b", broker.bootstrap]) as started:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from moldau.console.tables import arranged
+from moldau.console.tables import paginate
 
 ROWS = [{"name": name, "size": size} for name, size in (("b", 2), ("a", None), ("c", 3))]
 
 
 def names(query: dict[str, str], size: int = 10) -> str:
-    return "".join(row["name"] for row in arranged(ROWS, query, "name", ("name", "size"), size).rows)
+    return "".join(row["name"] for row in paginate(ROWS, query, "name", ("name", "size"), size).rows)
 
 
 def test_order_and_pages() -> None:
@@ -22,5 +22,5 @@ def test_order_and_pages() -> None:
 def test_nonsense_counts_as_nothing() -> None:
     assert names({"sort": "--name", "page": "-1"}) == "abc"
     assert names({"page": "999999999999999"}, 2) == "ab"
-    page = arranged([], {"page": "7"}, "name", ("name",))
+    page = paginate([], {"page": "7"}, "name", ("name",))
     assert (page.number, page.last, page.total, page.until) == (1, 1, 0, 0)

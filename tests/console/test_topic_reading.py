@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 
 from moldau.console.failures import PageError
-from moldau.console.topic_reading import wanted
+from moldau.console.topic_reading import parse_search
 
 
 def test_defaults_and_fields() -> None:
-    plain = wanted("t", {})
+    plain = parse_search("t", {})
     assert (plain.start, plain.limit, plain.partitions, plain.filters) == ("newest", 50, (), False)
-    asked = wanted(
+    asked = parse_search(
         "t", {"from": "offset", "at": "7", "partition": "2", "limit": "9", "q": "ABC", "filter": "offset > 1"}
     )
     assert (asked.at, asked.partitions, asked.limit, asked.text, asked.filters) == (7, (2,), 9, "abc", True)
@@ -27,7 +27,7 @@ def test_defaults_and_fields() -> None:
     ],
 )
 def test_times_are_utc(at: str, ms: int) -> None:
-    assert wanted("t", {"from": "time", "at": at}).at == ms
+    assert parse_search("t", {"from": "time", "at": at}).at == ms
 
 
 @pytest.mark.parametrize(
@@ -44,4 +44,4 @@ def test_times_are_utc(at: str, ms: int) -> None:
 )
 def test_what_cannot_be_asked(query: dict[str, str]) -> None:
     with pytest.raises(PageError):
-        wanted("t", query)
+        parse_search("t", query)

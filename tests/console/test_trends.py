@@ -6,11 +6,11 @@ import math
 
 import pytest
 
-from moldau.console.trends import COARSE_POINTS, DAY_S, FINE_POINTS, Direction, Series, Trends
+from moldau.console.trends import COARSE_POINTS, DAY_S, FINE_POINTS, TimeSeries, TrendDirection, Trends
 
 
 def test_a_day_keeps_its_peaks_in_bounded_memory() -> None:
-    series = Series(2)
+    series = TimeSeries(2)
     for step in range(2 * 8640):  # two days
         series.add(step * 10.0, 9000.0 if step == 10_000 else step % 7, math.nan)
     points = list(series.points())
@@ -23,10 +23,11 @@ def test_a_day_keeps_its_peaks_in_bounded_memory() -> None:
 
 
 @pytest.mark.parametrize(
-    ("per_second", "direction"), [(5.0, Direction.GROWING), (-5.0, Direction.FALLING), (0.01, Direction.STEADY)]
+    ("per_second", "direction"),
+    [(5.0, TrendDirection.GROWING), (-5.0, TrendDirection.FALLING), (0.01, TrendDirection.STEADY)],
 )
-def test_where_a_lag_goes(per_second: float, direction: Direction) -> None:
-    series = Series(1)
+def test_where_a_lag_goes(per_second: float, direction: TrendDirection) -> None:
+    series = TimeSeries(1)
     assert series.direction() is None
     for step in range(20):
         series.add(step * 10.0, 2000.0 + per_second * step * 10)
@@ -35,10 +36,10 @@ def test_where_a_lag_goes(per_second: float, direction: Direction) -> None:
 
 
 def test_one_late_commit_does_not_turn_it_around() -> None:
-    series = Series(1)
+    series = TimeSeries(1)
     for step in range(30):
         series.add(step * 10.0, 1000.0 + 100 * step - (400 if step == 29 else 0))
-    assert series.direction() is Direction.GROWING
+    assert series.direction() is TrendDirection.GROWING
 
 
 def test_names_that_ended_and_too_many_names() -> None:

@@ -8,18 +8,18 @@ from confluent_kafka import Producer
 
 from moldau.client.config import Connection
 from moldau.client.group_state import commit
-from moldau.client.wire import Brokers
-from moldau.console.watching import Watch
+from moldau.client.wire import BrokerPool
+from moldau.console.watching import ClusterMonitor
 from tests.support.admin import make_topic
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 
 
-def test_looks_give_rates_lag_and_disks(broker: InProcess) -> None:
+def test_looks_give_rates_lag_and_disks(broker: InProcessBroker) -> None:
     address = f"127.0.0.1:{broker.port}"
     make_topic(address, "watched", 2)
     now = [time.time()]
-    watch = Watch(lambda: now[0])
-    with Brokers(Connection.build(address, "")) as brokers:
+    watch = ClusterMonitor(lambda: now[0])
+    with BrokerPool(Connection.build(address, "")) as brokers:
         commit(brokers, "watchers", {("watched", 0): 0})
         watch.poll(brokers)
         producer = Producer({"bootstrap.servers": address})

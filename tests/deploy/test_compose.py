@@ -13,9 +13,9 @@ import pytest
 import yaml
 
 from moldau.cli import container
-from moldau.core.server.cluster_config import advertised_controllers, inter_broker_listener, needs_others
-from moldau.core.server.config import Endpoint
-from moldau.core.server.configs import configs_from, options
+from moldau.core.server.cluster_config import advertised_controllers, inter_broker_listener, is_multi_node
+from moldau.core.server.config import ListenerAddress
+from moldau.core.server.configs import options, parse_node_config
 from moldau.core.server.settings import load
 from tests.support import containers, foreign
 from tests.support.containers import PATIENCE_S, Container, Network
@@ -94,11 +94,11 @@ def test_the_nodes_of_the_cluster_find_each_other() -> None:
     for number, (name, service) in enumerate(sorted(services.items()), 1):
         environment = service["environment"]
         settings = load(options(), flags={}, environment=environment, files=[], mode=container.defaults(environment))
-        configs = configs_from(settings.values)
-        assert needs_others(configs.broker)
+        configs = parse_node_config(settings.values)
+        assert is_multi_node(configs.broker)
         assert configs.broker.node_id == number
         assert inter_broker_listener(configs.broker, configs.cluster) == "INSIDE"
-        assert advertised_controllers(configs.broker) == [Endpoint("CONTROLLER", name, 9093)]
+        assert advertised_controllers(configs.broker) == [ListenerAddress("CONTROLLER", name, 9093)]
 
 
 @pytest.mark.parametrize("name", FILES)

@@ -18,7 +18,7 @@ from moldau.cli.main import run
 from tests.support import containers
 from tests.support.containers import PATIENCE_S, Container, Network
 from tests.support.deployment import DEPLOY
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.members import wait_until
 from tests.support.ports import free_port
 from tests.support.process import clean_environment
@@ -150,7 +150,7 @@ def test_the_backup_saves_the_brokers_directory(tmp_path: Path) -> None:
     (line,) = service(BACKUP)["ExecStart"]
     assert f"--data-dir /var/lib/{service(BROKER)['StateDirectory'][0]}" in line
     _, *command = shlex.split(line.replace("/var/", f"{tmp_path}/"))
-    with InProcess(tmp_path / "lib" / "moldau"):
+    with InProcessBroker(tmp_path / "lib" / "moldau"):
         pass
     assert run(command) == Exit.OK
     (made,) = (tmp_path / "backups" / "moldau").iterdir()

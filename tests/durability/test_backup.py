@@ -25,7 +25,7 @@ from moldau.client.users import set_password, users
 from moldau.core.offline.topic_records import topic_records
 from moldau.core.server.config import STANDARD_AUTHORIZER
 from moldau.security import acl_text
-from moldau.security.scram import Mechanism
+from moldau.security.scram import ScramMechanism
 from tests.conftest import Result
 from tests.support import history, transaction_history
 from tests.support.admin import make_topic
@@ -70,7 +70,7 @@ def moldau(*arguments: str) -> None:
 def make_user(bootstrap: str) -> None:
     """Who may read INPUT, and see no other topic."""
     connection = Connection.build(bootstrap, "", timeout_s=60.0)
-    set_password(connection, USER, PASSWORD, [Mechanism.SCRAM_SHA_512])
+    set_password(connection, USER, PASSWORD, [ScramMechanism.SCRAM_SHA_512])
     create_acls(connection, acl_text.parse(f"allow User:{USER} read on topic {INPUT}"))
 
 
@@ -232,4 +232,4 @@ def test_all_nodes_of_a_cluster_are_restored(tmp_path: Path) -> None:
         assert group_problems(known, resumed, log, member.reads) == []
         connection = Connection.build(cluster.bootstrap, "", timeout_s=60.0)
         assert [user.name for user in users(connection)] == [USER]
-        assert [acl_text.sentence(each) for each in acls(connection)] == [f"allow User:{USER} read on topic {INPUT}"]
+        assert [acl_text.format_acl(each) for each in acls(connection)] == [f"allow User:{USER} read on topic {INPUT}"]

@@ -16,7 +16,7 @@ import confluent_kafka
 import pytest
 
 from moldau.core.log.checkpoints import decode_offsets
-from moldau.core.log.cleaning.split import split
+from moldau.core.log.cleaning.split import scan_records
 from moldau.core.protocol.batch import HEADER_SIZE, read_batches
 from moldau.core.protocol.compression import decompress
 from moldau.core.protocol.messages.produce import (
@@ -120,7 +120,7 @@ def stored(paths: list[Path]) -> Iterator[tuple[int, int]]:
     for path in paths:
         for batch in read_batches(path.read_bytes()):
             packed = bytes(batch.data()[HEADER_SIZE:])
-            for found in split(decompress(batch.codec, packed) if batch.codec else packed, batch.count):
+            for found in scan_records(decompress(batch.codec, packed) if batch.codec else packed, batch.count):
                 for key, delta in zip(found.keys, found.deltas, strict=True):
                     assert key is not None
                     yield batch.base_offset + delta, int(key[4:])

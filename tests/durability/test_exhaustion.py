@@ -23,9 +23,9 @@ from tests.support import scale, tools
 from tests.support.admin import make_topic
 from tests.support.asks import Place, Topic, fetch_one, new_topic, produce
 from tests.support.broker import MoldauBroker
-from tests.support.crowd import Crowd
+from tests.support.crowd import ConnectionStorm
 from tests.support.log_batches import make_batch
-from tests.support.neighbour import Neighbour
+from tests.support.neighbour import BackgroundClient
 from tests.support.wire import Wire, frame
 
 pytestmark = [pytest.mark.slow, pytest.mark.alone]
@@ -172,7 +172,7 @@ def test_a_crowd_that_comes_back_at_once(tmp_path: Path, result: Result) -> None
         frames = [struct.pack(">i", len(payload)) + payload for payload in payloads]
         took = []
         for _ in range(scale.amount("crowds", test=3, prove=20)):
-            crowd = Crowd(broker.host, broker.port, count, frames)
+            crowd = ConnectionStorm(broker.host, broker.port, count, frames)
             try:
                 times = crowd.run(60.0)
             finally:
@@ -225,7 +225,7 @@ def test_who_takes_his_time_takes_it_from_nobody_else(tmp_path: Path, result: Re
             for _ in range(8):
                 assert produce(wire, topic, batch).error_code == 0
         before = broker.rss_bytes()
-        neighbour = Neighbour(broker, "neighbour", hung_s=30.0)
+        neighbour = BackgroundClient(broker, "neighbour", hung_s=30.0)
         half = struct.pack(">i", 90 * MIB) + b"\0"
         with connected(broker, SLOW, half), connected(broker, READERS, greedy(topic)):
             rounds = neighbour.rounds

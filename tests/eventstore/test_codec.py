@@ -8,9 +8,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from moldau.eventstore.codec import Codec
+from moldau.eventstore.codec import EventCodec
 from moldau.eventstore.errors import InvalidEvent, UnknownEvent
-from moldau.eventstore.log import Payload, Stored
+from moldau.eventstore.log import EncodedEvent, StoredEvent
 from tests.support.accounts import EVENTS, Deposited, Opened
 
 
@@ -26,17 +26,17 @@ class Elsewhere(msgspec.Struct, tag="elsewhere", tag_field="kind"):
     x: int
 
 
-def stored(type: str, data: bytes) -> Stored:
-    return Stored("acc", 3, 1, 7, 0, type, "", data)
+def stored(type: str, data: bytes) -> StoredEvent:
+    return StoredEvent("acc", 3, 1, 7, 0, type, "", data)
 
 
 def test_events_are_stored_by_their_tag() -> None:
-    codec = Codec(EVENTS, {})
-    assert codec.encode(Deposited(3)) == Payload("deposited", b'{"type":"deposited","amount":3}')
+    codec = EventCodec(EVENTS, {})
+    assert codec.encode(Deposited(3)) == EncodedEvent("deposited", b'{"type":"deposited","amount":3}')
     both = [codec.encode(event) for event in (Opened("Ann"), Deposited(3))]
     assert [codec.decode(stored(*each)) for each in both] == [Opened("Ann"), Deposited(3)]
     assert codec.decode_all([each.data for each in both]) == [Opened("Ann"), Deposited(3)]
-    assert Codec([Deposited], {}).decode(stored(*both[1])) == Deposited(3)
+    assert EventCodec([Deposited], {}).decode(stored(*both[1])) == Deposited(3)
 
 
 @pytest.mark.parametrize(
@@ -52,11 +52,11 @@ def test_events_are_stored_by_their_tag() -> None:
 )
 def test_types_that_cannot_be(events: list[Any], upcast: dict[str, Any], problem: str) -> None:
     with pytest.raises((TypeError, ValueError), match=problem):
-        Codec(events, upcast)
+        EventCodec(events, upcast)
 
 
 def test_what_does_not_decode_is_named_with_its_place() -> None:
-    codec = Codec(EVENTS, {"old": lambda fields: Deposited(**fields)})
+    codec = EventCodec(EVENTS, {"old": lambda fields: Deposited(**fields)})
     assert codec.decode(stored("old", b'{"type":"old","amount":3}')) == Deposited(3)
     where = r"stream 'acc', version 3 \(partition 1, offset 7\)"
     with pytest.raises(UnknownEvent, match=f"{where} does not match its type 'deposited': .*int"):
@@ -72,7 +72,7 @@ def test_text_and_nesting_that_a_reader_could_fail_on_are_rejected() -> None:
     class Noted(msgspec.Struct, tag="noted"):
         value: Any
 
-    codec = Codec([Noted], {})
+    codec = EventCodec([Noted], {})
     with pytest.raises(InvalidEvent, match="surrogates"):
         codec.encode(Noted("\ud800"))
     nested: list[Any] = []

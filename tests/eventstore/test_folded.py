@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from moldau.eventstore import folded
-from moldau.eventstore.folded import Folded, Kept, is_constant
+from moldau.eventstore.folded import CachedState, StateCache, is_cacheable
 from tests.support.accounts import ACCOUNTS, Account
 
 
@@ -39,7 +39,7 @@ class Named(str):
 @pytest.mark.parametrize("value", [1, "a", None, (1, "b"), frozenset({2}), datetime(2026, 1, 1), Pair(1, 2.5)])
 def test_what_nobody_can_change(value: Any) -> None:
     for each in (value, Frozen(value), Held(value), Held(Frozen((value, value)))):
-        assert is_constant(each)
+        assert is_cacheable(each)
 
 
 @pytest.mark.parametrize(
@@ -47,15 +47,15 @@ def test_what_nobody_can_change(value: Any) -> None:
 )
 def test_what_somebody_could_change_and_what_is_large(value: Any) -> None:
     for each in (value, Frozen(value), Held(value), (1, value)):
-        assert not is_constant(each)
+        assert not is_cacheable(each)
 
 
 def test_those_used_last_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(folded, "MOST", 2)
-    states = Folded()
+    monkeypatch.setattr(folded, "MAX_STATES", 2)
+    states = StateCache()
     for stream in ("a", "b", "a", "c"):
-        states.put(ACCOUNTS, stream, Kept(Account(stream), 1, 0))
+        states.put(ACCOUNTS, stream, CachedState(Account(stream), 1, 0))
     assert [states.get(ACCOUNTS, stream, 0) is not None for stream in "abc"] == [True, False, True]
     assert states.get(ACCOUNTS, "a", 5) is None  # the log begins later now: the stream may be another one
-    states.put(ACCOUNTS, "a", Kept([], 2, 0))
+    states.put(ACCOUNTS, "a", CachedState([], 2, 0))
     assert states.get(ACCOUNTS, "a", 0) is None

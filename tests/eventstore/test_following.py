@@ -6,9 +6,9 @@ import asyncio
 
 import pytest
 
-from moldau.eventstore.following import Follower
+from moldau.eventstore.following import IndexUpdater
 from moldau.eventstore.index import StreamIndex
-from moldau.eventstore.log import Page, Payload
+from moldau.eventstore.log import EncodedEvent, EventPage
 from moldau.eventstore.memory import MemoryLog
 
 
@@ -20,7 +20,7 @@ class SlowLog(MemoryLog):
         self.fetches = 0
         self.may_answer = asyncio.Event()
 
-    async def fetch(self, partition: int, offset: int, wait_s: float = 0) -> Page:
+    async def fetch(self, partition: int, offset: int, wait_s: float = 0) -> EventPage:
         self.fetches += 1
         page = await super().fetch(partition, offset)
         await self.may_answer.wait()
@@ -30,10 +30,10 @@ class SlowLog(MemoryLog):
 def test_a_fetch_that_began_before_is_not_enough() -> None:
     async def case() -> None:
         log, index = SlowLog(), StreamIndex("", "x")
-        follower = Follower(log, index)
+        follower = IndexUpdater(log, index)
         first = asyncio.create_task(follower.catch_up(0))
         await asyncio.sleep(0)
-        await log.append("a", [Payload("t", b"")], 0, "")
+        await log.append("a", [EncodedEvent("t", b"")], 0, "")
         later = [asyncio.create_task(follower.catch_up(0)) for _ in range(10)]
         await asyncio.sleep(0)
         log.may_answer.set()
@@ -48,7 +48,7 @@ def test_a_fetch_that_began_before_is_not_enough() -> None:
 @pytest.mark.parametrize("cancelled", [True, False])
 def test_a_catch_up_that_does_not_complete_is_no_success_for_others(cancelled: bool) -> None:
     class FailingLog(SlowLog):
-        async def fetch(self, partition: int, offset: int, wait_s: float = 0) -> Page:
+        async def fetch(self, partition: int, offset: int, wait_s: float = 0) -> EventPage:
             page = await super().fetch(partition, offset)
             if not cancelled:
                 raise OSError("down")
@@ -56,8 +56,8 @@ def test_a_catch_up_that_does_not_complete_is_no_success_for_others(cancelled: b
 
     async def case() -> None:
         log, index = FailingLog(), StreamIndex("", "x")
-        follower = Follower(log, index)
-        await log.append("a", [Payload("t", b"")], 0, "")
+        follower = IndexUpdater(log, index)
+        await log.append("a", [EncodedEvent("t", b"")], 0, "")
         *others, last = [asyncio.create_task(follower.catch_up(0)) for _ in range(3)]
         for number, task in enumerate(others if cancelled else [], 1):
             while log.fetches < number:

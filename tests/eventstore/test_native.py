@@ -11,23 +11,23 @@ from confluent_kafka import Producer
 from moldau.client.errors import Unreachable
 from moldau.client.offsets_by_time import delete_records
 from moldau.eventstore import Conflict, Store, StoreError, following
-from moldau.eventstore.log import Payload
+from moldau.eventstore.log import EncodedEvent
 from moldau.eventstore.native import TopicLog
 from tests.support.accounts import ACCOUNTS, EVENTS, Account, Deposit, Deposited, Opened
 from tests.support.admin import make_topic
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.stores import connection_to
 
-EVENT = [Payload("t", b"{}")]
+EVENT = [EncodedEvent("t", b"{}")]
 
 
 @pytest.fixture(scope="module")
-def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcess]:
-    with InProcess(tmp_path_factory.mktemp("broker")) as running:
+def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcessBroker]:
+    with InProcessBroker(tmp_path_factory.mktemp("broker")) as running:
         yield running
 
 
-def test_a_topic_of_another_kind_is_refused(broker: InProcess) -> None:
+def test_a_topic_of_another_kind_is_refused(broker: InProcessBroker) -> None:
     make_topic(f"127.0.0.1:{broker.port}", "plain", 1, {})
 
     async def case() -> None:
@@ -38,7 +38,7 @@ def test_a_topic_of_another_kind_is_refused(broker: InProcess) -> None:
     asyncio.run(case())
 
 
-def test_a_topic_keeps_its_partitions(broker: InProcess) -> None:
+def test_a_topic_keeps_its_partitions(broker: InProcessBroker) -> None:
     async def case() -> None:
         for wanted in (3, 5):
             log = TopicLog(connection_to(broker.port), "three", wanted)
@@ -49,7 +49,7 @@ def test_a_topic_keeps_its_partitions(broker: InProcess) -> None:
     asyncio.run(case())
 
 
-def test_an_append_whose_answer_was_lost_is_sent_again(broker: InProcess) -> None:
+def test_an_append_whose_answer_was_lost_is_sent_again(broker: InProcessBroker) -> None:
     async def case() -> None:
         log = TopicLog(connection_to(broker.port), "lost", 1)
         await log.open()
@@ -72,7 +72,7 @@ def test_an_append_whose_answer_was_lost_is_sent_again(broker: InProcess) -> Non
     asyncio.run(case())
 
 
-def test_a_broker_that_takes_any_version_is_found_out(broker: InProcess) -> None:
+def test_a_broker_that_takes_any_version_is_found_out(broker: InProcessBroker) -> None:
     """As one that knows the setting from a directory, and does not act on it."""
 
     async def case() -> None:
@@ -90,7 +90,9 @@ def test_a_broker_that_takes_any_version_is_found_out(broker: InProcess) -> None
     asyncio.run(case())
 
 
-def test_what_follows_an_open_transaction_is_waited_for(broker: InProcess, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_what_follows_an_open_transaction_is_waited_for(
+    broker: InProcessBroker, monkeypatch: pytest.MonkeyPatch
+) -> None:
     address = f"127.0.0.1:{broker.port}"
     settings = {"transactional.id": "other", "partitioner": "murmur2_random", "linger.ms": 0}
     other = Producer({"bootstrap.servers": address, **settings})
@@ -117,7 +119,7 @@ def test_what_follows_an_open_transaction_is_waited_for(broker: InProcess, monke
             other.produce("held", key="c", **event)
             await asyncio.to_thread(other.flush, 30)
             await store.append("a", [Deposited(1)], expected=3)
-            monkeypatch.setattr(following, "HELD_TRIES", 1)
+            monkeypatch.setattr(following, "BLOCKED_TRIES", 1)
             with pytest.raises(StoreError, match="another client's transaction is open in partition 0 at offset"):
                 await store.load(ACCOUNTS, "a")
             await asyncio.to_thread(other.abort_transaction, 30)
@@ -135,7 +137,7 @@ def test_no_broker() -> None:
     asyncio.run(case())
 
 
-def test_what_is_left_of_shortened_streams_is_read(broker: InProcess) -> None:
+def test_what_is_left_of_shortened_streams_is_read(broker: InProcessBroker) -> None:
     """By a store that was open, by a new one, and by readers of all events."""
     connection = connection_to(broker.port)
 
@@ -162,7 +164,7 @@ def test_what_is_left_of_shortened_streams_is_read(broker: InProcess) -> None:
     asyncio.run(case())
 
 
-def test_a_log_that_ends_too_soon_says_what_to_do(broker: InProcess) -> None:
+def test_a_log_that_ends_too_soon_says_what_to_do(broker: InProcessBroker) -> None:
     async def case() -> None:
         log = TopicLog(connection_to(broker.port), "short")
         await log.open()
@@ -175,7 +177,7 @@ def test_a_log_that_ends_too_soon_says_what_to_do(broker: InProcess) -> None:
 
 @pytest.mark.parametrize(("retention", "warnings"), [("-1", 0), ("1000000", 1)])
 def test_a_retention_is_warned_of(
-    broker: InProcess, caplog: pytest.LogCaptureFixture, retention: str, warnings: int
+    broker: InProcessBroker, caplog: pytest.LogCaptureFixture, retention: str, warnings: int
 ) -> None:
     address, topic = f"127.0.0.1:{broker.port}", f"kept{retention}"
     make_topic(address, topic, 1, {"moldau.append.condition": "key-version", "retention.ms": retention})

@@ -15,8 +15,8 @@ from sqlalchemy import Connection, create_engine, event, select
 from moldau.client.errors import Unreachable
 from moldau.eventstore import EventsDeleted, MemoryLog, Position, Progress, Projection, Recorded, Store, projection
 from moldau.eventstore.errors import UnknownEvent
-from moldau.eventstore.log import Page, Payload
-from moldau.eventstore.views import DatabaseAway, View
+from moldau.eventstore.log import EncodedEvent, EventPage
+from moldau.eventstore.views import DatabaseUnavailable, ViewDatabase
 from tests.support.account_views import BALANCES, balances
 from tests.support.accounts import EVENTS, Deposited, Opened
 from tests.support.postgresql import PostgreSQL
@@ -73,7 +73,7 @@ def test_a_view_is_brought_up_to_date(tmp_path: Path, partitions: int) -> None:
 
 def test_what_a_handler_raises_counts_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     url = f"sqlite:///{tmp_path}/view.db"
-    monkeypatch.setattr(projection, "AT_ONCE", 4)
+    monkeypatch.setattr(projection, "EVENTS_PER_TRANSACTION", 4)
 
     async def case(store: Store) -> None:
         view = Projection("balances", BALANCES.tables)
@@ -100,7 +100,7 @@ def test_what_a_handler_raises_counts_nothing(tmp_path: Path, monkeypatch: pytes
 
 def test_a_rebuild_that_was_interrupted_goes_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     url = f"sqlite:///{tmp_path}/view.db"
-    monkeypatch.setattr(projection, "AT_ONCE", 4)
+    monkeypatch.setattr(projection, "EVENTS_PER_TRANSACTION", 4)
 
     async def case(store: Store) -> None:
         await BALANCES.run(store, url, once=True)
@@ -154,15 +154,15 @@ def test_an_event_has_one_handler() -> None:
 def test_a_database_that_goes_away_is_waited_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     url = f"sqlite:///{tmp_path}/view.db"
     monkeypatch.setattr(projection, "_FIRST_PAUSE_S", 0.001)
-    advance, away = View.advance, [1, 1, 1]
+    advance, away = ViewDatabase.advance, [1, 1, 1]
 
-    def sometimes(view: View, *arguments: Any) -> None:
+    def sometimes(view: ViewDatabase, *arguments: Any) -> None:
         if away:
             away.pop()
-            raise DatabaseAway("the connection broke")
+            raise DatabaseUnavailable("the connection broke")
         advance(view, *arguments)
 
-    monkeypatch.setattr(View, "advance", sometimes)
+    monkeypatch.setattr(ViewDatabase, "advance", sometimes)
 
     async def case(store: Store) -> None:
         await BALANCES.run(store, url, once=True)
@@ -178,20 +178,20 @@ def test_a_cluster_that_is_away_with_the_database_is_waited_for(
     """One machine may run both, and start anew."""
     url = f"sqlite:///{tmp_path}/view.db"
     monkeypatch.setattr(projection, "_FIRST_PAUSE_S", 0.001)
-    advance, end = View.advance, Store.end
+    advance, end = ViewDatabase.advance, Store.end
     away: list[Exception] = []
 
-    def breaks(view: View, *arguments: Any) -> None:
-        monkeypatch.setattr(View, "advance", advance)
+    def breaks(view: ViewDatabase, *arguments: Any) -> None:
+        monkeypatch.setattr(ViewDatabase, "advance", advance)
         away.extend([Unreachable("nothing listens")] * 2)
-        raise DatabaseAway("the connection broke")
+        raise DatabaseUnavailable("the connection broke")
 
     async def sometimes(store: Store) -> Position:
         if away:
             raise away.pop()
         return await end(store)
 
-    monkeypatch.setattr(View, "advance", breaks)
+    monkeypatch.setattr(ViewDatabase, "advance", breaks)
     monkeypatch.setattr(Store, "end", sometimes)
 
     async def case(store: Store) -> None:
@@ -207,12 +207,12 @@ def test_a_view_is_rebuilt_also_if_the_database_goes_away_first(
 ) -> None:
     url = f"sqlite:///{tmp_path}/view.db"
     monkeypatch.setattr(projection, "_FIRST_PAUSE_S", 0.001)
-    begin = View.open
+    begin = ViewDatabase.open
 
-    def breaks(view: View, topic: str, partitions: int, *, rebuild: bool) -> Position:
-        monkeypatch.setattr(View, "open", begin)
+    def breaks(view: ViewDatabase, topic: str, partitions: int, *, rebuild: bool) -> Position:
+        monkeypatch.setattr(ViewDatabase, "open", begin)
         view.opened = True
-        raise DatabaseAway("the connection broke")
+        raise DatabaseUnavailable("the connection broke")
 
     async def case(store: Store) -> None:
         await BALANCES.run(store, url, once=True)
@@ -220,7 +220,7 @@ def test_a_view_is_rebuilt_also_if_the_database_goes_away_first(
         with engine.begin() as database:
             database.execute(balances.update().values(balance=99))
         engine.dispose()
-        monkeypatch.setattr(View, "open", breaks)
+        monkeypatch.setattr(ViewDatabase, "open", breaks)
         await BALANCES.run(store, url, once=True, rebuild=True)
         assert rows(url) == {"a": 5, "b": 5, "c": 5}
 
@@ -232,12 +232,12 @@ def test_unknown_events_are_skipped_unless_they_have_a_handler(tmp_path: Path) -
 
     async def case(store: Store) -> None:
         values = [b'{"type":"new"}', b'{"name":"\xe4","type":"new"}']
-        await store._log.append("a", [Payload(type, value) for type in ("new", "") for value in values], 6, "")
-        await store._log.append("b", [Payload("new", b'{"deep":' + b"[" * 100_000)], 6, "")
+        await store._log.append("a", [EncodedEvent(type, value) for type in ("new", "") for value in values], 6, "")
+        await store._log.append("b", [EncodedEvent("new", b'{"deep":' + b"[" * 100_000)], 6, "")
         await store.append("a", [Deposited(1)])
         await BALANCES.run(store, url, once=True)
         assert rows(url)["a"] == 6
-        await store._log.append("a", [Payload("deposited", b'{"type":"deposited"}')], 11, "")
+        await store._log.append("a", [EncodedEvent("deposited", b'{"type":"deposited"}')], 11, "")
         with pytest.raises(UnknownEvent):
             await BALANCES.run(store, url, once=True)
 
@@ -250,13 +250,13 @@ def test_a_second_process_may_run_before_any_statement(empty_database: Callable[
         events = [each async for each in store.read_all()]
 
         def overtake(url: str) -> None:
-            other = View(
+            other = ViewDatabase(
                 BALANCES.name,
                 BALANCES.tables,
                 BALANCES.apply,
                 url + ("?timeout=0" if url.startswith("sqlite") else "?options=-clock_timeout=10"),
             )
-            with suppress(DatabaseAway):  # the first one holds the lock
+            with suppress(DatabaseUnavailable):  # the first one holds the lock
                 at = other.open(store.identity, 1, rebuild=rebuild)
                 other.advance(at, events[-1].position, events[at.offsets[0] :])
             other.close()
@@ -303,7 +303,7 @@ def delete_before(store: Store, start: int, on_fetch: Callable[[], None] = lambd
     """Have the store's log behave as after DeleteRecords."""
     fetch = store._log.fetch
 
-    async def truncated(partition: int, offset: int, wait_s: float = 0) -> Page:
+    async def truncated(partition: int, offset: int, wait_s: float = 0) -> EventPage:
         on_fetch()
         return (await fetch(partition, max(offset, start), wait_s))._replace(start_offset=start)
 
@@ -349,7 +349,7 @@ def test_deleted_events_that_another_process_applied_do_not_stop_a_view(tmp_path
         events = [each async for each in store.read_all()]
 
         def overtake() -> None:
-            other = View(BALANCES.name, BALANCES.tables, BALANCES.apply, url)
+            other = ViewDatabase(BALANCES.name, BALANCES.tables, BALANCES.apply, url)
             at = other.open(store.identity, 1, rebuild=False)
             if at.offsets == (18,):
                 other.advance(at, events[18].position, events[18:19])

@@ -27,12 +27,12 @@ from moldau.eventstore import (
     StoreError,
     UnknownEvent,
 )
-from moldau.eventstore.log import EventLog, Payload
+from moldau.eventstore.log import EncodedEvent, EventLog
 from moldau.eventstore.native import TopicLog
 from moldau.worker.tracing import Tracer
 from tests.support.account_views import BALANCES
 from tests.support.accounts import ACCOUNTS, EVENTS, Account, Deposit, Deposited, Opened, Refused
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.stores import connection_to
 
 Logs = Callable[[], EventLog]
@@ -40,8 +40,8 @@ Case = Callable[[Logs], Awaitable[None]]
 
 
 @pytest.fixture(scope="module")
-def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcess]:
-    with InProcess(tmp_path_factory.mktemp("broker")) as running:
+def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcessBroker]:
+    with InProcessBroker(tmp_path_factory.mktemp("broker")) as running:
         yield running
 
 
@@ -268,7 +268,7 @@ def test_a_log_takes_no_version_twice(run: Callable[..., None]) -> None:
     async def case(logs: Logs) -> None:
         log = logs()
         await log.open()
-        event = [Payload("x", b"{}")]
+        event = [EncodedEvent("x", b"{}")]
         assert await log.append("a", event * 2, 0, "one") == 0
         assert await log.append("a", event * 2, 0, "one") == 0
         with pytest.raises(Conflict):
@@ -383,7 +383,7 @@ def test_an_index_and_a_view_of_e7dcdba1_are_continued(tmp_path: Path) -> None:
     async def case() -> None:
         log = MemoryLog()
         log.identity = "ab" * 16
-        await log.append("a", [Payload("deposited", b"read before")] * 2, 0, "")
+        await log.append("a", [EncodedEvent("deposited", b"read before")] * 2, 0, "")
         async with store_on(log, index=tmp_path / "index") as store:
             await store.handle(ACCOUNTS, "a", Deposit(1))
             assert await store.load(ACCOUNTS, "a") == (Account("Ann", 6), 3)
@@ -423,7 +423,7 @@ def test_a_value_that_is_not_one_event_is_not_folded(data: bytes) -> None:
         async with store_on(log := MemoryLog()) as store:
             await store.append("a", [Opened("Ann")])
             await store.load(ACCOUNTS, "a")
-            await log.append("a", [Payload("deposited", data)], 1, "")
+            await log.append("a", [EncodedEvent("deposited", data)], 1, "")
             with pytest.raises(UnknownEvent, match="version 2"):
                 await store.load(ACCOUNTS, "a")
 

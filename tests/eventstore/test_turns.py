@@ -7,7 +7,7 @@ from typing import Any
 
 from moldau.client.errors import Unreachable
 from moldau.eventstore import Decider, MemoryLog, Store
-from moldau.eventstore.turns import Turns
+from moldau.eventstore.turns import WriteQueues
 from tests.support.accounts import EVENTS, Deposited
 
 
@@ -34,7 +34,7 @@ def test_each_command_is_decided_once() -> None:
 
 
 def test_an_outage_fails_the_whole_queue_and_no_later_writer() -> None:
-    turns, attempts = Turns(), []
+    turns, attempts = WriteQueues(), []
 
     async def write() -> None:
         async with turns.take("a"):

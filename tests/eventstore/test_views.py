@@ -11,12 +11,12 @@ from sqlalchemy import Engine, create_engine, select
 
 from moldau.eventstore.errors import StoreError
 from moldau.eventstore.positions import Position
-from moldau.eventstore.views import EMPTIED, PROJECTIONS, DatabaseAway, MovedOn, View
+from moldau.eventstore.views import PROJECTIONS, REBUILDING, CheckpointConflict, DatabaseUnavailable, ViewDatabase
 from tests.support.account_views import BALANCES, balances
 
 
-def balances_view(database: str | Engine) -> View:
-    return View(BALANCES.name, BALANCES.tables, BALANCES.apply, database)
+def balances_view(database: str | Engine) -> ViewDatabase:
+    return ViewDatabase(BALANCES.name, BALANCES.tables, BALANCES.apply, database)
 
 
 def test_tables_of_others_are_left_alone(tmp_path: Path) -> None:
@@ -47,7 +47,7 @@ def test_a_crash_while_tables_are_made_anew(tmp_path: Path) -> None:
     view.open("one", 1, rebuild=False)
     with view._engine.begin() as database:
         database.execute(balances.insert().values(account="old", balance=1))
-        database.execute(PROJECTIONS.update().values(position=EMPTIED))
+        database.execute(PROJECTIONS.update().values(position=REBUILDING))
     assert view.open("one", 1, rebuild=False) == Position((0,))
     with view._engine.begin() as database:
         assert database.execute(select(balances)).all() == []
@@ -58,7 +58,7 @@ def test_who_is_late_changes_nothing(tmp_path: Path) -> None:
     view = balances_view(f"sqlite:///{tmp_path}/view.db")
     view.open("one", 1, rebuild=False)
     view.advance(Position((0,)), Position((5,)), [])
-    with pytest.raises(MovedOn):
+    with pytest.raises(CheckpointConflict):
         view.advance(Position((0,)), Position((6,)), [])
     assert view.open("one", 1, rebuild=False) == Position((5,))
     view.close()
@@ -79,7 +79,7 @@ def test_addresses_that_cannot_be(address: str, words: str) -> None:
 
 def test_a_database_that_is_away(tmp_path: Path) -> None:
     view = balances_view(f"sqlite:///{tmp_path}/later/view.db")
-    with pytest.raises(DatabaseAway, match="cannot be reached: unable to open"):
+    with pytest.raises(DatabaseUnavailable, match="cannot be reached: unable to open"):
         view.open("one", 1, rebuild=False)
     assert not view.opened
     (tmp_path / "later").mkdir()
@@ -92,7 +92,7 @@ def test_a_lock_that_another_one_holds_is_waited_for(tmp_path: Path) -> None:
     begin = view.open("one", 1, rebuild=False)
     with closing(sqlite3.connect(tmp_path / "view.db", isolation_level=None)) as other:
         other.execute("BEGIN IMMEDIATE")
-        with pytest.raises(DatabaseAway, match="conflict with another transaction: database is locked"):
+        with pytest.raises(DatabaseUnavailable, match="conflict with another transaction: database is locked"):
             view.advance(begin, Position((1,)), [])
         other.execute("ROLLBACK")
     view.advance(begin, Position((1,)), [])

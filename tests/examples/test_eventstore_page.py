@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 
 PAGE = Path(__file__).parents[2] / "docs" / "eventstore.md"
 
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.interop
 
 def test_the_page_runs_twice(tmp_path: Path) -> None:
     first, view = re.findall(r"```python\n(.*?)```", PAGE.read_text(), re.DOTALL)
-    with InProcess(tmp_path / "broker") as broker:
+    with InProcessBroker(tmp_path / "broker") as broker:
         address = f'"127.0.0.1:{broker.port}"'
         first = first.replace('"localhost:9092"', address)
         for _ in range(2):

@@ -14,7 +14,7 @@ from tests.support.admin import make_topic
 from tests.support.barrage import Barrage
 from tests.support.broker import MoldauBroker
 from tests.support.mutation import World, frames
-from tests.support.neighbour import Neighbour
+from tests.support.neighbour import BackgroundClient
 from tests.support.process import BrokerProcess
 from tests.support.scale import amount
 from tests.support.wire import Wire
@@ -48,7 +48,7 @@ def test_the_broker_survives_mutated_frames(tmp_path: Path, result: Result) -> N
         make_topic(broker.bootstrap, "neighbour")
         idle = broker.rss_bytes()
         world = World("fuzzed", topic_id(broker, "fuzzed"))
-        neighbour = Neighbour(broker, "neighbour")
+        neighbour = BackgroundClient(broker, "neighbour")
         begun = time.monotonic()
         outcomes = Barrage(broker.host, broker.port, frames(world, random.Random(seed))).run(count)
         seconds = time.monotonic() - begun

@@ -10,7 +10,7 @@ import pytest
 
 from moldau.core.protocol.messages.sasl_authenticate import SaslAuthenticateRequest
 from moldau.core.protocol.messages.sasl_handshake import SaslHandshakeRequest
-from moldau.core.server.bearer_config import URL
+from moldau.core.server.bearer_config import JWKS_URL_KEY
 from tests.conftest import Result
 from tests.support.admin import make_topic
 from tests.support.barrage import Barrage
@@ -18,7 +18,7 @@ from tests.support.broker import MoldauBroker
 from tests.support.dialogues import QUESTION, dialogues
 from tests.support.issuer import AUDIENCE, ISSUER, REFUSED, key_set
 from tests.support.mutation import sized
-from tests.support.neighbour import Neighbour
+from tests.support.neighbour import BackgroundClient
 from tests.support.sasl_listener import add_sasl
 from tests.support.scale import amount
 from tests.support.wire import frame
@@ -45,13 +45,13 @@ def test_nobody_gets_in_without_a_proof(tmp_path: Path, result: Result) -> None:
     (tmp_path / "keys.json").write_bytes(key_set())
     broker = MoldauBroker(tmp_path)
     place = add_sasl(broker)
-    broker.configs.update({**CONFIGS, URL: (tmp_path / "keys.json").as_uri()})
+    broker.configs.update({**CONFIGS, JWKS_URL_KEY: (tmp_path / "keys.json").as_uri()})
     bad = [make(int(time.time())) for make in REFUSED.values()]
     with broker:
         make_topic(broker.bootstrap, TREASURE)
         make_topic(broker.bootstrap, "neighbour")
         idle = broker.rss_bytes()
-        neighbour = Neighbour(broker, "neighbour")
+        neighbour = BackgroundClient(broker, "neighbour")
         shots = dialogues(bad, random.Random(seed))
         begun = time.monotonic()
         outcomes = Barrage(place.host, place.port, shots, patience_s=1, treasure=TREASURE.encode()).run(count)

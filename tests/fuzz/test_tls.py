@@ -15,7 +15,7 @@ from tests.support.barrage import Barrage
 from tests.support.broker import MoldauBroker
 from tests.support.certificates import OURS, Site, authority, issued
 from tests.support.dialogues import QUESTION
-from tests.support.neighbour import Neighbour
+from tests.support.neighbour import BackgroundClient
 from tests.support.ports import free_port
 from tests.support.scale import amount
 from tests.support.tls_noise import shots, stumble
@@ -62,7 +62,7 @@ def test_nobody_gets_in_without_a_certificate(tmp_path: Path, result: Result) ->
         make_topic(broker.bootstrap, TREASURE)
         make_topic(broker.bootstrap, "neighbour")
         idle = broker.rss_bytes()
-        neighbour = Neighbour(broker, "neighbour")
+        neighbour = BackgroundClient(broker, "neighbour")
         begun = time.monotonic()
         stumbles = count // 5
         outcomes = Barrage(*address, shots(outside, dice), patience_s=1).run(count - stumbles)

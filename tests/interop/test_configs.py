@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from moldau.core.base.options import READ_ONLY, Option
-from moldau.core.metadata.config_view import ValueType
+from moldau.core.metadata.config_view import ConfigType
 from moldau.core.metadata.configs import topic_options
 from moldau.core.metadata.resource_configs import client_metrics_options, group_options
 from moldau.core.protocol.messages import alter_configs as whole
@@ -320,7 +320,7 @@ def test_tables_have_kafkas_types_defaults_and_modes(
         default = defaults[0] if defaults else None if kind == BROKER else row.value
         wanted = None if option.nullable else option.text(option.default)
         checks = (
-            key in OTHER_TYPES or row.config_type == ValueType[option.kind],
+            key in OTHER_TYPES or row.config_type == ConfigType[option.kind],
             key in OTHER_DEFAULTS or default == wanted or option.nullable,
             key in OTHER_MODES or kind != BROKER or row.read_only == (option.update == READ_ONLY),
         )

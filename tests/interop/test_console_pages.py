@@ -15,9 +15,9 @@ from playwright.sync_api import expect
 
 from moldau.client.config import Connection
 from moldau.client.group_state import commit
-from moldau.client.wire import Brokers
+from moldau.client.wire import BrokerPool
 from moldau.console.navigation import PAGES
-from moldau.console.site import Options
+from moldau.console.site import ConsoleOptions
 from tests.support.admin import make_topic
 from tests.support.broker import MoldauBroker
 from tests.support.browser import DESKTOP, LOOKS, PHONE, Chromium, Console, Tab
@@ -122,7 +122,7 @@ def user(world: World, request: pytest.FixtureRequest) -> Iterator[Visitor]:
 
 def test_a_group_is_reset_after_its_difference_was_shown_and_deleted(world: World, user: Visitor) -> None:
     name = f"old {user.suffix}"
-    with Brokers(Connection.build(world.bootstrap, "")) as brokers:
+    with BrokerPool(Connection.build(world.bootstrap, "")) as brokers:
         commit(brokers, name, {("orders", part): 100 for part in range(3)} | {("lines", 0): 1})
     user.open(f"groups/show?group={name}")
     user.press(user.page.get_by_role("link", name="Reset offsets"))
@@ -233,7 +233,7 @@ def test_below_the_path_of_a_proxy(world: World, tmp_path: Path) -> None:
 def test_partitions_move_and_a_broker_that_is_away_is_seen(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:
         make_topic(cluster.bootstrap, "moved", 1, replicas=[[1, 2]])
-        with Web({"here": cluster.bootstrap}, Options()) as web:
+        with Web({"here": cluster.bootstrap}, ConsoleOptions()) as web:
             plan = web.get("/brokers/moves?plan=1&topic=moved&without=1")
             assert "moved-0 1, 2" in plan.text
             text = plan.source.partition('<textarea name="plan" hidden>')[2].partition("<")[0].replace("&#34;", '"')

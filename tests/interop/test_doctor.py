@@ -8,7 +8,7 @@ import pytest
 
 from moldau.cli.errors import Exit
 from moldau.cli.main import run
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.client.config import Connection
 from tests.support.members import wait_until
 from tests.support.process import BrokerProcess
@@ -24,7 +24,7 @@ def test_a_broker_that_is_well(broker: BrokerProcess, capsys: pytest.CaptureFixt
     assert list(rows) == [*cluster_checks, "produce", "consume", "broker's clock"]
     assert {row["status"] for row in rows.values()} == {"ok"}, rows
     assert "metadata.version" in rows["protocol"]["found"]
-    cluster = Cluster(Connection.build(broker.bootstrap, ""))
+    cluster = Admin(Connection.build(broker.bootstrap, ""))
 
     def nothing_is_left() -> bool:
         return not any(topic.name.startswith("moldau-doctor-") for topic in cluster.topics())

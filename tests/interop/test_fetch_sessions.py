@@ -11,7 +11,7 @@ import confluent_kafka
 import pytest
 
 from tests.support.clients import Java
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.process import BrokerProcess
 
 kafka = pytest.importorskip("kafka")
@@ -88,7 +88,7 @@ def test_java_reads_many_partitions(broker: BrokerProcess, new_topic: Any) -> No
 
 
 def test_a_session_is_what_they_use(tmp_path: Path) -> None:
-    with InProcess(tmp_path) as ours:
+    with InProcessBroker(tmp_path) as ours:
         bootstrap = f"{ours.host}:{ours.port}"
         admin: Any = kafka.KafkaAdminClient(bootstrap_servers=bootstrap)
         admin.create_topics({"followed": {"num_partitions": PARTITIONS, "replication_factor": 1}})

@@ -14,7 +14,7 @@ from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequ
 from tests.support import tools
 from tests.support.admin import make_topic
 from tests.support.broker import MoldauBroker
-from tests.support.group_transcript import RANGE, STICKY, Teller
+from tests.support.group_transcript import RANGE, STICKY, TranscriptRecorder
 from tests.support.peer import ApacheKafka
 from tests.support.process import BrokerProcess
 from tests.support.wire import Wire
@@ -67,7 +67,7 @@ def told(broker: BrokerProcess) -> Transcript:
         with Wire(broker.host, broker.port) as wire:
             request = MetadataRequest(topics=[MetadataRequestTopic(name=TOPIC)])
             [topic] = wire.call(request, MetadataResponse, 12).topics
-        teller = Teller(broker.host, broker.port, TOPIC, topic.topic_id)
+        teller = TranscriptRecorder(broker.host, broker.port, TOPIC, topic.topic_id)
         try:
             for tell in (coordinators, nobody_there, a_groups_life, refusals, instances, offsets, lists):
                 tell(teller)
@@ -76,7 +76,7 @@ def told(broker: BrokerProcess) -> Transcript:
         return teller.transcript
 
 
-def coordinators(teller: Teller) -> None:
+def coordinators(teller: TranscriptRecorder) -> None:
     for version in range(7):
         teller.find(version, "some group")
     for version in range(4, 7):
@@ -84,7 +84,7 @@ def coordinators(teller: Teller) -> None:
     teller.wait_for_all_shards()
 
 
-def nobody_there(teller: Teller) -> None:
+def nobody_there(teller: TranscriptRecorder) -> None:
     """Questions about groups that do not exist."""
     for version in range(5):
         teller.beat(version, "none", 1, "m")
@@ -103,7 +103,7 @@ def nobody_there(teller: Teller) -> None:
         teller.fetch(version, "none", {TOPIC: [0, 7], "nowhere": [0]})
 
 
-def a_groups_life(teller: Teller) -> None:
+def a_groups_life(teller: TranscriptRecorder) -> None:
     """Two members come, read, commit and go, in every version."""
     for version in range(10):
         group = f"life-{version}"
@@ -147,7 +147,7 @@ def a_groups_life(teller: Teller) -> None:
         teller.commit(9, group, (TOPIC, 0, 9, ""))
 
 
-def refusals(teller: Teller) -> None:
+def refusals(teller: TranscriptRecorder) -> None:
     """Members that are not, generations that are over, protocols that do not fit."""
     member = teller.enter(9, "no").member_id
     teller.sync(5, "no", 1, member, assignments={member: b"all"})
@@ -179,7 +179,7 @@ def refusals(teller: Teller) -> None:
     teller.leave(5, "no", (pending, None))
 
 
-def instances(teller: Teller) -> None:
+def instances(teller: TranscriptRecorder) -> None:
     """Static members that come back."""
     for version in (5, 8, 9):
         group = f"static-{version}"
@@ -203,7 +203,7 @@ def instances(teller: Teller) -> None:
         teller.describe(5, group)
 
 
-def offsets(teller: Teller) -> None:
+def offsets(teller: TranscriptRecorder) -> None:
     """Positions stored and read, by name and by id."""
     for version in range(2, 11):
         group = f"offsets-{version}"
@@ -219,7 +219,7 @@ def offsets(teller: Teller) -> None:
     teller.fetch(7, "", {TOPIC: [0]})
 
 
-def lists(teller: Teller) -> None:
+def lists(teller: TranscriptRecorder) -> None:
     """All groups, with and without filters."""
     for version in range(6):
         teller.list(version)

@@ -13,7 +13,7 @@ import pytest
 from moldau.cli.errors import Exit
 from moldau.cli.main import run
 from moldau.client.config import Connection
-from moldau.client.wire_admin import Nodes, quorum
+from moldau.client.wire_admin import ClusterNodes, quorum
 from moldau.client.wire_admin import nodes as nodes_of
 from moldau.core.base.properties import parse_properties
 from tests.support import history, payments
@@ -139,7 +139,7 @@ class Growing:
     def voters(self) -> set[int]:
         return {each.id for each in quorum(Connection.build(self.bootstrap, "")).replicas if each.role != "observer"}
 
-    def wait_until_all_know(self, fact: Callable[[Nodes], bool]) -> None:
+    def wait_until_all_know(self, fact: Callable[[ClusterNodes], bool]) -> None:
         asked = [Connection.build(each, "") for each in self.bootstrap.split(",")]
         wait_until("all nodes know it", lambda: all(fact(nodes_of(each)) for each in asked))
 

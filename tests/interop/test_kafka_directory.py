@@ -15,7 +15,7 @@ from confluent_kafka.admin import NewTopic
 from moldau.client import users
 from moldau.client.acls import create_acls
 from moldau.client.config import Connection
-from moldau.client.users import Token
+from moldau.client.users import DelegationTokenInfo
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataResponse
 from moldau.core.protocol.messages.offset_for_leader_epoch import (
     OffsetForLeaderEpochRequest,
@@ -24,7 +24,7 @@ from moldau.core.protocol.messages.offset_for_leader_epoch import (
     OffsetForLeaderTopic,
 )
 from moldau.core.server.config import STANDARD_AUTHORIZER
-from moldau.security.acl import ANY_HOST, AclBinding, Operation, Pattern, Permission, Resource
+from moldau.security.acl import ANY_HOST, AclBinding, AclOperation, AclPermissionType, AclResourceType, PatternType
 from tests.support import batches, tools
 from tests.support.admin import admin_client, delete_topic, end_offsets, make_topic
 from tests.support.asks import Topic, fetch_one, new_topic
@@ -194,7 +194,7 @@ class Pair:
         self.moldau = MoldauBroker(path, dirs, port=self.kafka.port)
         self.end = end
         self.validation_queues = {broker: add_sasl(broker) for broker in (self.kafka, self.moldau)}
-        self.guests: list[tuple[str, Token]] = []
+        self.guests: list[tuple[str, DelegationTokenInfo]] = []
         self.wanderer = Wanderer()
 
     def invite(self, broker: BrokerProcess) -> None:
@@ -202,7 +202,15 @@ class Pair:
         gate, name = self.validation_queues[broker], f"of {broker.name}"
         connection = Connection(gate.bootstrap, gate.librdkafka())
         users.set_password(connection, name, "pencil", [SHA256])
-        right = Resource.TOPIC, SEEN, Pattern.LITERAL, f"User:{name}", ANY_HOST, Operation.DESCRIBE, Permission.ALLOW
+        right = (
+            AclResourceType.TOPIC,
+            SEEN,
+            PatternType.LITERAL,
+            f"User:{name}",
+            ANY_HOST,
+            AclOperation.DESCRIBE,
+            AclPermissionType.ALLOW,
+        )
         create_acls(connection, [AclBinding(*right)])
         self.guests.append((name, users.create_token(connection, name, [])))
 

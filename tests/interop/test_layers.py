@@ -12,7 +12,7 @@ import pytest
 from moldau.cli.errors import Exit
 from moldau.cli.main import run
 from tests.support.certificates import Site
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.process import BrokerProcess
 
 pytestmark = pytest.mark.interop
@@ -48,7 +48,7 @@ def login(directory: Path) -> Iterator[list[str]]:
         "ssl.ca.location": site.ca,
     }
     Path("client.properties").write_text("".join(f"{name}={value}\n" for name, value in client.items()))
-    with InProcess(directory / "data", site.settings("SASL_SSL", **more)) as broker:
+    with InProcessBroker(directory / "data", site.settings("SASL_SSL", **more)) as broker:
         yield ["-b", f"127.0.0.1:{broker.port}", "--command-config", "client.properties"]
 
 

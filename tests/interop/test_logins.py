@@ -24,12 +24,12 @@ from kafka.net.sasl.oauth import AbstractTokenProvider as OtherTokenProvider
 
 from moldau.client import users
 from moldau.client.config import Connection
-from moldau.core.server.bearer_config import URL
-from moldau.security.scram import Mechanism
+from moldau.core.server.bearer_config import JWKS_URL_KEY
+from moldau.security.scram import ScramMechanism
 from tests.support import foreign, tools
 from tests.support.certificates import Site
 from tests.support.clients import run
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.issuer import AUDIENCE, ISSUER, claims, key_set, token
 from tests.support.logins import USERS
 
@@ -111,15 +111,15 @@ def ways(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Way]]:
         "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-512,OAUTHBEARER",
         "sasl.oauthbearer.expected.audience": AUDIENCE,
         "sasl.oauthbearer.expected.issuer": ISSUER,
-        URL: (directory / "keys.json").as_uri(),
+        JWKS_URL_KEY: (directory / "keys.json").as_uri(),
         **{f"listener.name.{name}.plain.sasl.jaas.config": USERS for name in ("sasl_plaintext", "sasl_ssl")},
     }
-    with InProcess(directory / "data", settings) as broker:
+    with InProcessBroker(directory / "data", settings) as broker:
         ports = {endpoint.name: endpoint.port for endpoint in broker.broker.endpoints}
         admin = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN"}
         admin |= {"sasl.username": "alice", "sasl.password": "secret"}
         connection = Connection(f"127.0.0.1:{ports['SASL_PLAINTEXT']}", admin)
-        users.set_password(connection, "alice", "secret", [Mechanism.SCRAM_SHA_512])
+        users.set_password(connection, "alice", "secret", [ScramMechanism.SCRAM_SHA_512])
         signed = token(claims(int(time.time())))
         yield {
             mechanism: Way(mechanism, f"localhost:{ports[protocol]}", signed, site.ca, site.client("alice"))

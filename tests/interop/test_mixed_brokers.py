@@ -17,7 +17,7 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
 from moldau.client.config import Connection
-from moldau.client.wire import Brokers
+from moldau.client.wire import BrokerPool
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
@@ -255,7 +255,7 @@ def check_who_asks_counts(cluster: Mixed) -> None:
     """The controller decides by the rights of the client, not by those of the other system's broker between."""
     request = CreateTopicsRequest([CreatableTopic("by-anybody", 1, 1)], 60_000)
     for user, code in (("bob", ErrorCode.TOPIC_AUTHORIZATION_FAILED), ("alice", ErrorCode.NONE)):
-        with Brokers(Connection.build(None, "", overrides=cluster.login(user), timeout_s=PATIENCE_S)) as brokers:
+        with BrokerPool(Connection.build(None, "", overrides=cluster.login(user), timeout_s=PATIENCE_S)) as brokers:
             assert brokers.node(OTHER).ask(request, CreateTopicsResponse).topics[0].error_code == code
 
 

@@ -15,9 +15,9 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from moldau.cli.errors import Exit
 from moldau.cli.main import run
 from moldau.client.config import Connection
-from moldau.client.reassignments import encode_plan, partition_sizes, under_way
+from moldau.client.reassignments import encode_plan, list_reassignments, partition_sizes
 from moldau.client.replication_throttle import FOLLOWERS, LEADERS, rates, replica_lists
-from moldau.client.wire import Brokers
+from moldau.client.wire import BrokerPool
 from tests.support import scale, tools
 from tests.support.cluster import Cluster, KafkaCluster, Nodes
 from tests.support.commands import Commands
@@ -68,7 +68,7 @@ def plan(directory: Path, topic: str, *replicas: int) -> Path:
 
 
 def throttle(moldau: Commands) -> tuple[object, set[int]]:
-    with Brokers(Connection.build(moldau.bootstrap, "")) as brokers:
+    with BrokerPool(Connection.build(moldau.bootstrap, "")) as brokers:
         return replica_lists(brokers), rates(brokers)
 
 
@@ -134,7 +134,7 @@ def check_a_move_finishes_at_a_higher_rate_and_its_throttle_is_removed(moldau: C
         applying = pool.submit(run, line)
         try:
             wait_until("the first batch is copied", copied)
-            assert under_way(connection)
+            assert list_reassignments(connection)
             moldau("reassign throttle 100MB")
             assert applying.result(60) == Exit.OK
         finally:

@@ -27,7 +27,7 @@ from google.protobuf.descriptor_pb2 import FileDescriptorProto
 
 from moldau.core.base.errors import MoldauError
 from moldau.registry.client import RegistryClient
-from moldau.registry.decoding import Decoder
+from moldau.registry.decoding import SchemaDecoder
 from tests.interop.conftest import NewTopic
 from tests.support import foreign
 from tests.support.clients import Confluent
@@ -65,7 +65,7 @@ def test_pythons_avro_serializer(registry: RegistryProcess, client: SchemaRegist
     assert written is not None
     assert AvroDeserializer(client)(written, context) == USER
     with RegistryClient(registry.url) as ours:
-        shown = Decoder(ours).decode(written)
+        shown = SchemaDecoder(ours).decode(written)
     assert shown is not None
     assert shown.value == USER
     with pytest.raises(SchemaRegistryError) as refused:
@@ -85,7 +85,7 @@ def test_pythons_json_serializer(registry: RegistryProcess, client: SchemaRegist
     assert written is not None
     assert JSONDeserializer(None, schema_registry_client=client)(written, context) == USER
     with RegistryClient(registry.url) as ours:
-        shown = Decoder(ours).decode(written)
+        shown = SchemaDecoder(ours).decode(written)
     assert shown is not None
     assert (shown.value, shown.problem) == (USER, "")
 
@@ -101,7 +101,7 @@ def test_pythons_protobuf_serializer(registry: RegistryProcess, client: SchemaRe
     assert written is not None
     assert ProtobufDeserializer(message, {"use.deprecated.format": False}, client)(written, context) == value
     with RegistryClient(registry.url) as ours:
-        shown = Decoder(ours).decode(written)
+        shown = SchemaDecoder(ours).decode(written)
         assert ours.version(f"{topic}-value").references
     assert shown is not None
     assert shown.problem == ""
@@ -194,7 +194,7 @@ def test_serializers_of_other_languages_read_each_other(
     expected = {each: VALUES[each] for each in FORMATS}
     assert json.loads(foreign.run(reader, registry.url, "read", topic, records)) == expected
     with RegistryClient(registry.url) as ours:
-        decoder = Decoder(ours)
+        decoder = SchemaDecoder(ours)
         shown = {name: decoder.decode(bytes.fromhex(record)) for name, record in json.loads(records).items()}
     assert {name: each and (each.value, each.problem) for name, each in shown.items()} == {
         name: ({"google.protobuf.StringValue": {"value": "Ann"}} if name == "PROTOBUF" else USER, "")

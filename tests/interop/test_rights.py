@@ -11,19 +11,19 @@ import pytest
 from confluent_kafka import KafkaException
 
 from moldau.client.acls import create_acls
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.client.config import Connection
 from moldau.client.users import set_password
 from moldau.eventstore import Store
 from moldau.security import acl_text
-from moldau.security.scram import Mechanism
+from moldau.security.scram import ScramMechanism
 from moldau.streams import App, count
 from moldau.streams import worker as streams
-from moldau.worker.stopping import Stopping
+from moldau.worker.stopping import ShutdownFlag
 from tests.support.accounts import EVENTS, Opened
-from tests.support.connect_rig import Rig, until
+from tests.support.connect_rig import ConnectRig, until
 from tests.support.connectors import written
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.logins import SETTINGS
 
 PAGE = Path(__file__).parents[2] / "docs" / "security.md"
@@ -43,7 +43,7 @@ def rights(program: str) -> list[str]:
 
 @pytest.fixture(scope="module")
 def admin(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Connection]:
-    with InProcess(tmp_path_factory.mktemp("guarded"), {**SETTINGS, **RULES}) as broker:
+    with InProcessBroker(tmp_path_factory.mktemp("guarded"), {**SETTINGS, **RULES}) as broker:
         yield login(f"127.0.0.1:{broker.port}", "alice", "secret", "PLAIN")
 
 
@@ -57,7 +57,7 @@ def tenant(admin: Connection) -> Callable[..., Connection]:
     """The connection of a new user with the rights of a kind of program, whose words are replaced by names."""
 
     def made(user: str, program: str, **names: str) -> Connection:
-        set_password(admin, user, "its-password", [Mechanism.SCRAM_SHA_256])
+        set_password(admin, user, "its-password", [ScramMechanism.SCRAM_SHA_256])
         for line in rights(program):
             for word, name in names.items():
                 line = re.sub(rf"\b{word}\b", name, line)
@@ -68,9 +68,9 @@ def tenant(admin: Connection) -> Callable[..., Connection]:
 
 
 def test_connectors(tenant: Callable[..., Connection], admin: Connection, tmp_path: Path) -> None:
-    Cluster(admin).create_topic("lines", 1, 1, {})
-    source = Rig(tmp_path, tenant("source", "source connector NAME", TOPIC="lines", NAME="lines"))
-    sink = Rig(tmp_path, tenant("sink", "sink connector NAME", TOPIC="lines", NAME="out"))
+    Admin(admin).create_topic("lines", 1, 1, {})
+    source = ConnectRig(tmp_path, tenant("source", "source connector NAME", TOPIC="lines", NAME="lines"))
+    sink = ConnectRig(tmp_path, tenant("sink", "sink connector NAME", TOPIC="lines", NAME="out"))
     for start in (1, 2):
         source.grow(5)
         with source.worker() as worker, sink.worker() as other:
@@ -83,19 +83,21 @@ def test_teams_with_sources_of_the_same_name(
     tenant: Callable[..., Connection], admin: Connection, tmp_path: Path
 ) -> None:
     for team in ("red", "blue"):
-        Cluster(admin).create_topic(team, 1, 1, {})
-        rig = Rig(tmp_path, tenant(team, "source connector NAME of a team", TOPIC=team, NAME="lines", GROUP=team))
+        Admin(admin).create_topic(team, 1, 1, {})
+        rig = ConnectRig(
+            tmp_path, tenant(team, "source connector NAME of a team", TOPIC=team, NAME="lines", GROUP=team)
+        )
         if team == "red":
             rig.grow(3)  # both read this file from its beginning
         with rig.worker(group_id=team) as worker:
             worker.create(rig.source(topic=team))
-            until(lambda team=team: len(Rig(tmp_path, admin).values(team)) == 3)
-        assert {topic.name for topic in Cluster(rig.connection).topics()} == {team, f"{team}-offsets"}
+            until(lambda team=team: len(ConnectRig(tmp_path, admin).values(team)) == 3)
+        assert {topic.name for topic in Admin(rig.connection).topics()} == {team, f"{team}-offsets"}
 
 
 def test_a_source_whose_transactional_id_is_denied(tenant: Callable[..., Connection], tmp_path: Path) -> None:
     """What is fatal to its producer comes again when that is closed, and must not take the place of the reason."""
-    rig = Rig(tmp_path, tenant("idless", "source connector NAME", TOPIC="lines", NAME="other"))
+    rig = ConnectRig(tmp_path, tenant("idless", "source connector NAME", TOPIC="lines", NAME="other"))
     with rig.worker() as worker:
         (task,) = worker.create(rig.source()).tasks
         until(lambda: task.failure is not None)
@@ -104,12 +106,12 @@ def test_a_source_whose_transactional_id_is_denied(tenant: Callable[..., Connect
 
 def test_a_stream_program(tenant: Callable[..., Connection], admin: Connection) -> None:
     for topic in ("words", "counts"):
-        Cluster(admin).create_topic(topic, 1, 1, {})
+        Admin(admin).create_topic(topic, 1, 1, {})
 
     def run(connection: Connection) -> None:
         app = App("totals")
         app.stream("words", value=str).group_by("value").aggregate("total", n=count()).to("counts")
-        streams.Worker(app.plan(), connection, Stopping(), once=True).run()
+        streams.StreamWorker(app.plan(), connection, ShutdownFlag(), once=True).run()
 
     producer = admin.producer({})
     connection = tenant("totals", "stream program APP", INPUT="words", OUTPUT="counts", APP="totals")
@@ -121,13 +123,13 @@ def test_a_stream_program(tenant: Callable[..., Connection], admin: Connection) 
 
 def test_a_stream_program_whose_group_is_denied(tenant: Callable[..., Connection], admin: Connection) -> None:
     """It waited for its partitions without a word."""
-    Cluster(admin).create_topic("in", 1, 1, {})
+    Admin(admin).create_topic("in", 1, 1, {})
     connection = tenant("groupless", "stream program APP", INPUT="in", OUTPUT="in", APP="other")
     create_acls(admin, acl_text.entries(["deny", "User:groupless", "all", "on", "group", "other"]))
     app = App("other")
     app.stream("in", value=str).to("in")
     with pytest.raises(KafkaException, match="requires read on group other"):
-        streams.Worker(app.plan(), connection, Stopping(), once=True).run()
+        streams.StreamWorker(app.plan(), connection, ShutdownFlag(), once=True).run()
 
 
 def test_an_event_store(tenant: Callable[..., Connection]) -> None:

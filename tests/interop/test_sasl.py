@@ -18,7 +18,7 @@ from confluent_kafka.admin import (
     UserScramCredentialUpsertion,
 )
 
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.members import wait_until
 
 USERS = 'org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="secret";'
@@ -33,7 +33,7 @@ MECHANISMS = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"]
 pytestmark = pytest.mark.interop
 
 
-def of_librdkafka(broker: InProcess, mechanism: str, password: str = "secret") -> dict[str, Any]:
+def of_librdkafka(broker: InProcessBroker, mechanism: str, password: str = "secret") -> dict[str, Any]:
     return {
         "bootstrap.servers": f"127.0.0.1:{broker.port}",
         "security.protocol": "SASL_PLAINTEXT",
@@ -43,7 +43,7 @@ def of_librdkafka(broker: InProcess, mechanism: str, password: str = "secret") -
     }
 
 
-def of_python(broker: InProcess, mechanism: str, password: str = "secret") -> dict[str, Any]:
+def of_python(broker: InProcessBroker, mechanism: str, password: str = "secret") -> dict[str, Any]:
     return {
         "bootstrap_servers": f"127.0.0.1:{broker.port}",
         "security_protocol": "SASL_PLAINTEXT",
@@ -54,9 +54,9 @@ def of_python(broker: InProcess, mechanism: str, password: str = "secret") -> di
 
 
 @pytest.fixture(scope="module")
-def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcess]:
+def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcessBroker]:
     """A broker with one user, who has a credential for every mechanism."""
-    with InProcess(tmp_path_factory.mktemp("sasl"), SETTINGS) as broker:
+    with InProcessBroker(tmp_path_factory.mktemp("sasl"), SETTINGS) as broker:
         admin = AdminClient(of_librdkafka(broker, "PLAIN"))
         for mechanism in (ScramMechanism.SCRAM_SHA_256, ScramMechanism.SCRAM_SHA_512):
             wanted = UserScramCredentialUpsertion("alice", ScramCredentialInfo(mechanism, 4096), b"secret")
@@ -67,7 +67,7 @@ def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcess]:
         yield broker
 
 
-def test_confluent_kafka(secured: InProcess) -> None:
+def test_confluent_kafka(secured: InProcessBroker) -> None:
     topic = f"t-{uuid.uuid4().hex[:12]}"
     settings = of_librdkafka(secured, SCRAM)
     producer = Producer(settings)
@@ -81,7 +81,7 @@ def test_confluent_kafka(secured: InProcess) -> None:
     consumer.close()
 
 
-def test_kafka_python(secured: InProcess) -> None:
+def test_kafka_python(secured: InProcessBroker) -> None:
     topic = f"t-{uuid.uuid4().hex[:12]}"
     producer = kafka.KafkaProducer(**of_python(secured, SCRAM))
     producer.send(topic, b"v").get(PATIENCE_S)
@@ -93,7 +93,7 @@ def test_kafka_python(secured: InProcess) -> None:
     consumer.close()
 
 
-def test_aiokafka(secured: InProcess) -> None:
+def test_aiokafka(secured: InProcessBroker) -> None:
     async def both_ways() -> bytes:
         topic = f"t-{uuid.uuid4().hex[:12]}"
         settings = of_python(secured, SCRAM)
@@ -112,7 +112,7 @@ def test_aiokafka(secured: InProcess) -> None:
 
 
 @pytest.mark.parametrize("mechanism", MECHANISMS)
-def test_a_wrong_password_gets_nothing(secured: InProcess, mechanism: str) -> None:
+def test_a_wrong_password_gets_nothing(secured: InProcessBroker, mechanism: str) -> None:
     errors: list[str] = []
     admin = AdminClient(
         {**of_librdkafka(secured, mechanism, "wrong"), "error_cb": lambda error: errors.append(error.name())}

@@ -10,7 +10,7 @@ import pytest
 from confluent_kafka import Consumer, Producer
 
 from tests.support.certificates import Site
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 
 USERS = 'org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="secret";'
 PATIENCE_S = 30.0
@@ -38,7 +38,7 @@ def both_ways(settings: dict[str, Any]) -> None:
 
 def test_by_certificate(tmp_path: Path) -> None:
     site = Site(tmp_path)
-    with InProcess(tmp_path / "data", site.settings(**{"ssl.client.auth": "required"})) as broker:
+    with InProcessBroker(tmp_path / "data", site.settings(**{"ssl.client.auth": "required"})) as broker:
         both_ways(
             {
                 "bootstrap.servers": f"localhost:{broker.port}",
@@ -56,7 +56,7 @@ def test_by_password(tmp_path: Path) -> None:
         "SASL_SSL",
         **{"sasl.enabled.mechanisms": "PLAIN", "listener.name.sasl_ssl.plain.sasl.jaas.config": USERS},
     )
-    with InProcess(tmp_path / "data", settings) as broker:
+    with InProcessBroker(tmp_path / "data", settings) as broker:
         both_ways(
             {
                 "bootstrap.servers": f"localhost:{broker.port}",

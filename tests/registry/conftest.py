@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from moldau.client.config import Connection
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.registries import MemoryTopic
 from tests.support.registry_api import Api
 
@@ -15,7 +15,7 @@ from tests.support.registry_api import Api
 @pytest.fixture(scope="session")
 def connection(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Connection]:
     settings = {"moldau.durability": "page-cache", "offsets.topic.num.partitions": "1"}
-    with InProcess(tmp_path_factory.mktemp("registry"), settings) as broker:
+    with InProcessBroker(tmp_path_factory.mktemp("registry"), settings) as broker:
         yield Connection.build(f"127.0.0.1:{broker.port}", "")
 
 

@@ -16,16 +16,16 @@ import pytest
 from moldau.client.acls import create_acls
 from moldau.client.config import Connection
 from moldau.client.users import set_password
-from moldau.registry.access import BrokerAccess
-from moldau.registry.client import Reference, RegistryClient, RegistryRefused
-from moldau.registry.errors import HIDDEN_REASONS, Refusal
-from moldau.registry.running import Registry, Settings
-from moldau.registry.topic import make_topic
+from moldau.registry.access import BrokerAuthenticator
+from moldau.registry.client import RegistryClient, RegistryRejected, SchemaReference
+from moldau.registry.errors import HIDDEN_REASONS, RegistryError
+from moldau.registry.running import RegistryServer, RegistrySettings
+from moldau.registry.topic import ensure_topic
 from moldau.security import acl_text
-from moldau.security.acl import Operation
-from moldau.security.scram import Mechanism
+from moldau.security.acl import AclOperation
+from moldau.security.scram import ScramMechanism
 from tests.support.certificates import Site
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.issuer import AUDIENCE, ISSUER, claims, key_set, token
 from tests.support.logins import SETTINGS, USERS
 from tests.support.ports import refusing_port
@@ -53,7 +53,7 @@ class Clock:
 @pytest.fixture(scope="module")
 def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Connection]:
     """A cluster where alice may do everything, and bob what entries say. The registry logs in as alice."""
-    with InProcess(tmp_path_factory.mktemp("guarded"), {**SETTINGS, **RULES}) as broker:
+    with InProcessBroker(tmp_path_factory.mktemp("guarded"), {**SETTINGS, **RULES}) as broker:
         login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN"}
         alice = {**login, "sasl.username": "alice", "sasl.password": "secret"}
         connection = Connection.build(f"127.0.0.1:{broker.port}", "", overrides=alice)
@@ -63,18 +63,18 @@ def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Connection]:
 
 
 def test_subjects_have_the_rights_of_their_topics(guarded: Connection) -> None:
-    bob = BrokerAccess(guarded).caller(basic("bob", "b"))
+    bob = BrokerAuthenticator(guarded).caller(basic("bob", "b"))
     names = ["a-key", "a-value", "a", "b-value", "w1-value", ":.lab:a-value", "odd name/-value"]
-    assert set(bob.allowed(Operation.READ, names)) == {"a-key", "a-value", "a", ":.lab:a-value"}
-    assert set(bob.allowed(Operation.WRITE, names)) == {"w1-value"}
-    with pytest.raises(Refusal, match="You may not write subject 'a-value': it counts as topic a") as refused:
-        bob.require(Operation.WRITE, "a-value")
+    assert set(bob.allowed(AclOperation.READ, names)) == {"a-key", "a-value", "a", ":.lab:a-value"}
+    assert set(bob.allowed(AclOperation.WRITE, names)) == {"w1-value"}
+    with pytest.raises(RegistryError, match="You may not write subject 'a-value': it counts as topic a") as refused:
+        bob.require(AclOperation.WRITE, "a-value")
     assert refused.value.code == 40301
-    with pytest.raises(Refusal, match="You may not alter the cluster"):
-        bob.require_cluster(Operation.ALTER)
-    alice = BrokerAccess(guarded).caller(basic("alice", "secret"))
-    alice.require_cluster(Operation.ALTER)
-    alice.require(Operation.ALTER, "not-there-value")
+    with pytest.raises(RegistryError, match="You may not alter the cluster"):
+        bob.require_cluster(AclOperation.ALTER)
+    alice = BrokerAuthenticator(guarded).caller(basic("alice", "secret"))
+    alice.require_cluster(AclOperation.ALTER)
+    alice.require(AclOperation.ALTER, "not-there-value")
 
 
 @pytest.mark.parametrize(
@@ -85,29 +85,29 @@ def test_subjects_have_the_rights_of_their_topics(guarded: Connection) -> None:
     ],
 )
 def test_who_is_not_let_in(guarded: Connection, authorization: str | None) -> None:
-    with pytest.raises(Refusal) as refused:
-        BrokerAccess(guarded).caller(authorization)
+    with pytest.raises(RegistryError) as refused:
+        BrokerAuthenticator(guarded).caller(authorization)
     assert refused.value.code == 401
     assert "wrong" not in str(refused.value)
 
 
 def test_answers_hold_for_some_seconds(guarded: Connection) -> None:
     clock = Clock()
-    access = BrokerAccess(guarded, clock)
-    with pytest.raises(Refusal):
-        access.caller(basic("bob", "b")).require(Operation.READ, "later-value")
+    access = BrokerAuthenticator(guarded, clock)
+    with pytest.raises(RegistryError):
+        access.caller(basic("bob", "b")).require(AclOperation.READ, "later-value")
     create_acls(guarded, acl_text.entries(["allow", "User:bob", "read", "on", "topic", "later"]))
-    with pytest.raises(Refusal):
-        access.caller(basic("bob", "b")).require(Operation.READ, "later-value")
+    with pytest.raises(RegistryError):
+        access.caller(basic("bob", "b")).require(AclOperation.READ, "later-value")
     clock.now_s += 16
-    access.caller(basic("bob", "b")).require(Operation.READ, "later-value")
+    access.caller(basic("bob", "b")).require(AclOperation.READ, "later-value")
 
 
 def test_a_cluster_that_is_away(guarded: Connection) -> None:
     with refusing_port() as port:
         away = replace(guarded, bootstrap=f"127.0.0.1:{port}")
-        with pytest.raises(Refusal, match="Could not get your permissions from the cluster") as refused:
-            BrokerAccess(away).caller(basic("bob", "b"))
+        with pytest.raises(RegistryError, match="Could not get your permissions from the cluster") as refused:
+            BrokerAuthenticator(away).caller(basic("bob", "b"))
     assert refused.value.code == 50001
 
 
@@ -121,7 +121,9 @@ def test_the_rights_that_the_manual_names_are_enough(guarded: Connection) -> Non
     ):
         create_acls(guarded, acl_text.entries(["allow", "User:bob", *line.split()]))
     login = {**guarded.settings, "sasl.username": "bob", "sasl.password": "b"}
-    registry = Registry(replace(guarded, settings=login), Settings(port=0, topic="schemas", group="registries"))
+    registry = RegistryServer(
+        replace(guarded, settings=login), RegistrySettings(port=0, topic="schemas", group="registries")
+    )
     registry.start()
     try:
         assert registry.asks_for_login
@@ -129,9 +131,9 @@ def test_the_rights_that_the_manual_names_are_enough(guarded: Connection) -> Non
             assert client.register("s-value", '"int"') == 1
             client.set_level("FULL")
         with RegistryClient(registry.url, user="bob", password="b") as client:
-            with pytest.raises(RegistryRefused, match="You may not read subject 's-value'"):
+            with pytest.raises(RegistryRejected, match="You may not read subject 's-value'"):
                 client.version("s-value")
-            with pytest.raises(RegistryRefused, match="You may not alter the cluster"):
+            with pytest.raises(RegistryRejected, match="You may not alter the cluster"):
                 client.set_level("NONE")
     finally:
         registry.close()
@@ -139,17 +141,17 @@ def test_the_rights_that_the_manual_names_are_enough(guarded: Connection) -> Non
 
 def test_users_whose_password_is_for_another_mechanism(guarded: Connection) -> None:
     """The registry logs in as an administrator by PLAIN, and the tenants are SCRAM users of the cluster."""
-    set_password(guarded, "carol", "c", [Mechanism.SCRAM_SHA_512])
-    set_password(guarded, "dave", "d", [Mechanism.SCRAM_SHA_256])
+    set_password(guarded, "carol", "c", [ScramMechanism.SCRAM_SHA_512])
+    set_password(guarded, "dave", "d", [ScramMechanism.SCRAM_SHA_256])
     create_acls(guarded, acl_text.entries(["allow", "User:carol", "read", "on", "topic", "carols"]))
     clock = Clock()
-    access = BrokerAccess(guarded, clock)
+    access = BrokerAuthenticator(guarded, clock)
     for _ in range(2):
         carol = access.caller(basic("carol", "c"))
-        assert carol.allowed(Operation.READ, ["carols-value", "a-value"]) == ["carols-value"]
+        assert carol.allowed(AclOperation.READ, ["carols-value", "a-value"]) == ["carols-value"]
         clock.now_s += 16
     access.caller(basic("dave", "d"))
-    with pytest.raises(Refusal) as refused:
+    with pytest.raises(RegistryError) as refused:
         access.caller(basic("carol", "wrong"))
     assert refused.value.code == 401
 
@@ -172,9 +174,9 @@ def test_a_listener_that_wants_certificates_too(tmp_path: Path) -> None:
         "ssl.certificate.location": own,
         "ssl.key.location": own,
     }
-    with InProcess(tmp_path / "data", settings) as broker:
-        access = BrokerAccess(Connection.build(f"127.0.0.1:{broker.port}", "", overrides=login))
-        access.caller(basic("bob", "b")).require(Operation.READ, "s-value")
+    with InProcessBroker(tmp_path / "data", settings) as broker:
+        access = BrokerAuthenticator(Connection.build(f"127.0.0.1:{broker.port}", "", overrides=login))
+        access.caller(basic("bob", "b")).require(AclOperation.READ, "s-value")
 
 
 def test_tokens(tmp_path: Path) -> None:
@@ -190,18 +192,18 @@ def test_tokens(tmp_path: Path) -> None:
     }
     good = token(claims(int(time.time())))
     login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "OAUTHBEARER", "sasl.password": good}
-    with InProcess(tmp_path / "data", settings) as broker:
-        access = BrokerAccess(Connection.build(f"127.0.0.1:{broker.port}", "", overrides=login))
-        access.caller(f"Bearer {good}").require(Operation.WRITE, "s-value")
+    with InProcessBroker(tmp_path / "data", settings) as broker:
+        access = BrokerAuthenticator(Connection.build(f"127.0.0.1:{broker.port}", "", overrides=login))
+        access.caller(f"Bearer {good}").require(AclOperation.WRITE, "s-value")
         for wrong in (f"Bearer {good[:-8]}AAAAAAAA", "Bearer x", "Bearer a\x01b", basic("bob", "b")):
-            with pytest.raises(Refusal) as refused:
+            with pytest.raises(RegistryError) as refused:
                 access.caller(wrong)
             assert refused.value.code == 401
 
 
 def test_a_team_has_no_view_of_and_no_lever_on_another(guarded: Connection) -> None:
     create_acls(guarded, acl_text.entries(["allow", "User:bob", "all", "on", "topic", "prefixed", "red."]))
-    api = Api(MemoryTopic(), access=BrokerAccess(guarded))
+    api = Api(MemoryTopic(), access=BrokerAuthenticator(guarded))
     ask = partial(api.request, Authorization=basic("bob", "b"))
     admin = partial(api.request, Authorization=basic("alice", "secret"))
     try:
@@ -219,7 +221,7 @@ def test_a_team_has_no_view_of_and_no_lever_on_another(guarded: Connection) -> N
         assert "blue" not in str(ask("GET", "/schemas?aliases=true&subjectPrefix=:*:"))
         with (
             RegistryClient(f"http://{api.listener.address}", user="bob", password="b") as client,
-            pytest.raises(RegistryRefused, match="You may not read schema 1") as denied,
+            pytest.raises(RegistryRejected, match="You may not read schema 1") as denied,
         ):
             client.schema(1)
         assert "blue" not in str(denied.value)
@@ -230,14 +232,14 @@ def test_a_team_has_no_view_of_and_no_lever_on_another(guarded: Connection) -> N
 def test_references_and_aliases_reveal_nothing_of_another_team(guarded: Connection) -> None:
     for line in ("all on topic prefixed green.", "read on topic blue.public"):
         create_acls(guarded, acl_text.entries(["allow", "User:bob", *line.split()]))
-    api = Api(MemoryTopic(), access=BrokerAccess(guarded))
+    api = Api(MemoryTopic(), access=BrokerAuthenticator(guarded))
     url = f"http://{api.listener.address}"
 
     def record(name: str, kind: object) -> str:
         return json.dumps({"type": "record", "name": name, "fields": [{"name": name.lower(), "type": kind}]})
 
     def denial(call: Callable[..., object], *arguments: object) -> str:
-        with pytest.raises(RegistryRefused) as refused:
+        with pytest.raises(RegistryRejected) as refused:
             call(*arguments)
         return str(refused.value)
 
@@ -246,9 +248,9 @@ def test_references_and_aliases_reveal_nothing_of_another_team(guarded: Connecti
         RegistryClient(url, user="alice", password="secret") as admin,
         RegistryClient(url, user="bob", password="b") as bob,
     ):
-        public = [Reference("Public", "blue.public", 1)]
+        public = [SchemaReference("Public", "blue.public", 1)]
         admin.register("blue.secret", record("Salary", "int"))
-        admin.register("blue.public", record("Public", "Salary"), "AVRO", [Reference("Salary", "blue.secret", 1)])
+        admin.register("blue.public", record("Public", "Salary"), "AVRO", [SchemaReference("Salary", "blue.secret", 1)])
         own = record("Own", "Public")
         assert "may not read" in denial(bob.register, "green.own", own, "AVRO", public)
         assert "may not read" in denial(bob.register, "green.own", own, "AVRO", [public[0]._replace(version=-1)])
@@ -266,7 +268,7 @@ def test_references_and_aliases_reveal_nothing_of_another_team(guarded: Connecti
         assert HIDDEN_REASONS in denial(bob.register, "green.own", other)
 
         bob.register("green.base", record("Base", "int"))
-        base = [Reference("Base", "green.base", 1)]
+        base = [SchemaReference("Base", "green.base", 1)]
         green_id = bob.register("green.user", record("Green", "Base"), "AVRO", base)
         blue_id = admin.register("blue.user", record("Blue", "Base"), "AVRO", base)
         assert bob.referenced_by("green.base", 1) == [green_id]
@@ -281,10 +283,12 @@ def test_references_and_aliases_reveal_nothing_of_another_team(guarded: Connecti
 
 
 def test_a_registry_that_may_only_read_serves_reads(guarded: Connection, caplog: pytest.LogCaptureFixture) -> None:
-    make_topic(guarded, "copied")
+    ensure_topic(guarded, "copied")
     create_acls(guarded, acl_text.entries(["allow", "User:bob", "read,describe-configs", "on", "topic", "copied"]))
     login = {**guarded.settings, "sasl.username": "bob", "sasl.password": "b"}
-    with closing(Registry(replace(guarded, settings=login), Settings(port=0, topic="copied", group="g"))) as registry:
+    with closing(
+        RegistryServer(replace(guarded, settings=login), RegistrySettings(port=0, topic="copied", group="g"))
+    ) as registry:
         assert "`moldau acl create allow User:bob write on topic copied`" in caplog.text
         registry.start()
         with RegistryClient(registry.url, user="alice", password="secret") as client:

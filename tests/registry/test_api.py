@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from moldau.registry.client import RegistryClient
-from moldau.registry.errors import Refusal
-from moldau.security.acl import Operation
+from moldau.registry.errors import RegistryError
+from moldau.security.acl import AclOperation
 from tests.support.registries import MemoryLeader, MemoryTopic
 from tests.support.registry_api import Api
 
@@ -55,19 +55,19 @@ class Guarded:
 
     def caller(self, authorization: str | None) -> Guarded:
         if authorization != "Basic ann":
-            raise Refusal(401, "who?")
+            raise RegistryError(401, "who?")
         return self
 
-    def allowed(self, operation: Operation, names: Collection[str]) -> Collection[str]:
-        rights = {("a-value", Operation.READ), ("w-value", Operation.WRITE)}
+    def allowed(self, operation: AclOperation, names: Collection[str]) -> Collection[str]:
+        rights = {("a-value", AclOperation.READ), ("w-value", AclOperation.WRITE)}
         return [name for name in names if (name, operation) in rights]
 
-    def require(self, operation: Operation, subject: str) -> None:
+    def require(self, operation: AclOperation, subject: str) -> None:
         if not self.allowed(operation, [subject]):
-            raise Refusal(40301, "no")
+            raise RegistryError(40301, "no")
 
-    def require_cluster(self, operation: Operation) -> None:
-        raise Refusal(40301, "no")
+    def require_cluster(self, operation: AclOperation) -> None:
+        raise RegistryError(40301, "no")
 
 
 def test_every_route_asks_who_may() -> None:

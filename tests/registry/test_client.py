@@ -10,14 +10,14 @@ from typing import Any
 import pytest
 
 from moldau.core.base.errors import ConfigError
-from moldau.registry.client import Reference, RegistryClient, RegistryRefused, RegistryUnreachable
-from moldau.worker.http import Reply, Request, route
-from moldau.worker.http_server import HttpListener
+from moldau.registry.client import RegistryClient, RegistryRejected, RegistryUnreachable, SchemaReference
+from moldau.worker.http import RestRequest, RestResponse, route
+from moldau.worker.http_server import RestServer
 from tests.support.ports import refusing_port
 
 
-def refuse(status: int, code: int, message: str) -> Reply:
-    return Reply({"error_code": code, "message": message}, status)
+def refuse(status: int, code: int, message: str) -> RestResponse:
+    return RestResponse({"error_code": code, "message": message}, status)
 
 
 class Registry:
@@ -35,19 +35,19 @@ class Registry:
             ("GET", "/config/{subject}", refuse(404, 40408, "no level")),
             ("GET", "/config", {"compatibilityLevel": "BACKWARD"}),
             ("PUT", "/mode", {"mode": "READONLY"}),
-            ("GET", "/contexts", Reply(b"<html>", content_type="text/html")),
+            ("GET", "/contexts", RestResponse(b"<html>", content_type="text/html")),
         ]
-        self.listener = HttpListener("127.0.0.1", 0, [route(*one[:2], self.answer(one[2])) for one in each])
+        self.listener = RestServer("127.0.0.1", 0, [route(*one[:2], self.answer(one[2])) for one in each])
 
     def answer(self, found: Any) -> Any:
-        def handle(request: Request) -> Any:
+        def handle(request: RestRequest) -> Any:
             body = request.json() if request.body else None
             self.asked.append((request.path.get("subject", ""), dict(request.query), body))
             return found(request) if callable(found) else found
 
         return handle
 
-    def version(self, request: Request) -> Any:
+    def version(self, request: RestRequest) -> Any:
         if request.path["version"] == "9":
             return refuse(404, 40402, "Version 9 not found.")
         references = [{"name": "other.json", "subject": "other", "version": 1}]
@@ -73,7 +73,7 @@ def test_what_is_asked_and_answered(registry: Registry, client: RegistryClient) 
     assert client.subjects(deleted=True) == ["a/b-value"]
     found = client.version("a/b-value")
     assert (found.id, found.kind, found.version, found.text) == (3, "JSON", 2, "{}")
-    assert found.references == (Reference("other.json", "other", 1),)
+    assert found.references == (SchemaReference("other.json", "other", 1),)
     assert client.register("s", "{}", "JSON", found.references, normalize=True) == 7
     assert client.check("s", '"int"') == ["field x"]
     assert client.delete("s") == [1, 2]
@@ -94,12 +94,12 @@ def test_what_is_asked_and_answered(registry: Registry, client: RegistryClient) 
 def test_levels_of_subjects_and_of_all(client: RegistryClient) -> None:
     assert client.level() == "BACKWARD"
     assert client.level("s", inherited=False) is None
-    with pytest.raises(RegistryRefused, match="no level"):
+    with pytest.raises(RegistryRejected, match="no level"):
         client.level("s")
 
 
 def test_refusals_carry_the_registrys_code(client: RegistryClient) -> None:
-    with pytest.raises(RegistryRefused, match="Version 9 not found") as refused:
+    with pytest.raises(RegistryRejected, match="Version 9 not found") as refused:
         client.version("s", 9)
     assert (refused.value.status, refused.value.code) == (404, 40402)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from moldau.registry import configuring, deciding
-from moldau.registry.records import Key, Kind
+from moldau.registry.records import KeyType, SchemasKey
 from tests.support.registries import MemoryTopic, done, refused, register
 
 
@@ -46,7 +46,7 @@ def test_a_setting_is_written_under_the_key_that_is_there(topic: MemoryTopic) ->
     assert [each.key for each in decision.records] == [old]
     topic.put({"keytype": "CONFIG", "magic": 0}, {"compatibilityLevel": "FULL"})
     decision = configuring.delete_level(topic.state, None)
-    assert [each.key for each in decision.records] == [old, Key(Kind.CONFIG).encode()]
+    assert [each.key for each in decision.records] == [old, SchemasKey(KeyType.CONFIG).encode()]
 
 
 def test_what_a_subject_leaves_open_is_that_of_all(topic: MemoryTopic) -> None:
@@ -54,7 +54,7 @@ def test_what_a_subject_leaves_open_is_that_of_all(topic: MemoryTopic) -> None:
     answer = done(topic, configuring.set_level(topic.state, "s", {"normalize": False}))
     assert answer == {"normalize": False}
     assert topic.state.level("s") == "FULL"
-    assert topic.state.effective_setting(Kind.CONFIG, "s")["normalize"] is False
+    assert topic.state.effective_setting(KeyType.CONFIG, "s")["normalize"] is False
 
 
 def test_null_takes_a_setting_away(topic: MemoryTopic) -> None:

@@ -8,17 +8,17 @@ from typing import Any
 import pytest
 
 from moldau.registry import configuring, deciding
-from moldau.registry.client import Reference
-from moldau.registry.deciding import Given
-from moldau.registry.errors import Refusal
-from moldau.registry.records import Key, Kind, Record
+from moldau.registry.client import SchemaReference
+from moldau.registry.deciding import SubmittedSchema
+from moldau.registry.errors import RegistryError
+from moldau.registry.records import KeyType, SchemasKey, SchemasRecord
 from tests.support.registries import MemoryTopic, done, record, refused, register
 
 
 def test_ids_and_versions(topic: MemoryTopic) -> None:
     first = register(topic, "a-value", record("x"))
     assert (first.id, first.version) == (1, 1)
-    assert topic.records[0].key == Key(Kind.SCHEMA, "a-value", 1).encode()
+    assert topic.records[0].key == SchemasKey(KeyType.SCHEMA, "a-value", 1).encode()
     assert json.loads(topic.records[0].value or b"") == {
         "subject": "a-value",
         "version": 1,
@@ -38,7 +38,7 @@ def test_ids_are_never_used_again(topic: MemoryTopic) -> None:
     register(topic, "b", '"int"')
     done(topic, deciding.delete_subject(topic.state, "b", permanent=False))
     done(topic, deciding.delete_subject(topic.state, "b", permanent=True))
-    term = deciding.term(topic.state, "http://here")
+    term = deciding.leader_record(topic.state, "http://here")
     compacted = MemoryTopic()
     compacted.append(topic.records[0], term)
     assert compacted.state.subjects(deleted=True) == ["a"]
@@ -57,7 +57,7 @@ def test_normalized_texts_are_the_same_schema(topic: MemoryTopic) -> None:
     register(topic, "s", '{"type":"record","name":"R","namespace":"n","fields":[]}')
     other = '{"fields":[],"name":"n.R","type":"record"}'
     assert register(topic, "s", other, normalize=True).version == 1
-    found = deciding.find(*topic.view, "s", Given(other, normalize=True))
+    found = deciding.find(*topic.view, "s", SubmittedSchema(other, normalize=True))
     assert found is not None
     done(topic, configuring.set_level(topic.state, "t", {"normalize": True}))
     assert register(topic, "t", other).id == 1
@@ -66,10 +66,10 @@ def test_normalized_texts_are_the_same_schema(topic: MemoryTopic) -> None:
 def test_references(topic: MemoryTopic) -> None:
     register(topic, "inner", '{"type":"record","name":"Inner","fields":[]}')
     outer = '{"type":"record","name":"Outer","fields":[{"name":"i","type":"Inner"}]}'
-    made = register(topic, "outer", outer, references=(Reference("Inner", "inner", -1),))
-    assert made.references == (Reference("Inner", "inner", 1),)
+    made = register(topic, "outer", outer, references=(SchemaReference("Inner", "inner", -1),))
+    assert made.references == (SchemaReference("Inner", "inner", 1),)
     with refused(42201):
-        register(topic, "other", outer, references=(Reference("Inner", "inner", 7),))
+        register(topic, "other", outer, references=(SchemaReference("Inner", "inner", 7),))
     with refused(42206) as error:
         deciding.delete_subject(topic.state, "inner", permanent=False)
     assert "schemas 2" in str(error.value)
@@ -78,8 +78,8 @@ def test_references(topic: MemoryTopic) -> None:
     with refused(42206):
         deciding.delete_version(topic.state, "inner", 1, permanent=True)
     with refused(42201):
-        register(topic, "outer", outer, references=(Reference("Inner", "inner", 1),))
-    found = deciding.find(*topic.view, "outer", Given(outer, references=made.references), deleted=True)
+        register(topic, "outer", outer, references=(SchemaReference("Inner", "inner", 1),))
+    found = deciding.find(*topic.view, "outer", SubmittedSchema(outer, references=made.references), deleted=True)
     assert found is not None, "what was there before is still read"
 
 
@@ -114,7 +114,7 @@ def test_a_schema_that_another_registry_wrote_in_its_own_way(topic: MemoryTopic)
     topic.put(key, {"subject": "s", "version": 1, "id": 1, "schema": text, "deleted": False})
     plain = '{"type":"record","name":"R","fields":[]}'
     assert register(topic, "s", plain).version == 1
-    found = deciding.find(*topic.view, "s", Given(plain))
+    found = deciding.find(*topic.view, "s", SubmittedSchema(plain))
     assert found is not None
     assert found.text == text
 
@@ -127,7 +127,7 @@ def test_a_schema_with_a_mistake_is_found_where_it_is_there(topic: MemoryTopic) 
     key = {"keytype": "SCHEMA", "subject": "s", "version": 1, "magic": 1}
     topic.put(key, {"subject": "s", "version": 1, "id": 1, "schema": text, "deleted": False})
     assert register(topic, "s", text).version == 1
-    assert deciding.find(*topic.view, "s", Given(text)) is not None
+    assert deciding.find(*topic.view, "s", SubmittedSchema(text)) is not None
     with refused(42201):
         register(topic, "other", text)
     unreadable = '{"type":"record","name":"my-record","fields":[]}'
@@ -138,11 +138,11 @@ def test_a_schema_with_a_mistake_is_found_where_it_is_there(topic: MemoryTopic) 
 def test_versions_under_other_keys_are_deleted_for_good(topic: MemoryTopic) -> None:
     """Karapace and old registries write the same key with other bytes."""
     key = b'{"subject": "s", "version": 1, "magic": 0, "keytype": "SCHEMA"}'
-    topic.append(Record(key, b'{"subject":"s","version":1,"id":1,"schema":"\\"int\\"","deleted":false}'))
+    topic.append(SchemasRecord(key, b'{"subject":"s","version":1,"id":1,"schema":"\\"int\\"","deleted":false}'))
     done(topic, deciding.delete_version(topic.state, "s", 1, permanent=False))
     assert topic.records[-1].key == key
     decision = deciding.delete_subject(topic.state, "s", permanent=True)
-    assert decision.records == [Record(key, None)]
+    assert decision.records == [SchemasRecord(key, None)]
 
 
 def test_fields_we_do_not_know_are_kept(topic: MemoryTopic) -> None:
@@ -165,8 +165,8 @@ def test_fields_we_do_not_know_are_kept(topic: MemoryTopic) -> None:
 def test_new_contexts_are_said_first(topic: MemoryTopic) -> None:
     register(topic, ":.lab:s", '"int"')
     assert [each.key for each in topic.records] == [
-        Key(Kind.CONTEXT, ".lab").encode(),
-        Key(Kind.SCHEMA, ":.lab:s", 1).encode(),
+        SchemasKey(KeyType.CONTEXT, ".lab").encode(),
+        SchemasKey(KeyType.SCHEMA, ":.lab:s", 1).encode(),
     ]
     register(topic, ":.lab:t", '"int"')
     assert len(topic.records) == 3
@@ -196,7 +196,7 @@ def test_refusals(topic: MemoryTopic, attempt: Any, code: int) -> None:
 
 def test_validate_new_schemas(topic: MemoryTopic) -> None:
     text = json.dumps({"type": "enum", "name": "E", "namespace": "my-shop", "symbols": ["A"]})
-    with pytest.raises(Refusal, match="namespace"):
+    with pytest.raises(RegistryError, match="namespace"):
         register(topic, "a", text)
     done(topic, configuring.set_level(topic.state, "a", {"validateNewSchemas": False}))
     assert register(topic, "a", text).version == 1

@@ -6,8 +6,14 @@ from typing import Any, cast
 
 import pytest
 
-from moldau.registry.client import Reference, Registered, RegistryClient, RegistryRefused, RegistryUnreachable
-from moldau.registry.decoding import Decoder, Frame, frame, resolved
+from moldau.registry.client import (
+    RegisteredSchema,
+    RegistryClient,
+    RegistryRejected,
+    RegistryUnreachable,
+    SchemaReference,
+)
+from moldau.registry.decoding import SchemaDecoder, SchemaFrame, fetch_references, frame
 
 GUID = "89791762-2336-4186-9674-299b90a802e2"
 
@@ -18,25 +24,25 @@ class FakeClient:
     def __init__(self) -> None:
         self.asked = 0
         self.is_away = False
-        used = Reference("ns.Inner", "inner", 1)
+        used = SchemaReference("ns.Inner", "inner", 1)
         outer = '{"type":"record","name":"Outer","fields":[{"name":"i","type":"ns.Inner"}]}'
-        self.schemas = {1: Registered(1, "AVRO", '"string"'), 2: Registered(2, "AVRO", outer, (used,))}
+        self.schemas = {1: RegisteredSchema(1, "AVRO", '"string"'), 2: RegisteredSchema(2, "AVRO", outer, (used,))}
 
-    def schema(self, schema_id: int) -> Registered:
+    def schema(self, schema_id: int) -> RegisteredSchema:
         self.asked += 1
         if self.is_away:
             raise RegistryUnreachable("no schema registry answers")
         if schema_id not in self.schemas:
-            raise RegistryRefused(404, 40403, f"Schema {schema_id} not found")
+            raise RegistryRejected(404, 40403, f"Schema {schema_id} not found")
         return self.schemas[schema_id]
 
-    def schema_by_guid(self, guid: str) -> Registered:
+    def schema_by_guid(self, guid: str) -> RegisteredSchema:
         assert guid == GUID
         return self.schema(1)
 
-    def version(self, subject: str, version: int, *, deleted: bool) -> Registered:
+    def version(self, subject: str, version: int, *, deleted: bool) -> RegisteredSchema:
         assert (subject, version, deleted) == ("inner", 1, True)
-        return Registered(3, "AVRO", '{"type":"record","name":"Inner","namespace":"ns","fields":[]}')
+        return RegisteredSchema(3, "AVRO", '{"type":"record","name":"Inner","namespace":"ns","fields":[]}')
 
 
 class Clock:
@@ -57,8 +63,8 @@ def clock() -> Clock:
 
 
 @pytest.fixture
-def decoder(client: FakeClient, clock: Clock) -> Decoder:
-    return Decoder(cast(RegistryClient, client), clock)
+def decoder(client: FakeClient, clock: Clock) -> SchemaDecoder:
+    return SchemaDecoder(cast(RegistryClient, client), clock)
 
 
 def framed(schema_id: int, payload: bytes = b"\x04hi") -> bytes:
@@ -67,17 +73,17 @@ def framed(schema_id: int, payload: bytes = b"\x04hi") -> bytes:
 
 def test_frames() -> None:
     guid = b"\x01" + bytes.fromhex(GUID.replace("-", ""))
-    assert frame(framed(7)) == Frame(7, b"\x04hi")
-    assert frame(guid + b"x") == Frame(GUID, b"x")
-    assert frame(b"x", [("__value_schema_id", guid)]) == Frame(GUID, b"x")
+    assert frame(framed(7)) == SchemaFrame(7, b"\x04hi")
+    assert frame(guid + b"x") == SchemaFrame(GUID, b"x")
+    assert frame(b"x", [("__value_schema_id", guid)]) == SchemaFrame(GUID, b"x")
     assert frame(b"x", {"__value_schema_id": guid}, is_key=True) is None
-    assert frame(b"x", {"__key_schema_id": guid}, is_key=True) == Frame(GUID, b"x")
+    assert frame(b"x", {"__key_schema_id": guid}, is_key=True) == SchemaFrame(GUID, b"x")
     assert frame(b"x", {"__value_schema_id": None}) is None
     for other in (b"", b"\0", b"\0\0\0\0", b"{}", b"\x01abc"):
         assert frame(other) is None
 
 
-def test_values_and_kept_schemas(decoder: Decoder, client: FakeClient) -> None:
+def test_values_and_kept_schemas(decoder: SchemaDecoder, client: FakeClient) -> None:
     for _ in range(3):
         found = decoder.decode(framed(1))
         assert found is not None
@@ -87,20 +93,20 @@ def test_values_and_kept_schemas(decoder: Decoder, client: FakeClient) -> None:
     assert decoder.decode(b"plain text") is None
 
 
-def test_schemas_that_use_others(decoder: Decoder, client: FakeClient) -> None:
+def test_schemas_that_use_others(decoder: SchemaDecoder, client: FakeClient) -> None:
     found: Any = decoder.decode(framed(2, b""))
     assert found.value == {"i": {}}
-    (inner,) = resolved(cast(RegistryClient, client), client.schemas[2])
+    (inner,) = fetch_references(cast(RegistryClient, client), client.schemas[2])
     assert inner.name == "ns.Inner"
 
 
-def test_data_that_does_not_fit_its_schema(decoder: Decoder) -> None:
+def test_data_that_does_not_fit_its_schema(decoder: SchemaDecoder) -> None:
     found: Any = decoder.decode(framed(1, b"\x7f"))
     assert found.value is None
     assert "the data does not fit schema 1" in found.problem
 
 
-def test_unknown_ids_are_asked_for_again_later(decoder: Decoder, client: FakeClient, clock: Clock) -> None:
+def test_unknown_ids_are_asked_for_again_later(decoder: SchemaDecoder, client: FakeClient, clock: Clock) -> None:
     for _ in range(2):
         found: Any = decoder.decode(framed(9))
         assert found.problem == "schema 9: Schema 9 not found"
@@ -111,7 +117,7 @@ def test_unknown_ids_are_asked_for_again_later(decoder: Decoder, client: FakeCli
 
 
 def test_a_registry_that_is_away_is_said_once(
-    decoder: Decoder, client: FakeClient, clock: Clock, caplog: pytest.LogCaptureFixture
+    decoder: SchemaDecoder, client: FakeClient, clock: Clock, caplog: pytest.LogCaptureFixture
 ) -> None:
     client.is_away = True
     for _ in range(3):

@@ -10,4 +10,4 @@ def test_status_and_code() -> None:
     assert errors.incompatible("s", ["a", "b"]).status == 409
     assert errors.invalid_schema("x").status == 422
     assert errors.no_leader("x").status == 500
-    assert errors.Refusal(401, "x").status == 401
+    assert errors.RegistryError(401, "x").status == 401

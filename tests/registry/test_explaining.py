@@ -7,14 +7,14 @@ from moldau.registry import explaining
 
 def test_there_and_back() -> None:
     reason = 'TYPE_MISMATCH at /fields/0/type: the data has "int", this schema reads string'
-    avro = explaining.told("AVRO", reason, reader="new", writer="old")
+    avro = explaining.format_reason("AVRO", reason, reader="new", writer="old")
     assert avro == (
         "{errorType:'TYPE_MISMATCH', description:'at path '/fields/0/type': the data has 'int', "
         "the new schema reads string', additionalInfo:'/fields/0/type'}"
     )
-    other = explaining.told("JSON", reason, reader="old", writer="new")
+    other = explaining.format_reason("JSON", reason, reader="old", writer="new")
     assert other.startswith('{errorType:"TYPE_MISMATCH", description:"at path')
-    assert explaining.readable([avro, other, *explaining.old_schema(3, '"int"')]) == [
+    assert explaining.plain_lines([avro, other, *explaining.old_schema(3, '"int"')]) == [
         "TYPE_MISMATCH: at path '/fields/0/type': the data has 'int', the new schema reads string",
         "TYPE_MISMATCH: at path '/fields/0/type': the data has 'int', the old schema reads string",
         "compared with version 3",
@@ -22,4 +22,4 @@ def test_there_and_back() -> None:
 
 
 def test_words_in_another_form_stay() -> None:
-    assert explaining.readable(["Incompatible schema"]) == ["Incompatible schema"]
+    assert explaining.plain_lines(["Incompatible schema"]) == ["Incompatible schema"]

@@ -4,26 +4,26 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.registry.errors import Refusal
-from moldau.registry.forwarding import FORWARDED, NOT_LEADING, OFFSET, Forwarder
-from moldau.worker.http import Reply, Request, route
-from moldau.worker.http_server import HttpListener
+from moldau.registry.errors import RegistryError
+from moldau.registry.forwarding import FORWARDED, NOT_LEADING, OFFSET, LeaderForwarder
+from moldau.worker.http import RestRequest, RestResponse, route
+from moldau.worker.http_server import RestServer
 from tests.support.ports import refusing_port
 
 HEADERS = {"Authorization": "Basic x", "Accept": "a/b", "Cookie": "c"}
-REQUEST = Request({}, {}, b"{}", (), HEADERS, "POST", "/subjects/a%2Fb?x=1")
+REQUEST = RestRequest({}, {}, b"{}", (), HEADERS, "POST", "/subjects/a%2Fb?x=1")
 
 
 def test_what_is_passed_on_and_back() -> None:
-    seen: list[Request] = []
+    seen: list[RestRequest] = []
 
-    def answer(request: Request) -> Reply:
+    def answer(request: RestRequest) -> RestResponse:
         seen.append(request)
-        return Reply({"id": 1}, 201, "a/b", {OFFSET: "17"})
+        return RestResponse({"id": 1}, 201, "a/b", {OFFSET: "17"})
 
-    listener = HttpListener("127.0.0.1", 0, [route("POST", "/subjects/{subject}", answer)], keep_alive=True)
+    listener = RestServer("127.0.0.1", 0, [route("POST", "/subjects/{subject}", answer)], keep_alive=True)
     listener.start()
-    forwarder = Forwarder()
+    forwarder = LeaderForwarder()
     found = forwarder.forward(f"http://{listener.address}", REQUEST)
     forwarder.close()
     listener.close()
@@ -36,11 +36,11 @@ def test_what_is_passed_on_and_back() -> None:
 
 
 def test_leaders_that_are_none() -> None:
-    forwarder = Forwarder()
+    forwarder = LeaderForwarder()
     with refusing_port() as port:
         assert forwarder.forward(f"http://127.0.0.1:{port}", REQUEST) is None
-    away = Reply({}, 500, headers={NOT_LEADING: "true"})
-    listener = HttpListener("127.0.0.1", 0, [route("POST", "/subjects/{subject}", lambda _: away)])
+    away = RestResponse({}, 500, headers={NOT_LEADING: "true"})
+    listener = RestServer("127.0.0.1", 0, [route("POST", "/subjects/{subject}", lambda _: away)])
     listener.start()
     assert forwarder.forward(f"http://{listener.address}", REQUEST) is None
     listener.close()
@@ -61,7 +61,7 @@ def test_a_leader_that_breaks_off(monkeypatch: pytest.MonkeyPatch) -> None:
 
         thread = threading.Thread(target=answer)
         thread.start()
-        with pytest.raises(Refusal, match="Forwarding to the leader failed") as refused:
-            Forwarder().forward(f"http://127.0.0.1:{server.getsockname()[1]}", REQUEST)
+        with pytest.raises(RegistryError, match="Forwarding to the leader failed") as refused:
+            LeaderForwarder().forward(f"http://127.0.0.1:{server.getsockname()[1]}", REQUEST)
         thread.join()
     assert refused.value.code == 50003

@@ -10,23 +10,23 @@ import pytest
 
 from moldau.client.config import Connection
 from moldau.registry import deciding
-from moldau.registry.deciding import Given
-from moldau.registry.errors import Refusal
-from moldau.registry.leading import Leadership, NotLeading
-from moldau.registry.topic import SchemasTopic, make_topic, read_to_end
-from moldau.registry.writing import NotWritten, Writer
+from moldau.registry.deciding import SubmittedSchema
+from moldau.registry.errors import RegistryError
+from moldau.registry.leading import LeaderElection, NotRegistryLeader
+from moldau.registry.topic import SchemasTopic, ensure_topic, read_to_end
+from moldau.registry.writing import NotWritten, SchemasWriter
 from tests.support.members import wait_until
 from tests.support.registries import joined_as
 
 
 @contextmanager
-def member(connection: Connection, name: str, address: str) -> Iterator[Leadership]:
+def member(connection: Connection, name: str, address: str) -> Iterator[LeaderElection]:
     """One of the registries whose topic and group have the name."""
-    make_topic(connection, name)
+    ensure_topic(connection, name)
     topic = SchemasTopic(connection, name)
     topic.start()
     read_to_end(topic, 30.0)
-    leadership = Leadership(connection, topic, name, address)
+    leadership = LeaderElection(connection, topic, name, address)
     leadership.start()
     try:
         yield leadership
@@ -35,8 +35,8 @@ def member(connection: Connection, name: str, address: str) -> Iterator[Leadersh
         topic.close()
 
 
-def register(leadership: Leadership, subject: str) -> int:
-    given = Given(f'{{"type":"int","x":"{subject}"}}')
+def register(leadership: LeaderElection, subject: str) -> int:
+    given = SubmittedSchema(f'{{"type":"int","x":"{subject}"}}')
     return int(leadership.write(lambda view: deciding.register(*view, subject, given)).id)
 
 
@@ -46,7 +46,7 @@ def test_the_next_one_goes_on_with_the_ids(connection: Connection) -> None:
         assert register(first, "a") == 1
         with member(connection, "heirs", "http://second") as second:
             assert not second.leads
-            with pytest.raises(NotLeading) as elsewhere:
+            with pytest.raises(NotRegistryLeader) as elsewhere:
                 register(second, "b")
             assert elsewhere.value.address == "http://first"
             first.close()
@@ -61,7 +61,9 @@ def test_read_only_while_confluents_registry_is_at_work(
     with joined_as(connection, "schema-registry", "sr"), member(connection, "guest", "http://guest") as guest:
         wait_until("it is read-only", lambda: guest.read_only != "")
         assert not guest.leads
-        with pytest.raises(Refusal, match="This registry is read-only: Confluent's registry is active on topic guest"):
+        with pytest.raises(
+            RegistryError, match="This registry is read-only: Confluent's registry is active on topic guest"
+        ):
             register(guest, "a")
         assert any("read-only" in each.message for each in caplog.records)
     with member(connection, "guest", "http://guest") as guest:
@@ -92,17 +94,17 @@ def test_a_leader_that_the_cluster_forgot_takes_office_again(connection: Connect
     with member(connection, "idle", "http://idle") as leader:
         wait_until("it leads", lambda: leader.leads)
         assert register(leader, "a") == 1
-        leader._writer = cast(Writer, Forgotten())
+        leader._writer = cast(SchemasWriter, Forgotten())
         assert register(leader, "b") == 2
         assert leader.leads
 
 
-def refuses(leadership: Leadership) -> bool:
+def refuses(leadership: LeaderElection) -> bool:
     """Whether it is read-only at this moment."""
     try:
         register(leadership, "a")
-    except Refusal:
+    except RegistryError:
         return True
-    except NotLeading:
+    except NotRegistryLeader:
         pass
     return False

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.registry.client import Reference
-from moldau.registry.errors import Refusal
-from moldau.registry.parsing import DEPTH_MAX, Parser
+from moldau.registry.client import SchemaReference
+from moldau.registry.errors import RegistryError
+from moldau.registry.parsing import DEPTH_MAX, SchemaParser
 from tests.support.registries import MemoryTopic
 
 
-def put(topic: MemoryTopic, subject: str, text: str, *references: Reference) -> None:
+def put(topic: MemoryTopic, subject: str, text: str, *references: SchemaReference) -> None:
     fields = {"subject": subject, "version": 1, "id": len(topic.records) + 1, "schema": text}
     used = [each.fields() for each in references]
     topic.put({"keytype": "SCHEMA", "subject": subject, "version": 1, "magic": 1}, {**fields, "references": used})
@@ -24,9 +24,9 @@ def record(name: str, *used: str) -> str:
 def test_references_of_references_come_first() -> None:
     topic = MemoryTopic()
     put(topic, "a", record("A"))
-    put(topic, "b", record("B", "A"), Reference("A", "a", 1))
-    parser = Parser(topic.state)
-    both = (Reference("B", "b", 1), Reference("A", "a", 1))
+    put(topic, "b", record("B", "A"), SchemaReference("A", "a", 1))
+    parser = SchemaParser(topic.state)
+    both = (SchemaReference("B", "b", 1), SchemaReference("A", "a", 1))
     schema = parser.parse("c", "AVRO", record("C", "B", "A"), both)
     assert schema.decode(b"") == {"f0": {"f0": {}}, "f1": {}}
     assert parser.parse("c", "AVRO", record("C", "B", "A"), both) is schema
@@ -36,11 +36,11 @@ def test_references_that_cannot_be() -> None:
     topic = MemoryTopic()
     put(topic, "a", record("A"))
     put(topic, "other", record("A", "int"))
-    parser = Parser(topic.state)
-    with pytest.raises(Refusal, match="version latest of subject 'x', which does not exist"):
-        parser.parse("c", "AVRO", record("C"), [Reference("A", "x", -1)])
-    with pytest.raises(Refusal, match="two different schemas by the name 'A'"):
-        parser.parse("c", "AVRO", record("C"), [Reference("A", "a", 1), Reference("A", "other", 1)])
+    parser = SchemaParser(topic.state)
+    with pytest.raises(RegistryError, match="version latest of subject 'x', which does not exist"):
+        parser.parse("c", "AVRO", record("C"), [SchemaReference("A", "x", -1)])
+    with pytest.raises(RegistryError, match="two different schemas by the name 'A'"):
+        parser.parse("c", "AVRO", record("C"), [SchemaReference("A", "a", 1), SchemaReference("A", "other", 1)])
 
 
 def test_chains_are_bounded_and_circles_end() -> None:
@@ -51,10 +51,12 @@ def test_chains_are_bounded_and_circles_end() -> None:
             topic,
             f"s{number}",
             record(f"S{number}", f"S{number - 1}"),
-            Reference(f"S{number - 1}", f"s{number - 1}", 1),
+            SchemaReference(f"S{number - 1}", f"s{number - 1}", 1),
         )
-    last = Reference(f"S{DEPTH_MAX + 1}", f"s{DEPTH_MAX + 1}", 1)
-    with pytest.raises(Refusal, match="too many other schemas"):
-        Parser(topic.state).parse("c", "AVRO", record("C", last.name), [last])
-    put(topic, "me", record("Me"), Reference("Me", "me", 1))  # no registry writes that
-    assert Parser(topic.state).parse("c", "AVRO", record("You"), [Reference("Me", "me", 1)]).decode(b"") == {}
+    last = SchemaReference(f"S{DEPTH_MAX + 1}", f"s{DEPTH_MAX + 1}", 1)
+    with pytest.raises(RegistryError, match="too many other schemas"):
+        SchemaParser(topic.state).parse("c", "AVRO", record("C", last.name), [last])
+    put(topic, "me", record("Me"), SchemaReference("Me", "me", 1))  # no registry writes that
+    assert (
+        SchemaParser(topic.state).parse("c", "AVRO", record("You"), [SchemaReference("Me", "me", 1)]).decode(b"") == {}
+    )

@@ -4,30 +4,36 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.registry.records import Key, Kind, parse_key, parse_value
+from moldau.registry.records import KeyType, SchemasKey, parse_key, parse_value
 
 KEYS = [
-    (Key(Kind.SCHEMA, "orders-value", 1), b'{"keytype":"SCHEMA","subject":"orders-value","version":1,"magic":1}'),
-    (Key(Kind.SCHEMA, 'a"b\\ü', 12), '{"keytype":"SCHEMA","subject":"a\\"b\\\\ü","version":12,"magic":1}'.encode()),
-    (Key(Kind.CONFIG, "s"), b'{"keytype":"CONFIG","subject":"s","magic":0}'),
-    (Key(Kind.CONFIG), b'{"keytype":"CONFIG","magic":0}'),
-    (Key(Kind.MODE, "s"), b'{"keytype":"MODE","subject":"s","magic":0}'),
-    (Key(Kind.DELETE_SUBJECT, "s"), b'{"keytype":"DELETE_SUBJECT","subject":"s","magic":0}'),
-    (Key(Kind.CLEAR_SUBJECT, "s"), b'{"keytype":"CLEAR_SUBJECT","subject":"s","magic":0}'),
-    (Key(Kind.CONTEXT, ".lab"), b'{"keytype":"CONTEXT","tenant":"default","context":".lab","magic":0}'),
-    (Key(Kind.NOOP), b'{"keytype":"NOOP","magic":0}'),
+    (
+        SchemasKey(KeyType.SCHEMA, "orders-value", 1),
+        b'{"keytype":"SCHEMA","subject":"orders-value","version":1,"magic":1}',
+    ),
+    (
+        SchemasKey(KeyType.SCHEMA, 'a"b\\ü', 12),
+        '{"keytype":"SCHEMA","subject":"a\\"b\\\\ü","version":12,"magic":1}'.encode(),
+    ),
+    (SchemasKey(KeyType.CONFIG, "s"), b'{"keytype":"CONFIG","subject":"s","magic":0}'),
+    (SchemasKey(KeyType.CONFIG), b'{"keytype":"CONFIG","magic":0}'),
+    (SchemasKey(KeyType.MODE, "s"), b'{"keytype":"MODE","subject":"s","magic":0}'),
+    (SchemasKey(KeyType.DELETE_SUBJECT, "s"), b'{"keytype":"DELETE_SUBJECT","subject":"s","magic":0}'),
+    (SchemasKey(KeyType.CLEAR_SUBJECT, "s"), b'{"keytype":"CLEAR_SUBJECT","subject":"s","magic":0}'),
+    (SchemasKey(KeyType.CONTEXT, ".lab"), b'{"keytype":"CONTEXT","tenant":"default","context":".lab","magic":0}'),
+    (SchemasKey(KeyType.NOOP), b'{"keytype":"NOOP","magic":0}'),
 ]
 
 
 @pytest.mark.parametrize(("key", "data"), KEYS)
-def test_keys(key: Key, data: bytes) -> None:
+def test_keys(key: SchemasKey, data: bytes) -> None:
     assert key.encode() == data
     assert parse_key(data) == key
 
 
 def test_keys_of_older_registries() -> None:
-    assert parse_key(b'{"keytype":"CONFIG","subject":null,"magic":0}') == Key(Kind.CONFIG)
-    assert parse_key(b'{"magic":1,"version":3,"keytype":"SCHEMA","subject":"s"}') == Key(Kind.SCHEMA, "s", 3)
+    assert parse_key(b'{"keytype":"CONFIG","subject":null,"magic":0}') == SchemasKey(KeyType.CONFIG)
+    assert parse_key(b'{"magic":1,"version":3,"keytype":"SCHEMA","subject":"s"}') == SchemasKey(KeyType.SCHEMA, "s", 3)
 
 
 @pytest.mark.parametrize(

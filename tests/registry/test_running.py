@@ -10,14 +10,14 @@ import pytest
 from moldau.client.config import Connection
 from moldau.core.base.errors import ConfigError
 from moldau.registry.client import RegistryClient
-from moldau.registry.running import Registry, Settings, parse_listener
+from moldau.registry.running import RegistryServer, RegistrySettings, parse_listener
 from tests.support.certificates import Site, authority
 
 
 def test_what_was_registered_is_there_after_a_restart(connection: Connection) -> None:
-    settings = Settings(port=0, topic="kept", group="kept")
+    settings = RegistrySettings(port=0, topic="kept", group="kept")
     for expected in (1, 2):
-        registry = Registry(connection, settings)
+        registry = RegistryServer(connection, settings)
         registry.start()
         client = RegistryClient(registry.url)
         try:
@@ -35,8 +35,8 @@ def test_registries_under_tls(connection: Connection, tmp_path: Path) -> None:
     """One of them sends on what it is asked to write. Renewed certificates hold from the next connection on."""
     site = Site(tmp_path)
     trusting = replace(connection, settings={**connection.settings, "ssl.ca.location": site.ca})
-    settings = Settings(port=0, topic="secured", group="secured", certificate=site.broker)
-    registries = [Registry(trusting, settings) for _ in range(2)]
+    settings = RegistrySettings(port=0, topic="secured", group="secured", certificate=site.broker)
+    registries = [RegistryServer(trusting, settings) for _ in range(2)]
     try:
         for each in registries:
             each.start()

@@ -6,8 +6,8 @@ import hashlib
 import uuid
 from typing import Any
 
-from moldau.registry.records import Key, Kind
-from moldau.registry.state import State
+from moldau.registry.records import KeyType, SchemasKey
+from moldau.registry.state import RegistryState
 from tests.support.registries import MemoryTopic
 
 
@@ -63,7 +63,7 @@ def test_ids_count_for_each_context() -> None:
 
 
 def test_the_largest_id_outlives_its_record() -> None:
-    state = State()
+    state = RegistryState()
     state.replay(b'{"keytype":"NOOP","magic":0}', b'{"leader":"http://a","largestIds":{".":9}}')
     state.replay(b'{"keytype":"NOOP","magic":0}', None)  # as Confluent's registry writes it
     assert state.largest_id(".") == 9
@@ -78,9 +78,9 @@ def test_settings_and_the_keys_they_stand_under() -> None:
     topic.put({"keytype": "CONFIG", "subject": ":.lab:", "magic": 0}, {"compatibilityLevel": "NONE"})
     topic.put({"keytype": "CONFIG", "subject": "a", "magic": 0}, {"compatibilityLevel": "FORWARD", "alias": "b"})
     assert [state.level(each) for each in ("a", "b", ":.lab:a", ":.x:a")] == ["FORWARD", "FULL", "NONE", "BACKWARD"]
-    assert state.keys(Key(Kind.CONFIG)) == (b'{"keytype":"CONFIG","subject":null,"magic":0}',)
+    assert state.keys(SchemasKey(KeyType.CONFIG)) == (b'{"keytype":"CONFIG","subject":null,"magic":0}',)
     topic.put({"keytype": "CONFIG", "magic": 0}, {"compatibilityLevel": "NONE"})
-    assert len(state.keys(Key(Kind.CONFIG))) == 2
+    assert len(state.keys(SchemasKey(KeyType.CONFIG))) == 2
     topic.put({"keytype": "CONFIG", "subject": "a", "magic": 0}, None)
     assert state.level("a") == "NONE"
     topic.put({"keytype": "MODE", "subject": "a", "magic": 0}, {"mode": "IMPORT"})

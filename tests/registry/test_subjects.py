@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from moldau.registry import subjects
-from moldau.registry.subjects import Subject
+from moldau.registry.subjects import QualifiedSubject
 
 
 @pytest.mark.parametrize(
@@ -20,7 +20,7 @@ from moldau.registry.subjects import Subject
     ],
 )
 def test_parts(text: str, context: str, name: str) -> None:
-    assert subjects.parse(text) == Subject(context, name)
+    assert subjects.parse(text) == QualifiedSubject(context, name)
 
 
 def test_the_default_context_is_left_out() -> None:
@@ -38,9 +38,9 @@ def test_the_topic_whose_rights_count(subject: str, topic: str) -> None:
 
 
 def test_references_stay_in_their_context() -> None:
-    assert subjects.within("inner", ":.lab:outer") == ":.lab:inner"
-    assert subjects.within(":.:inner", ":.lab:outer") == "inner"
-    assert subjects.within(":.x:inner", "outer") == ":.x:inner"
+    assert subjects.qualify("inner", ":.lab:outer") == ":.lab:inner"
+    assert subjects.qualify(":.:inner", ":.lab:outer") == "inner"
+    assert subjects.qualify(":.x:inner", "outer") == ":.x:inner"
 
 
 def test_names_that_are_none() -> None:

@@ -6,30 +6,30 @@ from collections.abc import Iterator
 
 import pytest
 
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.client.config import Connection
 from moldau.core.base.errors import ConfigError
-from moldau.registry.records import Key, Kind, Record, encode
-from moldau.registry.topic import SchemasTopic, make_topic, read_to_end
-from moldau.registry.writing import Writer
+from moldau.registry.records import KeyType, SchemasKey, SchemasRecord, encode
+from moldau.registry.topic import SchemasTopic, ensure_topic, read_to_end
+from moldau.registry.writing import SchemasWriter
 
 
-def version(number: int) -> Record:
+def version(number: int) -> SchemasRecord:
     fields = {"subject": "s", "version": number, "id": number, "schema": '"int"', "deleted": False}
-    return Record(Key(Kind.SCHEMA, "s", number).encode(), encode(fields))
+    return SchemasRecord(SchemasKey(KeyType.SCHEMA, "s", number).encode(), encode(fields))
 
 
 @pytest.fixture
 def topic(connection: Connection) -> Iterator[SchemasTopic]:
-    make_topic(connection, "read")
-    make_topic(connection, "read")
+    ensure_topic(connection, "read")
+    ensure_topic(connection, "read")
     found = SchemasTopic(connection, "read")
     yield found
     found.close()
 
 
 def test_what_is_there_and_what_comes(connection: Connection, topic: SchemasTopic) -> None:
-    writer = Writer(connection, "read", "reads")
+    writer = SchemasWriter(connection, "read", "reads")
     writer.write([version(1), version(2)])
     topic.start()
     read_to_end(topic, 30.0)
@@ -41,10 +41,10 @@ def test_what_is_there_and_what_comes(connection: Connection, topic: SchemasTopi
 
 
 def test_topics_of_another_kind(connection: Connection) -> None:
-    cluster = Cluster(connection)
+    cluster = Admin(connection)
     cluster.create_topic("two-partitions", 2, 1, {"cleanup.policy": "compact"})
     with pytest.raises(ConfigError, match="has 2 partitions"):
-        make_topic(connection, "two-partitions")
+        ensure_topic(connection, "two-partitions")
     cluster.create_topic("deletes", 1, 1, {"cleanup.policy": "delete"})
     with pytest.raises(ConfigError, match=r"`moldau topic alter deletes --set cleanup\.policy=compact`"):
-        make_topic(connection, "deletes")
+        ensure_topic(connection, "deletes")

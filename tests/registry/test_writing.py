@@ -5,26 +5,26 @@ from __future__ import annotations
 import pytest
 
 from moldau.client.config import Connection
-from moldau.registry.errors import Refusal
-from moldau.registry.records import Record
-from moldau.registry.topic import make_topic
-from moldau.registry.writing import Uncertain, Writer
+from moldau.registry.errors import RegistryError
+from moldau.registry.records import SchemasRecord
+from moldau.registry.topic import ensure_topic
+from moldau.registry.writing import SchemasWriter, WriteOutcomeUnknown
 
 
 def test_who_comes_later_fences_the_one_before(connection: Connection) -> None:
-    make_topic(connection, "fenced")
-    first = Writer(connection, "fenced", "writes")
-    assert first.write([Record(b"a", b"1"), Record(b"b", None)]) == 1
-    second = Writer(connection, "fenced", "writes")
-    with pytest.raises(Uncertain):
-        first.write([Record(b"a", b"2")])
-    assert second.write([Record(b"a", b"3")]) > 1
+    ensure_topic(connection, "fenced")
+    first = SchemasWriter(connection, "fenced", "writes")
+    assert first.write([SchemasRecord(b"a", b"1"), SchemasRecord(b"b", None)]) == 1
+    second = SchemasWriter(connection, "fenced", "writes")
+    with pytest.raises(WriteOutcomeUnknown):
+        first.write([SchemasRecord(b"a", b"2")])
+    assert second.write([SchemasRecord(b"a", b"3")]) > 1
 
 
 def test_a_record_that_is_too_large(connection: Connection) -> None:
-    make_topic(connection, "small")
-    writer = Writer(connection, "small", "large")
-    with pytest.raises(Refusal, match="larger than a record of topic small may be") as refused:
-        writer.write([Record(b"a", b"x" * 2_000_000)])
+    ensure_topic(connection, "small")
+    writer = SchemasWriter(connection, "small", "large")
+    with pytest.raises(RegistryError, match="larger than a record of topic small may be") as refused:
+        writer.write([SchemasRecord(b"a", b"x" * 2_000_000)])
     assert refused.value.code == 42209
-    assert writer.write([Record(b"a", b"1")]) >= 0
+    assert writer.write([SchemasRecord(b"a", b"1")]) >= 0

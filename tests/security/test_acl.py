@@ -8,28 +8,28 @@ from hypothesis import strategies as st
 from moldau.security.acl import (
     AclBinding,
     AclFilter,
+    AclOperation,
+    AclPermissionType,
+    AclResourceType,
     Authorizer,
-    Operation,
-    Pattern,
-    Permission,
-    Resource,
+    PatternType,
 )
 from tests.support.acl_model import IMPLIED, model
 
 NAMES = ["*", "a", "ab", "abc", "b"]
 PRINCIPALS = ["User:*", "User:alice", "User:bob"]
 HOSTS = ["*", "10.0.0.1", "10.0.0.2"]
-OPERATIONS = [*Operation][2:]
+OPERATIONS = [*AclOperation][2:]
 
 BINDINGS = st.builds(
     AclBinding,
-    st.sampled_from([Resource.TOPIC, Resource.GROUP]),
+    st.sampled_from([AclResourceType.TOPIC, AclResourceType.GROUP]),
     st.sampled_from(NAMES),
-    st.sampled_from([Pattern.LITERAL, Pattern.PREFIXED]),
+    st.sampled_from([PatternType.LITERAL, PatternType.PREFIXED]),
     st.sampled_from(PRINCIPALS),
     st.sampled_from(HOSTS),
     st.sampled_from(OPERATIONS),
-    st.sampled_from([Permission.DENY, Permission.ALLOW]),
+    st.sampled_from([AclPermissionType.DENY, AclPermissionType.ALLOW]),
 )
 
 
@@ -37,7 +37,7 @@ QUESTIONS = st.tuples(
     st.sampled_from(PRINCIPALS[1:]),
     st.sampled_from(HOSTS[1:]),
     st.sampled_from(OPERATIONS[1:]),
-    st.sampled_from([Resource.TOPIC, Resource.GROUP]),
+    st.sampled_from([AclResourceType.TOPIC, AclResourceType.GROUP]),
     st.sampled_from(NAMES),
 )
 
@@ -55,7 +55,7 @@ def test_it_decides_as_the_model(
         assert explanation.allowed is expected
         if explanation.acl is not None:
             assert explanation.acl in acls
-            assert (explanation.acl.permission == Permission.ALLOW) is expected
+            assert (explanation.acl.permission == AclPermissionType.ALLOW) is expected
 
 
 @given(st.lists(BINDINGS, max_size=6), QUESTIONS)
@@ -74,16 +74,23 @@ def test_who_may_with_one_resource_may_with_some(
         assert authorizer.allows_any_resource(principal, host, operation, resource)
 
 
-def entry(name: str, pattern: Pattern, permission: Permission, operation: Operation = Operation.WRITE) -> AclBinding:
-    return AclBinding(Resource.TOPIC, name, pattern, "User:alice", "*", operation, permission)
+def entry(
+    name: str, pattern: PatternType, permission: AclPermissionType, operation: AclOperation = AclOperation.WRITE
+) -> AclBinding:
+    return AclBinding(AclResourceType.TOPIC, name, pattern, "User:alice", "*", operation, permission)
 
 
 def some(*acls: AclBinding) -> bool:
-    return Authorizer(acls).allows_any_resource("User:alice", "h", Operation.WRITE, Resource.TOPIC)
+    return Authorizer(acls).allows_any_resource("User:alice", "h", AclOperation.WRITE, AclResourceType.TOPIC)
 
 
 def test_some_resource() -> None:
-    literal, prefixed, allow, deny = Pattern.LITERAL, Pattern.PREFIXED, Permission.ALLOW, Permission.DENY
+    literal, prefixed, allow, deny = (
+        PatternType.LITERAL,
+        PatternType.PREFIXED,
+        AclPermissionType.ALLOW,
+        AclPermissionType.DENY,
+    )
     assert not some()
     assert some(entry("a", literal, allow))
     assert not some(entry("a", literal, allow), entry("a", literal, deny))
@@ -91,34 +98,42 @@ def test_some_resource() -> None:
     assert some(entry("ab", prefixed, allow), entry("abc", prefixed, deny))
     assert not some(entry("ab", prefixed, allow), entry("*", literal, deny))
     assert some(entry("*", literal, allow), entry("a", prefixed, deny))
-    assert not some(entry("a", literal, allow, Operation.READ))
+    assert not some(entry("a", literal, allow, AclOperation.READ))
 
 
 def test_operations_are_bits() -> None:
-    authorizer = Authorizer([entry("a", Pattern.LITERAL, Permission.ALLOW)], super_users=frozenset({"User:root"}))
-    assert authorizer.operations("User:alice", "h", Resource.TOPIC, "a") == 1 << Operation.WRITE | 1 << 8
-    assert authorizer.operations("User:root", "h", Resource.TOPIC, "a") == 3576
-    assert authorizer.operations("User:root", "h", Resource.GROUP, "g") == 3400
-    assert authorizer.operations("User:root", "h", Resource.CLUSTER, "kafka-cluster") == 8096
+    authorizer = Authorizer(
+        [entry("a", PatternType.LITERAL, AclPermissionType.ALLOW)], super_users=frozenset({"User:root"})
+    )
+    assert authorizer.operations("User:alice", "h", AclResourceType.TOPIC, "a") == 1 << AclOperation.WRITE | 1 << 8
+    assert authorizer.operations("User:root", "h", AclResourceType.TOPIC, "a") == 3576
+    assert authorizer.operations("User:root", "h", AclResourceType.GROUP, "g") == 3400
+    assert authorizer.operations("User:root", "h", AclResourceType.CLUSTER, "kafka-cluster") == 8096
 
 
 def test_memory_has_an_end(monkeypatch: object) -> None:
     from moldau.security import acl
 
     monkeypatch.setattr(acl, "CACHE_MAX", 3)  # type: ignore[attr-defined]
-    authorizer = Authorizer([entry("t", Pattern.PREFIXED, Permission.ALLOW)])
-    assert all(authorizer.allows("User:alice", "h", Operation.WRITE, Resource.TOPIC, f"t{n}") for n in range(10))
+    authorizer = Authorizer([entry("t", PatternType.PREFIXED, AclPermissionType.ALLOW)])
+    assert all(
+        authorizer.allows("User:alice", "h", AclOperation.WRITE, AclResourceType.TOPIC, f"t{n}") for n in range(10)
+    )
     assert len(authorizer._cache) <= 3
 
 
 def test_a_question_without_a_name_is_not_the_one_about_some_resource() -> None:
     """A request may well name a topic that is called nothing."""
-    allow = entry("a", Pattern.LITERAL, Permission.ALLOW)
+    allow = entry("a", PatternType.LITERAL, AclPermissionType.ALLOW)
     for first in ("named", "some"):
         authorizer = Authorizer([allow])
         asks = {
-            "named": lambda one=authorizer: one.allows("User:alice", "h", Operation.WRITE, Resource.TOPIC, ""),
-            "some": lambda one=authorizer: one.allows_any_resource("User:alice", "h", Operation.WRITE, Resource.TOPIC),
+            "named": lambda one=authorizer: one.allows(
+                "User:alice", "h", AclOperation.WRITE, AclResourceType.TOPIC, ""
+            ),
+            "some": lambda one=authorizer: one.allows_any_resource(
+                "User:alice", "h", AclOperation.WRITE, AclResourceType.TOPIC
+            ),
         }
         asks[first]()
         assert {kind: ask() for kind, ask in asks.items()} == {"named": False, "some": True}
@@ -126,10 +141,10 @@ def test_a_question_without_a_name_is_not_the_one_about_some_resource() -> None:
 
 def test_names_that_nothing_has_are_not_remembered() -> None:
     """A request may name what it likes, as long as it likes."""
-    authorizer = Authorizer([entry("t", Pattern.PREFIXED, Permission.ALLOW)])
+    authorizer = Authorizer([entry("t", PatternType.PREFIXED, AclPermissionType.ALLOW)])
     for size in (10, 100_000):
-        assert authorizer.allows("User:alice", "h", Operation.WRITE, Resource.TOPIC, "t" * size)
-        assert not authorizer.allows("User:alice", "h", Operation.READ, Resource.TOPIC, "t" * size)
+        assert authorizer.allows("User:alice", "h", AclOperation.WRITE, AclResourceType.TOPIC, "t" * size)
+        assert not authorizer.allows("User:alice", "h", AclOperation.READ, AclResourceType.TOPIC, "t" * size)
     assert sum(len(key[-1]) for key in authorizer._cache) < 100
 
 
@@ -139,19 +154,19 @@ def filtered(acls: list[AclBinding], **filters: object) -> list[AclBinding]:
 
 
 def test_filters() -> None:
-    everything = entry("*", Pattern.LITERAL, Permission.ALLOW)
-    literal = entry("abc", Pattern.LITERAL, Permission.DENY)
-    prefixed = entry("ab", Pattern.PREFIXED, Permission.ALLOW, Operation.READ)
+    everything = entry("*", PatternType.LITERAL, AclPermissionType.ALLOW)
+    literal = entry("abc", PatternType.LITERAL, AclPermissionType.DENY)
+    prefixed = entry("ab", PatternType.PREFIXED, AclPermissionType.ALLOW, AclOperation.READ)
     acls = [everything, literal, prefixed]
     assert filtered(acls) == acls
     assert filtered(acls, name="abc") == [literal]
-    assert filtered(acls, name="abc", pattern=Pattern.MATCH) == acls
-    assert filtered(acls, name="abd", pattern=Pattern.MATCH) == [everything, prefixed]
-    assert filtered(acls, name="ab", pattern=Pattern.PREFIXED) == [prefixed]
-    assert filtered(acls, name="ab", pattern=Pattern.LITERAL) == []
-    assert filtered(acls, pattern=Pattern.LITERAL) == [everything, literal]
-    assert filtered(acls, permission=Permission.DENY) == [literal]
-    assert filtered(acls, operation=Operation.READ) == [prefixed]
-    assert filtered(acls, resource=Resource.GROUP) == []
+    assert filtered(acls, name="abc", pattern=PatternType.MATCH) == acls
+    assert filtered(acls, name="abd", pattern=PatternType.MATCH) == [everything, prefixed]
+    assert filtered(acls, name="ab", pattern=PatternType.PREFIXED) == [prefixed]
+    assert filtered(acls, name="ab", pattern=PatternType.LITERAL) == []
+    assert filtered(acls, pattern=PatternType.LITERAL) == [everything, literal]
+    assert filtered(acls, permission=AclPermissionType.DENY) == [literal]
+    assert filtered(acls, operation=AclOperation.READ) == [prefixed]
+    assert filtered(acls, resource=AclResourceType.GROUP) == []
     assert filtered(acls, principal="User:bob") == []
     assert filtered(acls, host="*") == acls

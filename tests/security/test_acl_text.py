@@ -6,8 +6,17 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from moldau.security.acl import CLUSTER_NAME, AclBinding, Operation, Pattern, Permission, Resource
-from moldau.security.acl_text import KINDS, OPERATIONS, PERMISSIONS, NotAnEntry, entries, parse, sentence, text
+from moldau.security.acl import CLUSTER_NAME, AclBinding, AclOperation, AclPermissionType, AclResourceType, PatternType
+from moldau.security.acl_text import (
+    OPERATIONS,
+    PERMISSIONS,
+    RESOURCE_TYPES,
+    AclSyntaxError,
+    entries,
+    format_acl,
+    parse,
+    text,
+)
 
 NAMES = st.text(st.characters(exclude_categories=["Cs"]), min_size=1, max_size=12) | st.sampled_from(
     ["prefixed", "from", "on", "*", 'a "b"', "a b", "#", "\\"]
@@ -16,12 +25,12 @@ NAMES = st.text(st.characters(exclude_categories=["Cs"]), min_size=1, max_size=1
 
 @st.composite
 def acls(draw: st.DrawFn) -> AclBinding:
-    kind = draw(st.sampled_from(KINDS))
-    cluster = kind == Resource.CLUSTER
+    kind = draw(st.sampled_from(RESOURCE_TYPES))
+    cluster = kind == AclResourceType.CLUSTER
     return AclBinding(
         kind,
         CLUSTER_NAME if cluster else draw(NAMES),
-        Pattern.LITERAL if cluster else draw(st.sampled_from([Pattern.LITERAL, Pattern.PREFIXED])),
+        PatternType.LITERAL if cluster else draw(st.sampled_from([PatternType.LITERAL, PatternType.PREFIXED])),
         f"User:{draw(NAMES)}",
         draw(st.just("*") | NAMES),
         draw(st.sampled_from(OPERATIONS)),
@@ -41,14 +50,20 @@ def test_several_operations_and_comments() -> None:
     found = parse(
         "# who reads\n\n  allow User:alice read,write on topic orders  # both\nallow User:alice READ on topic orders"
     )
-    assert [each.operation for each in found] == [Operation.READ, Operation.WRITE]
-    assert sentence(found[0]) == "allow User:alice read on topic orders"
+    assert [each.operation for each in found] == [AclOperation.READ, AclOperation.WRITE]
+    assert format_acl(found[0]) == "allow User:alice read on topic orders"
 
 
 def test_the_cluster_has_one_name() -> None:
     (acl,) = entries(["deny", "User:*", "all", "on", "cluster", "from", "10.0.0.1"])
     assert acl == AclBinding(
-        Resource.CLUSTER, CLUSTER_NAME, Pattern.LITERAL, "User:*", "10.0.0.1", Operation.ALL, Permission.DENY
+        AclResourceType.CLUSTER,
+        CLUSTER_NAME,
+        PatternType.LITERAL,
+        "User:*",
+        "10.0.0.1",
+        AclOperation.ALL,
+        AclPermissionType.DENY,
     )
 
 
@@ -67,6 +82,6 @@ def test_the_cluster_has_one_name() -> None:
     ],
 )
 def test_what_is_no_entry(line: str, words: str) -> None:
-    with pytest.raises(NotAnEntry, match=words) as raised:
+    with pytest.raises(AclSyntaxError, match=words) as raised:
         parse(f"# first\n{line}")
     assert str(raised.value).startswith("line 2: ")

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from moldau.security import attempts
-from moldau.security.attempts import MINUTE_MS, FailedLogins, network
+from moldau.security.attempts import MINUTE_MS, FailedLoginLimiter, network
 
 
 def test_so_many_in_a_minute() -> None:
-    logins = FailedLogins(6)
+    logins = FailedLoginLimiter(6)
     for number in range(6):
         assert not logins.too_many("10.0.0.1", number)
         logins.failed("10.0.0.1", number)
@@ -19,14 +19,14 @@ def test_so_many_in_a_minute() -> None:
 
 
 def test_no_limit() -> None:
-    logins = FailedLogins(0)
+    logins = FailedLoginLimiter(0)
     for _ in range(100):
         logins.failed("10.0.0.1", 0)
     assert not logins.too_many("10.0.0.1", 0)
 
 
 def test_memory_is_bounded() -> None:
-    logins = FailedLogins(1)
+    logins = FailedLoginLimiter(1)
     for number in range(attempts.ADDRESSES_MAX + 10):
         logins.failed(f"host-{number}", 0)
     assert len(logins._levels) == attempts.ADDRESSES_MAX

@@ -28,4 +28,4 @@ def test_what_is_issued(tmp_path: Path) -> None:
 
 def test_only_an_authority_of_ours_issues() -> None:
     with pytest.raises(ValueError, match="PEM"):
-        certificates.issue(certificates.Issued(b"", b""), "x", [], NOW, 1)
+        certificates.issue(certificates.KeyAndCertificate(b"", b""), "x", [], NOW, 1)

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from moldau.security.key_times import UNKNOWN_KEY_MS, KeyTimes
+from moldau.security.key_times import UNKNOWN_KEY_MS, KeyRefreshSchedule
 
 
 def test_now_and_then_and_sooner_after_a_failure() -> None:
-    times = KeyTimes(refresh_ms=1000, backoff_ms=100, backoff_max_ms=300)
+    times = KeyRefreshSchedule(refresh_ms=1000, backoff_ms=100, backoff_max_ms=300)
     assert times.begin(0)
     assert not times.begin(5000)  # one at a time
     waits = []
@@ -26,7 +26,7 @@ def test_now_and_then_and_sooner_after_a_failure() -> None:
 
 
 def test_keys_that_do_not_exist_cause_one_fetch_in_a_while() -> None:
-    times = KeyTimes(refresh_ms=3_600_000, backoff_ms=100, backoff_max_ms=300)
+    times = KeyRefreshSchedule(refresh_ms=3_600_000, backoff_ms=100, backoff_max_ms=300)
     times.begin(0)
     assert times.unknown_key(0)  # the answer on its way may have it
     times.succeeded(0)

@@ -9,7 +9,7 @@ import random
 import pytest
 
 from moldau.security import x509
-from moldau.security.principal_rules import NoRuleMatches, PrincipalRules
+from moldau.security.principal_rules import NoRuleMatches, SslPrincipalMapper
 from tests.support import tools
 from tests.support.peer import run_source
 
@@ -78,7 +78,7 @@ def rules(dice: random.Random) -> str:
 
 def user(text: str, name: str) -> str | None:
     try:
-        return PrincipalRules(text).user(name)
+        return SslPrincipalMapper(text).user(name)
     except (ValueError, NoRuleMatches):
         return None
 

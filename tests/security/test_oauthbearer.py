@@ -5,21 +5,21 @@ from __future__ import annotations
 import pytest
 
 from moldau.core.base.pending import Pending
-from moldau.security.errors import AuthenticationFailed, TokenRefused
-from moldau.security.oauthbearer import Bearer, BearerExchange, parse_first
+from moldau.security.errors import AuthenticationFailed, InvalidToken
+from moldau.security.oauthbearer import OAuthBearerSaslServer, ValidatedToken, parse_first
 
 
-def exchange(outcome: Bearer | TokenRefused) -> BearerExchange:
-    def check(token: str) -> Pending[Bearer | TokenRefused]:
+def exchange(outcome: ValidatedToken | InvalidToken) -> OAuthBearerSaslServer:
+    def check(token: str) -> Pending[ValidatedToken | InvalidToken]:
         assert token == "a.b.c"
-        answer: Pending[Bearer | TokenRefused] = Pending()
+        answer: Pending[ValidatedToken | InvalidToken] = Pending()
         answer.complete(outcome)
         return answer
 
-    return BearerExchange(check)
+    return OAuthBearerSaslServer(check)
 
 
-def said(one: BearerExchange, message: bytes) -> object:
+def said(one: OAuthBearerSaslServer, message: bytes) -> object:
     answer = one.step(message)
     assert isinstance(answer, Pending)
     return answer.value
@@ -35,20 +35,20 @@ def test_the_example_of_the_rfc() -> None:
 
 
 def test_a_good_token() -> None:
-    one = exchange(Bearer("alice", 5))
+    one = exchange(ValidatedToken("alice", 5))
     assert said(one, b"n,a=alice,\x01auth=bearer  a.b.c\x01trace=1\x01\x01") == b""
     assert (one.user, one.expires_ms) == ("alice", 5)
 
 
 def test_for_somebody_else() -> None:
-    one = exchange(Bearer("alice", 5))
+    one = exchange(ValidatedToken("alice", 5))
     assert isinstance(said(one, b"n,a=bob,\x01auth=Bearer a.b.c\x01\x01"), AuthenticationFailed)
     assert one.user is None
 
 
 @pytest.mark.parametrize("last", [b"\x01", b"n,,\x01auth=Bearer a.b.c\x01\x01", b""])
 def test_a_refusal_takes_one_more_round(last: bytes) -> None:
-    one = exchange(TokenRefused("it is over"))
+    one = exchange(InvalidToken("it is over"))
     assert said(one, b"n,,\x01auth=Bearer a.b.c\x01\x01") == b'{"status":"invalid_token"}'
     with pytest.raises(AuthenticationFailed):
         one.step(last)
@@ -67,4 +67,4 @@ def test_a_refusal_takes_one_more_round(last: bytes) -> None:
 )
 def test_messages_that_are_none(message: bytes) -> None:
     with pytest.raises(AuthenticationFailed):
-        exchange(Bearer("alice", 5)).step(message)
+        exchange(ValidatedToken("alice", 5)).step(message)

@@ -7,14 +7,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from moldau.security.errors import AuthenticationFailed
-from moldau.security.plain import PlainExchange
+from moldau.security.plain import PlainSaslServer
 
 USERS = {"alice": "secret", "bob": "\u00fcber"}
 
 
 @pytest.mark.parametrize("token", [b"\0alice\0secret", b"alice\0alice\0secret"])
 def test_let_in(token: bytes) -> None:
-    exchange = PlainExchange(USERS)
+    exchange = PlainSaslServer(USERS)
     assert exchange.step(token) == b""
     assert exchange.user == "alice"
 
@@ -33,7 +33,7 @@ def test_let_in(token: bytes) -> None:
     ],
 )
 def test_refused(token: bytes, words: str) -> None:
-    exchange = PlainExchange(USERS)
+    exchange = PlainSaslServer(USERS)
     with pytest.raises(AuthenticationFailed, match=words):
         exchange.step(token)
     assert exchange.user is None
@@ -41,7 +41,7 @@ def test_refused(token: bytes, words: str) -> None:
 
 @given(st.binary(max_size=40))
 def test_nothing_else_gets_in(token: bytes) -> None:
-    exchange = PlainExchange(USERS)
+    exchange = PlainSaslServer(USERS)
     try:
         exchange.step(token)
     except AuthenticationFailed:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.security.principal_rules import NoRuleMatches, PrincipalRules
+from moldau.security.principal_rules import NoRuleMatches, SslPrincipalMapper
 
 ALICE = "CN=Alice,OU=Data,O=Moldau,C=DE"
 
@@ -24,16 +24,16 @@ ALICE = "CN=Alice,OU=Data,O=Moldau,C=DE"
     ],
 )
 def test_the_first_rule_that_fits_the_whole_name(rules: str, user: str) -> None:
-    assert PrincipalRules(rules).user(ALICE) == user
+    assert SslPrincipalMapper(rules).user(ALICE) == user
 
 
 @pytest.mark.parametrize("rules", ["", "RULE:^CN=Bob.*$/bob/", "RULE:CN=Alice/alice/", "RULE:^CN=.*$/$1/"])
 def test_nobody_is_let_in_without_a_rule(rules: str) -> None:
     with pytest.raises(NoRuleMatches):
-        PrincipalRules(rules).user(ALICE)
+        SslPrincipalMapper(rules).user(ALICE)
 
 
 @pytest.mark.parametrize("rules", ["default", "RULE:x", "RULE:a/b/c", "RULE:(/x/", "RULE:[a[b]]/x/", "RULE:\\p{L}+/x/"])
 def test_what_is_no_rule(rules: str) -> None:
     with pytest.raises(ValueError, match="Invalid rule"):
-        PrincipalRules(rules)
+        SslPrincipalMapper(rules)

@@ -7,15 +7,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from moldau.core.base.pending import Pending
-from moldau.security.errors import AuthenticationFailed, OutOfTurn
-from moldau.security.plain import PlainExchange
-from moldau.security.sasl import TOKENS_MAX, Answer, Dialogue, Exchange, State
+from moldau.security.errors import AuthenticationFailed, IllegalSaslState
+from moldau.security.plain import PlainSaslServer
+from moldau.security.sasl import TOKENS_MAX, SaslResult, SaslServer, SaslServerAuthenticator, SaslState
 
 GOOD, OTHER, BAD = b"\0alice\0secret", b"\0bob\0other", b"\0alice\0wrong"
 
 
-def dialogue() -> Dialogue:
-    return Dialogue({"PLAIN": lambda: PlainExchange({"alice": "secret", "bob": "other"})}, 100)
+def dialogue() -> SaslServerAuthenticator:
+    return SaslServerAuthenticator({"PLAIN": lambda: PlainSaslServer({"alice": "secret", "bob": "other"})}, 100)
 
 
 def test_once_and_again() -> None:
@@ -24,7 +24,7 @@ def test_once_and_again() -> None:
     for _ in range(2):
         assert one.handshake("PLAIN")
         assert one.step(GOOD) == b""
-        assert (one.state, one.user) == (State.DONE, "alice")
+        assert (one.state, one.user) == (SaslState.DONE, "alice")
 
 
 def test_another_principal_or_mechanism_the_second_time() -> None:
@@ -34,22 +34,22 @@ def test_another_principal_or_mechanism_the_second_time() -> None:
     one.handshake("PLAIN")
     with pytest.raises(AuthenticationFailed, match="Cannot change principals"):
         one.step(OTHER)
-    assert one.state is State.FAILED
+    assert one.state is SaslState.FAILED
 
 
 def test_a_mechanism_that_is_not_enabled() -> None:
     one = dialogue()
     assert not one.handshake("GSSAPI")
-    with pytest.raises(OutOfTurn):
+    with pytest.raises(IllegalSaslState):
         one.handshake("PLAIN")
 
 
 def test_out_of_turn() -> None:
     one = dialogue()
-    with pytest.raises(OutOfTurn):
+    with pytest.raises(IllegalSaslState):
         one.step(GOOD)
     one.handshake("PLAIN")
-    with pytest.raises(OutOfTurn):
+    with pytest.raises(IllegalSaslState):
         one.handshake("PLAIN")
 
 
@@ -59,11 +59,11 @@ def test_too_long_and_too_many() -> None:
     with pytest.raises(AuthenticationFailed):
         one.step(b"x" * 101)
 
-    class Endless(Exchange):
+    class Endless(SaslServer):
         def step(self, token: bytes) -> bytes:
             return token
 
-    other = Dialogue({"E": Endless}, 100)
+    other = SaslServerAuthenticator({"E": Endless}, 100)
     other.handshake("E")
     for _ in range(TOKENS_MAX):
         other.step(b"")
@@ -71,34 +71,34 @@ def test_too_long_and_too_many() -> None:
         other.step(b"")
 
 
-class Slow(Exchange):
+class Slow(SaslServer):
     """Proves whatever it is told, later."""
 
     def __init__(self) -> None:
-        self.answer: Pending[Answer] = Pending()
+        self.answer: Pending[SaslResult] = Pending()
 
-    def step(self, token: bytes) -> Pending[Answer]:
+    def step(self, token: bytes) -> Pending[SaslResult]:
         return self.answer
 
 
 def test_a_proof_that_takes_a_while() -> None:
-    for answer, after in ((b"", State.DONE), (AuthenticationFailed("no"), State.FAILED)):
+    for answer, after in ((b"", SaslState.DONE), (AuthenticationFailed("no"), SaslState.FAILED)):
         slow = Slow()
-        one = Dialogue({"S": lambda slow=slow: slow}, 100)  # type: ignore[misc]
+        one = SaslServerAuthenticator({"S": lambda slow=slow: slow}, 100)  # type: ignore[misc]
         one.handshake("S")
         heard: list[object] = []
         waiting = one.step(b"")
         assert isinstance(waiting, Pending)
         waiting.then(heard.append)
-        assert one.state is State.CHECKING
+        assert one.state is SaslState.CHECKING
         for early in (lambda: one.step(b""), lambda: one.handshake("S")):  # noqa: B023 - called at once
-            with pytest.raises(OutOfTurn):
+            with pytest.raises(IllegalSaslState):
                 early()
         slow.user, slow.expires_ms, slow.by_token = "alice", 7, True
         slow.answer.complete(answer)
         assert (one.state, heard) == (after, [answer])
         assert (one.user, one.expires_ms, one.by_token) == (
-            ("alice", 7, True) if after is State.DONE else (None, None, False)
+            ("alice", 7, True) if after is SaslState.DONE else (None, None, False)
         )
 
 
@@ -114,9 +114,9 @@ def test_nobody_is_in_without_a_proof_and_never_after_a_failure(moves: list[str 
                 failed |= not one.handshake(move or "")
         except AuthenticationFailed:
             failed = True
-        except OutOfTurn:
+        except IllegalSaslState:
             pass
         if failed:
-            assert one.state is State.FAILED
-        if one.state is State.DONE:
+            assert one.state is SaslState.FAILED
+        if one.state is SaslState.DONE:
             assert one.user in ("alice", "bob")

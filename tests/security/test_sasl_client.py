@@ -5,16 +5,16 @@ from __future__ import annotations
 import pytest
 
 from moldau.security.errors import AuthenticationFailed
-from moldau.security.plain import PlainExchange
-from moldau.security.sasl_client import dialogue
-from moldau.security.scram import Known, Mechanism, ScramExchange, credential, salted_password
+from moldau.security.plain import PlainSaslServer
+from moldau.security.sasl_client import client_messages
+from moldau.security.scram import ScramLookupResult, ScramMechanism, ScramSaslServer, credential, salted_password
 
 
-@pytest.mark.parametrize("mechanism", Mechanism)
-def test_both_sides_of_scram_prove_themselves(mechanism: Mechanism) -> None:
+@pytest.mark.parametrize("mechanism", ScramMechanism)
+def test_both_sides_of_scram_prove_themselves(mechanism: ScramMechanism) -> None:
     known = credential(mechanism, salted_password(mechanism, "secret", b"salt", 4096), b"salt", 4096)
-    there = ScramExchange(mechanism, lambda name, _by_token: Known(known, name), "theirs", b"")
-    here = dialogue(mechanism.sasl_name, "a=b,c", "secret", "mine")
+    there = ScramSaslServer(mechanism, lambda name, _by_token: ScramLookupResult(known, name), "theirs", b"")
+    here = client_messages(mechanism.sasl_name, "a=b,c", "secret", "mine")
     first = there.step(next(here))
     assert isinstance(first, bytes)
     final = there.step(here.send(first))
@@ -25,7 +25,7 @@ def test_both_sides_of_scram_prove_themselves(mechanism: Mechanism) -> None:
 
 
 def test_a_server_that_does_not_know_the_password() -> None:
-    here = dialogue("SCRAM-SHA-256", "alice", "secret", "mine")
+    here = client_messages("SCRAM-SHA-256", "alice", "secret", "mine")
     next(here)
     here.send(b"r=mine1,s=c2FsdA==,i=4096")
     with pytest.raises(AuthenticationFailed, match="it may be another server"):
@@ -33,8 +33,8 @@ def test_a_server_that_does_not_know_the_password() -> None:
 
 
 def test_plain_is_one_message() -> None:
-    there = PlainExchange({"alice": "secret"})
-    here = dialogue("PLAIN", "alice", "secret", "unused")
+    there = PlainSaslServer({"alice": "secret"})
+    here = client_messages("PLAIN", "alice", "secret", "unused")
     assert there.step(next(here)) == b""
     assert there.user == "alice"
     with pytest.raises(StopIteration):

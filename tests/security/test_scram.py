@@ -11,29 +11,31 @@ from hypothesis import strategies as st
 from moldau.core.base.pending import Pending
 from moldau.security.errors import AuthenticationFailed
 from moldau.security.scram import (
-    Credential,
-    Known,
-    Mechanism,
-    ScramExchange,
+    ScramCredential,
+    ScramLookupResult,
+    ScramMechanism,
+    ScramSaslServer,
     credential,
     salted_password,
     saslname_decoded,
 )
 from tests.support.scram_client import final_message
 
-SHA256, SHA512 = Mechanism.SCRAM_SHA_256, Mechanism.SCRAM_SHA_512
+SHA256, SHA512 = ScramMechanism.SCRAM_SHA_256, ScramMechanism.SCRAM_SHA_512
 SECRET = b"of this broker"
 
 
-def made(mechanism: Mechanism, password: str, salt: bytes = b"salt", iterations: int = 1) -> Credential:
+def made(mechanism: ScramMechanism, password: str, salt: bytes = b"salt", iterations: int = 1) -> ScramCredential:
     return credential(mechanism, salted_password(mechanism, password, salt, iterations), salt, iterations)
 
 
-def exchange(users: dict[str, Credential], mechanism: Mechanism = SHA256, nonce: str = "server") -> ScramExchange:
-    def known(name: str, by_token: bool) -> Known:
-        return Known(users.get(f"token {name}" if by_token else name), name.upper() if by_token else name)
+def exchange(
+    users: dict[str, ScramCredential], mechanism: ScramMechanism = SHA256, nonce: str = "server"
+) -> ScramSaslServer:
+    def known(name: str, by_token: bool) -> ScramLookupResult:
+        return ScramLookupResult(users.get(f"token {name}" if by_token else name), name.upper() if by_token else name)
 
-    return ScramExchange(mechanism, known, nonce, SECRET)
+    return ScramSaslServer(mechanism, known, nonce, SECRET)
 
 
 def test_the_example_of_rfc_7677() -> None:
@@ -55,7 +57,7 @@ def test_the_example_of_rfc_7677() -> None:
 @pytest.mark.parametrize("mechanism", [SHA256, SHA512])
 @settings(max_examples=30)
 @given(name=st.text("ab=,\u00fc", min_size=1), password=st.text(max_size=8), tried=st.text(max_size=8))
-def test_only_the_right_password_gets_in(mechanism: Mechanism, name: str, password: str, tried: str) -> None:
+def test_only_the_right_password_gets_in(mechanism: ScramMechanism, name: str, password: str, tried: str) -> None:
     server = exchange({name: made(mechanism, password)}, mechanism)
     bare = f"n={name.replace('=', '=3D').replace(',', '=2C')},r=client"
     said = server.step(f"n,,{bare}".encode()).decode()
@@ -73,7 +75,7 @@ def test_only_the_right_password_gets_in(mechanism: Mechanism, name: str, passwo
 def test_who_is_not_there_looks_like_who_is(salt: bytes) -> None:
     """A salt of another form, or other iterations, would tell one from the other."""
     alice = made(SHA256, "pencil", salt, 8192)
-    server = ScramExchange(SHA256, lambda _name, _by_token: Known(None, like=alice), "server", SECRET)
+    server = ScramSaslServer(SHA256, lambda _name, _by_token: ScramLookupResult(None, like=alice), "server", SECRET)
     said = dict(part.split("=", 1) for part in server.step(b"n,,n=nobody,r=client").decode().split(","))
     shown = base64.b64decode(said["s"])
     assert (said["i"], len(shown), shown.isalnum()) == ("8192", len(salt), salt.isalnum())
@@ -102,7 +104,7 @@ def test_first_messages_that_are_none(first: bytes) -> None:
         exchange({"user": made(SHA256, "pencil")}).step(first)
 
 
-def prove(server: ScramExchange, bare: str, password: str) -> bytes:
+def prove(server: ScramSaslServer, bare: str, password: str) -> bytes:
     first = server.step(f"n,,{bare}".encode())
     assert isinstance(first, bytes)
     answer = server.step(final_message(SHA256, password, bare, first.decode()).encode())
@@ -124,13 +126,13 @@ def test_a_delegation_token_speaks_for_its_owner() -> None:
 
 
 def test_what_is_known_may_come_later() -> None:
-    pending: Pending[Known] = Pending()
-    server = ScramExchange(SHA256, lambda _name, _by_token: pending, "server", SECRET)
+    pending: Pending[ScramLookupResult] = Pending()
+    server = ScramSaslServer(SHA256, lambda _name, _by_token: pending, "server", SECRET)
     answers: list[object] = []
     waiting = server.step(b"n,,n=user,r=client")
     assert isinstance(waiting, Pending)
     waiting.then(answers.append)
-    pending.complete(Known(made(SHA256, "pencil"), "user", 5))
+    pending.complete(ScramLookupResult(made(SHA256, "pencil"), "user", 5))
     (first,) = answers
     assert isinstance(first, bytes)
     server.step(final_message(SHA256, "pencil", "n=user,r=client", first.decode()).encode())
@@ -168,5 +170,5 @@ def test_older_librdkafka_says_its_nonce_twice() -> None:
 
 def test_names() -> None:
     assert saslname_decoded("a=2Cb=3Dc") == "a,b=c"
-    assert [each.sasl_name for each in Mechanism] == ["SCRAM-SHA-256", "SCRAM-SHA-512"]
+    assert [each.sasl_name for each in ScramMechanism] == ["SCRAM-SHA-256", "SCRAM-SHA-512"]
     assert "salt" not in repr(made(SHA256, "pencil"))

@@ -8,8 +8,8 @@ import time
 import pytest
 from jose import jwt
 
-from moldau.security.errors import TokenRefused, UnknownKey
-from moldau.security.oauthbearer import Wanted
+from moldau.security.errors import InvalidToken, UnknownSigningKey
+from moldau.security.oauthbearer import ExpectedClaims
 from moldau.security.signatures import keys_from, verify
 from tests.support.issuer import (
     AUDIENCE,
@@ -24,7 +24,7 @@ from tests.support.issuer import (
     token,
 )
 
-WANTED = Wanted(ISSUER, (AUDIENCE,))
+WANTED = ExpectedClaims(ISSUER, (AUDIENCE,))
 
 
 def now_s() -> int:
@@ -40,9 +40,9 @@ def test_good_ones() -> None:
 @pytest.mark.parametrize("what", REFUSED)
 def test_refused(what: str) -> None:
     made = REFUSED[what](now_s())
-    with pytest.raises(TokenRefused) as caught:
+    with pytest.raises(InvalidToken) as caught:
         verify(made, keys_from(key_set()), WANTED, now_s() * 1000)
-    assert isinstance(caught.value, UnknownKey) == (what in _UNKNOWN_KEYS)
+    assert isinstance(caught.value, UnknownSigningKey) == (what in _UNKNOWN_KEYS)
     assert made.split(".")[1] not in str(caught.value)
 
 

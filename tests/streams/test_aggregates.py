@@ -6,17 +6,17 @@ import pytest
 
 from moldau.streams import aggregates
 from moldau.streams.expressions import col
-from moldau.streams.schema import Kind
+from moldau.streams.schema import FieldType
 
-SCHEMA = {"name": Kind.STR, "size": Kind.INT}
+SCHEMA = {"name": FieldType.STR, "size": FieldType.INT}
 
 
 def test_kinds_of_results() -> None:
-    assert aggregates.count().result(SCHEMA) is Kind.INT
-    assert aggregates.sum("size").result(SCHEMA) is Kind.INT
-    assert aggregates.sum(col("size") / 2).result(SCHEMA) is Kind.FLOAT
-    assert aggregates.mean("size").result(SCHEMA) is Kind.FLOAT
-    assert aggregates.max("name").result(SCHEMA) is Kind.STR
+    assert aggregates.count().result(SCHEMA) is FieldType.INT
+    assert aggregates.sum("size").result(SCHEMA) is FieldType.INT
+    assert aggregates.sum(col("size") / 2).result(SCHEMA) is FieldType.FLOAT
+    assert aggregates.mean("size").result(SCHEMA) is FieldType.FLOAT
+    assert aggregates.max("name").result(SCHEMA) is FieldType.STR
 
 
 def test_no_sum_of_names() -> None:

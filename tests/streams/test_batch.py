@@ -6,7 +6,7 @@ import msgspec
 import polars as pl
 import pytest
 
-from moldau.streams.batch import ROW, Batch
+from moldau.streams.batch import ROW, ColumnBatch
 from moldau.streams.schema import value_type
 
 
@@ -15,8 +15,8 @@ class Row(msgspec.Struct):
     name: str | None = None
 
 
-def batch(*rows: Row) -> Batch:
-    return Batch(pl.DataFrame({ROW: range(len(rows))}), value_type(Row), rows)
+def batch(*rows: Row) -> ColumnBatch:
+    return ColumnBatch(pl.DataFrame({ROW: range(len(rows))}), value_type(Row), rows)
 
 
 def test_columns_and_rows_agree_after_a_selection() -> None:
@@ -39,7 +39,7 @@ def test_rows_may_be_made_when_somebody_asks() -> None:
         made.append(1)
         return [Row(7)]
 
-    lazy = Batch(pl.DataFrame({ROW: [0], "size": [7]}), value_type(Row), make)
+    lazy = ColumnBatch(pl.DataFrame({ROW: [0], "size": [7]}), value_type(Row), make)
     lazy.with_fields(["size"])
     assert made == []
     assert lazy.selected() == lazy.selected() == [Row(7)]

@@ -13,8 +13,8 @@ import msgspec
 import pytest
 
 from moldau.streams import App, StateMismatch, TestDriver, col, count, tumbling
-from moldau.streams.driver import Record
-from moldau.streams.snapshots import Extent, Snapshots
+from moldau.streams.driver import DriverRecord
+from moldau.streams.snapshots import ChangelogExtent, StateSnapshotManager
 from moldau.streams.stored import TIMES_KEY
 from tests.support.scale import amount
 
@@ -51,7 +51,7 @@ def results(driver: TestDriver) -> list[tuple[int, int, int]]:
     ]
 
 
-def revision(record: Record) -> int:
+def revision(record: DriverRecord) -> int:
     return int(dict(record.headers).get("moldau.revision") or 0)
 
 
@@ -187,8 +187,8 @@ def test_state_of_e7dcdba1_continues(path: str, start: str, tmp_path: Path) -> N
     if start == "snapshot":
         place, changelog = ("test-t-changelog", 0), driver._log("test-t-changelog")[0]
         (tmp_path / "test-t-changelog-0.snapshot").write_bytes(bytes.fromhex(sample["snapshot"]))
-        snapshots = Snapshots(str(tmp_path), 1000, now_ms=lambda: NOW)
-        saved = snapshots.find(place, Extent(b"i" * 16, 0, len(changelog)), driver._engine.shape(place[0]))
+        snapshots = StateSnapshotManager(str(tmp_path), 1000, now_ms=lambda: NOW)
+        saved = snapshots.find(place, ChangelogExtent(b"i" * 16, 0, len(changelog)), driver._engine.shape(place[0]))
         assert saved is not None
         assert {each.key for each in changelog[saved.offset :]} <= {TIMES_KEY}  # so all rows come from the file
         driver._saved[place] = saved

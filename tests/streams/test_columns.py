@@ -12,9 +12,9 @@ from hypothesis import strategies as st
 
 from moldau.streams.columns import to_polars
 from moldau.streams.expressions import Expr, col
-from moldau.streams.schema import Kind
+from moldau.streams.schema import FieldType
 
-SCHEMA = {"a": Kind.INT, "b": Kind.INT, "t": Kind.STR}
+SCHEMA = {"a": FieldType.INT, "b": FieldType.INT, "t": FieldType.STR}
 INT64 = st.integers(-(1 << 63), (1 << 63) - 1)
 
 

@@ -6,11 +6,11 @@ import pytest
 
 import moldau.streams
 from moldau.streams import errors
-from moldau.streams.errors import MissingExtra, StateMismatch, TopicMissing
+from moldau.streams.errors import MissingExtra, MissingSourceTopic, StateMismatch
 
 
 def test_next_steps() -> None:
-    assert "moldau topic create views" in str(TopicMissing("views"))
+    assert "moldau topic create views" in str(MissingSourceTopic("views"))
     assert "moldau streams reset" in str(StateMismatch("counts", "it is another"))
 
 

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from moldau.streams.formats import Broken, ValueFormat, key_of
+from moldau.streams.formats import Broken, ValueSerde, key_of
 from moldau.streams.schema import value_type
 
 
@@ -15,7 +15,7 @@ class Row(msgspec.Struct):
     a: int
 
 
-FORMAT = ValueFormat(value_type(Row))
+FORMAT = ValueSerde(value_type(Row))
 TEXTS = st.sampled_from([b'{"a":1}', b'{"a":\n2}', b' {"a":3}\n', b'{"a":4}\n{"a":5}', b"", b"\n", b'{"a":"x"}', b"{}"])
 
 
@@ -34,7 +34,7 @@ def test_a_batch_is_what_its_values_are(values: list[bytes]) -> None:
 
 
 def test_plain_values() -> None:
-    text, octets, number = (ValueFormat(value_type(kind)) for kind in (str, bytes, int))
+    text, octets, number = (ValueSerde(value_type(kind)) for kind in (str, bytes, int))
     assert text.decode([b"a\nb", "ü".encode()]) == ["a\nb", "ü"]
     assert text.encode("ü") == "ü".encode()
     assert octets.decode([b"\xff"]) == [b"\xff"]

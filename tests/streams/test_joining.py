@@ -11,8 +11,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from moldau.streams import App, TaskFailed, TestDriver, count, tumbling
-from moldau.streams.joining import Lookup
-from moldau.streams.stored import read_mark
+from moldau.streams.joining import JoinTable
+from moldau.streams.stored import copied_marker
 
 
 class View(msgspec.Struct):
@@ -155,9 +155,15 @@ def test_a_broken_value_of_the_table_is_named() -> None:
 def test_a_table_is_read_when_all_its_partitions_are_also_if_some_were_added() -> None:
     """Whoever began before that says that there are two."""
     (join,) = program().plan().joins.values()
-    lookup = Lookup(join)
+    lookup = JoinTable(join)
     ready = []
-    for mark in (read_mark(0, 2), read_mark(1, 2), read_mark(3, 4), read_mark(2, 4), read_mark(0, 2)):
+    for mark in (
+        copied_marker(0, 2),
+        copied_marker(1, 2),
+        copied_marker(3, 4),
+        copied_marker(2, 4),
+        copied_marker(0, 2),
+    ):
         lookup.put([mark])
         ready.append(lookup.ready)
     assert ready == [False, True, False, True, True]

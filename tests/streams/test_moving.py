@@ -5,15 +5,15 @@ from __future__ import annotations
 from datetime import timedelta
 from typing import Any
 
-from moldau.streams.moving import TableCopy, Times
+from moldau.streams.moving import StreamTimeBroadcaster, TableCopier
 from moldau.streams.plan import JoinPlan
 from moldau.streams.records import from_lists
 from moldau.streams.stored import SourceTimes
-from moldau.streams.stream_time import Progress
-from moldau.streams.topology import Group
+from moldau.streams.stream_time import TimeProgress
+from moldau.streams.topology import Grouping
 from moldau.streams.windows import tumbling
 
-SECONDS = Group({}, {}, tumbling(timedelta(seconds=1)), 500)
+SECONDS = Grouping({}, {}, tumbling(timedelta(seconds=1)), 500)
 
 
 def test_times_are_told_where_they_close_a_window() -> None:
@@ -24,9 +24,9 @@ def test_times_are_told_where_they_close_a_window() -> None:
         heard.take(value or b"")
         told.append((partition, heard.progress().shown))
 
-    times = Times("moved", (0, 1), 2, [SECONDS], write)
+    times = StreamTimeBroadcaster("moved", (0, 1), 2, [SECONDS], write)
     for time, now_ms in ((1400, 0), (1499, 1), (1500, 2), (2499, 3), (2499, 20_000)):
-        times.broadcast(Progress(time, time), now_ms)
+        times.broadcast(TimeProgress(time, time), now_ms)
     assert told == [(0, 1400), (1, 1400), (0, 1500), (1, 1500), (0, 2499), (1, 2499)]
 
 
@@ -38,7 +38,7 @@ def test_a_table_is_copied_and_its_end_marked_once() -> None:
         written.append((key, value, partition))
 
     plan = JoinPlan(None, None, None, "", "", "table", copied=True)  # type: ignore[arg-type]  # the topic is all that it needs
-    copy = TableCopy(plan, (1, 3), 2, write, lambda reason, number: dropped.append(reason))
+    copy = TableCopier(plan, (1, 3), 2, write, lambda reason, number: dropped.append(reason))
     copy.feed(from_lists([b"ann", None, b"bob"], [b"1", b"2", None], [0, 0, 0], [0, 1, 2]))
     copy.mark_copied()
     copy.mark_copied()

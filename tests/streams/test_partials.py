@@ -13,7 +13,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from moldau.streams import App, col, count, max, mean, min, sum
-from moldau.streams.batch import KEY, ORIGIN, ROW, STREAM_TIME, TIME, Batch
+from moldau.streams.batch import KEY, ORIGIN, ROW, STREAM_TIME, TIME, ColumnBatch
 from moldau.streams.partials import Aggregator
 from moldau.streams.schema import value_type
 
@@ -32,10 +32,10 @@ def aggregator(build: Callable[[Any], object]) -> Aggregator:
     return Aggregator(app.plan().tables["t"].what)
 
 
-def batch(rows: list[Row]) -> Batch:
+def batch(rows: list[Row]) -> ColumnBatch:
     times = np.zeros(len(rows), np.int64)
     own = {KEY: pl.Series([None] * len(rows), dtype=pl.Binary), TIME: times, STREAM_TIME: times, ROW: range(len(rows))}
-    return Batch(pl.DataFrame({**own, ORIGIN: own[ROW]}), value_type(Row), rows)
+    return ColumnBatch(pl.DataFrame({**own, ORIGIN: own[ROW]}), value_type(Row), rows)
 
 
 def result(found: Aggregator, cuts: list[list[Row]]) -> list[tuple[Any, ...]]:

@@ -11,7 +11,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from moldau.streams import App, col, count, sum
-from moldau.streams.projection import Projection, projection_of
+from moldau.streams.projection import JsonProjection, projection_of
 from moldau.streams.topology import Step
 
 
@@ -45,7 +45,7 @@ def root(value: Any) -> Step:
     return views._step
 
 
-def projection() -> Projection:
+def projection() -> JsonProjection:
     app = App("test")
     views = app.stream("views", value=View, timestamp="at")
     views.filter(col("at") > 0).group_by("user").aggregate("sums", n=sum("at"))

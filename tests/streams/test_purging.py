@@ -9,17 +9,17 @@ from threading import Semaphore
 import pytest
 from confluent_kafka import Producer
 
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.client.config import Connection
 from moldau.client.errors import Unreachable
 from moldau.streams import purging
-from moldau.streams.purging import Purging
+from moldau.streams.purging import RepartitionPurger
 from tests.support.admin import make_topic
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 
 
 def test_what_is_below_the_committed_position_is_deleted(tmp_path: Path) -> None:
-    with InProcess(tmp_path) as broker:
+    with InProcessBroker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         producer = Producer({"bootstrap.servers": address})
         for topic in ("moving", "users"):
@@ -27,9 +27,9 @@ def test_what_is_below_the_committed_position_is_deleted(tmp_path: Path) -> None
             for number in range(10):
                 producer.produce(topic, str(number), partition=number % 2)
         assert producer.flush(30) == 0
-        cluster = Cluster(Connection.build(address, ""))
+        cluster = Admin(Connection.build(address, ""))
         committed = {("moving", 0): 3}
-        thread = Purging(Connection.build(address, ""), lambda: committed, 1)
+        thread = RepartitionPurger(Connection.build(address, ""), lambda: committed, 1)
         thread.purge()
         everything = [(topic, partition) for topic in ("moving", "users") for partition in range(2)]
         expected = dict.fromkeys(everything, 0)
@@ -48,7 +48,7 @@ def test_a_refusal_is_said_once(caplog: pytest.LogCaptureFixture, monkeypatch: p
         raise Unreachable("no broker answers")
 
     monkeypatch.setattr(purging, "delete_records", away)
-    thread = Purging(Connection.build("localhost:1", ""), lambda: {("moving", 0): 1}, 1)
+    thread = RepartitionPurger(Connection.build("localhost:1", ""), lambda: {("moving", 0): 1}, 1)
     with caplog.at_level(logging.WARNING):
         thread.start()
         for _ in range(3):

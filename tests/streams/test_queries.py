@@ -14,8 +14,8 @@ import polars as pl
 import pytest
 
 from moldau.streams import App, TestDriver, count, max, sum, tumbling
-from moldau.streams.queries import counted, http_routes
-from moldau.worker.http_server import HttpListener
+from moldau.streams.queries import http_routes, stream_metrics
+from moldau.worker.http_server import RestServer
 
 
 class View(msgspec.Struct):
@@ -80,14 +80,16 @@ def test_a_partition_without_records_holds_no_window_open() -> None:
 
 
 @pytest.fixture
-def listener(driver: TestDriver) -> Iterator[HttpListener]:
-    found = HttpListener("127.0.0.1", 0, http_routes(lambda: driver._engine, counted(lambda: driver._engine, "test")))
+def listener(driver: TestDriver) -> Iterator[RestServer]:
+    found = RestServer(
+        "127.0.0.1", 0, http_routes(lambda: driver._engine, stream_metrics(lambda: driver._engine, "test"))
+    )
     found.start()
     yield found
     found.close()
 
 
-def ask(listener: HttpListener, path: str) -> tuple[int, Any]:
+def ask(listener: RestServer, path: str) -> tuple[int, Any]:
     connection = http.client.HTTPConnection(listener.address, timeout=30)
     connection.request("GET", path)
     answer = connection.getresponse()
@@ -96,7 +98,7 @@ def ask(listener: HttpListener, path: str) -> tuple[int, Any]:
     return answer.status, json.loads(content) if answer.headers["Content-Type"] == "application/json" else content
 
 
-def test_over_http(listener: HttpListener) -> None:
+def test_over_http(listener: RestServer) -> None:
     assert ask(listener, "/")[1]["tables"] == ["by-page", "all", "largest"]
     status, answer = ask(listener, "/tables/by-page?window=closed&by=n&first=1")
     assert (status, answer["window_start"], answer["windows"]) == (200, 0, [0, 1000])
@@ -122,7 +124,7 @@ def test_over_http(listener: HttpListener) -> None:
         ("/shares/by-page?window=x", 400, "window is latest, closed or a time in ms"),
     ],
 )
-def test_what_cannot_be_answered(listener: HttpListener, path: str, status: int, said: str) -> None:
+def test_what_cannot_be_answered(listener: RestServer, path: str, status: int, said: str) -> None:
     found, answer = ask(listener, path)
     assert found == status
     assert said in answer["message"]

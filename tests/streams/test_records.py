@@ -8,11 +8,11 @@ from collections.abc import Sequence
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from moldau.client.fetching import Part
+from moldau.client.fetching import FetchedPartition
 from moldau.core.base.errors import CorruptData
 from moldau.core.protocol.batch import Record, RecordBatch, build_batch
 from moldau.streams import kernels
-from moldau.streams.records import Records, _compiled, _one_by_one
+from moldau.streams.records import RecordColumns, _compiled, _one_by_one
 
 OCTETS = st.none() | st.binary(max_size=200)
 RECORDS = st.lists(
@@ -29,7 +29,7 @@ RECORDS = st.lists(
 )
 
 
-def part(batches: Sequence[Sequence[Record]], position: int = 0, codec: str = "none") -> Part:
+def part(batches: Sequence[Sequence[Record]], position: int = 0, codec: str = "none") -> FetchedPartition:
     offset, built = 5, []
     for records in batches:
         placed = []
@@ -38,10 +38,10 @@ def part(batches: Sequence[Sequence[Record]], position: int = 0, codec: str = "n
             placed.append(record._replace(offset=offset))
             offset += 1
         built.append(RecordBatch(build_batch(placed, base_offset=placed[0].offset, compression=codec)))
-    return Part("t", 0, position, offset, built, offset)
+    return FetchedPartition("t", 0, position, offset, built, offset)
 
 
-def content(records: Records) -> list[list[object]]:
+def content(records: RecordColumns) -> list[list[object]]:
     return [records.keys.to_list(), list(records.values), records.timestamps.tolist(), records.offsets.tolist()]
 
 

@@ -12,10 +12,10 @@ from moldau.client.fetching import BulkReader
 from moldau.client.model import LATEST
 from moldau.core.protocol.batch import Record
 from moldau.streams import App
-from moldau.streams.worker import Worker
-from moldau.worker.stopping import Stopping
+from moldau.streams.worker import StreamWorker
+from moldau.worker.stopping import ShutdownFlag
 from tests.support.admin import make_topic
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 
 
 class Row(msgspec.Struct):
@@ -24,7 +24,7 @@ class Row(msgspec.Struct):
 
 
 def run(app: App, rows: list[Row], directory: Path, settings: dict[str, str]) -> dict[str, list[Record]]:
-    with InProcess(directory) as broker:
+    with InProcessBroker(directory) as broker:
         connection = Connection.build(f"127.0.0.1:{broker.port}", "", overrides=settings)
         found: dict[str, list[Record]] = {"out": [], "dead": []}
         for topic in ("in", *found):
@@ -33,7 +33,7 @@ def run(app: App, rows: list[Row], directory: Path, settings: dict[str, str]) ->
         for row in rows:
             producer.produce("in", msgspec.json.encode(row))
         assert producer.flush(30) == 0
-        Worker(app.plan(), connection, Stopping(), once=True).run()
+        StreamWorker(app.plan(), connection, ShutdownFlag(), once=True).run()
         with BulkReader(connection) as reader:
             ends = reader.offsets([(topic, 0) for topic in found], LATEST)
             reader.seek(dict.fromkeys(ends, 0))

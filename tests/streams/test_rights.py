@@ -9,8 +9,8 @@ import pytest
 from confluent_kafka import KafkaException
 
 from moldau.streams import App, count
-from moldau.streams.worker import Worker
-from moldau.worker.stopping import Stopping
+from moldau.streams.worker import StreamWorker
+from moldau.worker.stopping import ShutdownFlag
 from tests.support.teams import advised, team_in
 
 
@@ -26,14 +26,14 @@ def test_internal_and_dead_letter_topics(tmp_path: Path, caplog: pytest.LogCaptu
         team.allow("read on topic views", "read on group app", "write on transactional-id prefixed app-")
         team.allow("read,write on topic app-n-changelog")
         with pytest.raises(KafkaException) as denied:
-            Worker(app.plan(), team.bob, Stopping(), once=True).run()
+            StreamWorker(app.plan(), team.bob, ShutdownFlag(), once=True).run()
         internal = "read,write,create,delete,describe-configs on topic prefixed app-"
         assert advised(denied.value) == [internal, "write on topic bad"]
 
         team.allow("read,write on topic app-n-repartition")  # topics that exist need no CREATE
         team.produce("views", b"no JSON")
         with pytest.raises(KafkaException) as denied:
-            Worker(app.plan(), team.bob, Stopping(), once=True).run()
+            StreamWorker(app.plan(), team.bob, ShutdownFlag(), once=True).run()
         assert "Starting without write on topic bad" in caplog.text
         assert advised(denied.value) == ["write on topic bad"]
         assert "trying again" not in caplog.text

@@ -17,7 +17,7 @@ import pytest
 from confluent_kafka import Producer
 
 from tests.support.admin import make_topic
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 
 PROGRAM = """
 import logging, sys
@@ -58,7 +58,7 @@ def ask(address: str, path: str) -> Any:
 def test_any_process_answers_for_all(tmp_path: Path) -> None:
     words = [f"w{number}" for number in range(20)]
     with ExitStack() as stack:
-        broker = stack.enter_context(InProcess(tmp_path / "data"))
+        broker = stack.enter_context(InProcessBroker(tmp_path / "data"))
         bootstrap = f"127.0.0.1:{broker.port}"
         make_topic(bootstrap, "lines", 4, {"retention.ms": "-1"})  # the records are of long ago
         producer = Producer({"bootstrap.servers": bootstrap, "partitioner": "murmur2_random"})
@@ -101,7 +101,7 @@ def has_some(address: str) -> bool:
 
 
 def test_a_program_as_a_process(tmp_path: Path) -> None:
-    with InProcess(tmp_path / "data") as broker:
+    with InProcessBroker(tmp_path / "data") as broker:
         make_topic(f"127.0.0.1:{broker.port}", "lines", 1)
         command = [sys.executable, "-c", PROGRAM, f"127.0.0.1:{broker.port}"]
         process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from moldau.streams.expressions import Expr, col
-from moldau.streams.schema import Kind, kind_of, value_type
+from moldau.streams.schema import FieldType, type_of, value_type
 
 
 class Row(msgspec.Struct):
@@ -20,9 +20,9 @@ class Row(msgspec.Struct):
 
 
 def test_fields_of_structs_and_plain_values() -> None:
-    kinds = [Kind.STR, Kind.INT, Kind.FLOAT, Kind.OTHER, Kind.INT]
+    kinds = [FieldType.STR, FieldType.INT, FieldType.FLOAT, FieldType.OTHER, FieldType.INT]
     assert list(value_type(Row).schema.values()) == kinds
-    assert value_type(str).schema == {"value": Kind.STR}
+    assert value_type(str).schema == {"value": FieldType.STR}
     with pytest.raises(TypeError, match=r"msgspec\.Struct"):
         value_type(dict)
 
@@ -30,18 +30,18 @@ def test_fields_of_structs_and_plain_values() -> None:
 @pytest.mark.parametrize(
     ("expr", "kind"),
     [
-        (col("size") * 2 + 1, Kind.INT),
-        (col("size") / 2, Kind.FLOAT),
-        (col("size") + col("share"), Kind.FLOAT),
-        (col("name") + "x", Kind.STR),
-        (col("name").str.len_chars() > 3, Kind.BOOL),
-        (col("name").str.to_lowercase(), Kind.STR),
-        (col("share").fill_null(0), Kind.FLOAT),
-        (col("share").is_null() | (col("size") == 1.5), Kind.BOOL),
+        (col("size") * 2 + 1, FieldType.INT),
+        (col("size") / 2, FieldType.FLOAT),
+        (col("size") + col("share"), FieldType.FLOAT),
+        (col("name") + "x", FieldType.STR),
+        (col("name").str.len_chars() > 3, FieldType.BOOL),
+        (col("name").str.to_lowercase(), FieldType.STR),
+        (col("share").fill_null(0), FieldType.FLOAT),
+        (col("share").is_null() | (col("size") == 1.5), FieldType.BOOL),
     ],
 )
-def test_kinds_of_expressions(expr: Expr, kind: Kind) -> None:
-    assert kind_of(expr, value_type(Row).schema) is kind
+def test_kinds_of_expressions(expr: Expr, kind: FieldType) -> None:
+    assert type_of(expr, value_type(Row).schema) is kind
 
 
 @pytest.mark.parametrize(
@@ -57,4 +57,4 @@ def test_kinds_of_expressions(expr: Expr, kind: Kind) -> None:
 )
 def test_what_cannot_be(expr: Expr, said: str) -> None:
     with pytest.raises((TypeError, ValueError), match=said):
-        kind_of(expr, value_type(Row).schema)
+        type_of(expr, value_type(Row).schema)

@@ -8,11 +8,11 @@ import polars as pl
 import pytest
 
 from moldau.streams import snapshot
-from moldau.streams.snapshot import Damaged, Header, load, pieces, save
+from moldau.streams.snapshot import CorruptStateSnapshot, SnapshotFileHeader, load, pieces, save
 from tests.support.memory_files import MemoryFiles
 
 PATH = "/state/t-0.snapshot"
-OLD, NEW = (Header("t", 0, b"i" * 16, offset, "shape", b"", 1) for offset in (5, 9))
+OLD, NEW = (SnapshotFileHeader("t", 0, b"i" * 16, offset, "shape", b"", 1) for offset in (5, 9))
 
 
 def frame(*numbers: int) -> pl.DataFrame:
@@ -122,9 +122,9 @@ def test_every_damaged_byte_is_noticed() -> None:
     whole = files.read_file(PATH)
     for at in range(len(whole)):
         files.write_file(PATH, whole[:at] + bytes([whole[at] ^ 0x41]) + whole[at + 1 :])
-        with pytest.raises(Damaged):
+        with pytest.raises(CorruptStateSnapshot):
             read(files)
     for length in range(len(whole)):
         files.write_file(PATH, whole[:length])
-        with pytest.raises(Damaged):
+        with pytest.raises(CorruptStateSnapshot):
             read(files)

@@ -7,12 +7,12 @@ import logging
 import polars as pl
 import pytest
 
-from moldau.streams.snapshot import Snapshot
-from moldau.streams.snapshots import Extent, Snapshots
+from moldau.streams.snapshot import PendingSnapshot
+from moldau.streams.snapshots import ChangelogExtent, StateSnapshotManager
 from tests.support.memory_files import MemoryFiles
 
 PLACE = ("app-t-changelog", 3)
-FITS = Extent(b"i" * 16, 0, 100)
+FITS = ChangelogExtent(b"i" * 16, 0, 100)
 HOUR_MS = 3_600_000
 
 
@@ -21,9 +21,9 @@ class State:
         self.offset = 50
         self.taken = 0
 
-    def snapshot(self) -> Snapshot:
+    def snapshot(self) -> PendingSnapshot:
         self.taken += 1
-        return Snapshot(self.offset, "n by page", b"times", lambda: [pl.DataFrame({"n": [self.taken]})])
+        return PendingSnapshot(self.offset, "n by page", b"times", lambda: [pl.DataFrame({"n": [self.taken]})])
 
 
 class Rig:
@@ -34,8 +34,8 @@ class Rig:
         self.snapshots = self.started()
         assert self.snapshots.find(PLACE, FITS, "n by page") is None
 
-    def started(self, interval_ms: int = 1000) -> Snapshots:
-        return Snapshots("/state/app", interval_ms, self.files, lambda: self.now_ms)
+    def started(self, interval_ms: int = 1000) -> StateSnapshotManager:
+        return StateSnapshotManager("/state/app", interval_ms, self.files, lambda: self.now_ms)
 
     def take(self, *, last: bool = False) -> None:
         self.snapshots.take(lambda: {PLACE: self.state}, last=last)
@@ -75,20 +75,20 @@ def test_only_changes_are_saved_and_not_too_often() -> None:
 @pytest.mark.parametrize(
     ("extent", "shape", "after_ms", "said"),
     [
-        (Extent(b"j" * 16, 0, 100), "n by page", 0, "was recreated"),
+        (ChangelogExtent(b"j" * 16, 0, 100), "n by page", 0, "was recreated"),
         (
-            Extent(b"i" * 16, 0, 49),
+            ChangelogExtent(b"i" * 16, 0, 49),
             "n by page",
             0,
             "ahead of the changelog: it is at offset 50, and the changelog ends at 49",
         ),
-        (Extent(b"i" * 16, 51, 100), "n by page", 0, "starts at offset 51, after"),
+        (ChangelogExtent(b"i" * 16, 51, 100), "n by page", 0, "starts at offset 51, after"),
         (FITS, "n by user", 0, "holds n by page, and the program needs n by user"),
         (FITS, "n by page", 13 * HOUR_MS, "46800 s old, and delete.retention.ms of app-t-changelog is 86400000"),
     ],
 )
 def test_what_does_not_fit_is_not_used(
-    extent: Extent, shape: str, after_ms: int, said: str, caplog: pytest.LogCaptureFixture
+    extent: ChangelogExtent, shape: str, after_ms: int, said: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     rig = Rig()
     rig.take(last=True)

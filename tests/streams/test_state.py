@@ -11,9 +11,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from moldau.streams import App, TestDriver, count, state, tumbling
-from moldau.streams.driver import Record
+from moldau.streams.driver import DriverRecord
 from moldau.streams.partials import Aggregator
-from moldau.streams.state import Layers
+from moldau.streams.state import LayeredFrame
 
 EMPTY = pl.DataFrame(schema={"k": pl.Int64, "v": pl.Int64})
 
@@ -29,13 +29,13 @@ def summed(frames: Sequence[pl.DataFrame]) -> pl.DataFrame:
 @settings(max_examples=80, deadline=None)
 @given(
     st.lists(st.tuples(st.booleans(), st.dictionaries(st.integers(0, 9), st.integers(0, 99), min_size=1)), max_size=12),
-    st.sampled_from([0, state._LOOKED_UP]),
+    st.sampled_from([0, state._INDEX_THRESHOLD]),
 )
 def test_layers_are_a_dictionary(changes: list[tuple[bool, dict[int, int]]], looked_up: int) -> None:
     with pytest.MonkeyPatch.context() as patched:
-        patched.setattr(state, "_LOOKED_UP", looked_up)
-        patched.setattr(state, "_LEAST_FOLDED", 3)
-        layers, model = Layers(EMPTY, ["k"]), dict[int, int]()
+        patched.setattr(state, "_INDEX_THRESHOLD", looked_up)
+        patched.setattr(state, "_MIN_LAYER_ROWS", 3)
+        layers, model = LayeredFrame(EMPTY, ["k"]), dict[int, int]()
         for adds, rows in changes:
             if adds:
                 changed = layers.change(pl.concat([frame(rows), frame(rows)]), summed)
@@ -51,8 +51,8 @@ def test_layers_are_a_dictionary(changes: list[tuple[bool, dict[int, int]]], loo
 
 
 def test_a_change_of_few_keys_costs_the_same_among_many(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(state, "_LEAST_FOLDED", 100)
-    layers = Layers(EMPTY, ["k"])
+    monkeypatch.setattr(state, "_MIN_LAYER_ROWS", 100)
+    layers = LayeredFrame(EMPTY, ["k"])
     for start in range(0, 100_000, 10_000):
         layers.change(frame(dict.fromkeys(range(start, start + 10_000), 1)), summed)
     read = []
@@ -73,7 +73,7 @@ def test_a_change_of_few_keys_costs_the_same_among_many(monkeypatch: pytest.Monk
 def test_keys_that_are_equal_are_one_key() -> None:
     schema = {"k": pl.Float64, "v": pl.Int64}
     rows = pl.DataFrame({"k": [float(number) for number in range(10_000)], "v": [1] * 10_000}, schema=schema)
-    layers = Layers(rows.clear(), ["k"])
+    layers = LayeredFrame(rows.clear(), ["k"])
     layers.put(rows)
     changed = layers.change(pl.DataFrame({"k": [-0.0, float("nan")], "v": [1, 1]}, schema=schema), summed)
     assert sorted(changed["v"].to_list()) == [1, 2]
@@ -94,6 +94,6 @@ def test_windows_that_begin_together_are_merged_together(monkeypatch: pytest.Mon
         Aggregator, "merge", lambda self, frames: merged.append(sum(map(len, frames))) or merge(self, frames)
     )
     driver.run()
-    rows = {(row["value"], row["window_start"]): row["n"] for row in map(Record.json, driver.read("counts"))}
+    rows = {(row["value"], row["window_start"]): row["n"] for row in map(DriverRecord.json, driver.read("counts"))}
     assert rows == {(word, 1000 * second): n for second in range(499) for word, n in (("a", 2), ("b", 1))}
     assert len(merged) < 20

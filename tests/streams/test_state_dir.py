@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from moldau.streams.state_dir import OLD_MS, clean, make, path_of, remove
+from moldau.streams.state_dir import MAX_SNAPSHOT_AGE_MS, clean, make, path_of, remove
 from tests.support.memory_files import MemoryFiles
 
 DIRECTORY = "/state/app"
@@ -26,11 +26,11 @@ def test_others_may_not_read_it(tmp_path: Path) -> None:
 
 def test_old_snapshots_and_what_killed_processes_left_are_removed() -> None:
     files = files_with("t-0.snapshot", "t-1.snapshot.7-8.tmp", "notes.txt", "notes.tmp")
-    files.now_ms = OLD_MS // 2
+    files.now_ms = MAX_SNAPSHOT_AGE_MS // 2
     files.write_file(path_of(DIRECTORY, "t", 2), b"x")
-    clean(DIRECTORY, files, OLD_MS // 2)
+    clean(DIRECTORY, files, MAX_SNAPSHOT_AGE_MS // 2)
     assert files.list(DIRECTORY) == ["notes.tmp", "notes.txt", "t-0.snapshot", "t-2.snapshot"]
-    clean(DIRECTORY, files, OLD_MS + 1)
+    clean(DIRECTORY, files, MAX_SNAPSHOT_AGE_MS + 1)
     assert files.list(DIRECTORY) == ["notes.tmp", "notes.txt", "t-2.snapshot"]
 
 

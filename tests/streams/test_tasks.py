@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from moldau.streams import App, TestDriver, count, tumbling
-from moldau.streams.engine import Engine
+from moldau.streams.engine import StreamEngine
 from moldau.streams.errors import WriteFailed
 from moldau.streams.records import from_lists
 from moldau.streams.stored import SourceTimes
@@ -35,7 +35,7 @@ def test_two_streams_of_one_topic_keep_a_time_each() -> None:
 def test_an_engine_without_records_keeps_nothing() -> None:
     app = App("test")
     app.stream("words", value=str).to("copies")
-    engine = Engine(app.plan(), {"words": 1}, lambda *_: None)
+    engine = StreamEngine(app.plan(), {"words": 1}, lambda *_: None)
     engine.open("words", 0, "", {})
     engine.wait("words", 0, 1)
     engine.commit(2)
@@ -53,7 +53,7 @@ def test_windows_wait_for_a_partition_that_was_not_read_yet() -> None:
     words = app.stream("words", value=str).group_by("value").window(tumbling(timedelta(seconds=1)))
     words.aggregate("counts", n=count())
     topics = app.plan().inputs
-    engine = Engine(app.plan(), dict.fromkeys(topics, 2), write)
+    engine = StreamEngine(app.plan(), dict.fromkeys(topics, 2), write)
     for partition in range(2):
         engine.open("words", partition, "", {})
     engine.feed("words", 0, from_lists([None], [b"a"], [9000], [0]))
@@ -71,7 +71,7 @@ def test_what_the_cluster_refuses_is_no_fault_of_the_program() -> None:
 
     app = App("test")
     app.stream("words", value=str).to("copies")
-    engine = Engine(app.plan(), {"words": 1}, refuse)
+    engine = StreamEngine(app.plan(), {"words": 1}, refuse)
     engine.open("words", 0, "", {})
     with pytest.raises(WriteFailed):
         engine.feed("words", 0, from_lists([None], [b"a"], [0], [0]))

@@ -6,15 +6,15 @@ from pathlib import Path
 
 import pytest
 
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.client.config import Connection
 from moldau.streams import App, StateMismatch, count
-from moldau.streams.errors import TopicRecreated
-from moldau.streams.topic_ids import TopicIds
-from moldau.streams.worker import Worker
-from moldau.worker.stopping import Stopping
+from moldau.streams.errors import SourceTopicRecreated
+from moldau.streams.topic_ids import OffsetMetadataCodec
+from moldau.streams.worker import StreamWorker
+from moldau.worker.stopping import ShutdownFlag
 from tests.support.admin import make_topic
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 
 
 def program() -> App:
@@ -26,22 +26,22 @@ def program() -> App:
 @pytest.mark.parametrize("topic", ["in", "test-t-changelog"])
 def test_an_offset_names_its_topic_and_its_state(topic: str) -> None:
     ids = {"in": "a", "test-t-changelog": "b"}
-    known = TopicIds(program().plan(), ids)
+    known = OffsetMetadataCodec(program().plan(), ids)
     assert known.times("in", known.metadata("in", "5,6")) == known.times("in", "5,6") == "5,6"
-    with pytest.raises(TopicRecreated, match=f"topic {topic} was deleted.*streams reset"):
-        TopicIds(program().plan(), {**ids, topic: "c"}).times("in", known.metadata("in", "5,6"))
+    with pytest.raises(SourceTopicRecreated, match=f"topic {topic} was deleted.*streams reset"):
+        OffsetMetadataCodec(program().plan(), {**ids, topic: "c"}).times("in", known.metadata("in", "5,6"))
 
 
 def test_state_notices_a_recreated_input_whose_offsets_are_gone(tmp_path: Path) -> None:
-    with InProcess(tmp_path) as broker:
+    with InProcessBroker(tmp_path) as broker:
         connection = Connection.build(f"127.0.0.1:{broker.port}", "")
         make_topic(connection.bootstrap, "in", 1)
         producer = connection.producer({})
         producer.produce("in", "a", "k")
         assert producer.flush(30) == 0
-        Worker(program().plan(), connection, Stopping(), once=True).run()
-        Cluster(connection).delete_group("test")
-        Cluster(connection).delete_topic("in")
+        StreamWorker(program().plan(), connection, ShutdownFlag(), once=True).run()
+        Admin(connection).delete_group("test")
+        Admin(connection).delete_topic("in")
         make_topic(connection.bootstrap, "in", 1)
         with pytest.raises(StateMismatch, match="topic in, which was deleted and created again"):
-            Worker(program().plan(), connection, Stopping(), once=True).run()
+            StreamWorker(program().plan(), connection, ShutdownFlag(), once=True).run()

@@ -7,41 +7,41 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.client.config import Connection
 from moldau.streams import App, StateMismatch, count
-from moldau.streams.errors import PartitionsDiffer, TopicMissing
-from moldau.streams.plan import Plan
-from moldau.streams.topics import prepare, reset
+from moldau.streams.errors import MissingSourceTopic, NotCopartitioned
+from moldau.streams.plan import ExecutionPlan
+from moldau.streams.topics import prepare_topics, reset
 from tests.support.admin import make_topic
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 
 
 def test_made_found_and_deleted(tmp_path: Path) -> None:
     app = App("test")
     app.stream("words", value=str).group_by("value").aggregate("counts", n=count())
     plan = app.plan()
-    with InProcess(tmp_path) as broker:
+    with InProcessBroker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
-        cluster = Cluster(Connection.build(address, ""))
-        with pytest.raises(TopicMissing, match="moldau topic create words"):
-            prepare(cluster, plan)
+        cluster = Admin(Connection.build(address, ""))
+        with pytest.raises(MissingSourceTopic, match="moldau topic create words"):
+            prepare_topics(cluster, plan)
         make_topic(address, "words", 3)
-        assert prepare(cluster, plan) == {"words": 3, "test-counts-repartition": 3}
-        assert prepare(cluster, plan) == {"words": 3, "test-counts-repartition": 3}
+        assert prepare_topics(cluster, plan) == {"words": 3, "test-counts-repartition": 3}
+        assert prepare_topics(cluster, plan) == {"words": 3, "test-counts-repartition": 3}
         configs = {each.name: each.value for each in cluster.topic_configs("test-counts-changelog")}
         assert configs["cleanup.policy"] == "compact"
         assert reset(cluster, plan) == ["test-counts-repartition", "test-counts-changelog"]
         make_topic(address, "test-counts-changelog", 1)
         with pytest.raises(StateMismatch, match="has 1 partitions, but its input has 3"):
-            prepare(cluster, plan)
+            prepare_topics(cluster, plan)
 
 
 class Row(msgspec.Struct):
     number: int
 
 
-def joining(*, stream_stays: bool, table_stays: bool) -> Plan:
+def joining(*, stream_stays: bool, table_stays: bool) -> ExecutionPlan:
     app = App("test")
     users = app.table("users", value=Row, partitioned_by_key=table_stays)
     app.stream("views", value=Row, partitioned_by_key=stream_stays).join(users, prefix="user_").to("joined")
@@ -49,13 +49,13 @@ def joining(*, stream_stays: bool, table_stays: bool) -> Plan:
 
 
 def test_who_moves_in_a_join_goes_to_as_many_partitions_as_the_other_side_has(tmp_path: Path) -> None:
-    with InProcess(tmp_path) as broker:
+    with InProcessBroker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
-        cluster = Cluster(Connection.build(address, ""))
+        cluster = Admin(Connection.build(address, ""))
         make_topic(address, "views", 3)
         make_topic(address, "users", 2)
-        with pytest.raises(PartitionsDiffer, match="views has 3 partitions and users has 2"):
-            prepare(cluster, joining(stream_stays=True, table_stays=True))
+        with pytest.raises(NotCopartitioned, match="views has 3 partitions and users has 2"):
+            prepare_topics(cluster, joining(stream_stays=True, table_stays=True))
         moved, copied = "test-users-join-repartition", "test-users-join-table"
         for stays, expected in (
             ((False, False), {"views": 3, "users": 2, moved: 3, copied: 3}),
@@ -63,6 +63,6 @@ def test_who_moves_in_a_join_goes_to_as_many_partitions_as_the_other_side_has(tm
             ((False, True), {"views": 3, "users": 2, moved: 2}),
         ):
             plan = joining(stream_stays=stays[0], table_stays=stays[1])
-            assert prepare(cluster, plan) == expected
+            assert prepare_topics(cluster, plan) == expected
             assert reset(cluster, plan) == [topic for topic in (moved, copied) if topic in expected]
         assert cluster.topics(["users", "views"])  # a reset leaves what is the user's

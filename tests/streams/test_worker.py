@@ -20,21 +20,21 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.client.config import Connection
 from moldau.client.errors import Unreachable
-from moldau.client.fetching import BulkReader, Part
+from moldau.client.fetching import BulkReader, FetchedPartition
 from moldau.client.time_limit import call_within
 from moldau.core.protocol.batch import Record, RecordBatch, build_batch
 from moldau.streams import App, count, tumbling, worker
-from moldau.streams.engine import Engine, Logs
+from moldau.streams.engine import Logs, StreamEngine
 from moldau.streams.errors import WriteFailed
-from moldau.streams.stored import marked_read
-from moldau.streams.worker import Worker, pieces
-from moldau.worker.stopping import Stopping
+from moldau.streams.stored import parse_copied_marker
+from moldau.streams.worker import StreamWorker, pieces
+from moldau.worker.stopping import ShutdownFlag
 from moldau.worker.tracing import Tracer
 from tests.support.admin import make_topic, wait_until_served
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.ports import refusing_port
 
 RECORDS = 2000
@@ -62,12 +62,12 @@ def program() -> App:
 
 @contextmanager
 def working(connection: Connection, build: Callable[[], App] = program) -> Iterator[None]:
-    stopping = Stopping()
+    stopping = ShutdownFlag()
     failures: list[BaseException] = []
 
     def run() -> None:
         try:
-            Worker(build().plan(), connection, stopping).run()
+            StreamWorker(build().plan(), connection, stopping).run()
         except BaseException as error:
             failures.append(error)
 
@@ -111,7 +111,7 @@ class Results:
 
 
 def test_each_record_counts_once(tmp_path: Path) -> None:
-    with InProcess(tmp_path) as broker:
+    with InProcessBroker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         connection = Connection.build(address, "")
         make_topic(address, "words", PARTITIONS)
@@ -141,7 +141,7 @@ def test_a_client_that_does_not_come_back_costs_no_record(tmp_path: Path, monkey
 
     monkeypatch.setattr("confluent_kafka.Producer", Forgetful)
     monkeypatch.setattr(worker, "call_within", lambda _, what, call: call_within(next(limits), what, call))
-    with InProcess(tmp_path) as broker:
+    with InProcessBroker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         connection = Connection.build(address, "")
         make_topic(address, "words", PARTITIONS)
@@ -163,9 +163,9 @@ def test_a_piece_that_timed_out_is_repeated_in_single_records_and_counters_go_on
 ) -> None:
     pieces_fed: list[list[int]] = []
     timed_out: list[int] = []
-    feed = Engine.feed
+    feed = StreamEngine.feed
 
-    def suddenly_slow(engine: Engine, topic: str, partition: int, records: Any) -> None:
+    def suddenly_slow(engine: StreamEngine, topic: str, partition: int, records: Any) -> None:
         feed(engine, topic, partition, records)
         pieces_fed.append(records.offsets.tolist())
         if not timed_out and len(records) > 8:
@@ -180,12 +180,12 @@ def test_a_piece_that_timed_out_is_repeated_in_single_records_and_counters_go_on
             super().commit_transaction(*arguments)
 
     monkeypatch.setattr("confluent_kafka.Producer", Expiring)
-    monkeypatch.setattr(Engine, "feed", suddenly_slow)
+    monkeypatch.setattr(StreamEngine, "feed", suddenly_slow)
     monkeypatch.setattr(worker, "_SLOW_PIECE_S", 0.05)
     monkeypatch.setattr(worker, "_PIECE_S", 60.0)  # pieces grow however busy the machine is
     app = App("test")
     app.stream("words", value=str).map(str.upper, value=str).to("out")
-    with InProcess(tmp_path) as broker:
+    with InProcessBroker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         make_topic(address, "words", 1)
         make_topic(address, "out", 1)
@@ -193,7 +193,9 @@ def test_a_piece_that_timed_out_is_repeated_in_single_records_and_counters_go_on
         for number in range(60):
             producer.produce("words", "word" if number % 2 else None)
         assert producer.flush(30) == 0
-        running = Worker(app.plan(), Connection.build(address, ""), Stopping(), commit_interval_ms=0, once=True)
+        running = StreamWorker(
+            app.plan(), Connection.build(address, ""), ShutdownFlag(), commit_interval_ms=0, once=True
+        )
         running.run()
     assert pieces_fed[: len(timed_out)] == [[offset] for offset in timed_out] != []
     assert running.engine is not None
@@ -218,7 +220,7 @@ def joining_in_place() -> App:
 def test_a_join_waits_for_its_table_and_goes_on_after_a_restart(
     build: Callable[[], App], partitions: int, tmp_path: Path
 ) -> None:
-    with InProcess(tmp_path) as broker:
+    with InProcessBroker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         connection = Connection.build(address, "")
         for topic, count in (("users", 3), ("views", partitions), ("joined", 1)):
@@ -247,7 +249,7 @@ def test_a_join_waits_for_its_table_and_goes_on_after_a_restart(
 
 def test_topics_that_get_more_partitions_while_it_runs(tmp_path: Path) -> None:
     """The program's own topics say how many there are, and a join waits for so many."""
-    with InProcess(tmp_path) as broker:
+    with InProcessBroker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         connection = Connection.build(address, "", overrides={"topic.metadata.refresh.interval.ms": "200"})
         for topic, count in (("users", 2), ("views", 2), ("joined", 1)):
@@ -270,7 +272,7 @@ def test_topics_that_get_more_partitions_while_it_runs(tmp_path: Path) -> None:
         with working(connection, joining):
             joined(1)
             for topic in ("users", "views"):
-                Cluster(connection).add_partitions(topic, 4, validate_only=False)
+                Admin(connection).add_partitions(topic, 4, validate_only=False)
                 wait_until_served(address, topic, 4)
             joined(3)
         reader.close()
@@ -280,22 +282,22 @@ def test_topics_that_get_more_partitions_while_it_runs(tmp_path: Path) -> None:
             found: dict[int, bytes | None] = {}
             while 3 not in found:
                 records = [record for part in marks.read(0.3) for record in part.records()]
-                sources = [(marked_read(record.key or b""), record.value) for record in records]
+                sources = [(parse_copied_marker(record.key or b""), record.value) for record in records]
                 found |= {source: value for source, value in sources if source is not None}
         assert found[3] == b"4"
 
 
 def test_of_a_table_with_many_changes_the_last_ones_are_kept(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     begun = queue.Queue[Logs]()
-    begin = Engine.open
+    begin = StreamEngine.open
 
-    def note(engine: Engine, topic: str, partition: int, times: str, logs: Logs) -> None:
+    def note(engine: StreamEngine, topic: str, partition: int, times: str, logs: Logs) -> None:
         begin(engine, topic, partition, times, logs)
         if topic == "users":
             begun.put(logs)
 
-    monkeypatch.setattr(Engine, "open", note)
-    with InProcess(tmp_path) as broker:
+    monkeypatch.setattr(StreamEngine, "open", note)
+    with InProcessBroker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         for topic in ("users", "views", "joined"):
             make_topic(address, topic, 1)
@@ -314,7 +316,7 @@ def test_of_a_table_with_many_changes_the_last_ones_are_kept(tmp_path: Path, mon
 def test_traces_go_through_the_program(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     provider, exporter = TracerProvider(), InMemorySpanExporter()
     provider.add_span_processor(SimpleSpanProcessor(exporter))
-    monkeypatch.setattr(worker, "tracer_of", lambda service: Tracer(provider))
+    monkeypatch.setattr(worker, "tracer_from_environment", lambda service: Tracer(provider))
     parent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 
     def copying() -> App:
@@ -322,7 +324,7 @@ def test_traces_go_through_the_program(tmp_path: Path, monkeypatch: pytest.Monke
         app.stream("words", value=str).to("copies")
         return app
 
-    with InProcess(tmp_path) as broker:
+    with InProcessBroker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         connection = Connection.build(address, "")
         make_topic(address, "words", 1)
@@ -346,12 +348,14 @@ def test_parts_are_fed_in_pieces_without_cutting_batches() -> None:
         RecordBatch(build_batch([Record(at + n, 0, None, b"") for n in range(3)], base_offset=at))
         for at in (5, 8, 11, 20)
     ]
-    found = list(pieces(Part("t", 0, 6, 25, batches, 25), 6))
+    found = list(pieces(FetchedPartition("t", 0, 6, 25, batches, 25), 6))
     assert [(piece.position, piece.next_position, len(piece.batches)) for piece in found] == [(6, 11, 2), (11, 25, 2)]
-    assert list(pieces(Part("t", 0, 6, 9, [], 9))) == [Part("t", 0, 6, 9, [], 9)]  # markers only
+    assert list(pieces(FetchedPartition("t", 0, 6, 9, [], 9))) == [
+        FetchedPartition("t", 0, 6, 9, [], 9)
+    ]  # markers only
 
 
 def test_once_ends_where_no_broker_comes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(worker, "_LONGEST_WAIT_S", 0.001)
     with refusing_port() as port, pytest.raises(Unreachable, match=str(port)):
-        Worker(program().plan(), Connection.build(f"127.0.0.1:{port}", ""), Stopping(), once=True).run()
+        StreamWorker(program().plan(), Connection.build(f"127.0.0.1:{port}", ""), ShutdownFlag(), once=True).run()

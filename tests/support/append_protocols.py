@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from moldau.core.base.errors import Refusal
-from moldau.core.log.versions.claims import Claim
+from moldau.core.log.versions.claims import VersionClaim
 from moldau.core.log.versions.index import VersionIndex
 
 KEY = b"acc-1"
@@ -131,12 +131,12 @@ def _native_append(world: World, version: int, id: str) -> Generator[None, None,
 
 def _leader_decides(world: World, version: int, id: str) -> int | None:
     """The offset of the append, or None for a conflict."""
-    claims = [Claim(KEY, version, b"" if world.wrong == "no ids" else id.encode())]
+    claims = [VersionClaim(KEY, version, b"" if world.wrong == "no ids" else id.encode())]
     if world.wrong == "blind":
         verdict: Refusal | int | None = None
     elif world.wrong == "check at the high watermark":
         at = len(world.versions(world.high))
-        verdict = None if version == at + 1 else world.index.check_claims([Claim(KEY, 0, b"")])
+        verdict = None if version == at + 1 else world.index.check_claims([VersionClaim(KEY, 0, b"")])
     else:
         verdict = world.index.check_claims(claims)
     if isinstance(verdict, Refusal):

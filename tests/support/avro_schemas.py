@@ -9,7 +9,7 @@ import copy
 from random import Random
 from typing import Any
 
-from moldau.registry.formats.avro.values import tells
+from moldau.registry.formats.avro.values import is_unambiguous
 
 PRIMITIVES = ("null", "boolean", "int", "long", "float", "double", "bytes", "string")
 LOGICAL = (
@@ -205,7 +205,7 @@ class ValueMaker:
                 branches = type_.branches[:1] if depth > 6 else type_.branches
                 branch = random.choice(branches)
                 value = self.value(branch, depth + 1)
-                return value if tells(type_) or branch.kind == "null" else {branch.label: value}
+                return value if is_unambiguous(type_) or branch.kind == "null" else {branch.label: value}
         return {field.name: self.value(field.type, depth + 1) for field in type_.fields}
 
     def _length(self, depth: int) -> int:

@@ -13,23 +13,23 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
 from moldau.security import certificates
-from moldau.security.certificates import Issued
+from moldau.security.certificates import KeyAndCertificate
 
 DAYS = 2
 OURS = "test authority"
 
 
 @cache
-def authority(name: str) -> Issued:
+def authority(name: str) -> KeyAndCertificate:
     return certificates.authority(name, datetime.now(UTC), DAYS)
 
 
-def issued(name: str, *hosts: str, by: str = OURS) -> Issued:
+def issued(name: str, *hosts: str, by: str = OURS) -> KeyAndCertificate:
     return issued_by(authority(by), name, *hosts)
 
 
 @cache
-def bare_authority() -> Issued:
+def bare_authority() -> KeyAndCertificate:
     """One as small private ones are: it says that it is an authority, and nothing else. Python 3.13 refuses it."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "bare authority")])
@@ -39,11 +39,11 @@ def bare_authority() -> Issued:
     builder = builder.not_valid_after(now + timedelta(days=DAYS))
     certificate = builder.add_extension(x509.BasicConstraints(True, None), critical=True).sign(key, hashes.SHA256())
     form = serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
-    return Issued(key.private_bytes(*form), certificate.public_bytes(serialization.Encoding.PEM))
+    return KeyAndCertificate(key.private_bytes(*form), certificate.public_bytes(serialization.Encoding.PEM))
 
 
 @cache
-def issued_by(by: Issued, name: str, *hosts: str) -> Issued:
+def issued_by(by: KeyAndCertificate, name: str, *hosts: str) -> KeyAndCertificate:
     return certificates.issue(by, name, hosts, datetime.now(UTC), DAYS)
 
 
@@ -51,7 +51,7 @@ class Site:
     """The files of a small site in a directory: `ca`, `broker`, and a file per client."""
 
     def __init__(
-        self, directory: Path, by: Issued | None = None, hosts: Sequence[str] = ("localhost", "127.0.0.1")
+        self, directory: Path, by: KeyAndCertificate | None = None, hosts: Sequence[str] = ("localhost", "127.0.0.1")
     ) -> None:
         directory.mkdir(parents=True, exist_ok=True)
         self._directory = directory

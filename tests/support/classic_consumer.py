@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.coordinators.group.asks import JoinAnswer, JoinedMember, SyncAnswer
-from moldau.core.coordinators.group.assignors import Subscriber
+from moldau.core.coordinators.group.asks import JoinedMember, JoinResult, SyncResult
+from moldau.core.coordinators.group.assignors import AssignorMember
 from moldau.core.coordinators.group.assignors.ranges import RangeAssignor
 from moldau.core.coordinators.group.consumer import embedded
 from moldau.core.protocol import codec
@@ -66,11 +66,11 @@ class ClassicConsumer:
 
     def hear(self, asked: Asked) -> None:
         answer = asked.answer
-        if isinstance(answer, JoinAnswer) and asked.error is ErrorCode.NONE:
+        if isinstance(answer, JoinResult) and asked.error is ErrorCode.NONE:
             self.member_id, self.generation = answer.member_id, answer.generation
             self.assignments = self.assign(answer.members)
             self.next = "sync"
-        elif isinstance(answer, SyncAnswer):
+        elif isinstance(answer, SyncResult):
             assignment = embedded.read(ConsumerProtocolAssignment, answer.assignment or b"\0\0\0\0\0\0\xff\xff\xff\xff")
             before = set(self.partitions)
             self.partitions = sorted(
@@ -101,7 +101,7 @@ class ClassicConsumer:
         image = self.consumers.image
         wanted = {each.member_id: embedded.read(ConsumerProtocolSubscription, each.metadata) for each in members}
         readers = {
-            member_id: Subscriber(
+            member_id: AssignorMember(
                 topics=frozenset(image.topics_by_name[name].id for name in each.topics if name in image.topics_by_name)
             )
             for member_id, each in wanted.items()

@@ -12,8 +12,8 @@ from typing import Any
 from moldau.core.base.files import Files
 from moldau.core.log.cleaning.batches import LastRecord
 from moldau.core.log.cleaning.grouping import SourceSegment
-from moldau.core.log.cleaning.job import GroupDone, Job, Report, RoundDone
-from moldau.core.log.cleaning.round import Round
+from moldau.core.log.cleaning.job import CleanerJob, CleanerReport, GroupDone, RoundDone
+from moldau.core.log.cleaning.round import CleanerRound
 from moldau.core.log.names import (
     CLEANED_SUFFIX,
     INDEX_SUFFIX,
@@ -56,7 +56,7 @@ class CleaningRig:
             self.write(base, LOG_SUFFIX, b"".join(batches))
             self.end = RecordBatch(batches[-1]).next_offset
         self.spent = 0
-        self.template = Job(
+        self.template = CleanerJob(
             directory=directory,
             segments=[],
             first_dirty=0,
@@ -89,7 +89,7 @@ class CleaningRig:
         path = f"{self.directory}/{segment_file(base, suffix)}"
         return self.files.read_file(path) if self.files.exists(path) else b""
 
-    def job(self, **changes: Any) -> Job:
+    def job(self, **changes: Any) -> CleanerJob:
         job = replace(self.template, **changes)
         segments = [SourceSegment(base, len(self.read(base)), 0, 0) for base in self.bases() if base < job.upto]
         return replace(job, segments=segments)
@@ -105,8 +105,8 @@ class CleaningRig:
         assert [name for name in self.files.list(self.directory) if name.endswith(CLEANED_SUFFIX)] == []
         return done
 
-    def reports(self, **changes: Any) -> list[Report]:
-        return list(Round(self.files, self.job(**changes), self._spend).run())
+    def reports(self, **changes: Any) -> list[CleanerReport]:
+        return list(CleanerRound(self.files, self.job(**changes), self._spend).run())
 
     def put_in_place(self, group: GroupDone) -> None:
         for base in group.bases:

@@ -24,7 +24,7 @@ from moldau.core.coordinators.group.records import OffsetKey, parse_key, parse_o
 from moldau.core.log import long_cuts
 from moldau.core.metadata.image import UNASSIGNED_DIRECTORY
 from moldau.core.protocol.batch import RecordBatch
-from moldau.core.quorum.raft import Role
+from moldau.core.quorum.raft import RaftRole
 from tests.support import virtual_members
 from tests.support.memory_files import MemoryFiles
 from tests.support.virtual_broker import BrokerProcess
@@ -188,7 +188,7 @@ class World:
                 continue
             quorum = broker.controller.quorum
             raft = quorum.raft
-            if raft.role is Role.LEADER and raft.progress is not None and raft.progress.high_watermark is not None:
+            if raft.role is RaftRole.LEADER and raft.progress is not None and raft.progress.high_watermark is not None:
                 self._leads(machine, "metadata", raft.epoch, raft.progress.high_watermark, quorum.log)
             if hasattr(broker, "replicas"):
                 for partitions in broker.replicas.by_id.items():

@@ -7,16 +7,16 @@ from dataclasses import replace
 
 from moldau.core.base.errors import CorruptData, Refusal
 from moldau.core.log.broker_config import CleanerConfig
-from moldau.core.log.cleaning.job import Failed, Job, Report
+from moldau.core.log.cleaning.job import CleanerJob, CleanerReport, RoundFailed
 from moldau.core.log.cleaning.manager import LogCleaner
-from moldau.core.log.cleaning.round import Round
+from moldau.core.log.cleaning.round import CleanerRound
 from moldau.core.log.config import DirectoryConfig, LogConfig
 from moldau.core.log.damage import DamagedSegment
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.producers import Duplicate
-from moldau.core.protocol.batch import NO_PRODUCER, Producer, Record, RecordBatch
+from moldau.core.log.producers import DuplicateBatch
+from moldau.core.protocol.batch import NO_PRODUCER, ProducerSequence, Record, RecordBatch
 from tests.support.cleaning_rig import Pair, batch_of
-from tests.support.log_rig import Heard, Rig, stored
+from tests.support.log_rig import Heard, LogRig, stored
 
 # A segment takes about ten records of these tests.
 COMPACTED = LogConfig(
@@ -27,28 +27,28 @@ COMPACTED = LogConfig(
 class LocalChild:
     """A `Child` that does nothing before `step`: one report each time."""
 
-    def __init__(self, rig: Rig) -> None:
+    def __init__(self, rig: LogRig) -> None:
         self._rig = rig
-        self._heard: Callable[[Report], None] | None = None
-        self._reports: Iterator[Report] = iter(())
-        self.jobs: list[Job] = []
+        self._heard: Callable[[CleanerReport], None] | None = None
+        self._reports: Iterator[CleanerReport] = iter(())
+        self.jobs: list[CleanerJob] = []
         self.stops = 0
 
     @property
     def busy(self) -> bool:
         return self._heard is not None
 
-    def clean(self, job: Job, heard: Callable[[Report], None]) -> None:
+    def clean(self, job: CleanerJob, heard: Callable[[CleanerReport], None]) -> None:
         assert not self.busy, "one job at a time"
         self.jobs.append(job)
         self._heard = heard
-        self._reports = Round(self._rig.files, job, lambda _size: None).run()
+        self._reports = CleanerRound(self._rig.files, job, lambda _size: None).run()
 
     def stop(self) -> None:
         self.stops += 1
         self._heard = None
 
-    def tell(self, report: Report) -> None:
+    def tell(self, report: CleanerReport) -> None:
         """Report what did not happen."""
         heard = self._heard
         assert heard is not None
@@ -62,9 +62,9 @@ class LocalChild:
         try:
             report = next(self._reports, None)
         except CorruptData as error:
-            report = Failed(str(error), corrupt=True, damaged=isinstance(error, DamagedSegment))
+            report = RoundFailed(str(error), corrupt=True, damaged=isinstance(error, DamagedSegment))
         except OSError as error:
-            report = Failed(str(error), corrupt=False)
+            report = RoundFailed(str(error), corrupt=False)
         if report is None:
             self._heard = None
             return False
@@ -78,7 +78,7 @@ class Compactor:
     def __init__(self, config: LogConfig = COMPACTED, cleaner: CleanerConfig | None = None) -> None:
         self.config = config
         self.cleaner_config = cleaner if cleaner is not None else CleanerConfig(backoff_ms=1000)
-        self.rig = Rig(DirectoryConfig(), config)
+        self.rig = LogRig(DirectoryConfig(), config)
         self.restart_cleaner()
 
     def restart_cleaner(self) -> None:
@@ -97,10 +97,10 @@ class Compactor:
             Heard(log)
         return log
 
-    def append(self, pairs: Sequence[Pair], topic: str = "orders", producer: Producer = NO_PRODUCER) -> int:
+    def append(self, pairs: Sequence[Pair], topic: str = "orders", producer: ProducerSequence = NO_PRODUCER) -> int:
         """One batch; its base offset."""
         outcome = self.log(topic).append(batch_of(0, pairs, producer=producer), 0)
-        assert not isinstance(outcome, Refusal | Duplicate), outcome
+        assert not isinstance(outcome, Refusal | DuplicateBatch), outcome
         return outcome
 
     def fill(self, count: int = 100, keys: int = 7, topic: str = "orders") -> list[Record]:

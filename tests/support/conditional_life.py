@@ -13,14 +13,14 @@ from collections.abc import Sequence
 
 from moldau.core.base.errors import Refusal
 from moldau.core.log.config import KEY_VERSION, DirectoryConfig, LogConfig
-from moldau.core.log.producers import Duplicate
+from moldau.core.log.producers import DuplicateBatch
 from moldau.core.log.transactions import build_marker
 from moldau.core.log.versions import keeping
-from moldau.core.log.versions.claims import Claim
+from moldau.core.log.versions.claims import VersionClaim
 from moldau.core.log.versions.index import VersionIndex
-from moldau.core.protocol.batch import NO_PRODUCER, Producer
+from moldau.core.protocol.batch import NO_PRODUCER, ProducerSequence
 from moldau.core.replication.conditional import ConditionalLog
-from tests.support.log_rig import Rig
+from tests.support.log_rig import LogRig
 from tests.support.versioned import TIMESTAMP, Stored, aborted, index_of, versioned_batch
 
 CONFIG = LogConfig(append_condition=KEY_VERSION, segment_bytes=4000, index_interval_bytes=500)
@@ -41,7 +41,7 @@ class Life:
     def __init__(self, seed: int, variant: type[VersionIndex] = VersionIndex) -> None:
         self.dice = random.Random(seed)
         self.variant = variant
-        self.rig = Rig(DIRECTORY, CONFIG)
+        self.rig = LogRig(DIRECTORY, CONFIG)
         self.model: list[Stored] = []
         self.sent: dict[str, Stored] = {}  # with ids: what was taken, and where
         self.sequences = dict.fromkeys(PRODUCERS, 0)
@@ -54,7 +54,7 @@ class Life:
         self.conditional = ConditionalLog(log, 1, lambda work, done: self.rig.chores.submit(work, done))
         if self.variant is not VersionIndex:
             index = self.variant()
-            keeper = keeping.VersionKeeper(log, index, lambda work, done: self.rig.chores.submit(work, done))
+            keeper = keeping.VersionIndexStore(log, index, lambda work, done: self.rig.chores.submit(work, done))
             keeper.load()
             self.conditional.index, self.conditional._keeper = index, keeper
 
@@ -105,8 +105,8 @@ class Life:
         outcome = self.conditional.append(versioned_batch(claims, id), 1)
         self.took(outcome, claims, id)
 
-    def took(self, outcome: int | Duplicate | Refusal, claims: Claims, id: str | None, producer: int = -1) -> None:
-        if isinstance(outcome, Duplicate):
+    def took(self, outcome: int | DuplicateBatch | Refusal, claims: Claims, id: str | None, producer: int = -1) -> None:
+        if isinstance(outcome, DuplicateBatch):
             raise Caught("something new counts as known")
         if isinstance(outcome, int):
             self.model.append(Stored(outcome, claims, producer, id=id))
@@ -116,7 +116,7 @@ class Life:
     def append_transactional(self) -> None:
         producer = self.dice.choice(PRODUCERS)
         claims = self.claims()
-        sender = Producer(producer, 0, self.sequences[producer])
+        sender = ProducerSequence(producer, 0, self.sequences[producer])
         self.sequences[producer] += len(claims)  # also when it is refused: gaps are taken
         batch = versioned_batch(claims, producer=sender, transactional=True)
         outcome = self.conditional.append(batch, 1, transactional=True)
@@ -144,7 +144,7 @@ class Life:
             if stands and offset >= self.log.start_offset:
                 raise Caught(f"{id} is there twice")
             self.took(outcome, claims, id)
-        elif stands and is_newest and outcome != Duplicate(offset, -1, offset + len(claims)):
+        elif stands and is_newest and outcome != DuplicateBatch(offset, -1, offset + len(claims)):
             raise Caught(f"{id} is at {offset}, but the answer was {outcome}")
 
     def turn(self) -> None:
@@ -191,7 +191,7 @@ class Blind(VersionIndex):
 
     __slots__ = ()
 
-    def check_claims(self, claims: Sequence[Claim], producer_id: int = NO_PRODUCER.id) -> Refusal | int | None:
+    def check_claims(self, claims: Sequence[VersionClaim], producer_id: int = NO_PRODUCER.id) -> Refusal | int | None:
         return None
 
 
@@ -209,7 +209,7 @@ class WithoutIds(VersionIndex):
 
     __slots__ = ()
 
-    def _same_batch(self, claims: Sequence[Claim]) -> int | None:
+    def _same_batch(self, claims: Sequence[VersionClaim]) -> int | None:
         return None
 
 
@@ -227,7 +227,7 @@ class OpenTransactionsDoNotHold(VersionIndex):
 
     __slots__ = ()
 
-    def check_claims(self, claims: Sequence[Claim], producer_id: int = NO_PRODUCER.id) -> Refusal | int | None:
+    def check_claims(self, claims: Sequence[VersionClaim], producer_id: int = NO_PRODUCER.id) -> Refusal | int | None:
         holders, self._holders = self._holders, {}
         try:
             return super().check_claims(claims, producer_id)

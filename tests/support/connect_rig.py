@@ -10,12 +10,12 @@ from pathlib import Path
 from moldau.client.config import Connection
 from moldau.client.fetching import BulkReader
 from moldau.connect.config import WorkerSettings
-from moldau.connect.worker import Worker
+from moldau.connect.worker import ConnectWorker
 
 QUICK = {"offset.storage.partitions": "1", "offset.flush.interval.ms": "50", "moldau.restart.delay.ms": "10"}
 
 
-class Rig:
+class ConnectRig:
     """A cluster, a file to read and one to write."""
 
     def __init__(self, directory: Path, connection: Connection) -> None:
@@ -49,9 +49,9 @@ class Rig:
         return {**own, **more}
 
     @contextmanager
-    def worker(self, **settings: str) -> Iterator[Worker]:
+    def worker(self, **settings: str) -> Iterator[ConnectWorker]:
         given = {**QUICK, **{name.replace("_", "."): value for name, value in settings.items()}}
-        worker = Worker(WorkerSettings(given), self.connection)
+        worker = ConnectWorker(WorkerSettings(given), self.connection)
         try:
             yield worker
         finally:

@@ -6,10 +6,14 @@ from typing import Any
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.coordinators.group.assignors import Partitions
-from moldau.core.coordinators.group.consumer.asks import ConsumerHeartbeat, DescribedConsumerGroup, HeartbeatAnswer
+from moldau.core.coordinators.group.consumer.asks import (
+    ConsumerGroupDescription,
+    ConsumerHeartbeatParams,
+    ConsumerHeartbeatResult,
+)
 from moldau.core.coordinators.group.consumer.group import ConsumerGroup
 from moldau.core.metadata.creation import NewTopic
-from moldau.core.metadata.image import ClusterImage
+from moldau.core.metadata.image import MetadataImage
 from tests.support.groups import GROUP, Asked, Groups
 from tests.support.images import with_topics
 
@@ -28,7 +32,7 @@ class Consumers(Groups):
         super()._start()
         self.learn(self.image)
 
-    def learn(self, image: ClusterImage) -> None:
+    def learn(self, image: MetadataImage) -> None:
         """The metadata is another."""
         before, self.image = self.image, image
         self.coordinator.on_image(image, before)
@@ -38,18 +42,20 @@ class Consumers(Groups):
         return self.image.topics_by_name[name].id
 
     def ask(self, member_id: str, epoch: int, **how: Any) -> Asked:
-        """One heartbeat; `how` are fields of `ConsumerHeartbeat`."""
+        """One heartbeat; `how` are fields of `ConsumerHeartbeatParams`."""
         how.setdefault("group_id", GROUP)
         how.setdefault("client_id", "client")
         how.setdefault("client_host", "/127.0.0.1")
-        return Asked(self.coordinator.consumer_heartbeat(ConsumerHeartbeat(member_id=member_id, epoch=epoch, **how)))
+        return Asked(
+            self.coordinator.consumer_heartbeat(ConsumerHeartbeatParams(member_id=member_id, epoch=epoch, **how))
+        )
 
     def group(self, group_id: str = GROUP) -> ConsumerGroup:
         return self.shard(self.coordinator.partition_for(group_id)).consumers.by_id[group_id]
 
-    def described(self, group_id: str = GROUP) -> DescribedConsumerGroup:
+    def described(self, group_id: str = GROUP) -> ConsumerGroupDescription:
         answer = Asked(self.coordinator.describe_consumers(group_id)).answer
-        assert isinstance(answer, DescribedConsumerGroup), answer
+        assert isinstance(answer, ConsumerGroupDescription), answer
         return answer
 
     def settle(self, *members: Member, rounds: int = 10) -> None:
@@ -70,17 +76,17 @@ class Member:
         self.owned: Partitions = {}
         self.how = {"topics": frozenset(topics or ("t",)), "rebalance_timeout_ms": REBALANCE_MS, **how}
 
-    def beat(self, **how: Any) -> HeartbeatAnswer:
+    def beat(self, **how: Any) -> ConsumerHeartbeatResult:
         """One heartbeat, with everything where the member joins, and what came back."""
         said = {**(self.how if self.epoch == 0 else {}), "owned": self.owned, **how}
         if "instance_id" in self.how:
             said.setdefault("instance_id", self.how["instance_id"])
         answer = self.consumers.ask(self.member_id, self.epoch, **said).answer
-        assert isinstance(answer, HeartbeatAnswer), answer
+        assert isinstance(answer, ConsumerHeartbeatResult), answer
         self.hear(answer)
         return answer
 
-    def hear(self, answer: HeartbeatAnswer) -> None:
+    def hear(self, answer: ConsumerHeartbeatResult) -> None:
         if answer.error in (ErrorCode.FENCED_MEMBER_EPOCH, ErrorCode.UNKNOWN_MEMBER_ID):
             self.epoch, self.owned = 0, {}
         elif answer.error is ErrorCode.NONE:
@@ -88,8 +94,8 @@ class Member:
             if answer.assignment is not None:
                 self.owned = answer.assignment
 
-    def leave(self, epoch: int = -1) -> HeartbeatAnswer:
-        answer: HeartbeatAnswer = self.consumers.ask(
+    def leave(self, epoch: int = -1) -> ConsumerHeartbeatResult:
+        answer: ConsumerHeartbeatResult = self.consumers.ask(
             self.member_id, epoch, instance_id=self.how.get("instance_id")
         ).answer
         return answer

@@ -21,7 +21,7 @@ from typing import Any
 from moldau.core.base.errors import ErrorCode
 from moldau.core.coordinators.group.assignors import Partitions
 from moldau.core.coordinators.group.config import GroupConfig
-from moldau.core.coordinators.group.consumer.asks import ConsumerHeartbeat, HeartbeatAnswer
+from moldau.core.coordinators.group.consumer.asks import ConsumerHeartbeatParams, ConsumerHeartbeatResult
 from moldau.core.coordinators.group.consumer.group import ConsumerGroup
 from moldau.core.coordinators.group.shard import GroupShard
 from moldau.core.metadata.creation import NewTopic
@@ -77,7 +77,7 @@ class Reader:
 
     def hear(self, asked: Asked) -> None:
         answer = asked.answer
-        if not isinstance(answer, HeartbeatAnswer):
+        if not isinstance(answer, ConsumerHeartbeatResult):
             self.says_all = True  # the coordinator is elsewhere, or lost what it had appended
         elif answer.error in (ErrorCode.FENCED_MEMBER_EPOCH, ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.GROUP_ID_NOT_FOUND):
             self.epoch, self.reads, self.told, self.says_all = 0, {}, None, True
@@ -114,7 +114,7 @@ class World:
         )
         self.readers: list[Reader] = []
         self.classics: list[ClassicConsumer] = []
-        self.old_heartbeats: list[ConsumerHeartbeat] = []
+        self.old_heartbeats: list[ConsumerHeartbeatParams] = []
         self.made = 0
         self.remade: set[str] = set()  # topics of another id than when classic members heard of them
         self.newest: tuple[ConsumerGroup | None, int] = (None, 0)  # the group's epoch when it was last looked at
@@ -178,7 +178,7 @@ class World:
             self.random.choice(everyone).act()
 
     def send(self, reader: Reader, epoch: int, said: dict[str, Any]) -> Asked:
-        ask = ConsumerHeartbeat(
+        ask = ConsumerHeartbeatParams(
             group_id=GROUP, member_id=reader.member_id, epoch=epoch, instance_id=reader.instance, **said
         )
         self.old_heartbeats.append(ask)

@@ -7,16 +7,18 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from moldau.core.server.control import Control
-from tests.support.inprocess import InProcess
+from moldau.core.server.control import ControlSocket
+from tests.support.inprocess import InProcessBroker
 
 
 @contextmanager
-def controlled(directory: Path, settings: dict[str, str] | None = None) -> Iterator[tuple[InProcess, Control]]:
+def controlled(
+    directory: Path, settings: dict[str, str] | None = None
+) -> Iterator[tuple[InProcessBroker, ControlSocket]]:
     """The broker, started, and its socket in `directory`."""
-    with InProcess(directory, settings) as running:
+    with InProcessBroker(directory, settings) as running:
         broker = running.broker
-        control = Control(lambda: broker.directories.opened, broker.state)
+        control = ControlSocket(lambda: broker.directories.opened, broker.state)
         loop = broker._loop
         asyncio.run_coroutine_threadsafe(control.listen(broker.directories.metadata.path), loop).result(30)
         try:

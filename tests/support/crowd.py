@@ -35,7 +35,7 @@ class Client:
             self.answers += 1
 
 
-class Crowd:
+class ConnectionStorm:
     """`count` clients that send `frames` (with their sizes) as soon as they are connected."""
 
     def __init__(self, host: str, port: int, count: int, frames: Sequence[bytes]) -> None:

@@ -11,8 +11,8 @@ from collections.abc import Iterable, Iterator
 from random import Random
 from typing import Any, NamedTuple
 
-from moldau.core.protocol.registry import APIS, Api
-from moldau.core.protocol.schema import Field
+from moldau.core.protocol.registry import APIS, ApiSpec
+from moldau.core.protocol.schema import FieldSpec
 from tests.support.messages import Values
 from tests.support.wire import Closed, Wire, frame
 
@@ -26,7 +26,7 @@ class Leak(NamedTuple):
     request: Any
 
 
-class Curious(Values):
+class AuthorizationProbe(Values):
     """Requests that make sense to a broker: its own names and ids, numbers that mean something, and no long waits.
 
     `names`: what is tried where a text stands. `ids`: what is tried where an id stands.
@@ -37,7 +37,7 @@ class Curious(Values):
         self.names = names
         self.ids = ids
 
-    def present(self, field: Field) -> Any:
+    def present(self, field: FieldSpec) -> Any:
         if field.type == "uuid":
             return self.random.choice(self.ids)
         return super().present(field)
@@ -45,7 +45,7 @@ class Curious(Values):
     def length(self, usual: int) -> int:
         return self.random.randint(0, min(usual, 3))
 
-    def number(self, field: Field) -> int:
+    def number(self, field: FieldSpec) -> int:
         if field.name == "acks":
             return -1
         if any(word in field.name for word in ("timeout", "wait", "lifetime", "renew", "expiry", "interval")):
@@ -53,12 +53,12 @@ class Curious(Values):
         low = -128 if field.type == "int8" else -1000
         return max(low if field.type.startswith("int") else 0, self.random.choice((-2, -1, 0, 1, 1, 2, 3, 4, 8, 100)))
 
-    def text(self, field: Field) -> str:
+    def text(self, field: FieldSpec) -> str:
         return self.random.choice(self.names)
 
 
 class Asked:
-    """One look at all APIs. `names`, `ids`: see `Curious`; `hidden`: what must not be told."""
+    """One look at all APIs. `names`, `ids`: see `AuthorizationProbe`; `hidden`: what must not be told."""
 
     def __init__(self, place: tuple[str, int], source: str, names: list[str], ids: list[bytes]) -> None:
         self._place = place
@@ -69,13 +69,13 @@ class Asked:
         self.answers = 0
         self.closed = 0
 
-    def leaks(self, apis: Iterable[Api], hidden: list[str], rounds: int, random: Random) -> Iterator[Leak]:
+    def leaks(self, apis: Iterable[ApiSpec], hidden: list[str], rounds: int, random: Random) -> Iterator[Leak]:
         """Ask each version of each API so many times."""
         marks = [(name, name.encode()) for name in hidden]
         for api in apis:
             for version in range(api.min_version, api.max_version + 1):
                 for _ in range(rounds):
-                    request = Curious(version, random, self._names, self._ids).struct(api.request)
+                    request = AuthorizationProbe(version, random, self._names, self._ids).struct(api.request)
                     asked = frame(request, version, 7, "curious")
                     answer = self._answer(asked)
                     for name, mark in marks:
@@ -104,7 +104,7 @@ class Asked:
             self._wire = None
 
 
-def served(wire: Wire) -> list[Api]:
+def served(wire: Wire) -> list[ApiSpec]:
     """The APIs that a broker says it serves."""
     from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 

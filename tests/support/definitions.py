@@ -9,7 +9,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from moldau.core.protocol.schema import Field, Schema, Versions, parse_versions, schema_of
+from moldau.core.protocol.schema import FieldSpec, MessageSpec, Versions, parse_versions, schema_of
 from tests.support import peer, tools
 
 JARS = ("clients", "metadata", "group-coordinator", "transaction-coordinator", "storage", "raft")
@@ -64,17 +64,17 @@ def differences(cls: type[Any], definition: Definition) -> list[str]:
     return found + _fields(schema, schema, definition["fields"], structs)
 
 
-def _within(versions: Versions, message: Schema) -> Versions | None:
+def _within(versions: Versions, message: MessageSpec) -> Versions | None:
     """The part of a range in which the message exists; None if there is none."""
     low, high = max(versions.low, message.versions.low), min(versions.high, message.versions.high)
     return Versions(low, high) if low <= high else None
 
 
-def _range(text: str, message: Schema) -> Versions | None:
+def _range(text: str, message: MessageSpec) -> Versions | None:
     return _within(parse_versions(text), message)
 
 
-def _fields(message: Schema, ours: Schema, theirs: list[Definition], structs: dict[str, Any]) -> list[str]:
+def _fields(message: MessageSpec, ours: MessageSpec, theirs: list[Definition], structs: dict[str, Any]) -> list[str]:
     names = [field.name for field in ours.fields]
     wanted = [snake(field["name"]) for field in theirs]
     if names != wanted:
@@ -93,7 +93,7 @@ def _fields(message: Schema, ours: Schema, theirs: list[Definition], structs: di
     return found
 
 
-def _compared(message: Schema, field: Field, definition: Definition) -> list[tuple[str, Any, Any]]:
+def _compared(message: MessageSpec, field: FieldSpec, definition: Definition) -> list[tuple[str, Any, Any]]:
     tagged = definition.get("taggedVersions", "none")
     versions = definition["versions"] if "versions" in definition else definition["taggedVersions"]
     return [
@@ -109,13 +109,13 @@ def _compared(message: Schema, field: Field, definition: Definition) -> list[tup
     ]
 
 
-def _type(field: Field) -> str:
+def _type(field: FieldSpec) -> str:
     if field.item is not None:
         return "[]" + _type(field.item)
     return schema_of(field.struct).name if field.struct is not None else field.type
 
 
-def _default(field: Field) -> Any:
+def _default(field: FieldSpec) -> Any:
     if field.has_new_default():
         return []
     if field.type == "struct":

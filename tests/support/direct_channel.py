@@ -6,23 +6,23 @@ from collections.abc import Callable
 from typing import Any
 
 from moldau.core.base.pending import Pending
-from moldau.core.net.links import LinkFailure, Outcome
+from moldau.core.net.links import RequestFailure, RequestOutcome
 from moldau.core.protocol import codec
 from moldau.core.protocol.registry import APIS
 from moldau.core.protocol.schema import schema_of
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 
 
 class DirectChannel:
     """Requests and answers go through the codec, as over the network. `failure` is what all hear instead."""
 
-    def __init__(self, to: Context, sync: Callable[[], None]) -> None:
+    def __init__(self, to: RequestContext, sync: Callable[[], None]) -> None:
         self._to = to
         self._sync = sync
-        self.failure: LinkFailure | None = None
+        self.failure: RequestFailure | None = None
         self.asked: list[Any] = []
 
-    def ask(self, request: Any, then: Callable[[Outcome], None], timeout_ms: int) -> None:
+    def ask(self, request: Any, then: Callable[[RequestOutcome], None], timeout_ms: int) -> None:
         self.asked.append(request)
         if self.failure is not None:
             then(self.failure)

@@ -14,13 +14,13 @@ from moldau.core.base.errors import Refusal
 from moldau.core.log.cleaning.transactions import ABORT, COMMIT, marker_type
 from moldau.core.log.config import PAGE_CACHE, SYNCED, LogConfig
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.producers import Duplicate
+from moldau.core.log.producers import DuplicateBatch
 from moldau.core.log.segment import FileSlice
-from moldau.core.log.transactions import aborted_in, build_marker
+from moldau.core.log.transactions import build_marker, collect_aborted_transactions
 from moldau.core.protocol.batch import (
     HEADER_SIZE,
     NO_PRODUCER,
-    Producer,
+    ProducerSequence,
     Record,
     RecordBatch,
     build_batch,
@@ -53,7 +53,7 @@ class Sent:
 
     base: int
     last: int
-    producer: Producer
+    producer: ProducerSequence
     transactional: bool
     marker: int | None
     records: list[Record]
@@ -182,7 +182,7 @@ class Lives(partition_simulation.Simulation):
         key = b"key-%d" % self.dice.randrange(partition_simulation.KEYS)
         return Record(number, self.clock.wall_ms(), key, None if self.dice.random() < 0.2 else value)
 
-    def _producer(self, life: Life, first: int) -> Producer:
+    def _producer(self, life: Life, first: int) -> ProducerSequence:
         """One that the partition knows, with its next sequence, or a new one."""
         known = {
             each.producer.id: each.producer.sequence + len(each.records)
@@ -191,9 +191,9 @@ class Lives(partition_simulation.Simulation):
         }
         if known and self.dice.random() < 0.8:
             id = self.dice.choice(list(known))
-            return Producer(id, 0, known[id])
+            return ProducerSequence(id, 0, known[id])
         self._producers += 1
-        return Producer(first + self._producers, 0, 0)
+        return ProducerSequence(first + self._producers, 0, 0)
 
     def _append_to(self, life: Life, batch: bytes, sent: Sent) -> None:
         marker = sent.marker is not None
@@ -209,7 +209,7 @@ class Lives(partition_simulation.Simulation):
         if again and not life.compacted:
             sent = self.dice.choice(again)
             found = life.log.append(sent.content, 0)
-            assert isinstance(found, Duplicate), found
+            assert isinstance(found, DuplicateBatch), found
             assert found.base_offset == sent.base
 
     def _end_transaction(self) -> None:
@@ -218,7 +218,7 @@ class Lives(partition_simulation.Simulation):
         if running:
             id, kind = self.dice.choice(running), self.dice.choice((ABORT, COMMIT))
             batch = build_marker((id, 0), 0, self.clock.wall_ms(), commit=kind == COMMIT)
-            self._append_to(life, batch, Sent(0, 0, Producer(id, 0, -1), True, kind, [], batch))
+            self._append_to(life, batch, Sent(0, 0, ProducerSequence(id, 0, -1), True, kind, [], batch))
 
     def _commit(self) -> None:
         """The other replicas have more of it."""
@@ -317,7 +317,9 @@ class Lives(partition_simulation.Simulation):
             assert not isinstance(piece, Refusal), (offset, piece)
             if piece is None:
                 break
-            to_come = sorted(aborted_in(log, offset, piece, stable), key=lambda each: each.first_offset)
+            to_come = sorted(
+                collect_aborted_transactions(log, offset, piece, stable), key=lambda each: each.first_offset
+            )
             found += _committed(piece, to_come, start)
             offset = [batch.next_offset for batch in read_batches(piece.read(), cut_tail=True)][-1]
             piece.release()

@@ -8,16 +8,16 @@ from typing import Any
 from moldau.core.base.clock import SystemClock
 from moldau.core.base.files import Files, OsFiles
 from moldau.core.base.pending import Pending
-from moldau.core.base.workers import InlineWorker
+from moldau.core.base.workers import InlineExecutor
 from moldau.core.log.config import DirectoryConfig
-from moldau.core.log.directory import LogDirectory, Workers
+from moldau.core.log.directory import DirectoryExecutors, LogDirectory
 from moldau.core.log.names import METADATA_TOPIC
 from moldau.core.metadata import storage
-from moldau.core.metadata.controller import Controller, ControllerSettings
-from moldau.core.metadata.creation import Defaults
+from moldau.core.metadata.controller import ControllerSettings, QuorumController
+from moldau.core.metadata.creation import TopicDefaults
 from moldau.core.quorum.config import QuorumConfig
 from moldau.core.quorum.driver import QuorumDriver
-from moldau.core.quorum.host import Host
+from moldau.core.quorum.host import QuorumEnvironment
 from moldau.core.quorum.voters import ReplicaKey, VoterEndpoint
 from moldau.core.quorum.wire import METADATA_TOPIC_ID
 from tests.support.images import Random, registration
@@ -43,10 +43,10 @@ class DiskNode:
         self.random = random or Random()
         self.path = str(path)
         endpoint = voter or VoterEndpoint("CONTROLLER", "localhost", 9093)
-        formatter = storage.Formatter(files, clock, self.random, endpoint)
-        self.identity = storage.prepare(formatter, [self.path], 1, cluster_id)
-        inline = InlineWorker()
-        workers = Workers(inline, inline, inline, inline)
+        formatter = storage.StorageFormatter(files, clock, self.random, endpoint)
+        self.identity = storage.prepare_directories(formatter, [self.path], 1, cluster_id)
+        inline = InlineExecutor()
+        workers = DirectoryExecutors(inline, inline, inline, inline)
         self.directory = LogDirectory(
             self.path, files, clock, DirectoryConfig(), workers=workers, call_soon=self.deferred
         )
@@ -55,12 +55,12 @@ class DiskNode:
         if log is None:
             log = self.directory.create_log(METADATA_TOPIC, 0, METADATA_TOPIC_ID, config.log_config())
         self.metadata = f"{self.path}/{storage.METADATA_DIRECTORY}"
-        host = Host(files, clock, inline, self.deferred)
+        host = QuorumEnvironment(files, clock, inline, self.deferred)
         me = ReplicaKey(1, self.identity.directory_ids[0])
         self.quorum = QuorumDriver(log, self.metadata, host, me, config)
         bootstrap = storage.read_bootstrap(files, self.path)
-        settings = ControllerSettings(self.identity.cluster_id, Defaults(), {}, bootstrap)
-        self.controller = Controller(self.quorum, settings, clock, self.random)
+        settings = ControllerSettings(self.identity.cluster_id, TopicDefaults(), {}, bootstrap)
+        self.controller = QuorumController(self.quorum, settings, clock, self.random)
         assert self.answer(self.controller.start(registration(directories=self.identity.directory_ids))) is True
 
     def run(self) -> None:

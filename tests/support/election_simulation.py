@@ -1,7 +1,7 @@
 """In-sync replicas and elections of one partition, in an order that a seed chooses.
 
 The real part is the controller's: registration, heartbeats, fencing, AlterPartition, elections, reassignment, each over
-a `ClusterImage` that only replay changes. Replicas are modelled: a log is a list, a leader counts who has what, and
+a `MetadataImage` that only replay changes. Replicas are modelled: a log is a list, a leader counts who has what, and
 metadata reaches each broker late. A broker may die at any moment, or be fenced though it lives. It may lose the end of
 its log, and be back before anybody noticed; no second broker fails until that is known: two may lose records by right.
 
@@ -19,13 +19,13 @@ from moldau.core.base.errors import ErrorCode
 from moldau.core.log.config import LogConfig
 from moldau.core.metadata import heartbeats, leadership, reassigning, registering
 from moldau.core.metadata.creation import NewTopic
-from moldau.core.metadata.decision import Record
+from moldau.core.metadata.decision import MetadataRecord
 from moldau.core.metadata.features import ELIGIBLE_REPLICAS_VERSION
-from moldau.core.metadata.heartbeats import Standing, State
-from moldau.core.metadata.image import NO_LEADER, ClusterImage, PartitionImage
-from moldau.core.metadata.in_sync import decide_in_sync
-from moldau.core.metadata.reassigning import Reassignment
-from moldau.core.metadata.sessions import Session
+from moldau.core.metadata.heartbeats import BrokerControlState, MetadataOffsets
+from moldau.core.metadata.image import NO_LEADER, MetadataImage, PartitionImage
+from moldau.core.metadata.in_sync import decide_alter_partition
+from moldau.core.metadata.reassigning import ReassignmentTarget
+from moldau.core.metadata.sessions import BrokerSession
 from moldau.core.protocol.messages.alter_partition import (
     AlteredPartition,
     AlteredTopic,
@@ -72,7 +72,7 @@ class Replica:
     alive: bool = False
     starts: int = 0
     epoch: int = -1
-    seen: ClusterImage = EMPTY
+    seen: MetadataImage = EMPTY
     leading: Leading | None = None
     stopped_cleanly: int = -1  # the epoch of the start that ended in order
 
@@ -138,10 +138,10 @@ class Simulation:
     def _partition(self) -> PartitionImage:
         return self._image.topics_by_name["t"].partitions[0]
 
-    def _settings(self, _image: ClusterImage, _topic: str) -> LogConfig:
+    def _settings(self, _image: MetadataImage, _topic: str) -> LogConfig:
         return self._config
 
-    def _replay(self, records: Iterable[Record]) -> None:
+    def _replay(self, records: Iterable[MetadataRecord]) -> None:
         new = list(records)
         if new:
             self._image = replayed(self._image, new)
@@ -185,7 +185,7 @@ class Simulation:
         problem = registering.registration_problem(self._image, request, heard=True)
         if problem is not None:
             raise Broken(f"broker {replica.id} cannot return: {problem}")
-        self._replay(registering.records_for_broker(self._image, request, self._settings))
+        self._replay(registering.restart_partition_changes(self._image, request, self._settings))
         record = registering.registration_record(self._image, request, self._image.offset + 1)
         self._replay([record])
         replica.epoch = record.broker_epoch
@@ -219,7 +219,7 @@ class Simulation:
         self._notice(replica)
         self._shorter = None
         if not self._image.brokers[replica.id].fenced:
-            self._replay(transition_records(self._image, replica.id, State.FENCED, self._settings))
+            self._replay(transition_records(self._image, replica.id, BrokerControlState.FENCED, self._settings))
 
     def _beat(self, replica: Replica) -> None:
         self._heartbeat(replica, wants_to_stop=False)
@@ -227,18 +227,18 @@ class Simulation:
     def _leave(self, replica: Replica) -> None:
         self._notice()
         for _ in range(3):
-            if self._heartbeat(replica, wants_to_stop=True) is State.GONE:
+            if self._heartbeat(replica, wants_to_stop=True) is BrokerControlState.GONE:
                 replica.stopped_cleanly = replica.epoch
                 self._stop(replica)
                 return
 
-    def _heartbeat(self, replica: Replica, *, wants_to_stop: bool) -> State | None:
+    def _heartbeat(self, replica: Replica, *, wants_to_stop: bool) -> BrokerControlState | None:
         broker = self._image.brokers[replica.id]
         if not replica.alive or broker.epoch != replica.epoch:
             return None
         request = BrokerHeartbeatRequest(replica.id, replica.epoch, self._image.offset, want_shut_down=wants_to_stop)
-        standing = Standing(self._image.offset, self._image.offset)
-        state = heartbeats.next_state(self._image, request, Session(0), standing)
+        standing = MetadataOffsets(self._image.offset, self._image.offset)
+        state = heartbeats.next_state(self._image, request, BrokerSession(0), standing)
         if state is not heartbeats.state_of(broker):
             self._replay(transition_records(self._image, replica.id, state, self._settings))
         return state
@@ -249,7 +249,7 @@ class Simulation:
     def _reassign(self, _replica: Replica) -> None:
         self._notice()
         wanted = None if self._random.random() < 0.3 else self._random.sample(BROKERS, self._random.choice((2, 3)))
-        asked = [Reassignment("t", 0, wanted)]
+        asked = [ReassignmentTarget("t", 0, wanted)]
         self._replay(reassigning.decide_reassignments(self._image, asked, self._settings).records)
 
     # -- replicas
@@ -348,7 +348,7 @@ class Simulation:
         request = AlterPartitionRequest(leader.id, leader.epoch, [AlteredTopic(self._topic, [part])])
         if heartbeats.epoch_problem(self._image, leader.id, leader.epoch) is not None:
             return
-        decision = decide_in_sync(self._image, request, 3, self._settings)
+        decision = decide_alter_partition(self._image, request, 3, self._settings)
         self._replay(decision.records)
         told = decision.answer[0].partitions[0]
         if told.error_code == ErrorCode.NONE and self._random.random() < 0.7:  # else the answer is lost

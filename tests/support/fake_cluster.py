@@ -1,4 +1,4 @@
-"""A stand-in for `moldau.client.admin.Cluster`: a few topics and groups in memory, orders written down. No network."""
+"""A stand-in for `moldau.client.admin.Admin`: a few topics and groups in memory, orders written down. No network."""
 
 from __future__ import annotations
 
@@ -9,22 +9,30 @@ from confluent_kafka import KafkaError, KafkaException
 
 from moldau.client.admin import ClusterDescription
 from moldau.client.errors import NotFound
-from moldau.client.model import Broker, Config, GroupState, Key, Member, Partition, Topic
+from moldau.client.model import (
+    BrokerNode,
+    ConfigDescription,
+    GroupDescription,
+    MemberDescription,
+    PartitionInfo,
+    PartitionKey,
+    TopicDescription,
+)
 
 
-def a_topic(name: str, partitions: int = 2, *, internal: bool = False) -> Topic:
-    made = tuple(Partition(number, 1, (1, 2), (1,)) for number in range(partitions))
-    return Topic(name, f"id-of-{name}", internal, made)
+def a_topic(name: str, partitions: int = 2, *, internal: bool = False) -> TopicDescription:
+    made = tuple(PartitionInfo(number, 1, (1, 2), (1,)) for number in range(partitions))
+    return TopicDescription(name, f"id-of-{name}", internal, made)
 
 
 @dataclass
 class FakeCluster:
     """Call it where a Cluster is made: it answers itself."""
 
-    held: dict[str, Topic] = field(default_factory=dict)
-    ends: dict[Key, int] = field(default_factory=dict)
+    held: dict[str, TopicDescription] = field(default_factory=dict)
+    ends: dict[PartitionKey, int] = field(default_factory=dict)
     orders: list[tuple[object, ...]] = field(default_factory=list)
-    leaderless: set[Key] = field(default_factory=set)
+    leaderless: set[PartitionKey] = field(default_factory=set)
 
     def __call__(self, _connection: object) -> FakeCluster:
         return self
@@ -32,10 +40,10 @@ class FakeCluster:
     def id(self) -> str:
         return "cluster"
 
-    def new_topics(self, names: Sequence[str]) -> list[Topic]:
+    def new_topics(self, names: Sequence[str]) -> list[TopicDescription]:
         return self.topics(names)
 
-    def topics(self, names: Sequence[str] | None = None) -> list[Topic]:
+    def topics(self, names: Sequence[str] | None = None) -> list[TopicDescription]:
         wanted = sorted(self.held) if names is None else names
         for name in wanted:
             if name not in self.held:
@@ -58,37 +66,37 @@ class FakeCluster:
         self.orders.append(("delete", name))
         del self.held[name]
 
-    def topic_configs(self, name: str) -> list[Config]:
+    def topic_configs(self, name: str) -> list[ConfigDescription]:
         return [
-            Config("retention.ms", "1000", "DYNAMIC_TOPIC_CONFIG"),
-            Config("segment.bytes", "1073741824", "DEFAULT_CONFIG"),
+            ConfigDescription("retention.ms", "1000", "DYNAMIC_TOPIC_CONFIG"),
+            ConfigDescription("segment.bytes", "1073741824", "DEFAULT_CONFIG"),
         ]
 
-    def offsets(self, partitions: Iterable[Key], *, latest: bool) -> dict[Key, int]:
+    def offsets(self, partitions: Iterable[PartitionKey], *, latest: bool) -> dict[PartitionKey, int]:
         return {key: self.ends.get(key, 0) if latest else 0 for key in partitions if key not in self.leaderless}
 
-    def groups(self) -> list[GroupState]:
+    def groups(self) -> list[GroupDescription]:
         return [
-            GroupState("billing", "stable", "classic"),
-            GroupState("next", "unknown", "consumer"),
-            GroupState("old", "empty", "classic"),
+            GroupDescription("billing", "stable", "classic"),
+            GroupDescription("next", "unknown", "consumer"),
+            GroupDescription("old", "empty", "classic"),
         ]
 
-    def group(self, name: str) -> GroupState:
-        member = Member("m-1", "client", "/127.0.0.1", None, (("a", 0), ("a", 1)))
+    def group(self, name: str) -> GroupDescription:
+        member = MemberDescription("m-1", "client", "/127.0.0.1", None, (("a", 0), ("a", 1)))
         if name == "next":
-            return GroupState("next", "unknown", "consumer", 1, "uniform", (member,))
+            return GroupDescription("next", "unknown", "consumer", 1, "uniform", (member,))
         if name != "billing":
             raise NotFound(f"group {name} does not exist")
-        return GroupState("billing", "stable", "classic", 1, "range", (member,))
+        return GroupDescription("billing", "stable", "classic", 1, "range", (member,))
 
-    def committed(self, group: str) -> dict[Key, int]:
+    def committed(self, group: str) -> dict[PartitionKey, int]:
         return {("a", 0): 7, ("b", 0): 3}
 
-    def broker_configs(self, node_id: int) -> list[Config]:
+    def broker_configs(self, node_id: int) -> list[ConfigDescription]:
         return [
-            Config("log.dirs", f"/data/{node_id}", "STATIC_BROKER_CONFIG"),
-            Config("num.partitions", "1", "DEFAULT_CONFIG"),
+            ConfigDescription("log.dirs", f"/data/{node_id}", "STATIC_BROKER_CONFIG"),
+            ConfigDescription("num.partitions", "1", "DEFAULT_CONFIG"),
         ]
 
     def alter_topic(
@@ -99,18 +107,18 @@ class FakeCluster:
     def add_partitions(self, name: str, total: int, *, validate_only: bool) -> None:
         self.orders.append(("add", name, total, validate_only))
 
-    def delete_records(self, before: Mapping[Key, int]) -> dict[Key, int]:
+    def delete_records(self, before: Mapping[PartitionKey, int]) -> dict[PartitionKey, int]:
         self.orders.append(("trim", dict(before)))
         return dict(before)
 
     def description(self) -> ClusterDescription:
-        return ClusterDescription("cluster", 1, (Broker(1, "here", 9092, None), Broker(2, "there", 9092, "r")))
+        return ClusterDescription("cluster", 1, (BrokerNode(1, "here", 9092, None), BrokerNode(2, "there", 9092, "r")))
 
-    def offsets_at(self, times: Mapping[Key, int]) -> dict[Key, int]:
+    def offsets_at(self, times: Mapping[PartitionKey, int]) -> dict[PartitionKey, int]:
         self.orders.append(("at", dict(times)))
         return {key: min(4, self.ends.get(key, 0)) if self.ends.get(key, 0) else -1 for key in times}
 
-    def commit(self, group: str, offsets: Mapping[Key, int]) -> None:
+    def commit(self, group: str, offsets: Mapping[PartitionKey, int]) -> None:
         self.orders.append(("commit", group, dict(offsets)))
 
     def delete_group(self, name: str) -> None:

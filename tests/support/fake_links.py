@@ -6,15 +6,15 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from moldau.core.net.links import Address, Outcome
+from moldau.core.net.links import NodeAddress, RequestOutcome
 
 
 class Sent(NamedTuple):
     """One request that waits for the test's answer."""
 
-    to: Address
+    to: NodeAddress
     request: Any
-    answer: Callable[[Outcome], None]
+    answer: Callable[[RequestOutcome], None]
     timeout_ms: int
     purpose: str
 
@@ -26,11 +26,11 @@ class FakeLinks:
         self.sent: deque[Sent] = deque()
 
     def send(
-        self, to: Address, request: Any, then: Callable[[Outcome], None], timeout_ms: int, purpose: str = ""
+        self, to: NodeAddress, request: Any, then: Callable[[RequestOutcome], None], timeout_ms: int, purpose: str = ""
     ) -> None:
         self.sent.append(Sent(to, request, then, timeout_ms, purpose))
 
-    def answer(self, outcome: Outcome) -> Sent:
+    def answer(self, outcome: RequestOutcome) -> Sent:
         """Answer the oldest request that waits."""
         first = self.sent.popleft()
         first.answer(outcome)

@@ -14,7 +14,7 @@ class Stop(BaseException):
     """The machine stops here."""
 
 
-class Fuse:
+class CrashTrigger:
     """Burns at the `at`-th change of the disk, before it is made; with None it counts only.
 
     `torn` burns in the middle of a write instead: a part of its bytes is there.

@@ -8,10 +8,10 @@ from typing import Any, TypeVar, cast
 
 from moldau.core.base.pending import Pending
 from moldau.core.metadata.creation import NewTopic
-from moldau.core.metadata.image import ClusterImage
+from moldau.core.metadata.image import MetadataImage
 from moldau.core.protocol import codec
 from moldau.core.server.config import BrokerConfig
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 from tests.support.groups import Groups
 from tests.support.images import with_topics
 
@@ -21,7 +21,7 @@ R = TypeVar("R")
 class Broker:
     """What handlers of groups see of a broker."""
 
-    def __init__(self, groups: Groups | None = None, image: ClusterImage | None = None) -> None:
+    def __init__(self, groups: Groups | None = None, image: MetadataImage | None = None) -> None:
         self.groups = groups or Groups()
         self.controller = SimpleNamespace(image=image or with_topics(NewTopic("t", 2, 1), NewTopic("u", 1, 1)))
         services = SimpleNamespace(
@@ -32,7 +32,7 @@ class Broker:
             controller=self.controller,
             advertised={},
         )
-        self.context = Context(cast(Any, services), "PLAINTEXT", "127.0.0.1", ("10.0.0.1", 9092))
+        self.context = RequestContext(cast(Any, services), "PLAINTEXT", "127.0.0.1", ("10.0.0.1", 9092))
         self.context.client_id = "client"
 
     def topic_id(self, name: str) -> bytes:

@@ -21,11 +21,11 @@ from typing import Any
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.group import records
-from moldau.core.coordinators.group.asks import JoinAnswer, Leaver, SyncAnswer, WantedOffsets
+from moldau.core.coordinators.group.asks import JoinResult, LeavingMember, RequestedPartitions, SyncResult
 from moldau.core.coordinators.group.classic import ClassicGroup
 from moldau.core.coordinators.group.config import GroupConfig
 from moldau.core.coordinators.group.shard import GroupShard
-from moldau.core.coordinators.group.states import GroupState
+from moldau.core.coordinators.group.states import ClassicGroupState
 from moldau.core.protocol.batch import RecordBatch
 from tests.support.groups import Asked, Groups
 
@@ -196,7 +196,7 @@ class Simulation:
     def someone_leaves(self) -> None:
         if self.clients:
             client = self.clients.pop(self.random.randrange(len(self.clients)))
-            leavers = [Leaver(client.member, client.instance)]
+            leavers = [LeavingMember(client.member, client.instance)]
             self.given.append(Asked(self.groups.coordinator.leave(client.group, leavers)))
 
     def instance_comes_back(self) -> None:
@@ -251,7 +251,7 @@ class Simulation:
     def someone_reads(self) -> None:
         if self.commits:
             key = self.random.choice(list(self.commits))
-            wanted = [WantedOffsets("t", bytes(16), [key[1]])]
+            wanted = [RequestedPartitions("t", bytes(16), [key[1]])]
             asked = Asked(self.groups.coordinator.fetch(key[0], wanted, require_stable=True))
             self.open_reads.append((key, self.commits[key].answered, asked))
             self.given.append(asked)
@@ -275,14 +275,14 @@ class Simulation:
         self.given = [asked for asked in self.given if asked.waits]
 
     def take(self, client: Client, asked: Asked) -> None:
-        if isinstance(asked.answer, JoinAnswer) and asked.error is ErrorCode.NONE:
+        if isinstance(asked.answer, JoinResult) and asked.error is ErrorCode.NONE:
             answer = asked.join
             assert not answer.members or answer.member_id == answer.leader, "members are for the leader only"
             client.member, client.generation = answer.member_id, answer.generation
             client.protocol = answer.protocol or ""
             client.members = () if answer.skip_assignment else tuple(member.member_id for member in answer.members)
             client.next = "sync"
-        elif isinstance(asked.answer, SyncAnswer):
+        elif isinstance(asked.answer, SyncResult):
             self.check_assignment(client, asked.sync.assignment)
             client.next = "beat"
         else:
@@ -307,7 +307,7 @@ class Simulation:
         if client.instance is None and given:
             assert given == assignment(client.group, client.generation, client.member), "somebody else's assignment"
         group = self.group(client.group)
-        if group is not None and group.state is GroupState.STABLE and group.generation == client.generation:
+        if group is not None and group.state is ClassicGroupState.STABLE and group.generation == client.generation:
             member = group.members.by_id.get(client.member)
             assert member is None or member.assignment == given, "the group says otherwise"
             assert given or client.instance is not None or client.member not in self.assigned(group), "lost on the way"
@@ -340,7 +340,9 @@ class Simulation:
                 continue
             members = group.members
             assert (members.leader in members.by_id) if members else (members.leader is None), "one leader, a member"
-            assert (not members) == (group.state is GroupState.EMPTY) or group.state is GroupState.PREPARING_REBALANCE
+            assert (not members) == (
+                group.state is ClassicGroupState.EMPTY
+            ) or group.state is ClassicGroupState.PREPARING_REBALANCE
             for member_id in [*members.by_id, *members.pending]:
                 assert places.setdefault(member_id, name) == name
             assert not members.pending & set(members.by_id), "a member, or about to be one"
@@ -348,7 +350,7 @@ class Simulation:
             owners = {member.instance_id: member.member_id for member in members if member.instance_id is not None}
             assert members.instances == owners
             assert members.waiting_joins == sum(member.waiting_join is not None for member in members)
-            if group.state is not GroupState.PREPARING_REBALANCE:
+            if group.state is not ClassicGroupState.PREPARING_REBALANCE:
                 assert not members.waiting_joins, "nobody waits to join but in a rebalance"
             if members:
                 assert members.choose_protocol() is not None, "some protocol is common to all"
@@ -380,7 +382,7 @@ class Simulation:
             if live is not None:
                 assert offsets(fresh) == offsets(live)
                 for group in live.groups.values():
-                    if group.state in (GroupState.EMPTY, GroupState.STABLE):
+                    if group.state in (ClassicGroupState.EMPTY, ClassicGroupState.STABLE):
                         assert durable(fresh.groups[group.group_id]) == durable(group)
 
     def end(self) -> None:
@@ -394,7 +396,7 @@ class Simulation:
         assert self.given == [], "somebody waits for ever"
         self.check_replay()
         for key, history in self.commits.items():
-            wanted = [WantedOffsets("t", bytes(16), [key[1]])]
+            wanted = [RequestedPartitions("t", bytes(16), [key[1]])]
             asked = Asked(self.groups.coordinator.fetch(key[0], wanted, require_stable=True))
             self.check_read(key, history.answered, asked)
 
@@ -408,7 +410,7 @@ def assignment(group: str, generation: int, member: str) -> bytes:
     return f"{group}/{generation}/{member}".encode()
 
 
-def offsets(shard: GroupShard) -> dict[tuple[str, str, int], records.Offset]:
+def offsets(shard: GroupShard) -> dict[tuple[str, str, int], records.OffsetAndMetadata]:
     return {
         (group, topic, partition): offset
         for group in [*GROUPS, "alone"]

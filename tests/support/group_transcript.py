@@ -47,7 +47,7 @@ PATIENCE_S = 60.0
 SESSION_MS = 600_000
 
 
-class Teller:
+class TranscriptRecorder:
     """Asks one broker, and writes down what it says."""
 
     def __init__(self, host: str, port: int, topic: str, topic_id: bytes) -> None:

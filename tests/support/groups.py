@@ -12,21 +12,21 @@ from moldau.core.base.ids import ZERO_UUID
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.coordinator import GroupCoordinator
 from moldau.core.coordinators.group.asks import (
-    Commit,
-    CommittedOffset,
-    DescribedGroup,
+    ClassicGroupDescription,
     FetchedTopic,
-    Join,
-    JoinAnswer,
-    Leaver,
-    Left,
-    Sync,
-    SyncAnswer,
-    WantedOffsets,
+    JoinParams,
+    JoinResult,
+    LeaveResult,
+    LeavingMember,
+    OffsetCommitParams,
+    OffsetToCommit,
+    RequestedPartitions,
+    SyncParams,
+    SyncResult,
 )
 from moldau.core.coordinators.group.config import GroupConfig
 from moldau.core.coordinators.group.shard import GroupShard
-from moldau.core.coordinators.group.states import GroupState
+from moldau.core.coordinators.group.states import ClassicGroupState
 from tests.support.memory_shard_log import MemoryShardLog
 
 GROUP = "g"
@@ -73,19 +73,19 @@ class Asked:
         return value
 
     @property
-    def join(self) -> JoinAnswer:
-        assert isinstance(self.answer, JoinAnswer), self.answer
+    def join(self) -> JoinResult:
+        assert isinstance(self.answer, JoinResult), self.answer
         return self.answer
 
     @property
-    def sync(self) -> SyncAnswer:
-        assert isinstance(self.answer, SyncAnswer), self.answer
+    def sync(self) -> SyncResult:
+        assert isinstance(self.answer, SyncResult), self.answer
         return self.answer
 
     @property
     def error(self) -> ErrorCode:
         """The refusal, or NONE for a proper answer."""
-        if isinstance(self.answer, JoinAnswer):
+        if isinstance(self.answer, JoinResult):
             return self.answer.error
         return self.answer if isinstance(self.answer, ErrorCode) else ErrorCode.NONE
 
@@ -136,7 +136,7 @@ class Groups:
     def join(self, member: str = "", *, version: int = 9, **how: Any) -> Asked:
         """`how`: group, instance, kind, protocols, session, rebalance; see JOIN."""
         how = {**JOIN, **how}
-        ask = Join(
+        ask = JoinParams(
             group_id=how["group"],
             member_id=member,
             instance_id=how["instance"],
@@ -168,7 +168,7 @@ class Groups:
         kind: str | None = "consumer",
         protocol: str | None = "range",
     ) -> Asked:
-        ask = Sync(
+        ask = SyncParams(
             group_id=group,
             member_id=member,
             instance_id=instance,
@@ -185,38 +185,40 @@ class Groups:
         return answer
 
     def leave(self, *members: str | tuple[str, str | None], group: str = GROUP) -> list[ErrorCode]:
-        leavers = [Leaver(who, None) if isinstance(who, str) else Leaver(*who) for who in members]
-        answers: list[Left] = Asked(self.coordinator.leave(group, leavers)).answer
+        leavers = [LeavingMember(who, None) if isinstance(who, str) else LeavingMember(*who) for who in members]
+        answers: list[LeaveResult] = Asked(self.coordinator.leave(group, leavers)).answer
         return [answer.error for answer in answers]
 
     def commit(self, offset: int, *, version: int = 9, **how: Any) -> Asked:
         """`how`: group, topic, topic_id, partition, metadata, member, instance, generation, retention; see COMMIT."""
         how = {**COMMIT, **how}
-        ask = Commit(
+        ask = OffsetCommitParams(
             group_id=how["group"],
             member_id=how["member"],
             instance_id=how["instance"],
             generation=how["generation"],
             retention_ms=how["retention"],
-            offsets=[CommittedOffset(how["topic"], how["topic_id"], how["partition"], offset, -1, how["metadata"])],
+            offsets=[OffsetToCommit(how["topic"], how["topic_id"], how["partition"], offset, -1, how["metadata"])],
             knows_group_id_not_found=version >= 9,
         )
         return Asked(self.coordinator.commit(ask))
 
-    def committed(self, group: str = GROUP, topics: list[WantedOffsets] | None = None) -> dict[tuple[str, int], int]:
+    def committed(
+        self, group: str = GROUP, topics: list[RequestedPartitions] | None = None
+    ) -> dict[tuple[str, int], int]:
         """Offsets by topic and partition, as OffsetFetch answers them."""
         answer: list[FetchedTopic] = Asked(self.coordinator.fetch(group, topics, require_stable=True)).answer
         assert isinstance(answer, list)
         return {(topic.topic, part.partition): part.offset for topic in answer for part in topic.partitions}
 
-    def describe(self, group: str = GROUP) -> DescribedGroup:
+    def describe(self, group: str = GROUP) -> ClassicGroupDescription:
         answer = Asked(self.coordinator.describe(group)).answer
-        assert isinstance(answer, DescribedGroup), answer
+        assert isinstance(answer, ClassicGroupDescription), answer
         return answer
 
-    def state(self, group: str = GROUP) -> GroupState:
+    def state(self, group: str = GROUP) -> ClassicGroupState:
         answer = Asked(self.coordinator.describe(group)).answer
-        return answer.state if isinstance(answer, DescribedGroup) else GroupState.DEAD
+        return answer.state if isinstance(answer, ClassicGroupDescription) else ClassicGroupState.DEAD
 
     # Whole stories
 
@@ -237,7 +239,7 @@ class Groups:
         self.sync(leader, generation, {member: str(n).encode() for n, member in enumerate(ids)}, group=group)
         for other in ids:
             self.sync(other, generation, group=group)
-        assert self.state(group) is GroupState.STABLE
+        assert self.state(group) is ClassicGroupState.STABLE
         return ids
 
     def generation(self, group: str = GROUP) -> int:

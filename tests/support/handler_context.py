@@ -10,13 +10,13 @@ from moldau.core.metadata.config_view import ConfigView
 from moldau.core.protocol.registry import ListenerKind
 from moldau.core.server.config import BrokerConfig
 from moldau.core.server.configs import options
-from moldau.core.server.context import Context
-from moldau.core.server.registry import Table
+from moldau.core.server.context import RequestContext
+from moldau.core.server.registry import DispatchTable
 from tests.support.images import registration
 from tests.support.manual_log import Node
 
 
-def context(node: Node, **given: str) -> Context:
+def context(node: Node, **given: str) -> RequestContext:
     """What a handler of `node` gets; `given` are settings of the broker, '_' for '.'."""
     texts = {key.replace("_", "."): text for key, text in given.items()}
     services = SimpleNamespace(
@@ -27,12 +27,12 @@ def context(node: Node, **given: str) -> Context:
         logins=None,
         to_controller=None,
         of_clients=None,
-        controller_table=Table(ListenerKind.CONTROLLER),
+        controller_table=DispatchTable(ListenerKind.CONTROLLER),
         config=BrokerConfig(),
         controller=node.controller,
         config_view=ConfigView(1, options(), texts),
     )
-    return Context(cast(Any, services), "PLAINTEXT", "127.0.0.1", ("127.0.0.1", 9092))
+    return RequestContext(cast(Any, services), "PLAINTEXT", "127.0.0.1", ("127.0.0.1", 9092))
 
 
 def started() -> Node:

@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 
 from moldau.core.metadata import brokers, creation, heartbeats
-from moldau.core.metadata.brokers import Registration
-from moldau.core.metadata.creation import Answers, Defaults, NewTopic
-from moldau.core.metadata.decision import Record
+from moldau.core.metadata.brokers import LocalRegistration
+from moldau.core.metadata.creation import NewTopic, TopicCreationResults, TopicDefaults
+from moldau.core.metadata.decision import MetadataRecord
 from moldau.core.metadata.features import SUPPORTED
-from moldau.core.metadata.image import ClusterImage, EndpointImage
-from moldau.core.metadata.loader import Loader
-from moldau.core.metadata.partition_change import TopicSettings
+from moldau.core.metadata.image import EndpointImage, MetadataImage
+from moldau.core.metadata.loader import MetadataLoader
+from moldau.core.metadata.partition_change import TopicConfigLookup
 
 DIRECTORY = bytes(range(16))
-EMPTY = ClusterImage(cluster_id="AAAAAAAAQACAAAAAAAAAAQ")
+EMPTY = MetadataImage(cluster_id="AAAAAAAAQACAAAAAAAAAAQ")
 
 
 class Random:
@@ -28,20 +28,20 @@ class Random:
         return self._calls.to_bytes(size, "big")
 
 
-def replayed(image: ClusterImage, records: Sequence[Record]) -> ClusterImage:
+def replayed(image: MetadataImage, records: Sequence[MetadataRecord]) -> MetadataImage:
     """The image after a batch of these records."""
-    loader = Loader(image)
+    loader = MetadataLoader(image)
     loader.replay(records, image.offset + max(1, len(records)), 1, 1000)
     return loader.image()
 
 
-def registration(broker_id: int = 1, directories: tuple[bytes, ...] = (DIRECTORY,)) -> Registration:
+def registration(broker_id: int = 1, directories: tuple[bytes, ...] = (DIRECTORY,)) -> LocalRegistration:
     """A broker on localhost."""
     endpoint = EndpointImage("PLAINTEXT", "localhost", 9092, 0)
-    return Registration(broker_id, bytes([broker_id] * 16), (endpoint,), SUPPORTED, directories)
+    return LocalRegistration(broker_id, bytes([broker_id] * 16), (endpoint,), SUPPORTED, directories)
 
 
-def with_brokers(ids: Iterable[int] = (1,), image: ClusterImage = EMPTY) -> ClusterImage:
+def with_brokers(ids: Iterable[int] = (1,), image: MetadataImage = EMPTY) -> MetadataImage:
     """An image with live brokers."""
     for broker_id in ids:
         image = replayed(image, brokers.decide_registration(registration(broker_id), image.offset + 1).records)
@@ -49,23 +49,23 @@ def with_brokers(ids: Iterable[int] = (1,), image: ClusterImage = EMPTY) -> Clus
 
 
 def created(
-    image: ClusterImage, *topics: NewTopic, defaults: Defaults | None = None, random: Random | None = None
-) -> tuple[ClusterImage, Answers]:
+    image: MetadataImage, *topics: NewTopic, defaults: TopicDefaults | None = None, random: Random | None = None
+) -> tuple[MetadataImage, TopicCreationResults]:
     """The image with these topics, and what CreateTopics answered."""
     random = random or Random()
     random._calls = max(random._calls, 1000 + image.offset)
-    decision = creation.decide_creation(image, topics, defaults or Defaults(), random)
+    decision = creation.decide_creation(image, topics, defaults or TopicDefaults(), random)
     return replayed(image, decision.records), decision.answer
 
 
-def with_topics(*topics: NewTopic, image: ClusterImage | None = None) -> ClusterImage:
+def with_topics(*topics: NewTopic, image: MetadataImage | None = None) -> MetadataImage:
     """An image with these topics on broker 1."""
     return created(image or with_brokers(), *topics)[0]
 
 
 def transition_records(
-    image: ClusterImage, broker_id: int, state: heartbeats.State, settings: TopicSettings
-) -> Iterator[Record]:
+    image: MetadataImage, broker_id: int, state: heartbeats.BrokerControlState, settings: TopicConfigLookup
+) -> Iterator[MetadataRecord]:
     """All records of a transition, decided over one image."""
     first, partitions, last = heartbeats.transition(image.brokers[broker_id], state, settings)
     yield from first

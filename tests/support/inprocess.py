@@ -15,8 +15,8 @@ from typing import Self, TypeVar
 
 from moldau.core.base.clock import Clock
 from moldau.core.base.files import Files, OsFiles
-from moldau.core.server.broker import Broker
-from moldau.core.server.configs import configs_from
+from moldau.core.server.broker import BrokerServer
+from moldau.core.server.configs import parse_node_config
 from moldau.core.server.run import loop_factory
 from tests.support.wire import Wire
 
@@ -62,7 +62,7 @@ class HeldFiles(OsFiles):
             raise self._error
 
 
-class InProcess:
+class InProcessBroker:
     """A broker and its thread. As a context manager it is started, and stopped in order, at most once."""
 
     def __init__(
@@ -83,7 +83,7 @@ class InProcess:
         self._stop: asyncio.Event
         self._problem: BaseException | None = None
         self._thread = threading.Thread(target=self._run, name="broker", daemon=True)
-        self.broker: Broker
+        self.broker: BrokerServer
         self.host = "127.0.0.1"
         self.port = 0
         self.clean = False
@@ -148,7 +148,7 @@ class InProcess:
         self._loop = asyncio.get_running_loop()
         self._loop.set_exception_handler(lambda _loop, context: self.errors.append(str(context)))
         self._stop = asyncio.Event()
-        self.broker = Broker(configs_from(self._settings), files=self._files, clock=self._clock)
+        self.broker = BrokerServer(parse_node_config(self._settings), files=self._files, clock=self._clock)
         await self.broker.start()
         self.port = self.broker.endpoints[0].port
         self._started.set()

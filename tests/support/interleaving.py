@@ -14,7 +14,7 @@ from functools import partial
 from types import TracebackType
 from typing import Any
 
-from moldau.core.base.workers import Done, Work
+from moldau.core.base.workers import DoneCallback, Work
 from tests.support.memory_files import MemoryFiles
 
 DEPTH_MAX = 4  # how many may be interrupted at the same time
@@ -90,11 +90,11 @@ class SteppedWorker:
     """One thread: a job at a time, in their order."""
 
     def __init__(self, among: Interleaving) -> None:
-        self.waiting: deque[tuple[Work, Done]] = deque()
+        self.waiting: deque[tuple[Work, DoneCallback]] = deque()
         self.busy = False
         self._among = among
 
-    def submit(self, work: Work, done: Done) -> None:
+    def submit(self, work: Work, done: DoneCallback) -> None:
         self.waiting.append((work, done))
 
     def close(self) -> None:

@@ -9,14 +9,14 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
-from moldau.security.certificates import Issued
+from moldau.security.certificates import KeyAndCertificate
 from tests.support.certificates import Site
 
 
 class KeyServer:
     """Answers with `keys`, which may change, and counts who asked. Use as a context manager."""
 
-    def __init__(self, directory: Path, keys: bytes, by: Issued | None = None) -> None:
+    def __init__(self, directory: Path, keys: bytes, by: KeyAndCertificate | None = None) -> None:
         """`by`: the authority that its certificate is of, where it is not the tests' usual one."""
         self.keys = keys
         self.asked = 0

@@ -8,11 +8,11 @@ from typing import Any
 
 from moldau.core.base.clock import ManualClock
 from moldau.core.base.errors import ErrorCode, Refusal
-from moldau.core.base.workers import Done, Work
+from moldau.core.base.workers import DoneCallback, Work
 from moldau.core.log.config import DirectoryConfig, LogConfig
-from moldau.core.log.directory import LogDirectory, Workers
+from moldau.core.log.directory import DirectoryExecutors, LogDirectory
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.producers import Duplicate
+from moldau.core.log.producers import DuplicateBatch
 from tests.support.log_batches import make_batch
 from tests.support.memory_files import FaultyFiles, MemoryFiles
 
@@ -24,10 +24,10 @@ class ManualWorker:
     """Keeps what it is given until `run`: a slow disk, at will."""
 
     def __init__(self) -> None:
-        self.waiting: deque[tuple[Work, Done]] = deque()
+        self.waiting: deque[tuple[Work, DoneCallback]] = deque()
         self.closed = False
 
-    def submit(self, work: Work, done: Done) -> None:
+    def submit(self, work: Work, done: DoneCallback) -> None:
         self.waiting.append((work, done))
 
     def close(self) -> None:
@@ -69,7 +69,7 @@ class Heard:
         self.calls.append((error.name, self.log.end_offset))
 
 
-class Rig:
+class LogRig:
     """See the module. `files` is a `FaultyFiles` around `disk`.
 
     While `eager`, the write worker does at once what the loop gave it in a turn.
@@ -94,7 +94,7 @@ class Rig:
             self.files,
             self.clock,
             self.config,
-            workers=Workers(self.write, self.sync, self.background, self.chores),
+            workers=DirectoryExecutors(self.write, self.sync, self.background, self.chores),
             call_soon=self.calls.append,
             defaults=self.defaults,
         )
@@ -146,7 +146,7 @@ class Rig:
 def append(log: PartitionLog, values: list[bytes], epoch: int = 0, **options: Any) -> int:
     """Append one batch that must be taken; its base offset."""
     outcome = log.append(make_batch(values, **options), epoch)
-    assert not isinstance(outcome, Refusal | Duplicate), outcome
+    assert not isinstance(outcome, Refusal | DuplicateBatch), outcome
     return outcome
 
 

@@ -10,11 +10,11 @@ from moldau.core.protocol.messages.create_delegation_token import (
 )
 from moldau.core.protocol.messages.sasl_authenticate import SaslAuthenticateRequest, SaslAuthenticateResponse
 from moldau.core.protocol.messages.sasl_handshake import SaslHandshakeRequest, SaslHandshakeResponse
-from moldau.security.scram import Mechanism
+from moldau.security.scram import ScramMechanism
 from tests.support.scram_client import final_message
 from tests.support.wire import Wire
 
-SHA256 = Mechanism.SCRAM_SHA_256
+SHA256 = ScramMechanism.SCRAM_SHA_256
 USERS = 'org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="secret" user_bob="b";'
 SETTINGS = {
     "listeners": "SASL_PLAINTEXT://127.0.0.1:0",
@@ -40,7 +40,7 @@ def by_password(wire: Wire, user: str, password: str) -> SaslAuthenticateRespons
 
 
 def by_scram(
-    wire: Wire, user: str, password: str, mechanism: Mechanism = SHA256, extensions: str = ""
+    wire: Wire, user: str, password: str, mechanism: ScramMechanism = SHA256, extensions: str = ""
 ) -> SaslAuthenticateResponse:
     """The last answer of an exchange."""
     assert handshake(wire, mechanism.sasl_name).error_code == 0
@@ -50,7 +50,7 @@ def by_scram(
     return said(wire, final_message(mechanism, password, bare, bytes(first.auth_bytes).decode()).encode())
 
 
-def by_token(wire: Wire, token_id: str, secret: bytes, mechanism: Mechanism = SHA256) -> SaslAuthenticateResponse:
+def by_token(wire: Wire, token_id: str, secret: bytes, mechanism: ScramMechanism = SHA256) -> SaslAuthenticateResponse:
     """With a delegation token."""
     return by_scram(wire, token_id, base64.b64encode(secret).decode(), mechanism, ",tokenauth=true")
 

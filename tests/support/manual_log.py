@@ -11,17 +11,17 @@ from typing import cast
 
 from moldau.core.base.clock import ManualClock
 from moldau.core.base.errors import ErrorCode, Refusal
-from moldau.core.base.workers import InlineWorker, Worker
+from moldau.core.base.workers import Executor, InlineExecutor
 from moldau.core.log.config import LogConfig
-from moldau.core.log.epochs import LeaderEpochs
+from moldau.core.log.epochs import LeaderEpochCache
 from moldau.core.log.partition_log import LogListener, PartitionLog
 from moldau.core.metadata import storage
-from moldau.core.metadata.controller import Controller, ControllerSettings
-from moldau.core.metadata.creation import Defaults, NewTopic
+from moldau.core.metadata.controller import ControllerSettings, QuorumController
+from moldau.core.metadata.creation import NewTopic, TopicDefaults
 from moldau.core.protocol.batch import HEADER, RecordBatch
 from moldau.core.quorum.config import QuorumConfig
 from moldau.core.quorum.driver import QuorumDriver
-from moldau.core.quorum.host import Host
+from moldau.core.quorum.host import QuorumEnvironment
 from moldau.core.quorum.voters import ReplicaKey, VoterEndpoint
 from tests.support.images import Random
 from tests.support.memory_files import MemoryFiles
@@ -40,7 +40,7 @@ class ManualLog:
         self.refusal: Refusal | None = None
         self.listener: LogListener | None = None
         self.config = LogConfig()
-        self.leader_epochs = LeaderEpochs()
+        self.leader_epochs = LeaderEpochCache()
         self.topic_id = bytes(16)
 
     @property
@@ -109,7 +109,7 @@ class ManualLog:
         other.stored = dict(self.stored)
         other.start_offset, other.end_offset = self.start_offset, self.end_offset
         other.synced_offset = self.end_offset
-        other.leader_epochs = LeaderEpochs(list(self.leader_epochs.entries))
+        other.leader_epochs = LeaderEpochCache(list(self.leader_epochs.entries))
         return other
 
 
@@ -140,8 +140,8 @@ class Node:
         log: ManualLog | None = None,
         *,
         config: QuorumConfig | None = None,
-        defaults: Defaults | None = None,
-        worker: Worker | None = None,
+        defaults: TopicDefaults | None = None,
+        worker: Executor | None = None,
         random: Random | None = None,
         side_by_side: bool = False,
     ) -> None:
@@ -150,11 +150,11 @@ class Node:
         self.clock = ManualClock()
         self.deferred = Deferred()
         self.random = random or Random()
-        formatter = storage.Formatter(
+        formatter = storage.StorageFormatter(
             self.files, self.clock, self.random, VoterEndpoint("CONTROLLER", "localhost", 9093)
         )
-        self.identity = storage.prepare(formatter, [DATA], 1, "")
-        self.host = Host(self.files, self.clock, worker or InlineWorker(), self.deferred)
+        self.identity = storage.prepare_directories(formatter, [DATA], 1, "")
+        self.host = QuorumEnvironment(self.files, self.clock, worker or InlineExecutor(), self.deferred)
         self.me = ReplicaKey(1, self.identity.directory_ids[0])
         self.config = config or QuorumConfig()
         self.quorum = QuorumDriver(cast(PartitionLog, self.log), DIRECTORY, self.host, self.me, self.config)
@@ -163,9 +163,9 @@ class Node:
         }
         bootstrap = storage.read_bootstrap(self.files, DATA)
         settings = ControllerSettings(
-            self.identity.cluster_id, defaults or Defaults(), internal, bootstrap, side_by_side=side_by_side
+            self.identity.cluster_id, defaults or TopicDefaults(), internal, bootstrap, side_by_side=side_by_side
         )
-        self.controller = Controller(self.quorum, settings, self.clock, self.random)
+        self.controller = QuorumController(self.quorum, settings, self.clock, self.random)
 
     def again(self) -> Node:
         """The node after a restart in which everything written survived."""

@@ -15,7 +15,7 @@ from collections.abc import Callable, Sequence
 from functools import lru_cache
 from typing import Any
 
-from moldau.core.base.files import GATHER_MAX, Buffer
+from moldau.core.base.files import IOV_MAX, Buffer
 
 SECTOR = 512
 
@@ -118,7 +118,7 @@ class MemoryFiles:
         self._locks.pop(handle, None)
 
     def writev(self, handle: int, buffers: Sequence[Buffer]) -> int:
-        if len(buffers) > GATHER_MAX:
+        if len(buffers) > IOV_MAX:
             raise OSError(errno.EINVAL, os.strerror(errno.EINVAL))
         inode = self._inode(handle)
         data = b"".join(buffers)

@@ -9,7 +9,7 @@ from random import Random
 from typing import Any
 
 from moldau.core.protocol import messages, stored
-from moldau.core.protocol.schema import Field, schema_of
+from moldau.core.protocol.schema import FieldSpec, schema_of
 
 _INT_RANGES = {
     "int8": (-(1 << 7), (1 << 7) - 1),
@@ -59,14 +59,14 @@ class Values:
         fields = [field for field in schema_of(cls).fields if field.versions.covers(self.version)]
         return cls(**{field.name: self.value(field) for field in fields})
 
-    def value(self, field: Field) -> Any:
+    def value(self, field: FieldSpec) -> Any:
         if field.tagged.covers(self.version) and self.random.random() < 0.4 and not field.has_new_default():
             return field.default
         if field.nullable.covers(self.version) and self.random.random() < 0.2:
             return None
         return self.present(field)
 
-    def present(self, field: Field) -> Any:
+    def present(self, field: FieldSpec) -> Any:
         kind = field.type
         if kind in _INT_RANGES:
             return self.number(field)
@@ -93,9 +93,9 @@ class Values:
             else self.random.randint(0, usual)
         )
 
-    def number(self, field: Field) -> int:
+    def number(self, field: FieldSpec) -> int:
         low, high = _INT_RANGES[field.type]
         return self.random.choice((0, 1, low, high, self.random.randint(low, high)))
 
-    def text(self, field: Field) -> str:
+    def text(self, field: FieldSpec) -> str:
         return "".join(self.random.choices(_LETTERS, k=self.length(12)))

@@ -12,7 +12,7 @@ from random import Random
 from typing import Any
 
 from moldau.core.protocol.compile_encoder import CannotEncode
-from moldau.core.protocol.registry import APIS, Api, ListenerKind
+from moldau.core.protocol.registry import APIS, ApiSpec, ListenerKind
 from moldau.core.protocol.schema import schema_of
 from tests.support import batches
 from tests.support.messages import arbitrary
@@ -52,7 +52,7 @@ def frames(world: World, random: Random) -> Iterator[bytes]:
         yield data
 
 
-def valid(api: Api, version: int, world: World, random: Random) -> bytes:
+def valid(api: ApiSpec, version: int, world: World, random: Random) -> bytes:
     """A frame without its size that the broker must accept."""
     while True:
         request = arbitrary(api.request, version, random)

@@ -17,7 +17,7 @@ MIB = 1 << 20
 HUNG_S = 5.0 if scale.proving() else 30.0
 
 
-class Neighbour:
+class BackgroundClient:
     """Another client at work the whole time: each record it writes it reads back. Also watches the broker's memory."""
 
     def __init__(self, broker: BrokerProcess, topic: str, *, hung_s: float = HUNG_S) -> None:

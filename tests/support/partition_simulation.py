@@ -17,15 +17,15 @@ from moldau.core.base.errors import CorruptData
 from moldau.core.log import fencing
 from moldau.core.log.broker_config import CleanerConfig
 from moldau.core.log.checkpoints import MetaProperties
-from moldau.core.log.cleaning.job import Failed, Job, Report
+from moldau.core.log.cleaning.job import CleanerJob, CleanerReport, RoundFailed
 from moldau.core.log.cleaning.manager import LogCleaner
-from moldau.core.log.cleaning.round import Round
+from moldau.core.log.cleaning.round import CleanerRound
 from moldau.core.log.config import PAGE_CACHE, SYNCED, DirectoryConfig, LogConfig
-from moldau.core.log.directories import LogDirectories
-from moldau.core.log.directory import LogDirectory, Workers
-from moldau.core.log.moving import Moves
+from moldau.core.log.directories import LogManager
+from moldau.core.log.directory import DirectoryExecutors, LogDirectory
+from moldau.core.log.moving import AlterLogDirsManager
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.protocol.batch import Producer, Record, RecordBatch, build_batch
+from moldau.core.protocol.batch import ProducerSequence, Record, RecordBatch, build_batch
 from tests.support.interleaving import Interleaving, SteppedFiles, SteppedProcess
 from tests.support.log_rig import Heard
 from tests.support.memory_files import MemoryFiles
@@ -96,7 +96,7 @@ class Simulation:
         files: Any = SteppedFiles(self.disk, among.step)
         made = []
         for root in ROOTS:
-            workers = Workers(*(among.worker() for _ in range(4)))
+            workers = DirectoryExecutors(*(among.worker() for _ in range(4)))
             directory = LogDirectory(root, files, self.clock, DIRECTORY, workers=workers, call_soon=among.calls.append)
             directory.random = self._unique
             directory.siblings = [each for each in ROOTS if each != root]
@@ -106,13 +106,13 @@ class Simulation:
             made.append(directory)
         for directory in made:
             directory.open()
-        self.directories = LogDirectories(made)
+        self.directories = LogManager(made)
         self.directories.check_duplicates()
         self._process = SteppedProcess(among, self.disk)
         self.cleaner = LogCleaner(
             self, self.clock, lambda: CleanerConfig(backoff_ms=100), lambda: self.directories.online
         )
-        self.moves = Moves(among.worker(), self.clock, lambda: 1 << 62, self.cleaner.is_cleaning)
+        self.moves = AlterLogDirsManager(among.worker(), self.clock, lambda: 1 << 62, self.cleaner.is_cleaning)
         self.directories.moves = self.moves
 
     def _unique(self, size: int) -> bytes:
@@ -121,12 +121,12 @@ class Simulation:
 
     # The process that compacts.
 
-    def clean(self, job: Job, heard: Callable[[Report], None]) -> None:
-        def reports(files: Any) -> Iterator[Report]:
+    def clean(self, job: CleanerJob, heard: Callable[[CleanerReport], None]) -> None:
+        def reports(files: Any) -> Iterator[CleanerReport]:
             try:
-                yield from Round(files, job, lambda _size: None).run()
+                yield from CleanerRound(files, job, lambda _size: None).run()
             except (OSError, CorruptData) as error:
-                yield Failed(str(error), corrupt=isinstance(error, CorruptData))
+                yield RoundFailed(str(error), corrupt=isinstance(error, CorruptData))
 
         self._process.start(reports, heard)
 
@@ -202,7 +202,7 @@ class Simulation:
                     b"%d" % self._values + b"." * self.dice.randrange(90),
                 )
                 records.append(Record(delta, self.clock.wall_ms(), key, value))
-            offset = life.log.append(build_batch(records, producer=Producer(-1, -1, -1)), 0)
+            offset = life.log.append(build_batch(records, producer=ProducerSequence(-1, -1, -1)), 0)
             assert offset == life.end, (offset, life.end)
             for record in records:
                 assert record.key is not None

@@ -21,13 +21,13 @@ from typing import Any, cast
 
 from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
 from moldau.core.base.pending import Pending
-from moldau.core.base.workers import Done, Work
+from moldau.core.base.workers import DoneCallback, Work
 from moldau.core.log.config import DirectoryConfig
-from moldau.core.log.directory import LogDirectory, Workers
-from moldau.core.log.epochs import LeaderEpochs
+from moldau.core.log.directory import DirectoryExecutors, LogDirectory
+from moldau.core.log.epochs import LeaderEpochCache
 from moldau.core.log.names import METADATA_TOPIC
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.net.links import Address, LinkFailure, Outcome
+from moldau.core.net.links import NodeAddress, RequestFailure, RequestOutcome
 from moldau.core.protocol.batch import RecordBatch
 from moldau.core.protocol.messages.add_raft_voter import AddRaftVoterRequest, Listener
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse, SupportedFeatureKey
@@ -35,10 +35,10 @@ from moldau.core.protocol.messages.remove_raft_voter import RemoveRaftVoterReque
 from moldau.core.quorum import snapshot, wire
 from moldau.core.quorum.config import QuorumConfig
 from moldau.core.quorum.driver import QuorumDriver
-from moldau.core.quorum.entries import Entry
-from moldau.core.quorum.host import Host, KnownNodes
+from moldau.core.quorum.entries import LogEntry
+from moldau.core.quorum.host import QuorumEnvironment, QuorumNodes
 from moldau.core.quorum.membership import FEATURE
-from moldau.core.quorum.raft import Role
+from moldau.core.quorum.raft import RaftRole
 from moldau.core.quorum.snapshot import SnapshotId
 from moldau.core.quorum.voters import ReplicaKey, Voter, VoterEndpoint, VoterSet
 from moldau.core.quorum.wire import METADATA_TOPIC_ID
@@ -78,13 +78,13 @@ class Machine:
         self.leads = False
         self.loaded = False
 
-    def restore(self, entries: Iterator[Entry]) -> None:
+    def restore(self, entries: Iterator[LogEntry]) -> None:
         values = [(value, entry.last_offset + 1) for entry in entries for value in entry.values]
         for value, end in values:
             self.state, self.offset = int(value), end
         self._node.world.agreed(self.offset, self.state)
 
-    def replay(self, entries: Iterable[Entry]) -> None:
+    def replay(self, entries: Iterable[LogEntry]) -> None:
         for entry in entries:
             for value in entry.values:
                 self._take(value, entry.last_offset + 1)
@@ -183,7 +183,7 @@ class Log(ManualLog):
         left.stored = {base: self.stored[base] for base in kept}
         left.start_offset = self.start_offset
         left.end_offset = RecordBatch(self.stored[kept[-1]]).next_offset if kept else self.start_offset
-        left.leader_epochs = LeaderEpochs(list(self.leader_epochs.entries))
+        left.leader_epochs = LeaderEpochCache(list(self.leader_epochs.entries))
         left.leader_epochs.truncate_to(left.end_offset)
         left._written = left.end_offset
         left.synced_offset = min(self.synced_offset, left.end_offset)
@@ -233,7 +233,7 @@ class Node:
         self.life += 1
         self.up = True
         log = self.open_log()
-        host = Host(
+        host = QuorumEnvironment(
             self.files,
             self.clock,
             Thread(self),
@@ -244,7 +244,7 @@ class Node:
             renew=self.renew_log,
             fail=self._fail,
         )
-        known = KnownNodes(CLUSTER, self.world.static, self.world.bootstrap, self.endpoints, LISTENER)
+        known = QuorumNodes(CLUSTER, self.world.static, self.world.bootstrap, self.endpoints, LISTENER)
         config = replace(CONFIG, auto_join=self.auto_join)
         self.quorum = QuorumDriver(log, DIRECTORY, host, self.key, config, known)
         self.quorum.may_join = lambda: self.may_join
@@ -306,15 +306,15 @@ class Node:
     # Links.
 
     def send(
-        self, to: Address, request: Any, then: Callable[[Outcome], None], timeout_ms: int, purpose: str = ""
+        self, to: NodeAddress, request: Any, then: Callable[[RequestOutcome], None], timeout_ms: int, purpose: str = ""
     ) -> None:
         world, other = self.world, self.world.nodes.get(to.port)
         if other is None:
-            self.later(1, partial(then, LinkFailure.REFUSED))
+            self.later(1, partial(then, RequestFailure.REFUSED))
             return
         answered = False
 
-        def answer(outcome: Outcome) -> None:
+        def answer(outcome: RequestOutcome) -> None:
             nonlocal answered
             if not answered:
                 answered = True
@@ -322,9 +322,9 @@ class Node:
 
         def arrive() -> None:
             if not other.up:
-                other._answer_later(self, life, partial(answer, LinkFailure.REFUSED))
+                other._answer_later(self, life, partial(answer, RequestFailure.REFUSED))
                 return
-            other._guests = [*other._guests[-20:], (self, life, partial(answer, LinkFailure.LOST))]
+            other._guests = [*other._guests[-20:], (self, life, partial(answer, RequestFailure.LOST))]
             if isinstance(request, ApiVersionsRequest):
                 other.reply(
                     self, life, answer, ApiVersionsResponse(supported_features=[SupportedFeatureKey(FEATURE, 0, 1)])
@@ -338,13 +338,13 @@ class Node:
                 reply(response)
 
         life = self.life
-        self.later(timeout_ms, partial(answer, LinkFailure.TIMED_OUT))
+        self.later(timeout_ms, partial(answer, RequestFailure.TIMED_OUT))
         if world.reaches(self, other):
             world.at(world.now_ms + world.delay(), arrive)
             if world.random.random() < world.doubles:
                 world.at(world.now_ms + world.delay(), arrive)
 
-    def reply(self, asker: Node, life: int, answer: Callable[[Outcome], None], response: Any) -> None:
+    def reply(self, asker: Node, life: int, answer: Callable[[RequestOutcome], None], response: Any) -> None:
         """Send an answer back. Apache Kafka's nodes end on some answers."""
         if hasattr(response, "node_endpoints"):
             self.world.hears(wire.partition_of(response), wire.leadership_of(response, LISTENER))
@@ -369,13 +369,13 @@ class Thread:
         self._node = node
         self._free_ms = 0.0
 
-    def submit(self, work: Work, done: Done) -> None:
+    def submit(self, work: Work, done: DoneCallback) -> None:
         world = self._node.world
         took_ms = 1 if world.calm else world.random.choice((1, 1, 2, 5, 30, 200))
         self._free_ms = max(self._free_ms, world.now_ms) + took_ms
         self._node.later(self._free_ms - world.now_ms, partial(self._run, work, done))
 
-    def _run(self, work: Work, done: Done) -> None:
+    def _run(self, work: Work, done: DoneCallback) -> None:
         try:
             result, error = work(), None
         except (OSError, CorruptData) as problem:
@@ -392,7 +392,7 @@ class RealDisk(Node):
     directory: LogDirectory | None = None
 
     def open_log(self) -> PartitionLog:
-        workers = Workers(*(Thread(self) for _ in Workers._fields))
+        workers = DirectoryExecutors(*(Thread(self) for _ in DirectoryExecutors._fields))
         directory = LogDirectory(
             DATA, self.files, self.clock, DirectoryConfig(), workers=workers, call_soon=partial(self.later, 0)
         )
@@ -454,7 +454,7 @@ class World:
         voters = tuple(Voter(node.key, node.endpoints) for node in self.nodes.values())
         logged = self.random.choice((0, self.random.randint(1, size))) if logged < 0 else logged
         self.static = () if logged else tuple(Voter(ReplicaKey(id, bytes(16)), where) for (id, _), where, _ in voters)
-        self.bootstrap = tuple(Address(f"node{id}", id, LISTENER) for id in self.nodes) if logged else ()
+        self.bootstrap = tuple(NodeAddress(f"node{id}", id, LISTENER) for id in self.nodes) if logged else ()
         first = b"".join(snapshot.encode(FIRST, VoterSet(voters[:logged]), [], 0, 0))
         for id in range(1, logged + 1):
             self.nodes[id].files.make_directory(DIRECTORY)
@@ -538,7 +538,7 @@ class World:
         if self._leaders.setdefault(epoch, id) != id:
             raise Broken(f"epoch {epoch} has two leaders, {self._leaders[epoch]} and {id}")
 
-    def hears(self, partition: Any, leads: wire.Leadership | None) -> None:
+    def hears(self, partition: Any, leads: wire.QuorumLeadership | None) -> None:
         """A node is sent this answer."""
         if partition is not None and partition.error_code == ErrorCode.INVALID_REQUEST:
             raise Broken("a node is told that its request is invalid")
@@ -555,7 +555,7 @@ class World:
             if not node.up:
                 continue
             raft = node.quorum.raft
-            if raft.role is Role.LEADER and raft.progress is not None:
+            if raft.role is RaftRole.LEADER and raft.progress is not None:
                 self.leads(node.id, raft.epoch)
                 watermark = raft.progress.high_watermark
                 if watermark is not None:

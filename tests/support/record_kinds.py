@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Any
 
 from moldau.core.metadata import records
-from moldau.core.metadata.image import ClusterImage, ResourceType
-from moldau.core.metadata.loader import Loader
+from moldau.core.metadata.image import MetadataImage, ResourceType
+from moldau.core.metadata.loader import MetadataLoader
 from moldau.core.protocol.messages import (
     allocate_producer_ids,
     alter_client_quotas,
@@ -21,7 +21,7 @@ from moldau.core.protocol.messages import (
     incremental_alter_configs,
 )
 from moldau.core.protocol.stored import metadata
-from moldau.core.quorum.entries import Entry, data_batch, read_entries
+from moldau.core.quorum.entries import LogEntry, data_batch, read_entries
 from tests.conformance.cluster_scenarios.electing import UNCLEAN, elect
 from tests.conformance.cluster_scenarios.levels import GROUPS, SAFE, update
 from tests.conformance.cluster_scenarios.reassigning import reassign
@@ -137,10 +137,10 @@ class Stored:
         found = {int(path.name.partition("-")[0]): path for path in self._folder.glob("*.checkpoint")}
         return {offset: found[offset] for offset in sorted(found) if offset}
 
-    def snapshot(self, offset: int) -> list[Entry]:
+    def snapshot(self, offset: int) -> list[LogEntry]:
         return list(read_entries(self.snapshots()[offset].read_bytes()))
 
-    def log(self) -> list[Entry]:
+    def log(self) -> list[LogEntry]:
         """Nobody may write meanwhile."""
         return [
             entry
@@ -156,13 +156,13 @@ class Stored:
         last.write_bytes(there + data_batch([records.encode(metadata.BeginTransactionRecord())], end, epoch, 0))
 
 
-def records_in(entries: Iterable[Entry]) -> Iterator[Any]:
+def records_in(entries: Iterable[LogEntry]) -> Iterator[Any]:
     return (records.decode(value) for entry in entries for value in entry.values)
 
 
-def image_of(entries: Iterable[Entry]) -> ClusterImage:
+def image_of(entries: Iterable[LogEntry]) -> MetadataImage:
     """What Moldau makes of them, without where they stood."""
-    loader = Loader(ClusterImage())
+    loader = MetadataLoader(MetadataImage())
     for record in records_in(entries):
         if isinstance(record, metadata.RegisterControllerRecord):
             record.features.sort(key=lambda feature: feature.name)  # a set

@@ -10,18 +10,18 @@ from typing import Any
 import pytest
 
 from moldau.client.config import Connection
-from moldau.client.wire import Brokers
+from moldau.client.wire import BrokerPool
 from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
 from moldau.core.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse
 from moldau.core.protocol.messages.leave_group import LeaveGroupRequest, LeaveGroupResponse, MemberIdentity
 from moldau.registry import deciding
-from moldau.registry.deciding import Decision, Given, term
-from moldau.registry.errors import Refusal
-from moldau.registry.leading import NotLeading
-from moldau.registry.parsing import Parser
-from moldau.registry.records import Record
-from moldau.registry.state import State
-from moldau.registry.topic import View
+from moldau.registry.deciding import RegistryDecision, SubmittedSchema, leader_record
+from moldau.registry.errors import RegistryError
+from moldau.registry.leading import NotRegistryLeader
+from moldau.registry.parsing import SchemaParser
+from moldau.registry.records import SchemasRecord
+from moldau.registry.state import RegistryState
+from moldau.registry.topic import RegistryView
 
 
 class MemoryTopic:
@@ -30,9 +30,9 @@ class MemoryTopic:
     problem = ""
 
     def __init__(self) -> None:
-        self.records: list[Record] = []
-        self.state = State()
-        self.view = View(self.state, Parser(self.state))
+        self.records: list[SchemasRecord] = []
+        self.state = RegistryState()
+        self.view = RegistryView(self.state, SchemaParser(self.state))
 
     @property
     def position(self) -> int:
@@ -41,7 +41,7 @@ class MemoryTopic:
     def wait_until(self, position: int, timeout_s: float) -> bool:
         return position <= self.position
 
-    def append(self, *records: Record) -> None:
+    def append(self, *records: SchemasRecord) -> None:
         for each in records:
             self.records.append(each)
             self.state.replay(each.key, each.value)
@@ -49,7 +49,7 @@ class MemoryTopic:
     def put(self, key: Any, value: Any) -> None:
         """A record given as JSON values."""
         text = None if value is None else json.dumps(value).encode()
-        self.append(Record(json.dumps(key, separators=(",", ":")).encode(), text))
+        self.append(SchemasRecord(json.dumps(key, separators=(",", ":")).encode(), text))
 
 
 class MemoryLeader:
@@ -66,27 +66,27 @@ class MemoryLeader:
     def leads(self) -> bool:
         return self.elsewhere is None
 
-    def write(self, decide: Callable[[View], Decision]) -> Any:
+    def write(self, decide: Callable[[RegistryView], RegistryDecision]) -> Any:
         if self.elsewhere is not None:
-            raise NotLeading(self.elsewhere)
+            raise NotRegistryLeader(self.elsewhere)
         decision = decide(self.topic.view)
         if decision.records:
-            self.topic.append(*decision.records, term(self.topic.state, "http://here"))
+            self.topic.append(*decision.records, leader_record(self.topic.state, "http://here"))
         return decision.answer
 
 
-def done(topic: MemoryTopic, decision: Decision) -> Any:
+def done(topic: MemoryTopic, decision: RegistryDecision) -> Any:
     """Write what was decided; its answer."""
     topic.append(*decision.records)
     return decision.answer
 
 
 def register(topic: MemoryTopic, subject: str, text: str, **more: Any) -> Any:
-    return done(topic, deciding.register(*topic.view, subject, Given(text, **more)))
+    return done(topic, deciding.register(*topic.view, subject, SubmittedSchema(text, **more)))
 
 
 def refused(code: int) -> Any:
-    return pytest.raises(Refusal, check=lambda refusal: refusal.code == code)
+    return pytest.raises(RegistryError, check=lambda refusal: refusal.code == code)
 
 
 def record(*fields: str, **defaults: Any) -> str:
@@ -99,7 +99,7 @@ def record(*fields: str, **defaults: Any) -> str:
 @contextmanager
 def joined_as(connection: Connection, group: str, protocol_type: str) -> Iterator[None]:
     """A member of a group whose protocol has that type, as Confluent's registries are of `sr`."""
-    with Brokers(connection) as brokers:
+    with BrokerPool(connection) as brokers:
         found = brokers.any.ask(FindCoordinatorRequest(coordinator_keys=[group]), FindCoordinatorResponse)
         link = brokers.node(found.coordinators[0].node_id)
         request = JoinGroupRequest(

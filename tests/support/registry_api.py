@@ -6,22 +6,26 @@ import http.client
 import json
 from typing import Any, cast
 
-from moldau.registry.access import Access, Open
-from moldau.registry.api import RestApi
-from moldau.registry.leading import Leadership
+from moldau.registry.access import AllowAll, CallerAuthenticator
+from moldau.registry.api import RegistryRestApi
+from moldau.registry.leading import LeaderElection
 from moldau.registry.topic import SchemasTopic
-from moldau.worker.http_server import HttpListener
+from moldau.worker.http_server import RestServer
 from tests.support.registries import MemoryLeader, MemoryTopic
 
 
 class Api:
     """A listener, and one connection to it."""
 
-    def __init__(self, topic: MemoryTopic, leader: MemoryLeader | None = None, access: Access | None = None) -> None:
+    def __init__(
+        self, topic: MemoryTopic, leader: MemoryLeader | None = None, access: CallerAuthenticator | None = None
+    ) -> None:
         leader = leader or MemoryLeader(topic)
-        self._api = RestApi(cast(SchemasTopic, topic), cast(Leadership, leader), access or Open(), "the-cluster")
+        self._api = RegistryRestApi(
+            cast(SchemasTopic, topic), cast(LeaderElection, leader), access or AllowAll(), "the-cluster"
+        )
         self.topic = topic
-        self.listener = HttpListener("127.0.0.1", 0, self._api.routes(), keep_alive=True)
+        self.listener = RestServer("127.0.0.1", 0, self._api.routes(), keep_alive=True)
         self.listener.start()
         self._connection = http.client.HTTPConnection(self.listener.address, timeout=30)
 

@@ -1,6 +1,6 @@
 """One partition over three replicas, in an order that a seed chooses.
 
-The real parts: log directories, `Replicas` with leaders, followers and their streams, the handlers of Produce and
+The real parts: log directories, `ReplicaManager` with leaders, followers and their streams, the handlers of Produce and
 Fetch. Simulated: the disks (which lose what was not synced), the network, time, and a controller that is one object. At
 any moment a broker may be killed, lose power or be cut off. What must hold is in `observe` and `check`.
 """
@@ -21,21 +21,21 @@ from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
 from moldau.core.log.broker_config import CleanerConfig
 from moldau.core.log.config import KEY_VERSION, PAGE_CACHE, SYNCED, DirectoryConfig, LogConfig
-from moldau.core.log.directories import LogDirectories
-from moldau.core.log.directory import LogDirectory, Workers
+from moldau.core.log.directories import LogManager
+from moldau.core.log.directory import DirectoryExecutors, LogDirectory
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.metadata.image import (
     CLUSTER_DEFAULT,
     BrokerImage,
-    ClusterImage,
     EndpointImage,
+    MetadataImage,
     PartitionImage,
     ResourceType,
     TopicImage,
 )
-from moldau.core.net.links import Address, LinkFailure
+from moldau.core.net.links import NodeAddress, RequestFailure
 from moldau.core.protocol import codec
-from moldau.core.protocol.batch import Producer, Record, RecordBatch, build_batch
+from moldau.core.protocol.batch import ProducerSequence, Record, RecordBatch, build_batch
 from moldau.core.protocol.messages.alter_partition import AlterPartitionRequest, AlterPartitionResponse
 from moldau.core.protocol.messages.alter_partition import PartitionData as AlteredData
 from moldau.core.protocol.messages.alter_partition import TopicData as AlteredTopicData
@@ -43,14 +43,14 @@ from moldau.core.protocol.messages.assign_replicas_to_dirs import AssignReplicas
 from moldau.core.protocol.messages.fetch import FetchRequest, FetchResponse
 from moldau.core.protocol.messages.list_offsets import ListOffsetsRequest
 from moldau.core.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from moldau.core.protocol.single_fetch import SingleFetched
+from moldau.core.protocol.single_fetch import SinglePartitionFetchResponse
 from moldau.core.replication.config import ReplicationConfig
-from moldau.core.replication.fetch_sessions import FetchSessions
+from moldau.core.replication.fetch_sessions import FetchSessionCache
 from moldau.core.replication.insync import LOST_DIRECTORY
 from moldau.core.replication.partition import Partition
-from moldau.core.replication.peers import Peers
-from moldau.core.replication.replicas import Replicas
-from moldau.core.server.context import Context
+from moldau.core.replication.peers import PeerBrokers
+from moldau.core.replication.replicas import ReplicaManager
+from moldau.core.server.context import RequestContext
 from moldau.core.server.handlers.fetch import fetch
 from moldau.core.server.handlers.list_offsets import list_offsets
 from moldau.core.server.handlers.produce import produce
@@ -136,8 +136,8 @@ class Node:
         self.disk = disk
         self.epoch = epoch
         self.alive = True
-        self.images: deque[ClusterImage] = deque()
-        self.image: ClusterImage | None = None
+        self.images: deque[MetadataImage] = deque()
+        self.image: MetadataImage | None = None
         self.loop = Loop(world)
         self.workers = [SteppedWorker(self.loop) for _ in range(4)]
         self.directory = LogDirectory(
@@ -145,13 +145,13 @@ class Node:
             cast(Any, disk),
             world.clock,
             DIRECTORY,
-            workers=Workers(*cast(Any, self.workers)),
+            workers=DirectoryExecutors(*cast(Any, self.workers)),
             call_soon=self.loop.call_soon,
             defaults=world.config,
         )
         self.directory.open()
-        self.replicas = Replicas(id, LogDirectories([self.directory]), lambda _image, _topic: world.config)
-        self.replicas.peers = Peers(
+        self.replicas = ReplicaManager(id, LogManager([self.directory]), lambda _image, _topic: world.config)
+        self.replicas.peers = PeerBrokers(
             id,
             Wire(self),
             Channel(self),
@@ -167,9 +167,9 @@ class Node:
             loop=self.loop,
             advertised={},
             controller=self,
-            fetch_sessions=FetchSessions(10, 1 << 20, random.Random(epoch).randbytes),
+            fetch_sessions=FetchSessionCache(10, 1 << 20, random.Random(epoch).randbytes),
         )
-        self.context = Context(cast(Any, services), LISTENER, "127.0.0.1", ("127.0.0.1", 9092))
+        self.context = RequestContext(cast(Any, services), LISTENER, "127.0.0.1", ("127.0.0.1", 9092))
 
     @property
     def partition(self) -> Partition | None:
@@ -181,7 +181,7 @@ class Node:
         """The partition's log here."""
         return self.directory.logs[TOPIC, 0]
 
-    def see(self, image: ClusterImage) -> None:
+    def see(self, image: MetadataImage) -> None:
         before, self.image = self.image, image
         self.replicas.apply(image, before)
 
@@ -211,7 +211,7 @@ class Node:
 
 def _as_sent(answer: Any) -> Any:
     """What arrives at the other end: bytes instead of slices of files."""
-    if isinstance(answer, SingleFetched):
+    if isinstance(answer, SinglePartitionFetchResponse):
         return codec.decoder(FetchResponse, FETCH_VERSION)(answer.body, 0, len(answer.body))[0]
     if isinstance(answer, FetchResponse):
         for topic in answer.responses:
@@ -229,7 +229,9 @@ class Wire:
     def __init__(self, node: Node) -> None:
         self._node = node
 
-    def send(self, to: Address, request: Any, then: Callable[[Any], None], timeout_ms: int, purpose: str = "") -> None:
+    def send(
+        self, to: NodeAddress, request: Any, then: Callable[[Any], None], timeout_ms: int, purpose: str = ""
+    ) -> None:
         self._node.world.send(self._node, to.port, request, then, timeout_ms)
 
 
@@ -245,7 +247,7 @@ class Channel:
 
         def arrive() -> None:
             if node.id in world.cut_off:
-                world.later(node, partial(then, LinkFailure.TIMED_OUT))
+                world.later(node, partial(then, RequestFailure.TIMED_OUT))
             elif isinstance(request, AssignReplicasToDirsRequest):
                 world.controller.assign_directory(request)  # the broker goes by the metadata, not by the response
             else:
@@ -259,7 +261,7 @@ class Sender:
 
     def __init__(self, world: Simulation, id: int) -> None:
         self._world = world
-        self._producer = Producer(id, 0, 0)
+        self._producer = ProducerSequence(id, 0, 0)
         self._batch: bytes | None = None
         self._value = b""
         self._waiting = False
@@ -315,7 +317,7 @@ class Controller:
         self.state = PartitionImage(1, 0, 0, (1, 2, 3), (1, 2, 3), (bytes(15) + b"\x01",) * 3)
         self.offset = 0
 
-    def image(self) -> ClusterImage:
+    def image(self) -> MetadataImage:
         brokers = {
             id: BrokerImage(
                 id=id,
@@ -327,7 +329,7 @@ class Controller:
             for id, epoch in self.epochs.items()
         }
         topic = TopicImage(TOPIC, self.topic_id, (self.state,))
-        return ClusterImage(
+        return MetadataImage(
             offset=self.offset,
             brokers=brokers,
             topics_by_name={TOPIC: topic},
@@ -525,11 +527,11 @@ class Simulation:
         def arrive() -> None:
             receiver = self.nodes[to]
             if not receiver.alive or receiver.image is None:
-                answer(LinkFailure.REFUSED)
+                answer(RequestFailure.REFUSED)
             elif sender.id not in self.cut_off and to not in self.cut_off:
                 receiver.loop.calls.append(lambda: receiver.handle(request, back))
 
-        sender.loop.call_later(timeout_ms / 1000, lambda: answer(LinkFailure.TIMED_OUT))
+        sender.loop.call_later(timeout_ms / 1000, lambda: answer(RequestFailure.TIMED_OUT))
         self.network.append(arrive)
 
     @property

@@ -6,10 +6,12 @@ import base64
 import hashlib
 import hmac
 
-from moldau.security.scram import Mechanism, salted_password
+from moldau.security.scram import ScramMechanism, salted_password
 
 
-def final_message(mechanism: Mechanism, password: str, first_bare: str, server_first: str, *, nonce: str = "") -> str:
+def final_message(
+    mechanism: ScramMechanism, password: str, first_bare: str, server_first: str, *, nonce: str = ""
+) -> str:
     """What proves the password. `nonce`: said before the one that the server made."""
     parts = dict(part.split("=", 1) for part in server_first.split(","))
     salted = salted_password(mechanism, password, base64.b64decode(parts["s"]), int(parts["i"]))

@@ -9,18 +9,18 @@ from pathlib import Path
 from typing import Any
 
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest
-from moldau.core.server.session import Session
-from tests.support.inprocess import HeldFiles, InProcess
+from moldau.core.server.session import ClientSession
+from tests.support.inprocess import HeldFiles, InProcessBroker
 from tests.support.wire import Wire
 
 LOOPS = ["asyncio", "uvloop"]
 STALL_MS, IDLE_MS = 30_000, 600_000  # the defaults
 
 
-class Server:
+class SessionServer:
     """A broker, its connections, and what became of them."""
 
-    def __init__(self, broker: InProcess, files: HeldFiles) -> None:
+    def __init__(self, broker: InProcessBroker, files: HeldFiles) -> None:
         self.broker = broker
         self.files = files
         self.wires: list[Wire] = []
@@ -34,10 +34,10 @@ class Server:
         self.wires.append(wire)
         return wire
 
-    def session_of(self, wire: Wire) -> Session:
+    def session_of(self, wire: Wire) -> ClientSession:
         """The broker's end of a connection."""
         port = wire.socket.getsockname()[1]
-        sessions: list[Session] = []
+        sessions: list[ClientSession] = []
 
         def found() -> bool:
             sessions[:] = [
@@ -80,11 +80,11 @@ class Server:
         assert self.broker.errors == []
 
 
-def server_on(directory: Path, loop: str, **settings: str) -> Iterator[Server]:
+def server_on(directory: Path, loop: str, **settings: str) -> Iterator[SessionServer]:
     files = HeldFiles()
     texts = {key.replace("_", "."): value for key, value in settings.items()}
-    with InProcess(directory, texts, files=files, loop=loop) as broker:
-        server = Server(broker, files)
+    with InProcessBroker(directory, texts, files=files, loop=loop) as broker:
+        server = SessionServer(broker, files)
         try:
             yield server
         finally:

@@ -13,17 +13,17 @@ from confluent_kafka import Producer
 from moldau.client.config import Connection
 from moldau.client.connect_rest import ConnectClient
 from moldau.client.group_state import commit
-from moldau.client.wire import Brokers
+from moldau.client.wire import BrokerPool
 from moldau.connect.config import WorkerSettings
 from moldau.connect.rest import RestApi as ConnectApi
-from moldau.connect.worker import Worker
+from moldau.connect.worker import ConnectWorker
 from moldau.core.server.config import STANDARD_AUTHORIZER
-from moldau.registry.access import Open
-from moldau.registry.api import RestApi as RegistryApi
+from moldau.registry.access import AllowAll
+from moldau.registry.api import RegistryRestApi
 from moldau.registry.client import RegistryClient
-from moldau.registry.leading import Leadership
+from moldau.registry.leading import LeaderElection
 from moldau.registry.topic import SchemasTopic
-from moldau.worker.http_server import HttpListener
+from moldau.worker.http_server import RestServer
 from tests.support.admin import make_topic
 from tests.support.connect_rig import QUICK, until
 from tests.support.ports import free_port
@@ -56,15 +56,17 @@ def surroundings(directory: Path, bootstrap: str) -> Iterator[Surroundings]:
     """Connect and the registry run in this process. `bootstrap`: a broker with the settings of BROKER."""
     connection = Connection.build(bootstrap, bootstrap)
     with ExitStack() as stack:
-        worker = Worker(WorkerSettings({**QUICK, "moldau.restart.delay.ms": "600000"}), connection)
+        worker = ConnectWorker(WorkerSettings({**QUICK, "moldau.restart.delay.ms": "600000"}), connection)
         stack.callback(worker.close)
-        connect: HttpListener
-        connect = HttpListener("127.0.0.1", 0, ConnectApi(worker, lambda: connect.address).routes())
+        connect: RestServer
+        connect = RestServer("127.0.0.1", 0, ConnectApi(worker, lambda: connect.address).routes())
         connect.start()
         stack.callback(connect.close)
         topic = MemoryTopic()
-        api = RegistryApi(cast(SchemasTopic, topic), cast(Leadership, MemoryLeader(topic)), Open(), "the-cluster")
-        registry = HttpListener("127.0.0.1", 0, api.routes(), keep_alive=True)
+        api = RegistryRestApi(
+            cast(SchemasTopic, topic), cast(LeaderElection, MemoryLeader(topic)), AllowAll(), "the-cluster"
+        )
+        registry = RestServer("127.0.0.1", 0, api.routes(), keep_alive=True)
         registry.start()
         stack.callback(api.close)
         stack.callback(registry.close)
@@ -82,7 +84,7 @@ def fill(around: Surroundings) -> None:
     for number in range(3000):
         producer.produce("orders", f"order {number}", str(number), timestamp=now_ms - 3_600_000 + number * 1000)
     producer.flush()
-    with Brokers(Connection.build(around.bootstrap, "")) as brokers:
+    with BrokerPool(Connection.build(around.bootstrap, "")) as brokers:
         commit(brokers, "billing", {("orders", part): 400 * part for part in range(3)})
         commit(brokers, HOSTILE, {("orders", 0): 10})
     client = ConnectClient(around.connect)

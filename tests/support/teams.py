@@ -10,10 +10,10 @@ from dataclasses import replace
 from pathlib import Path
 
 from moldau.client.acls import create_acls
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.client.config import Connection
 from moldau.security import acl_text
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.logins import SETTINGS
 
 RULES = {
@@ -36,7 +36,7 @@ class Team:
 
     def create(self, *topics: str) -> None:
         for topic in topics:
-            Cluster(self.admin).create_topic(topic, 1, 1, {})
+            Admin(self.admin).create_topic(topic, 1, 1, {})
 
     def produce(self, topic: str, value: bytes) -> None:
         producer = self.admin.producer({})
@@ -46,7 +46,7 @@ class Team:
 
 @contextmanager
 def team_in(directory: Path) -> Iterator[Team]:
-    with InProcess(directory, {**SETTINGS, **RULES}) as broker:
+    with InProcessBroker(directory, {**SETTINGS, **RULES}) as broker:
         yield Team(broker.port)
 
 

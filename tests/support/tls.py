@@ -9,7 +9,7 @@ from functools import cache
 
 from moldau.core.server.tls_config import tls_settings
 from moldau.core.server.tls_context import make_context
-from moldau.security.certificates import Issued
+from moldau.security.certificates import KeyAndCertificate
 from tests.support.certificates import OURS, authority, issued
 
 
@@ -40,7 +40,7 @@ def strict_context(cafile: str | None = None, capath: str | None = None, cadata:
     return context
 
 
-def shake_hands(client: ssl.SSLContext, server: Issued, name: str) -> None:
+def shake_hands(client: ssl.SSLContext, server: KeyAndCertificate, name: str) -> None:
     """Between `client` and a server with these keys, in memory. Raises what the client raises."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     with tempfile.NamedTemporaryFile() as both:

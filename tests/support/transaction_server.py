@@ -17,19 +17,19 @@ from moldau.core.coordinators.group.config import OFFSETS_TOPIC, GroupConfig
 from moldau.core.coordinators.transaction.config import TRANSACTIONS_TOPIC, TransactionConfig
 from moldau.core.coordinators.transaction.coordinator import TransactionCoordinator
 from moldau.core.log.config import LogConfig
-from moldau.core.log.directories import LogDirectories
+from moldau.core.log.directories import LogManager
 from moldau.core.metadata.creation import NewTopic
-from moldau.core.metadata.image import ClusterImage
+from moldau.core.metadata.image import MetadataImage
 from moldau.core.protocol.batch import CONTROL, RecordBatch
 from moldau.core.replication.partition import Partition
-from moldau.core.replication.replicas import Replicas
-from moldau.core.server.admission import Admissions
+from moldau.core.replication.replicas import ReplicaManager
+from moldau.core.server.admission import PartitionVerifier
 from moldau.core.server.config import BrokerConfig
-from moldau.core.server.context import Context
-from moldau.core.server.marking import MarkerWriter
-from moldau.core.server.producer_ids import ProducerIds
+from moldau.core.server.context import RequestContext
+from moldau.core.server.marking import TxnMarkerWriter
+from moldau.core.server.producer_ids import ProducerIdManager
 from tests.support.images import EMPTY, with_topics
-from tests.support.log_rig import Rig
+from tests.support.log_rig import LogRig
 
 TOPIC, PARTITIONS = "t", 3
 # The coordinator's topic first: at a start it knows of transactions before their partitions are there.
@@ -38,11 +38,11 @@ LOG = LogConfig()
 IDS_AT_ONCE = 3
 
 
-class Server:
+class TransactionServer:
     """See the module. Nothing moves by itself: `turn`, `sync` and `pass_time` do it."""
 
     def __init__(self) -> None:
-        self.rig = Rig()
+        self.rig = LogRig()
         self.rig.files = self.rig.disk  # no single call fails here: half of the way to the disk
         self.rig.kill()
         self._starts = 0
@@ -52,11 +52,11 @@ class Server:
     def _start(self) -> None:
         self._starts += 1
         rig, clock = self.rig, self.rig.clock
-        self.replicas = Replicas(1, LogDirectories([rig.directory]), lambda _image, _name: LOG)
+        self.replicas = ReplicaManager(1, LogManager([rig.directory]), lambda _image, _name: LOG)
         self.groups = GroupCoordinator(GroupConfig(), clock, lambda: "", self._soon)
         image = _since(IMAGE, self._starts)
-        writer = MarkerWriter(self.replicas, self.groups, clock, lambda: image)
-        ids = ProducerIds(self._allocate)
+        writer = TxnMarkerWriter(self.replicas, self.groups, clock, lambda: image)
+        ids = ProducerIdManager(self._allocate)
         self.transactions = TransactionCoordinator(TransactionConfig(), clock, self._soon, ids.next, writer.write)
         self.replicas.on_became_leader = self._led
         self.groups.on_image(image, EMPTY)
@@ -70,9 +70,9 @@ class Server:
             groups=self.groups,
             transactions=self.transactions,
             producer_ids=ids,
-            admissions=Admissions(self.transactions, lambda: True),
+            admissions=PartitionVerifier(self.transactions, lambda: True),
         )
-        self.context = Context(cast(Any, services), "PLAINTEXT", "127.0.0.1", ("127.0.0.1", 9092))
+        self.context = RequestContext(cast(Any, services), "PLAINTEXT", "127.0.0.1", ("127.0.0.1", 9092))
 
     def _soon(self, call: Callable[[], None]) -> None:
         self.rig.calls.append(call)
@@ -136,11 +136,11 @@ class Server:
         return found
 
 
-def _since(image: ClusterImage, epoch: int) -> ClusterImage:
+def _since(image: MetadataImage, epoch: int) -> MetadataImage:
     """The image with this epoch of all leaders: it rises with each start."""
     topics = [
         topic._replace(partitions=tuple(each._replace(leader_epoch=epoch) for each in topic.partitions))
         for topic in image.topics_by_id.values()
     ]
     by_id, by_name = {topic.id: topic for topic in topics}, {topic.name: topic for topic in topics}
-    return ClusterImage(cluster_id=image.cluster_id, brokers=image.brokers, topics_by_id=by_id, topics_by_name=by_name)
+    return MetadataImage(cluster_id=image.cluster_id, brokers=image.brokers, topics_by_id=by_id, topics_by_name=by_name)

@@ -26,12 +26,12 @@ from typing import Any, NamedTuple
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.group.asks import WantedOffsets
+from moldau.core.coordinators.group.asks import RequestedPartitions
 from moldau.core.coordinators.group.config import OFFSETS_TOPIC, GroupConfig
 from moldau.core.coordinators.group.shard import GroupShard
 from moldau.core.coordinators.transaction import machine
 from moldau.core.coordinators.transaction.config import TRANSACTIONS_TOPIC
-from moldau.core.coordinators.transaction.machine import NO_EPOCH, Transaction
+from moldau.core.coordinators.transaction.machine import NO_EPOCH, TransactionMetadata
 from moldau.core.coordinators.transaction.shard import TransactionShard
 from moldau.core.protocol.batch import TRANSACTIONAL
 from moldau.core.protocol.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
@@ -61,7 +61,7 @@ from moldau.core.server.handlers.init_producer_id import init_producer_id
 from moldau.core.server.handlers.produce import produce
 from moldau.core.server.handlers.txn_offset_commit import txn_offset_commit
 from tests.support.log_batches import Sender, make_batch
-from tests.support.transaction_server import PARTITIONS, TOPIC, Server
+from tests.support.transaction_server import PARTITIONS, TOPIC, TransactionServer
 
 GROUP = "g"
 NAMES = ("red", "green", "blue")  # one's position is that of the partition with its number
@@ -218,7 +218,7 @@ class Simulation:
 
     def __init__(self, seed: int) -> None:
         self.random = random.Random(seed)
-        self.server = Server()
+        self.server = TransactionServer()
         self.producers: list[Producer] = []
         self.numbers = itertools.count(1)
         self.known: list[Known] = []
@@ -366,7 +366,7 @@ class Simulation:
         assert self.committed_positions() == positions, "the group is elsewhere than the records"
 
     def committed_positions(self) -> dict[str, int]:
-        wanted = [WantedOffsets(TOPIC, bytes(16), list(range(len(NAMES))))]
+        wanted = [RequestedPartitions(TOPIC, bytes(16), list(range(len(NAMES))))]
         answer: Any = self.server.groups.fetch(GROUP, wanted, require_stable=True)
         found: Any = answer.value if isinstance(answer, Pending) else answer
         return {NAMES[part.partition]: part.offset for part in found[0].partitions}
@@ -399,6 +399,6 @@ class Simulation:
         assert list(groups.offsets.of_group(GROUP)) == list(live.offsets.of_group(GROUP)), "the log says otherwise"
 
 
-def stored(shard: TransactionShard) -> dict[str, Transaction]:
+def stored(shard: TransactionShard) -> dict[str, TransactionMetadata]:
     """What a record keeps of each transaction."""
     return {name: replace(known, last_epoch=NO_EPOCH) for name, known in shard.transactions.items()}

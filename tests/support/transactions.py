@@ -11,7 +11,7 @@ from moldau.core.base.pending import Pending
 from moldau.core.coordinators.transaction.config import TransactionConfig
 from moldau.core.coordinators.transaction.coordinator import TransactionCoordinator
 from moldau.core.coordinators.transaction.machine import TopicPartition
-from moldau.core.coordinators.transaction.markers import Marker
+from moldau.core.coordinators.transaction.markers import TxnMarker
 from tests.support.memory_shard_log import MemoryShardLog
 
 
@@ -29,7 +29,7 @@ class Transactions:
         self.log = LedShardLog(commits_by_itself=commits_by_itself)
         self.holds_markers = holds_markers
         self.due: list[Pending[ErrorCode]] = []
-        self.written: list[tuple[TopicPartition, Marker]] = []
+        self.written: list[tuple[TopicPartition, TxnMarker]] = []
         self.ids: Refusal | None = None  # what keeps producer ids from being given out
         self._numbers = itertools.count(1000)
         self.coordinator = TransactionCoordinator(
@@ -43,7 +43,7 @@ class Transactions:
         given.complete(next(self._numbers) if self.ids is None else self.ids)
         return given
 
-    def _write(self, where: TopicPartition, marker: Marker) -> Pending[ErrorCode]:
+    def _write(self, where: TopicPartition, marker: TxnMarker) -> Pending[ErrorCode]:
         self.written.append((where, marker))
         answer: Pending[ErrorCode] = Pending()
         if self.holds_markers:

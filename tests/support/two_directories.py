@@ -9,9 +9,9 @@ from typing import Any
 from moldau.core.base.clock import ManualClock
 from moldau.core.log.checkpoints import MetaProperties
 from moldau.core.log.config import DirectoryConfig, LogConfig
-from moldau.core.log.directories import LogDirectories
-from moldau.core.log.directory import LogDirectory, Workers
-from moldau.core.log.moving import Moves
+from moldau.core.log.directories import LogManager
+from moldau.core.log.directory import DirectoryExecutors, LogDirectory
+from moldau.core.log.moving import AlterLogDirsManager
 from moldau.core.log.partition_log import PartitionLog
 from tests.support.log_rig import TOPIC_ID, ManualWorker
 from tests.support.memory_files import FaultyFiles, MemoryFiles
@@ -41,7 +41,7 @@ class TwoDirectories:
         self.copier = ManualWorker()
         made = []
         for at, root in enumerate(ROOTS):
-            workers = Workers(*self.workers[4 * at : 4 * at + 4])
+            workers = DirectoryExecutors(*self.workers[4 * at : 4 * at + 4])
             directory = LogDirectory(
                 root, self.files, self.clock, self.config, workers=workers, call_soon=self.calls.append
             )
@@ -55,9 +55,9 @@ class TwoDirectories:
                 directory.write_meta(MetaProperties("cluster", 1, directory.path.encode().ljust(16, b"x")))
         for directory in made:
             directory.open()
-        self.directories = LogDirectories(made)
+        self.directories = LogManager(made)
         self.directories.check_duplicates()
-        self.moves = Moves(self.copier, self.clock, lambda: self.rate, lambda log: log in self.cleaned)
+        self.moves = AlterLogDirsManager(self.copier, self.clock, lambda: self.rate, lambda log: log in self.cleaned)
         self.moves.on_moved = lambda log, home: self.moved.append((log.topic, home.path))
         self.directories.moves = self.moves
 

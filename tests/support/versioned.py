@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from moldau.core.protocol.batch import NO_PRODUCER, Producer, Record, build_batch
+from moldau.core.protocol.batch import NO_PRODUCER, ProducerSequence, Record, build_batch
 
 TIMESTAMP = 1_700_000_000_000
 
@@ -14,7 +14,7 @@ def versioned_batch(
     claims: Sequence[tuple[str, int]],
     id: str | None = None,
     *,
-    producer: Producer = NO_PRODUCER,
+    producer: ProducerSequence = NO_PRODUCER,
     transactional: bool = False,
     value: bytes = b"{}",
     compression: str = "none",

@@ -14,15 +14,15 @@ from typing import Any
 from moldau.core.base.errors import KafkaError
 from moldau.core.base.pending import Pending
 from moldau.core.log.directory import LogDirectory
-from moldau.core.net.links import Address, Outcome
+from moldau.core.net.links import NodeAddress, RequestOutcome
 from moldau.core.protocol.registry import APIS
 from moldau.core.protocol.schema import schema_of
-from moldau.core.server.broker import Broker
-from moldau.core.server.config import Endpoint
-from moldau.core.server.configs import Configs, configs_from
-from moldau.core.server.connections import Connections
-from moldau.core.server.context import Context
-from moldau.core.server.refusals import refusal
+from moldau.core.server.broker import BrokerServer
+from moldau.core.server.config import ListenerAddress
+from moldau.core.server.configs import NodeConfig, parse_node_config
+from moldau.core.server.connections import ConnectionManager
+from moldau.core.server.context import RequestContext
+from moldau.core.server.refusals import error_response
 from tests.support.memory_files import MemoryFiles
 from tests.support.short_ways import as_read
 from tests.support.virtual_network import Network
@@ -32,10 +32,10 @@ CLIENTS, CONTROLLERS = "PLAINTEXT", "CONTROLLER"
 CLIENT_PORT, CONTROLLER_PORT = 9092, 9093
 
 
-class VirtualBroker(Broker):
+class VirtualBroker(BrokerServer):
     """To be made, and started, on its loop."""
 
-    def __init__(self, process: BrokerProcess, configs: Configs) -> None:
+    def __init__(self, process: BrokerProcess, configs: NodeConfig) -> None:
         self.process = process
         super().__init__(configs, files=process.disk, clock=process.clock)
         self._links = process  # type: ignore[assignment]
@@ -49,7 +49,9 @@ class VirtualBroker(Broker):
         directory.random = self._random
         return directory
 
-    async def _open(self, endpoint: Endpoint, connections: Connections, *, shared: bool = False) -> Endpoint:
+    async def _open(
+        self, endpoint: ListenerAddress, connections: ConnectionManager, *, shared: bool = False
+    ) -> ListenerAddress:
         self.process.listen(endpoint, connections)
         return endpoint
 
@@ -76,7 +78,7 @@ class BrokerProcess:
         self.problem: BaseException | None = None
         self.serving = False
         self._sync_ms = sync_ms
-        self._contexts: dict[str, tuple[Connections, Context]] = {}
+        self._contexts: dict[str, tuple[ConnectionManager, RequestContext]] = {}
         self._settings = settings
         self.broker: VirtualBroker
         self.timeline.at(self.timeline.now_ms, Event(self.loop, self._begin, ()))
@@ -116,8 +118,8 @@ class BrokerProcess:
 
     # -- what others ask
 
-    def listen(self, endpoint: Endpoint, connections: Connections) -> None:
-        ctx = Context(connections.services, endpoint.name, f"node{self.id}", (endpoint.host, endpoint.port))
+    def listen(self, endpoint: ListenerAddress, connections: ConnectionManager) -> None:
+        ctx = RequestContext(connections.services, endpoint.name, f"node{self.id}", (endpoint.host, endpoint.port))
         self._contexts[endpoint.name] = (connections, ctx)
         self.network.listeners[endpoint.host, endpoint.port] = self
 
@@ -134,7 +136,7 @@ class BrokerProcess:
         try:
             return connections.table.handler(key)(ctx, request, version)
         except KafkaError as error:
-            return refusal(api, request, version, error.code, error.message)
+            return error_response(api, request, version, error.code, error.message)
 
     def closing(self, listener: str) -> Callable[[], None] | None:
         """Who is to hear when the connection of the last request is gone."""
@@ -142,7 +144,7 @@ class BrokerProcess:
 
     # -- `Links`
 
-    def send(self, to: Address, request: Any, then: Any, timeout_ms: int, purpose: str = "") -> None:
+    def send(self, to: NodeAddress, request: Any, then: Any, timeout_ms: int, purpose: str = "") -> None:
         self.network.send(self, to, request, then, timeout_ms / self.clock.speed, purpose)
 
     def tick(self, now_ms: int) -> None:
@@ -153,8 +155,8 @@ class BrokerProcess:
 
 
 @lru_cache(maxsize=64)
-def configs_of(settings: tuple[tuple[str, str], ...]) -> Configs:
-    return configs_from(dict(settings))
+def configs_of(settings: tuple[tuple[str, str], ...]) -> NodeConfig:
+    return parse_node_config(dict(settings))
 
 
-__all__ = ["BrokerProcess", "Outcome"]
+__all__ = ["BrokerProcess", "RequestOutcome"]

@@ -13,8 +13,8 @@ from random import Random
 from typing import Any
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.net.links import Address, LinkFailure
-from moldau.core.protocol.batch import Producer, Record, build_batch, read_batches
+from moldau.core.net.links import NodeAddress, RequestFailure
+from moldau.core.protocol.batch import ProducerSequence, Record, build_batch, read_batches
 from moldau.core.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from moldau.core.protocol.messages.end_txn import EndTxnRequest
 from moldau.core.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
@@ -112,7 +112,7 @@ class Client:
         """The answer, or a LinkFailure."""
         heard = self.loop.create_future()
         self._network.send(
-            self, Address(f"node{node}", PORT, LISTENER), request, partial(_tell, heard), TIMEOUT_MS, purpose
+            self, NodeAddress(f"node{node}", PORT, LISTENER), request, partial(_tell, heard), TIMEOUT_MS, purpose
         )
         return await heard
 
@@ -123,7 +123,7 @@ class Client:
         """Who leads, as some node says; 0 while that is not known."""
         request = MetadataRequest([MetadataRequestTopic(name=TOPIC)], allow_auto_topic_creation=False)
         answer = await self.ask(self.anybody(), request)
-        if isinstance(answer, LinkFailure) or answer.topics[0].error_code:
+        if isinstance(answer, RequestFailure) or answer.topics[0].error_code:
             return 0
         (found,) = (each for each in answer.topics[0].partitions if each.partition_index == partition)
         if found.leader_epoch < self._epoch:
@@ -133,7 +133,7 @@ class Client:
 
     async def coordinator(self, key: str, kind: int) -> int:
         answer = await self.ask(self.anybody(), FindCoordinatorRequest(key_type=kind, coordinator_keys=[key]))
-        if isinstance(answer, LinkFailure) or answer.coordinators[0].error_code:
+        if isinstance(answer, RequestFailure) or answer.coordinators[0].error_code:
             return 0
         return int(answer.coordinators[0].node_id)
 
@@ -143,14 +143,14 @@ class Client:
         )
         while True:
             answer = await self.ask(self.anybody(), CreateTopicsRequest([topic], TIMEOUT_MS))
-            if not isinstance(answer, LinkFailure):
+            if not isinstance(answer, RequestFailure):
                 code = answer.topics[0].error_code
                 if code in (ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS):
                     break
             await asyncio.sleep(RETRY_S)
         while not any(self.ledger.topic_id):
             answer = await self.ask(self.anybody(), MetadataRequest([MetadataRequestTopic(name=TOPIC)]))
-            if not isinstance(answer, LinkFailure) and not answer.topics[0].error_code:
+            if not isinstance(answer, RequestFailure) and not answer.topics[0].error_code:
                 self.ledger.topic_id = answer.topics[0].topic_id
             await asyncio.sleep(RETRY_S)
 
@@ -180,11 +180,11 @@ class IdempotentProducer(Client):
                 waiting = self._settle(partition, waiting, outcomes)
             await asyncio.sleep(self.random.choice((0.001, 0.02, RETRY_S)))
 
-    async def _introduce(self) -> Producer:
+    async def _introduce(self) -> ProducerSequence:
         while True:
             answer = await self.ask(self.anybody(), InitProducerIdRequest(None, 60_000))
-            if not isinstance(answer, LinkFailure) and not answer.error_code:
-                return Producer(answer.producer_id, answer.producer_epoch, 0)
+            if not isinstance(answer, RequestFailure) and not answer.error_code:
+                return ProducerSequence(answer.producer_id, answer.producer_epoch, 0)
             await asyncio.sleep(RETRY_S)
 
     async def _send(self, leader: int, partition: int, batch: bytes) -> Any:
@@ -192,13 +192,13 @@ class IdempotentProducer(Client):
             TopicProduceData(topic_id=self.ledger.topic_id, partition_data=[PartitionProduceData(partition, batch)])
         ]
         answer = await self.ask(leader, ProduceRequest(None, -1, 1000, data), f"produce-{partition}")
-        return answer if isinstance(answer, LinkFailure) else answer.responses[0].partition_responses[0]
+        return answer if isinstance(answer, RequestFailure) else answer.responses[0].partition_responses[0]
 
     def _settle(self, partition: int, waiting: list[Any], outcomes: list[Any]) -> list[Any]:
         """What is still to be acknowledged."""
         left: list[Any] = []
         for (sequence, batch, values), outcome in zip(waiting, outcomes, strict=True):
-            code = None if isinstance(outcome, LinkFailure) else outcome.error_code
+            code = None if isinstance(outcome, RequestFailure) else outcome.error_code
             if code == ErrorCode.NONE:
                 for at, value in enumerate(values):
                     self._promised(partition, outcome.base_offset + at, value)
@@ -225,18 +225,20 @@ class TransactionalProducer(Client):
                 number += 1
                 producer = await self._transaction(name, number, producer, partition)
 
-    async def _begin(self, name: str) -> Producer | None:
+    async def _begin(self, name: str) -> ProducerSequence | None:
         """Whoever had the name before is fenced, and its transaction aborted."""
         node = await self.coordinator(name, 1)
-        answer: Any = LinkFailure.REFUSED
+        answer: Any = RequestFailure.REFUSED
         if node:
             answer = await self.ask(node, InitProducerIdRequest(name, TRANSACTION_TIMEOUT_MS), ONCE)
-        if isinstance(answer, LinkFailure) or answer.error_code:
+        if isinstance(answer, RequestFailure) or answer.error_code:
             await asyncio.sleep(RETRY_S)
             return None
-        return Producer(answer.producer_id, answer.producer_epoch, 0)
+        return ProducerSequence(answer.producer_id, answer.producer_epoch, 0)
 
-    async def _transaction(self, name: str, number: int, producer: Producer, partition: int) -> Producer | None:
+    async def _transaction(
+        self, name: str, number: int, producer: ProducerSequence, partition: int
+    ) -> ProducerSequence | None:
         """With whom to go on; None after an error that only a new beginning mends."""
         count = self.random.choice((1, 1, 2, 5))
         values = [b"%s/%d/%d" % (name.encode(), number, at) for at in range(count)]
@@ -251,16 +253,16 @@ class TransactionalProducer(Client):
             self.ledger.transactions[name, number] = (None, values)
         while True:
             node = await self.coordinator(name, 1)
-            answer: Any = LinkFailure.REFUSED
+            answer: Any = RequestFailure.REFUSED
             if node:
                 answer = await self.ask(node, EndTxnRequest(name, producer.id, producer.epoch, commits), "transaction")
-            if not isinstance(answer, LinkFailure) and answer.error_code not in NOT_YET:
+            if not isinstance(answer, RequestFailure) and answer.error_code not in NOT_YET:
                 break
             await asyncio.sleep(RETRY_S)
         if answer.error_code:
             return None
         self.ledger.transactions[name, number] = (commits, values)
-        return Producer(answer.producer_id, answer.producer_epoch, 0)
+        return ProducerSequence(answer.producer_id, answer.producer_epoch, 0)
 
     async def _write(self, name: str, partition: int, batch: bytes) -> bool:
         parts = [PartitionProduceData(partition, batch)]
@@ -269,7 +271,7 @@ class TransactionalProducer(Client):
             leader = await self.leader(partition)
             if leader:
                 answer = await self.ask(leader, ProduceRequest(name, -1, 1000, data), "produce")
-                if not isinstance(answer, LinkFailure):
+                if not isinstance(answer, RequestFailure):
                     code = answer.responses[0].partition_responses[0].error_code
                     if code in (ErrorCode.NONE, ErrorCode.DUPLICATE_SEQUENCE_NUMBER):
                         return True
@@ -285,13 +287,13 @@ class Reader(Client):
         position = 0
         while not self.ledger.stopping:
             leader = await self.leader(partition)
-            answer: Any = LinkFailure.TIMED_OUT
+            answer: Any = RequestFailure.TIMED_OUT
             if leader:
                 topic = FetchTopic(topic_id=self.ledger.topic_id)
                 topic.partitions = [FetchPartition(partition, -1, position, partition_max_bytes=2000)]
                 answer = await self.ask(leader, FetchRequest(max_wait_ms=200, min_bytes=1, topics=[topic]), "fetch")
-            if isinstance(answer, LinkFailure) or answer.error_code or answer.responses[0].partitions[0].error_code:
-                if not isinstance(answer, LinkFailure) and not answer.error_code:
+            if isinstance(answer, RequestFailure) or answer.error_code or answer.responses[0].partitions[0].error_code:
+                if not isinstance(answer, RequestFailure) and not answer.error_code:
                     self._check(answer.responses[0].partitions[0].error_code, partition, position)
                 await asyncio.sleep(RETRY_S)
                 continue
@@ -325,7 +327,7 @@ class Committer(Client):
                     part = OffsetCommitRequestPartition(0, ledger.attempted_offset, committed_metadata="")
                     topics = [OffsetCommitRequestTopic(topic_id=ledger.topic_id, partitions=[part])]
                     answer = await self.ask(node, OffsetCommitRequest(group, topics=topics), ONCE)
-                    if not isinstance(answer, LinkFailure) and not answer.topics[0].partitions[0].error_code:
+                    if not isinstance(answer, RequestFailure) and not answer.topics[0].partitions[0].error_code:
                         ledger.committed_offset = ledger.attempted_offset
                 else:
                     await self.verify(node, group)
@@ -337,7 +339,7 @@ class Committer(Client):
         ledger, topics = self.ledger, [OffsetFetchRequestTopics(topic_id=self.ledger.topic_id, partition_indexes=[0])]
         request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group, topics=topics)])
         answer = await self.ask(node, request, ONCE)
-        if isinstance(answer, LinkFailure) or answer.groups[0].error_code:
+        if isinstance(answer, RequestFailure) or answer.groups[0].error_code:
             return False
         part = answer.groups[0].topics[0].partitions[0]
         if part.error_code:

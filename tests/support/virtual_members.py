@@ -14,7 +14,7 @@ from typing import Any
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.coordinators.group.consumer.embedded import read
-from moldau.core.net.links import LinkFailure
+from moldau.core.net.links import RequestFailure
 from moldau.core.protocol import codec
 from moldau.core.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest, TopicPartitions
 from moldau.core.protocol.messages.consumer_protocol import (
@@ -77,7 +77,7 @@ class Member(Client, ABC):
 
     async def ask_coordinator(self, request: Any) -> Any:
         node = await self.coordinator(self.group, 0)
-        return await self.ask(node, request, ONCE) if node else LinkFailure.REFUSED
+        return await self.ask(node, request, ONCE) if node else RequestFailure.REFUSED
 
     async def pause(self) -> None:
         await asyncio.sleep(self.random.choice((0.02, RETRY_S, 0.3)))
@@ -102,7 +102,7 @@ class Member(Client, ABC):
             answer = await self.ask(
                 node, OffsetCommitRequest(self.group, epoch, member_id, self.instance, topics=topics), ONCE
             )
-            if isinstance(answer, LinkFailure):
+            if isinstance(answer, RequestFailure):
                 return None
             error = ErrorCode(answer.topics[0].partitions[0].error_code)
             if error is not ErrorCode.NONE:
@@ -118,7 +118,7 @@ class Member(Client, ABC):
         topics = [OffsetFetchRequestTopics(topic_id=self.ledger.topic_id, partition_indexes=[0])]
         request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(self.group, topics=topics)])
         answer = await self.ask(node, request, ONCE)
-        if isinstance(answer, LinkFailure) or answer.groups[0].error_code or self.epoch_of(node) != epoch:
+        if isinstance(answer, RequestFailure) or answer.groups[0].error_code or self.epoch_of(node) != epoch:
             return None
         part = answer.groups[0].topics[0].partitions[0]
         return None if part.error_code else max(int(part.committed_offset), 0)
@@ -148,7 +148,7 @@ class ConsumerMember(Member):
             )
             if leaves:
                 return
-            if not isinstance(answer, LinkFailure) and answer.error_code not in NOT_YET:
+            if not isinstance(answer, RequestFailure) and answer.error_code not in NOT_YET:
                 if answer.error_code:
                     return
                 epoch = answer.member_epoch
@@ -181,7 +181,7 @@ class ClassicMember(Member):
                     protocols=[JoinGroupRequestProtocol("range", SUBSCRIPTION)],
                 )
             )
-            if isinstance(joined, LinkFailure) or joined.error_code in (*NOT_YET, ErrorCode.REBALANCE_IN_PROGRESS):
+            if isinstance(joined, RequestFailure) or joined.error_code in (*NOT_YET, ErrorCode.REBALANCE_IN_PROGRESS):
                 await asyncio.sleep(RETRY_S)
                 continue
             member_id = joined.member_id
@@ -207,14 +207,17 @@ class ClassicMember(Member):
                 assignments,
             )
         )
-        if isinstance(synced, LinkFailure) or synced.error_code:
-            return isinstance(synced, LinkFailure) or synced.error_code in (*NOT_YET, ErrorCode.REBALANCE_IN_PROGRESS)
+        if isinstance(synced, RequestFailure) or synced.error_code:
+            return isinstance(synced, RequestFailure) or synced.error_code in (
+                *NOT_YET,
+                ErrorCode.REBALANCE_IN_PROGRESS,
+            )
         self.position = None
         owns = bool(synced.assignment) and bool(read(ConsumerProtocolAssignment, synced.assignment).assigned_partitions)
         while not self.ledger.stopping:
             answer = await self.ask_coordinator(HeartbeatRequest(self.group, generation, member_id, self.instance))
             error: ErrorCode | None = ErrorCode.NONE
-            if not isinstance(answer, LinkFailure):
+            if not isinstance(answer, RequestFailure):
                 error = ErrorCode(answer.error_code)
             if error is ErrorCode.NONE and owns:
                 error = await self.work(member_id, generation)

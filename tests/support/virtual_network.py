@@ -13,12 +13,12 @@ from random import Random
 from typing import Any, Protocol
 
 from moldau.core.base.pending import Pending
-from moldau.core.net.links import Address, LinkFailure, Outcome
+from moldau.core.net.links import NodeAddress, RequestFailure, RequestOutcome
 from moldau.core.protocol import codec
 from moldau.core.protocol.messages.fetch import FetchResponse
 from moldau.core.protocol.registry import APIS
 from moldau.core.protocol.schema import schema_of
-from moldau.core.protocol.single_fetch import SingleFetched
+from moldau.core.protocol.single_fetch import SinglePartitionFetchResponse
 from tests.support.virtual_time import Event, Timeline, VirtualLoop
 
 # Some arrive when what they are about is long over.
@@ -84,9 +84,9 @@ class Network:
     def send(
         self,
         client: Process,
-        to: Address,
+        to: NodeAddress,
         request: Any,
-        then: Callable[[Outcome], None],
+        then: Callable[[RequestOutcome], None],
         timeout_ms: float,
         purpose: str,
     ) -> None:
@@ -101,7 +101,7 @@ class Network:
 class _Awaited:
     __slots__ = ("done", "outcome", "then")
 
-    def __init__(self, then: Callable[[Outcome], None]) -> None:
+    def __init__(self, then: Callable[[RequestOutcome], None]) -> None:
         self.then = then
         self.done = False
         self.outcome: Any = None
@@ -110,7 +110,7 @@ class _Awaited:
 class Connection:
     """One client's connection for one purpose. Requests are decided, and answered, in their order."""
 
-    def __init__(self, network: Network, client: Process, to: Address, purpose: str) -> None:
+    def __init__(self, network: Network, client: Process, to: NodeAddress, purpose: str) -> None:
         self.network = network
         self.client = client
         self.host = to.host
@@ -124,7 +124,7 @@ class Connection:
         self._returns_ms = 0.0
         self._hears: Callable[[], None] | None = None  # at the server, that the client is gone
 
-    def send(self, request: Any, then: Callable[[Outcome], None], timeout_ms: float) -> None:
+    def send(self, request: Any, then: Callable[[RequestOutcome], None], timeout_ms: float) -> None:
         network, timeline = self.network, self.network.timeline
         awaited = _Awaited(then)
         self._awaited.append(awaited)
@@ -149,7 +149,9 @@ class Connection:
         server = self.network.listeners.get(self._to[:2])
         if server is None:
             if self.host not in self.network.silent:
-                self._at_client(self.network.timeline.now_ms + self.network.delay(), self._close, LinkFailure.REFUSED)
+                self._at_client(
+                    self.network.timeline.now_ms + self.network.delay(), self._close, RequestFailure.REFUSED
+                )
             return
         if self.server is None:
             self.server = server
@@ -207,14 +209,14 @@ class Connection:
         """A late answer ends the connection."""
         if not self.closed and awaited in self._awaited:
             self._awaited.remove(awaited)
-            awaited.then(LinkFailure.TIMED_OUT)
-            self._close(LinkFailure.LOST)
+            awaited.then(RequestFailure.TIMED_OUT)
+            self._close(RequestFailure.LOST)
 
     def close_later(self, ms: float) -> None:
         """The client hears soon that the connection is lost."""
-        self._at_client(self.network.timeline.now_ms + ms, self._close, LinkFailure.LOST)
+        self._at_client(self.network.timeline.now_ms + ms, self._close, RequestFailure.LOST)
 
-    def _close(self, why: LinkFailure) -> None:
+    def _close(self, why: RequestFailure) -> None:
         if self.closed:
             return
         self.closed = True
@@ -241,7 +243,7 @@ _NOBODY: Any = _Nobody()
 
 def as_sent(request: Any, answer: Any) -> Any:
     """What arrives at the other end: a message, with bytes instead of slices of files."""
-    if isinstance(answer, SingleFetched):
+    if isinstance(answer, SinglePartitionFetchResponse):
         answer = answer.body
     if isinstance(answer, bytes):  # it was encoded already
         api = APIS[schema_of(type(request)).key]

@@ -10,7 +10,7 @@ import asyncio
 
 from moldau.core.coordinators.group.config import OFFSETS_TOPIC
 from moldau.core.coordinators.transaction.config import TRANSACTIONS_TOPIC
-from moldau.core.net.links import LinkFailure
+from moldau.core.net.links import RequestFailure
 from moldau.core.protocol.batch import Record, build_batch
 from moldau.core.protocol.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
@@ -58,7 +58,7 @@ class Operator(Client):
         """Write a record into the idle topic, or delete all that a partition has."""
         request = MetadataRequest([MetadataRequestTopic(name=IDLE_TOPIC)], allow_auto_topic_creation=False)
         answer = await self.ask(self.anybody(), request)
-        if isinstance(answer, LinkFailure) or answer.topics[0].error_code:
+        if isinstance(answer, RequestFailure) or answer.topics[0].error_code:
             return
         topic = answer.topics[0]
         part = self.random.choice(topic.partitions)

@@ -14,7 +14,7 @@ from collections.abc import Callable, Coroutine
 from random import Random
 from typing import Any, cast
 
-from moldau.core.base.workers import Done, Work
+from moldau.core.base.workers import DoneCallback, Work
 
 # Looking at all nodes after each event would take longer than what they do.
 WATCH_EVERY = 8
@@ -182,11 +182,11 @@ class VirtualWorker:
         self._took_ms = took_ms
         self._free_ms = 0.0
 
-    def submit(self, work: Work, done: Done) -> None:
+    def submit(self, work: Work, done: DoneCallback) -> None:
         self._free_ms = max(self._free_ms, self._timeline.now_ms) + self._random.choice(self._took_ms)
         self._timeline.at(self._free_ms, Event(self._loop, self._run, (work, done)))
 
-    def _run(self, work: Work, done: Done) -> None:
+    def _run(self, work: Work, done: DoneCallback) -> None:
         result, failure = None, None
         try:
             result = work()

@@ -11,8 +11,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from moldau.core.net.links import LinkFailure
-from moldau.core.protocol.batch import Producer, Record, build_batch
+from moldau.core.net.links import RequestFailure
+from moldau.core.protocol.batch import ProducerSequence, Record, build_batch
 from moldau.core.protocol.messages.end_txn import EndTxnRequest
 from moldau.core.protocol.messages.offset_fetch import (
     OffsetFetchRequest,
@@ -55,16 +55,18 @@ class Transformer(TransactionalProducer):
         while True:
             node = await self.coordinator(NAME, 0)
             epoch = self.epoch_of(node) if node else None
-            answer: Any = LinkFailure.REFUSED
+            answer: Any = RequestFailure.REFUSED
             if epoch is not None:
                 answer = await self.ask(node, request, ONCE)
-            if not isinstance(answer, LinkFailure) and not answer.groups[0].error_code:
+            if not isinstance(answer, RequestFailure) and not answer.groups[0].error_code:
                 part = answer.groups[0].topics[0].partitions[0]
                 if not part.error_code and self.epoch_of(node) == epoch:
                     return max(int(part.committed_offset), 0)
             await asyncio.sleep(RETRY_S)
 
-    async def _move(self, producer: Producer, partition: int, position: int, *, commits: bool) -> Producer | None:
+    async def _move(
+        self, producer: ProducerSequence, partition: int, position: int, *, commits: bool
+    ) -> ProducerSequence | None:
         """One transaction. With whom to go on; None after an error that only a new beginning mends."""
         record = Record(0, self.clock.wall_ms(), None, PREFIX + b"%d" % position)
         batch = build_batch([record], producer=producer, transactional=True)
@@ -78,15 +80,15 @@ class Transformer(TransactionalProducer):
                 return None
         while True:
             node = await self.coordinator(NAME, 1)
-            answer: Any = LinkFailure.REFUSED
+            answer: Any = RequestFailure.REFUSED
             if node:
                 answer = await self.ask(node, EndTxnRequest(NAME, producer.id, producer.epoch, commits), "transaction")
-            if not isinstance(answer, LinkFailure) and answer.error_code not in NOT_YET:
+            if not isinstance(answer, RequestFailure) and answer.error_code not in NOT_YET:
                 break
             await asyncio.sleep(RETRY_S)
-        return None if answer.error_code else Producer(answer.producer_id, answer.producer_epoch, 0)
+        return None if answer.error_code else ProducerSequence(answer.producer_id, answer.producer_epoch, 0)
 
-    async def _commit_position(self, producer: Producer, position: int) -> bool:
+    async def _commit_position(self, producer: ProducerSequence, position: int) -> bool:
         part = TxnOffsetCommitRequestPartition(0, position, committed_metadata="")
         request = TxnOffsetCommitRequest(
             NAME, NAME, producer.id, producer.epoch, topics=[TxnOffsetCommitRequestTopic(TOPIC, [part])]
@@ -95,7 +97,7 @@ class Transformer(TransactionalProducer):
             node = await self.coordinator(NAME, 0)
             if node:
                 answer = await self.ask(node, request, "positions")
-                if not isinstance(answer, LinkFailure):
+                if not isinstance(answer, RequestFailure):
                     code = answer.topics[0].partitions[0].error_code
                     if not code:
                         return True

@@ -13,8 +13,8 @@ from starlette.testclient import TestClient
 from moldau.client.config import Connection
 from moldau.console.app import build
 from moldau.console.navigation import PAGES
-from moldau.console.site import Options, Site
-from moldau.console.targets import Target
+from moldau.console.site import ConsoleOptions, Site
+from moldau.console.targets import ConsoleCluster
 
 _CSRF = re.compile(r'name="csrf" value="([^"]+)"|data-csrf="([^"]+)"')
 
@@ -37,11 +37,11 @@ class Answer:
 class Web:
     """One browser without scripts. `path` is below the first cluster's address."""
 
-    def __init__(self, clusters: Mapping[str, str | Connection], options: Options = Options()) -> None:  # noqa: B008
+    def __init__(self, clusters: Mapping[str, str | Connection], options: ConsoleOptions = ConsoleOptions()) -> None:  # noqa: B008
         connections = {
             name: Connection.build(each, each) if isinstance(each, str) else each for name, each in clusters.items()
         }
-        self.site = Site([Target(name, each) for name, each in connections.items()], options)
+        self.site = Site([ConsoleCluster(name, each) for name, each in connections.items()], options)
         self.cluster = next(iter(clusters))
         self.client = TestClient(
             build(self.site, PAGES), base_url="http://127.0.0.1:8080", raise_server_exceptions=True

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from moldau.testing import clients
-from moldau.testing.clients import ConsumerFactory, Factory, MissingClient, ProducerFactory, fresh_group, library
+from moldau.testing.clients import ClientFactory, ConsumerFactory, MissingClient, ProducerFactory, fresh_group, library
 
 
 class Recording:
@@ -62,7 +62,7 @@ def test_consumers_read_from_the_beginning_in_a_group_of_their_own(closers: list
 
 
 def test_settings_for_librdkafka_go_before_the_defaults() -> None:
-    factory = Factory("host:1", lambda _close: None)
+    factory = ClientFactory("host:1", lambda _close: None)
     settings = factory._confluent({"auto.offset.reset": "latest"}, auto_offset_reset="earliest", group_id="g")
     assert settings == {"bootstrap.servers": "host:1", "auto.offset.reset": "latest", "group.id": "g"}
 

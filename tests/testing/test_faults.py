@@ -16,7 +16,7 @@ from moldau.core.protocol.messages.fetch import FetchableTopicResponse, FetchRes
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from moldau.core.protocol.messages.produce import ProduceResponse
 from moldau.embedded import Broker
-from moldau.testing.faults import Faults, _Late
+from moldau.testing.faults import Faults, _DelayedResponse
 from moldau.testing.moved_clock import MovedClock
 from moldau.testing.threaded import ThreadedBroker
 from tests.support.asks import Place, Topic, fetch_one, fetch_request, produce, produce_request
@@ -174,15 +174,15 @@ def test_a_dropped_answer_lets_go_of_its_files() -> None:
         loop = asyncio.get_running_loop()
         held, later = Slice(), Slice()
         answer = FetchResponse(responses=[FetchableTopicResponse(partitions=[PartitionData(records=held)])])
-        _Late(answer, loop, 60.0).abandon()
+        _DelayedResponse(answer, loop, 60.0).abandon()
         assert held.released == 1
         inner: Pending[FetchResponse] = Pending()
-        late = _Late(inner, loop, 60.0)
+        late = _DelayedResponse(inner, loop, 60.0)
         inner.complete(FetchResponse(responses=[FetchableTopicResponse(partitions=[PartitionData(records=later)])]))
         late.abandon()
         assert later.released == 1
         waiting: Pending[FetchResponse] = Pending()
-        _Late(waiting, loop, 60.0).abandon()
+        _DelayedResponse(waiting, loop, 60.0).abandon()
         assert waiting.done, "nobody wants it any more"
 
     asyncio.run(run())

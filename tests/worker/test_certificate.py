@@ -8,7 +8,7 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 
 from moldau.core.base.errors import ConfigError
-from moldau.worker.certificate import Certificate
+from moldau.worker.certificate import ReloadingCertificate
 from tests.support.certificates import issued
 
 
@@ -16,7 +16,7 @@ def test_files_that_change(tmp_path: Path) -> None:
     file = tmp_path / "both.pem"
     first, second = issued("first", "localhost"), issued("second", "localhost")
     file.write_bytes(first.key + first.certificate)
-    certificate = Certificate(str(file))
+    certificate = ReloadingCertificate(str(file))
     before = certificate.context()
     assert certificate.context() is before
     file.write_bytes(b"half of it")
@@ -31,12 +31,12 @@ def test_a_directory_as_kubernetes_mounts_it(tmp_path: Path) -> None:
     pair = issued("pair", "localhost")
     (tmp_path / "tls.key").write_bytes(pair.key)
     with pytest.raises(ConfigError, match="No such file"):
-        Certificate(str(tmp_path))
+        ReloadingCertificate(str(tmp_path))
     (tmp_path / "tls.crt").write_bytes(pair.certificate)
-    assert Certificate(str(tmp_path)).context()
+    assert ReloadingCertificate(str(tmp_path)).context()
     (tmp_path / "tls.key").write_bytes(issued("other", "localhost").key)
     with pytest.raises(ConfigError, match="key values mismatch"):
-        Certificate(str(tmp_path))
+        ReloadingCertificate(str(tmp_path))
 
 
 def test_a_key_with_a_password(tmp_path: Path) -> None:
@@ -45,7 +45,7 @@ def test_a_key_with_a_password(tmp_path: Path) -> None:
     form = serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8
     locked = key.private_bytes(*form, serialization.BestAvailableEncryption(b"secret"))
     (tmp_path / "both.pem").write_bytes(locked + pair.certificate)
-    assert Certificate(str(tmp_path / "both.pem"), "secret").context()
+    assert ReloadingCertificate(str(tmp_path / "both.pem"), "secret").context()
     for password in ("", "wrong"):
         with pytest.raises(ConfigError, match="password"):
-            Certificate(str(tmp_path / "both.pem"), password)
+            ReloadingCertificate(str(tmp_path / "both.pem"), password)

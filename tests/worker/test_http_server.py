@@ -21,30 +21,30 @@ from typing import Any
 import pytest
 
 from moldau.worker import http_server
-from moldau.worker.certificate import Certificate
-from moldau.worker.http import REQUESTS_MAX, Refused, Reply, Request, Route, route
-from moldau.worker.http_server import BODY_MAX, HttpListener
+from moldau.worker.certificate import ReloadingCertificate
+from moldau.worker.http import REQUESTS_MAX, RestError, RestRequest, RestResponse, RestRoute, route
+from moldau.worker.http_server import BODY_MAX, RestServer
 from tests.support.certificates import Site, issued
 
 
-def _greet(request: Request) -> Any:
+def _greet(request: RestRequest) -> Any:
     return {"hello": request.path["name"], **request.query}
 
 
-def _echo(request: Request) -> Any:
-    return Reply(request.json(), 201, headers={"Location": "/there"})
+def _echo(request: RestRequest) -> Any:
+    return RestResponse(request.json(), 201, headers={"Location": "/there"})
 
 
-def _refuse(request: Request) -> Any:
-    raise Refused(409, "it exists already")
+def _refuse(request: RestRequest) -> Any:
+    raise RestError(409, "it exists already")
 
 
-def _break(request: Request) -> Any:
+def _break(request: RestRequest) -> Any:
     raise RuntimeError("secret detail")
 
 
 @pytest.fixture
-def listener() -> Iterator[HttpListener]:
+def listener() -> Iterator[RestServer]:
     routes = [
         route("GET", "/hello/{name}", _greet),
         route("POST", "/echo", _echo),
@@ -52,16 +52,16 @@ def listener() -> Iterator[HttpListener]:
         route("GET", "/break", _break),
         route("GET", "/exit", lambda request: sys.exit(1)),
         route("GET", "/no-json", lambda request: object()),
-        route("GET", "/text", lambda request: Reply(b"plain", content_type="text/plain")),
+        route("GET", "/text", lambda request: RestResponse(b"plain", content_type="text/plain")),
     ]
-    listening = HttpListener("127.0.0.1", 0, routes)
+    listening = RestServer("127.0.0.1", 0, routes)
     listening.start()
     yield listening
     listening.close()
 
 
 def ask(
-    listener: HttpListener, method: str, path: str, body: bytes | None = None, **headers: str
+    listener: RestServer, method: str, path: str, body: bytes | None = None, **headers: str
 ) -> tuple[int, Any, http.client.HTTPResponse]:
     connection = http.client.HTTPConnection(listener.address, timeout=30)
     try:
@@ -74,7 +74,7 @@ def ask(
         connection.close()
 
 
-def test_bodies_in_chunks(listener: HttpListener) -> None:
+def test_bodies_in_chunks(listener: RestServer) -> None:
     """As .NET and Spring send JSON."""
     connection = http.client.HTTPConnection(listener.address, timeout=30)
     connection.request("POST", "/echo", iter([b'{"a": ', b"[1]}"]), encode_chunked=True)
@@ -93,14 +93,14 @@ def test_bodies_in_chunks(listener: HttpListener) -> None:
         pytest.param("Transfer-Encoding: chunked", b"fffffff\r\n" + b" " * (BODY_MAX + 1), 413, id="too large"),
     ],
 )
-def test_chunks_with_mistakes(listener: HttpListener, headers: str, body: bytes, status: int) -> None:
+def test_chunks_with_mistakes(listener: RestServer, headers: str, body: bytes, status: int) -> None:
     host, port = listener.address.split(":")
     with socket.create_connection((host, int(port)), timeout=30) as connection:
         connection.sendall(f"POST /echo HTTP/1.1\r\nHost: {listener.address}\r\n{headers}\r\n\r\n".encode() + body)
         assert connection.recv(100).split()[1] == str(status).encode()
 
 
-def test_names_in_paths_queries_and_bodies(listener: HttpListener) -> None:
+def test_names_in_paths_queries_and_bodies(listener: RestServer) -> None:
     assert ask(listener, "GET", "/hello/a%2Fb%20c?x=1&y=")[:2] == (200, {"hello": "a/b c", "x": "1", "y": ""})
     assert ask(listener, "GET", "/hello/ann/")[:2] == (200, {"hello": "ann"})
     status, body, answer = ask(listener, "POST", "/echo", b'{"a": [1]}')
@@ -123,29 +123,27 @@ def test_names_in_paths_queries_and_bodies(listener: HttpListener) -> None:
     ],
 )
 def test_refusals_have_kafka_connects_shape(
-    listener: HttpListener, method: str, path: str, status: int, said: str
+    listener: RestServer, method: str, path: str, status: int, said: str
 ) -> None:
     assert ask(listener, method, path)[:2] == (status, {"error_code": status, "message": said})
 
 
-def test_broken_and_large_bodies(listener: HttpListener) -> None:
+def test_broken_and_large_bodies(listener: RestServer) -> None:
     assert ask(listener, "POST", "/echo", b"{")[0] == 400
     assert ask(listener, "POST", "/echo", None, **{"Content-Length": str(BODY_MAX + 1)})[0] == 413
     assert ask(listener, "POST", "/echo", None, **{"Content-Length": "-1"})[0] == 400
 
 
-def test_web_pages_of_others_are_refused(listener: HttpListener) -> None:
+def test_web_pages_of_others_are_refused(listener: RestServer) -> None:
     assert ask(listener, "GET", "/text", None, Origin="http://evil.example")[0] == 403
     assert ask(listener, "GET", "/text", None, Host="evil.example")[0] == 403  # a name that was pointed here
     assert ask(listener, "GET", "/text", None, Origin=f"http://{listener.address}")[0] == 200
     assert ask(listener, "GET", "/text", None, Host="localhost:1")[0] == 200
 
 
-def test_no_more_requests_at_once_than_there_is_room_for(
-    listener: HttpListener, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_no_more_requests_at_once_than_there_is_room_for(listener: RestServer, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http_server, "REQUESTS_MAX", 2)
-    small = HttpListener("127.0.0.1", 0, [route("GET", "/", lambda request: None)])
+    small = RestServer("127.0.0.1", 0, [route("GET", "/", lambda request: None)])
     small.start()
     waiting = [http.client.HTTPConnection(small.address, timeout=30) for _ in range(2)]
     for connection in waiting:
@@ -165,9 +163,9 @@ def test_no_more_requests_at_once_than_there_is_room_for(
     small.close()
 
 
-def test_connections_that_are_kept(listener: HttpListener) -> None:
+def test_connections_that_are_kept(listener: RestServer) -> None:
     routes = [route("POST", "/echo", _echo), route("GET", "/refuse", _refuse)]
-    kept = HttpListener("127.0.0.1", 0, routes, keep_alive=True, names=["registry"])
+    kept = RestServer("127.0.0.1", 0, routes, keep_alive=True, names=["registry"])
     kept.start()
     connection = http.client.HTTPConnection(kept.address, timeout=30)
     connection.connect()
@@ -196,7 +194,7 @@ def test_connections_under_tls(tmp_path: Path) -> None:
     site = Site(tmp_path)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(site.broker)
-    secured = HttpListener("127.0.0.1", 0, [route("POST", "/echo", _echo)], keep_alive=True, tls=lambda: context)
+    secured = RestServer("127.0.0.1", 0, [route("POST", "/echo", _echo)], keep_alive=True, tls=lambda: context)
     secured.start()
     with socket.create_connection(("127.0.0.1", int(secured.address.rpartition(":")[2])), timeout=30) as plain:
         plain.sendall(b"POST /echo HTTP/1.1\r\nHost: localhost\r\n\r\n")
@@ -225,9 +223,9 @@ def test_connections_under_tls(tmp_path: Path) -> None:
         ("GET /refuse HTTP/1.1\r\nX: " + "x" * 70_000, 400),
     ],
 )
-def test_heads_of_requests(listener: HttpListener, head: str, status: int) -> None:
+def test_heads_of_requests(listener: RestServer, head: str, status: int) -> None:
     routes = [route("POST", "/echo", _echo), route("GET", "/refuse", _refuse)]
-    kept = HttpListener("127.0.0.1", 0, routes, keep_alive=True)
+    kept = RestServer("127.0.0.1", 0, routes, keep_alive=True)
     kept.start()
     connection = http.client.HTTPConnection(kept.address, timeout=30)
     connection.connect()
@@ -244,15 +242,15 @@ def test_heads_of_requests(listener: HttpListener, head: str, status: int) -> No
     "body", [b"[" * 101 + b"]" * 101, b'{"a":' * 50_000 + b"1" + b"}" * 50_000, b'"\xff"'], ids=len
 )
 def test_json_that_is_too_deep_or_not_utf8_is_a_client_error(body: bytes) -> None:
-    with pytest.raises(Refused) as refusal:
-        Request({}, {}, body).json()
+    with pytest.raises(RestError) as refusal:
+        RestRequest({}, {}, body).json()
     assert refusal.value.status == 400
-    assert Request({}, {}, b"[" * 100 + b"]" * 100).json()
+    assert RestRequest({}, {}, b"[" * 100 + b"]" * 100).json()
 
 
 @pytest.mark.parametrize(("depth", "status"), [(250, 200), (251, 400)])
 def test_the_depth_of_json_can_be_set(depth: int, status: int) -> None:
-    listener = HttpListener("127.0.0.1", 0, [route("POST", "/", Request.json)], json_depth_max=250)
+    listener = RestServer("127.0.0.1", 0, [route("POST", "/", RestRequest.json)], json_depth_max=250)
     listener.start()
     connection = http.client.HTTPConnection(listener.address, timeout=60)
     try:
@@ -264,8 +262,8 @@ def test_the_depth_of_json_can_be_set(depth: int, status: int) -> None:
 
 
 @contextmanager
-def serving(*routes: Route, **options: Any) -> Iterator[HttpListener]:
-    listener = HttpListener("127.0.0.1", 0, routes, **options)
+def serving(*routes: RestRoute, **options: Any) -> Iterator[RestServer]:
+    listener = RestServer("127.0.0.1", 0, routes, **options)
     listener.start()
     try:
         yield listener
@@ -273,7 +271,7 @@ def serving(*routes: Route, **options: Any) -> Iterator[HttpListener]:
         listener.close()
 
 
-def connect(listener: HttpListener, sent: bytes = b"") -> socket.socket:
+def connect(listener: RestServer, sent: bytes = b"") -> socket.socket:
     connection = socket.create_connection(("127.0.0.1", int(listener.address.rpartition(":")[2])), timeout=20)
     connection.sendall(sent)
     return connection
@@ -312,7 +310,9 @@ def test_a_client_that_does_not_read_loses_its_slot(monkeypatch: pytest.MonkeyPa
     monkeypatch.setattr(http_server, "INACTIVITY_S", 1)
     monkeypatch.setattr(http_server, "REQUESTS_MAX", 1)
     large = bytes(range(256)) * 100_000
-    with serving(route("GET", "/", lambda request: Reply(large, content_type="a/b")), keep_alive=True) as listener:
+    with serving(
+        route("GET", "/", lambda request: RestResponse(large, content_type="a/b")), keep_alive=True
+    ) as listener:
         stalled = connect(listener, GET)
         assert stalled.recv(12) == b"HTTP/1.1 200"
         assert ask(listener, "GET", "/")[1] == large
@@ -374,16 +374,16 @@ def test_signal_handlers_and_logs_are_left_alone(caplog: pytest.LogCaptureFixtur
     assert caplog.records == []
 
 
-def test_a_port_in_use_is_an_error_before_start(listener: HttpListener) -> None:
+def test_a_port_in_use_is_an_error_before_start(listener: RestServer) -> None:
     with pytest.raises(OSError, match=r"Address already in use$"):
-        HttpListener("127.0.0.1", int(listener.address.rpartition(":")[2]), [])
+        RestServer("127.0.0.1", int(listener.address.rpartition(":")[2]), [])
 
 
 def test_a_renewed_certificate_is_used_for_the_next_connection(tmp_path: Path) -> None:
     file = tmp_path / "both.pem"
     pairs = issued("first", "localhost"), issued("the second", "localhost")
     file.write_bytes(pairs[0].key + pairs[0].certificate)
-    with serving(tls=Certificate(str(file)).context) as listener:
+    with serving(tls=ReloadingCertificate(str(file)).context) as listener:
         for pair in pairs:
             file.write_bytes(pair.key + pair.certificate)
             shown = ssl.get_server_certificate(("127.0.0.1", int(listener.address.rpartition(":")[2])), timeout=20)

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from moldau.worker import loggers
-from moldau.worker.http import Refused
+from moldau.worker.http import RestError
 
 
 @pytest.fixture(autouse=True)
@@ -38,7 +38,7 @@ def test_the_root_is_above_all() -> None:
 
 
 def test_what_is_not_there() -> None:
-    with pytest.raises(Refused, match=r"Logger no\.such not found"):
+    with pytest.raises(RestError, match=r"Logger no\.such not found"):
         loggers.level("no.such")
-    with pytest.raises(Refused, match="invalid log level 'LOUD'"):
+    with pytest.raises(RestError, match="invalid log level 'LOUD'"):
         loggers.set_level("root", "LOUD")

@@ -6,14 +6,14 @@ import signal
 
 import pytest
 
-from moldau.worker.stopping import Stopping, stopped_by_signals
+from moldau.worker.stopping import ShutdownFlag, shutdown_on_signals
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_a_signal_asks_for_a_stop(number: signal.Signals) -> None:
     before = signal.getsignal(number)
-    stopping = Stopping()
-    with stopped_by_signals(stopping):
+    stopping = ShutdownFlag()
+    with shutdown_on_signals(stopping):
         assert not stopping.is_requested
         signal.raise_signal(number)
         assert stopping.wait(0.0)
@@ -21,7 +21,7 @@ def test_a_signal_asks_for_a_stop(number: signal.Signals) -> None:
 
 
 def test_a_second_ctrl_c_ends_at_once() -> None:
-    with stopped_by_signals(Stopping()):
+    with shutdown_on_signals(ShutdownFlag()):
         signal.raise_signal(signal.SIGTERM)
         signal.raise_signal(signal.SIGTERM)  # who sends that again still wants an orderly stop
         with pytest.raises(KeyboardInterrupt):

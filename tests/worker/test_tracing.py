@@ -11,7 +11,7 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
-from moldau.worker.tracing import Tracer, TracingMissing, tracer_of
+from moldau.worker.tracing import Tracer, TracingNotInstalled, tracer_from_environment
 
 FIRST = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 SECOND = "00-0af7651916cd43dd8448eb211c80319c-00f067aa0ba902b7-00"
@@ -40,17 +40,22 @@ def test_one_parent_or_many_links() -> None:
 
 
 def test_it_is_off_until_somebody_asks(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert tracer_of("app", {}) is None
-    assert tracer_of("app", {"OTEL_EXPORTER_OTLP_ENDPOINT": "http://127.0.0.1:1", "OTEL_SDK_DISABLED": "true"}) is None
-    assert tracer_of("app", {"OTEL_TRACES_EXPORTER": "none"}) is None
+    assert tracer_from_environment("app", {}) is None
+    assert (
+        tracer_from_environment(
+            "app", {"OTEL_EXPORTER_OTLP_ENDPOINT": "http://127.0.0.1:1", "OTEL_SDK_DISABLED": "true"}
+        )
+        is None
+    )
+    assert tracer_from_environment("app", {"OTEL_TRACES_EXPORTER": "none"}) is None
     monkeypatch.setitem(sys.modules, "opentelemetry.sdk.trace", None)
-    with pytest.raises(TracingMissing, match=r"-m pip install .*opentelemetry-sdk>="):
-        tracer_of("app", {"OTEL_TRACES_EXPORTER": "console"})
+    with pytest.raises(TracingNotInstalled, match=r"-m pip install .*opentelemetry-sdk>="):
+        tracer_from_environment("app", {"OTEL_TRACES_EXPORTER": "console"})
 
 
 def test_a_process_prints_its_spans() -> None:
     program = """
-from moldau.worker.tracing import tracer_of
+from moldau.worker.tracing import tracer_from_environment as tracer_of
 tracer = tracer_of("top-pages")
 tracer.start("process views", []).end()
 tracer.close()

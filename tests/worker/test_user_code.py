@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from moldau.worker.user_code import blamed
+from moldau.worker.user_code import describe_user_error
 
 
 def test_the_place_is_the_last_one_that_is_not_ours() -> None:
@@ -14,7 +14,7 @@ def test_the_place_is_the_last_one_that_is_not_ours() -> None:
 
     with pytest.raises(ValueError, match="cannot name a topic") as raised:
         App("a").stream("no topic!", value=str)
-    text = blamed(raised.value)
+    text = describe_user_error(raised.value)
     assert text.startswith(f"{Path(__file__)}, line ")
     assert "ValueError: 'no topic!' cannot name a topic" in text
 
@@ -22,4 +22,4 @@ def test_the_place_is_the_last_one_that_is_not_ours() -> None:
 def test_text_that_is_no_python() -> None:
     with pytest.raises(SyntaxError) as raised:
         compile("a = 1\nb = = 2", "pages.py", "exec")
-    assert blamed(raised.value) == "pages.py, line 2: SyntaxError: invalid syntax"
+    assert describe_user_error(raised.value) == "pages.py, line 2: SyntaxError: invalid syntax"

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from confluent_kafka import KafkaException
 
 from moldau.client.acls import acls, create_acls, delete_acls
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.client.config import Connection
 from moldau.client.connect_rest import ConnectClient
 from moldau.client.declared.items import (
@@ -20,15 +20,15 @@ from moldau.client.declared.items import (
     SETTING,
     TOPIC,
     USER,
-    BadDeclaration,
-    Differs,
-    Key,
+    InvalidDeclaration,
+    ItemKey,
     PasswordSource,
+    PlanRejected,
     TopicSize,
 )
 from moldau.client.declared.ledger import Ledger
-from moldau.client.declared.plain import ALL_OTHERS, MECHANISMS, entity_of
-from moldau.client.declared.planning import CREATE, DELETE, Change
+from moldau.client.declared.plain import DEFAULT_ENTITY, MECHANISMS, entity_of
+from moldau.client.declared.planning import CREATE, DELETE, PlannedChange
 from moldau.client.quotas import alter_quotas
 from moldau.client.users import delete_user, set_password
 from moldau.core.base.errors import ErrorCode, KafkaError
@@ -41,27 +41,27 @@ PASSWORD_BYTES = 24
 _INVALID_REPLICATION_FACTOR = 38
 # Errors that concern one topic: INVALID_TOPIC_EXCEPTION, TOPIC_ALREADY_EXISTS, INVALID_PARTITIONS,
 # INVALID_REPLICATION_FACTOR, INVALID_REPLICA_ASSIGNMENT, INVALID_CONFIG, INVALID_REQUEST, POLICY_VIOLATION.
-_REFUSALS = frozenset({17, 36, 37, _INVALID_REPLICATION_FACTOR, 39, 40, 42, 44})
+_TOPIC_ERRORS = frozenset({17, 36, 37, _INVALID_REPLICATION_FACTOR, 39, 40, 42, 44})
 
 
 class Applier:
-    def __init__(self, connection: Connection, cluster: Cluster, ledger: Ledger, connect: ConnectClient | None) -> None:
+    def __init__(self, connection: Connection, cluster: Admin, ledger: Ledger, connect: ConnectClient | None) -> None:
         self._connection = connection
         self._cluster = cluster
         self._ledger = ledger
         self._connect = connect
 
-    def check(self, changes: Sequence[Change]) -> None:
+    def check(self, changes: Sequence[PlannedChange]) -> None:
         """Validate the topic changes on the broker, and check the authorizer and the passwords. Changes nothing.
 
         Raises PlanRejected with all problems that were found.
         """
         problems: list[str] = []
-        for part in _together([each for each in changes if each.key.kind in (TOPIC, SETTING)]):
+        for part in _steps([each for each in changes if each.key.kind in (TOPIC, SETTING)]):
             try:
                 self._topics(part, validate_only=True)
             except KafkaException as error:
-                if error.args[0].code() not in _REFUSALS:
+                if error.args[0].code() not in _TOPIC_ERRORS:
                     raise
                 problems.append(f"topic {part[0].key.name}: {error.args[0].str()}")
                 if error.args[0].code() == _INVALID_REPLICATION_FACTOR:
@@ -72,16 +72,16 @@ class Applier:
                 "broker, or leave the ACLs out"
             )
         if problems:
-            raise Differs("\n  ".join(["nothing was changed:", *problems]))
+            raise PlanRejected("\n  ".join(["nothing was changed:", *problems]))
         for change in changes:
             if change.key.kind == USER and isinstance(change.value, PasswordSource):
                 password(change.value, dry=True)
 
-    def apply(self, changes: Sequence[Change], done: Callable[[Change], None]) -> None:
+    def apply(self, changes: Sequence[PlannedChange], done: Callable[[PlannedChange], None]) -> None:
         """Make the changes, record each in the ledger before the next, and call `done`. Raises the first rejection."""
         if any(change.sign == CREATE for change in changes):
             self._ledger.prepare()  # fail first if the changes could not be recorded
-        steps: list[tuple[Sequence[Change], Callable[[Sequence[Change]], None]]] = [
+        steps: list[tuple[Sequence[PlannedChange], Callable[[Sequence[PlannedChange]], None]]] = [
             ([each for each in changes if each.key.kind in (TOPIC, SETTING)], self._topics),
             ([each for each in changes if each.key.kind == USER], self._users),
             ([each for each in changes if each.key.kind == ACL], self._acls),
@@ -89,7 +89,7 @@ class Applier:
             ([each for each in changes if each.key.kind == CONNECTOR], self._connectors),
         ]
         for some, carry_out in steps:
-            for part in _together(some):
+            for part in _steps(some):
                 carry_out(part)
                 self._record(part)
                 for change in part:
@@ -104,8 +104,8 @@ class Applier:
             return False
         return True
 
-    def _record(self, changes: Sequence[Change]) -> None:
-        noted: dict[Key, str | None] = {}
+    def _record(self, changes: Sequence[PlannedChange]) -> None:
+        noted: dict[ItemKey, str | None] = {}
         made = {change.key.name for change in changes if change.sign == CREATE and change.key.kind in (TOPIC, SETTING)}
         ids = {topic.name: topic.id for topic in self._cluster.new_topics(list(made))} if made else {}
         for change in changes:
@@ -119,7 +119,7 @@ class Applier:
                     )
         self._ledger.record(noted)
 
-    def _topics(self, changes: Sequence[Change], *, validate_only: bool = False) -> None:
+    def _topics(self, changes: Sequence[PlannedChange], *, validate_only: bool = False) -> None:
         """A new topic is created together with its configs."""
         made: dict[str, TopicSize] = {}
         setting: defaultdict[str, dict[str, str]] = defaultdict(dict)
@@ -144,7 +144,7 @@ class Applier:
         for name in {**setting, **removing}:
             self._cluster.alter_topic(name, setting[name], removing[name], validate_only=validate_only)
 
-    def _users(self, changes: Sequence[Change]) -> None:
+    def _users(self, changes: Sequence[PlannedChange]) -> None:
         for change in changes:
             name, mechanism = change.key.name, MECHANISMS[change.key.part]
             if isinstance(change.value, PasswordSource):
@@ -152,7 +152,7 @@ class Applier:
             else:
                 delete_user(self._connection, name, [mechanism])
 
-    def _acls(self, changes: Sequence[Change]) -> None:
+    def _acls(self, changes: Sequence[PlannedChange]) -> None:
         create = [each for change in changes if change.sign == CREATE for each in _bindings(change.key)]
         delete = [AclFilter(*each) for change in changes if change.sign == DELETE for each in _bindings(change.key)]
         if create:
@@ -160,14 +160,14 @@ class Applier:
         if delete:
             delete_acls(self._connection, delete)
 
-    def _quotas(self, changes: Sequence[Change]) -> None:
+    def _quotas(self, changes: Sequence[PlannedChange]) -> None:
         for change in changes:
             names = entity_of(change.key.name)
-            entity = {kind: None if name == ALL_OTHERS else name for kind, name in names.items()}
+            entity = {kind: None if name == DEFAULT_ENTITY else name for kind, name in names.items()}
             value = change.value if isinstance(change.value, float) else None
             alter_quotas(self._connection, entity, {change.key.part: value})
 
-    def _connectors(self, changes: Sequence[Change]) -> None:
+    def _connectors(self, changes: Sequence[PlannedChange]) -> None:
         assert self._connect is not None
         for change in changes:
             if isinstance(change.value, Mapping):
@@ -176,15 +176,15 @@ class Applier:
                 self._connect.delete(change.key.name)
 
 
-def _bindings(key: Key) -> list[AclBinding]:
+def _bindings(key: ItemKey) -> list[AclBinding]:
     return acl_text.parse(key.name)
 
 
-def _together(changes: Sequence[Change]) -> list[list[Change]]:
+def _steps(changes: Sequence[PlannedChange]) -> list[list[PlannedChange]]:
     """Group the changes into steps: a topic with its configs, or up to a hundred other items."""
     if changes and changes[0].key.kind not in (TOPIC, SETTING):
         return [list(changes[at : at + 100]) for at in range(0, len(changes), 100)]
-    by_topic: defaultdict[str, list[Change]] = defaultdict(list)
+    by_topic: defaultdict[str, list[PlannedChange]] = defaultdict(list)
     for change in changes:
         by_topic[change.key.name].append(change)
     return list(by_topic.values())
@@ -200,24 +200,24 @@ def password(source: PasswordSource, *, dry: bool = False) -> str:
     if source.variable:
         found = os.environ.get(source.variable, "")
         if not found:
-            raise BadDeclaration(f"the password variable {source.variable} is not set")
+            raise InvalidDeclaration(f"the password variable {source.variable} is not set")
         return found
     path = source.file or source.made
     if source.made and not os.path.exists(path):
         if dry:
             return ""
-        return _make(path)
+        return _generate_password(path)
     try:
         with open(path, "rb") as file:
             found = decode_text(file.read(), path).partition("\n")[0]
     except OSError as error:
-        raise BadDeclaration(f"cannot read the password file {path}: {error.strerror}") from None
+        raise InvalidDeclaration(f"cannot read the password file {path}: {error.strerror}") from None
     if not found:
-        raise BadDeclaration(f"the first line of the password file {path} is empty")
+        raise InvalidDeclaration(f"the first line of the password file {path} is empty")
     return found
 
 
-def _make(path: str) -> str:
+def _generate_password(path: str) -> str:
     made = secrets.token_urlsafe(PASSWORD_BYTES)
     with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
         file.write(f"{made}\n")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from moldau.client.acls import acls
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.client.config import Connection
 from moldau.client.connect_rest import ConnectClient
 from moldau.client.declared.items import (
@@ -15,14 +15,14 @@ from moldau.client.declared.items import (
     SETTING,
     TOPIC,
     USER,
-    Key,
+    ItemKey,
+    ItemValue,
     PasswordSource,
     TopicSize,
-    Value,
 )
 from moldau.client.declared.ledger import NAME
-from moldau.client.declared.plain import ALL_OTHERS, ENTITIES, entity_text
-from moldau.client.model import Topic
+from moldau.client.declared.plain import DEFAULT_ENTITY, ENTITIES, entity_text
+from moldau.client.model import TopicDescription
 from moldau.client.quotas import quotas
 from moldau.client.users import users
 from moldau.core.base.errors import ErrorCode, KafkaError
@@ -31,52 +31,52 @@ from moldau.security import acl_text
 _NOT_THERE = (ErrorCode.SECURITY_DISABLED, ErrorCode.UNSUPPORTED_VERSION)
 
 
-def existing(
+def current_state(
     connection: Connection,
-    cluster: Cluster,
+    cluster: Admin,
     kinds: Collection[str],
     connect: ConnectClient | None,
     names: Collection[str] | None = None,
-) -> tuple[dict[Key, Value], dict[str, Topic]]:
+) -> tuple[dict[ItemKey, ItemValue], dict[str, TopicDescription]]:
     """All items of these kinds, and the topics by name.
 
     `names`: the topics whose configs are needed (one request each); by default all. Internal topics are skipped unless
     they are named.
     """
-    found: dict[Key, Value] = {}
-    topics: dict[str, Topic] = {}
+    found: dict[ItemKey, ItemValue] = {}
+    topics: dict[str, TopicDescription] = {}
     if TOPIC in kinds or SETTING in kinds:
         topics = {each.name: each for each in cluster.topics() if not is_internal(each) or each.name in (names or ())}
     for name, topic in topics.items():
-        found[Key(TOPIC, name)] = TopicSize(len(topic.partitions), topic.replication_factor)
+        found[ItemKey(TOPIC, name)] = TopicSize(len(topic.partitions), topic.replication_factor)
         for config in cluster.topic_configs(name) if names is None or name in names else ():
             if config.own and config.value is not None:
-                found[Key(SETTING, name, config.name)] = config.value
+                found[ItemKey(SETTING, name, config.name)] = config.value
     if USER in kinds:
         for user in users(connection):
             for mechanism in user.mechanisms:
-                found[Key(USER, user.name, mechanism)] = PasswordSource()
+                found[ItemKey(USER, user.name, mechanism)] = PasswordSource()
     if ACL in kinds:
         found.update(dict.fromkeys(_entries(connection)))
     if QUOTA in kinds:
         for quota in quotas(connection):
             if set(quota.entity) <= set(ENTITIES):
-                entity = {kind: ALL_OTHERS if name is None else name for kind, name in quota.entity.items()}
-                found[Key(QUOTA, entity_text(entity), quota.key)] = quota.value
+                entity = {kind: DEFAULT_ENTITY if name is None else name for kind, name in quota.entity.items()}
+                found[ItemKey(QUOTA, entity_text(entity), quota.key)] = quota.value
     if CONNECTOR in kinds and connect is not None:
         for connector in connect.connectors():
-            found[Key(CONNECTOR, connector.name)] = {"name": connector.name, **connector.config}
+            found[ItemKey(CONNECTOR, connector.name)] = {"name": connector.name, **connector.config}
     return found, topics
 
 
-def is_internal(topic: Topic) -> bool:
+def is_internal(topic: TopicDescription) -> bool:
     """Whether it is one of the cluster's internal topics or a ledger topic."""
     return topic.internal or topic.name.startswith("__") or topic.name == NAME or topic.name.startswith(f"{NAME}-")
 
 
-def _entries(connection: Connection) -> list[Key]:
+def _entries(connection: Connection) -> list[ItemKey]:
     try:
-        return [Key(ACL, acl_text.sentence(each)) for each in acls(connection)]
+        return [ItemKey(ACL, acl_text.format_acl(each)) for each in acls(connection)]
     except KafkaError as error:
         if error.code not in _NOT_THERE:
             raise

@@ -7,21 +7,33 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from moldau.client.declared.items import ACL, CONNECTOR, KEPT, KINDS, QUOTA, SETTING, TOPIC, USER, Key, TopicSize, Value
+from moldau.client.declared.items import (
+    ACL,
+    CONNECTOR,
+    HIDDEN,
+    KINDS,
+    QUOTA,
+    SETTING,
+    TOPIC,
+    USER,
+    ItemKey,
+    ItemValue,
+    TopicSize,
+)
 from moldau.client.declared.plain import entity_of
 from moldau.client.declared.planning import is_secret_name
 
 FORMATS = ("toml", "yaml", "json")
 NOTE = "This file holds no passwords."
-NOTE_OF_USERS = (
+USERS_NOTE = (
     "Existing users keep their passwords. New users get one, which is written to the file that `generate` names."
 )
 _BARE = re.compile(r"[A-Za-z0-9_-]+")
-_UNSEEN = re.compile("[\x7f-\x9f\u2028\u2029\ufeff]")
+_UNPRINTABLE = re.compile("[\x7f-\x9f\u2028\u2029\ufeff]")
 _PLACEHOLDER = re.compile(r"\$\{[^{}]*\}")
 
 
-def document(items: Mapping[Key, Value]) -> dict[str, Any]:
+def document(items: Mapping[ItemKey, ItemValue]) -> dict[str, Any]:
     """The items in the native format, in a stable order."""
     acls: list[str] = []
     quotas: dict[str, dict[str, Any]] = {}
@@ -48,16 +60,16 @@ def document(items: Mapping[Key, Value]) -> dict[str, Any]:
 
 def _without_secret(name: str, text: str) -> str:
     """A config provider placeholder is not a secret, and is kept."""
-    return KEPT if is_secret_name(name) and not _PLACEHOLDER.fullmatch(text) else text
+    return HIDDEN if is_secret_name(name) and not _PLACEHOLDER.fullmatch(text) else text
 
 
-def written(items: Mapping[Key, Value], form: str) -> str:
+def render(items: Mapping[ItemKey, ItemValue], form: str) -> str:
     """The text of a file."""
     content = document(items)
     if form == "json":
         return json.dumps(content, indent=2, ensure_ascii=False) + "\n"
     lines = _toml(content) if form == "toml" else _yaml(content, "")
-    notes = [NOTE, *([NOTE_OF_USERS] if "users" in content else [])]
+    notes = [NOTE, *([USERS_NOTE] if "users" in content else [])]
     return "\n".join([*(f"# {line}" for line in notes), "", *lines, ""])
 
 
@@ -118,4 +130,4 @@ def _scalar(value: Any) -> str:
 
 def _text(text: str) -> str:
     """A quoted string that is valid in JSON, TOML and YAML."""
-    return _UNSEEN.sub(lambda found: f"\\u{ord(found[0]):04x}", json.dumps(text, ensure_ascii=False))
+    return _UNPRINTABLE.sub(lambda found: f"\\u{ord(found[0]):04x}", json.dumps(text, ensure_ascii=False))

@@ -23,21 +23,21 @@ KINDS = (TOPIC, SETTING, USER, ACL, QUOTA, CONNECTOR)
 MIN_IN_SYNC = "min.insync.replicas"
 
 # Brokers create these topics themselves, with their own configs.
-BROKERS_TOPICS = frozenset(("__consumer_offsets", "__transaction_state", "__share_group_state"))
+INTERNAL_TOPICS = frozenset(("__consumer_offsets", "__transaction_state", "__share_group_state"))
 
 # Stands for a secret that was not exported: the current value is kept.
-KEPT = "[hidden]"
+HIDDEN = "[hidden]"
 
 
-class BadDeclaration(ConfigError):
+class InvalidDeclaration(ConfigError):
     """A file is invalid. The message names the file and the location."""
 
 
-class Differs(MoldauError):
+class PlanRejected(MoldauError):
     """The declared state cannot be applied. Each line is one reason."""
 
 
-class Key(NamedTuple):
+class ItemKey(NamedTuple):
     """`name`: the resource's name. `part`: its config, mechanism or quota key, if any."""
 
     kind: str
@@ -72,15 +72,15 @@ class PasswordSource:
         return bool(self.file or self.variable or self.made or self.text)
 
 
-Value = TopicSize | PasswordSource | str | float | Mapping[str, str] | None
+ItemValue = TopicSize | PasswordSource | str | float | Mapping[str, str] | None
 
 
-class Wanted:
+class DeclaredState:
     """Everything that the files declare, with the source of each item."""
 
     def __init__(self) -> None:
-        self.items: dict[Key, Value] = {}
-        self.sources: dict[Key, str] = {}
+        self.items: dict[ItemKey, ItemValue] = {}
+        self.sources: dict[ItemKey, str] = {}
         self.notes: list[str] = []  # what was skipped, for the user
         self.empty: list[str] = []  # files without any content
 
@@ -92,11 +92,11 @@ class Wanted:
             elif key.part == MIN_IN_SYNC and key.kind == SETTING and str(value).isdecimal():
                 self.items[key] = str(min(int(str(value)), max(1, most - 1)))
 
-    def add(self, key: Key, value: Value, source: str) -> None:
+    def add(self, key: ItemKey, value: ItemValue, source: str) -> None:
         """Raises InvalidDeclaration if two declarations conflict."""
         if key in self.items and self.items[key] != value:
-            raise BadDeclaration(f"{source}: {key} conflicts with its declaration in {self.sources[key]}")
-        if key.kind in (TOPIC, SETTING) and key.name in BROKERS_TOPICS:
+            raise InvalidDeclaration(f"{source}: {key} conflicts with its declaration in {self.sources[key]}")
+        if key.kind in (TOPIC, SETTING) and key.name in INTERNAL_TOPICS:
             if key.kind == TOPIC:
                 self.notes.append(f"{source}: topic {key.name} is skipped: the brokers manage it")
             return

@@ -24,13 +24,13 @@ from functools import cached_property
 import msgspec
 from confluent_kafka import KafkaException, Producer
 
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.client.config import Connection
-from moldau.client.declared.items import Key
+from moldau.client.declared.items import ItemKey
 from moldau.client.errors import NotFound, Unreachable
 from moldau.client.fetching import BulkReader
 from moldau.client.model import EARLIEST, LATEST
-from moldau.client.rights import CODES, TOPIC, Right, missing_rights, require_rights
+from moldau.client.rights import CODES, TOPIC, RequiredAcl, missing_permissions, require_permissions
 
 NAME = "_moldau-applied"
 DEFAULT_SET = "default"
@@ -54,13 +54,13 @@ def topic_of(name: str) -> str:
 class Ledger:
     """The records of one set. `made`: the created items, with their ids."""
 
-    def __init__(self, connection: Connection, cluster: Cluster, name: str) -> None:
+    def __init__(self, connection: Connection, cluster: Admin, name: str) -> None:
         self._connection = connection
         self._cluster = cluster
         self._set = name
         self._exists = False
         self._producer: Producer | None = None
-        self.made: dict[Key, str] = {}
+        self.made: dict[ItemKey, str] = {}
 
     @cached_property
     def topic(self) -> str:
@@ -79,11 +79,13 @@ class Ledger:
         has_records, self.made = bool(self.made), {}
         return NAME if has_records else own
 
-    def _right(self, operations: str, optional: str) -> Right:
-        return Right(operations, TOPIC, self.topic, optional=optional, warning=SHARED if self.topic == NAME else "")
+    def _right(self, operations: str, optional: str) -> RequiredAcl:
+        return RequiredAcl(
+            operations, TOPIC, self.topic, optional=optional, warning=SHARED if self.topic == NAME else ""
+        )
 
     def _is_allowed(self, topic: str, operations: str) -> bool:
-        return not missing_rights(self._connection, [Right(operations, TOPIC, topic)])
+        return not missing_permissions(self._connection, [RequiredAcl(operations, TOPIC, topic)])
 
     def _is_visible(self, topic: str) -> bool:
         try:
@@ -103,9 +105,9 @@ class Ledger:
         except NotFound:
             return
         except KafkaException:
-            require_rights(self._connection, needed)
+            require_permissions(self._connection, needed)
             raise
-        require_rights(self._connection, needed)
+        require_permissions(self._connection, needed)
         self._read(self.topic)
 
     def _read(self, topic: str) -> None:
@@ -130,11 +132,11 @@ class Ledger:
         if own != self._set:
             return
         if content is None:
-            self.made.pop(Key(kind, name, part), None)
+            self.made.pop(ItemKey(kind, name, part), None)
         else:
-            self.made[Key(kind, name, part)] = content.get("id", "")
+            self.made[ItemKey(kind, name, part)] = content.get("id", "")
 
-    def record(self, changes: Mapping[Key, str | None]) -> None:
+    def record(self, changes: Mapping[ItemKey, str | None]) -> None:
         """Record created items (with their id, or empty) and deleted ones (None). Raises KafkaException."""
         if not changes:
             return
@@ -161,7 +163,7 @@ class Ledger:
         """Create the topic if it is missing. Raises KafkaException."""
         if self._exists:
             return
-        require_rights(self._connection, [self._right("write,create", optional="read")])
+        require_permissions(self._connection, [self._right("write,create", optional="read")])
         try:
             self._cluster.topics([self.topic])
         except NotFound:

@@ -16,7 +16,7 @@ import os
 import re
 from typing import Any
 
-from moldau.client.declared.documents import Table, text_of, texts
+from moldau.client.declared.documents import DocumentTable, text_of, texts
 from moldau.client.declared.items import (
     ACL,
     CONNECTOR,
@@ -24,61 +24,61 @@ from moldau.client.declared.items import (
     SETTING,
     TOPIC,
     USER,
-    BadDeclaration,
-    Key,
+    DeclaredState,
+    InvalidDeclaration,
+    ItemKey,
     PasswordSource,
     TopicSize,
-    Wanted,
 )
 from moldau.security import acl_text
-from moldau.security.acl_text import NotAnEntry
-from moldau.security.scram import Mechanism
+from moldau.security.acl_text import AclSyntaxError
+from moldau.security.scram import ScramMechanism
 
 SECTIONS = ("topics", "users", "acls", "quotas", "connectors")
 ENTITIES = ("user", "client-id", "ip")
-ALL_OTHERS = "<default>"  # the default entity
-MECHANISMS = {each.sasl_name: each for each in Mechanism}
+DEFAULT_ENTITY = "<default>"  # the default entity
+MECHANISMS = {each.sasl_name: each for each in ScramMechanism}
 _PASSWORD = ("file", "env", "generate")
 _ENTITY = re.compile(r'([a-z-]+)=("(?:[^"\\]|\\.)*"|[^,]*)(?:,|$)', re.DOTALL)
 
 
-def declare(document: dict[str, Any], source: str, wanted: Wanted) -> None:
+def declare(document: dict[str, Any], source: str, wanted: DeclaredState) -> None:
     """Add the items of one document. Raises InvalidDeclaration."""
-    whole = Table({name: part for name, part in document.items() if not str(name).startswith("x-")}, source)
+    whole = DocumentTable({name: part for name, part in document.items() if not str(name).startswith("x-")}, source)
     for name, topic in whole.tables("topics"):
         wanted.add(
-            Key(TOPIC, name), TopicSize(topic.positive_int("partitions"), topic.positive_int("replicas")), source
+            ItemKey(TOPIC, name), TopicSize(topic.positive_int("partitions"), topic.positive_int("replicas")), source
         )
         config = topic.table("config")
         for setting, text in texts(config.left, config.where).items():
-            wanted.add(Key(SETTING, name, setting), text, source)
+            wanted.add(ItemKey(SETTING, name, setting), text, source)
         topic.end("partitions, replicas, config")
     for name, user in whole.tables("users"):
         password = _password(user, source)
-        for mechanism in user.rows("mechanisms") or [Mechanism.SCRAM_SHA_512.sasl_name]:
+        for mechanism in user.rows("mechanisms") or [ScramMechanism.SCRAM_SHA_512.sasl_name]:
             if mechanism not in MECHANISMS:
-                raise BadDeclaration(f"{user.where}: mechanisms: valid values are {', '.join(MECHANISMS)}")
-            wanted.add(Key(USER, name, mechanism), password, source)
+                raise InvalidDeclaration(f"{user.where}: mechanisms: valid values are {', '.join(MECHANISMS)}")
+            wanted.add(ItemKey(USER, name, mechanism), password, source)
         user.end("password, mechanisms")
     for line in whole.rows("acls"):
         for key in acl_keys(text_of(line, f"{source}: acls"), source):
             wanted.add(key, None, source)
     for row in whole.rows("quotas"):
-        _quota(Table(row, f"{source}: quotas"), source, wanted)
+        _quota(DocumentTable(row, f"{source}: quotas"), source, wanted)
     for name, connector in whole.tables("connectors"):
         settings = {"name": name, **texts(connector.left, connector.where)}
-        wanted.add(Key(CONNECTOR, name), settings, source)
+        wanted.add(ItemKey(CONNECTOR, name), settings, source)
     whole.end(", ".join(SECTIONS))
 
 
-def _password(user: Table, source: str) -> PasswordSource:
+def _password(user: DocumentTable, source: str) -> PasswordSource:
     where = user.table("password")
     found = [(kind, where.text(kind)) for kind in _PASSWORD if kind in where.left]
     where.end(", ".join(_PASSWORD))
     if len(found) > 1:
-        raise BadDeclaration(f"{where.where}: give only one of {', '.join(_PASSWORD)}")
+        raise InvalidDeclaration(f"{where.where}: give only one of {', '.join(_PASSWORD)}")
     kind, text = found[0] if found else ("", "")
-    place = beside(source, text)
+    place = relative_to_source(source, text)
     return PasswordSource(
         file=place if kind == "file" else "",
         variable=text if kind == "env" else "",
@@ -86,25 +86,25 @@ def _password(user: Table, source: str) -> PasswordSource:
     )
 
 
-def beside(source: str, name: str) -> str:
+def relative_to_source(source: str, name: str) -> str:
     """Resolve a path relative to the file that names it."""
     return os.path.join(os.path.dirname(source), name)
 
 
-def acl_keys(line: str, where: str) -> list[Key]:
+def acl_keys(line: str, where: str) -> list[ItemKey]:
     """The ACLs of one line. Raises InvalidDeclaration."""
     try:
-        return [Key(ACL, acl_text.sentence(each)) for each in acl_text.parse(line)]
-    except NotAnEntry as error:
-        raise BadDeclaration(f"{where}: acls: {line}: {error}") from None
+        return [ItemKey(ACL, acl_text.format_acl(each)) for each in acl_text.parse(line)]
+    except AclSyntaxError as error:
+        raise InvalidDeclaration(f"{where}: acls: {line}: {error}") from None
 
 
-def _quota(row: Table, source: str, wanted: Wanted) -> None:
+def _quota(row: DocumentTable, source: str, wanted: DeclaredState) -> None:
     entity = {kind: row.text(kind) for kind in ENTITIES if kind in row.left}
     if not entity or "" in entity.values():
-        raise BadDeclaration(f"{row.where}: the quota has no entity: give one of {', '.join(ENTITIES)}")
+        raise InvalidDeclaration(f"{row.where}: the quota has no entity: give one of {', '.join(ENTITIES)}")
     for key in list(row.left):
-        wanted.add(Key(QUOTA, entity_text(entity), key), number(row.text(key), f"{row.where}: {key}"), source)
+        wanted.add(ItemKey(QUOTA, entity_text(entity), key), number(row.text(key), f"{row.where}: {key}"), source)
 
 
 def entity_text(entity: dict[str, str]) -> str:
@@ -133,5 +133,5 @@ def number(text: str, where: str) -> float:
     except ValueError:
         found = math.nan
     if not math.isfinite(found) or found < 0:
-        raise BadDeclaration(f"{where}: {text} is not a non-negative number")
+        raise InvalidDeclaration(f"{where}: {text} is not a non-negative number")
     return found

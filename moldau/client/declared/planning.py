@@ -8,15 +8,15 @@ from typing import NamedTuple
 
 from moldau.client.declared.items import (
     CONNECTOR,
-    KEPT,
+    HIDDEN,
     KINDS,
     SETTING,
     TOPIC,
     USER,
-    Key,
+    ItemKey,
+    ItemValue,
     PasswordSource,
     TopicSize,
-    Value,
 )
 
 CREATE, CHANGE, DELETE = "+", "~", "-"
@@ -34,27 +34,31 @@ SECRET_WORDS = (
 )
 
 
-class Change(NamedTuple):
+class PlannedChange(NamedTuple):
     """`sign`: CREATE, CHANGE or DELETE. `text`: the line that is shown to the user."""
 
     sign: str
-    key: Key
-    value: Value
+    key: ItemKey
+    value: ItemValue
     text: str
 
 
-class Plan(NamedTuple):
+class ApplyPlan(NamedTuple):
     """`problems`: why the plan cannot be applied; each names the next step."""
 
-    changes: list[Change]
+    changes: list[PlannedChange]
     problems: list[str]
 
 
 def plan(
-    wanted: Mapping[Key, Value], current: Mapping[Key, Value], made: Collection[Key], *, new_passwords: bool = False
-) -> Plan:
+    wanted: Mapping[ItemKey, ItemValue],
+    current: Mapping[ItemKey, ItemValue],
+    made: Collection[ItemKey],
+    *,
+    new_passwords: bool = False,
+) -> ApplyPlan:
     """`made`: the items of earlier runs that may be pruned; empty if nothing is to be pruned."""
-    changes: list[Change] = []
+    changes: list[PlannedChange] = []
     problems: list[str] = []
     for key, value in wanted.items():
         if key not in current:
@@ -64,14 +68,16 @@ def plan(
         changes += [change] if change else []
         problems += [problem] if problem else []
     for key in made:
-        gone_with_topic = key.kind == SETTING and Key(TOPIC, key.name) in made and Key(TOPIC, key.name) not in wanted
+        gone_with_topic = (
+            key.kind == SETTING and ItemKey(TOPIC, key.name) in made and ItemKey(TOPIC, key.name) not in wanted
+        )
         if key in current and key not in wanted and not gone_with_topic:
-            changes.append(Change(DELETE, key, None, str(key)))
+            changes.append(PlannedChange(DELETE, key, None, str(key)))
     changes.sort(key=lambda change: (change.sign == DELETE, KINDS.index(change.key.kind), change.key))
-    return Plan(changes, problems)
+    return ApplyPlan(changes, problems)
 
 
-def _created(key: Key, value: Value) -> tuple[Change | None, str]:
+def _created(key: ItemKey, value: ItemValue) -> tuple[PlannedChange | None, str]:
     text = str(key)
     if isinstance(value, TopicSize):
         words = zip(value, ("partition", "replica"), strict=True)
@@ -82,31 +88,33 @@ def _created(key: Key, value: Value) -> tuple[Change | None, str]:
             return None, f"{key} does not exist and has no password source: add password: {{file: ...}}"
         text += f" (its password goes to {value.made})" if value.made else ""
     elif isinstance(value, Mapping):
-        hidden = [name for name, each in value.items() if each == KEPT]
+        hidden = [name for name, each in value.items() if each == HIDDEN]
         if hidden:
-            return None, f"{key} does not exist, and {hidden[0]} is {KEPT}: write ${{file:...}} or ${{env:...}}"
+            return None, f"{key} does not exist, and {hidden[0]} is {HIDDEN}: write ${{file:...}} or ${{env:...}}"
     elif value is not None:
         text += f" = {_shown(value)}"
-    return Change(CREATE, key, value, text), ""
+    return PlannedChange(CREATE, key, value, text), ""
 
 
-def _changed(key: Key, value: Value, there: Value, *, new_passwords: bool) -> tuple[Change | None, str]:
+def _changed(
+    key: ItemKey, value: ItemValue, there: ItemValue, *, new_passwords: bool
+) -> tuple[PlannedChange | None, str]:
     if isinstance(value, TopicSize) and isinstance(there, TopicSize):
         return _resized(key, value, there)
     if key.kind == USER:
         known = isinstance(value, PasswordSource) and value.known
-        return (Change(CHANGE, key, value, f"{key}: the password") if new_passwords and known else None), ""
+        return (PlannedChange(CHANGE, key, value, f"{key}: the password") if new_passwords and known else None), ""
     if key.kind == CONNECTOR and isinstance(value, Mapping) and isinstance(there, Mapping):
-        settings = {name: there.get(name, each) if each == KEPT else each for name, each in value.items()}
+        settings = {name: there.get(name, each) if each == HIDDEN else each for name, each in value.items()}
         names = [name for name in {**there, **settings} if there.get(name) != settings.get(name)]
         said = "; ".join(_setting(name, there.get(name), settings.get(name)) for name in names)
-        return (Change(CHANGE, key, settings, f"{key}: {said}") if names else None), ""
-    if value == there or (key.kind == SETTING and _meaning(str(value)) == _meaning(str(there))):
+        return (PlannedChange(CHANGE, key, settings, f"{key}: {said}") if names else None), ""
+    if value == there or (key.kind == SETTING and _normalized(str(value)) == _normalized(str(there))):
         return None, ""
-    return Change(CHANGE, key, value, f"{key} = {_shown(value)} (was {_shown(there)})"), ""
+    return PlannedChange(CHANGE, key, value, f"{key} = {_shown(value)} (was {_shown(there)})"), ""
 
 
-def _meaning(text: str) -> list[str | Decimal]:
+def _normalized(text: str) -> list[str | Decimal]:
     """Normalize a topic config, as brokers do: `compact, delete` and `compact,delete`, `0.50` and `0.5` are equal."""
     found: list[str | Decimal] = []
     for part in text.split(","):
@@ -118,7 +126,7 @@ def _meaning(text: str) -> list[str | Decimal]:
     return found
 
 
-def _resized(key: Key, value: TopicSize, there: TopicSize) -> tuple[Change | None, str]:
+def _resized(key: ItemKey, value: TopicSize, there: TopicSize) -> tuple[PlannedChange | None, str]:
     name, problem = key.name, ""
     if value.replicas is not None and value.replicas != there.replicas:
         problem = (
@@ -134,7 +142,7 @@ def _resized(key: Key, value: TopicSize, there: TopicSize) -> tuple[Change | Non
             f"cannot be removed. Write {there.partitions}, or copy the records to a new topic"
         )
     text = f"{key}: {value.partitions} partitions (was {there.partitions}); keys go to other partitions from now on"
-    return Change(CHANGE, key, value, text), problem
+    return PlannedChange(CHANGE, key, value, text), problem
 
 
 def _setting(name: str, before: str | None, after: str | None) -> str:
@@ -152,7 +160,7 @@ def is_secret_name(name: str) -> bool:
     return any(word in name.lower() for word in SECRET_WORDS)
 
 
-def _shown(value: Value) -> str:
+def _shown(value: ItemValue) -> str:
     return (
         f"{value:g}"
         if isinstance(value, float) and value < 1e6

@@ -8,19 +8,19 @@ from collections.abc import Iterator, Sequence
 from contextlib import nullcontext
 
 from moldau.client.declared import plain, strimzi
-from moldau.client.declared.documents import ENDINGS, STREAM, documents
-from moldau.client.declared.items import BadDeclaration, Wanted
+from moldau.client.declared.documents import EXTENSIONS, STDIN, documents
+from moldau.client.declared.items import DeclaredState, InvalidDeclaration
 
 
-def read(paths: Sequence[str], strimzi_cluster: str = "") -> Wanted:
+def read(paths: Sequence[str], strimzi_cluster: str = "") -> DeclaredState:
     """Load files, directories (recursively) and standard input (-). Raises InvalidDeclaration, OSError.
 
     `strimzi_cluster`: the cluster to select if the files have resources of several.
     """
-    wanted = Wanted()
+    wanted = DeclaredState()
     resources: list[strimzi.Document] = []
     for path in _files(paths):
-        with open(path, "rb") if path != STREAM else nullcontext(sys.stdin.buffer) as file:
+        with open(path, "rb") if path != STDIN else nullcontext(sys.stdin.buffer) as file:
             content = file.read()
         if not content.strip():
             wanted.empty.append(path)
@@ -35,12 +35,12 @@ def read(paths: Sequence[str], strimzi_cluster: str = "") -> Wanted:
 
 def _files(paths: Sequence[str]) -> Iterator[str]:
     for path in paths:
-        if path == STREAM:
+        if path == STDIN:
             yield path
             continue
         if not os.path.isdir(path):
-            if path.lower().rpartition(".")[2] not in ENDINGS:
-                raise BadDeclaration(f"{path}: unknown file extension; use one of .{', .'.join(ENDINGS)}")
+            if path.lower().rpartition(".")[2] not in EXTENSIONS:
+                raise InvalidDeclaration(f"{path}: unknown file extension; use one of .{', .'.join(EXTENSIONS)}")
             yield path
             continue
         found = [
@@ -48,10 +48,10 @@ def _files(paths: Sequence[str]) -> Iterator[str]:
             for folder, folders, names in os.walk(path)
             if _visible(folders)
             for name in names
-            if name.lower().rpartition(".")[2] in ENDINGS and not name.startswith(".")
+            if name.lower().rpartition(".")[2] in EXTENSIONS and not name.startswith(".")
         ]
         if not found:
-            raise BadDeclaration(f"{path} has no file that ends with .{', .'.join(ENDINGS)}")
+            raise InvalidDeclaration(f"{path} has no file that ends with .{', .'.join(EXTENSIONS)}")
         yield from sorted(found)
 
 

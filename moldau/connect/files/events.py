@@ -11,13 +11,13 @@ import re
 from collections.abc import Collection, Iterator, Sequence
 from itertools import pairwise
 
-from moldau.connect.files.positions import Block, last_line_end
+from moldau.connect.files.positions import LineBlock, last_line_end
 from moldau.connect.records import Texts
 
-LONGEST = 1 << 19
+MAX_EVENT_BYTES = 1 << 19
 
 
-def lines_of(block: Block, most: int) -> Iterator[tuple[Block, Sequence[str]]]:
+def lines_of(block: LineBlock, most: int) -> Iterator[tuple[LineBlock, Sequence[str]]]:
     """The lines, in pieces of at most `most`."""
     if block.is_utf8:  # the usual case, which needs no decoding
         for piece, lines in block.pieces(most):
@@ -29,13 +29,13 @@ def lines_of(block: Block, most: int) -> Iterator[tuple[Block, Sequence[str]]]:
         yield piece, texts[first : first + most]
 
 
-class Events:
+class MultilineAssembler:
     """Assembles the multiline events of all followed files."""
 
     def __init__(self, begins: re.Pattern[str], wait_ms: int) -> None:
         self._begins = begins.search
         self._wait_ms = wait_ms
-        self._held: dict[str, tuple[Block, int]] = {}  # by generation, with the time at which the last line came
+        self._held: dict[str, tuple[LineBlock, int]] = {}  # by generation, with the time at which the last line came
 
     @property
     def waiting(self) -> bool:
@@ -47,7 +47,7 @@ class Events:
         """The generations with an event held back."""
         return self._held.keys()
 
-    def whole(self, block: Block, now_ms: int) -> list[Block]:
+    def whole(self, block: LineBlock, now_ms: int) -> list[LineBlock]:
         """The complete events, including what was held back before them."""
         found, known = [], 0  # bytes of the held event, whose lines were already matched
         if held := self._held.pop(block.generation, None):
@@ -62,17 +62,17 @@ class Events:
         size = 0 if last is None else known + len(new.cut(last)[0].data)
         done = block._replace(data=block.data[:size])
         rest = block._replace(data=block.data[size:], start=block.start + size)
-        if len(rest.data) >= LONGEST:
+        if len(rest.data) >= MAX_EVENT_BYTES:
             return [*found, block]
         self._held[block.generation] = rest, now_ms
         return [*found, done] if size else found
 
-    def overdue(self, now_ms: int) -> list[Block]:
+    def overdue(self, now_ms: int) -> list[LineBlock]:
         """Release the held events that have not grown for `wait_ms`."""
         late = [name for name, (_, since_ms) in self._held.items() if now_ms - since_ms >= self._wait_ms]
         return [self._held.pop(name)[0] for name in late]
 
-    def split(self, block: Block, most: int) -> Iterator[tuple[Block, list[str]]]:
+    def split(self, block: LineBlock, most: int) -> Iterator[tuple[LineBlock, list[str]]]:
         """The events, in pieces of at most `most`."""
         lines = block.texts()
         begins = [0, *(number for number, line in enumerate(lines) if number and self._begins(line)), len(lines)]

@@ -19,7 +19,7 @@ _WORD = re.compile(r"([A-Za-z0-9]+)")
 _CLEAR_GAP_NS = 2_000_000_000
 
 
-def family_of(path: str) -> str:
+def original_path(path: str) -> str:
     """app.log.1, app.log.2.gz -> app.log: the name a rotated file had."""
     folder, name = os.path.split(path)
     return os.path.join(folder, _ROTATED.sub("", name) or name)
@@ -27,7 +27,7 @@ def family_of(path: str) -> str:
 
 def age_order(path: str) -> int:
     """Grows from the oldest rotated name to the newest: .9 .8 ... .1, and dates upward."""
-    digits = re.sub(r"\D", "", path[len(family_of(path)) :]) or "1"
+    digits = re.sub(r"\D", "", path[len(original_path(path)) :]) or "1"
     return int(digits) if len(digits) > 3 else -int(digits)
 
 
@@ -74,7 +74,7 @@ def oldest_first(modified_ns: Mapping[str, int], *, trust_times: bool) -> list[s
     by_name = sorted(modified_ns, key=lambda path: [int(run) for run in re.findall(r"\d+", os.path.basename(path))])
     if all(map(is_dated, by_name)):
         return by_name
-    if all(family_of(path) != path and age_order(path) <= 0 for path in by_name):
+    if all(original_path(path) != path and age_order(path) <= 0 for path in by_name):
         # logrotate gives the newest file the lowest number, Log4j 2 the highest.
         times = [modified_ns[path] for path in by_name]
         ascending = times == sorted(times) and times[-1] - times[0] > (0 if trust_times else _CLEAR_GAP_NS)

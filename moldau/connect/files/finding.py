@@ -5,12 +5,12 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator, Sequence
 
-from moldau.connect.files.families import family_of
-from moldau.connect.files.log_files import COMPRESSED_NAMES, LogFiles, Stat, is_folder
-from moldau.connect.files.patterns import DEEPEST, TOO_DEEP, fits, matches
+from moldau.connect.files.families import original_path
+from moldau.connect.files.log_files import COMPRESSED_NAMES, FileStat, LogFiles, is_folder
+from moldau.connect.files.patterns import MAX_DEPTH, TOO_DEEP, matches, matches_path
 
 
-class Finder:
+class FileFinder:
     """Scans again on each call. `left_out` receives the reasons why files are excluded."""
 
     def __init__(
@@ -30,7 +30,7 @@ class Finder:
         self._without = tuple(without)
         self._is_first = True
 
-    def find(self) -> Iterator[tuple[str, Stat]]:
+    def find(self) -> Iterator[tuple[str, FileStat]]:
         """The path and stat of each file."""
         # A file comes before its rotations: if two files hold the same content, the first one owns it.
         for path in self.named:
@@ -42,7 +42,7 @@ class Finder:
             if self._is_first and not fitting:
                 self.left_out[pattern] = "no file matches it"
             walked += fitting
-        walked.sort(key=lambda path: (family_of(path), len(path), path))
+        walked.sort(key=lambda path: (original_path(path), len(path), path))
         for path in walked:
             yield from self._regular(path)
         self._is_first = False
@@ -53,7 +53,7 @@ class Finder:
             self._files.stat(path)
         except OSError:
             in_folder = path.startswith(tuple(os.path.join(folder, "") for folder in self._folders))
-            return path in self.named or in_folder or any(fits(pattern, path) for pattern in self._patterns)
+            return path in self.named or in_folder or any(matches_path(pattern, path) for pattern in self._patterns)
         return False
 
     def forget_gone(self) -> None:
@@ -83,14 +83,14 @@ class Finder:
                 continue
             if kind == "file":
                 yield path
-            elif kind == "directory" and depth < DEEPEST:
+            elif kind == "directory" and depth < MAX_DEPTH:
                 yield from self._walk(path, depth + 1)
             elif kind == "directory":
                 self.left_out[path] = TOO_DEEP
             elif is_folder(self._files, path):
                 self.left_out[path] = "a link to a folder: name it to have it read"
 
-    def _regular(self, path: str) -> Iterator[tuple[str, Stat]]:
+    def _regular(self, path: str) -> Iterator[tuple[str, FileStat]]:
         try:
             found = self._files.stat(path)
         except OSError as error:

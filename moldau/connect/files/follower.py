@@ -24,26 +24,26 @@ import os
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 
-from moldau.connect.files.families import family_of, is_dated, oldest_first, without_numbers
-from moldau.connect.files.finding import Finder
-from moldau.connect.files.generations import HEAD, Generations
-from moldau.connect.files.gzipped import GZIP, Unzipped
-from moldau.connect.files.listings import Listings
-from moldau.connect.files.log_files import LOOKED_AT, UTF_16, FileId, LogFiles, OsLogFiles, Stat, unreadable
-from moldau.connect.files.positions import Block, Chunk, Position, last_line_end, whole_characters
-from moldau.connect.files.rotations import Search, Sources, claim_copies
-from moldau.connect.files.trackers import Tracker, Trackers, opened
+from moldau.connect.files.families import is_dated, oldest_first, original_path, without_numbers
+from moldau.connect.files.finding import FileFinder
+from moldau.connect.files.generations import HEAD_BYTES, FileGenerations
+from moldau.connect.files.gzipped import GZIP, GzipFiles
+from moldau.connect.files.listings import DirectoryListings
+from moldau.connect.files.log_files import SAMPLE_BYTES, UTF_16, FileId, FileStat, LogFiles, OsLogFiles, why_not_text
+from moldau.connect.files.positions import FilePosition, LineBlock, LineChunk, last_line_end, whole_characters
+from moldau.connect.files.rotations import RotationSearch, SearchContext, claim_copies
+from moldau.connect.files.trackers import TrackedFile, TrackedFiles, opened
 
-LONGEST = 1 << 19
-_PIECE = 1 << 17  # bytes per read, unless a line is longer: data that fits the CPU cache splits twice as fast
-_ROUND = 1 << 24  # bytes that one call returns, roughly, however many files have more
-_STILL_MS = 60_000
-MOST_FILES = 500  # that are open at once
-MOST_GENERATIONS = 200  # that are remembered for one key
+MAX_LINE_BYTES = 1 << 19
+_READ_BYTES = 1 << 17  # bytes per read, unless a line is longer: data that fits the CPU cache splits twice as fast
+_POLL_BYTES = 1 << 24  # bytes that one call returns, roughly, however many files have more
+_IDLE_MS = 60_000
+MAX_OPEN_FILES = 500  # that are open at once
+MAX_GENERATIONS = 200  # that are remembered for one key
 
 # While some files have a backlog, rescan after this many bytes per file: checking a file costs about as much as reading
 # that, and there may be thousands.
-_READ_PER_LOOK = 1 << 13
+_BYTES_PER_SCAN = 1 << 13
 
 # A key without a file is forgotten after this time, or per-container and per-day names would add positions forever. A
 # directory that returns sooner, such as a network mount, is not read again.
@@ -57,7 +57,7 @@ _WATCHED_MS = 10_000
 _INCOMPLETE_MS = 1_000
 
 
-class Follower:
+class FileFollower:
     """Follow `named` files, those that `patterns` match, and every text file in `folders`.
 
     `positions`: where to resume, by generation. With `once` it reads only what exists at the first poll. Without an
@@ -70,30 +70,30 @@ class Follower:
         files: LogFiles,
         named: Sequence[str],
         folders: Sequence[str],
-        positions: Mapping[str, Position],
+        positions: Mapping[str, FilePosition],
         *,
         once: bool = False,
         without: Sequence[str] = (),
         patterns: Sequence[str] = (),
-        most_files: int = MOST_FILES,
+        most_files: int = MAX_OPEN_FILES,
         encoding: str | None = None,
         closed: Iterable[str] = (),
         ran_ms: int | None = None,
     ) -> None:
         self.left_out: dict[str, str] = {}  # what is not read, and why
-        self._files = Unzipped(files)
+        self._files = GzipFiles(files)
         self._plain_files = files
-        self._finder = Finder(files, named, folders, patterns, without, self.left_out)
+        self._finder = FileFinder(files, named, folders, patterns, without, self.left_out)
         self._without = tuple(without)
         self._encoding = encoding
         self._once = once
-        self._generations = Generations(self._files, MOST_GENERATIONS)
+        self._generations = FileGenerations(self._files, MAX_GENERATIONS)
         self._positions = self._generations.positions
         self.forgotten = self._generations.forgotten  # (key, generation) of obsolete positions
-        self._trackers = Trackers(self._files, most_files)
+        self._trackers = TrackedFiles(self._files, most_files)
         self._open = self._trackers.by_id
-        self._sources = Sources(files, self._files, self._generations, self._trackers, self._track, self.left_out)
-        self._matched: dict[str, Stat] = {}  # the configured paths that exist
+        self._sources = SearchContext(files, self._files, self._generations, self._trackers, self._track, self.left_out)
+        self._matched: dict[str, FileStat] = {}  # the configured paths that exist
         self._ignored: dict[FileId, tuple[str, int]] = {}  # files that are not text, with their path and size
         self._copies: dict[FileId, int] = {}  # files that equal a followed one, and since when
         self._search_ms: dict[str, int] = {}  # when to search for rotations again, by key
@@ -102,7 +102,7 @@ class Follower:
         self._now_ms = 0
         self._polled_ms: int | None = None
         self._moved = False  # whether a file was not where or what it had been
-        self._backlog: list[Tracker] = []  # files with a backlog, or waiting for older rotations; in reading order
+        self._backlog: list[TrackedFile] = []  # files with a backlog, or waiting for older rotations; in reading order
         self._groups: dict[FileId, str] = {}  # the rotation group of each of those
         self._read_since_scan = 0  # bytes
         for generation, position in sorted(positions.items(), key=lambda item: item[1].seen_ms):
@@ -110,11 +110,11 @@ class Follower:
         self._generations.closed.update(closed)
         self._ran_ms = ran_ms
 
-    def poll(self, now_ms: int) -> list[Chunk]:
+    def poll(self, now_ms: int) -> list[LineChunk]:
         """The new lines, a chunk per file; empty once everything was returned."""
-        return [Chunk(block.key, block.generation, block.lines()) for block in self.read(now_ms)]
+        return [LineChunk(block.key, block.generation, block.lines()) for block in self.read(now_ms)]
 
-    def read(self, now_ms: int) -> list[Block]:
+    def read(self, now_ms: int) -> list[LineBlock]:
         """Like `poll`, but as raw blocks."""
         self._now_ms = now_ms
         if self._reads_backlog() and (blocks := self._read_each(self._backlog)):
@@ -133,9 +133,9 @@ class Follower:
     @property
     def found_little(self) -> bool:
         """Whether there is no backlog, and the last scan cost more than reading the new data."""
-        return not self._backlog and self._read_since_scan < _READ_PER_LOOK * len(self._open)
+        return not self._backlog and self._read_since_scan < _BYTES_PER_SCAN * len(self._open)
 
-    def take_closed_changes(self, busy: Collection[str]) -> list[tuple[str, Position, bool]]:
+    def take_closed_changes(self, busy: Collection[str]) -> list[tuple[str, FilePosition, bool]]:
         """Each generation that was closed or reopened, with its position and whether it is closed. `busy` ones wait."""
         names = sorted(name for name in self._generations.closed_changes if name not in busy)
         self._generations.closed_changes.difference_update(names)
@@ -149,11 +149,11 @@ class Follower:
     def _reads_backlog(self) -> bool:
         """Whether to read only the backlog, without a new scan."""
         self._backlog = [tracker for tracker in self._backlog if self._open.get(tracker.id) is tracker]
-        look_is_due = not self._once and self._read_since_scan >= _READ_PER_LOOK * len(self._open)
+        look_is_due = not self._once and self._read_since_scan >= _BYTES_PER_SCAN * len(self._open)
         return bool(self._backlog) and not self._moved and not look_is_due
 
-    def _in_order(self, trackers: Iterable[Tracker]) -> list[Tracker]:
-        groups: dict[str, list[Tracker]] = {}
+    def _in_order(self, trackers: Iterable[TrackedFile]) -> list[TrackedFile]:
+        groups: dict[str, list[TrackedFile]] = {}
         for tracker in trackers:
             originals = without_numbers(tracker.key) if is_dated(tracker.key) else ()
             group = next((path for path in originals if path in self._matched), tracker.key)
@@ -164,27 +164,27 @@ class Follower:
             ordered += self._oldest_first(group, groups[group])
         return ordered
 
-    def _oldest_first(self, group: str, members: list[Tracker]) -> list[Tracker]:
+    def _oldest_first(self, group: str, members: list[TrackedFile]) -> list[TrackedFile]:
         if len(members) == 1:
             return members
         times = {each.path: each.stat.modified_ns for each in members if each.path != group}
         by_age = oldest_first(times, trust_times=group in self._generations.by_key)
         ranks = {path: rank for rank, path in enumerate(by_age)}
 
-        def age(tracker: Tracker) -> tuple[bool, bool, int]:
+        def age(tracker: TrackedFile) -> tuple[bool, bool, int]:
             is_current = tracker.matched and tracker.path == group
             return is_current, tracker.position is None, ranks.get(tracker.path, -1)
 
         return sorted(members, key=age)
 
-    def _read_each(self, trackers: Sequence[Tracker]) -> list[Block]:
+    def _read_each(self, trackers: Sequence[TrackedFile]) -> list[LineBlock]:
         """A piece of each file that has something new."""
-        blocks: list[Block] = []
+        blocks: list[LineBlock] = []
         unfinished: set[str] = set()  # groups whose older files have more: the newer ones wait, to keep the order
         self._backlog, size = [], 0
         for tracker in trackers:
             group = self._groups[tracker.id]
-            if group in unfinished or size >= _ROUND:
+            if group in unfinished or size >= _POLL_BYTES:
                 self._backlog.append(tracker)
                 continue
             block = self._guarded(tracker, self._read)
@@ -222,7 +222,7 @@ class Follower:
             changed.update(key for key in self._generations.by_key if key in keys or self._finder.awaits(key))
         if not self._was_watching and (self._polled_ms or self._ran_ms) is not None:
             changed.update(map(self._key, new))  # a file that is new to us may have been rotated already
-        listings = Listings(self._plain_files, self._without)
+        listings = DirectoryListings(self._plain_files, self._without)
         for key in sorted(changed):
             self._search(key, listings, retry=key in retries)
         if self._polled_ms is None:
@@ -244,7 +244,7 @@ class Follower:
     def _was_watching(self) -> bool:
         return self._polled_ms is not None and self._now_ms - self._polled_ms <= _WATCHED_MS
 
-    def _has_changed(self, tracker: Tracker, place: str | None) -> bool:
+    def _has_changed(self, tracker: TrackedFile, place: str | None) -> bool:
         """Update a tracker. Returns whether its file may have been rotated."""
         moved = tracker.matched if place is None else place != tracker.path
         found = self._matched[place] if place is not None else self._stat_of_unmatched(tracker)
@@ -266,12 +266,12 @@ class Follower:
         self._guarded(tracker, lambda _tracker, _handle: None)
         return moved or tracker.id not in self._open
 
-    def _was_complete(self, tracker: Tracker) -> bool:
+    def _was_complete(self, tracker: TrackedFile) -> bool:
         """Whether a file that has vanished was idle and fully read a moment ago, and no other has taken its name."""
-        is_idle = self._now_ms - tracker.active_ms >= _STILL_MS and tracker.stat.size == tracker.offset
+        is_idle = self._now_ms - tracker.active_ms >= _IDLE_MS and tracker.stat.size == tracker.offset
         return is_idle and self._was_watching and not (tracker.matched and tracker.path in self._matched)
 
-    def _stat_of_unmatched(self, tracker: Tracker) -> Stat | None:
+    def _stat_of_unmatched(self, tracker: TrackedFile) -> FileStat | None:
         handle = self._trackers.handles.get(tracker.id)
         try:
             found = self._plain_files.stat(tracker.path) if handle is None else self._plain_files.fstat(handle)
@@ -284,19 +284,19 @@ class Follower:
     def _is_ignored(self, path: str) -> bool:
         found = self._matched[path]
         name, size = self._ignored.get(found.id, ("", 0))  # another name or a smaller size: another file in that inode
-        return name == path and (found.size == size or found.size > size >= LOOKED_AT)
+        return name == path and (found.size == size or found.size > size >= SAMPLE_BYTES)
 
     def _key(self, path: str) -> str:
         """app.log.1 belongs to app.log, but 10.0.0.1 and worker.2 are files of their own."""
-        family = family_of(path)
+        family = original_path(path)
         is_rotation = family in self._matched or os.path.splitext(family)[1] in (".log", ".txt", ".out", ".err")
         return family if is_rotation and path not in self._finder.named else path
 
-    def _search(self, key: str, listings: Listings, *, retry: bool) -> None:
+    def _search(self, key: str, listings: DirectoryListings, *, retry: bool) -> None:
         self._search_ms.pop(key, None)
         is_known = key in self._generations.by_key
         since_ms = 0 if is_known else self._polled_ms or self._ran_ms or self._now_ms
-        search = Search(self._sources, listings, key, since_ms, retry=retry)
+        search = RotationSearch(self._sources, listings, key, since_ms, retry=retry)
         search.run()
         if not self._was_watching:
             search.suspect_neighbours(self._polled_ms or 0)
@@ -314,11 +314,11 @@ class Follower:
                 + (", as are those of later rotations that were not found" if search.path_exists else "")
             )
 
-    def _forget_gone(self, listings: Listings) -> None:
+    def _forget_gone(self, listings: DirectoryListings) -> None:
         """Forget the keys whose files have all been gone for long."""
         for key, names in list(self._generations.by_key.items()):
             folder, name = os.path.split(key)
-            if key in self._trackers.by_key or key in map(family_of, listings.of(folder).named_after(name)):
+            if key in self._trackers.by_key or key in map(original_path, listings.of(folder).named_after(name)):
                 self._gone.pop(key, None)
             elif self._now_ms - self._gone.setdefault(key, self._now_ms) >= _GONE_MS:
                 for generation in list(names):
@@ -376,12 +376,12 @@ class Follower:
             self._files.close(both[0])
         if not is_copy:
             return is_older
-        is_lasting = self._now_ms - self._copies.setdefault(found.id, self._now_ms) >= _STILL_MS
+        is_lasting = self._now_ms - self._copies.setdefault(found.id, self._now_ms) >= _IDLE_MS
         if key != path and (is_lasting or self._once):
             self.left_out[path] = f"it is a copy of {key}"
         return key != path or not is_lasting
 
-    def _opened(self, path: str, key: str) -> tuple[int, Stat] | None:
+    def _opened(self, path: str, key: str) -> tuple[int, FileStat] | None:
         try:
             return opened(self._files, path)
         except FileNotFoundError:  # renamed since its name was read
@@ -398,7 +398,7 @@ class Follower:
             self._files.close(handle)
             return
         position = None if generation is None else self._positions[generation]
-        tracker = Tracker(path, found, key, generation, position, self._now_ms, found.size if self._once else None)
+        tracker = TrackedFile(path, found, key, generation, position, self._now_ms, found.size if self._once else None)
         self._trackers.add(tracker, handle)
         if generation is not None and position is not None:
             self._generations.set_closed(generation, closed=False)
@@ -407,7 +407,7 @@ class Follower:
             tracker.line_ended = self._files.pread(handle, len(feed), max(0, position.end - len(feed))) == feed
         tracker.exhausted = found.size == tracker.offset
 
-    def _guarded(self, tracker: Tracker, read: Callable[[Tracker, int], Block | None]) -> Block | None:
+    def _guarded(self, tracker: TrackedFile, read: Callable[[TrackedFile, int], LineBlock | None]) -> LineBlock | None:
         """Read from a file if it still holds what was read from it. If not, the next scan finds where that went."""
         try:
             handle = self._trackers.handle(tracker)
@@ -424,7 +424,7 @@ class Follower:
         self._trackers.remove(tracker)
         return None
 
-    def _is_intact(self, tracker: Tracker, handle: int) -> bool:
+    def _is_intact(self, tracker: TrackedFile, handle: int) -> bool:
         if tracker.path.endswith(GZIP):  # it does not change, and reading backwards in it is slow
             return True
         if tracker.generation is None or tracker.position is None:
@@ -433,52 +433,52 @@ class Follower:
 
     # Reading.
 
-    def _read(self, tracker: Tracker, handle: int) -> Block | None:
+    def _read(self, tracker: TrackedFile, handle: int) -> LineBlock | None:
         if tracker.generation is None and not self._starts_as_text(tracker, handle):
             tracker.exhausted = True
             return None
-        data = self._unread(tracker, handle, _PIECE)
-        tracker.exhausted = len(data) < _PIECE
+        data = self._unread(tracker, handle, _READ_BYTES)
+        tracker.exhausted = len(data) < _READ_BYTES
         feed = "\n".encode(tracker.encoding)
         end = last_line_end(data, feed)
         if end == 0 and not tracker.exhausted:
-            data = self._unread(tracker, handle, LONGEST)
+            data = self._unread(tracker, handle, MAX_LINE_BYTES)
             end = last_line_end(data, feed)
-            tracker.exhausted = not end and len(data) < LONGEST
+            tracker.exhausted = not end and len(data) < MAX_LINE_BYTES
         if end:
             return self._block_of(tracker, handle, data[:end])
         if end := self._end_of_cr_lines(tracker, handle, data):
             return self._block_of(tracker, handle, data[:end], "\r")
-        if len(data) == LONGEST:
+        if len(data) == MAX_LINE_BYTES:
             return self._block_of(tracker, handle, data[: whole_characters(data, tracker.encoding)])
         return None
 
-    def _end_of_cr_lines(self, tracker: Tracker, handle: int, data: bytes) -> int:
+    def _end_of_cr_lines(self, tracker: TrackedFile, handle: int, data: bytes) -> int:
         """The end of the last line in `data`, which has no line feed, if the file ends its lines with CR; else 0."""
         feed = "\r".encode(tracker.encoding)
         end = last_line_end(data, feed)
         if not end or self._encoding is None:  # a position header cannot tell CR from LF
             return 0
-        head = self._files.pread(handle, LOOKED_AT, 0) if tracker.offset else data
+        head = self._files.pread(handle, SAMPLE_BYTES, 0) if tracker.offset else data
         if last_line_end(head, "\n".encode(tracker.encoding)):
             return 0
         # A CR at the very end may be the first half of CR LF.
         return end if any(last_line_end(each, feed, len(each) - len(feed)) for each in (head, data)) else 0
 
-    def _starts_as_text(self, tracker: Tracker, handle: int) -> bool:
+    def _starts_as_text(self, tracker: TrackedFile, handle: int) -> bool:
         """Find the encoding, and skip the NULs that a writer without O_APPEND leaves after a truncation."""
-        head = self._files.pread(handle, LOOKED_AT, 0)
+        head = self._files.pread(handle, SAMPLE_BYTES, 0)
         tracker.encoding, tracker.offset = self._encoding_of(head), 0
         width = len("\n".encode(tracker.encoding))
         if head.startswith(b"\0" * width):
             files, is_plain = self._plain_files, not tracker.path.endswith(GZIP)
             start = files.data_start(handle) if is_plain and isinstance(files, OsLogFiles) else 0
-            while (data := self._files.pread(handle, LONGEST, start)) and data.count(0) == len(data):
+            while (data := self._files.pread(handle, MAX_LINE_BYTES, start)) and data.count(0) == len(data):
                 start += len(data)
             start += len(data) - len(data.lstrip(b"\0"))
             tracker.offset = start - start % width
-            head = b"\0" + self._files.pread(handle, LOOKED_AT, start) if data else b""
-        if width == 1 and (reason := unreadable(head)) is not None:
+            head = b"\0" + self._files.pread(handle, SAMPLE_BYTES, start) if data else b""
+        if width == 1 and (reason := why_not_text(head)) is not None:
             self.left_out[tracker.path] = reason
             self._ignored[tracker.id] = (tracker.path, tracker.stat.size)
             self._trackers.remove(tracker)
@@ -487,7 +487,7 @@ class Follower:
             self.left_out.pop(tracker.path, None)
         return bool(head)
 
-    def _unread(self, tracker: Tracker, handle: int, most: int) -> bytes:
+    def _unread(self, tracker: TrackedFile, handle: int, most: int) -> bytes:
         """Up to `most` bytes after what was already returned."""
         if not tracker.line_ended:
             # The last piece may have been a whole line whose end was not written yet.
@@ -501,20 +501,20 @@ class Follower:
         room = most if tracker.limit is None else min(most, tracker.limit - tracker.offset)
         return self._files.pread(handle, room, tracker.offset) if room > 0 else b""
 
-    def _last_lines(self) -> list[Block]:
+    def _last_lines(self) -> list[LineBlock]:
         """The last lines without a newline of idle files, which then release their descriptors."""
         blocks, size = [], 0
         for tracker in list(self._open.values()):
             if not tracker.matched:
                 self._close_if_deleted(tracker)
-            if not tracker.exhausted or (not self._once and self._now_ms - tracker.active_ms < _STILL_MS):
+            if not tracker.exhausted or (not self._once and self._now_ms - tracker.active_ms < _IDLE_MS):
                 continue
             if tracker.stat.size > tracker.offset:
-                if size < _ROUND and (block := self._guarded(tracker, self._last_line)) is not None:
+                if size < _POLL_BYTES and (block := self._guarded(tracker, self._last_line)) is not None:
                     blocks.append(block)
                     size += len(block.data)
                     continue
-                if size >= _ROUND or self._open.get(tracker.id) is not tracker:
+                if size >= _POLL_BYTES or self._open.get(tracker.id) is not tracker:
                     continue
             # A writer that has not reopened its log continues in the latest rotation, so that one stays watched.
             if tracker.matched or self._is_latest_rotation(tracker):
@@ -523,7 +523,7 @@ class Follower:
                 self._trackers.remove(tracker)
         return blocks
 
-    def _close_if_deleted(self, tracker: Tracker) -> None:
+    def _close_if_deleted(self, tracker: TrackedFile) -> None:
         files, handle = self._plain_files, self._trackers.handles.get(tracker.id)
         if tracker.generation is None or handle is None or not isinstance(files, OsLogFiles):
             return
@@ -531,7 +531,7 @@ class Follower:
             is_complete = tracker.stat.size == tracker.offset and files.is_deleted(handle)
             self._generations.set_closed(tracker.generation, closed=is_complete)
 
-    def _is_latest_rotation(self, tracker: Tracker) -> bool:
+    def _is_latest_rotation(self, tracker: TrackedFile) -> bool:
         if tracker.generation not in list(self._generations.by_key.get(tracker.key, ()))[-2:]:
             return False
         try:
@@ -539,8 +539,8 @@ class Follower:
         except OSError:
             return False
 
-    def _last_line(self, tracker: Tracker, handle: int) -> Block | None:
-        data = self._unread(tracker, handle, LONGEST)
+    def _last_line(self, tracker: TrackedFile, handle: int) -> LineBlock | None:
+        data = self._unread(tracker, handle, MAX_LINE_BYTES)
         if not data or last_line_end(data, "\n".encode(tracker.encoding)):
             return None
         if self._once:
@@ -548,11 +548,11 @@ class Follower:
         # Its writer may have stopped within a character.
         return self._block_of(tracker, handle, data[: whole_characters(data, tracker.encoding)])
 
-    def _block_of(self, tracker: Tracker, handle: int, data: bytes, newline: str = "\n") -> Block:
+    def _block_of(self, tracker: TrackedFile, handle: int, data: bytes, newline: str = "\n") -> LineBlock:
         if tracker.generation is None:
-            head = self._files.pread(handle, min(HEAD, tracker.offset + len(data)), 0) if tracker.offset else data
-            tracker.generation = self._generations.new_name(tracker.id, head[:HEAD])
-        block = Block(tracker.key, tracker.generation, data, tracker.offset, tracker.encoding, newline)
+            head = self._files.pread(handle, min(HEAD_BYTES, tracker.offset + len(data)), 0) if tracker.offset else data
+            tracker.generation = self._generations.new_name(tracker.id, head[:HEAD_BYTES])
+        block = LineBlock(tracker.key, tracker.generation, data, tracker.offset, tracker.encoding, newline)
         tracker.position = block.position(self._now_ms)
         tracker.line_ended = data.endswith("\n".encode(tracker.encoding))
         tracker.offset, tracker.active_ms = tracker.position.end, self._now_ms

@@ -9,16 +9,16 @@ from __future__ import annotations
 import zlib
 
 from moldau.connect.files.log_files import FileId, LogFiles
-from moldau.connect.files.positions import CHECKED, Position
+from moldau.connect.files.positions import CHECKSUM_BYTES, FilePosition
 
-HEAD = 1024
+HEAD_BYTES = 1024
 
 
-class Generations:
+class FileGenerations:
     """Positions by generation. Only the `most` generations of a key that were read last are kept."""
 
     def __init__(self, files: LogFiles, most: int) -> None:
-        self.positions: dict[str, Position] = {}
+        self.positions: dict[str, FilePosition] = {}
         self.by_key: dict[str, dict[str, None]] = {}  # the one that was read last comes last
         self.forgotten: list[tuple[str, str]] = []  # (key, generation)
         self.closed: set[str] = set()  # gone after they were read to their end, or after the loss was reported
@@ -45,14 +45,14 @@ class Generations:
         position = self.positions.get(generation)
         return position is not None and self.matches(generation, position, handle)
 
-    def matches(self, generation: str, position: Position, handle: int) -> bool:
+    def matches(self, generation: str, position: FilePosition, handle: int) -> bool:
         """`is_in` for a given position."""
-        if not has_head(generation, self._files.pread(handle, HEAD, 0)):
+        if not has_head(generation, self._files.pread(handle, HEAD_BYTES, 0)):
             return False
-        line = self._files.pread(handle, min(position.end - position.start, CHECKED), position.start)
+        line = self._files.pread(handle, min(position.end - position.start, CHECKSUM_BYTES), position.start)
         return zlib.crc32(line) == position.check and bool(self._files.pread(handle, 1, max(0, position.end - 1)))
 
-    def remember(self, generation: str, position: Position) -> None:
+    def remember(self, generation: str, position: FilePosition) -> None:
         self.positions[generation] = position
         self.closed.discard(generation)
         self._by_inode.setdefault(_inode_of(generation), {})[generation] = None

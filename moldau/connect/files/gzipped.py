@@ -9,7 +9,7 @@ import errno
 import zlib
 from typing import NamedTuple
 
-from moldau.connect.files.log_files import LogFiles, Stat
+from moldau.connect.files.log_files import FileStat, LogFiles
 
 GZIP = ".gz"
 LENGTH_MODULUS = 1 << 32
@@ -21,14 +21,14 @@ _HEAD = 4096
 _SHORTEST = 18
 
 
-class Glance(NamedTuple):
+class GzipSummary(NamedTuple):
     """The content's first bytes, and its length modulo LENGTH_MODULUS from the gzip trailer."""
 
     head: bytes
     length: int
 
 
-def glance(files: LogFiles, path: str) -> Glance:
+def peek_gzip(files: LogFiles, path: str) -> GzipSummary:
     """Read the head and trailer only. Raises OSError, also for a file that is visibly not a complete gzip file."""
     handle = files.open(path)
     try:
@@ -36,26 +36,26 @@ def glance(files: LogFiles, path: str) -> Glance:
         if size < _SHORTEST:
             raise _broken(path)
         head = _decompress(zlib.decompressobj(_WINDOW), files.pread(handle, _READ, 0), path, _HEAD)
-        return Glance(head, int.from_bytes(files.pread(handle, 4, size - 4), "little"))
+        return GzipSummary(head, int.from_bytes(files.pread(handle, 4, size - 4), "little"))
     finally:
         files.close(handle)
 
 
-class Unzipped:
+class GzipFiles:
     """A file system view in which .gz files have the size and bytes of their content."""
 
     def __init__(self, files: LogFiles) -> None:
         self._files = files
-        self._contents: dict[int, _Content] = {}
+        self._contents: dict[int, _GzipReader] = {}
         self.list, self.stat, self._fstat, self._pread = files.list, files.stat, files.fstat, files.pread
 
     def open(self, path: str) -> int:
         handle = self._files.open(path)
         if path.endswith(GZIP):
-            self._contents[handle] = _Content(self._files, handle, path)
+            self._contents[handle] = _GzipReader(self._files, handle, path)
         return handle
 
-    def fstat(self, handle: int) -> Stat:
+    def fstat(self, handle: int) -> FileStat:
         """Decompresses a gzip file once to find its size. Raises OSError if it is incomplete."""
         found = self._fstat(handle)
         content = self._contents.get(handle)
@@ -70,7 +70,7 @@ class Unzipped:
         self._files.close(handle)
 
 
-class _Content:
+class _GzipReader:
     def __init__(self, files: LogFiles, handle: int, path: str) -> None:
         self._files = files
         self._handle = handle

@@ -7,17 +7,17 @@ import re
 from dataclasses import dataclass, field
 
 from moldau.connect.files.families import around_stem
-from moldau.connect.files.log_files import FileId, LogFiles, Stat, resolved
+from moldau.connect.files.log_files import FileId, FileStat, LogFiles, resolved
 
-_MOST_FOLDERS = 200
+_MAX_FOLDERS = 200
 _TOKEN = re.compile(r"\d+|[^\W\d_]+")
 
 
 @dataclass(slots=True)
-class Listing:
+class DirectoryListing:
     """The regular files and the subfolders of a folder."""
 
-    files: dict[str, Stat] = field(default_factory=dict)
+    files: dict[str, FileStat] = field(default_factory=dict)
     by_id: dict[FileId, str] = field(default_factory=dict)
     by_token: dict[str, list[str]] = field(default_factory=dict)
     folders: list[str] = field(default_factory=list)
@@ -30,29 +30,29 @@ class Listing:
         return [path for path in paths if around_stem(os.path.basename(path), name)]
 
 
-class Listings:
+class DirectoryListings:
     """A snapshot: use a new one for each scan."""
 
     def __init__(self, files: LogFiles, without: tuple[str, ...]) -> None:
         self._files = files
         self._without = without
-        self._listed: dict[str, Listing] = {}
+        self._listed: dict[str, DirectoryListing] = {}
 
-    def of(self, folder: str) -> Listing:
+    def of(self, folder: str) -> DirectoryListing:
         if folder not in self._listed:
             self._listed[folder] = self._list(folder)
         return self._listed[folder]
 
-    def around(self, folder: str, *, wide: bool) -> list[Listing]:
+    def around(self, folder: str, *, wide: bool) -> list[DirectoryListing]:
         """The folder and its subfolders; with `wide` also its parent and the folders beside it."""
-        folders = [folder, *self.of(folder).folders[:_MOST_FOLDERS]]
+        folders = [folder, *self.of(folder).folders[:_MAX_FOLDERS]]
         if wide:
             parent = os.path.dirname(folder)
-            folders += [parent, *self.of(parent).folders[:_MOST_FOLDERS]]
+            folders += [parent, *self.of(parent).folders[:_MAX_FOLDERS]]
         return [self.of(each) for each in dict.fromkeys(folders)]
 
-    def _list(self, folder: str) -> Listing:
-        listing = Listing()
+    def _list(self, folder: str) -> DirectoryListing:
+        listing = DirectoryListing()
         try:
             names = self._files.list(folder)
         except OSError as error:

@@ -22,12 +22,12 @@ _COMPRESSED_HEADS = (
     b"PK\x03\x04",
 )
 UTF_16 = {codecs.BOM_UTF16_LE: "utf-16-le", codecs.BOM_UTF16_BE: "utf-16-be"}
-LOOKED_AT = 4096
+SAMPLE_BYTES = 4096
 _CONTROLS = bytes(set(range(32)) - set(b"\a\b\t\n\v\f\r\x1b"))
 _NULS = re.compile(rb"\0+")
 
 
-class Stat(NamedTuple):
+class FileStat(NamedTuple):
     device: int
     inode: int
     size: int
@@ -43,9 +43,9 @@ class LogFiles(Protocol):
     """The calls a follower makes. They raise OSError if a file is missing or unreadable."""
 
     def list(self, path: str) -> list[str]: ...
-    def stat(self, path: str) -> Stat: ...
+    def stat(self, path: str) -> FileStat: ...
     def open(self, path: str) -> int: ...
-    def fstat(self, handle: int) -> Stat: ...
+    def fstat(self, handle: int) -> FileStat: ...
     def pread(self, handle: int, size: int, position: int) -> bytes: ...
     def close(self, handle: int) -> None: ...
 
@@ -56,7 +56,7 @@ class OsLogFiles:
     def list(self, path: str) -> list[str]:
         return sorted(os.listdir(path))
 
-    def stat(self, path: str) -> Stat:
+    def stat(self, path: str) -> FileStat:
         found = _stat(os.stat(path))
         # Links to files are followed, links to directories are not: they may form a cycle.
         return found._replace(kind="other") if found.kind == "directory" and os.path.islink(path) else found
@@ -64,7 +64,7 @@ class OsLogFiles:
     def open(self, path: str) -> int:
         return os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
 
-    def fstat(self, handle: int) -> Stat:
+    def fstat(self, handle: int) -> FileStat:
         return _stat(os.fstat(handle))
 
     def pread(self, handle: int, size: int, position: int) -> bytes:
@@ -102,20 +102,20 @@ def is_folder(files: LogFiles, path: str) -> bool:
         return False
 
 
-def unreadable(data: bytes) -> str | None:
+def why_not_text(data: bytes) -> str | None:
     """Why a file that begins like this is not followed; None if it is."""
     if data.startswith(_COMPRESSED_HEADS):
         return "compressed"
     if data.startswith(tuple(UTF_16)):
         return "UTF-16: convert it with iconv -f UTF-16 -t UTF-8"
-    if b"\0" not in data[:LOOKED_AT]:
+    if b"\0" not in data[:SAMPLE_BYTES]:
         return None
     # Text can have a NUL in a line, and a run of them after a crash or a truncation.
-    sample = _NULS.sub(b"\0", data.lstrip(b"\0")[:LOOKED_AT])
+    sample = _NULS.sub(b"\0", data.lstrip(b"\0")[:SAMPLE_BYTES])
     controls = len(sample) - len(sample.translate(None, _CONTROLS))
     return "binary" if controls > sample.count(b"\n") and controls * 20 > len(sample) else None
 
 
-def _stat(found: os.stat_result) -> Stat:
+def _stat(found: os.stat_result) -> FileStat:
     kind = "file" if stat.S_ISREG(found.st_mode) else "directory" if stat.S_ISDIR(found.st_mode) else "other"
-    return Stat(found.st_dev, found.st_ino, found.st_size, found.st_mtime_ns, kind)
+    return FileStat(found.st_dev, found.st_ino, found.st_size, found.st_mtime_ns, kind)

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import msgspec
 
-MOST_BYTES = 900_000  # leaves room for the key and the batch within Kafka's default limit of 1 MB
+MAX_VALUE_BYTES = 900_000  # leaves room for the key and the batch within Kafka's default limit of 1 MB
 WORST_GROWTH = 6  # a control character becomes \u0000
 
 

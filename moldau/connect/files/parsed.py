@@ -10,7 +10,7 @@ from moldau.connect.files.severity import stated_severity
 COMMON = frozenset(("timestamp", "severity", "message", "file"))
 
 
-class Parsed(NamedTuple):
+class ParsedLine(NamedTuple):
     """A line's time in ms (None: it has none), severity (None: it does not say), text, and other fields."""
 
     timestamp: int | None
@@ -19,10 +19,10 @@ class Parsed(NamedTuple):
     fields: dict[str, Any]
 
 
-Parse = Callable[[str], Parsed | None]  # None: the line is of another format
+LineParser = Callable[[str], ParsedLine | None]  # None: the line is of another format
 
 
-def value_of(parsed: Parsed, file: str, read_ms: int) -> dict[str, Any]:
+def value_of(parsed: ParsedLine, file: str, read_ms: int) -> dict[str, Any]:
     """The common fields, then the parser's. A parser field with a common field's name gets a "_" suffix."""
     timestamp, severity, message, fields = parsed
     if not COMMON.isdisjoint(fields):

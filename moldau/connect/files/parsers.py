@@ -13,11 +13,11 @@ from typing import Any
 
 import msgspec
 
-from moldau.connect.files.parsed import Parse, Parsed
-from moldau.connect.files.severity import severity_called, without_colours
-from moldau.connect.files.syslog import Syslog
-from moldau.connect.files.times import CTIME, ISO, Times
-from moldau.connect.files.web_logs import WebLogs
+from moldau.connect.files.parsed import LineParser, ParsedLine
+from moldau.connect.files.severity import severity_of_level, without_colours
+from moldau.connect.files.syslog import SyslogParser
+from moldau.connect.files.times import CTIME, ISO, TimestampParser
+from moldau.connect.files.web_logs import WebLogParser
 
 _TIMES = ("timestamp", "@timestamp", "time", "ts", "t", "datetime", "date", "asctime")
 _LEVELS = ("severity", "level", "lvl", "levelname", "loglevel", "log.level", "log_level", "priority")
@@ -33,20 +33,20 @@ _LONGEST_PREFIX = 256
 NAMES = ("auto", "json", "logfmt", "nginx", "apache", "syslog", "regex")
 
 
-class Parsers:
+class LineParsers:
     """All parsers, for one time zone."""
 
-    def __init__(self, times: Times) -> None:
+    def __init__(self, times: TimestampParser) -> None:
         self._times = times
-        self._web = WebLogs(times)
-        self._syslog = Syslog(times)
+        self._web = WebLogParser(times)
+        self._syslog = SyslogParser(times)
 
-    def get(self, name: str, pattern: str | None = None) -> Parse:
+    def get(self, name: str, pattern: str | None = None) -> LineParser:
         """The parser with one of NAMES. `pattern` is the expression of `regex`. Raises re.error."""
         if name == "regex":
             own = self._expression(re.compile(pattern or "", re.DOTALL))
             return lambda line: own(without_colours(line)) or own(line) if "\x1b" in line else own(line)
-        parsers: Mapping[str, Parse] = {
+        parsers: Mapping[str, LineParser] = {
             "auto": self._auto,
             "json": self._json,
             "logfmt": self._logfmt,
@@ -57,7 +57,7 @@ class Parsers:
         parse = parsers[name]
         return lambda line: parse(without_colours(line) if "\x1b" in line else line)
 
-    def _auto(self, line: str) -> Parsed | None:
+    def _auto(self, line: str) -> ParsedLine | None:
         """The first format that matches, or else a line that begins with a timestamp."""
         if line.startswith("{"):
             return self._json(line)
@@ -68,35 +68,35 @@ class Parsers:
             return found
         return self._web.apache(line) or self._web.nginx(line) or self._timed(line)
 
-    def _timed(self, line: str) -> Parsed | None:
+    def _timed(self, line: str) -> ParsedLine | None:
         found = _TIMED.fullmatch(line)
         if found is None:
             return None
         parts = {name.removeprefix("c_"): text for name, text in found.groupdict().items() if text is not None}
         message = parts.pop("message")
         timestamp = self._times.of(**parts)
-        return None if timestamp is None else Parsed(timestamp, None, message, {})
+        return None if timestamp is None else ParsedLine(timestamp, None, message, {})
 
-    def _json(self, line: str) -> Parsed | None:
+    def _json(self, line: str) -> ParsedLine | None:
         try:
             fields = _decoded(line)
             return self._named(_flat(fields), line) if isinstance(fields, dict) else None
         except (ValueError, RecursionError, msgspec.DecodeError):
             return None
 
-    def _logfmt(self, line: str) -> Parsed | None:
+    def _logfmt(self, line: str) -> ParsedLine | None:
         if not _IS_LOGFMT.match(line):
             return None
         return self._named({name: _unquoted(text) for name, text in _PAIR.findall(line)}, line)
 
-    def _expression(self, pattern: re.Pattern[str]) -> Parse:
-        def parse(line: str) -> Parsed | None:
+    def _expression(self, pattern: re.Pattern[str]) -> LineParser:
+        def parse(line: str) -> ParsedLine | None:
             found = pattern.match(line)
             return None if found is None else self._named(found.groupdict(), line)
 
         return parse
 
-    def _named(self, fields: dict[str, Any], line: str) -> Parsed:
+    def _named(self, fields: dict[str, Any], line: str) -> ParsedLine:
         """Extract the common fields from `fields`. Without a message field, the message is the line."""
         timestamp = severity = None
         for name in _TIMES:
@@ -104,17 +104,17 @@ class Parsers:
                 del fields[name]
                 break
         for name in _LEVELS:
-            if name in fields and (severity := severity_called(fields[name])) is not None:
+            if name in fields and (severity := severity_of_level(fields[name])) is not None:
                 del fields[name]
                 break
         message = next((name for name in _MESSAGES if isinstance(fields.get(name), str)), None)
-        return Parsed(timestamp, severity, line if message is None else fields.pop(message), fields)
+        return ParsedLine(timestamp, severity, line if message is None else fields.pop(message), fields)
 
 
-def _is_surely_syslog(found: Parsed, line: str) -> bool:
+def _is_surely_syslog(found: ParsedLine, line: str) -> bool:
     """Other programs also write a time, and then a word with a colon."""
     host, app = found.fields["host"], found.fields["app"]
-    if app is None or severity_called(host) is not None or (host is None and severity_called(app) is not None):
+    if app is None or severity_of_level(host) is not None or (host is None and severity_of_level(app) is not None):
         return False
     return host is not None or found.fields["pid"] is not None or not line[0].isdigit()
 

@@ -9,9 +9,9 @@ from functools import lru_cache
 
 from moldau.connect.files.log_files import LogFiles, is_folder
 
-DEEPEST = 64
-TOO_DEEP = f"more than {DEEPEST} folders deep"
-MOST_ALTERNATIVES = 10_000
+MAX_DEPTH = 64
+TOO_DEEP = f"more than {MAX_DEPTH} folders deep"
+MAX_ALTERNATIVES = 10_000
 
 _SPECIAL = re.compile(r"[*?[\\]")
 _BRACES = re.compile(r"(?<!\\)\{(?:([^{}]*,[^{}]*)|(\d{1,9})\.\.(\d{1,9})|([a-zA-Z])\.\.([a-zA-Z]))\}")
@@ -65,21 +65,21 @@ def alternatives(pattern: str) -> tuple[str, ...]:
             continue
         for choice in _choices(found):
             pending.append(text[: found.start()] + choice + text[found.end() :])
-            if len(done) + len(pending) > MOST_ALTERNATIVES:
-                raise ValueError(f"the braces in {pattern} give more than {MOST_ALTERNATIVES} names; use * or [0-9]")
+            if len(done) + len(pending) > MAX_ALTERNATIVES:
+                raise ValueError(f"the braces in {pattern} give more than {MAX_ALTERNATIVES} names; use * or [0-9]")
     return tuple(sorted(done))
 
 
 def matches(files: LogFiles, pattern: str, left_out: dict[str, str] | None = None) -> Iterator[str]:
     """The paths that an absolute pattern matches. `left_out` gets the folders that cannot be read, with the reason."""
-    walk = _Walk(files, {} if left_out is None else left_out)
+    walk = _GlobWalk(files, {} if left_out is None else left_out)
     for alternative in alternatives(pattern):
         parts = alternative.split("/")
         plain = next((number for number, part in enumerate(parts) if _SPECIAL.search(part)), len(parts) - 1)
         yield from walk.below("/".join(parts[:plain]) or "/", parts[plain:], 0)
 
 
-def fits(pattern: str, path: str) -> bool:
+def matches_path(pattern: str, path: str) -> bool:
     """Whether the pattern would match a file at this path."""
     return any(_fits(each.split("/"), path.split("/")) for each in alternatives(pattern))
 
@@ -92,7 +92,7 @@ def _fits(parts: list[str], names: list[str]) -> bool:
     return _compiled(parts[0]).fullmatch(names[0]) is not None and _fits(parts[1:], names[1:])
 
 
-class _Walk:
+class _GlobWalk:
     def __init__(self, files: LogFiles, left_out: dict[str, str]) -> None:
         self._files = files
         self._left_out = left_out
@@ -115,7 +115,7 @@ class _Walk:
         for name in self._names(folder, "*"):
             path = os.path.join(folder, name)
             kind = self._kind(path)
-            if kind == "directory" and depth < DEEPEST:
+            if kind == "directory" and depth < MAX_DEPTH:
                 yield from self._at_any_depth(path, rest, depth + 1)
             elif kind == "directory":
                 self._left_out[path] = TOO_DEEP

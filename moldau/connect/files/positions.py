@@ -14,14 +14,14 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 HEADER = "moldau.file.position"
-CHECKED = 4096
+CHECKSUM_BYTES = 4096
 
 Line = tuple[bytes, int, int]  # the text, its start, and the position after its terminator
 
 _LINE_ENDS = {1: b"\n", 2: b"\r\n"}  # by their length
 
 
-class Position(NamedTuple):
+class FilePosition(NamedTuple):
     """The last line read from a generation. `check` is the CRC of the first bytes of [start, end)."""
 
     key: str
@@ -31,7 +31,7 @@ class Position(NamedTuple):
     seen_ms: int  # when that line was read
 
 
-class Chunk(NamedTuple):
+class LineChunk(NamedTuple):
     """Lines of one generation, in order."""
 
     key: str
@@ -39,7 +39,7 @@ class Chunk(NamedTuple):
     lines: list[Line]
 
 
-class Block(NamedTuple):
+class LineBlock(NamedTuple):
     """Bytes of one generation, from `start` on: whole lines, or a piece of one that is too long or has no end yet."""
 
     key: str
@@ -90,7 +90,7 @@ class Block(NamedTuple):
         except UnicodeDecodeError:
             return False
 
-    def pieces(self, most: int) -> Iterator[tuple[Block, list[bytes]]]:
+    def pieces(self, most: int) -> Iterator[tuple[LineBlock, list[bytes]]]:
         """The undecoded lines of a UTF-8 block, in pieces of at most `most`."""
         lines = self.data.split(b"\n")
         if not lines[-1]:
@@ -107,17 +107,17 @@ class Block(NamedTuple):
             yield piece, some
             start = end
 
-    def cut(self, lines: int) -> tuple[Block, Block]:
+    def cut(self, lines: int) -> tuple[LineBlock, LineBlock]:
         """Split after the first `lines` lines."""
         size = _end_of_lines(self.data, self.feed, lines)
         return self._replace(data=self.data[:size]), self._replace(data=self.data[size:], start=self.start + size)
 
-    def position(self, seen_ms: int) -> Position:
+    def position(self, seen_ms: int) -> FilePosition:
         """The position of its last line."""
         feed = self.feed
         first = last_line_end(self.data, feed, len(self.data) - len(feed))
-        check = zlib.crc32(self.data[first : first + CHECKED])
-        return Position(self.key, self.start + first, self.start + len(self.data), check, seen_ms)
+        check = zlib.crc32(self.data[first : first + CHECKSUM_BYTES])
+        return FilePosition(self.key, self.start + first, self.start + len(self.data), check, seen_ms)
 
 
 def last_line_end(data: bytes, feed: bytes, end: int | None = None) -> int:
@@ -152,7 +152,7 @@ def position_header(generation: str, start: int, end: int) -> bytes:
     return b"%s %d %d" % (generation.encode(), start, end)
 
 
-def position_of(key: str, value: bytes, header: bytes, seen_ms: int) -> tuple[str, Position] | None:
+def position_of(key: str, value: bytes, header: bytes, seen_ms: int) -> tuple[str, FilePosition] | None:
     """(generation, position) from a record's key, value and header; None for an invalid header."""
     parts = header.decode(errors="replace").split(" ")
     if len(parts) != 3 or not (parts[1].isdigit() and parts[2].isdigit()):
@@ -161,5 +161,5 @@ def position_of(key: str, value: bytes, header: bytes, seen_ms: int) -> tuple[st
     around = end - start - len(value)
     mark = codecs.BOM_UTF8 if start == 0 and around >= len(codecs.BOM_UTF8) else b""
     line_end = _LINE_ENDS.get(around - len(mark), b"")
-    content = (mark + value)[:CHECKED] + line_end
-    return parts[0], Position(key, start, end, zlib.crc32(content[:CHECKED]), seen_ms)
+    content = (mark + value)[:CHECKSUM_BYTES] + line_end
+    return parts[0], FilePosition(key, start, end, zlib.crc32(content[:CHECKSUM_BYTES]), seen_ms)

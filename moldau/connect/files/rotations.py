@@ -16,33 +16,33 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 
 from moldau.connect.files import families
-from moldau.connect.files.generations import HEAD, Generations, has_head, head_of, inode_of
-from moldau.connect.files.gzipped import GZIP, LENGTH_MODULUS, glance
-from moldau.connect.files.listings import Listing, Listings
-from moldau.connect.files.log_files import COMPRESSED_NAMES, FileId, LogFiles, Stat, resolved
-from moldau.connect.files.trackers import Trackers, opened, same_start
+from moldau.connect.files.generations import HEAD_BYTES, FileGenerations, has_head, head_of, inode_of
+from moldau.connect.files.gzipped import GZIP, LENGTH_MODULUS, peek_gzip
+from moldau.connect.files.listings import DirectoryListing, DirectoryListings
+from moldau.connect.files.log_files import COMPRESSED_NAMES, FileId, FileStat, LogFiles, resolved
+from moldau.connect.files.trackers import TrackedFiles, opened, same_start
 
 _SHORTEST_HEAD = 128  # a shorter one is too likely to be a header that every rotation has
 _SHORTEST_PROOF = 32  # bytes that must match if a file's name has nothing in common with the followed one
 _CLOSING_NS = 60 * 10**9  # a rotation may be written or compressed a little after its successor was created
-_MOST_STRANGERS = 1000  # files with unrelated names that are compared
+_MAX_UNRELATED_FILES = 1000  # files with unrelated names that are compared
 
 
 @dataclass(slots=True)
-class Sources:
+class SearchContext:
     """What all searches of a follower use. `track(path, key, generation)` starts to follow a file."""
 
     plain_files: LogFiles
     files: LogFiles  # with gzip files uncompressed
-    generations: Generations
-    trackers: Trackers
+    generations: FileGenerations
+    trackers: TrackedFiles
     track: Callable[[str, str, str | None], None]
     left_out: dict[str, str]
-    finished_gzips: dict[str, Stat] = field(default_factory=dict)  # by generation: not to be uncompressed again
-    older_copies: dict[FileId, Stat] = field(default_factory=dict)  # files with only lines that were read elsewhere
+    finished_gzips: dict[str, FileStat] = field(default_factory=dict)  # by generation: not to be uncompressed again
+    older_copies: dict[FileId, FileStat] = field(default_factory=dict)  # files with only lines that were read elsewhere
 
 
-def claim_copies(sources: Sources, paths: list[str], keys: Iterable[str]) -> None:
+def claim_copies(sources: SearchContext, paths: list[str], keys: Iterable[str]) -> None:
     """Recognize, among followed files, the copies of earlier generations that no search had a reason to look for."""
     heads: dict[int, dict[int, list[str]]] = {}  # generations by the length and the CRC of their head
     for key in keys:
@@ -55,7 +55,7 @@ def claim_copies(sources: Sources, paths: list[str], keys: Iterable[str]) -> Non
         with suppress(OSError):  # it is reported when the file is opened for reading
             handle = sources.files.open(path)
             try:
-                head = sources.files.pread(handle, HEAD, 0)
+                head = sources.files.pread(handle, HEAD_BYTES, 0)
                 for names in (by_check.get(zlib.crc32(head[:length]), []) for length, by_check in heads.items()):
                     for name in names:
                         key = sources.generations.positions[name].key
@@ -75,10 +75,12 @@ def _looks_archived(path: str, original: str) -> bool:
     return other_extension or families.is_dated(name) or families.around_stem(name, own) is not None
 
 
-class Search:
+class RotationSearch:
     """One search for one key. `since_ms`: up to when its files were watched, if that is later than the last line."""
 
-    def __init__(self, sources: Sources, listings: Listings, key: str, since_ms: int, *, retry: bool) -> None:
+    def __init__(
+        self, sources: SearchContext, listings: DirectoryListings, key: str, since_ms: int, *, retry: bool
+    ) -> None:
         self.incomplete = False  # a file was being moved or compressed: search again soon
         self.missing: str | None = None  # the last generation, if no file has it
         self.suspects: list[str] = []  # recent files that may be rotations but are not read
@@ -93,8 +95,8 @@ class Search:
         self._originals = list(dict.fromkeys(map(os.path.basename, (self._target, key))))
         self._current = listings.of(os.path.dirname(key)).files.get(key)
         self._located: dict[str, str | None] = {}  # by generation; None: only a descriptor is left of it
-        self._seen: dict[str, Stat] = {}
-        self._near: list[Listing] = []
+        self._seen: dict[str, FileStat] = {}
+        self._near: list[DirectoryListing] = []
         self._history: set[str] = set()  # the files that were recognized as rotations
 
     @property
@@ -175,7 +177,7 @@ class Search:
 
     def _locate_among_unrelated(self) -> None:
         strangers = {path: found for each in self._near for path, found in each.files.items() if path not in self._seen}
-        for path in sorted(strangers, key=lambda path: -strangers[path].modified_ns)[:_MOST_STRANGERS]:
+        for path in sorted(strangers, key=lambda path: -strangers[path].modified_ns)[:_MAX_UNRELATED_FILES]:
             if self._is_last_missing() and self._can_be_proven(path):
                 self._seen[path] = strangers[path]
                 self._claim(path, self._names[-1:], quiet=True)
@@ -219,18 +221,18 @@ class Search:
         """The generation that a file holds, and the file's size."""
         sources = self._sources
         if path.endswith(GZIP):
-            first = glance(sources.plain_files, path)
+            first = peek_gzip(sources.plain_files, path)
             names = [name for name in names if has_head(name, first.head)]
             for name in names:
                 end = self._positions[name].end
-                is_certain = head_of(name)[0] >= min(HEAD, end) and first.head[:1] != b"\0"
+                is_certain = head_of(name)[0] >= min(HEAD_BYTES, end) and first.head[:1] != b"\0"
                 is_whole = is_certain and (first.length - end) % LENGTH_MODULUS == 0
                 if is_whole or sources.finished_gzips.get(name) == self._seen[path]:
                     return name, end
         if not names:
             return None, 0
         with self._opened(path) as (handle, found):
-            head = sources.files.pread(handle, HEAD, 0)
+            head = sources.files.pread(handle, HEAD_BYTES, 0)
             held = (name for name in names if has_head(name, head) and sources.generations.is_in(name, handle))
             return max(held, key=lambda name: self._positions[name].end, default=None), found.size
 
@@ -294,7 +296,7 @@ class Search:
         paths = (self._key, self._target)
         if path in paths:
             return False
-        return families.family_of(families.uncompressed(path)) in paths or (
+        return families.original_path(families.uncompressed(path)) in paths or (
             families.is_dated(path) and any(name in paths for name in families.without_numbers(path))
         )
 
@@ -311,7 +313,7 @@ class Search:
             others = sources.trackers.of(self._key) if path.endswith(GZIP) else []
             if any(sources.trackers.is_copy(handle, found.size, other) for other in others):
                 return False
-            head = sources.files.pread(handle, HEAD, 0)
+            head = sources.files.pread(handle, HEAD_BYTES, 0)
             if any(self._is_older_copy(name, head, found) for name in self._names):
                 sources.older_copies[found.id] = found
                 return False
@@ -325,7 +327,7 @@ class Search:
         with self._opened(self._key) as (current, _):
             return same_start(self._sources.files, handle, current, size)
 
-    def _is_older_copy(self, name: str, head: bytes, found: Stat) -> bool:
+    def _is_older_copy(self, name: str, head: bytes, found: FileStat) -> bool:
         """Whether the file was copied from a generation before the last lines of that were written."""
         position = self._positions[name]
         if found.size >= position.end or head[:1] == b"\0" or not has_head(name, head):
@@ -343,7 +345,7 @@ class Search:
         return [*families.oldest_first(times, trust_times=True), *(path for path in paths if path not in times)]
 
     @contextmanager
-    def _opened(self, path: str) -> Iterator[tuple[int, Stat]]:
+    def _opened(self, path: str) -> Iterator[tuple[int, FileStat]]:
         handle, found = opened(self._sources.files, path)
         try:
             if found.id != self._seen[path].id:

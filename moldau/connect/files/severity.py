@@ -160,7 +160,7 @@ _NUMBERS = {str(number): severity for number, severity in enumerate(_BY_PRIORITY
 _NAMES = {word.decode(): severity for word, severity in _LEVELS.items()} | {"information": INFO, "dpanic": CRITICAL}
 
 
-def severity_called(level: object) -> str | None:
+def severity_of_level(level: object) -> str | None:
     """The severity of a level such as "WARN", "Error" or 30; None if it is not a level."""
     text = str(level)
     return _NAMES.get(text) or _NAMES.get(text.lower()) or _NUMBERS.get(text)

@@ -25,13 +25,13 @@ from zoneinfo import ZoneInfo
 
 from moldau.connect.connector import SourceConnector
 from moldau.connect.files import oversized, parsers
-from moldau.connect.files.events import Events, lines_of
-from moldau.connect.files.follower import MOST_FILES, Follower
+from moldau.connect.files.events import MultilineAssembler, lines_of
+from moldau.connect.files.follower import MAX_OPEN_FILES, FileFollower
 from moldau.connect.files.log_files import OsLogFiles
-from moldau.connect.files.parsed import Parse, Parsed, value_of
+from moldau.connect.files.parsed import LineParser, ParsedLine, value_of
 from moldau.connect.files.patterns import alternatives, is_pattern, rejoined
-from moldau.connect.files.positions import CHECKED, Block, Position
-from moldau.connect.files.times import Times
+from moldau.connect.files.positions import CHECKSUM_BYTES, FilePosition, LineBlock
+from moldau.connect.files.times import TimestampParser
 from moldau.connect.records import TOPIC_NAME, Positions, SameKeyRecords, SourceBatch, SourceRecord
 from moldau.connect.settings import BadSettings, Setting
 from moldau.core.base.descriptors import soft_limit
@@ -59,12 +59,16 @@ class FileSource(SourceConnector):
     encoding = Setting("encoding", str, "UTF-8", doc="The encoding of files without a byte order mark.")
     begins = Setting("multiline.start", str, None, doc="A regular expression that matches a record's first line.")
     wait_ms = Setting("multiline.wait.ms", int, 1000, least=0, doc="How long a record waits for its next line.")
-    most_files = Setting("files.max", int, MOST_FILES, least=1, doc="The maximum number of open files.")
+    most_files = Setting("files.max", int, MAX_OPEN_FILES, least=1, doc="The maximum number of open files.")
     most_bytes = Setting(
-        "record.max.bytes", int, oversized.MOST_BYTES, least=8192, doc="A larger value is split into several records."
+        "record.max.bytes",
+        int,
+        oversized.MAX_VALUE_BYTES,
+        least=8192,
+        doc="A larger value is split into several records.",
     )
     gives_same_keys = True
-    _follower: Follower | None = None
+    _follower: FileFollower | None = None
 
     @property
     def split_topic(self) -> str:
@@ -108,7 +112,7 @@ class FileSource(SourceConnector):
             generation, key = partition.get("generation"), partition.get("filename")
             if isinstance(generation, str) and isinstance(key, str):
                 start, end, check, seen_ms = (int(at.get(name) or 0) for name in ("line", "position", "check", "seen"))
-                known[generation] = Position(key, start, end, check, seen_ms)
+                known[generation] = FilePosition(key, start, end, check, seen_ms)
                 closed += [generation] if at.get("closed") else []
         ran_ms = max((int(at["seen"] or 0) for _, at in positions if "seen" in at), default=None)
         self._has_run = ran_ms is not None
@@ -116,10 +120,10 @@ class FileSource(SourceConnector):
         for path in paths:
             older = positions.get({"filename": path})
             if older is not None and all(position.key != path for position in known.values()):
-                known.update(_left_by_kafka_connect(path, int(older.get("position") or 0)))
+                known.update(_from_kafka_connect_offset(path, int(older.get("position") or 0)))
         folders = [path for path in paths if os.path.isdir(path)]
         patterns = [path for path in paths if is_pattern(path) and not os.path.exists(path)]
-        self._follower = Follower(
+        self._follower = FileFollower(
             OsLogFiles(),
             [path for path in paths if path not in folders and path not in patterns],
             folders,
@@ -136,10 +140,12 @@ class FileSource(SourceConnector):
         self._left_out: set[str] = set()
         self._oversized: set[str] = set()  # files that were warned about
         self._look_s = 0.0  # the earliest time for the next scan
-        self._events = None if self.begins is None else Events(re.compile(self.begins), self.wait_ms)
-        self._parse: Parse | None = None
+        self._events = None if self.begins is None else MultilineAssembler(re.compile(self.begins), self.wait_ms)
+        self._parse: LineParser | None = None
         if self.parser is not None:
-            self._parse = parsers.Parsers(Times(_zone(self.timezone), _now_ms)).get(self.parser, self.pattern)
+            self._parse = parsers.LineParsers(TimestampParser(_zone(self.timezone), _now_ms)).get(
+                self.parser, self.pattern
+            )
 
     def poll(self, wait_s: float) -> SourceBatch | None:
         """A batch from one file. May exceed `wait_s` while a multiline record is incomplete."""
@@ -172,7 +178,7 @@ class FileSource(SourceConnector):
         split = lines_of if self._events is None else self._events.split
         for block in blocks:
             for piece, texts in split(block, self.batch_size):
-                at, key = piece.position(now_ms), _shown(piece.key)
+                at, key = piece.position(now_ms), _printable(piece.key)
                 values: Sequence[Any] = texts
                 most = self._most_value_bytes(key)
                 if self._parse is not None:
@@ -189,9 +195,9 @@ class FileSource(SourceConnector):
         self._left_out &= self._follower.left_out.keys()
         for path in self._follower.left_out.keys() - self._left_out:
             self._left_out.add(path)
-            logger.warning("%s: %s is not read: %s", self.name, _shown(path), self._follower.left_out[path])
+            logger.warning("%s: %s is not read: %s", self.name, _printable(path), self._follower.left_out[path])
         for key, generation in self._follower.forgotten:
-            self._batches.append(SourceBatch([], {"filename": _shown(key), "generation": generation}, None))
+            self._batches.append(SourceBatch([], {"filename": _printable(key), "generation": generation}, None))
         self._follower.forgotten.clear()
 
     def _most_value_bytes(self, key: str) -> int:
@@ -199,7 +205,7 @@ class FileSource(SourceConnector):
             return self.most_bytes
         return min(self.most_bytes, self.record_bytes - oversized.size_of(key))
 
-    def _values(self, parse: Parse, file: str, texts: Sequence[str], now_ms: int) -> list[dict[str, Any]]:
+    def _values(self, parse: LineParser, file: str, texts: Sequence[str], now_ms: int) -> list[dict[str, Any]]:
         values = []
         most = self._most_value_bytes(file)
         short = most // 1024  # no line this short grows too large, even if nested JSON is flattened
@@ -208,7 +214,7 @@ class FileSource(SourceConnector):
             found = parse(first)
             if found is None:
                 self.counts["unparsed_lines"] += 1
-                found = Parsed(None, None, text, {})
+                found = ParsedLine(None, None, text, {})
             elif more:
                 found = found._replace(message=f"{found.message}\n{more}")
             value = value_of(found, file, now_ms)
@@ -216,7 +222,7 @@ class FileSource(SourceConnector):
                 values.append(value)
                 continue
             self._note_oversized(file)
-            value = value_of(Parsed(found.timestamp, value["severity"], "", {}), file, now_ms)
+            value = value_of(ParsedLine(found.timestamp, value["severity"], "", {}), file, now_ms)
             room = most - oversized.size_of(value)
             values += [{**value, "message": part} for part in oversized.pieces(text, room)]
         return values
@@ -240,19 +246,19 @@ class FileSource(SourceConnector):
             )
 
 
-def _batch(records: Sequence[SourceRecord], generation: str, at: Position, *, closed: bool = False) -> SourceBatch:
+def _batch(records: Sequence[SourceRecord], generation: str, at: FilePosition, *, closed: bool = False) -> SourceBatch:
     position = {"position": at.end, "line": at.start, "check": at.check, "seen": at.seen_ms}
-    partition = {"filename": _shown(at.key), "generation": generation}
+    partition = {"filename": _printable(at.key), "generation": generation}
     return SourceBatch(records, partition, {**position, "closed": True} if closed else position)
 
 
-def _left_by_kafka_connect(path: str, end: int) -> dict[str, Position]:
+def _from_kafka_connect_offset(path: str, end: int) -> dict[str, FilePosition]:
     """The position in a file that Kafka Connect has read up to `end`, if it is still that long."""
     try:
         with open(path, "rb") as file:
             found = os.fstat(file.fileno())
             head = file.read(min(end, _HEAD))
-            start = max(0, end - CHECKED)
+            start = max(0, end - CHECKSUM_BYTES)
             file.seek(start)
             data = file.read(end - start)
     except OSError:
@@ -260,7 +266,7 @@ def _left_by_kafka_connect(path: str, end: int) -> dict[str, Position]:
     if not data or found.st_size < end:
         return {}
     generation = f"{found.st_dev:x}-{found.st_ino:x}-{len(head)}-{zlib.crc32(head):08x}"
-    return {generation: Block(path, generation, data, start).position(_now_ms())}
+    return {generation: LineBlock(path, generation, data, start).position(_now_ms())}
 
 
 def _now_ms() -> int:
@@ -279,6 +285,6 @@ def _encoding(name: str) -> str:
     return found
 
 
-def _shown(path: str) -> str:
+def _printable(path: str) -> str:
     """The path as valid text, even if its bytes are not UTF-8."""
     return path.encode(errors="surrogateescape").decode(errors="backslashreplace")

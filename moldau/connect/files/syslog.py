@@ -5,9 +5,9 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from moldau.connect.files.parsed import Parsed
+from moldau.connect.files.parsed import ParsedLine
 from moldau.connect.files.severity import severity_of_priority
-from moldau.connect.files.times import NAMED_ZONES, Times
+from moldau.connect.files.times import NAMED_ZONES, TimestampParser
 
 _ELEMENT = r'\[(?:[^"\]]|"(?:[^"\\]|\\.)*")*\]'
 _RFC_5424 = re.compile(
@@ -24,11 +24,11 @@ _RFC_3164 = re.compile(
 _ESCAPED = re.compile(r'\\(["\\\]])')
 
 
-class Syslog:
-    def __init__(self, times: Times) -> None:
+class SyslogParser:
+    def __init__(self, times: TimestampParser) -> None:
         self._time = times.read
 
-    def parse(self, line: str) -> Parsed | None:
+    def parse(self, line: str) -> ParsedLine | None:
         """Parse a line in either RFC's format."""
         found = _RFC_3164.fullmatch(line)
         if found is None:
@@ -38,9 +38,9 @@ class Syslog:
         if timestamp is None or (host is None and app is None) or host in NAMED_ZONES:
             return None
         fields: dict[str, Any] = {"host": host, "app": app, "pid": pid}
-        return Parsed(timestamp, _severity(priority, fields), text, fields)
+        return ParsedLine(timestamp, _severity(priority, fields), text, fields)
 
-    def _rfc_5424(self, line: str) -> Parsed | None:
+    def _rfc_5424(self, line: str) -> ParsedLine | None:
         found = _RFC_5424.fullmatch(line)
         if found is None:
             return None
@@ -55,7 +55,7 @@ class Syslog:
                 element = started
             else:
                 fields[f"{element}.{name}"] = _ESCAPED.sub(r"\1", value)
-        return Parsed(self._time(time), _severity(priority, fields), text or "", fields)
+        return ParsedLine(self._time(time), _severity(priority, fields), text or "", fields)
 
 
 def _severity(priority: str | None, fields: dict[str, Any]) -> str | None:

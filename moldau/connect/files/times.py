@@ -51,7 +51,7 @@ _FORMATS = tuple(map(re.compile, (ISO, ACCESS, CTIME)))
 _EPOCH = re.compile(r"(\d{9,10})(?:\.(\d{1,9}))?|(\d{12,13})|(\d{15,16})|(\d{18,19})")
 
 
-class Times:
+class TimestampParser:
     """Parses timestamps. `now_ms` supplies the year for those without one."""
 
     def __init__(self, zone: tzinfo | None, now_ms: Callable[[], int]) -> None:

@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from moldau.connect.files.log_files import FileId, LogFiles, Stat
-from moldau.connect.files.positions import CHECKED, Position
+from moldau.connect.files.log_files import FileId, FileStat, LogFiles
+from moldau.connect.files.positions import CHECKSUM_BYTES, FilePosition
 
 
 @dataclass(slots=True, eq=False)
-class Tracker:
+class TrackedFile:
     """The read state of one file."""
 
     path: str  # where it was last seen
-    stat: Stat  # as it was last seen; that of a compressed file has the content's size
+    stat: FileStat  # as it was last seen; that of a compressed file has the content's size
     key: str
     generation: str | None  # None until its first line is read
-    position: Position | None
+    position: FilePosition | None
     active_ms: int
     limit: int | None
     encoding: str = "utf-8"
@@ -30,31 +30,31 @@ class Tracker:
         return self.stat.id
 
 
-class Trackers:
+class TrackedFiles:
     """At most `most_open` of them hold a descriptor; the one that was used least recently gives it up."""
 
     def __init__(self, files: LogFiles, most_open: int) -> None:
-        self.by_id: dict[FileId, Tracker] = {}
-        self.by_key: dict[str, dict[FileId, Tracker]] = {}
+        self.by_id: dict[FileId, TrackedFile] = {}
+        self.by_key: dict[str, dict[FileId, TrackedFile]] = {}
         self.handles: dict[FileId, int] = {}
         self._files = files
         self._most_open = max(1, most_open)
 
-    def add(self, tracker: Tracker, handle: int) -> None:
+    def add(self, tracker: TrackedFile, handle: int) -> None:
         self.by_id[tracker.id] = tracker
         self.by_key.setdefault(tracker.key, {})[tracker.id] = tracker
         self._keep(tracker.id, handle)
 
-    def remove(self, tracker: Tracker) -> None:
+    def remove(self, tracker: TrackedFile) -> None:
         self.release(tracker)
         del self.by_id[tracker.id], self.by_key[tracker.key][tracker.id]
         if not self.by_key[tracker.key]:
             del self.by_key[tracker.key]
 
-    def of(self, key: str) -> list[Tracker]:
+    def of(self, key: str) -> list[TrackedFile]:
         return list(self.by_key.get(key, {}).values())
 
-    def handle(self, tracker: Tracker) -> int:
+    def handle(self, tracker: TrackedFile) -> int:
         """Valid until another file is opened. Raises OSError; FileNotFoundError if the file has moved."""
         handle = self.handles.pop(tracker.id, None)
         if handle is None:
@@ -65,11 +65,11 @@ class Trackers:
         self._keep(tracker.id, handle)
         return handle
 
-    def release(self, tracker: Tracker) -> None:
+    def release(self, tracker: TrackedFile) -> None:
         if tracker.id in self.handles:
             self._files.close(self.handles.pop(tracker.id))
 
-    def is_copy(self, handle: int, size: int, original: Tracker) -> bool:
+    def is_copy(self, handle: int, size: int, original: TrackedFile) -> bool:
         """Whether a file of this size has the same start and end as the first `size` bytes of the original."""
         try:
             other = self.handle(original)
@@ -92,11 +92,11 @@ class Trackers:
 
 def same_start(files: LogFiles, one: int, other: int, size: int) -> bool:
     """Whether the first `size` bytes of two files are equal, judging by both ends of that range."""
-    length = min(size, CHECKED)
+    length = min(size, CHECKSUM_BYTES)
     return all(files.pread(one, length, at) == files.pread(other, length, at) for at in (0, size - length))
 
 
-def opened(files: LogFiles, path: str) -> tuple[int, Stat]:
+def opened(files: LogFiles, path: str) -> tuple[int, FileStat]:
     """A descriptor and the file's state. Raises OSError, also for an incomplete gzip file."""
     handle = files.open(path)
     try:

@@ -5,9 +5,9 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from moldau.connect.files.parsed import Parsed
-from moldau.connect.files.severity import severity_called, severity_of_status
-from moldau.connect.files.times import Times
+from moldau.connect.files.parsed import ParsedLine
+from moldau.connect.files.severity import severity_of_level, severity_of_status
+from moldau.connect.files.times import TimestampParser
 
 # [^ ] and [^"] are several times as fast as \S and sets of two characters.
 _QUOTED = r'"([^"]*(?:(?<=\\)"[^"]*)*)"'
@@ -27,19 +27,19 @@ _APACHE_ERROR = re.compile(
 _APACHE_CLIENT = re.compile(r"\[client ([^\]]+)\] ")
 
 
-class WebLogs:
-    def __init__(self, times: Times) -> None:
+class WebLogParser:
+    def __init__(self, times: TimestampParser) -> None:
         self._time = times.of
 
-    def nginx(self, line: str) -> Parsed | None:
+    def nginx(self, line: str) -> ParsedLine | None:
         """A line of an access or an error log of nginx."""
         return self.access(line) or self._nginx_error(line)
 
-    def apache(self, line: str) -> Parsed | None:
+    def apache(self, line: str) -> ParsedLine | None:
         """A line of an access or an error log of httpd."""
         return self._apache_error(line) if line.startswith("[") else self.access(line)
 
-    def access(self, line: str) -> Parsed | None:
+    def access(self, line: str) -> ParsedLine | None:
         """The default access log format of both servers. The message is the request line."""
         found = _ACCESS.fullmatch(line.rstrip())
         if found is None:
@@ -69,9 +69,9 @@ class WebLogs:
             fields["proxies"] = proxies.lstrip(", ")
         if rest is not None:
             fields["rest"] = rest
-        return Parsed(self._time(day, clock, second, None, zone), severity_of_status(status), request, fields)
+        return ParsedLine(self._time(day, clock, second, None, zone), severity_of_status(status), request, fields)
 
-    def _nginx_error(self, line: str) -> Parsed | None:
+    def _nginx_error(self, line: str) -> ParsedLine | None:
         found = _NGINX_ERROR.fullmatch(line)
         if found is None:
             return None
@@ -83,9 +83,9 @@ class WebLogs:
             "connection": connection and int(connection),
             **{name: value.strip('"') for name, value in _NGINX_CONTEXT.findall(client + context)},
         }
-        return Parsed(self._time(day, clock, second), severity_called(level), message, fields)
+        return ParsedLine(self._time(day, clock, second), severity_of_level(level), message, fields)
 
-    def _apache_error(self, line: str) -> Parsed | None:
+    def _apache_error(self, line: str) -> ParsedLine | None:
         found = _APACHE_ERROR.fullmatch(line)
         if found is None:
             return None
@@ -99,4 +99,4 @@ class WebLogs:
         }
         if client is not None:
             text = text[: client.start()] + text[client.end() :]
-        return Parsed(self._time(day, clock, second, fraction, None, year), severity_called(level), text, fields)
+        return ParsedLine(self._time(day, clock, second, fraction, None, year), severity_of_level(level), text, fields)

@@ -17,7 +17,7 @@ _SAMPLE = 100
 Rows = Sequence[Sequence[Any]]
 
 
-class Ahead:
+class ReadAheadBuffer:
     """Buffered rows. `batch`: the batch size.
 
     `together`: rows whose last `together` values are equal are never split across batches.

@@ -7,30 +7,30 @@ from itertools import groupby
 from typing import Any, NamedTuple
 
 
-class Change(NamedTuple):
+class RowChange(NamedTuple):
     """A record's effect: write `fields`, or with None delete the row of `key`."""
 
     fields: Mapping[str, Any] | None
     key: Mapping[str, Any]
 
 
-def _form(change: Change) -> tuple[str, ...] | None:
+def _form(change: RowChange) -> tuple[str, ...] | None:
     """Changes of one form fit one statement. A field that is absent is not the same as one that is null."""
     return None if change.fields is None else tuple(change.fields)
 
 
-def runs(changes: Sequence[Change]) -> list[list[Change]]:
+def runs(changes: Sequence[RowChange]) -> list[list[RowChange]]:
     """Groups of one form, with all changes in their order."""
     return [list(run) for _, run in groupby(changes, _form)]
 
 
-def by_key(changes: Sequence[Change], keys: Sequence[Hashable] | None) -> list[list[Change]]:
+def by_key(changes: Sequence[RowChange], keys: Sequence[Hashable] | None) -> list[list[RowChange]]:
     """Fewer groups, for a table whose rows do not affect each other: only the changes of each key keep their order."""
     forms = list(map(_form, changes))
     if len(set(forms)) == 1:
         return [list(changes)]
     last: dict[Hashable, tuple[int, tuple[str, ...] | None]] = {}
-    groups: dict[tuple[int, tuple[str, ...] | None], list[Change]] = {}
+    groups: dict[tuple[int, tuple[str, ...] | None], list[RowChange]] = {}
     for change, form, key in zip(changes, forms, keys or range(len(changes)), strict=True):
         step, before = last.get(key, (0, form))
         place = last[key] = (step + (form != before), form)

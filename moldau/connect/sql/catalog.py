@@ -10,7 +10,7 @@ import sqlalchemy as sa
 from sqlalchemy.dialects import postgresql
 from sqlalchemy.types import TypeEngine
 
-from moldau.connect.sql.database import Traits
+from moldau.connect.sql.database import TableTraits
 from moldau.connect.sql.limits import BaseType
 
 # The table, its partitions and children, and the tables behind it if it is a view.
@@ -158,7 +158,7 @@ def is_unique(connection: Connection, table: str, column: str) -> bool:
     return bool(connection.execute(_IS_UNIQUE, (table, column)).fetchall())
 
 
-def describe(connection: Connection, table: str) -> tuple[Traits, dict[str, BaseType]]:
+def describe(connection: Connection, table: str) -> tuple[TableTraits, dict[str, BaseType]]:
     """The traits of a table that exists, and the types of its columns."""
     asked = {"table": table}
     [(is_view, row_by_row, is_ordered, has_checks, can_stage, any_deferred)] = connection.execute(_TABLE, asked)
@@ -178,7 +178,7 @@ def describe(connection: Connection, table: str) -> tuple[Traits, dict[str, Base
             numbered.add(name)
         if base in _COMPARABLE and is_deterministic and not is_array:
             comparable.add(name)
-    traits = Traits(
+    traits = TableTraits(
         is_view=is_view,
         row_by_row=is_view or row_by_row,
         is_ordered=is_ordered,

@@ -14,7 +14,7 @@ from sqlalchemy.engine.interfaces import ReflectedColumn
 from sqlalchemy.types import TypeEngine
 
 from moldau.connect.records import Partition, Schema
-from moldau.connect.sql.values import Kind, convert, kind_of
+from moldau.connect.sql.values import ColumnKind, convert, kind_of
 
 OFFSETS_TABLE = "moldau_connect_offsets"
 
@@ -33,7 +33,7 @@ class TableChanged(Exception):
     """A table was altered since it was described. The transaction is rolled back."""
 
 
-class Traits(NamedTuple):
+class TableTraits(NamedTuple):
     """The properties that decide how a batch may be written to a table. The defaults allow no optimization."""
 
     is_view: bool = False  # or anything else without INSERT ... ON CONFLICT
@@ -55,15 +55,15 @@ class Traits(NamedTuple):
         return not keys or (self.comparable >= set(keys) and self.unique <= {frozenset(keys)})
 
 
-class Table:
+class SqlTable:
     """A table's description, valid while the table has this `shape`."""
 
     def __init__(self, name: TableName, columns: Mapping[str, TypeEngine[Any]], shape: object = None) -> None:
         self.name = name
         self.shape = shape
-        self.traits = Traits()
+        self.traits = TableTraits()
         self.columns = dict(columns)
-        self.kinds: dict[str, Kind] = {column: kind_of(type_) for column, type_ in columns.items()}
+        self.kinds: dict[str, ColumnKind] = {column: kind_of(type_) for column, type_ in columns.items()}
         self._folded = {column.casefold(): column for column in columns}
 
     def identities(self, keys: Sequence[str], rows: Iterable[Sequence[Any]]) -> list[Hashable]:
@@ -81,7 +81,7 @@ class Table:
 def _identity_of(column: TypeEngine[Any]) -> Callable[[Any], Any] | None:
     if isinstance(column, sa.Uuid):
         return lambda value: str(value).lower().strip("{}").replace("-", "")
-    if kind_of(column) is Kind.DECIMAL:
+    if kind_of(column) is ColumnKind.DECIMAL:
         return lambda value: value if value == value else "NaN"
     return None
 
@@ -150,7 +150,7 @@ class Database(ABC):
         """The driver's own connection, in the same transaction."""
         return self.connection.connection.driver_connection
 
-    def find(self, name: TableName) -> Table | None:
+    def find(self, name: TableName) -> SqlTable | None:
         """The table, or None if there is none."""
         shape = self.shape(name)  # first, so that a concurrent change is detected
         inspector = sa.inspect(self.connection)
@@ -160,7 +160,7 @@ class Database(ABC):
             found: list[ReflectedColumn] = inspector.get_columns(name.table, name.schema)
         except sa.exc.NoSuchTableError:
             return None
-        return Table(name, {str(column["name"]): column["type"] for column in found}, shape)
+        return SqlTable(name, {str(column["name"]): column["type"] for column in found}, shape)
 
     @abstractmethod
     def shape(self, name: TableName) -> object:
@@ -205,7 +205,7 @@ class Database(ABC):
             definition = f"{self.quote(column)} {self.own_type(type_).compile(dialect=self._engine.dialect)}"
             self.execute(f"ALTER TABLE {self.quote(name)} ADD COLUMN {definition}")
 
-    def insert_defaults(self, table: Table, count: int) -> None:
+    def insert_defaults(self, table: SqlTable, count: int) -> None:
         """Insert rows that have only default values."""
         for _ in range(count):
             self.execute(f"INSERT INTO {self.quote(table.name)} DEFAULT VALUES")
@@ -237,14 +237,14 @@ class Database(ABC):
         return [{"table": str(name)}]
 
     @abstractmethod
-    def readable(self, table: Table, column: str) -> sa.ColumnElement[Any]:
+    def readable(self, table: SqlTable, column: str) -> sa.ColumnElement[Any]:
         """A column in a query for records."""
 
     @abstractmethod
     def field(self, column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema | list[Schema], Sequence[Any]]:
         """The schema of a column, or one for each value if they differ, and its values for records."""
 
-    def is_unique(self, table: Table, column: str) -> bool:
+    def is_unique(self, table: SqlTable, column: str) -> bool:
         """Whether no two rows can have the same value in a column. In a transaction."""
         key = sa.inspect(self.connection).get_pk_constraint(table.name.table, table.name.schema)
         return key["constrained_columns"] == [column]
@@ -271,18 +271,18 @@ class Database(ABC):
         del column
         return frozenset()
 
-    def time_column(self, table: Table, names: Sequence[str]) -> Column:
+    def time_column(self, table: SqlTable, names: Sequence[str]) -> Column:
         """The first of these columns that is not NULL. Raises ValueError if they have no times."""
         del table
         columns = [self.column(name) for name in names]
         return columns[0] if len(columns) == 1 else sa.func.coalesce(*columns)
 
     @abstractmethod
-    def now(self, table: Table, time: Column, column: TypeEngine[Any], delay_ms: int) -> Any:
+    def now(self, table: SqlTable, time: Column, column: TypeEngine[Any], delay_ms: int) -> Any:
         """The time up to which no new transaction will write rows, minus the delay, for `is_before`."""
 
     @abstractmethod
-    def jdbc_time(self, table: Table, time: Column, column: TypeEngine[Any], at: datetime) -> Any:
+    def jdbc_time(self, table: SqlTable, time: Column, column: TypeEngine[Any], at: datetime) -> Any:
         """A time that Confluent's source has stored, for `time_operand`. In a transaction."""
 
     @abstractmethod
@@ -296,18 +296,18 @@ class Database(ABC):
 
     # For the sink. The result of each call is that of its rows applied one by one.
 
-    def fitted(self, table: Table, column: str, values: Sequence[Any]) -> Sequence[Any]:
+    def fitted(self, table: SqlTable, column: str, values: Sequence[Any]) -> Sequence[Any]:
         """Values for a column. Raises ValueError for one that does not fit, or that the column would change."""
         return convert(table.kinds[column], values)
 
     @abstractmethod
-    def insert(self, table: Table, columns: Sequence[str], rows: Rows) -> None:
+    def insert(self, table: SqlTable, columns: Sequence[str], rows: Rows) -> None:
         """Add rows, whose values fit their columns' kinds."""
 
     @abstractmethod
-    def upsert(self, table: Table, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> None:
+    def upsert(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> None:
         """Insert or update rows. Of rows with the same key, the last one wins."""
 
     @abstractmethod
-    def delete(self, table: Table, keys: Sequence[str], rows: Rows) -> None:
+    def delete(self, table: SqlTable, keys: Sequence[str], rows: Rows) -> None:
         """Delete the rows with these keys."""

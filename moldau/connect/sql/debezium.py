@@ -33,9 +33,13 @@ _TIMES = {
 }
 
 
-def is_named(schema: Schema) -> bool:
+def is_debezium_type(schema: Schema) -> bool:
     """Whether it is one of Debezium's named types."""
-    return schema.name in _TIMES or schema.name == _DECIMAL or (schema.items is not None and is_named(schema.items))
+    return (
+        schema.name in _TIMES
+        or schema.name == _DECIMAL
+        or (schema.items is not None and is_debezium_type(schema.items))
+    )
 
 
 def for_column(schema: Schema, value: Any, column: TypeEngine[Any]) -> Any:

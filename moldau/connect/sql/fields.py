@@ -14,22 +14,22 @@ import sqlalchemy as sa
 from sqlalchemy.types import TypeEngine
 
 from moldau.connect.records import Schema, SchemaType
-from moldau.connect.sql.values import Kind, convert, kind_of
+from moldau.connect.sql.values import ColumnKind, convert, kind_of
 
 _TEXT = Schema("string", optional=True)
-_PLAIN: dict[Kind, SchemaType] = {
-    Kind.BOOLEAN: "boolean",
-    Kind.FLOAT: "double",
-    Kind.TEXT: "string",
-    Kind.BYTES: "bytes",
-    Kind.DATE: "date",
-    Kind.TIME: "time",
-    Kind.TIMESTAMP: "timestamp",
-    Kind.LOCAL_TIMESTAMP: "timestamp",
-    Kind.JSON: "string",
-    Kind.OTHER: "string",
+_PLAIN: dict[ColumnKind, SchemaType] = {
+    ColumnKind.BOOLEAN: "boolean",
+    ColumnKind.FLOAT: "double",
+    ColumnKind.TEXT: "string",
+    ColumnKind.BYTES: "bytes",
+    ColumnKind.DATE: "date",
+    ColumnKind.TIME: "time",
+    ColumnKind.TIMESTAMP: "timestamp",
+    ColumnKind.LOCAL_TIMESTAMP: "timestamp",
+    ColumnKind.JSON: "string",
+    ColumnKind.OTHER: "string",
 }
-_ITEMS = (Kind.BOOLEAN, Kind.INTEGER, Kind.FLOAT, Kind.TEXT)
+_ITEMS = (ColumnKind.BOOLEAN, ColumnKind.INTEGER, ColumnKind.FLOAT, ColumnKind.TEXT)
 
 
 def is_read_as_text(column: TypeEngine[Any]) -> bool:
@@ -38,12 +38,12 @@ def is_read_as_text(column: TypeEngine[Any]) -> bool:
         return kind_of(column.item_type) not in _ITEMS
     if isinstance(column, sa.Time):
         return column.timezone  # Kafka Connect's time has no zone
-    return kind_of(column) in (Kind.JSON, Kind.OTHER)
+    return kind_of(column) in (ColumnKind.JSON, ColumnKind.OTHER)
 
 
-def parsed_times(kind: Kind, texts: Sequence[str | None]) -> list[Any]:
+def parsed_times(kind: ColumnKind, texts: Sequence[str | None]) -> list[Any]:
     """Dates or times for PostgreSQL's texts. Those that Python does not have, such as infinity, stay text."""
-    parse = date.fromisoformat if kind is Kind.DATE else _time if kind is Kind.TIME else _timestamp
+    parse = date.fromisoformat if kind is ColumnKind.DATE else _time if kind is ColumnKind.TIME else _timestamp
 
     def parsed(text: str) -> Any:
         try:
@@ -71,9 +71,9 @@ def field(column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema | list
     kind = kind_of(column)
     if is_read_as_text(column):
         return _TEXT, values
-    if kind is Kind.DECIMAL:
+    if kind is ColumnKind.DECIMAL:
         return _decimals(values, getattr(column, "scale", None) or 0)
-    if kind is Kind.LOCAL_TIMESTAMP:  # taken as UTC
+    if kind is ColumnKind.LOCAL_TIMESTAMP:  # taken as UTC
         values = [value.replace(tzinfo=UTC) if isinstance(value, datetime) else value for value in values]
     schema = _schema(column)
     if schema.type != "string" and str in map(type, values):
@@ -85,7 +85,7 @@ def _schema(column: TypeEngine[Any]) -> Schema:
     if isinstance(column, sa.ARRAY):
         return Schema("array", optional=True, items=_schema(column.item_type))
     kind = kind_of(column)
-    if kind is Kind.INTEGER:
+    if kind is ColumnKind.INTEGER:
         small, big = isinstance(column, sa.SmallInteger), isinstance(column, sa.BigInteger)
         return Schema("int16" if small else "int64" if big else "int32", optional=True)
     return Schema("float" if isinstance(column, sa.REAL) else _PLAIN[kind], optional=True)
@@ -105,7 +105,7 @@ def _decimal_schema(exponent: int | str) -> Schema:
     return Schema("decimal", optional=True, scale=-exponent) if isinstance(exponent, int) else _TEXT
 
 
-def loose_field(column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema, Sequence[Any]]:
+def sqlite_field(column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema, Sequence[Any]]:
     """`field` for SQLite, where the values' own types take precedence over the column's."""
     found = set(map(type, values)) - {type(None)}
     kind = kind_of(column)
@@ -114,22 +114,27 @@ def loose_field(column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema,
             return Schema(_PLAIN[kind], optional=True), convert(_WRITTEN_AS_TEXT[kind], values)
         except ValueError:
             return Schema("string", optional=True), values
-    if kind is Kind.BOOLEAN and set(values) <= {0, 1, None}:
+    if kind is ColumnKind.BOOLEAN and set(values) <= {0, 1, None}:
         return Schema("boolean", optional=True), [None if value is None else bool(value) for value in values]
     if not found:
-        stored = {Kind.INTEGER: "int64", Kind.FLOAT: "double", Kind.DECIMAL: "double", Kind.BYTES: "bytes"}
+        stored = {
+            ColumnKind.INTEGER: "int64",
+            ColumnKind.FLOAT: "double",
+            ColumnKind.DECIMAL: "double",
+            ColumnKind.BYTES: "bytes",
+        }
         return Schema(stored.get(kind, "string"), optional=True), values  # type: ignore[arg-type]
     if found == {int, float} and all(abs(value) <= 2**53 for value in values if type(value) is int):
-        return Schema("double", optional=True), convert(Kind.FLOAT, values)
+        return Schema("double", optional=True), convert(ColumnKind.FLOAT, values)
     if len(found) > 1:
-        return Schema("string", optional=True), convert(Kind.TEXT, values)
+        return Schema("string", optional=True), convert(ColumnKind.TEXT, values)
     return Schema(_STORED[found.pop()], optional=True), values
 
 
 _WRITTEN_AS_TEXT = {
-    Kind.DATE: Kind.DATE,
-    Kind.TIME: Kind.TIME,
-    Kind.TIMESTAMP: Kind.TIMESTAMP,
-    Kind.LOCAL_TIMESTAMP: Kind.TIMESTAMP,
+    ColumnKind.DATE: ColumnKind.DATE,
+    ColumnKind.TIME: ColumnKind.TIME,
+    ColumnKind.TIMESTAMP: ColumnKind.TIMESTAMP,
+    ColumnKind.LOCAL_TIMESTAMP: ColumnKind.TIMESTAMP,
 }
 _STORED: dict[type, SchemaType] = {int: "int64", float: "double", str: "string", bytes: "bytes"}

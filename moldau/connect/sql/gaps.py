@@ -17,14 +17,14 @@ T = TypeVar("T")
 LOWEST = -(2**63)
 
 
-class Gaps:
+class SequenceGaps:
     """Sorted, inclusive ranges of missing numbers."""
 
     def __init__(self, ranges: Iterable[tuple[int, int]] = ()) -> None:
         self.ranges = list(ranges)
 
     @classmethod
-    def parse(cls, text: str) -> Gaps:
+    def parse(cls, text: str) -> SequenceGaps:
         """Raises ValueError."""
         ends = [part.partition(":") for part in text.split(",") if part]
         return cls((int(first) if first else LOWEST, int(last) if colon else int(first)) for first, colon, last in ends)
@@ -60,7 +60,7 @@ class Gaps:
         self.ranges = [(max(first, settled + 1), last) for first, last in self.ranges if last > settled]
 
 
-class Settling(Generic[T]):
+class WriterBarrier(Generic[T]):
     """Waits until every row up to `number`, which may be a time, is either visible or will never be.
 
     `writers` are the transactions that had taken numbers by then. Later ones get higher numbers.

@@ -16,10 +16,10 @@ from typing import Any, NamedTuple
 import sqlalchemy as sa
 
 from moldau.connect.records import Position, Schema, SourceBatch, SourceRecord
-from moldau.connect.sql.ahead import Ahead
-from moldau.connect.sql.database import Column, Database, Selected, Table
-from moldau.connect.sql.gaps import Gaps, Settling
-from moldau.connect.sql.values import Kind
+from moldau.connect.sql.ahead import ReadAheadBuffer
+from moldau.connect.sql.database import Column, Database, Selected, SqlTable
+from moldau.connect.sql.gaps import SequenceGaps, WriterBarrier
+from moldau.connect.sql.values import ColumnKind
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _TEXT = Schema("string", optional=True)
@@ -28,7 +28,7 @@ _SKIPPED = "skipped"
 _SCHEMAS_MAX = 1000
 
 
-class Asked(NamedTuple):
+class PollerSettings(NamedTuple):
     """The source's settings that apply to every table."""
 
     mode: str
@@ -49,7 +49,7 @@ class TablePoller(ABC):
     stays = False
     is_waiting = False  # for other transactions, which may soon be over
 
-    def __init__(self, database: Database, table: Table, topic: str, asked: Asked) -> None:
+    def __init__(self, database: Database, table: SqlTable, topic: str, asked: PollerSettings) -> None:
         self._db = database
         self._topic = topic
         self._asked = asked
@@ -57,7 +57,7 @@ class TablePoller(ABC):
         self.truncated: Counter[str] = Counter()  # values with microseconds, by column; the source reports them
         self._read_columns_of(table)
 
-    def _read_columns_of(self, table: Table) -> None:
+    def _read_columns_of(self, table: SqlTable) -> None:
         self._table = table
         self._names = list(table.columns)
         self._key = [self._column_name(name) for name in self._asked.key]
@@ -108,7 +108,7 @@ class TablePoller(ABC):
 
     def _field(self, name: str, values: Sequence[Any]) -> tuple[Schema | list[Schema], Sequence[Any]]:
         schema, values = self._db.field(self._table.columns[name], values)
-        if self._table.kinds[name] in (Kind.TIME, Kind.TIMESTAMP, Kind.LOCAL_TIMESTAMP):
+        if self._table.kinds[name] in (ColumnKind.TIME, ColumnKind.TIMESTAMP, ColumnKind.LOCAL_TIMESTAMP):
             is_time = isinstance(schema, list) or schema.type in ("time", "timestamp")
             if is_time and self._asked.microseconds:
                 return _TEXT, [_iso_text(each) for each in values]
@@ -144,7 +144,7 @@ def _iso_text(value: Any) -> Any:
     return value.isoformat(timespec="microseconds").replace("+00:00", "Z")
 
 
-class WholeTable(TablePoller):
+class BulkPoller(TablePoller):
     """Reads all rows from one snapshot. After an interruption it starts over."""
 
     stays = True
@@ -166,7 +166,7 @@ class WholeTable(TablePoller):
                 yield self._batch(rows, None)
 
 
-class Counting(TablePoller):
+class IncrementingPoller(TablePoller):
     """Reads rows by an incrementing column, and tracks gaps for rows that commit late.
 
     Rows with the same number come in one batch. If the column is not unique, the position also has the `count` of the
@@ -174,22 +174,28 @@ class Counting(TablePoller):
     """
 
     def __init__(
-        self, database: Database, table: Table, topic: str, asked: Asked, stored: Position | None, column: str
+        self,
+        database: Database,
+        table: SqlTable,
+        topic: str,
+        asked: PollerSettings,
+        stored: Position | None,
+        column: str,
     ) -> None:
         super().__init__(database, table, topic, asked)
         name = self._name = self._column_name(column)
-        if table.kinds[name] not in (Kind.INTEGER, Kind.DECIMAL):
+        if table.kinds[name] not in (ColumnKind.INTEGER, ColumnKind.DECIMAL):
             raise ValueError(
                 f"the column {name} of {table.name} cannot be the incrementing column: it is not an integer"
             )
         self._column = database.column(name)
         last = None if stored is None else stored.get("incrementing")
         self._last = None if last is None else int(last)
-        self._gaps = Gaps.parse(str((stored or {}).get("gaps") or ""))
+        self._gaps = SequenceGaps.parse(str((stored or {}).get("gaps") or ""))
         self._settled: int | None = None
-        self._settling: Settling[int] | None = None
+        self._settling: WriterBarrier[int] | None = None
         self._is_unique = database.is_unique(table, name)
-        self._ahead = Ahead(asked.rows, together=not self._is_unique)
+        self._ahead = ReadAheadBuffer(asked.rows, together=not self._is_unique)
         count = (stored or {}).get("count")
         self._count = None if count is None else int(count)
         self._seen: Counter[int] = Counter()  # hashes of the rows with the last number that this poller has read
@@ -266,7 +272,7 @@ class Counting(TablePoller):
     def _advance(self, late: Sequence[Any], new: Sequence[Any]) -> SourceBatch | None:
         """Advance the position past these rows."""
         numbers = [int(row[-1]) for row in new]
-        if self._table.kinds[self._name] is Kind.DECIMAL and numbers != [row[-1] for row in new]:
+        if self._table.kinds[self._name] is ColumnKind.DECIMAL and numbers != [row[-1] for row in new]:
             raise ValueError(f"the column {self._name} of {self._table.name} cannot be incrementing: it has fractions")
         if self._db.has_late_rows:
             self._gaps.skip(self._last, numbers, self._settled)
@@ -299,7 +305,7 @@ class Counting(TablePoller):
         seen = [number for number in (top, self._last) if number is not None]  # the rows up to there may be deleted
         if seen:
             writers = self._db.writers(self._table.name, self._name)  # after the highest number was seen
-            self._settling = Settling(max(seen), writers, time.monotonic())
+            self._settling = WriterBarrier(max(seen), writers, time.monotonic())
 
     def _is_settled(self) -> bool:
         """Whether the next snapshot has every row up to an earlier maximum."""
@@ -313,7 +319,7 @@ def _digest(row: Sequence[Any]) -> int:
     return hash(repr(tuple(row)))
 
 
-class Changed(TablePoller):
+class TimestampPoller(TablePoller):
     """Reads rows by their modification time, with an optional incrementing column to break ties.
 
     now() is the start of a transaction, which may first write to the table much later. Waiting for all transactions
@@ -322,7 +328,13 @@ class Changed(TablePoller):
     """
 
     def __init__(
-        self, database: Database, table: Table, topic: str, asked: Asked, stored: Position | None, counting: str | None
+        self,
+        database: Database,
+        table: SqlTable,
+        topic: str,
+        asked: PollerSettings,
+        stored: Position | None,
+        counting: str | None,
     ) -> None:
         super().__init__(database, table, topic, asked)
         names = [self._column_name(name) for name in asked.timestamps]
@@ -336,11 +348,11 @@ class Changed(TablePoller):
         self._skipped = _parse_skipped(str((stored or {}).get(_SKIPPED) or ""))
         self._open: frozenset[datetime] = frozenset()  # start times of the transactions that ran at `_until`
         self._until: Any = None
-        self._settling: Settling[Any] | None = None
+        self._settling: WriterBarrier[Any] | None = None
         self._indexed_by = names[0] if len(names) == 1 else None
         is_unique = counting is not None and database.is_unique(table, self._column_name(counting))
         self._together = 0 if is_unique else 1 if counting is None else 2
-        self._ahead = Ahead(asked.rows, together=self._together)
+        self._ahead = ReadAheadBuffer(asked.rows, together=self._together)
 
     def read(self) -> SourceBatch | None:
         if self._ahead:
@@ -430,7 +442,7 @@ class Changed(TablePoller):
         if self._settling is None:
             with self._db.snapshot():
                 until = self._db.now(self._table, self._time, self._type, self._asked.delay_ms)
-            self._settling = Settling(until, self._db.writers(self._table.name), 0.0)
+            self._settling = WriterBarrier(until, self._db.writers(self._table.name), 0.0)
         # Before the writers: a transaction that is prepared has no session any more, but it is still a writer.
         starts = self._db.open_starts(self._type)
         self.is_waiting = not self._settling.is_over(self._db.writers(self._table.name), 0.0, 0.0)
@@ -458,12 +470,14 @@ def _jdbc_time(stored: Position) -> datetime:
     return _EPOCH + timedelta(seconds=seconds, microseconds=nanos // 1000)
 
 
-def poller(database: Database, table: Table, topic: str, asked: Asked, stored: Position | None) -> TablePoller:
+def poller(
+    database: Database, table: SqlTable, topic: str, asked: PollerSettings, stored: Position | None
+) -> TablePoller:
     """The poller for the mode. Raises ValueError if the table does not suit it."""
     if asked.mode == "bulk":
-        return WholeTable(database, table, topic, asked)
+        return BulkPoller(database, table, topic, asked)
     if asked.mode == "timestamp":
-        return Changed(database, table, topic, asked, stored, None)
+        return TimestampPoller(database, table, topic, asked, stored, None)
     counting = asked.counting or database.incrementing_key(table.name)
-    kind = Changed if asked.mode == "timestamp+incrementing" else Counting
+    kind = TimestampPoller if asked.mode == "timestamp+incrementing" else IncrementingPoller
     return kind(database, table, topic, asked, stored, counting)

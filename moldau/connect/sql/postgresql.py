@@ -27,11 +27,11 @@ from moldau.connect.records import Partition, Schema
 from moldau.connect.sql import catalog
 from moldau.connect.sql.address import PostgreSQLAddress
 from moldau.connect.sql.batching import without_repeats
-from moldau.connect.sql.database import Column, Database, Rows, Selected, Table, TableChanged, TableName
+from moldau.connect.sql.database import Column, Database, Rows, Selected, SqlTable, TableChanged, TableName
 from moldau.connect.sql.fields import field, is_read_as_text, parsed_times
 from moldau.connect.sql.limits import BaseType, changed, require_unchanged
 from moldau.connect.sql.literals import input_text, literal
-from moldau.connect.sql.values import Kind, convert, kind_of
+from moldau.connect.sql.values import ColumnKind, convert, kind_of
 
 logger = logging.getLogger("moldau.connect")
 
@@ -55,13 +55,13 @@ SELECT least(clock_timestamp(), min(xact_start) - interval '1 microsecond') FROM
 WHERE datname = current_database() AND backend_type = 'client backend' AND pid <> pg_backend_pid()
 AND xact_start > clock_timestamp() - interval '2 seconds' AND application_name <> 'moldau'
 """
-_TEMPORAL = (Kind.DATE, Kind.TIME, Kind.TIMESTAMP, Kind.LOCAL_TIMESTAMP)
+_TEMPORAL = (ColumnKind.DATE, ColumnKind.TIME, ColumnKind.TIMESTAMP, ColumnKind.LOCAL_TIMESTAMP)
 _TIME_TYPES = ("time", "timetz", "timestamp", "timestamptz")
 _FINER_THAN_MICROSECONDS = re.compile(r":[0-9]{2}[.][0-9]{6}0*[1-9]|[.][0-9]{6}0*[1-9][0-9]* *[sS]")
 _PLAIN_NUMBER = re.compile(r"-?[0-9]+[.][0-9]+")
 
 
-class _Table(Table):
+class _PostgreSQLTable(SqlTable):
     types: dict[str, BaseType]
 
 
@@ -86,7 +86,7 @@ class PostgreSQL(Database):
         self._warned_of_hidden_sessions = False
         self._copying: ExitStack | None = None  # a COPY whose rows are sent but whose response is pending
         self._statements: list[str] = []  # not sent yet; never at the same time as `_copying`
-        self._written: dict[TableName, Table] = {}  # the tables of the pending COPY or statements
+        self._written: dict[TableName, SqlTable] = {}  # the tables of the pending COPY or statements
         self._indexed: dict[tuple[TableName, str], bool] = {}
         try:
             super().__init__(sa.create_engine("postgresql+psycopg://", creator=connect, poolclass=sa.NullPool))
@@ -142,7 +142,7 @@ class PostgreSQL(Database):
                 copying.__exit__(type(error), error, error.__traceback__)
             raise
 
-    def find(self, name: TableName) -> Table | None:
+    def find(self, name: TableName) -> SqlTable | None:
         found = super().find(name)
         if found is None:
             return None
@@ -152,14 +152,14 @@ class PostgreSQL(Database):
             for column, type_ in columns.items():
                 if isinstance(type_.item_type if isinstance(type_, sa.ARRAY) else type_, DOMAIN):
                     columns[column] = catalog.underlying(types[column]) or type_
-        table = _Table(name, columns, found.shape)
+        table = _PostgreSQLTable(name, columns, found.shape)
         table.traits, table.types = traits, types
         return table
 
     def shape(self, name: TableName) -> object:
         return catalog.shape(self.driver, self.quote(name))
 
-    def _check_shape(self, table: Table) -> None:
+    def _check_shape(self, table: SqlTable) -> None:
         """Raise TableChanged if the table was altered since it was described.
 
         Call it while this transaction holds a lock on the table. Binary COPY rows carry no types: an integer's bytes
@@ -194,7 +194,7 @@ class PostgreSQL(Database):
         without_database: Partition = {"protocol": "1", "table": f"{name.schema or self._schema}.{name.table}"}
         return [without_database, *super().former_partitions(name)]
 
-    def readable(self, table: Table, column: str) -> sa.ColumnElement[Any]:
+    def readable(self, table: SqlTable, column: str) -> sa.ColumnElement[Any]:
         clause, type_ = self.column(column), table.columns[column]
         # The driver fails on times that Python does not have, and drops the bounds of arrays.
         as_text = table.kinds[column] in _TEMPORAL or isinstance(type_, sa.ARRAY) or is_read_as_text(type_)
@@ -213,7 +213,7 @@ class PostgreSQL(Database):
             values = parsed_times(kind_of(column), values)
         return field(column, values)
 
-    def is_unique(self, table: Table, column: str) -> bool:
+    def is_unique(self, table: SqlTable, column: str) -> bool:
         return catalog.is_unique(self.driver, self.quote(table.name), column)
 
     def is_indexed(self, name: TableName, column: str) -> bool:
@@ -266,13 +266,13 @@ class PostgreSQL(Database):
             )
         return frozenset(filter(None, found))
 
-    def time_column(self, table: Table, names: Sequence[str]) -> Column:
+    def time_column(self, table: SqlTable, names: Sequence[str]) -> Column:
         for name in names:
-            if table.kinds[name] not in (Kind.TIMESTAMP, Kind.LOCAL_TIMESTAMP):
+            if table.kinds[name] not in (ColumnKind.TIMESTAMP, ColumnKind.LOCAL_TIMESTAMP):
                 raise ValueError(f"the column {name} of {table.name} is not a timestamp")
         return super().time_column(table, names)
 
-    def now(self, table: Table, time: Column, column: TypeEngine[Any], delay_ms: int) -> datetime:
+    def now(self, table: SqlTable, time: Column, column: TypeEngine[Any], delay_ms: int) -> datetime:
         [(now, offset, latest)] = self.driver.execute(
             f"SELECT ({_CLOCK}) AT TIME ZONE 'UTC', extract(timezone FROM now())::int,"
             " clock_timestamp() AT TIME ZONE 'UTC'"
@@ -295,7 +295,7 @@ class PostgreSQL(Database):
         rows: Selected = sa.select(sa.literal_column("1")).select_from(self.clause(table.name)).where(between)
         return until + (later if self.connection.scalar(sa.select(rows.exists())) else earlier)
 
-    def jdbc_time(self, table: Table, time: Column, column: TypeEngine[Any], at: datetime) -> datetime:
+    def jdbc_time(self, table: SqlTable, time: Column, column: TypeEngine[Any], at: datetime) -> datetime:
         del table, time
         return at if getattr(column, "timezone", False) else at.replace(tzinfo=None)
 
@@ -306,11 +306,11 @@ class PostgreSQL(Database):
     def time_operand(self, value: Any, column: TypeEngine[Any]) -> sa.ColumnElement[Any]:
         return sa.literal(datetime.fromisoformat(value) if isinstance(value, str) else value, column)
 
-    def fitted(self, table: Table, column: str, values: Sequence[Any]) -> Sequence[Any]:
-        assert isinstance(table, _Table)
+    def fitted(self, table: SqlTable, column: str, values: Sequence[Any]) -> Sequence[Any]:
+        assert isinstance(table, _PostgreSQLTable)
         type_, base = table.columns[column], table.types[column]
         values = _converted(type_, table.kinds[column], values)
-        if table.kinds[column] is not Kind.OTHER:
+        if table.kinds[column] is not ColumnKind.OTHER:
             require_unchanged(base, values)
             return values
         if isinstance(type_, sa.ARRAY):
@@ -337,14 +337,14 @@ class PostgreSQL(Database):
             for (text,) in self.driver.execute(asked, (texts,)):
                 raise changed(type_, text)
 
-    def insert(self, table: Table, columns: Sequence[str], rows: Rows) -> None:
+    def insert(self, table: SqlTable, columns: Sequence[str], rows: Rows) -> None:
         if not table.traits.row_by_row and len(rows) >= _COPY_ROWS:
             self._copy(self.quote(table.name), table, columns, rows)
             return
         into = self._into(table, columns)
         self._queue(table, [f"{into} VALUES ({', '.join(map(literal, row))})" for row in rows])
 
-    def upsert(self, table: Table, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> None:
+    def upsert(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> None:
         traits, absent = table.traits, table.columns.keys() - set(columns)
         # INSERT checks the new row before it finds the conflict, so a partial row that exists needs an UPDATE.
         is_partial = bool(absent & traits.required or (absent and (traits.has_checks or traits.row_by_row)))
@@ -366,7 +366,7 @@ class PostgreSQL(Database):
                 write(table, columns, keys, part, update_first)
 
     def _upsert_each(
-        self, table: Table, columns: Sequence[str], keys: Sequence[str], rows: Rows, update_first: bool
+        self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows, update_first: bool
     ) -> None:
         name, into, conflict = self.quote(table.name), self._into(table, columns), self._conflict(table, columns, keys)
         if not update_first:
@@ -386,7 +386,7 @@ class PostgreSQL(Database):
 
     def _upsert_staged(
         self,
-        table: Table,
+        table: SqlTable,
         columns: Sequence[str],
         keys: Sequence[str],
         rows: Rows,
@@ -406,7 +406,7 @@ class PostgreSQL(Database):
         statements.append(f"{self._into(table, columns)} {select} {self._conflict(table, columns, keys)}")
         self._stage(table, columns, rows, statements)
 
-    def delete(self, table: Table, keys: Sequence[str], rows: Rows) -> None:
+    def delete(self, table: SqlTable, keys: Sequence[str], rows: Rows) -> None:
         name, traits = self.quote(table.name), table.traits
         if len(rows) >= _STAGE_ROWS and traits.can_stage and not traits.row_by_row and not traits.is_ordered:
             delete = f"DELETE FROM {name} AS target USING {_STAGING} AS staged WHERE {self._same(keys)}"
@@ -422,18 +422,18 @@ class PostgreSQL(Database):
     def _same(self, keys: Sequence[str]) -> str:
         return " AND ".join(f"target.{name} = staged.{name}" for name in self._names(keys))
 
-    def _into(self, table: Table, columns: Sequence[str]) -> str:
+    def _into(self, table: SqlTable, columns: Sequence[str]) -> str:
         names = ", ".join(self._names(columns))
         return f"INSERT INTO {self.quote(table.name)} ({names}) OVERRIDING SYSTEM VALUE"  # as COPY does
 
-    def _conflict(self, table: Table, columns: Sequence[str], keys: Sequence[str]) -> str:
+    def _conflict(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str]) -> str:
         if table.traits.is_view:
             return ""
         others = self._names([column for column in columns if column not in keys])
         action = "UPDATE SET " + ", ".join(f"{name} = excluded.{name}" for name in others) if others else "NOTHING"
         return f"ON CONFLICT ({', '.join(self._names(keys))}) DO {action}"
 
-    def _queue(self, table: Table, statements: Sequence[str]) -> None:
+    def _queue(self, table: SqlTable, statements: Sequence[str]) -> None:
         if self._copying is not None:
             self.finish()
         if table.traits.defers:  # as if each record were committed, or the end of the batch would decide
@@ -441,14 +441,14 @@ class PostgreSQL(Database):
         self._statements += statements
         self._written[table.name] = table
 
-    def _stage(self, table: Table, columns: Sequence[str], rows: Rows, statements: Sequence[str]) -> None:
+    def _stage(self, table: SqlTable, columns: Sequence[str], rows: Rows, statements: Sequence[str]) -> None:
         """Run statements on a temporary table with these rows."""
         names = ", ".join(self._names(columns))
         self.execute(f"CREATE TEMPORARY TABLE {_STAGING} AS SELECT {names} FROM {self.quote(table.name)} WITH NO DATA")
         self._copy(_STAGING, table, columns, rows)
         self._queue(table, [*statements, f"DROP TABLE {_STAGING}"])
 
-    def _copy(self, target: str, table: Table, columns: Sequence[str], rows: Rows) -> None:
+    def _copy(self, target: str, table: SqlTable, columns: Sequence[str], rows: Rows) -> None:
         statement = f"COPY {target} ({', '.join(self._names(columns))}) FROM STDIN"
         types = [_binary(table.columns[column], table.kinds[column]) for column in columns]
         times = [index for index, column in enumerate(columns) if table.kinds[column] in _TEMPORAL]
@@ -469,20 +469,20 @@ class PostgreSQL(Database):
             self._copying, self._written = copying.pop_all(), {table.name: table}
 
 
-def _can_be_replaced(table: Table, columns: Sequence[str], rows: Rows) -> bool:
+def _can_be_replaced(table: SqlTable, columns: Sequence[str], rows: Rows) -> bool:
     """Whether the table accepts every row that the temporary table does, so only a key's last row matters."""
     not_null = (index for index, column in enumerate(columns) if column in table.traits.not_null)
     return not table.traits.has_checks and not any(None in map(itemgetter(index), rows) for index in not_null)
 
 
-def _converted(type_: TypeEngine[Any], kind: Kind, values: Sequence[Any]) -> Sequence[Any]:
+def _converted(type_: TypeEngine[Any], kind: ColumnKind, values: Sequence[Any]) -> Sequence[Any]:
     values = convert(kind, values)
-    if kind is Kind.INTEGER:
+    if kind is ColumnKind.INTEGER:
         bound = 2 ** (63 if isinstance(type_, sa.BigInteger) else 15 if isinstance(type_, sa.SmallInteger) else 31)
         numbers = list(filter(None, values))
         if numbers and not -bound <= min(numbers) <= max(numbers) < bound:
             raise ValueError(f"the number is out of range for {type_}")
-    if kind is Kind.TIME:
+    if kind is ColumnKind.TIME:
         has_zone = getattr(type_, "timezone", False)
         for each in values:
             if not has_zone and isinstance(each, time) and each.utcoffset():
@@ -497,7 +497,7 @@ def _array(item: TypeEngine[Any], base: BaseType, values: list[Any]) -> list[Any
     kind = kind_of(item)
     if any(isinstance(each, list) for each in values):
         return [_array(item, base, each) if isinstance(each, list) else each for each in values]
-    if kind in (Kind.JSON, Kind.OTHER):
+    if kind in (ColumnKind.JSON, ColumnKind.OTHER):
         return values
     converted = list(_converted(item, kind, values))
     require_unchanged(base, converted)
@@ -509,27 +509,27 @@ def _jsonb(text: str | None) -> bytes | None:
     return None if text is None else b"\x01" + text.encode()
 
 
-def _binary(column: TypeEngine[Any], kind: Kind) -> str | None:
+def _binary(column: TypeEngine[Any], kind: ColumnKind) -> str | None:
     """The type whose binary format a column takes. None where only its text is known."""
-    if kind is Kind.INTEGER:
+    if kind is ColumnKind.INTEGER:
         return (
             "int8" if isinstance(column, sa.BigInteger) else "int2" if isinstance(column, sa.SmallInteger) else "int4"
         )
-    if kind is Kind.FLOAT:
+    if kind is ColumnKind.FLOAT:
         return "float4" if isinstance(column, sa.REAL) else "float8"
-    if kind is Kind.JSON:
+    if kind is ColumnKind.JSON:
         return "bytea" if isinstance(column, JSONB) else "text"
-    if kind is Kind.TIME:
+    if kind is ColumnKind.TIME:
         return None if getattr(column, "timezone", False) else "time"
     return _BINARY.get(kind)
 
 
 _BINARY = {
-    Kind.BOOLEAN: "bool",
-    Kind.DECIMAL: "numeric",
-    Kind.TEXT: "text",
-    Kind.BYTES: "bytea",
-    Kind.DATE: "date",
-    Kind.LOCAL_TIMESTAMP: "timestamp",
-    Kind.TIMESTAMP: "timestamptz",
+    ColumnKind.BOOLEAN: "bool",
+    ColumnKind.DECIMAL: "numeric",
+    ColumnKind.TEXT: "text",
+    ColumnKind.BYTES: "bytea",
+    ColumnKind.DATE: "date",
+    ColumnKind.LOCAL_TIMESTAMP: "timestamp",
+    ColumnKind.TIMESTAMP: "timestamptz",
 }

@@ -18,12 +18,12 @@ from moldau.connect.records import Offsets, RowRecords, Schema, SinkRecord, Topi
 from moldau.connect.settings import BadSettings, Secret, Setting
 from moldau.connect.sql import batching, debezium
 from moldau.connect.sql.address import parse_address
-from moldau.connect.sql.batching import Change
+from moldau.connect.sql.batching import RowChange
 from moldau.connect.sql.connecting import connect
-from moldau.connect.sql.database import Database, Table, TableName
-from moldau.connect.sql.stored_offsets import StoredOffsets
+from moldau.connect.sql.database import Database, SqlTable, TableName
+from moldau.connect.sql.stored_offsets import SinkOffsetsTable
 from moldau.connect.sql.values import column_type
-from moldau.connect.tasks import TaskFailed
+from moldau.connect.tasks import ConnectorTaskFailed
 
 _KAFKA_COLUMNS = ("__connect_topic", "__connect_partition", "__connect_offset")
 _TOPIC = "${topic}"
@@ -32,7 +32,7 @@ _PLACE, _OFFSET = attrgetter("topic", "partition"), attrgetter("offset")
 _Rows = Sequence[tuple[Any, ...]]
 
 
-class UnusableTable(TaskFailed):
+class UnusableTable(ConnectorTaskFailed):
     """No record can be written to a table. It is not the records' fault, so errors.tolerance does not apply."""
 
 
@@ -86,8 +86,8 @@ class SqlSink(SinkConnector):
     def start(self) -> None:
         self._database = connect(parse_address(self.url, self.user, self.password), writes=True, once=self.once)
         self.takes_rows = self.pk_mode == "none" and not self.whitelist  # the values are the rows
-        self._tables: dict[TableName, Table] = {}
-        self._offsets = StoredOffsets(self._database, self.name)
+        self._tables: dict[TableName, SqlTable] = {}
+        self._offsets = SinkOffsetsTable(self._database, self.name)
 
     def interrupt(self) -> None:
         if self._database is not None:
@@ -233,10 +233,12 @@ class SqlSink(SinkConnector):
                 rows = [tuple(change.fields.values()) for change in group if change.fields is not None]
                 self._write_alike(table, tuple(group[0].fields), rows, key_columns)
 
-    def _keys(self, table: Table, keys: Sequence[str], changes: Sequence[Change]) -> tuple[list[str], _Rows]:
+    def _keys(self, table: SqlTable, keys: Sequence[str], changes: Sequence[RowChange]) -> tuple[list[str], _Rows]:
         return self._columns(table, keys, [tuple(map(change.key.__getitem__, keys)) for change in changes])
 
-    def _with_named_types(self, table: Table, changes: list[Change], records: Sequence[SinkRecord]) -> list[Change]:
+    def _with_named_types(
+        self, table: SqlTable, changes: list[RowChange], records: Sequence[SinkRecord]
+    ) -> list[RowChange]:
         """The changes with the values of Debezium's types in the form that their columns read."""
         known: dict[tuple[int, int], dict[str, Schema]] = {}
         for index, record in enumerate(records):
@@ -248,18 +250,20 @@ class SqlSink(SinkConnector):
                 if self.pk_mode == "record_key" and record.key_schema is not None:
                     of_key = record.key_schema
                     found |= {field: of_key.fields.get(field, of_key) for field in changes[index].key}
-                known[schemas] = {field: each for field, each in found.items() if debezium.is_named(each)}
+                known[schemas] = {field: each for field, each in found.items() if debezium.is_debezium_type(each)}
             if named := known[schemas]:
                 fields, key = changes[index]
-                changes[index] = Change(fields and _for_columns(table, named, fields), _for_columns(table, named, key))
+                changes[index] = RowChange(
+                    fields and _for_columns(table, named, fields), _for_columns(table, named, key)
+                )
         return changes
 
-    def _change(self, record: SinkRecord) -> Change:
+    def _change(self, record: SinkRecord) -> RowChange:
         key = self._key(record)
         if record.value is None:
             if not self.deletes:
                 raise ValueError("it has no value; with delete.enabled=true it would delete the row of its key")
-            return Change(None, key)
+            return RowChange(None, key)
         if not isinstance(record.value, dict):
             raise ValueError("its value has no fields; is value.converter the one that wrote it?")
         fields = record.value
@@ -267,7 +271,7 @@ class SqlSink(SinkConnector):
             fields = {name: value for name, value in fields.items() if name in self.whitelist}
         if self.pk_mode in ("kafka", "record_key"):
             fields = {**fields, **key}
-        return Change(fields, key)
+        return RowChange(fields, key)
 
     def _key(self, record: SinkRecord) -> Mapping[str, Any]:
         if self.pk_mode == "none":
@@ -295,7 +299,7 @@ class SqlSink(SinkConnector):
 
     def _fitted(
         self, name: TableName, rows: Sequence[Mapping[str, Any]], keys: Sequence[str], records: Sequence[SinkRecord]
-    ) -> Table:
+    ) -> SqlTable:
         """The table, with a column for each field."""
         table = self._tables.get(name) or self._find(name)
         fields = dict.fromkeys(field for shape in dict.fromkeys(map(tuple, rows)) for field in shape)
@@ -322,7 +326,7 @@ class SqlSink(SinkConnector):
         self._tables[name] = table
         return table
 
-    def _find(self, name: TableName) -> Table | None:
+    def _find(self, name: TableName) -> SqlTable | None:
         try:
             self._db.quote(name)
         except ValueError as error:
@@ -332,7 +336,7 @@ class SqlSink(SinkConnector):
             self._tables[name] = table
         return table
 
-    def _write_alike(self, table: Table, fields: Sequence[str], rows: _Rows, keys: Sequence[str] = ()) -> None:
+    def _write_alike(self, table: SqlTable, fields: Sequence[str], rows: _Rows, keys: Sequence[str] = ()) -> None:
         columns, values = self._columns(table, fields, rows)
         if not columns:
             self._db.insert_defaults(table, len(rows))
@@ -341,7 +345,7 @@ class SqlSink(SinkConnector):
         else:
             self._db.insert(table, columns, values)
 
-    def _columns(self, table: Table, fields: Sequence[str], rows: _Rows) -> tuple[list[str], _Rows]:
+    def _columns(self, table: SqlTable, fields: Sequence[str], rows: _Rows) -> tuple[list[str], _Rows]:
         """The columns for these fields, and the rows with values that fit them."""
         columns: dict[str, Sequence[Any]] = {}
         as_it_is = True
@@ -360,7 +364,7 @@ class SqlSink(SinkConnector):
         return list(columns), rows if as_it_is else list(zip(*columns.values(), strict=True))
 
 
-def _for_columns(table: Table, named: Mapping[str, Schema], fields: Mapping[str, Any]) -> Mapping[str, Any]:
+def _for_columns(table: SqlTable, named: Mapping[str, Schema], fields: Mapping[str, Any]) -> Mapping[str, Any]:
     found = dict(fields)
     for field, schema in named.items():
         if field in found and (column := table.column(field)) is not None:

@@ -11,8 +11,8 @@ from moldau.connect.records import TOPIC_NAME, Positions, SourceBatch
 from moldau.connect.settings import BadSettings, Secret, Setting
 from moldau.connect.sql.address import parse_address
 from moldau.connect.sql.connecting import connect
-from moldau.connect.sql.database import Database, Table, TableName
-from moldau.connect.sql.polling import Asked, TablePoller, poller
+from moldau.connect.sql.database import Database, SqlTable, TableName
+from moldau.connect.sql.polling import PollerSettings, TablePoller, poller
 
 logger = logging.getLogger("moldau.connect")
 
@@ -189,12 +189,12 @@ class SqlSource(SourceConnector):
                 logger.warning("%s does not read the table %s: %s", self.name, name, error)
             self._unusable[name] = table.shape, error
 
-    def _poller(self, table: Table) -> TablePoller:
+    def _poller(self, table: SqlTable) -> TablePoller:
         assert self._database is not None
         topic = self.prefix + table.name.table
         if not TOPIC_NAME.fullmatch(topic):
             raise ValueError(f"{topic!r} is not a valid topic name: read the table through a view with another name")
-        asked = Asked(
+        asked = PollerSettings(
             self.mode, self.counting, self.timestamps, self.key, self.rows, self.delay_ms, self.gap_ms, self.gaps
         )._replace(once=self.once, microseconds=self.granularity == _MICROSECONDS)
         partitions = [self._database.partition(table.name), *self._database.former_partitions(table.name)]

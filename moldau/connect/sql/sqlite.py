@@ -17,9 +17,9 @@ from sqlalchemy.types import TypeEngine
 
 from moldau.connect.records import Partition, Schema
 from moldau.connect.sql.address import SQLiteAddress
-from moldau.connect.sql.database import Column, Database, Rows, Table, TableName, Traits
-from moldau.connect.sql.fields import loose_field
-from moldau.connect.sql.values import Kind, text_of
+from moldau.connect.sql.database import Column, Database, Rows, SqlTable, TableName, TableTraits
+from moldau.connect.sql.fields import sqlite_field
+from moldau.connect.sql.values import ColumnKind, text_of
 
 _BUSY_MS, _BUSY_STEP_MS = 30_000, 250
 _EXACT_DIGITS = 15  # of a number in a column for numbers
@@ -69,13 +69,13 @@ class SQLite(Database):
         with suppress(sqlite3.ProgrammingError):  # it is closed
             self._driver.interrupt()
 
-    def find(self, name: TableName) -> Table | None:
+    def find(self, name: TableName) -> SqlTable | None:
         table = super().find(name)
         if table is not None:
             views = "SELECT 1 FROM sqlite_master WHERE type = 'view' AND name = ? COLLATE NOCASE"
-            table.traits = Traits(is_view=bool(self.driver.execute(views, (name.table,)).fetchall()))
+            table.traits = TableTraits(is_view=bool(self.driver.execute(views, (name.table,)).fetchall()))
             untyped = (column for column, type_ in table.columns.items() if isinstance(type_, sa.types.NullType))
-            table.kinds |= dict.fromkeys(untyped, Kind.ANY)
+            table.kinds |= dict.fromkeys(untyped, ColumnKind.ANY)
         return table
 
     def partition(self, name: TableName) -> Partition:
@@ -85,18 +85,18 @@ class SQLite(Database):
         del name
         return self.driver.execute("PRAGMA schema_version").fetchone()[0]
 
-    def readable(self, table: Table, column: str) -> sa.ColumnElement[Any]:
+    def readable(self, table: SqlTable, column: str) -> sa.ColumnElement[Any]:
         del table
         return self.column(column)
 
     def field(self, column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema, Sequence[Any]]:
-        return loose_field(column, values)
+        return sqlite_field(column, values)
 
     def is_indexed(self, name: TableName, column: str) -> bool:
         asked = f"EXPLAIN QUERY PLAN SELECT 1 FROM {self.quote(name)} WHERE {self.quote(column)} > 0"
         return any(row[-1].startswith("SEARCH") for row in self.driver.execute(asked))
 
-    def jdbc_time(self, table: Table, time: Column, column: TypeEngine[Any], at: datetime) -> Any:
+    def jdbc_time(self, table: SqlTable, time: Column, column: TypeEngine[Any], at: datetime) -> Any:
         del column
         # Text is compared literally, so use the column's own spelling of the last time that was read.
         text = _utc(at)
@@ -104,7 +104,7 @@ class SQLite(Database):
         found = self.connection.scalar(sa.select(sa.func.max(time)).select_from(self.clause(table.name)).where(is_read))
         return round(at.timestamp() * 1000) if found is None else found  # the JDBC driver stores milliseconds
 
-    def now(self, table: Table, time: Column, column: TypeEngine[Any], delay_ms: int) -> str:
+    def now(self, table: SqlTable, time: Column, column: TypeEngine[Any], delay_ms: int) -> str:
         del table, time, column
         row = self.driver.execute("SELECT strftime('%Y-%m-%d %H:%M:%S', 'now', ?)", (f"-{delay_ms / 1000} seconds",))
         return str(row.fetchone()[0])
@@ -113,10 +113,10 @@ class SQLite(Database):
         # CURRENT_TIMESTAMP has whole seconds: the present one may get more rows. Numbers can be of any unit.
         return sa.or_(sa.func.typeof(column) != "text", sa.func.strftime("%Y-%m-%d %H:%M:%f", column) < now)
 
-    def insert(self, table: Table, columns: Sequence[str], rows: Rows) -> None:
+    def insert(self, table: SqlTable, columns: Sequence[str], rows: Rows) -> None:
         self._many(f"{self._insert(table, columns)}", table, columns, rows)
 
-    def upsert(self, table: Table, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> None:
+    def upsert(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> None:
         changed = ", ".join(
             f"{name} = excluded.{name}" for name in map(self.quote, columns) if name not in map(self.quote, keys)
         )
@@ -140,25 +140,25 @@ class SQLite(Database):
                 values = [value for column, value in zip(columns, row, strict=True) if column not in keys]
                 cursor.execute(f"UPDATE {name} SET {assigned} WHERE {same}", values + key)
 
-    def delete(self, table: Table, keys: Sequence[str], rows: Rows) -> None:
+    def delete(self, table: SqlTable, keys: Sequence[str], rows: Rows) -> None:
         where = " AND ".join(f"{self.quote(key)} = ?" for key in keys)
         self._many(f"DELETE FROM {self.quote(table.name)} WHERE {where}", table, keys, rows)
 
-    def _insert(self, table: Table, columns: Sequence[str]) -> str:
+    def _insert(self, table: SqlTable, columns: Sequence[str]) -> str:
         names = ", ".join(map(self.quote, columns))
         return f"INSERT INTO {self.quote(table.name)} ({names}) VALUES ({', '.join('?' * len(columns))})"
 
-    def _many(self, statement: str, table: Table, columns: Sequence[str], rows: Rows) -> None:
+    def _many(self, statement: str, table: SqlTable, columns: Sequence[str], rows: Rows) -> None:
         self.driver.cursor().executemany(statement, _stored(table, columns, rows))
 
-    def fitted(self, table: Table, column: str, values: Sequence[Any]) -> Sequence[Any]:
+    def fitted(self, table: SqlTable, column: str, values: Sequence[Any]) -> Sequence[Any]:
         values = super().fitted(table, column, values)
-        if table.kinds[column] in (Kind.FLOAT, Kind.ANY) and any(map(ne, values, values)):
+        if table.kinds[column] in (ColumnKind.FLOAT, ColumnKind.ANY) and any(map(ne, values, values)):
             raise ValueError("SQLite would store NaN as NULL: use a TEXT column")
         return values
 
 
-def _stored(table: Table, columns: Sequence[str], rows: Rows) -> Rows:
+def _stored(table: SqlTable, columns: Sequence[str], rows: Rows) -> Rows:
     stored = [_STORED.get(table.kinds[column]) for column in columns]
     if not any(stored):
         return rows
@@ -185,11 +185,11 @@ def _utc(value: datetime | str) -> str:
     return str(value.astimezone(UTC).replace(tzinfo=None) if isinstance(value, datetime) and value.tzinfo else value)
 
 
-_STORED: dict[Kind, Callable[[Any], Any]] = {
-    Kind.DECIMAL: _number,
-    Kind.DATE: str,
-    Kind.TIME: str,
-    Kind.TIMESTAMP: _utc,
-    Kind.LOCAL_TIMESTAMP: _utc,
-    Kind.OTHER: text_of,
+_STORED: dict[ColumnKind, Callable[[Any], Any]] = {
+    ColumnKind.DECIMAL: _number,
+    ColumnKind.DATE: str,
+    ColumnKind.TIME: str,
+    ColumnKind.TIMESTAMP: _utc,
+    ColumnKind.LOCAL_TIMESTAMP: _utc,
+    ColumnKind.OTHER: text_of,
 }

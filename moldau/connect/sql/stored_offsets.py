@@ -42,7 +42,7 @@ _MOVE = (  # built once: SQLAlchemy takes longer to build it than to run it
 _MOVE_IN_TOPIC = _MOVE.where(_TABLE.c.topic_id == sa.bindparam("of_id"))
 
 
-class StoredOffsets:
+class SinkOffsetsTable:
     """One connector's offsets. `known` has those that this task has read or committed."""
 
     def __init__(self, database: Database, connector: str) -> None:

@@ -34,7 +34,7 @@ _INTEGER_DIGITS = 40  # more than any column has; int() of 1e999999999 would tak
 _JSON = msgspec.json.Encoder(decimal_format="number")
 
 
-class Kind(Enum):
+class ColumnKind(Enum):
     """The column types that need different conversions."""
 
     BOOLEAN = "a boolean"
@@ -52,29 +52,29 @@ class Kind(Enum):
     OTHER = "a value that only the database knows"  # uuid, arrays, enumerations: given as text, which it reads
 
 
-def kind_of(column: TypeEngine[Any]) -> Kind:
+def kind_of(column: TypeEngine[Any]) -> ColumnKind:
     """The kind of a column's type, as SQLAlchemy found it."""
     if isinstance(column, sa.DateTime):
-        return Kind.TIMESTAMP if column.timezone else Kind.LOCAL_TIMESTAMP
+        return ColumnKind.TIMESTAMP if column.timezone else ColumnKind.LOCAL_TIMESTAMP
     if isinstance(column, sa.Enum):
-        return Kind.OTHER
-    return next((kind for type_, kind in _KINDS if isinstance(column, type_)), Kind.OTHER)
+        return ColumnKind.OTHER
+    return next((kind for type_, kind in _KINDS if isinstance(column, type_)), ColumnKind.OTHER)
 
 
-_KINDS: tuple[tuple[type[TypeEngine[Any]], Kind], ...] = (
-    (sa.Boolean, Kind.BOOLEAN),
-    (sa.Integer, Kind.INTEGER),
-    (sa.Float, Kind.FLOAT),
-    (sa.Numeric, Kind.DECIMAL),
-    (sa.JSON, Kind.JSON),
-    (sa.String, Kind.TEXT),
-    (sa.LargeBinary, Kind.BYTES),
-    (sa.Date, Kind.DATE),
-    (sa.Time, Kind.TIME),
+_KINDS: tuple[tuple[type[TypeEngine[Any]], ColumnKind], ...] = (
+    (sa.Boolean, ColumnKind.BOOLEAN),
+    (sa.Integer, ColumnKind.INTEGER),
+    (sa.Float, ColumnKind.FLOAT),
+    (sa.Numeric, ColumnKind.DECIMAL),
+    (sa.JSON, ColumnKind.JSON),
+    (sa.String, ColumnKind.TEXT),
+    (sa.LargeBinary, ColumnKind.BYTES),
+    (sa.Date, ColumnKind.DATE),
+    (sa.Time, ColumnKind.TIME),
 )
 
 
-def convert(kind: Kind, values: Sequence[Any]) -> Sequence[Any]:
+def convert(kind: ColumnKind, values: Sequence[Any]) -> Sequence[Any]:
     """The values of a column. Raises ValueError where one does not fit."""
     if kind in _AS_IS and set(map(type, values)) <= _AS_IS[kind]:
         return values
@@ -82,15 +82,15 @@ def convert(kind: Kind, values: Sequence[Any]) -> Sequence[Any]:
     return [None if value is None else to(value) for value in values]
 
 
-_AS_IS: dict[Kind, set[type]] = {
-    Kind.BOOLEAN: {bool, type(None)},
-    Kind.INTEGER: {int, type(None)},
-    Kind.FLOAT: {float, type(None)},
-    Kind.DECIMAL: {Decimal, int, type(None)},
-    Kind.TEXT: {str, type(None)},
-    Kind.BYTES: {bytes, type(None)},
-    Kind.DATE: {date, type(None)},
-    Kind.TIME: {time, type(None)},
+_AS_IS: dict[ColumnKind, set[type]] = {
+    ColumnKind.BOOLEAN: {bool, type(None)},
+    ColumnKind.INTEGER: {int, type(None)},
+    ColumnKind.FLOAT: {float, type(None)},
+    ColumnKind.DECIMAL: {Decimal, int, type(None)},
+    ColumnKind.TEXT: {str, type(None)},
+    ColumnKind.BYTES: {bytes, type(None)},
+    ColumnKind.DATE: {date, type(None)},
+    ColumnKind.TIME: {time, type(None)},
 }
 
 
@@ -100,7 +100,7 @@ def shortened(value: Any) -> str:
     return shown if len(shown) < 80 else shown[:77] + "..."
 
 
-def _refused(kind: Kind, value: Any) -> ValueError:
+def _not_convertible(kind: ColumnKind, value: Any) -> ValueError:
     return ValueError(f"{shortened(value)} is not {kind.value}")
 
 
@@ -109,7 +109,7 @@ def _boolean(value: Any) -> bool:
         return bool(value)
     if isinstance(value, str) and value.lower() in ("true", "false"):
         return value.lower() == "true"
-    raise _refused(Kind.BOOLEAN, value)
+    raise _not_convertible(ColumnKind.BOOLEAN, value)
 
 
 def _integer(value: Any) -> int:
@@ -122,7 +122,7 @@ def _integer(value: Any) -> int:
     # A string such as 007 is not a number: its zeros matter.
     if isinstance(value, str) and _WHOLE.fullmatch(value):
         return int(value)
-    raise _refused(Kind.INTEGER, value)
+    raise _not_convertible(ColumnKind.INTEGER, value)
 
 
 def is_nearest(stored: float, number: Decimal) -> bool:
@@ -138,13 +138,13 @@ def is_nearest(stored: float, number: Decimal) -> bool:
 def _float(value: Any) -> float:
     if isinstance(value, float) or (isinstance(value, int) and abs(value) <= 2**53):
         return float(value)
-    number = _decimal(value, Kind.FLOAT)
+    number = _decimal(value, ColumnKind.FLOAT)
     if number.is_finite() and not is_nearest(float(number), number):
         raise ValueError(f"a floating-point column would round {shortened(value)}: use a numeric column")
     return float(number)
 
 
-def _decimal(value: Any, kind: Kind = Kind.DECIMAL) -> Decimal:
+def _decimal(value: Any, kind: ColumnKind = ColumnKind.DECIMAL) -> Decimal:
     if isinstance(value, int | Decimal):
         return Decimal(value)
     if isinstance(value, float) or (isinstance(value, str) and _NUMBER.fullmatch(value)):
@@ -152,7 +152,7 @@ def _decimal(value: Any, kind: Kind = Kind.DECIMAL) -> Decimal:
             return Decimal(str(value))
         except ArithmeticError:
             pass  # an exponent of 19 digits
-    raise _refused(kind, value)
+    raise _not_convertible(kind, value)
 
 
 def text_of(value: Any) -> str:
@@ -187,7 +187,7 @@ def _bytes(value: Any) -> bytes:
     try:
         return base64.b64decode(value, validate=True)
     except (ValueError, TypeError):
-        raise _refused(Kind.BYTES, value) from None
+        raise _not_convertible(ColumnKind.BYTES, value) from None
 
 
 def _date(value: Any) -> date | str:
@@ -206,7 +206,7 @@ def _date(value: Any) -> date | str:
             return (_EPOCH + timedelta(days=value)).date()
         return date.fromisoformat(value)
     except (ValueError, TypeError, OverflowError):
-        raise _refused(Kind.DATE, value) from None
+        raise _not_convertible(ColumnKind.DATE, value) from None
 
 
 def _require_microseconds(value: Any) -> None:
@@ -225,7 +225,7 @@ def _time(value: Any) -> time | str:
             return (_EPOCH + timedelta(milliseconds=value)).time()
         return time.fromisoformat(value)
     except (ValueError, TypeError):
-        raise _refused(Kind.TIME, value) from None
+        raise _not_convertible(ColumnKind.TIME, value) from None
 
 
 def _timestamp(value: Any) -> datetime | str:
@@ -244,7 +244,7 @@ def _timestamp(value: Any) -> datetime | str:
         at = value if isinstance(value, datetime) else datetime.fromisoformat(value)
         return at.replace(tzinfo=UTC) if at.tzinfo is None else at
     except (ValueError, TypeError, OverflowError):
-        raise _refused(Kind.TIMESTAMP, value) from None
+        raise _not_convertible(ColumnKind.TIMESTAMP, value) from None
 
 
 def _local_timestamp(value: Any) -> datetime | str:
@@ -257,7 +257,7 @@ def _local_timestamp(value: Any) -> datetime | str:
             at = datetime.fromisoformat(at)  # the database would ignore its zone
         return at.astimezone(UTC).replace(tzinfo=None)
     except (ValueError, OverflowError):
-        raise _refused(Kind.LOCAL_TIMESTAMP, value) from None
+        raise _not_convertible(ColumnKind.LOCAL_TIMESTAMP, value) from None
 
 
 def _json(value: Any) -> str:
@@ -267,7 +267,7 @@ def _json(value: Any) -> str:
     try:
         msgspec.json.decode(value, type=msgspec.Raw)
     except (msgspec.DecodeError, RecursionError):
-        raise _refused(Kind.JSON, value) from None
+        raise _not_convertible(ColumnKind.JSON, value) from None
     return value
 
 
@@ -281,20 +281,20 @@ def _other(value: Any) -> Any:
     return value if isinstance(value, list) else text_of(value)
 
 
-_CONVERSIONS: dict[Kind, Callable[[Any], Any]] = {
-    Kind.BOOLEAN: _boolean,
-    Kind.INTEGER: _integer,
-    Kind.FLOAT: _float,
-    Kind.DECIMAL: _decimal,
-    Kind.TEXT: text_of,
-    Kind.BYTES: _bytes,
-    Kind.DATE: _date,
-    Kind.TIME: _time,
-    Kind.LOCAL_TIMESTAMP: _local_timestamp,
-    Kind.TIMESTAMP: _timestamp,
-    Kind.JSON: _json,
-    Kind.ANY: _any,
-    Kind.OTHER: _other,
+_CONVERSIONS: dict[ColumnKind, Callable[[Any], Any]] = {
+    ColumnKind.BOOLEAN: _boolean,
+    ColumnKind.INTEGER: _integer,
+    ColumnKind.FLOAT: _float,
+    ColumnKind.DECIMAL: _decimal,
+    ColumnKind.TEXT: text_of,
+    ColumnKind.BYTES: _bytes,
+    ColumnKind.DATE: _date,
+    ColumnKind.TIME: _time,
+    ColumnKind.LOCAL_TIMESTAMP: _local_timestamp,
+    ColumnKind.TIMESTAMP: _timestamp,
+    ColumnKind.JSON: _json,
+    ColumnKind.ANY: _any,
+    ColumnKind.OTHER: _other,
 }
 
 
@@ -310,7 +310,7 @@ def column_type(schema: Schema | None, values: Sequence[Any]) -> TypeEngine[Any]
         return sa.BigInteger() if all(-(2**63) <= each < 2**63 for each in present) else sa.Numeric()
     if found != {str} and all(type(each) in (int, float, Decimal) or _is_non_finite(each) for each in present):
         try:
-            convert(Kind.FLOAT, present)
+            convert(ColumnKind.FLOAT, present)
         except ValueError:
             return sa.Numeric()
         return sa.Double()

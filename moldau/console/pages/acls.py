@@ -6,31 +6,40 @@ from typing import Any
 
 from starlette.responses import Response
 
-from moldau.client.acls import acls, create_acls, delete_acls, rules
-from moldau.client.model import may
+from moldau.client.acls import acls, authorizer_settings, create_acls, delete_acls
+from moldau.client.model import is_authorized
 from moldau.console.failures import PageError
-from moldau.console.page import Context, Page, get, post
-from moldau.console.tables import arranged
-from moldau.console.watching import seen
+from moldau.console.page import ConsolePage, PageContext, get, post
+from moldau.console.tables import paginate
+from moldau.console.watching import latest_snapshot
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.security.acl import (
     ANY_HOST,
     CLUSTER_NAME,
     AclBinding,
     AclFilter,
-    Explanation,
-    Operation,
-    Pattern,
-    Permission,
-    Resource,
+    AclOperation,
+    AclPermissionType,
+    AclResourceType,
+    AuthorizationResult,
+    PatternType,
 )
-from moldau.security.acl_text import KINDS, OPERATIONS, NotAnEntry, entries, parse, sentence, value_of, word
+from moldau.security.acl_text import (
+    OPERATIONS,
+    RESOURCE_TYPES,
+    AclSyntaxError,
+    entries,
+    format_acl,
+    parse,
+    value_of,
+    word,
+)
 
 COLUMNS = ("principal", "resource", "name", "operation", "permission", "host")
 LOCAL = "127.0.0.1"
 
 
-def show(context: Context) -> Response:
+def show(context: PageContext) -> Response:
     """The list of ACLs, and the result of an access check if the query requests one."""
     try:
         found, age_s, problem = context.login.cached("acls", acls)
@@ -45,38 +54,38 @@ def show(context: Context) -> Response:
             example="authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
         )
     q = context.query.get("q", "").lower()
-    rows = [_row(each) for each in found if q in sentence(each).lower()]
+    rows = [_row(each) for each in found if q in format_acl(each).lower()]
     answer, wrong = None, ""
     if context.query.get("principal"):
         try:
-            answer = explained(context, found)
-        except NotAnEntry as error:
+            answer = check_access(context, found)
+        except AclSyntaxError as error:
             wrong = str(error)
     return context.page(
         "acls.html",
         age_s=age_s,
         problem=problem,
-        page=arranged(rows, context.query, "principal", COLUMNS),
+        page=paginate(rows, context.query, "principal", COLUMNS),
         q=context.query.get("q", ""),
-        kinds=[word(each) for each in KINDS],
+        kinds=[word(each) for each in RESOURCE_TYPES],
         operations=[word(each) for each in OPERATIONS],
         answer=answer,
-        rule=sentence(answer.acl) if answer and answer.acl else "",
+        rule=format_acl(answer.acl) if answer and answer.acl else "",
         wrong=wrong,
         asked=context.query,
-        told=context.login.cached("acl rules", rules).value,
-        may_alter=may(seen(context.login).value.state.operations, Operation.ALTER),
+        told=context.login.cached("acl rules", authorizer_settings).value,
+        may_alter=is_authorized(latest_snapshot(context.login).value.state.operations, AclOperation.ALTER),
     )
 
 
-def explained(context: Context, found: list[AclBinding]) -> Explanation:
+def check_access(context: PageContext, found: list[AclBinding]) -> AuthorizationResult:
     """Run the access check of the query. Raises NotAnEntry."""
     asked = context.query
     principal = asked["principal"].strip()
-    kind = value_of(asked.get("kind", "topic"), KINDS, "kind of resource")
+    kind = value_of(asked.get("kind", "topic"), RESOURCE_TYPES, "kind of resource")
     operation = value_of(asked.get("operation", "read"), OPERATIONS, "operation")
-    name = CLUSTER_NAME if kind is Resource.CLUSTER else asked.get("name", "")
-    told = context.login.cached("acl rules", rules).value
+    name = CLUSTER_NAME if kind is AclResourceType.CLUSTER else asked.get("name", "")
+    told = context.login.cached("acl rules", authorizer_settings).value
     who = principal if ":" in principal else f"User:{principal}"
     return told.authorizer(found).explain(who, asked.get("host", "").strip() or LOCAL, operation, kind, name)
 
@@ -84,17 +93,17 @@ def explained(context: Context, found: list[AclBinding]) -> Explanation:
 def _row(each: AclBinding) -> dict[str, Any]:
     return {
         "principal": each.principal,
-        "permission": word(Permission(each.permission)),
-        "operation": word(Operation(each.operation)),
-        "resource": word(Resource(each.resource)),
-        "prefixed": each.pattern == Pattern.PREFIXED,
+        "permission": word(AclPermissionType(each.permission)),
+        "operation": word(AclOperation(each.operation)),
+        "resource": word(AclResourceType(each.resource)),
+        "prefixed": each.pattern == PatternType.PREFIXED,
         "name": each.name,
         "host": each.host,
-        "sentence": sentence(each),
+        "sentence": format_acl(each),
     }
 
 
-def create(context: Context) -> Response:
+def create(context: PageContext) -> Response:
     """Create one ACL per selected operation, or the ACLs of the consumer or producer preset."""
     form = context.form
     principal = form.get("principal", "").strip()
@@ -102,38 +111,41 @@ def create(context: Context) -> Response:
         raise PageError("Enter a principal, such as alice or User:alice.")
     who = principal if ":" in principal else f"User:{principal}"
     name, group = form.get("name", "").strip(), form.get("group", "").strip()
-    pattern = Pattern.PREFIXED if form.get("prefixed") else Pattern.LITERAL
+    pattern = PatternType.PREFIXED if form.get("prefixed") else PatternType.LITERAL
 
-    def allow(kind: Resource, on: str, *operations: Operation) -> list[AclBinding]:
-        return [AclBinding(kind, on, pattern, who, ANY_HOST, each, Permission.ALLOW) for each in operations]
+    def allow(kind: AclResourceType, on: str, *operations: AclOperation) -> list[AclBinding]:
+        return [AclBinding(kind, on, pattern, who, ANY_HOST, each, AclPermissionType.ALLOW) for each in operations]
 
     preset = form.get("preset", "")
     if preset and (not name or (preset == "consumer" and not group)):
         raise PageError("A consumer needs a topic and a group, a producer a topic.")
     if preset == "consumer":
-        wanted = allow(Resource.TOPIC, name, Operation.READ, Operation.DESCRIBE)
-        wanted += allow(Resource.GROUP, group, Operation.READ)
+        wanted = allow(AclResourceType.TOPIC, name, AclOperation.READ, AclOperation.DESCRIBE)
+        wanted += allow(AclResourceType.GROUP, group, AclOperation.READ)
     elif preset == "producer":
-        wanted = allow(Resource.TOPIC, name, Operation.WRITE, Operation.DESCRIBE)
+        wanted = allow(AclResourceType.TOPIC, name, AclOperation.WRITE, AclOperation.DESCRIBE)
     else:
         words = [form.get("permission", "allow"), who, ",".join(context.lists.get("operation", ())), "on"]
         words += [form.get("kind", "topic"), *(["prefixed"] if form.get("prefixed") else []), name]
         host = form.get("host", "").strip()
         wanted = entries([*words, *(["from", host] if host else [])])
     create_acls(context.login.connection, wanted)
-    return context.done(f"Created: {'; '.join(map(sentence, wanted))}", context.url("acls"))
+    return context.done(f"Created: {'; '.join(map(format_acl, wanted))}", context.url("acls"))
 
 
-def delete(context: Context) -> Response:
+def delete(context: PageContext) -> Response:
     """Delete one entry."""
     wanted = parse(context.form.get("entry", ""))
     if not wanted:
         raise PageError("No ACL was selected.")
     count = delete_acls(context.login.connection, [AclFilter(*each) for each in wanted])
-    text = f"Deleted: {'; '.join(map(sentence, wanted))}" if count else "The ACL was already deleted."
+    text = f"Deleted: {'; '.join(map(format_acl, wanted))}" if count else "The ACL was already deleted."
     return context.done(text, context.url("acls"))
 
 
-PAGE = Page(
-    "/acls", "ACLs", [get("/acls", show), post("/acls", create), post("/acls/delete", delete)], needs=Operation.DESCRIBE
+PAGE = ConsolePage(
+    "/acls",
+    "ACLs",
+    [get("/acls", show), post("/acls", create), post("/acls/delete", delete)],
+    needs=AclOperation.DESCRIBE,
 )

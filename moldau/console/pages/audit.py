@@ -6,33 +6,33 @@ import json
 
 from starlette.responses import Response
 
-from moldau.client.errors import NotSpoken
-from moldau.client.wire import Brokers
-from moldau.console.audit_log import SETTING, Events, audit_topic, newest
+from moldau.client.errors import UnsupportedApi
+from moldau.client.wire import BrokerPool
+from moldau.console.audit_log import SETTING, AuditPage, audit_topic, newest
 from moldau.console.failures import PageError
-from moldau.console.page import Context, Page, get
+from moldau.console.page import ConsolePage, PageContext, get
 from moldau.core.base.errors import KafkaError
 
 COUNT = 500
 KINDS = ("authentication", "authorization", "administration")
 
 
-def _topic(brokers: Brokers) -> str | None:
+def _topic(brokers: BrokerPool) -> str | None:
     brokers.refresh()
     try:
         return audit_topic(brokers)
-    except (KafkaError, NotSpoken):
+    except (KafkaError, UnsupportedApi):
         return None
 
 
-def show(context: Context) -> Response:
+def show(context: PageContext) -> Response:
     """The newest events, filtered; `before` leads to older ones."""
     topic = context.login.cached_with_brokers("audit topic", _topic).value
     q, kind, before = context.query.get("q", ""), context.query.get("kind", ""), context.query.get("before", "")
     refused = context.query.get("refused") == "1"
     if before and not (before.isascii() and before.isdigit() and len(before) < 19):
         raise PageError(f"{before[:40]!r} is not an offset.")
-    found, age_s, problem = Events([], 0, 0), None, ""
+    found, age_s, problem = AuditPage([], 0, 0), None, ""
     if topic and before:
         found = newest(context.login.connection, topic, COUNT, int(before))
     elif topic:
@@ -60,4 +60,4 @@ def show(context: Context) -> Response:
     )
 
 
-PAGE = Page("/audit", "Audit log", [get("/audit", show)])
+PAGE = ConsolePage("/audit", "Audit log", [get("/audit", show)])

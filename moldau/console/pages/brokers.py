@@ -7,20 +7,20 @@ from typing import Any
 
 from starlette.responses import Response
 
-from moldau.client.broker_settings import alter_broker_settings, broker_settings
+from moldau.client.broker_settings import alter_broker_configs, describe_broker_configs
 from moldau.client.errors import NotFound
-from moldau.client.model import Config, may
-from moldau.client.wire import Brokers
+from moldau.client.model import ConfigDescription, is_authorized
+from moldau.client.wire import BrokerPool
 from moldau.console.failures import PageError
-from moldau.console.page import Context, Page, get, post
-from moldau.console.tables import arranged
-from moldau.console.watching import Seen, seen
-from moldau.security.acl import Operation
+from moldau.console.page import ConsolePage, PageContext, get, post
+from moldau.console.tables import paginate
+from moldau.console.watching import ClusterSnapshot, latest_snapshot
+from moldau.security.acl import AclOperation
 
 COLUMNS = ("id", "address", "rack", "leads", "replicas", "behind", "bytes")
 
 
-def rows_of(found: Seen) -> list[dict[str, Any]]:
+def rows_of(found: ClusterSnapshot) -> list[dict[str, Any]]:
     """A row for every broker, including those that are down."""
     leads: Counter[int] = Counter()
     replicas: Counter[int] = Counter()
@@ -47,28 +47,28 @@ def rows_of(found: Seen) -> list[dict[str, Any]]:
     ]
 
 
-def show(context: Context) -> Response:
+def show(context: PageContext) -> Response:
     """The list, the disks and the controllers."""
-    found, age_s, problem = seen(context.login)
+    found, age_s, problem = latest_snapshot(context.login)
     return context.page(
         "brokers.html",
         age_s=age_s,
         problem=problem,
-        page=arranged(rows_of(found), context.query, "id", COLUMNS),
+        page=paginate(rows_of(found), context.query, "id", COLUMNS),
         seen=found,
-        may_move=may(found.state.operations, Operation.ALTER),
+        may_move=is_authorized(found.state.operations, AclOperation.ALTER),
     )
 
 
-def show_one(context: Context) -> Response:
+def show_one(context: PageContext) -> Response:
     """A broker's directories and settings."""
     node = _node(context.query.get("id", ""))
-    found, age_s, problem = seen(context.login)
+    found, age_s, problem = latest_snapshot(context.login)
     rows = {row["id"]: row for row in rows_of(found)}
     if node not in rows:
         raise NotFound(f"Broker {node} is not in the cluster.")
     q, everything = context.query.get("q", ""), context.query.get("all") == "1"
-    settings: list[Config] = []
+    settings: list[ConfigDescription] = []
     refused = ""
     if node in found.state.alive:
         settings, _, refused = context.login.cached_with_brokers(
@@ -83,13 +83,13 @@ def show_one(context: Context) -> Response:
         settings=[each for each in settings if (everything or q or not each.is_default) and q.lower() in each.name],
         q=q,
         everything=everything,
-        may_alter=may(found.state.operations, Operation.ALTER_CONFIGS),
+        may_alter=is_authorized(found.state.operations, AclOperation.ALTER_CONFIGS),
     )
 
 
-def _settings(brokers: Brokers, node: int) -> list[Config]:
+def _settings(brokers: BrokerPool, node: int) -> list[ConfigDescription]:
     brokers.refresh()
-    return broker_settings(brokers, node)
+    return describe_broker_configs(brokers, node)
 
 
 def _node(text: str) -> int:
@@ -98,7 +98,7 @@ def _node(text: str) -> int:
     return int(text)
 
 
-def change(context: Context) -> Response:
+def change(context: PageContext) -> Response:
     """Set a dynamic broker config, or remove it."""
     node, name = _node(context.form.get("id", "")), context.form.get("name", "").strip()
     everywhere = context.form.get("everywhere") == "1"
@@ -108,14 +108,14 @@ def change(context: Context) -> Response:
         brokers.refresh()
         target = None if everywhere else node
         if context.form.get("back"):
-            alter_broker_settings(brokers, target, {}, [name])
+            alter_broker_configs(brokers, target, {}, [name])
         else:
-            alter_broker_settings(brokers, target, {name: context.form.get("value", "")})
+            alter_broker_configs(brokers, target, {name: context.form.get("value", "")})
     where = context.url("brokers", "show", id=node)
     return context.done(f"{name} was changed on {'all brokers' if everywhere else f'broker {node}'}.", where)
 
 
-PAGE = Page(
+PAGE = ConsolePage(
     "/brokers",
     "Brokers",
     [get("/brokers", show), get("/brokers/show", show_one), post("/brokers/settings", change)],

@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from starlette.responses import Response
 
-from moldau.client.model import LATEST, Topic
+from moldau.client.model import LATEST, TopicDescription
 from moldau.client.offsets_by_time import delete_records, topic_offsets
-from moldau.console.failures import PageError, describe
-from moldau.console.page import Context, Page, post
-from moldau.console.pages.topics import survey
+from moldau.console.failures import PageError, describe_error
+from moldau.console.page import ConsolePage, PageContext, post
+from moldau.console.pages.topics import load_topics
 from moldau.console.pages.trim import event_warning
 
 RECORDS, TOPICS = "records", "topics"
 
 
-def _chosen(context: Context) -> list[Topic]:
+def _selected_topics(context: PageContext) -> list[TopicDescription]:
     """The selected topics that exist and may be deleted. Raises PageError."""
-    known = context.login.cached_with_brokers("topics", survey).value.topics
+    known = context.login.cached_with_brokers("topics", load_topics).value.topics
     found = [known[name] for name in dict.fromkeys(context.lists.get("topic", ())) if name in known]
     found = [topic for topic in found if "DELETE" in topic.may and not topic.internal]
     if not found:
@@ -24,10 +24,10 @@ def _chosen(context: Context) -> list[Topic]:
     return found
 
 
-def review(context: Context) -> Response:
+def review(context: PageContext) -> Response:
     """What would be deleted. Nothing is deleted yet."""
-    found = context.login.cached_with_brokers("topics", survey).value
-    chosen = _chosen(context)
+    found = context.login.cached_with_brokers("topics", load_topics).value
+    chosen = _selected_topics(context)
     return context.page(
         "chosen_topics.html",
         what=_what(context),
@@ -36,13 +36,13 @@ def review(context: Context) -> Response:
     )
 
 
-def _what(context: Context) -> str:
+def _what(context: PageContext) -> str:
     return RECORDS if context.form.get("what") == RECORDS else TOPICS
 
 
-def delete(context: Context) -> Response:
+def delete(context: PageContext) -> Response:
     """Delete them one by one. A failure for one topic does not stop the others."""
-    chosen, what, refused = _chosen(context), _what(context), []
+    chosen, what, refused = _selected_topics(context), _what(context), []
     admin = context.login.admin() if what == TOPICS else None
     for topic in chosen:
         try:
@@ -56,7 +56,7 @@ def delete(context: Context) -> Response:
                 ends = topic_offsets(brokers, [topic], LATEST)
             delete_records(context.login.connection, ends)
         except Exception as error:
-            known = describe(error)
+            known = describe_error(error)
             if known is None or known[0] == 401:
                 raise
             refused.append(f"{topic.name}: {known[1]}")
@@ -70,4 +70,4 @@ def delete(context: Context) -> Response:
     )
 
 
-PAGE = Page("/topics", "", [post("/chosen-topics", review), post("/chosen-topics/delete", delete)])
+PAGE = ConsolePage("/topics", "", [post("/chosen-topics", review), post("/chosen-topics/delete", delete)])

@@ -13,33 +13,33 @@ from typing import NamedTuple
 
 from starlette.responses import Response
 
-from moldau.client.connect_rest import ConnectClient, ConnectorStatus, ConnectRefused
+from moldau.client.connect_rest import ConnectClient, ConnectorStatus, ConnectRejected
 from moldau.client.errors import NotFound
-from moldau.client.model import may
-from moldau.console.connector_form import config_of, fields, shown
+from moldau.client.model import is_authorized
+from moldau.console.connector_form import config_of, fields, redacted_config
 from moldau.console.failures import PageError
-from moldau.console.page import Context, Page, get, post
-from moldau.console.pages.topics import survey
-from moldau.console.services import connect, connector_topics, connectors_seen, sink_group, visible_connectors
-from moldau.console.tables import arranged
-from moldau.console.watching import seen
-from moldau.security.acl import Operation
+from moldau.console.page import ConsolePage, PageContext, get, post
+from moldau.console.pages.topics import load_topics
+from moldau.console.services import cached_connectors, connect, connector_topics, sink_group, visible_connectors
+from moldau.console.tables import paginate
+from moldau.console.watching import latest_snapshot
+from moldau.security.acl import AclOperation
 
 HIDDEN_TEXT = "the text is hidden, because it may hold data that you may not see. The worker's log has it."
 _CLASS = re.compile(r"[A-Za-z_][\w.$]*")
 COLUMNS = ("name", "kind", "state", "tasks", "failed")
 
 
-def _may(context: Context, operation: Operation) -> bool:
-    return may(seen(context.login).value.state.operations, operation)
+def _may(context: PageContext, operation: AclOperation) -> bool:
+    return is_authorized(latest_snapshot(context.login).value.state.operations, operation)
 
 
-def _need(context: Context, operation: Operation) -> None:
+def _require(context: PageContext, operation: AclOperation) -> None:
     if not _may(context, operation):
         raise PageError(f"You need {operation.name} on the cluster for this.", 403)
 
 
-def show(context: Context) -> Response:
+def show(context: PageContext) -> Response:
     """The list."""
     if not context.site.options.connect:
         return context.page(
@@ -50,7 +50,7 @@ def show(context: Context) -> Response:
             example="--connect http://localhost:8083",
         )
     client = connect(context)
-    found, age_s, problem = connectors_seen(context)
+    found, age_s, problem = cached_connectors(context)
     q = context.query.get("q", "")
     rows = [
         {
@@ -69,40 +69,40 @@ def show(context: Context) -> Response:
         "connectors.html",
         age_s=age_s,
         problem=problem,
-        page=arranged(rows, context.query, "-failed", COLUMNS),
+        page=paginate(rows, context.query, "-failed", COLUMNS),
         q=q,
         where=client.url,
-        may_alter=_may(context, Operation.ALTER),
+        may_alter=_may(context, AclOperation.ALTER),
     )
 
 
-def show_one(context: Context) -> Response:
+def show_one(context: PageContext) -> Response:
     """One connector: its tasks with their errors, its config and its offsets."""
     client, name = connect(context), context.query.get("connector", "")
     try:
         found = client.connector(name)
-    except ConnectRefused as error:
+    except ConnectRejected as error:
         if error.status == 404:
             raise NotFound(f"Connector {name} does not exist.") from None
         raise
-    view = seen(context.login).value
+    view = latest_snapshot(context.login).value
     if not visible_connectors([found], view.state, view.groups):
         raise NotFound(f"Connector {name} does not exist.")
     try:
         offsets = client.offsets(name)
-    except ConnectRefused:
+    except ConnectRejected:
         offsets = []  # an older worker, or one that is just starting
-    may_see = _may(context, Operation.DESCRIBE_CONFIGS)
+    may_see = _may(context, AclOperation.DESCRIBE_CONFIGS)
     if not may_see or context.site.options.masking.touches(connector_topics(found.config)):
-        found = _without_texts(found)
+        found = _without_error_messages(found)
     return context.page(
         "connector.html",
         connector=found,
-        config=shown(found.config) if may_see else None,
+        config=redacted_config(found.config) if may_see else None,
         offsets=offsets[:100] if may_see else [],
         reason=reason,
         lag=sink_lag(context, found) if found.kind == "sink" else None,
-        may_alter=_may(context, Operation.ALTER),
+        may_alter=_may(context, AclOperation.ALTER),
     )
 
 
@@ -113,14 +113,14 @@ class SinkLag(NamedTuple):
     group: str
 
 
-def sink_lag(context: Context, sink: ConnectorStatus) -> SinkLag:
+def sink_lag(context: PageContext, sink: ConnectorStatus) -> SinkLag:
     """A sink's lag in the topics that the user may see, even if it failed before its first commit and has no group.
 
     Without a committed offset, a sink starts at the oldest record.
     """
     name = sink_group(sink)
-    group = seen(context.login).value.groups.get(name)
-    found = context.login.cached_with_brokers("topics", survey).value
+    group = latest_snapshot(context.login).value.groups.get(name)
+    found = context.login.cached_with_brokers("topics", load_topics).value
     keys = [key for topic in subscribed(sink.config, found.topics) for key in found.topics[topic].keys]
     committed = {} if group is None else group.group.committed
     # A group that the user may not see looks like one that does not exist.
@@ -140,7 +140,7 @@ def subscribed(config: Mapping[str, str], topics: Collection[str]) -> list[str]:
     return [topic for topic in topics if topic in named or pattern.fullmatch(topic)]
 
 
-def _without_texts(found: ConnectorStatus) -> ConnectorStatus:
+def _without_error_messages(found: ConnectorStatus) -> ConnectorStatus:
     """Keep only the error classes: error messages may quote masked record fields."""
     tasks = tuple(replace(task, trace=_kind(task.trace)) for task in found.tasks)
     return replace(found, trace=_kind(found.trace), tasks=tasks)
@@ -167,9 +167,9 @@ _ACTIONS: Mapping[str, tuple[str, Callable[[ConnectClient, str], None]]] = {
 }
 
 
-def act(context: Context) -> Response:
+def act(context: PageContext) -> Response:
     """Pause, resume, stop, restart or delete; or restart one task."""
-    _need(context, Operation.ALTER)
+    _require(context, AclOperation.ALTER)
     client, name, action = connect(context), context.form.get("connector", ""), context.form.get("action", "")
     where = context.url("connectors", "show", connector=name)
     if action == "task":
@@ -185,9 +185,9 @@ def act(context: Context) -> Response:
     return context.done(f"{name} {text}.", context.url("connectors") if action == "delete" else where)
 
 
-def edit(context: Context) -> Response:
+def edit(context: PageContext) -> Response:
     """The form for an existing connector, or for a new one once its class is chosen."""
-    _need(context, Operation.ALTER)
+    _require(context, AclOperation.ALTER)
     client, name, plugin = connect(context), context.query.get("connector", ""), context.query.get("class", "")
     if not name and not plugin:
         return context.page("connector_new.html", plugins=sorted(client.plugins(), key=lambda each: each.name))
@@ -196,7 +196,7 @@ def edit(context: Context) -> Response:
 
 
 def _form(
-    context: Context,
+    context: PageContext,
     client: ConnectClient,
     name: str,
     config: Mapping[str, str],
@@ -218,9 +218,9 @@ def _form(
     )
 
 
-def save(context: Context) -> Response:
+def save(context: PageContext) -> Response:
     """Validate the config on the worker and save it, or show the form with the errors."""
-    _need(context, Operation.ALTER)
+    _require(context, AclOperation.ALTER)
     client, name = connect(context), context.form.get("connector", "")
     before = client.connector(name).config if name else {}
     try:
@@ -236,7 +236,7 @@ def save(context: Context) -> Response:
     return context.done(f"{called} was saved.", context.url("connectors", "show", connector=called))
 
 
-PAGE = Page(
+PAGE = ConsolePage(
     "/connectors",
     "Connectors",
     [

@@ -6,18 +6,18 @@ from dataclasses import replace
 
 from starlette.responses import Response
 
-from moldau.console.page import Context, Page, get
+from moldau.console.page import ConsolePage, PageContext, get
 from moldau.console.pages.topic import find, topic_page
-from moldau.console.tables import arranged
-from moldau.console.watching import seen
+from moldau.console.tables import paginate
+from moldau.console.watching import latest_snapshot
 
 COLUMNS = ("name", "members", "records", "seconds")
 
 
-def show(context: Context) -> Response:
+def show(context: PageContext) -> Response:
     """Each group with its lag in this topic alone."""
     topic, _, _, _ = find(context)
-    found, age_s, problem = seen(context.login)
+    found, age_s, problem = latest_snapshot(context.login)
     rows = []
     for name, lag in found.groups.items():
         here = replace(lag, partitions=tuple(part for part in lag.partitions if part.topic == topic.name))
@@ -33,10 +33,10 @@ def show(context: Context) -> Response:
                     "unknown": here.unknown,
                 }
             )
-    page = arranged(rows, context.query, "-records", COLUMNS)
+    page = paginate(rows, context.query, "-records", COLUMNS)
     return topic_page(
         context, "topic_consumers.html", "consumers", topic=topic, page=page, age_s=age_s, problem=problem
     )
 
 
-PAGE = Page("/topics", "", [get("/topics/{topic}/consumers", show)])
+PAGE = ConsolePage("/topics", "", [get("/topics/{topic}/consumers", show)])

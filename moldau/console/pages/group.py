@@ -10,32 +10,32 @@ from starlette.responses import JSONResponse, Response
 
 from moldau.client.errors import NotFound
 from moldau.client.group_lag import GroupLag
-from moldau.client.group_state import delete_committed, delete_group, one_group
-from moldau.client.model import GroupState, may
+from moldau.client.group_state import delete_group, delete_offsets_of_group, one_group
+from moldau.client.model import GroupDescription, is_authorized
 from moldau.console.failures import PageError
-from moldau.console.page import Context, Page, get, post
+from moldau.console.page import ConsolePage, PageContext, get, post
 from moldau.console.pages.groups import group_row
-from moldau.console.resetting import EACH, KINDS, apply, plan_text, planned
-from moldau.console.tables import arranged
-from moldau.console.watching import Seen, seen, watch_of
-from moldau.security.acl import Operation
+from moldau.console.resetting import EACH, KINDS, apply, plan_reset, plan_text
+from moldau.console.tables import paginate
+from moldau.console.watching import ClusterSnapshot, latest_snapshot, monitor_of
+from moldau.security.acl import AclOperation
 
 COLUMNS = ("topic", "partition", "committed", "end", "records", "seconds", "member")
 
 
-def _find(context: Context) -> tuple[GroupLag, Seen, float, str]:
+def _find(context: PageContext) -> tuple[GroupLag, ClusterSnapshot, float, str]:
     """The group that the query selects. Raises NotFound."""
     name = context.query.get("group", "")
-    found, age_s, problem = seen(context.login)
+    found, age_s, problem = latest_snapshot(context.login)
     if name not in found.groups:  # it may be newer than the cached list
         context.login.forget()
-        found, age_s, problem = seen(context.login)
+        found, age_s, problem = latest_snapshot(context.login)
     if name not in found.groups:
         raise NotFound(f"Group {name} does not exist, or you may not see it.")
     return found.groups[name], found, age_s, problem
 
 
-def show(context: Context) -> Response:
+def show(context: PageContext) -> Response:
     """Everything about one group."""
     lag, found, age_s, problem = _find(context)
     owners = lag.group.owners
@@ -58,17 +58,17 @@ def show(context: Context) -> Response:
         problem=problem,
         group=lag.group,
         lag=lag,
-        row=group_row(watch_of(context.login), found, lag),
-        page=arranged(rows, context.query, "-records", COLUMNS),
+        row=group_row(monitor_of(context.login), found, lag),
+        page=paginate(rows, context.query, "-records", COLUMNS),
         topics=sorted({topic for topic, _ in lag.group.committed}),
-        may_reset=may(lag.group.operations, Operation.READ),
-        may_delete=may(lag.group.operations, Operation.DELETE),
+        may_reset=is_authorized(lag.group.operations, AclOperation.READ),
+        may_delete=is_authorized(lag.group.operations, AclOperation.DELETE),
     )
 
 
-def show_chart(context: Context) -> Response:
+def show_chart(context: PageContext) -> Response:
     """The lag of the last day, for the chart."""
-    points = list(watch_of(context.login).groups.of(context.query.get("group", "")).points())
+    points = list(monitor_of(context.login).groups.of(context.query.get("group", "")).points())
     return JSONResponse(
         {
             "times": [round(time_s) for time_s, *_ in points],
@@ -80,11 +80,11 @@ def show_chart(context: Context) -> Response:
     )
 
 
-def show_reset(context: Context) -> Response:
+def show_reset(context: PageContext) -> Response:
     """The reset form, with a preview of the changes. Nothing is committed."""
     name, kind, value = (context.query.get(each, "") for each in ("group", "to", "value"))
     steps, wrong = [], ""
-    group: GroupState | None = None
+    group: GroupDescription | None = None
     with context.login.brokers() as brokers:
         brokers.refresh()
         with suppress(NotFound):  # committing offsets creates the group
@@ -92,7 +92,7 @@ def show_reset(context: Context) -> Response:
         if kind:
             try:
                 topics = context.query.get("topics", "").split()
-                steps = planned(brokers, name, kind, value, topics, time.time_ns() // 1_000_000)
+                steps = plan_reset(brokers, name, kind, value, topics, time.time_ns() // 1_000_000)
             except (PageError, NotFound) as error:
                 wrong = str(error)
     committed = sorted(group.committed.items()) if group else []
@@ -114,7 +114,7 @@ def show_reset(context: Context) -> Response:
     )
 
 
-def reset(context: Context) -> Response:
+def reset(context: PageContext) -> Response:
     """Commit the plan that was shown."""
     name = context.form.get("group", "")
     with context.login.brokers() as brokers:
@@ -125,7 +125,7 @@ def reset(context: Context) -> Response:
     )
 
 
-def delete(context: Context) -> Response:
+def delete(context: PageContext) -> Response:
     """Delete the group and its committed offsets."""
     name = context.form.get("group", "")
     with context.login.brokers() as brokers:
@@ -133,19 +133,19 @@ def delete(context: Context) -> Response:
     return context.done(f"Group {name} was deleted.", context.url("groups"))
 
 
-def forget_topic(context: Context) -> Response:
+def delete_topic_offsets(context: PageContext) -> Response:
     """Delete the committed offsets of a topic that the group no longer consumes."""
     name, topic = context.form.get("group", ""), context.form.get("topic", "")
     with context.login.brokers() as brokers:
         keys = [key for key in one_group(brokers, name).committed if key[0] == topic]
     if not keys:
         raise PageError(f"Group {name} has no committed offsets in {topic or 'that topic'}.", 404)
-    delete_committed(context.login.connection, name, keys)
+    delete_offsets_of_group(context.login.connection, name, keys)
     text = f"{len(keys)} committed offsets of group {name} in {topic} were deleted."
     return context.done(text, context.url("groups", "show", group=name))
 
 
-PAGE = Page(
+PAGE = ConsolePage(
     "/groups",
     "",
     [
@@ -154,6 +154,6 @@ PAGE = Page(
         get("/groups/reset", show_reset),
         post("/groups/reset", reset),
         post("/groups/delete", delete),
-        post("/groups/forget", forget_topic),
+        post("/groups/forget", delete_topic_offsets),
     ],
 )

@@ -7,16 +7,16 @@ from typing import Any
 from starlette.responses import Response
 
 from moldau.client.group_lag import GroupLag
-from moldau.console.page import Context, Page, get
+from moldau.console.page import ConsolePage, PageContext, get
 from moldau.console.sparkline import polyline
-from moldau.console.tables import arranged
-from moldau.console.watching import Seen, Watch, seen, watch_of
+from moldau.console.tables import paginate
+from moldau.console.watching import ClusterMonitor, ClusterSnapshot, latest_snapshot, monitor_of
 
 COLUMNS = ("name", "state", "members", "records", "seconds")
 TREND_S = 3600.0
 
 
-def group_row(watch: Watch, found: Seen, lag: GroupLag) -> dict[str, Any]:
+def group_row(watch: ClusterMonitor, found: ClusterSnapshot, lag: GroupLag) -> dict[str, Any]:
     """A group as tables show it."""
     series, now_s = watch.groups.of(lag.group.name), found.at_ms / 1000
     change = series.change()
@@ -35,16 +35,16 @@ def group_row(watch: Watch, found: Seen, lag: GroupLag) -> dict[str, Any]:
     }
 
 
-def show(context: Context) -> Response:
+def show(context: PageContext) -> Response:
     """The list, filtered and sorted; the largest lag first."""
-    found, age_s, problem = seen(context.login)
+    found, age_s, problem = latest_snapshot(context.login)
     q, state = context.query.get("q", ""), context.query.get("state", "")
     lags = [
         lag
         for name, lag in found.groups.items()
         if q.lower() in name.lower() and (not state or lag.group.state == state)
     ]
-    watch = watch_of(context.login)
+    watch = monitor_of(context.login)
     # Sparklines are the most expensive part, so they are drawn only for the visible rows.
     light = [
         {
@@ -57,7 +57,7 @@ def show(context: Context) -> Response:
         }
         for lag in lags
     ]
-    page = arranged(light, context.query, "-records", COLUMNS)
+    page = paginate(light, context.query, "-records", COLUMNS)
     return context.page(
         "groups.html",
         age_s=age_s,
@@ -71,4 +71,4 @@ def show(context: Context) -> Response:
     )
 
 
-PAGE = Page("/groups", "Consumer groups", [get("/groups", show)])
+PAGE = ConsolePage("/groups", "Consumer groups", [get("/groups", show)])

@@ -15,13 +15,13 @@ from starlette.concurrency import run_in_threadpool
 from starlette.responses import Response, StreamingResponse
 
 from moldau.console import searching
-from moldau.console.failures import PageError, describe
+from moldau.console.failures import PageError, describe_error
 from moldau.console.filters import plain
-from moldau.console.page import Context, Page, get
+from moldau.console.page import ConsolePage, PageContext, get
 from moldau.console.pages.topic import find, topic_page
-from moldau.console.records import Content, Shown, as_object, pretty
-from moldau.console.searching import End, Progress, Rows, Wanted
-from moldau.console.topic_reading import LIMIT_MAX, bulk_reader, one, search, wanted, whole
+from moldau.console.records import DisplayContent, DisplayRecord, as_object, pretty
+from moldau.console.searching import SearchEnd, SearchProgress, SearchRequest, SearchRows
+from moldau.console.topic_reading import LIMIT_MAX, bulk_reader, int_field, parse_search, read_record, search
 from moldau.registry.formats import exact_json
 
 EXPORT_MAX = 100_000
@@ -33,12 +33,12 @@ FORMULA = ("=", "+", "-", "@", "\t", "\r")  # spreadsheets treat these prefixes 
 UNSAFE = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\ud800-\udfff]")
 
 
-def show(context: Context) -> Response:
+def show(context: PageContext) -> Response:
     """The page without records: the browser loads them from the stream."""
     topic, _, _, _ = find(context)
     problem = ""
     try:
-        wanted(topic.name, context.query)
+        parse_search(topic.name, context.query)
     except PageError as error:
         problem = str(error)
     query = {name: context.query.get(name, "") for name in ("from", "at", "partition", "limit", "q", "filter")}
@@ -55,14 +55,14 @@ def show(context: Context) -> Response:
     )
 
 
-def stream(context: Context) -> Response:
+def stream(context: PageContext) -> Response:
     """Server-sent events of a search or live tail, until it ends or the browser disconnects."""
-    asked = wanted(context.params["topic"], context.query)
+    asked = parse_search(context.params["topic"], context.query)
     events = _events(context, asked)
     return StreamingResponse(_in_thread(events), media_type="text/event-stream")
 
 
-def _events(context: Context, asked: Wanted) -> Iterator[str]:
+def _events(context: PageContext, asked: SearchRequest) -> Iterator[str]:
     with context.login.stream() as room:
         if not room:
             yield _event("end", {"reason": "Too many searches are open: close another tab.", "complete": False})
@@ -70,18 +70,18 @@ def _events(context: Context, asked: Wanted) -> Iterator[str]:
         try:
             with bulk_reader(context, live=asked.start == searching.LIVE) as reader:
                 for each in search(context, asked, reader).run():
-                    if isinstance(each, Rows):
+                    if isinstance(each, SearchRows):
                         yield _event("rows", context.site.render("message_rows.html", context=context, **_rows(each)))
-                    elif isinstance(each, Progress | End):
-                        yield _event("end" if isinstance(each, End) else "progress", each._asdict())
+                    elif isinstance(each, SearchProgress | SearchEnd):
+                        yield _event("end" if isinstance(each, SearchEnd) else "progress", each._asdict())
         except Exception as error:
-            known = describe(error)
+            known = describe_error(error)
             if known is None:
                 raise
             yield _event("end", {"reason": known[1], "complete": False})
 
 
-def _rows(found: Rows) -> dict[str, Any]:
+def _rows(found: SearchRows) -> dict[str, Any]:
     return {"rows": found.rows, "cut": VALUE_SHOWN}
 
 
@@ -107,11 +107,14 @@ async def _in_thread(items: Iterator[str], *first: str) -> AsyncIterator[str]:
         close()
 
 
-def record(context: Context) -> Response:
+def record(context: PageContext) -> Response:
     """The page of one record."""
     topic, _, _, _ = find(context)
-    partition, offset = whole(context.query, "partition", 0, 1 << 31), whole(context.query, "offset", 0, 1 << 63)
-    found = one(context, topic.name, partition, offset)
+    partition, offset = (
+        int_field(context.query, "partition", 0, 1 << 31),
+        int_field(context.query, "offset", 0, 1 << 63),
+    )
+    found = read_record(context, topic.name, partition, offset)
     most = context.site.options.shown_characters_max
     return topic_page(
         context,
@@ -124,7 +127,7 @@ def record(context: Context) -> Response:
     )
 
 
-def _part(name: str, content: Content, most: int) -> dict[str, Any]:
+def _part(name: str, content: DisplayContent, most: int) -> dict[str, Any]:
     """`copied` is JSON, because HTML changes line ends and control characters; empty where the text is too large."""
     text = pretty(content)
     if len(text) > most:
@@ -133,13 +136,16 @@ def _part(name: str, content: Content, most: int) -> dict[str, Any]:
     return {"name": name, "content": content, "text": text[:most], "length": len(text), "copied": copied}
 
 
-def download(context: Context) -> Response:
+def download(context: PageContext) -> Response:
     """The bytes of one key or value; of a masked one, the text that the page shows."""
     topic, part = context.params["topic"], context.query.get("part", "value")
     if part not in ("key", "value"):
         raise PageError("part must be key or value")
-    partition, offset = whole(context.query, "partition", 0, 1 << 31), whole(context.query, "offset", 0, 1 << 63)
-    found = one(context, topic, partition, offset)
+    partition, offset = (
+        int_field(context.query, "partition", 0, 1 << 31),
+        int_field(context.query, "offset", 0, 1 << 63),
+    )
+    found = read_record(context, topic, partition, offset)
     content = found.key if part == "key" else found.value
     if content.kind == "null":
         raise PageError(f"The {part} of this record is null.", 404)
@@ -150,15 +156,17 @@ def download(context: Context) -> Response:
     )
 
 
-def export(context: Context) -> Response:
+def export(context: PageContext) -> Response:
     """The records that a search finds, as a file."""
     topic, form = context.params["topic"], context.query.get("format", "ndjson")
     if form not in ("ndjson", "raw", "csv"):
         raise PageError("format must be ndjson, raw or csv")
-    asked = wanted(topic, context.query, EXPORT_MAX)
+    asked = parse_search(topic, context.query, EXPORT_MAX)
     if asked.start == searching.LIVE:
         raise PageError("A live tail has no end: choose another start for an export.")
-    asked = Wanted(**{**{name: getattr(asked, name) for name in Wanted.__slots__}, "seconds_max": EXPORT_S})
+    asked = SearchRequest(
+        **{**{name: getattr(asked, name) for name in SearchRequest.__slots__}, "seconds_max": EXPORT_S}
+    )
     lines = _csv(_found(context, asked)) if form == "csv" else _ndjson(_found(context, asked), raw=form == "raw")
     first = next(lines, "")  # so that a missing topic or a denial gives an error page, not a file
     suffix = "csv" if form == "csv" else "ndjson"
@@ -170,20 +178,20 @@ def export(context: Context) -> Response:
     )
 
 
-def _found(context: Context, asked: Wanted) -> Iterator[list[Shown]]:
+def _found(context: PageContext, asked: SearchRequest) -> Iterator[list[DisplayRecord]]:
     with bulk_reader(context) as reader:
         for each in search(context, asked, reader).run():
-            if isinstance(each, End) and not each.complete and each.reason != searching.MORE:
+            if isinstance(each, SearchEnd) and not each.complete and each.reason != searching.MORE:
                 raise PageError(f"The export is not complete: {each.reason}")  # aborts the download
-            yield each.rows if isinstance(each, Rows) else []
+            yield each.rows if isinstance(each, SearchRows) else []
 
 
-def _ndjson(found: Iterator[list[Shown]], *, raw: bool) -> Iterator[str]:
+def _ndjson(found: Iterator[list[DisplayRecord]], *, raw: bool) -> Iterator[str]:
     for rows in found:
         yield "".join(f"{exact_json.dumps(as_object(each, raw=raw)).decode()}\n" for each in rows)
 
 
-def _csv(found: Iterator[list[Shown]]) -> Iterator[str]:
+def _csv(found: Iterator[list[DisplayRecord]]) -> Iterator[str]:
     head = "partition,offset,timestamp,key,value,headers,key_base64,value_base64\r\n"
     for rows in found:
         text = io.StringIO(head)
@@ -197,7 +205,7 @@ def _csv(found: Iterator[list[Shown]]) -> Iterator[str]:
         yield text.getvalue()
 
 
-def _exact(content: Content, cell: str) -> str:
+def _exact(content: DisplayContent, cell: str) -> str:
     """The bytes as Base64, where the cell differs from them."""
     return "" if content.raw is None or content.raw == cell.encode() else _as_base64(content.raw)
 
@@ -207,7 +215,7 @@ def _as_base64(data: bytes) -> str:
     return f" {text}" if text.startswith(FORMULA) else text  # Base64 decoders skip the space
 
 
-def _headers_cell(record: Shown) -> str:
+def _headers_cell(record: DisplayRecord) -> str:
     """A JSON object by name. A repeated name has a list of values; bytes are {"base64": ...}."""
     values: dict[str, list[Any]] = {}
     for header in as_object(record)["headers"]:
@@ -223,7 +231,7 @@ def as_cell(text: str) -> str:
     return f"'{text}" if text.startswith(FORMULA) else text
 
 
-PAGE = Page(
+PAGE = ConsolePage(
     "/topics",
     "",
     [

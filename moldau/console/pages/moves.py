@@ -4,37 +4,37 @@ from __future__ import annotations
 
 from starlette.responses import Response
 
-from moldau.client.balancing import CannotPlace, Move, copied_bytes, plan
-from moldau.client.model import may
+from moldau.client.balancing import PartitionMove, PlacementImpossible, copied_bytes, plan
+from moldau.client.model import is_authorized
 from moldau.client.reassignments import (
-    Reassignment,
-    confined_topics,
+    PartitionReassignment,
+    constrained_topics,
     decode_plan,
-    destinations,
     encode_plan,
+    list_reassignments,
     partition_sizes,
     reassign,
-    under_way,
+    target_replicas,
 )
 from moldau.console.failures import PageError
-from moldau.console.page import Context, Page, get, post
-from moldau.console.watching import Seen, seen
-from moldau.security.acl import Operation
+from moldau.console.page import ConsolePage, PageContext, get, post
+from moldau.console.watching import ClusterSnapshot, latest_snapshot
+from moldau.security.acl import AclOperation
 
 FACTOR_MAX = 100
 SHOWN = 500
 
 
-def show(context: Context) -> Response:
+def show(context: PageContext) -> Response:
     """The reassignments in progress, and a plan if the query requests one. Nothing is changed."""
-    found, _, _ = seen(context.login)
-    moving, age_s, problem = context.login.cached("moves", under_way)
-    moves: list[Move] = []
+    found, _, _ = latest_snapshot(context.login)
+    moving, age_s, problem = context.login.cached("moves", list_reassignments)
+    moves: list[PartitionMove] = []
     wrong, copied = "", 0
     if context.query.get("plan"):
         try:
             moves, copied = _planned(context, found, moving)
-        except (CannotPlace, PageError) as error:
+        except (PlacementImpossible, PageError) as error:
             wrong = str(error)
     return context.page(
         "moves.html",
@@ -49,11 +49,13 @@ def show(context: Context) -> Response:
         plan=encode_plan({(move.topic, move.partition): move.after for move in moves}) if moves else "",
         copied=copied,
         wrong=wrong,
-        may_alter=may(found.state.operations, Operation.ALTER),
+        may_alter=is_authorized(found.state.operations, AclOperation.ALTER),
     )
 
 
-def _planned(context: Context, found: Seen, moving: list[Reassignment]) -> tuple[list[Move], int]:
+def _planned(
+    context: PageContext, found: ClusterSnapshot, moving: list[PartitionReassignment]
+) -> tuple[list[PartitionMove], int]:
     """The moves, and how many bytes they copy. Raises CannotPlace, PageError."""
     wanted, text = context.query.get("topic", "").strip(), context.query.get("factor", "").strip()
     if text and not (text.isascii() and text.isdigit() and 0 < int(text[:9]) <= FACTOR_MAX):
@@ -64,16 +66,16 @@ def _planned(context: Context, found: Seen, moving: list[Reassignment]) -> tuple
     without = set(context.lists.get("without", ()))
     racks = {each.id: each.rack or "" for each in found.state.brokers if str(each.id) not in without}
     now = {(topic.name, part.id): part.replicas for topic in found.state.topics for part in topic.partitions}
-    every = destinations(now, moving)
+    every = target_replicas(now, moving)
     partitions = {key: replicas for key, replicas in every.items() if not wanted or key[0] == wanted}
     besides = [replicas for key, replicas in every.items() if key not in partitions]
     connection = context.login.connection
-    confined = confined_topics(connection, [topic.name for topic in topics])
+    confined = constrained_topics(connection, [topic.name for topic in topics])
     moves = plan(partitions, racks, factor=int(text) if text else None, confined=confined, besides=besides)
     return moves, copied_bytes(moves, partition_sizes(connection)) if moves else 0
 
 
-def begin(context: Context) -> Response:
+def begin(context: PageContext) -> Response:
     """Start the plan that was shown."""
     try:
         targets = decode_plan(context.form.get("plan", ""))
@@ -86,16 +88,16 @@ def begin(context: Context) -> Response:
     )
 
 
-def cancel(context: Context) -> Response:
+def cancel(context: PageContext) -> Response:
     """Cancel all reassignments in progress."""
-    moving = under_way(context.login.connection)
+    moving = list_reassignments(context.login.connection)
     if moving:
         reassign(context.login.connection, {(each.topic, each.partition): None for each in moving})
     text = f"{len(moving)} reassignment{'' if len(moving) == 1 else 's'} cancelled."
     return context.done(text, context.url("brokers", "moves"))
 
 
-PAGE = Page(
+PAGE = ConsolePage(
     "/brokers",
     "",
     [get("/brokers/moves", show), post("/brokers/moves", begin), post("/brokers/moves/cancel", cancel)],

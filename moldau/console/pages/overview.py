@@ -5,11 +5,11 @@ from __future__ import annotations
 from starlette.responses import JSONResponse, Response
 
 from moldau.console.findings import Severity, connector_findings, findings, service_findings
-from moldau.console.page import Context, Page, get
+from moldau.console.page import ConsolePage, PageContext, get
 from moldau.console.pages.groups import group_row
 from moldau.console.pages.schemas import subjects
-from moldau.console.services import connectors_seen
-from moldau.console.watching import observe, seen, watch_of
+from moldau.console.services import cached_connectors
+from moldau.console.watching import latest_snapshot, monitor_of, observe
 from moldau.core.base.errors import MoldauError
 from moldau.registry.client import RegistryUnreachable
 
@@ -17,11 +17,11 @@ BEHIND_SHOWN = 8
 TOPICS_SHOWN = 8
 
 
-def show(context: Context) -> Response:
+def show(context: PageContext) -> Response:
     """Findings with their next steps; the groups that are furthest behind; the busiest topics."""
-    found, age_s, problem = seen(context.login)
-    watch = watch_of(context.login)
-    connectors, _, connect_problem = connectors_seen(context)
+    found, age_s, problem = latest_snapshot(context.login)
+    watch = monitor_of(context.login)
+    connectors, _, connect_problem = cached_connectors(context)
     away = {
         page: why for page, why in (("connectors", connect_problem), ("schemas", _registry_problem(context))) if why
     }
@@ -47,7 +47,7 @@ def show(context: Context) -> Response:
     )
 
 
-def _registry_problem(context: Context) -> str:
+def _registry_problem(context: PageContext) -> str:
     if not context.registry:
         return ""
     try:
@@ -58,12 +58,12 @@ def _registry_problem(context: Context) -> str:
         return ""  # it is reachable, but this user is not authorized
 
 
-def show_chart(context: Context) -> Response:
+def show_chart(context: PageContext) -> Response:
     """Records produced per second, over the last day."""
-    points = list(watch_of(context.login).rate.points())
+    points = list(monitor_of(context.login).rate.points())
     return JSONResponse(
         {"times": [round(time) for time, _ in points], "values": [[round(rate, 2) for _, rate in points]]}
     )
 
 
-PAGE = Page("/overview", "Overview", [get("/overview", show), get("/overview/chart", show_chart)], observe)
+PAGE = ConsolePage("/overview", "Overview", [get("/overview", show), get("/overview/chart", show_chart)], observe)

@@ -7,18 +7,18 @@ from contextlib import suppress
 from starlette.responses import Response
 
 from moldau.client.cluster_state import describe_topic
-from moldau.client.model import Topic
+from moldau.client.model import TopicDescription
 from moldau.console import producing
 from moldau.console.encoding import encode
-from moldau.console.failures import PageError, describe
-from moldau.console.page import Context, Page, get, post
+from moldau.console.failures import PageError, describe_error
+from moldau.console.page import ConsolePage, PageContext, get, post
 from moldau.console.pages.messages import MASKED
 from moldau.console.pages.schemas import subjects
 from moldau.console.pages.topic import find, topic_page
-from moldau.console.producing import Field
-from moldau.console.records import Content, Shown, pretty
+from moldau.console.producing import RecordField
+from moldau.console.records import DisplayContent, DisplayRecord, pretty
 from moldau.console.services import registry
-from moldau.console.topic_reading import one, whole
+from moldau.console.topic_reading import int_field, read_record
 from moldau.core.base.errors import MoldauError
 from moldau.registry.decoding import frame
 from moldau.registry.formats import exact_json
@@ -32,10 +32,10 @@ FORMS = (
 )
 
 
-def show(context: Context) -> Response:
+def show(context: PageContext) -> Response:
     """The form: empty, or filled with the record that the query selects."""
     topic, _, _, _ = find(context)
-    key, value, headers = Field(producing.NONE, ""), Field(producing.TEXT, ""), ""
+    key, value, headers = RecordField(producing.NONE, ""), RecordField(producing.TEXT, ""), ""
     if "offset" in context.query:
         record = _given(context, topic.name)
         key, value = _field(record.key), _field(record.value)
@@ -48,7 +48,14 @@ def show(context: Context) -> Response:
 
 
 def _form(
-    context: Context, topic: Topic, key: Field, value: Field, headers: str, *, status: int = 200, problem: str = ""
+    context: PageContext,
+    topic: TopicDescription,
+    key: RecordField,
+    value: RecordField,
+    headers: str,
+    *,
+    status: int = 200,
+    problem: str = "",
 ) -> Response:
     return topic_page(
         context,
@@ -65,47 +72,51 @@ def _form(
     )
 
 
-def _field(content: Content) -> Field:
+def _field(content: DisplayContent) -> RecordField:
     """A form field that reproduces the content. Schema-encoded data becomes JSON with the schema's id."""
     # The form writes the id before the data, so it cannot reproduce a record that has the id in a header.
     framed = frame(content.raw or b"")
     if framed is not None and content.schema.isdigit() and framed.schema == int(content.schema) and not content.problem:
         text = pretty(content) if content.structured else exact_json.dumps(content.value).decode()
-        return Field(producing.SCHEMA, text, content.schema)
+        return RecordField(producing.SCHEMA, text, content.schema)
     return producing.as_field(_bytes(content))
 
 
-def _usual(context: Context, subject: str, usual: Field) -> Field:
+def _usual(context: PageContext, subject: str, usual: RecordField) -> RecordField:
     """Preselect the topic's subject if the registry has it."""
     with suppress(MoldauError):
         if subject in subjects(context).value.subjects:
-            return Field(producing.SCHEMA, "", subject)
+            return RecordField(producing.SCHEMA, "", subject)
     return usual._replace(schema=subject)
 
 
-def _given(context: Context, topic: str) -> Shown:
+def _given(context: PageContext, topic: str) -> DisplayRecord:
     fields = {**context.query, **context.form}
-    record = one(context, topic, whole(fields, "partition", 0, 1 << 31), whole(fields, "offset", 0, 1 << 63))
+    record = read_record(
+        context, topic, int_field(fields, "partition", 0, 1 << 31), int_field(fields, "offset", 0, 1 << 63)
+    )
     if record.masked:
         raise PageError(MASKED, 403)
     return record
 
 
-def _bytes(content: Content) -> bytes | None:
+def _bytes(content: DisplayContent) -> bytes | None:
     return None if content.kind == "null" else content.raw
 
 
-def produce(context: Context) -> Response:
+def produce(context: PageContext) -> Response:
     """Produce the form's record. After an error, the form is shown again with its input."""
     topic, _, _, _ = find(context)
     form = context.form
     key, value = (
-        Field(form.get(f"{name}_form", producing.TEXT), form.get(name, ""), form.get(f"{name}_schema", "").strip())
+        RecordField(
+            form.get(f"{name}_form", producing.TEXT), form.get(name, ""), form.get(f"{name}_schema", "").strip()
+        )
         for name in ("key", "value")
     )
     headers = form.get("headers", "")
     try:
-        partition = whole(form, "partition", -1, 1 << 31)
+        partition = int_field(form, "partition", -1, 1 << 31)
         if partition >= len(topic.partitions):
             raise PageError(f"{topic.name} has no partition {partition}, only 0 to {len(topic.partitions) - 1}.")
         sent = producing.send(
@@ -117,21 +128,21 @@ def produce(context: Context) -> Response:
             partition,
         )
     except Exception as error:
-        known = (400, str(error)) if isinstance(error, SchemaError) else describe(error)
+        known = (400, str(error)) if isinstance(error, SchemaError) else describe_error(error)
         if known is None or known[0] == 401:
             raise
         return _form(context, topic, key, value, headers, status=known[0], problem=known[1])
     return _done(context, topic.name, sent)
 
 
-def _data(context: Context, name: str, field: Field) -> bytes | None:
+def _data(context: PageContext, name: str, field: RecordField) -> bytes | None:
     if field.form != producing.SCHEMA:
         return producing.from_field(name, field.form, field.text)
     with registry(context) as client:
         return encode(client, field.schema, field.text)
 
 
-def resend(context: Context) -> Response:
+def resend(context: PageContext) -> Response:
     """Produce a record's exact bytes to the same topic or another."""
     record = _given(context, context.params["topic"])
     topic = context.form.get("to", "").strip() or record.topic
@@ -142,14 +153,14 @@ def resend(context: Context) -> Response:
     return _done(context, topic, sent)
 
 
-def _done(context: Context, topic: str, sent: producing.Sent) -> Response:
+def _done(context: PageContext, topic: str, sent: producing.ProducedAt) -> Response:
     return context.done(
         f"The record was written to {topic}, partition {sent.partition}, offset {sent.offset}.",
         context.url("topics", topic, "record", partition=str(sent.partition), offset=str(sent.offset)),
     )
 
 
-PAGE = Page(
+PAGE = ConsolePage(
     "/topics",
     "",
     [

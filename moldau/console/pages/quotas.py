@@ -6,13 +6,13 @@ import math
 
 from starlette.responses import Response
 
-from moldau.client.model import may
+from moldau.client.model import is_authorized
 from moldau.client.quotas import alter_quotas, quotas
 from moldau.console.failures import PageError
-from moldau.console.page import Context, Page, get, post
-from moldau.console.tables import arranged
-from moldau.console.watching import seen
-from moldau.security.acl import Operation
+from moldau.console.page import ConsolePage, PageContext, get, post
+from moldau.console.tables import paginate
+from moldau.console.watching import latest_snapshot
+from moldau.security.acl import AclOperation
 
 KINDS = ("user", "client-id", "ip")
 KEYS = {
@@ -26,7 +26,7 @@ DEFAULT = "<default>"
 COLUMNS = ("user", "client-id", "ip", "key", "value")
 
 
-def show(context: Context) -> Response:
+def show(context: PageContext) -> Response:
     """The list, with a form for new ones."""
     found, age_s, problem = context.login.cached("quotas", quotas)
     rows = [
@@ -41,15 +41,15 @@ def show(context: Context) -> Response:
         "quotas.html",
         age_s=age_s,
         problem=problem,
-        page=arranged(rows, context.query, "user", COLUMNS),
+        page=paginate(rows, context.query, "user", COLUMNS),
         kinds=KINDS,
         keys=KEYS,
         default=DEFAULT,
-        may_alter=may(seen(context.login).value.state.operations, Operation.ALTER_CONFIGS),
+        may_alter=is_authorized(latest_snapshot(context.login).value.state.operations, AclOperation.ALTER_CONFIGS),
     )
 
 
-def _entity(context: Context) -> dict[str, str | None]:
+def _entity(context: PageContext) -> dict[str, str | None]:
     given = {kind: context.form.get(kind, "").strip() for kind in KINDS}
     entity = {kind: None if name == DEFAULT else name for kind, name in given.items() if name}
     if not entity:
@@ -57,7 +57,7 @@ def _entity(context: Context) -> dict[str, str | None]:
     return entity
 
 
-def change(context: Context) -> Response:
+def change(context: PageContext) -> Response:
     key, text = context.form.get("key", ""), context.form.get("value", "").strip()
     try:
         value = float(text)
@@ -69,14 +69,14 @@ def change(context: Context) -> Response:
     return context.done("The quota was saved.", context.url("quotas"))
 
 
-def delete(context: Context) -> Response:
+def delete(context: PageContext) -> Response:
     alter_quotas(context.login.connection, _entity(context), {context.form.get("key", ""): None})
     return context.done("The quota was deleted.", context.url("quotas"))
 
 
-PAGE = Page(
+PAGE = ConsolePage(
     "/quotas",
     "Quotas",
     [get("/quotas", show), post("/quotas", change), post("/quotas/delete", delete)],
-    needs=Operation.DESCRIBE_CONFIGS,
+    needs=AclOperation.DESCRIBE_CONFIGS,
 )

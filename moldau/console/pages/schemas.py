@@ -8,13 +8,13 @@ from typing import Any, NamedTuple
 from starlette.responses import Response
 
 from moldau.client.config import Connection
-from moldau.console.cache import Timed
+from moldau.console.cache import CachedValue
 from moldau.console.differences import differences, pretty
 from moldau.console.failures import PageError
-from moldau.console.page import Context, Page, get, post
+from moldau.console.page import ConsolePage, PageContext, get, post
 from moldau.console.services import registry
-from moldau.console.tables import arranged
-from moldau.registry.client import Reference, Registered, RegistryClient, RegistryRefused
+from moldau.console.tables import paginate
+from moldau.registry.client import RegisteredSchema, RegistryClient, RegistryRejected, SchemaReference
 
 USES_MAX = 50
 KINDS = ("AVRO", "JSON", "PROTOBUF")
@@ -29,24 +29,24 @@ LEVELS = (
 )
 
 
-class _All(NamedTuple):
+class _SubjectListing(NamedTuple):
     """The subjects, and the global compatibility level."""
 
     subjects: list[str]
     level: str | None
 
 
-def subjects(context: Context) -> Timed[_All]:
+def subjects(context: PageContext) -> CachedValue[_SubjectListing]:
     """Every subject that the user may see. Raises what the client raises."""
 
-    def load(_: Connection) -> _All:
+    def load(_: Connection) -> _SubjectListing:
         with registry(context) as client:
-            return _All(client.subjects(), client.level())
+            return _SubjectListing(client.subjects(), client.level())
 
     return context.login.cached("subjects", load)
 
 
-def show(context: Context) -> Response:
+def show(context: PageContext) -> Response:
     """The subjects."""
     if not context.registry:
         return context.page(
@@ -63,7 +63,7 @@ def show(context: Context) -> Response:
         "schemas.html",
         age_s=age_s,
         problem=problem,
-        page=arranged(rows, context.query, "name", ("name",)),
+        page=paginate(rows, context.query, "name", ("name",)),
         q=q,
         kinds=KINDS,
         levels=LEVELS,
@@ -71,13 +71,13 @@ def show(context: Context) -> Response:
     )
 
 
-def show_one(context: Context) -> Response:
+def show_one(context: PageContext) -> Response:
     """One version of a subject, or its diff with another."""
     with registry(context) as client:
         return _subject(context, client, context.query.get("subject", ""))
 
 
-def _subject(context: Context, client: RegistryClient, subject: str, **more: Any) -> Response:
+def _subject(context: PageContext, client: RegistryClient, subject: str, **more: Any) -> Response:
     """`more` overrides template values."""
     versions = client.versions(subject)
     version = _version(context.query.get("version", ""), versions)
@@ -115,7 +115,7 @@ def _used_by(client: RegistryClient, subject: str, version: int) -> list[tuple[s
     return [use for each in client.referenced_by(subject, version)[:USES_MAX] for use in client.uses(each)]
 
 
-def _given(context: Context) -> tuple[str, str, str, list[Reference]]:
+def _given(context: PageContext) -> tuple[str, str, str, list[SchemaReference]]:
     """Subject, text, kind and references of a form. Raises PageError."""
     form = context.form
     subject, text, kind = form.get("subject", "").strip(), form.get("text", ""), form.get("kind", "AVRO")
@@ -127,13 +127,13 @@ def _given(context: Context) -> tuple[str, str, str, list[Reference]]:
     for line in form.get("references", "").splitlines():
         match line.split():
             case [name, used, version] if version.isdecimal() and len(version) < 10:
-                references.append(Reference(name, used, int(version)))
+                references.append(SchemaReference(name, used, int(version)))
             case [_, *_]:
                 raise PageError(f"A reference is NAME SUBJECT VERSION, and not {line[:60]!r}.")
     return subject, text, kind, references
 
 
-def register(context: Context) -> Response:
+def register(context: PageContext) -> Response:
     """Check or register a schema, depending on the button."""
     subject, text, kind, references = _given(context)
     with registry(context) as client:
@@ -144,7 +144,7 @@ def register(context: Context) -> Response:
                 schema_id = client.register(subject, text, kind, references)
                 where = context.url("schemas", "show", subject=subject)
                 return context.done(f"The schema was registered for {subject} with id {schema_id}.", where)
-        except RegistryRefused as refused:
+        except RegistryRejected as refused:
             if not _is_known(client, subject):
                 raise
             verdict = [str(refused)]
@@ -155,11 +155,11 @@ def register(context: Context) -> Response:
 def _is_known(client: RegistryClient, subject: str) -> bool:
     try:
         return bool(client.versions(subject))
-    except RegistryRefused:
+    except RegistryRejected:
         return False
 
 
-def set_level(context: Context) -> Response:
+def set_level(context: PageContext) -> Response:
     """Set the compatibility level of a subject, or the global one."""
     subject, level = context.form.get("subject", ""), context.form.get("level", "")
     if level not in LEVELS and (level or not subject):
@@ -170,7 +170,7 @@ def set_level(context: Context) -> Response:
     return context.done(f"The compatibility level is {level or 'the global one'}.", where)
 
 
-def delete(context: Context) -> Response:
+def delete(context: PageContext) -> Response:
     """Delete a version, or all of a subject. Records that were written with it can still be read."""
     subject, version = context.form.get("subject", ""), context.form.get("version", "")
     with registry(context) as client:
@@ -180,12 +180,12 @@ def delete(context: Context) -> Response:
     return context.done(f"{f'Version {version} of ' if version else ''}{subject} was deleted.", where)
 
 
-def references_text(schema: Registered) -> str:
+def references_text(schema: RegisteredSchema) -> str:
     """References as the text of a form field."""
     return "\n".join(f"{each.name} {each.subject} {each.version}" for each in schema.references)
 
 
-PAGE = Page(
+PAGE = ConsolePage(
     "/schemas",
     "Schemas",
     [

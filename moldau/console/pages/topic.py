@@ -7,21 +7,21 @@ from typing import Any
 from starlette.responses import Response
 
 from moldau.client.errors import NotFound
-from moldau.client.model import Topic
-from moldau.console.page import Context, Page, get
-from moldau.console.pages.topics import Survey, survey, troubled
-from moldau.console.tables import arranged
+from moldau.client.model import TopicDescription
+from moldau.console.page import ConsolePage, PageContext, get
+from moldau.console.pages.topics import TopicListing, load_topics, unhealthy_partitions
+from moldau.console.tables import paginate
 
 COLUMNS = ("id", "leader", "start", "end", "records")
 
 
-def find(context: Context) -> tuple[Topic, Survey, float, str]:
+def find(context: PageContext) -> tuple[TopicDescription, TopicListing, float, str]:
     """The topic that the path selects. Raises NotFound."""
     name = context.params["topic"]
-    found, age_s, problem = context.login.cached_with_brokers("topics", survey)
+    found, age_s, problem = context.login.cached_with_brokers("topics", load_topics)
     if name not in found.topics:  # it may be newer than the cached list
         context.login.forget()
-        found, age_s, problem = context.login.cached_with_brokers("topics", survey)
+        found, age_s, problem = context.login.cached_with_brokers("topics", load_topics)
     if name not in found.topics:
         raise NotFound(f"Topic {name} does not exist, or you may not see it.")
     return found.topics[name], found, age_s, problem
@@ -37,14 +37,14 @@ TABS = (
 )
 
 
-def topic_page(context: Context, template: str, tab: str, *, topic: Topic, **values: Any) -> Response:
+def topic_page(context: PageContext, template: str, tab: str, *, topic: TopicDescription, **values: Any) -> Response:
     """Render a topic's tab, adding the values that all tabs share."""
     tabs = [
         (key, title, context.url("topics", topic.name, *filter(None, [path])))
         for key, title, path, needed in TABS
         if needed in topic.may or key == tab
     ]
-    found, sum_age_s, _ = context.login.cached_with_brokers("topics", survey)
+    found, sum_age_s, _ = context.login.cached_with_brokers("topics", load_topics)
     return context.page(
         template,
         tab=tab,
@@ -53,12 +53,12 @@ def topic_page(context: Context, template: str, tab: str, *, topic: Topic, **val
         records=found.records(topic),
         size=None if found.bytes is None else found.bytes.get(topic.name, 0),
         sum_age_s=sum_age_s,
-        trouble=troubled(topic),
+        trouble=unhealthy_partitions(topic),
         **values,
     )
 
 
-def show_partitions(context: Context) -> Response:
+def show_partitions(context: PageContext) -> Response:
     """Leaders, replicas and offsets."""
     topic, found, age_s, problem = find(context)
     rows = []
@@ -68,10 +68,10 @@ def show_partitions(context: Context) -> Response:
         rows.append(
             {"id": part.id, "leader": part.leader, "part": part, "start": start, "end": end, "records": records}
         )
-    page = arranged(rows, context.query, "id", COLUMNS)
+    page = paginate(rows, context.query, "id", COLUMNS)
     return topic_page(
         context, "topic_partitions.html", "partitions", topic=topic, page=page, age_s=age_s, problem=problem
     )
 
 
-PAGE = Page("/topics", "", [get("/topics/{topic}/partitions", show_partitions)])
+PAGE = ConsolePage("/topics", "", [get("/topics/{topic}/partitions", show_partitions)])

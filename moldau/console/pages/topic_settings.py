@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from starlette.responses import Response
 
-from moldau.client.broker_settings import topic_settings
-from moldau.client.model import Config
+from moldau.client.broker_settings import describe_topic_configs
+from moldau.client.model import ConfigDescription
 from moldau.console.failures import PageError
-from moldau.console.page import Context, Page, get, post
+from moldau.console.page import ConsolePage, PageContext, get, post
 from moldau.console.pages.topic import find, topic_page
-from moldau.console.topic_reading import whole
+from moldau.console.topic_reading import int_field
 
 PREFIX = "set."
 
 
-def show(context: Context) -> Response:
+def show(context: PageContext) -> Response:
     """All settings; those that were set on the topic come first."""
     topic, _, _, _ = find(context)
     found = _settings(context, topic.name)
@@ -26,12 +26,12 @@ def show(context: Context) -> Response:
     )
 
 
-def _settings(context: Context, name: str) -> list[Config]:
+def _settings(context: PageContext, name: str) -> list[ConfigDescription]:
     with context.login.brokers() as brokers:
-        return topic_settings(brokers, name)
+        return describe_topic_configs(brokers, name)
 
 
-def review(context: Context) -> Response:
+def review(context: PageContext) -> Response:
     """Validate the form's changes and show them for confirmation."""
     topic, _, _, _ = find(context)
     setting, removing = _changes(context, _settings(context, topic.name))
@@ -49,7 +49,7 @@ def review(context: Context) -> Response:
     )
 
 
-def change(context: Context) -> Response:
+def change(context: PageContext) -> Response:
     """Apply the reviewed changes."""
     name = context.params["topic"]
     setting = {key[len(PREFIX) :]: value for key, value in context.form.items() if key.startswith(PREFIX)}
@@ -61,7 +61,7 @@ def change(context: Context) -> Response:
     return context.done(f"Changed: {changed}.", context.url("topics", name, "settings"))
 
 
-def _changes(context: Context, found: list[Config]) -> tuple[dict[str, str], list[str]]:
+def _changes(context: PageContext, found: list[ConfigDescription]) -> tuple[dict[str, str], list[str]]:
     """The configs to set and to remove. An empty field resets a config to its default."""
     setting: dict[str, str] = {}
     removing: list[str] = []
@@ -76,14 +76,14 @@ def _changes(context: Context, found: list[Config]) -> tuple[dict[str, str], lis
     return setting, removing
 
 
-def grow(context: Context) -> Response:
+def increase_partitions(context: PageContext) -> Response:
     """Add partitions."""
-    name, total = context.params["topic"], whole(context.form, "total", 0, 100_000)
+    name, total = context.params["topic"], int_field(context.form, "total", 0, 100_000)
     context.login.admin().add_partitions(name, total, validate_only=False)
     return context.done(f"{name} has {total} partitions now.", context.url("topics", name, "partitions"))
 
 
-def delete(context: Context) -> Response:
+def delete(context: PageContext) -> Response:
     """Delete a topic. The user must type its name."""
     name = context.params["topic"]
     if context.form.get("name", "").strip() != name:
@@ -92,14 +92,14 @@ def delete(context: Context) -> Response:
     return context.done(f"Topic {name} was deleted.", context.url("topics"))
 
 
-PAGE = Page(
+PAGE = ConsolePage(
     "/topics",
     "",
     [
         get("/topics/{topic}/settings", show),
         post("/topics/{topic}/settings/review", review),
         post("/topics/{topic}/settings", change),
-        post("/topics/{topic}/partitions", grow),
+        post("/topics/{topic}/partitions", increase_partitions),
         post("/topics/{topic}/delete", delete),
     ],
 )

@@ -9,12 +9,12 @@ from starlette.responses import Response
 
 from moldau.client.cluster_state import all_topics, cluster_operations
 from moldau.client.log_dirs import replica_sizes
-from moldau.client.model import EARLIEST, LATEST, Key, Topic
+from moldau.client.model import EARLIEST, LATEST, PartitionKey, TopicDescription
 from moldau.client.offsets_by_time import topic_offsets
-from moldau.client.wire import Brokers
+from moldau.client.wire import BrokerPool
 from moldau.console.failures import PageError
-from moldau.console.page import Context, Page, get, post
-from moldau.console.tables import arranged
+from moldau.console.page import ConsolePage, PageContext, get, post
+from moldau.console.tables import paginate
 from moldau.core.base.errors import KafkaError
 from moldau.core.base.properties import parse_properties
 
@@ -22,22 +22,22 @@ _UNITS = {"d": 86_400_000, "h": 3_600_000, "min": 60_000, "s": 1000, "": 1, "ms"
 COLUMNS = ("name", "partitions", "replicas", "records", "bytes")
 
 
-class Survey(NamedTuple):
+class TopicListing(NamedTuple):
     """All topics that one login can see. `bytes` is None if it may not describe log directories."""
 
-    topics: dict[str, Topic]
-    starts: dict[Key, int]
-    ends: dict[Key, int]
+    topics: dict[str, TopicDescription]
+    starts: dict[PartitionKey, int]
+    ends: dict[PartitionKey, int]
     bytes: dict[str, int] | None
     may: frozenset[str]  # the allowed operations on the cluster
 
-    def records(self, topic: Topic) -> int | None:
+    def records(self, topic: TopicDescription) -> int | None:
         """An estimate of the record count: compaction and transactions leave gaps in the offsets."""
         known = [self.ends[key] - self.starts[key] for key in topic.keys if key in self.ends and key in self.starts]
         return sum(known) if known or not topic.partitions else None
 
 
-def survey(brokers: Brokers) -> Survey:
+def load_topics(brokers: BrokerPool) -> TopicListing:
     """Load all topics with a few requests."""
     topics = all_topics(brokers)
     starts, ends = topic_offsets(brokers, topics.values(), EARLIEST), topic_offsets(brokers, topics.values(), LATEST)
@@ -47,23 +47,23 @@ def survey(brokers: Brokers) -> Survey:
             of_topics[name] = of_topics.get(name, 0) + size  # type: ignore[index,union-attr]
     except KafkaError:
         of_topics = None
-    return Survey(topics, starts, ends, of_topics, cluster_operations(brokers))
+    return TopicListing(topics, starts, ends, of_topics, cluster_operations(brokers))
 
 
-def show(context: Context) -> Response:
+def show(context: PageContext) -> Response:
     """The list, filtered and sorted."""
-    found, age_s, problem = context.login.cached_with_brokers("topics", survey)
+    found, age_s, problem = context.login.cached_with_brokers("topics", load_topics)
     q, internal = context.query.get("q", ""), context.query.get("internal") == "1"
     rows = [
         _row(found, topic)
         for topic in found.topics.values()
         if q.lower() in topic.name.lower() and (internal or not topic.internal)
     ]
-    page = arranged(rows, context.query, "name", COLUMNS)
+    page = paginate(rows, context.query, "name", COLUMNS)
     return context.page("topics.html", page=page, may=found.may, age_s=age_s, problem=problem, internal=internal, q=q)
 
 
-def _row(found: Survey, topic: Topic) -> dict[str, Any]:
+def _row(found: TopicListing, topic: TopicDescription) -> dict[str, Any]:
     return {
         "name": topic.name,
         "internal": topic.internal,
@@ -71,17 +71,17 @@ def _row(found: Survey, topic: Topic) -> dict[str, Any]:
         "replicas": topic.replication_factor,
         "records": found.records(topic),
         "bytes": None if found.bytes is None else found.bytes.get(topic.name, 0),
-        "trouble": troubled(topic),
+        "trouble": unhealthy_partitions(topic),
         "may_delete": "DELETE" in topic.may and not topic.internal,
     }
 
 
-def troubled(topic: Topic) -> int:
+def unhealthy_partitions(topic: TopicDescription) -> int:
     """How many partitions have no leader, or replicas that are not in sync."""
     return sum(part.leader < 0 or len(part.isr) < len(part.replicas) for part in topic.partitions)
 
 
-def create(context: Context) -> Response:
+def create(context: PageContext) -> Response:
     """A new topic."""
     name = context.form.get("name", "").strip()
     if not name:
@@ -111,7 +111,7 @@ def _retention(text: str) -> str:
     return str(int(number[:15]) * _UNITS[unit])
 
 
-def _count(context: Context, field: str) -> int:
+def _count(context: PageContext, field: str) -> int:
     """A number from a form; -1, the broker's default, where it is empty."""
     text = context.form.get(field, "").strip()
     if not text:
@@ -121,4 +121,4 @@ def _count(context: Context, field: str) -> int:
     return int(text)
 
 
-PAGE = Page("/topics", "Topics", [get("/topics", show), post("/topics", create)])
+PAGE = ConsolePage("/topics", "Topics", [get("/topics", show), post("/topics", create)])

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from starlette.responses import Response
 
-from moldau.client.broker_settings import topic_settings
-from moldau.client.model import EARLIEST, LATEST, Key, Topic
+from moldau.client.broker_settings import describe_topic_configs
+from moldau.client.model import EARLIEST, LATEST, PartitionKey, TopicDescription
 from moldau.client.offsets_by_time import delete_records, topic_offsets
 from moldau.console.failures import PageError
-from moldau.console.page import Context, Page, post
+from moldau.console.page import ConsolePage, PageContext, post
 from moldau.console.pages.topic import find, topic_page
-from moldau.console.topic_reading import whole
+from moldau.console.topic_reading import int_field
 from moldau.core.base.errors import ErrorCode, KafkaError
 
 APPEND_CONDITION = "moldau.append.condition"
@@ -18,12 +18,12 @@ EVENTS = "This is an event topic: its records are the only history of its stream
 MAYBE_EVENTS = "You may not read this topic's settings, so it may be an event topic."
 
 
-def trim(context: Context) -> Response:
+def trim(context: PageContext) -> Response:
     """Delete the records before an offset, or all current records."""
     topic, _, _, _ = find(context)
     chosen = _chosen(context, topic)
     starts, ends = _offsets(context, topic, EARLIEST), _offsets(context, topic, LATEST)
-    before = whole(context.form, "before", 1 << 62, 1 << 62)
+    before = int_field(context.form, "before", 1 << 62, 1 << 62)
     wanted = {key: min(before, ends[key]) for key in chosen if min(before, ends.get(key, 0)) > starts.get(key, 0)}
     if not wanted:
         raise PageError("Nothing was deleted: there are no records before that offset.")
@@ -52,27 +52,27 @@ def trim(context: Context) -> Response:
     return context.done(text, context.url("topics", topic.name, "partitions"))
 
 
-def event_warning(context: Context, topic: Topic) -> str:
+def event_warning(context: PageContext, topic: TopicDescription) -> str:
     """Why the topic's name must be typed first; empty for an ordinary topic."""
     if "DESCRIBE_CONFIGS" not in topic.may:
         return MAYBE_EVENTS
     with context.login.brokers() as brokers:
-        found = topic_settings(brokers, topic.name)
+        found = describe_topic_configs(brokers, topic.name)
     return EVENTS if any(each.name == APPEND_CONDITION and each.value != "none" for each in found) else ""
 
 
-def _chosen(context: Context, topic: Topic) -> list[Key]:
+def _chosen(context: PageContext, topic: TopicDescription) -> list[PartitionKey]:
     if not context.form.get("partition", ""):
         return topic.keys
-    key = topic.name, whole(context.form, "partition", 0, 1 << 31)
+    key = topic.name, int_field(context.form, "partition", 0, 1 << 31)
     if key not in topic.keys:
         raise PageError(f"Topic {topic.name} has no partition {key[1]}.", 404)
     return [key]
 
 
-def _offsets(context: Context, topic: Topic, where: int) -> dict[Key, int]:
+def _offsets(context: PageContext, topic: TopicDescription, where: int) -> dict[PartitionKey, int]:
     with context.login.brokers() as brokers:
         return topic_offsets(brokers, [topic], where)
 
 
-PAGE = Page("/topics", "", [post("/topics/{topic}/trim", trim)])
+PAGE = ConsolePage("/topics", "", [post("/topics/{topic}/trim", trim)])

@@ -6,20 +6,20 @@ import secrets
 
 from starlette.responses import Response
 
-from moldau.client.model import may
+from moldau.client.model import is_authorized
 from moldau.client.users import delete_user, set_password, users
 from moldau.console.failures import PageError
-from moldau.console.page import Context, Page, get, post
-from moldau.console.tables import arranged
-from moldau.console.watching import seen
-from moldau.security.acl import Operation
-from moldau.security.scram import Mechanism
+from moldau.console.page import ConsolePage, PageContext, get, post
+from moldau.console.tables import paginate
+from moldau.console.watching import latest_snapshot
+from moldau.security.acl import AclOperation
+from moldau.security.scram import ScramMechanism
 
-MECHANISMS = {each.sasl_name: each for each in reversed(Mechanism)}
+MECHANISMS = {each.sasl_name: each for each in reversed(ScramMechanism)}
 GENERATED_BYTES = 18
 
 
-def show(context: Context) -> Response:
+def show(context: PageContext) -> Response:
     """The list, with a form for new ones."""
     found, age_s, problem = context.login.cached("users", users)
     q = context.query.get("q", "")
@@ -28,14 +28,14 @@ def show(context: Context) -> Response:
         "users.html",
         age_s=age_s,
         problem=problem,
-        page=arranged(rows, context.query, "name", ("name",)),
+        page=paginate(rows, context.query, "name", ("name",)),
         q=q,
         mechanisms=list(MECHANISMS),
-        may_alter=may(seen(context.login).value.state.operations, Operation.ALTER),
+        may_alter=is_authorized(latest_snapshot(context.login).value.state.operations, AclOperation.ALTER),
     )
 
 
-def change(context: Context) -> Response:
+def change(context: PageContext) -> Response:
     """Create a user or change a password. An empty password is generated and shown once."""
     name, password = context.form.get("name", "").strip(), context.form.get("password", "")
     mechanism = MECHANISMS.get(context.form.get("mechanism", ""))
@@ -51,7 +51,7 @@ def change(context: Context) -> Response:
     return context.done(text, context.url("users"))
 
 
-def delete(context: Context) -> Response:
+def delete(context: PageContext) -> Response:
     """Delete all SCRAM credentials of a user."""
     name = context.form.get("name", "")
     (user,) = users(context.login.connection, [name])
@@ -59,9 +59,9 @@ def delete(context: Context) -> Response:
     return context.done(f"{name} cannot log in by SCRAM any more.", context.url("users"))
 
 
-PAGE = Page(
+PAGE = ConsolePage(
     "/users",
     "Users",
     [get("/users", show), post("/users", change), post("/users/delete", delete)],
-    needs=Operation.DESCRIBE,
+    needs=AclOperation.DESCRIBE,
 )

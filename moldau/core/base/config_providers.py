@@ -28,11 +28,11 @@ CREDENTIALS = "/run/credentials/"  # where systemd puts a unit's secrets
 _REFERENCE = re.compile(r"\$\{([^:}]*):(?:([^}]*?):)?([^}]*)\}")
 
 
-class CredentialsAway(ConfigError):
+class CredentialsUnavailable(ConfigError):
     """A systemd unit's secrets are missing: they exist only while it runs."""
 
 
-class Providers:
+class ConfigProviders:
     """The providers that `texts`, all settings by key, declare.
 
     `strict`, for Connect, rejects what the broker has always tolerated: a directory key that is not a plain file name,
@@ -94,7 +94,7 @@ def _read(path: Path, allowed_paths: str, pick: Callable[[bytes], str | None]) -
         return pick(resolved.read_bytes())
     except OSError as error:
         if isinstance(error, FileNotFoundError) and str(path.absolute()).startswith(CREDENTIALS):
-            raise CredentialsAway(f"{path} is there only while its unit runs") from None
+            raise CredentialsUnavailable(f"{path} is there only while its unit runs") from None
         raise ConfigError(f"{path}: {error.strerror}") from None
     except ValueError:
         raise ConfigError(f"{path}: not a valid properties file") from None

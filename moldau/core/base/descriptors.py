@@ -11,7 +11,7 @@ from __future__ import annotations
 import resource
 import sys
 
-FILES_WANTED = 1 << 20
+OPEN_FILES_WANTED = 1 << 20
 ACCEPTED_AT_ONCE_MAX = 512
 FOR_SEGMENTS_MAX = 512  # descriptors that connections leave for new segments
 FOR_CONNECTIONS_MAX = 4096  # descriptors that segments leave for connections
@@ -19,10 +19,10 @@ ALWAYS_FREE_MAX = 32
 AUTOMATIC = -1  # as `reserve`: derive it from the limit
 
 
-def allow_many_files() -> None:
+def raise_open_files_limit() -> None:
     """Raise the soft limit on open files as far as the system allows."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    wanted = FILES_WANTED if hard == resource.RLIM_INFINITY else min(hard, FILES_WANTED)
+    wanted = OPEN_FILES_WANTED if hard == resource.RLIM_INFINITY else min(hard, OPEN_FILES_WANTED)
     if soft != resource.RLIM_INFINITY and soft < wanted:
         resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
 
@@ -33,20 +33,20 @@ def soft_limit() -> int:
     return sys.maxsize if soft == resource.RLIM_INFINITY else soft
 
 
-def accepted_at_once(limit: int) -> int:
+def accept_batch_size(limit: int) -> int:
     """How many connections may be accepted before the first of them is checked against the limit."""
     return max(1, min(ACCEPTED_AT_ONCE_MAX, limit // 8))
 
 
-def segments_below(limit: int, reserve: int = AUTOMATIC) -> int:
+def segment_fd_limit(limit: int, reserve: int = AUTOMATIC) -> int:
     """The lowest descriptor number that a segment may not use."""
     unreserved = limit - reserved_for_connections(limit, reserve)
-    return unreserved - accepted_at_once(limit) - min(ALWAYS_FREE_MAX, limit // 8)
+    return unreserved - accept_batch_size(limit) - min(ALWAYS_FREE_MAX, limit // 8)
 
 
-def connections_below(limit: int, reserve: int = AUTOMATIC) -> int:
+def connection_fd_limit(limit: int, reserve: int = AUTOMATIC) -> int:
     """The lowest descriptor number that a connection may not use, except from the reserve."""
-    return segments_below(limit, reserve) - min(FOR_SEGMENTS_MAX, limit // 8)
+    return segment_fd_limit(limit, reserve) - min(FOR_SEGMENTS_MAX, limit // 8)
 
 
 def reserved_for_connections(limit: int, reserve: int = AUTOMATIC) -> int:
@@ -56,10 +56,10 @@ def reserved_for_connections(limit: int, reserve: int = AUTOMATIC) -> int:
 
 def admits_connection(limit: int, descriptor: int, connections: int, reserve: int = AUTOMATIC) -> bool:
     """Whether a new connection may keep its descriptor, while `connections` others are open."""
-    if descriptor < connections_below(limit, reserve):
+    if descriptor < connection_fd_limit(limit, reserve):
         return True
     reserved = reserved_for_connections(limit, reserve)
-    if descriptor < segments_below(limit, reserve):
+    if descriptor < segment_fd_limit(limit, reserve):
         # These are kept for segments that roll, but the system offers no higher number while one of them is free.
         return connections < reserved
-    return descriptor < segments_below(limit, reserve) + reserved
+    return descriptor < segment_fd_limit(limit, reserve) + reserved

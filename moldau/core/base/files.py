@@ -22,7 +22,7 @@ from moldau.core.base.mounts import file_system_of
 Buffer = bytes | bytearray | memoryview
 
 # writev takes at most IOV_MAX buffers a call.
-GATHER_MAX = 1024
+IOV_MAX = 1024
 
 # The write size on systems without posix_fallocate.
 _ZEROS = 1 << 20
@@ -136,11 +136,11 @@ class OsFiles:
 
     def __init__(self) -> None:
         self._libc = ctypes.CDLL(None, use_errno=True)
-        self._append_below = descriptors.segments_below(descriptors.soft_limit())
+        self._append_below = descriptors.segment_fd_limit(descriptors.soft_limit())
 
     def reserve_descriptors(self, reserve: int) -> None:
         """Set how many descriptors segments leave to connections."""
-        self._append_below = descriptors.segments_below(descriptors.soft_limit(), reserve)
+        self._append_below = descriptors.segment_fd_limit(descriptors.soft_limit(), reserve)
 
     def open_append(self, path: str) -> int:
         handle = os.open(path, os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o644)

@@ -29,7 +29,7 @@ def keep_freed_memory(libc: Any = None) -> bool:
     return bool(libc.mallopt(M_TRIM_THRESHOLD, KEPT_FREE_BYTES) and libc.mallopt(M_MMAP_THRESHOLD, MAPPED_FROM_BYTES))
 
 
-def collect_rarely() -> None:
+def reduce_gc_frequency() -> None:
     """Collect less often and freeze existing objects. Otherwise a sink spends half of its CPU on collections."""
     gc.collect()
     gc.freeze()

@@ -171,7 +171,7 @@ def java_double(value: float) -> str:
     return f"{'-' * sign}{text[0]}.{text[1:] or '0'}E{int(exponent) + len(digits) - 1}"
 
 
-class Limits(TypedDict, total=False):
+class OptionArguments(TypedDict, total=False):
     """The optional arguments of `option`; see `Option`."""
 
     at_least: float
@@ -186,7 +186,7 @@ class Limits(TypedDict, total=False):
     update: str
 
 
-def option(key: str, default: Value, *, doc: str, **limits: Unpack[Limits]) -> Any:
+def option(key: str, default: Value, *, doc: str, **limits: Unpack[OptionArguments]) -> Any:
     """Declare a field of a config dataclass."""
     row = Option(key, "", type(default), default, doc, **limits)
     return dataclasses.field(default=default, metadata={"option": row})

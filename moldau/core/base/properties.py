@@ -12,7 +12,7 @@ from __future__ import annotations
 import codecs
 from collections.abc import Iterator
 
-from moldau.core.base.text import NotText, decode_text
+from moldau.core.base.text import TextDecodeError, decode_text
 
 _ESCAPES = {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}
 _BLANK = " \t\f"
@@ -25,7 +25,7 @@ def decode_properties(content: bytes, name: str) -> str:
     """
     try:
         return decode_text(content, name)
-    except NotText:
+    except TextDecodeError:
         if b"\0" in content or content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
             raise
         return content.decode("latin-1")

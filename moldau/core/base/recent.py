@@ -5,7 +5,7 @@ from __future__ import annotations
 WINDOW_MS = 30_000
 
 
-class Recent:
+class WindowedStat:
     """Samples of the current and the previous 30-second window, as in Kafka. Times are monotonic milliseconds."""
 
     __slots__ = ("_before", "_count", "_sum", "_window")

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 SETTING = "moldau.log.sync.method"
 METHODS = ("auto", "fdatasync", "syncfs")
-TRUSTED = ("ext4", "xfs", "btrfs")
+SYNCFS_FILE_SYSTEMS = ("ext4", "xfs", "btrfs")
 FILES_MAX = 1  # by default, up to this many dirty files are synced one by one
 NEVER = 1 << 62
 
@@ -32,16 +32,20 @@ class SyncMethod(NamedTuple):
         return f"syncfs for more than {files}, because {self.reason}"
 
 
-def choose(file_system: str, *, kernel_reports: bool, asked: str = "auto", files_max: int = FILES_MAX) -> SyncMethod:
+def choose_sync_method(
+    file_system: str, *, kernel_reports: bool, asked: str = "auto", files_max: int = FILES_MAX
+) -> SyncMethod:
     """`file_system` is the type, or empty if unknown. `kernel_reports`: syncfs fails when a page was lost."""
     if asked == "fdatasync":
         return SyncMethod(NEVER, f"{SETTING} says so")
     overruled = asked == "syncfs"
     if not kernel_reports:
         return SyncMethod(NEVER, "this kernel's syncfs does not report lost pages (Linux 5.8 or newer does)", overruled)
-    if file_system not in TRUSTED:
+    if file_system not in SYNCFS_FILE_SYSTEMS:
         found = f"on {file_system}" if file_system else "on a file system of unknown type"
-        return SyncMethod(NEVER, f"syncfs may not report lost pages {found} ({', '.join(TRUSTED)} do)", overruled)
+        return SyncMethod(
+            NEVER, f"syncfs may not report lost pages {found} ({', '.join(SYNCFS_FILE_SYSTEMS)} do)", overruled
+        )
     if asked == "syncfs":
         return SyncMethod(0, f"{SETTING} says so")
     return SyncMethod(files_max, f"{file_system} reports lost pages")

@@ -23,25 +23,25 @@ _MARKS = (
 )
 
 
-class NotText(ConfigError):
+class TextDecodeError(ConfigError):
     """A file is not text in a detectable encoding. The message names the file, the line and the fix."""
 
 
 def decode_text(content: bytes, name: str) -> str:
     """Decode a file and convert CR LF to LF. `name` appears in the error. Raises TextDecodeError."""
-    encoding, mark = _marked(content) or (_unmarked(content), b"")
+    encoding, mark = _detect_bom(content) or (_encoding_without_bom(content), b"")
     try:
         text = content[len(mark) :].decode(encoding)
     except UnicodeDecodeError as error:
         before = error.object[: error.start].decode(encoding, "replace")
-        raise _not_text(name, before.count("\n") + 1, encoding, error) from None
+        raise _decode_error(name, before.count("\n") + 1, encoding, error) from None
     if "\0" in text:
         line = text[: text.index("\0")].count("\n") + 1
-        raise NotText(f"{name}, line {line}: a NUL character: this is not a text file; use a UTF-8 text file")
+        raise TextDecodeError(f"{name}, line {line}: a NUL character: this is not a text file; use a UTF-8 text file")
     return text.replace("\r\n", "\n")
 
 
-class TextLines:
+class LineSplitter:
     """Splits a byte stream into UTF-8 lines, without byte order mark and line endings. Raises TextDecodeError.
 
     Input without a mark passes unchanged, since a line need not be text. A CR before an LF or at the very end is part
@@ -85,7 +85,7 @@ class TextLines:
     def _begin(self, content: bytes) -> bytes:
         """Strip the byte order mark."""
         self._head = None
-        marked = _marked(content)
+        marked = _detect_bom(content)
         if marked is None:
             return content
         self._encoding, mark = marked
@@ -100,7 +100,7 @@ class TextLines:
             return self._decoder.decode(chunk, final).encode()
         except UnicodeDecodeError as error:
             before = error.object[: error.start].decode(self._encoding, "replace")
-            raise _not_text(self._name, self.lines + before.count("\n") + 1, self._encoding, error) from None
+            raise _decode_error(self._name, self.lines + before.count("\n") + 1, self._encoding, error) from None
 
     def _split(self, content: bytes) -> list[bytes]:
         end = content.rfind(b"\n")
@@ -117,7 +117,7 @@ class TextLines:
     def _keep(self, piece: bytes) -> None:
         self._rest_bytes += len(piece)
         if self._rest_bytes > self._longest:
-            raise NotText(
+            raise TextDecodeError(
                 f"{self._name}, line {self.lines + 1}: longer than {self._longest} bytes, the record size limit"
             )
         if piece:
@@ -129,22 +129,24 @@ class TextLines:
         return whole
 
 
-def _marked(content: bytes) -> tuple[str, bytes] | None:
+def _detect_bom(content: bytes) -> tuple[str, bytes] | None:
     """The (encoding, byte order mark) that `content` starts with, if any."""
     return next(((encoding, mark) for mark, encoding in _MARKS if content.startswith(mark)), None)
 
 
-def _unmarked(content: bytes) -> str:
+def _encoding_without_bom(content: bytes) -> str:
     """UTF-8, but UTF-16 where one byte of the first character is zero: no text has a NUL character."""
     if len(content) % 2 or content[:2].count(0) != 1:
         return "utf-8"
     return "utf-16-be" if content[0] == 0 else "utf-16-le"
 
 
-def _not_text(name: str, line: int, encoding: str, error: UnicodeDecodeError) -> NotText:
+def _decode_error(name: str, line: int, encoding: str, error: UnicodeDecodeError) -> TextDecodeError:
     if encoding != "utf-8":
-        return NotText(f"{name}, line {line}: broken {encoding.upper()} text ({error.reason}); save it as UTF-8")
-    return NotText(
+        return TextDecodeError(
+            f"{name}, line {line}: broken {encoding.upper()} text ({error.reason}); save it as UTF-8"
+        )
+    return TextDecodeError(
         f"{name}, line {line}: byte 0x{error.object[error.start]:02X} is not UTF-8 text; "
         "save it as UTF-8, or convert it with iconv -f WINDOWS-1252 -t UTF-8"
     )

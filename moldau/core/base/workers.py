@@ -17,24 +17,24 @@ from collections.abc import Callable
 from typing import Any, Protocol
 
 Work = Callable[[], Any]
-Done = Callable[[Any, BaseException | None], None]
+DoneCallback = Callable[[Any, BaseException | None], None]
 
-ONCE = (1).to_bytes(8, sys.byteorder)  # increments an eventfd by one; a pipe accepts any bytes
+WAKEUP = (1).to_bytes(8, sys.byteorder)  # increments an eventfd by one; a pipe accepts any bytes
 
 
-class Worker(Protocol):
+class Executor(Protocol):
     """Runs `work`, then calls `done(result, error)` on the loop."""
 
-    def submit(self, work: Work, done: Done) -> None: ...
+    def submit(self, work: Work, done: DoneCallback) -> None: ...
 
     def close(self) -> None:
         """Finish all submitted work, then stop. Blocks. The last callbacks may still be queued on the loop."""
 
 
-class InlineWorker:
+class InlineExecutor:
     """Runs the work immediately in the caller's thread."""
 
-    def submit(self, work: Work, done: Done) -> None:
+    def submit(self, work: Work, done: DoneCallback) -> None:
         try:
             result = work()
         except Exception as error:  # noqa: BLE001 - handed on to `done`, as a thread would
@@ -46,7 +46,7 @@ class InlineWorker:
         """There is never unfinished work."""
 
 
-class ThreadWorker:
+class ThreadExecutor:
     """A small pool of daemon threads that returns results to one loop.
 
     concurrent.futures costs three times as much per call: it creates a future, a condition and a work item. Results
@@ -56,15 +56,15 @@ class ThreadWorker:
 
     def __init__(self, loop: asyncio.AbstractEventLoop, name: str, threads: int = 1) -> None:
         self._loop = loop
-        self._queue: queue.SimpleQueue[tuple[Work, Done] | None] = queue.SimpleQueue()
-        self._results: deque[tuple[Done, Any, BaseException | None]] = deque()
-        self._wakeup_read, self._wakeup_write = _bell()
+        self._queue: queue.SimpleQueue[tuple[Work, DoneCallback] | None] = queue.SimpleQueue()
+        self._results: deque[tuple[DoneCallback, Any, BaseException | None]] = deque()
+        self._wakeup_read, self._wakeup_write = _wakeup_descriptors()
         loop.add_reader(self._wakeup_read, self._on_wakeup)
         self._threads = [threading.Thread(target=self._run, name=f"{name}-{n}", daemon=True) for n in range(threads)]
         for thread in self._threads:
             thread.start()
 
-    def submit(self, work: Work, done: Done) -> None:
+    def submit(self, work: Work, done: DoneCallback) -> None:
         self._queue.put((work, done))
 
     def close(self) -> None:
@@ -82,7 +82,7 @@ class ThreadWorker:
         self._wakeup_read = -1
 
     def _on_wakeup(self) -> None:
-        os.read(self._wakeup_read, len(ONCE))
+        os.read(self._wakeup_read, len(WAKEUP))
         self._deliver()
 
     def _deliver(self) -> None:
@@ -105,12 +105,12 @@ class ThreadWorker:
                 failure = error
             self._results.append((done, result, failure))
             try:  # `suppress` would add a microsecond of latency
-                os.write(self._wakeup_write, ONCE)
+                os.write(self._wakeup_write, WAKEUP)
             except BlockingIOError:
                 pass  # a wake-up is already pending
 
 
-def _bell() -> tuple[int, int]:
+def _wakeup_descriptors() -> tuple[int, int]:
     """The descriptor that the loop watches, and the one that threads write to."""
     if sys.platform == "linux":
         both = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)

@@ -13,8 +13,8 @@ from typing import NamedTuple
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.base.options import KIB
-from moldau.core.coordinators.shard import StoredRecord
-from moldau.core.log.headers import ATTRIBUTES, LENGTH, MAGIC_BYTE, RECORD_COUNT, Header
+from moldau.core.coordinators.shard import CoordinatorRecord
+from moldau.core.log.headers import ATTRIBUTES, LENGTH, MAGIC_BYTE, RECORD_COUNT, BatchHeader
 from moldau.core.protocol.batch import (
     CODEC_MASK,
     CONTROL,
@@ -23,7 +23,7 @@ from moldau.core.protocol.batch import (
     LENGTH_FROM,
     MAGIC,
     TRANSACTIONAL,
-    Producer,
+    ProducerSequence,
     Record,
     RecordBatch,
     build_batch,
@@ -37,32 +37,32 @@ PIECE_BYTES = 8 * KIB  # a few hundred records, about a millisecond of replay
 _CONTROL_KEY = struct.Struct(">hh")  # version, type
 
 
-class TransactionEnd(IntEnum):
+class ControlRecordType(IntEnum):
     """The types of control records that end a transaction."""
 
     ABORT = 0
     COMMIT = 1
 
 
-Pair = tuple[bytes, bytes | None]
+RecordKeyValue = tuple[bytes, bytes | None]
 
 
-class Contents(NamedTuple):
+class CoordinatorBatch(NamedTuple):
     """The fields of a batch that replay needs."""
 
     producer_id: int
     is_transactional: bool
     is_control: bool
-    pairs: list[Pair]
+    pairs: list[RecordKeyValue]
 
 
-def build(records: list[StoredRecord], wall_ms: int, producer: Producer | None = None) -> bytes:
+def build(records: list[CoordinatorRecord], wall_ms: int, producer: ProducerSequence | None = None) -> bytes:
     """Build one uncompressed batch, transactional if `producer` is given. The log assigns its offsets."""
     made = [Record(delta, wall_ms, key, value) for delta, (key, value) in enumerate(records)]
     return build_batch(made) if producer is None else build_batch(made, producer=producer, transactional=True)
 
 
-def read_plain(data: bytes) -> list[Pair] | None:
+def read_plain(data: bytes) -> list[RecordKeyValue] | None:
     """Fast path: a batch's keys and values, or None if it is compressed, transactional or corrupt (use `read`)."""
     if len(data) < HEADER_SIZE:
         return None
@@ -76,7 +76,7 @@ def read_plain(data: bytes) -> list[Pair] | None:
         return None
 
 
-def in_pieces(stored: Iterable[bytes]) -> Iterator[bytes]:
+def split_batches(stored: Iterable[bytes]) -> Iterator[bytes]:
     """Split large batches into smaller ones, so that loading can yield in between.
 
     Compressed, transactional and corrupt batches stay whole.
@@ -86,10 +86,10 @@ def in_pieces(stored: Iterable[bytes]) -> Iterator[bytes]:
         if header is None or header[MAGIC_BYTE] != MAGIC or header[ATTRIBUTES] & NOT_PLAIN:
             yield data
         else:
-            yield from _cut(data, header)
+            yield from _split(data, header)
 
 
-def _cut(data: bytes, header: Header) -> Iterator[bytes]:
+def _split(data: bytes, header: BatchHeader) -> Iterator[bytes]:
     begin = position = HEADER_SIZE
     left = header[RECORD_COUNT]
     count = 0  # of records since `begin`
@@ -105,13 +105,13 @@ def _cut(data: bytes, header: Header) -> Iterator[bytes]:
         yield _with_records(header, data[begin:], left)
 
 
-def _with_records(header: Header, records: bytes, count: int) -> bytes:
+def _with_records(header: BatchHeader, records: bytes, count: int) -> bytes:
     fields = list(header)
     fields[LENGTH], fields[RECORD_COUNT] = HEADER_SIZE - LENGTH_FROM + len(records), count
     return HEADER.pack(*fields) + records
 
 
-def read(data: bytes) -> Contents:
+def read(data: bytes) -> CoordinatorBatch:
     """Read any stored batch. Raises CorruptData."""
     batch = RecordBatch(data)
     position, end = HEADER_SIZE, batch.size
@@ -122,23 +122,23 @@ def read(data: bytes) -> Contents:
         pairs = _read_pairs(data, position, end, batch.count)
     except IndexError:
         raise CorruptData(f"a record goes past the end of the batch at offset {batch.base_offset}") from None
-    return Contents(batch.producer_id, batch.is_transactional, batch.is_control, pairs)
+    return CoordinatorBatch(batch.producer_id, batch.is_transactional, batch.is_control, pairs)
 
 
-def transaction_end(contents: Contents) -> TransactionEnd | None:
+def transaction_end(contents: CoordinatorBatch) -> ControlRecordType | None:
     """How a control batch ends its producer's transaction; None for control records of another kind."""
     for key, _ in contents.pairs:
         if len(key) >= _CONTROL_KEY.size:
             _, kind = _CONTROL_KEY.unpack_from(key)
-            if kind in (TransactionEnd.ABORT, TransactionEnd.COMMIT):
-                return TransactionEnd(kind)
+            if kind in (ControlRecordType.ABORT, ControlRecordType.COMMIT):
+                return ControlRecordType(kind)
     return None
 
 
-def _read_pairs(data: bytes, position: int, end: int, count: int) -> list[Pair]:
+def _read_pairs(data: bytes, position: int, end: int, count: int) -> list[RecordKeyValue]:
     # | length | attributes 1 | timestamp delta | offset delta | key length | key | value length | value | headers |
     # Numbers are zig-zag varints: one byte up to 63, which most are. Nothing after the value is read.
-    pairs: list[Pair] = []
+    pairs: list[RecordKeyValue] = []
     for _ in range(count):
         size = data[position]
         position += 1

@@ -16,27 +16,31 @@ from moldau.core.coordinators.group import transactional
 from moldau.core.coordinators.group.asks import (
     NO_EPOCH,
     NO_MEMBER,
-    Commit,
-    DescribedGroup,
+    ClassicGroupDescription,
     FetchedTopic,
-    Join,
-    JoinAnswer,
-    Leaver,
-    Left,
-    ListedGroup,
-    Reader,
-    Sync,
-    SyncAnswer,
-    WantedOffsets,
+    GroupOverview,
+    JoinParams,
+    JoinResult,
+    LeaveResult,
+    LeavingMember,
+    OffsetCommitParams,
+    OffsetFetchCaller,
+    RequestedPartitions,
+    SyncParams,
+    SyncResult,
 )
 from moldau.core.coordinators.group.config import OFFSETS_TOPIC, GroupConfig
-from moldau.core.coordinators.group.consumer.asks import ConsumerHeartbeat, DescribedConsumerGroup, HeartbeatAnswer
-from moldau.core.coordinators.group.consumer.groups import World
+from moldau.core.coordinators.group.consumer.asks import (
+    ConsumerGroupDescription,
+    ConsumerHeartbeatParams,
+    ConsumerHeartbeatResult,
+)
+from moldau.core.coordinators.group.consumer.groups import GroupEnvironment
 from moldau.core.coordinators.group.shard import GroupShard
-from moldau.core.coordinators.runtime import Answer, Runtime
-from moldau.core.coordinators.shard import Decision, Moment, ShardLog, java_hash, partition_of_hash
-from moldau.core.coordinators.waiting import gathered, mapped
-from moldau.core.metadata.image import ClusterImage
+from moldau.core.coordinators.runtime import CoordinatorReply, CoordinatorRuntime
+from moldau.core.coordinators.shard import ClockReading, CoordinatorResult, ShardLog, java_hash, partition_of_hash
+from moldau.core.coordinators.waiting import gather_pending, map_pending
+from moldau.core.metadata.image import MetadataImage
 
 T = TypeVar("T")
 
@@ -55,8 +59,8 @@ class GroupCoordinator:
         self.config = config
         self.partitions = config.offsets_topic_partitions
         self.new_member_id = new_uuid
-        self._world = World(config.consumer_assignment_interval_ms)
-        self._runtime = Runtime(
+        self._world = GroupEnvironment(config.consumer_assignment_interval_ms)
+        self._runtime = CoordinatorRuntime(
             "group shard",
             lambda: GroupShard(config, new_uuid, self._world),
             clock,
@@ -74,7 +78,7 @@ class GroupCoordinator:
         """This broker does not lead partition `index` any more."""
         self._runtime.lose(index)
 
-    def on_image(self, image: ClusterImage, before: ClusterImage) -> None:
+    def on_image(self, image: MetadataImage, before: MetadataImage) -> None:
         """Take over new committed metadata. Also called with the first image, before any partition is led."""
         self._world.image = image
         topic = image.topics_by_name.get(OFFSETS_TOPIC)
@@ -107,12 +111,12 @@ class GroupCoordinator:
         """The partition of `__consumer_offsets` that a group belongs to."""
         return partition_of_hash(java_hash(group_id), self.partitions)
 
-    def join(self, request: Join) -> Answer[JoinAnswer]:
+    def join(self, request: JoinParams) -> CoordinatorReply[JoinResult]:
         """JoinGroup: completes when the group reaches its next generation."""
         if not request.group_id:
-            return JoinAnswer(error=ErrorCode.INVALID_GROUP_ID, member_id=request.member_id)
+            return JoinResult(error=ErrorCode.INVALID_GROUP_ID, member_id=request.member_id)
         if not self.config.session_timeout_min_ms <= request.session_timeout_ms <= self.config.session_timeout_max_ms:
-            return JoinAnswer(error=ErrorCode.INVALID_SESSION_TIMEOUT, member_id=request.member_id)
+            return JoinResult(error=ErrorCode.INVALID_SESSION_TIMEOUT, member_id=request.member_id)
         if request.member_id == NO_MEMBER and request.protocol_type and request.protocols:
             # The first member creates the group, in a record of its own, so that the join is decided against it.
             self._runtime.run(
@@ -120,24 +124,26 @@ class GroupCoordinator:
             )
         return self._ask(request.group_id, lambda shard, waiter, now: shard.join(request, waiter, now))
 
-    def sync(self, request: Sync) -> Answer[SyncAnswer]:
+    def sync(self, request: SyncParams) -> CoordinatorReply[SyncResult]:
         """SyncGroup: completes when the leader has sent the assignment."""
         if not request.group_id:
             return ErrorCode.INVALID_GROUP_ID
         return self._ask(request.group_id, lambda shard, waiter, now: shard.sync(request, waiter, now))
 
-    def heartbeat(self, group_id: str, member_id: str, instance_id: str | None, generation: int) -> Answer[ErrorCode]:
+    def heartbeat(
+        self, group_id: str, member_id: str, instance_id: str | None, generation: int
+    ) -> CoordinatorReply[ErrorCode]:
         """Heartbeat of a classic member."""
         if not group_id:
             return ErrorCode.INVALID_GROUP_ID
-        answer: Answer[ErrorCode] = self._ask(
+        answer: CoordinatorReply[ErrorCode] = self._ask(
             group_id,
             lambda shard, waiter, now: shard.heartbeat(group_id, member_id, instance_id, generation, waiter, now),
         )
         # Members should not rejoin just because their group is being loaded.
         return ErrorCode.NONE if answer is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS else answer
 
-    def leave(self, group_id: str, leavers: list[Leaver]) -> Answer[list[Left]]:
+    def leave(self, group_id: str, leavers: list[LeavingMember]) -> CoordinatorReply[list[LeaveResult]]:
         """LeaveGroup."""
         if not group_id:
             return ErrorCode.INVALID_GROUP_ID
@@ -151,48 +157,50 @@ class GroupCoordinator:
         message = f"ServerAssignor {name} is not supported. Supported assignors: {', '.join(names)}."
         return Refusal(ErrorCode.UNSUPPORTED_ASSIGNOR, message)
 
-    def consumer_heartbeat(self, request: ConsumerHeartbeat) -> Answer[HeartbeatAnswer]:
+    def consumer_heartbeat(self, request: ConsumerHeartbeatParams) -> CoordinatorReply[ConsumerHeartbeatResult]:
         """ConsumerGroupHeartbeat (KIP-848). The handler has validated the request."""
         return self._ask(request.group_id, lambda shard, waiter, now: shard.consumer_heartbeat(request, waiter, now))
 
     # Offsets
 
-    def commit(self, request: Commit) -> Answer[list[ErrorCode]]:
+    def commit(self, request: OffsetCommitParams) -> CoordinatorReply[list[ErrorCode]]:
         """OffsetCommit: one error code per offset, in order. The empty group id is allowed, as in Kafka."""
         return self._ask(request.group_id, lambda shard, waiter, now: shard.commit(request, waiter, now))
 
-    def commit_in_transaction(self, request: Commit, producer: tuple[int, int]) -> Answer[list[ErrorCode]]:
+    def commit_in_transaction(
+        self, request: OffsetCommitParams, producer: tuple[int, int]
+    ) -> CoordinatorReply[list[ErrorCode]]:
         """TxnOffsetCommit. The transaction coordinator has confirmed that `producer` (id, epoch) has one open."""
         return self._ask(
             request.group_id, lambda shard, waiter, now: transactional.commit(shard, request, producer, waiter, now)
         )
 
-    def end_transaction(self, index: int, marker: bytes) -> Answer[ErrorCode]:
+    def end_transaction(self, index: int, marker: bytes) -> CoordinatorReply[ErrorCode]:
         """Append a transaction marker to partition `index`; NONE once it is committed."""
         return self._ask_shard(index, lambda _shard, waiter, _now: transactional.end(marker, waiter))
 
     def fetch(
         self,
         group_id: str,
-        topics: list[WantedOffsets] | None,
+        topics: list[RequestedPartitions] | None,
         *,
         require_stable: bool,
         member: tuple[str | None, int] = (None, NO_EPOCH),
-    ) -> Answer[list[FetchedTopic]]:
+    ) -> CoordinatorReply[list[FetchedTopic]]:
         """OffsetFetch, of all topics if `topics` is None. `member`: id and epoch of a KIP-848 member."""
-        reader = Reader(group_id, *member)
+        reader = OffsetFetchCaller(group_id, *member)
         answer: Any = self._ask(
             group_id, lambda shard, waiter, _now: shard.fetch(reader, topics, require_stable, waiter)
         )
-        return mapped(answer, _fetch_refusal)
+        return map_pending(answer, _fetch_refusal)
 
     # Deleting
 
-    def delete(self, group_id: str) -> Answer[ErrorCode]:
+    def delete(self, group_id: str) -> CoordinatorReply[ErrorCode]:
         """Delete an empty group and its offsets; NONE on success. Any group id is allowed."""
         return self._ask(group_id, lambda shard, waiter, _now: shard.delete_group(group_id, waiter))
 
-    def delete_offsets(self, group_id: str, topics: list[tuple[str, list[int]]]) -> Answer[list[ErrorCode]]:
+    def delete_offsets(self, group_id: str, topics: list[tuple[str, list[int]]]) -> CoordinatorReply[list[ErrorCode]]:
         """OffsetDelete: one error code per topic, in order."""
         if not group_id:
             return ErrorCode.INVALID_GROUP_ID
@@ -200,34 +208,34 @@ class GroupCoordinator:
 
     # Describing
 
-    def describe(self, group_id: str) -> Answer[DescribedGroup]:
+    def describe(self, group_id: str) -> CoordinatorReply[ClassicGroupDescription]:
         """Describe a classic group; GROUP_ID_NOT_FOUND if there is none, WRONG_GROUP_TYPE for a KIP-848 group."""
         return self._ask(group_id, lambda shard, waiter, _now: shard.describe(group_id, waiter))
 
-    def describe_consumers(self, group_id: str) -> Answer[DescribedConsumerGroup]:
+    def describe_consumers(self, group_id: str) -> CoordinatorReply[ConsumerGroupDescription]:
         """Describe a KIP-848 group; GROUP_ID_NOT_FOUND if there is none, WRONG_GROUP_TYPE for a classic group."""
         return self._ask(group_id, lambda shard, waiter, _now: shard.describe_consumers(group_id, waiter))
 
-    def list_groups(self) -> Answer[list[ListedGroup]]:
+    def list_groups(self) -> CoordinatorReply[list[GroupOverview]]:
         """The groups of this broker."""
         answers: list[Any] = [
             self._ask_shard(index, lambda shard, waiter, _now: shard.list_groups(waiter))
             for index in self._runtime.indexes()
         ]
-        return mapped(gathered(answers), _joined_lists)
+        return map_pending(gather_pending(answers), _joined_lists)
 
     def shards(self) -> list[GroupShard]:
         """The loaded shards, including uncommitted state. For metrics; read-only."""
         return self._runtime.loaded()
 
     def _ask(
-        self, group_id: str, decide: Callable[[GroupShard, Pending[T | ErrorCode], Moment], Decision]
-    ) -> Answer[T]:
+        self, group_id: str, decide: Callable[[GroupShard, Pending[T | ErrorCode], ClockReading], CoordinatorResult]
+    ) -> CoordinatorReply[T]:
         return self._ask_shard(self.partition_for(group_id), decide)
 
     def _ask_shard(
-        self, index: int, decide: Callable[[GroupShard, Pending[T | ErrorCode], Moment], Decision]
-    ) -> Answer[T]:
+        self, index: int, decide: Callable[[GroupShard, Pending[T | ErrorCode], ClockReading], CoordinatorResult]
+    ) -> CoordinatorReply[T]:
         return self._runtime.ask(index, decide)
 
 
@@ -236,8 +244,8 @@ def _fetch_refusal(answer: list[FetchedTopic] | ErrorCode) -> list[FetchedTopic]
     return ErrorCode.NOT_COORDINATOR if answer is ErrorCode.COORDINATOR_NOT_AVAILABLE else answer
 
 
-def _joined_lists(answers: list[list[ListedGroup] | ErrorCode]) -> list[ListedGroup] | ErrorCode:
-    groups: list[ListedGroup] = []
+def _joined_lists(answers: list[list[GroupOverview] | ErrorCode]) -> list[GroupOverview] | ErrorCode:
+    groups: list[GroupOverview] = []
     for answer in answers:
         if not isinstance(answer, ErrorCode):
             groups += answer

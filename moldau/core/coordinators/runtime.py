@@ -22,14 +22,14 @@ from typing import Any, Generic, TypeAlias, TypeVar
 from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.batches import build, in_pieces
-from moldau.core.coordinators.shard import Decision, Moment, Shard, ShardLog
+from moldau.core.coordinators.batches import build, split_batches
+from moldau.core.coordinators.shard import ClockReading, CoordinatorResult, CoordinatorShard, ShardLog
 
 log = logging.getLogger("moldau.groups")
 
-S = TypeVar("S", bound=Shard)
+S = TypeVar("S", bound=CoordinatorShard)
 T = TypeVar("T")
-Answer: TypeAlias = T | ErrorCode | Pending[T | ErrorCode]
+CoordinatorReply: TypeAlias = T | ErrorCode | Pending[T | ErrorCode]
 
 # Limits on loading per iteration of the event loop, so that other groups' heartbeats are not delayed.
 LOAD_SLICE_BYTES = 64 * 1024
@@ -50,11 +50,11 @@ APPEND_ERRORS = {
 }
 
 
-Decide: TypeAlias = Callable[[S, Moment], Decision]
+Decide: TypeAlias = Callable[[S, ClockReading], CoordinatorResult]
 
 
 @dataclass(slots=True)
-class _Committed(Generic[S]):
+class _CommittedShard(Generic[S]):
     """A read-only shard with the records committed up to `offset`."""
 
     shard: S
@@ -64,7 +64,7 @@ class _Committed(Generic[S]):
 
 
 @dataclass(slots=True)
-class _Slot(Generic[S]):
+class _ShardSlot(Generic[S]):
     """One partition we lead: its log, and its shard once that is loaded."""
 
     index: int
@@ -73,18 +73,20 @@ class _Slot(Generic[S]):
     loading: S | None = None
     batches: Iterator[bytes] | None = None  # what is left to replay; None before loading has begun
     retry_at_ms: int | None = None  # when to load again: 0 for the next tick, later when loading itself failed
-    postponed: list[Callable[[S, Moment], Decision]] = field(default_factory=list)  # to decide once loaded
+    postponed: list[Callable[[S, ClockReading], CoordinatorResult]] = field(
+        default_factory=list
+    )  # to decide once loaded
     failed_ms: int | None = None  # when the log failed last
     records: int = 0
     began_ms: int = 0
-    committed: _Committed[S] | None = None  # while the log commits nothing
+    committed: _CommittedShard[S] | None = None  # while the log commits nothing
 
 
 @dataclass(slots=True)
-class _Wait:
+class _CommitWait:
     """Replies that are sent once the log has committed up to `end_offset`."""
 
-    slot: _Slot[Any]
+    slot: _ShardSlot[Any]
     end_offset: int
     deadline_ms: int
     replies: list[tuple[Pending[Any], Any]]
@@ -92,7 +94,7 @@ class _Wait:
     done: bool = False
 
 
-class Runtime(Generic[S]):
+class CoordinatorRuntime(Generic[S]):
     """The shards this broker coordinates."""
 
     def __init__(
@@ -110,16 +112,16 @@ class Runtime(Generic[S]):
         self._commit_timeout_ms = commit_timeout_ms
         self._turn_is_due = False
         self._left = self._until_ms = 0  # what may be loaded in this turn of the loop, and until when
-        self._slots: dict[int, _Slot[S]] = {}
-        self._waits: deque[_Wait] = deque()  # in the order of their deadlines
-        self._reads: deque[tuple[int, _Wait, Decide[S]]] = deque()  # (deadline, wait, operation)
+        self._slots: dict[int, _ShardSlot[S]] = {}
+        self._waits: deque[_CommitWait] = deque()  # in the order of their deadlines
+        self._reads: deque[tuple[int, _CommitWait, Decide[S]]] = deque()  # (deadline, wait, operation)
 
     # Shards
 
     def lead(self, index: int, log: ShardLog) -> None:
         """This broker leads partition `index` now: load its shard from `log`. Small logs are loaded at once."""
         self.lose(index)
-        slot = self._slots[index] = _Slot(index, log)
+        slot = self._slots[index] = _ShardSlot(index, log)
         self._load_when_committed(slot)
 
     def lose(self, index: int) -> None:
@@ -143,7 +145,7 @@ class Runtime(Generic[S]):
             return ErrorCode.NOT_COORDINATOR
         return ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if slot.shard is None else ErrorCode.NONE
 
-    def run(self, index: int, decide: Callable[[S, Moment], Decision]) -> ErrorCode:
+    def run(self, index: int, decide: Callable[[S, ClockReading], CoordinatorResult]) -> ErrorCode:
         """Run `decide` on a shard and apply the result. Any code but NONE means that it did not run.
 
         Replies go to their `Pending`, also if the log fails later.
@@ -160,7 +162,9 @@ class Runtime(Generic[S]):
             self._reads.append((now.monotonic_ms + READ_WAIT_MS, wait, decide))
         return ErrorCode.NONE
 
-    def ask(self, index: int, decide: Callable[[S, Pending[T | ErrorCode], Moment], Decision]) -> Answer[T]:
+    def ask(
+        self, index: int, decide: Callable[[S, Pending[T | ErrorCode], ClockReading], CoordinatorResult]
+    ) -> CoordinatorReply[T]:
         """Like `run`, for a request: `decide` replies to the `Pending` that it is given."""
         waiter: Pending[T | ErrorCode] = Pending()
         error = self.run(index, lambda shard, now: decide(shard, waiter, now))
@@ -173,7 +177,7 @@ class Runtime(Generic[S]):
         slot = self._slots.get(index)
         return None if slot is None else slot.shard
 
-    def run_everywhere(self, decide: Callable[[S, Moment], Decision]) -> None:
+    def run_everywhere(self, decide: Callable[[S, ClockReading], CoordinatorResult]) -> None:
         """Run `decide` on every shard; on a loading one, once it is loaded."""
         for slot in list(self._slots.values()):
             if slot.shard is None:
@@ -186,7 +190,7 @@ class Runtime(Generic[S]):
 
     def tick(self, now_ms: int) -> None:
         """Do what is due at `now_ms` (monotonic): retry loading, time out waits, run the shards' timers."""
-        now = Moment(now_ms, self._clock.wall_ms())
+        now = ClockReading(now_ms, self._clock.wall_ms())
         while self._reads and (self._reads[0][1].done or self._reads[0][0] <= now_ms):
             _, wait, decide = self._reads.popleft()
             if not wait.done and wait.slot.log.stalled:
@@ -215,12 +219,12 @@ class Runtime(Generic[S]):
                 deadlines += [] if deadline_ms is None else [deadline_ms]
         return min(deadlines, default=None)
 
-    def _now(self) -> Moment:
-        return Moment(self._clock.monotonic_ms(), self._clock.wall_ms())
+    def _now(self) -> ClockReading:
+        return ClockReading(self._clock.monotonic_ms(), self._clock.wall_ms())
 
     # Loading
 
-    def _load_when_committed(self, slot: _Slot[S]) -> None:
+    def _load_when_committed(self, slot: _ShardSlot[S]) -> None:
         """Begin to load once everything in the log is committed."""
         self._drop_lost_waits(slot)
 
@@ -237,7 +241,7 @@ class Runtime(Generic[S]):
         else:
             slot.log.when_committed(slot.log.end_offset, settled)
 
-    def _begin_to_load(self, slot: _Slot[S]) -> None:
+    def _begin_to_load(self, slot: _ShardSlot[S]) -> None:
         """Start loading: now, or in a later iteration if other shards have used up this one's budget."""
         slot.loading, slot.batches = self._make_shard(), None
         slot.records, slot.began_ms = 0, self._clock.monotonic_ms()
@@ -262,19 +266,19 @@ class Runtime(Generic[S]):
         if not self._turn_is_due and any(slot.loading is not None for slot in self._slots.values()):
             self._ask_for_turn()
 
-    def _load(self, slot: _Slot[S]) -> None:
+    def _load(self, slot: _ShardSlot[S]) -> None:
         try:
             self._load_slice(slot)
         except (MoldauError, OSError) as error:
             self._retry(slot, str(error))
 
-    def _load_slice(self, slot: _Slot[S]) -> None:
+    def _load_slice(self, slot: _ShardSlot[S]) -> None:
         """Replay as much as the budget of this loop iteration allows."""
         shard = slot.loading
         if shard is None or self._left <= 0:
             return
         if slot.batches is None:
-            slot.batches = in_pieces(slot.log.batches())
+            slot.batches = split_batches(slot.log.batches())
         for batch in slot.batches:
             slot.records += shard.load(batch)
             self._left -= len(batch)
@@ -292,18 +296,18 @@ class Runtime(Generic[S]):
         for decide in postponed:
             self.run(slot.index, decide)
 
-    def _retry(self, slot: _Slot[S], reason: str) -> None:
+    def _retry(self, slot: _ShardSlot[S], reason: str) -> None:
         log.error("%s %d cannot be loaded, trying again: %s", self._name, slot.index, reason)
         slot.loading, slot.batches = None, None
         slot.retry_at_ms = self._clock.monotonic_ms() + LOAD_RETRY_MS
 
-    def _drop_lost_waits(self, slot: _Slot[S]) -> None:
+    def _drop_lost_waits(self, slot: _ShardSlot[S]) -> None:
         """Fail the waits beyond the log end offset: their offsets will be reused for other records."""
         for wait in list(self._waits):  # a reply may cause a new request at once
             if wait.slot is slot and wait.end_offset > slot.log.end_offset:
                 self._finish(wait, ErrorCode.KAFKA_STORAGE_ERROR)
 
-    def _unload(self, slot: _Slot[S]) -> None:
+    def _unload(self, slot: _ShardSlot[S]) -> None:
         """Discard a shard, and fail its waiting requests with NOT_COORDINATOR."""
         shard, slot.shard = slot.shard, None
         slot.loading, slot.batches = None, None
@@ -311,16 +315,16 @@ class Runtime(Generic[S]):
             for waiter in shard.unload():
                 waiter.complete(ErrorCode.NOT_COORDINATOR)
 
-    def _read_committed(self, slot: _Slot[S], decide: Decide[S]) -> None:
+    def _read_committed(self, slot: _ShardSlot[S], decide: Decide[S]) -> None:
         """Run `decide` on the committed state."""
         offset = slot.log.committed_offset
         if slot.committed is None or slot.committed.offset != offset:
-            slot.committed = _Committed(self._make_shard(), offset, in_pieces(slot.log.batches()))
+            slot.committed = _CommittedShard(self._make_shard(), offset, split_batches(slot.log.batches()))
         slot.committed.asked.append(decide)
         if len(slot.committed.asked) == 1:
             self._load_committed(slot, slot.committed)
 
-    def _load_committed(self, slot: _Slot[S], committed: _Committed[S]) -> None:
+    def _load_committed(self, slot: _ShardSlot[S], committed: _CommittedShard[S]) -> None:
         """Replay one slice per loop iteration, then run the queued operations."""
         left, until_ms = LOAD_SLICE_BYTES, self._clock.monotonic_ms() + LOAD_SLICE_MS
         try:
@@ -347,7 +351,7 @@ class Runtime(Generic[S]):
 
     # Decisions
 
-    def _apply_result(self, slot: _Slot[S], decision: Decision, now: Moment) -> _Wait | None:
+    def _apply_result(self, slot: _ShardSlot[S], decision: CoordinatorResult, now: ClockReading) -> _CommitWait | None:
         """Append, replay, and reply once the records are committed. Returns the wait, if one is needed."""
         if decision.batch is not None:
             assert slot.shard is not None
@@ -378,12 +382,12 @@ class Runtime(Generic[S]):
             self._reply_all(decision.replies, ErrorCode.NONE)
             return None
         only_reads = decision.batch is None and not decision.records
-        wait = _Wait(slot, end_offset, now.monotonic_ms + self._commit_timeout_ms, decision.replies, only_reads)
+        wait = _CommitWait(slot, end_offset, now.monotonic_ms + self._commit_timeout_ms, decision.replies, only_reads)
         self._waits.append(wait)
         slot.log.when_committed(end_offset, lambda error: self._committed(wait, error, decision.then))
         return wait
 
-    def _committed(self, wait: _Wait, error: ErrorCode, then: list[Callable[[], None]]) -> None:
+    def _committed(self, wait: _CommitWait, error: ErrorCode, then: list[Callable[[], None]]) -> None:
         slot = wait.slot
         if error is not ErrorCode.NONE and self._slots.get(slot.index) is slot:
             self._fail(slot, error)
@@ -394,7 +398,7 @@ class Runtime(Generic[S]):
         while self._waits and self._waits[0].done:
             self._waits.popleft()
 
-    def _fail(self, slot: _Slot[S], error: ErrorCode) -> None:
+    def _fail(self, slot: _ShardSlot[S], error: ErrorCode) -> None:
         """The log lost records that the shard has replayed: reload it at the next tick, after the log has recovered.
 
         Repeated failures back off: on a full disk a due timer would otherwise reload the whole log at every tick.
@@ -408,7 +412,7 @@ class Runtime(Generic[S]):
         slot.retry_at_ms = now_ms + LOAD_RETRY_MS if fails_again else 0
         self._unload(slot)
 
-    def _finish(self, wait: _Wait, error: ErrorCode) -> None:
+    def _finish(self, wait: _CommitWait, error: ErrorCode) -> None:
         if not wait.done:
             wait.done = True
             replies, wait.replies = wait.replies, []

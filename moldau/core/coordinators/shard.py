@@ -34,14 +34,14 @@ def partition_of_hash(value: int, partitions: int) -> int:
     return (0 if value == -(1 << 31) else abs(value)) % partitions
 
 
-class Moment(NamedTuple):
+class ClockReading(NamedTuple):
     """The current time in milliseconds: monotonic for sessions and waits, wall clock for stored data."""
 
     monotonic_ms: int
     wall_ms: int
 
 
-class StoredRecord(NamedTuple):
+class CoordinatorRecord(NamedTuple):
     """One record of a shard's log; a value of None is a tombstone."""
 
     key: bytes
@@ -49,10 +49,10 @@ class StoredRecord(NamedTuple):
 
 
 @dataclass(slots=True)
-class Decision:
+class CoordinatorResult:
     """The result of one request or timer."""
 
-    records: list[StoredRecord] = field(default_factory=list)
+    records: list[CoordinatorRecord] = field(default_factory=list)
     replies: list[tuple[Pending[Any], Any]] = field(default_factory=list)
     # Hold the replies until the whole log is committed, even without records. For replies that expose its state.
     after_commit: bool = False
@@ -98,22 +98,22 @@ class ShardLog(Protocol):
         """All committed batches, oldest first."""
 
 
-class Shard(Protocol):
+class CoordinatorShard(Protocol):
     """The state machine that the runtime drives."""
 
     def load(self, batch: bytes) -> int:
         """Replay one stored batch; returns how many records it held. Never raises for bytes it cannot read."""
 
-    def replay(self, record: StoredRecord) -> None:
+    def replay(self, record: CoordinatorRecord) -> None:
         """Apply one record that was just appended."""
 
-    def loaded(self, now: Moment) -> Decision:
+    def loaded(self, now: ClockReading) -> CoordinatorResult:
         """Loading is complete: start the timers."""
 
     def next_deadline_ms(self) -> int | None:
         """When the next timer is due, on the monotonic clock."""
 
-    def expire(self, now: Moment) -> Decision | None:
+    def expire(self, now: ClockReading) -> CoordinatorResult | None:
         """Run one due timer; None if none is due."""
 
     def unload(self) -> list[Pending[Any]]:

@@ -13,7 +13,7 @@ from typing import Generic, TypeVar
 K = TypeVar("K", bound=Hashable)
 
 
-class Timers(Generic[K]):
+class CoordinatorTimers(Generic[K]):
     """At most one deadline per key, in milliseconds of whatever clock the owner uses."""
 
     __slots__ = ("_count", "_deadlines", "_entries", "_heap")

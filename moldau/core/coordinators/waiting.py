@@ -11,10 +11,10 @@ from moldau.core.base.pending import Pending
 T = TypeVar("T")
 U = TypeVar("U")
 
-WEIGHT_EACH = 400  # bytes of memory for one entry of a request and its part of the response
+ENTRY_WEIGHT = 400  # bytes of memory for one entry of a request and its part of the response
 
 
-def mapped(answer: T | Pending[T], change: Callable[[T], U]) -> U | Pending[U]:
+def map_pending(answer: T | Pending[T], change: Callable[[T], U]) -> U | Pending[U]:
     """`change(answer)`, now or once it is complete. Abandoning the result abandons `answer`."""
     if not isinstance(answer, Pending):
         return change(answer)
@@ -23,7 +23,7 @@ def mapped(answer: T | Pending[T], change: Callable[[T], U]) -> U | Pending[U]:
     return result
 
 
-def when_answered(answer: Any, then: Callable[[Any], None]) -> None:
+def when_complete(answer: Any, then: Callable[[Any], None]) -> None:
     """Call `then` with the result, now or once it is complete."""
     if isinstance(answer, Pending):
         answer.then(then)
@@ -31,7 +31,7 @@ def when_answered(answer: Any, then: Callable[[Any], None]) -> None:
         then(answer)
 
 
-def gathered(answers: Sequence[T | Pending[T]]) -> list[T] | Pending[list[T]]:
+def gather_pending(answers: Sequence[T | Pending[T]]) -> list[T] | Pending[list[T]]:
     """All results in order, now or once the last is complete. Abandoning the list abandons them all."""
     values: list[Any] = list(answers)
     waiting = [(index, answer) for index, answer in enumerate(values) if isinstance(answer, Pending)]
@@ -57,8 +57,8 @@ def gathered(answers: Sequence[T | Pending[T]]) -> list[T] | Pending[list[T]]:
     return result
 
 
-def weighed(answer: T | Pending[T], entries: int) -> T | Pending[T]:
+def with_weight(answer: T | Pending[T], entries: int) -> T | Pending[T]:
     """Charge a pending `answer` to the memory budget for a request with so many entries."""
     if isinstance(answer, Pending):
-        answer.weight += WEIGHT_EACH * entries
+        answer.weight += ENTRY_WEIGHT * entries
     return answer

@@ -61,7 +61,7 @@ _last_offset = attrgetter("last_offset")
 _NONE: list[AbortedTransaction] = []
 
 
-class AbortedIndex:
+class TransactionIndex:
     """Entries in the order of their markers."""
 
     layout = ENTRY

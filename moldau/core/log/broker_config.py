@@ -25,7 +25,7 @@ def _hours(text: str) -> str:
 
 # The broker keys for each topic config, in order of precedence, with a converter to the topic config's unit. Negative
 # numbers mean "no limit" in every unit.
-BROKER_KEYS: dict[str, tuple[tuple[str, Callable[[str], str]], ...]] = {
+TOPIC_CONFIG_SYNONYMS: dict[str, tuple[tuple[str, Callable[[str], str]], ...]] = {
     "segment.bytes": (("log.segment.bytes", _same),),
     "segment.ms": (("log.roll.ms", _same), ("log.roll.hours", _hours)),
     "segment.jitter.ms": (("log.roll.jitter.ms", _same), ("log.roll.jitter.hours", _hours)),
@@ -65,7 +65,7 @@ BROKER_KEYS: dict[str, tuple[tuple[str, Callable[[str], str]], ...]] = {
 def topic_defaults(settings: Mapping[str, str]) -> dict[str, str]:
     """Translate broker settings into topic config defaults."""
     found: dict[str, str] = {}
-    for key, names in BROKER_KEYS.items():
+    for key, names in TOPIC_CONFIG_SYNONYMS.items():
         for broker_key, to_topic in names:
             if broker_key in settings:
                 found[key] = to_topic(settings[broker_key])
@@ -74,7 +74,7 @@ def topic_defaults(settings: Mapping[str, str]) -> dict[str, str]:
 
 
 # Broker keys whose unit or default differs from the topic config's.
-_OWN_ROWS = (
+_BROKER_ONLY_OPTIONS = (
     Option(
         "log.retention.hours",
         "",
@@ -120,11 +120,11 @@ _OWN_ROWS = (
 )
 
 
-def broker_rows() -> dict[str, Option]:
+def topic_default_options() -> dict[str, Option]:
     """The options for topic defaults, by broker key."""
     topic_rows = table(LogConfig)
-    rows: dict[str, Option] = {row.key: row for row in _OWN_ROWS}
-    for topic_key, ((broker_key, _), *others) in BROKER_KEYS.items():
+    rows: dict[str, Option] = {row.key: row for row in _BROKER_ONLY_OPTIONS}
+    for topic_key, ((broker_key, _), *others) in TOPIC_CONFIG_SYNONYMS.items():
         row = topic_rows[topic_key]
         rows[broker_key] = dataclasses.replace(
             row, key=broker_key, field="", update=CLUSTER_WIDE, nullable=bool(others)

@@ -17,9 +17,9 @@ from dataclasses import dataclass
 from moldau.core.base.errors import CorruptData
 from moldau.core.base.files import Files, write_all
 from moldau.core.base.ids import ZERO_UUID, uuid_from_text, uuid_text
-from moldau.core.log.names import APART_SUFFIX, TEMPORARY_SUFFIX
+from moldau.core.log.names import NEW_SUFFIX, TEMPORARY_SUFFIX
 
-Offsets = Mapping[tuple[str, int], int]
+PartitionOffsets = Mapping[tuple[str, int], int]
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +52,7 @@ def decode_lines(content: bytes) -> list[list[str]]:
     return lines
 
 
-def encode_offsets(offsets: Offsets) -> bytes:
+def encode_offsets(offsets: PartitionOffsets) -> bytes:
     """Offsets by topic and partition (recovery points, start offsets, high watermarks)."""
     return encode_lines(f"{topic} {partition} {offset}" for (topic, partition), offset in offsets.items())
 
@@ -150,9 +150,9 @@ def replace_unsynced(files: Files, path: str, content: bytes) -> None:
     files.rename(temporary, path)
 
 
-def replace_apart(files: Files, path: str, content: bytes) -> None:
+def replace_concurrently(files: Files, path: str, content: bytes) -> None:
     """Like `Files.write_file`, with a different temporary name: another thread may be replacing `path` too."""
-    temporary = path + APART_SUFFIX
+    temporary = path + NEW_SUFFIX
     handle = files.open_write(temporary)
     try:
         files.truncate(handle, 0)

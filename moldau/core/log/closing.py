@@ -7,15 +7,15 @@ from typing import NamedTuple
 from moldau.core.base.files import Files
 from moldau.core.log import names
 from moldau.core.log.checkpoints import encode_clean_shutdown
-from moldau.core.log.fencing import unless_gone
-from moldau.core.log.points import Capture, PartitionPaths, sync_paths, write_captures
+from moldau.core.log.fencing import ignore_files_gone
+from moldau.core.log.points import LogCheckpoint, PartitionPaths, sync_paths, write_log_checkpoints
 
 
-class LastFlush(NamedTuple):
+class ShutdownCheckpoint(NamedTuple):
     """Everything that a clean shutdown writes."""
 
     root: str
-    captures: list[Capture]
+    captures: list[LogCheckpoint]
     unsynced: list[PartitionPaths]  # files of earlier checkpoints, which the recovery points also cover
     filesystem: int | None
     recovery_points: bytes
@@ -25,28 +25,28 @@ class LastFlush(NamedTuple):
     segment_list: bytes = b""
 
 
-def write_last(files: Files, last: LastFlush) -> None:
+def write_shutdown_checkpoint(files: Files, last: ShutdownCheckpoint) -> None:
     """Write indexes and snapshots, then the checkpoints, then the marker, syncing each before the next.
 
     Raises OSError.
     """
-    for error in write_captures(last.captures):
+    for error in write_log_checkpoints(last.captures):
         if error is not None:
-            with unless_gone:
+            with ignore_files_gone:
                 raise error
     captured = [PartitionPaths(taken.files, taken.paths) for taken in last.captures]
     sync_paths(files, [*captured, *last.unsynced], last.filesystem)
-    write_offsets(files, last.root, last.start_offsets, last.high_watermarks)
+    write_offset_checkpoints(files, last.root, last.start_offsets, last.high_watermarks)
     files.write_file(f"{last.root}/{names.RECOVERY_POINTS_FILE}", last.recovery_points)
     if last.segment_list:
         files.write_file(f"{last.root}/{names.SEGMENTS_FILE}", last.segment_list)
     written = f"{last.root}/{names.WRITTEN_POINTS_FILE}"
     if files.exists(written):
         files.unlink(written)
-    files.write_file(f"{last.root}/{names.CLEAN_FILE}", encode_clean_shutdown(last.broker_epoch))
+    files.write_file(f"{last.root}/{names.CLEAN_SHUTDOWN_FILE}", encode_clean_shutdown(last.broker_epoch))
 
 
-def write_offsets(files: Files, root: str, start_offsets: bytes, high_watermarks: bytes) -> None:
+def write_offset_checkpoints(files: Files, root: str, start_offsets: bytes, high_watermarks: bytes) -> None:
     """Write the log start offset and high watermark checkpoints. Raises OSError."""
     files.write_file(f"{root}/{names.START_OFFSETS_FILE}", start_offsets)
     files.write_file(f"{root}/{names.HIGH_WATERMARKS_FILE}", high_watermarks)

@@ -27,7 +27,7 @@ from moldau.core.log.fencing import FilesGone
 BLOCK = MIB
 
 
-class Piece(NamedTuple):
+class FileRange(NamedTuple):
     """The range [start, end) of an open file, to be copied to the same position in `path`."""
 
     file: OpenFile
@@ -44,22 +44,22 @@ class SmallFile(NamedTuple):
     size: int
 
 
-class HalfMoved(StorageError):
+class MoveRollbackFailed(StorageError):
     """A rename failed, and so did undoing the previous one."""
 
 
-class Round(NamedTuple):
+class CopyRound(NamedTuple):
     """What one round copies. `gone` lists copied files that the log has since deleted."""
 
-    pieces: Sequence[Piece]
+    pieces: Sequence[FileRange]
     small: Sequence[SmallFile]
     gone: Sequence[str] = ()
 
 
-class Arrival(NamedTuple):
+class FinalCopy(NamedTuple):
     """The last round and the directory names. `contents` lists files to write from scratch."""
 
-    rest: Round
+    rest: CopyRound
     contents: Sequence[tuple[str, bytes]]
     future: str
     old: str
@@ -67,7 +67,7 @@ class Arrival(NamedTuple):
     new: str
 
 
-def copy(files: Files, what: Round) -> None:
+def copy_round(files: Files, what: CopyRound) -> None:
     """Copy and sync. A range that starts at 0 replaces the target file. Raises OSError."""
     unlink_all(files, what.gone)
     for piece in what.pieces:
@@ -77,7 +77,7 @@ def copy(files: Files, what: Round) -> None:
         _write(files, path, 0, content if size < 0 else content[:size])
 
 
-def _write(files: Files, path: str, start: int, what: Piece | bytes) -> None:
+def _write(files: Files, path: str, start: int, what: FileRange | bytes) -> None:
     handle = files.open_write(path)
     try:
         if isinstance(what, bytes):
@@ -95,13 +95,13 @@ def _write(files: Files, path: str, start: int, what: Piece | bytes) -> None:
         files.close(handle)
 
 
-def arrive(files: Files, what: Arrival) -> None:
+def complete_move(files: Files, what: FinalCopy) -> None:
     """Complete the copy and rename it to the partition's name.
 
     Raises OSError if nothing changed, MoveRollbackFailed otherwise, and FilesGone if the partition was deleted
     meanwhile; the caller must then delete all three directories.
     """
-    copy(files, what.rest)
+    copy_round(files, what.rest)
     for path, content in what.contents:
         _write(files, path, 0, content)
     files.sync_directory(what.future)
@@ -118,7 +118,7 @@ def arrive(files: Files, what: Arrival) -> None:
                 files.rename(what.new, what.future)
             files.rename(what.moved, what.old)
         except OSError as second:
-            raise HalfMoved(f"{what.old}: {error}; undoing the move failed too: {second}") from error
+            raise MoveRollbackFailed(f"{what.old}: {error}; undoing the move failed too: {second}") from error
         raise
 
 

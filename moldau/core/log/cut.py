@@ -16,12 +16,12 @@ from typing import NamedTuple
 from moldau.core.log.directory import LogDirectory
 from moldau.core.log.names import partition_directory
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.segment import Segment
+from moldau.core.log.segment import LogSegment
 
 SLICE = 64  # logs described per loop turn
 
 
-class SegmentCut(NamedTuple):
+class SegmentSnapshot(NamedTuple):
     """`suffix` is on its file names during a swap. `settled` means that it is never written or truncated again."""
 
     base_offset: int
@@ -30,7 +30,7 @@ class SegmentCut(NamedTuple):
     settled: bool
 
 
-class PartitionCut(NamedTuple):
+class LogSnapshot(NamedTuple):
     """`end_offset` follows the last complete batch. `point` is the recovery point for the backup."""
 
     topic: str
@@ -39,7 +39,7 @@ class PartitionCut(NamedTuple):
     end_offset: int
     watermark: int
     point: int
-    segments: list[SegmentCut]
+    segments: list[SegmentSnapshot]
 
     @property
     def name(self) -> str:
@@ -47,14 +47,14 @@ class PartitionCut(NamedTuple):
         return partition_directory(self.topic, self.partition)
 
 
-class DirectoryCut(NamedTuple):
+class DirectorySnapshot(NamedTuple):
     """One log directory."""
 
     path: str
-    partitions: list[PartitionCut]
+    partitions: list[LogSnapshot]
 
 
-class _Taken(NamedTuple):
+class _LogState(NamedTuple):
     """One log at the instant. `last` is the segment that was being written, with its size."""
 
     log: PartitionLog
@@ -63,18 +63,18 @@ class _Taken(NamedTuple):
     start_offset: int
     end_offset: int
     watermark: int
-    last: tuple[Segment, int]
-    segments: list[Segment]
+    last: tuple[LogSegment, int]
+    segments: list[LogSegment]
 
 
-class Hold:
+class BackupSnapshot:
     """One snapshot, held until `release`. All methods run on the loop."""
 
     def __init__(self, directories: Sequence[LogDirectory]) -> None:
         self._directories = [each for each in directories if not each.offline]
         self._taken = [
             [
-                _Taken(
+                _LogState(
                     log,
                     log.generation,
                     log.directory,
@@ -93,15 +93,15 @@ class Hold:
             (dict(each.checkpoints.recovery_points), dict(each.checkpoints.written_points))
             for each in self._directories
         ]
-        self.directories: list[DirectoryCut] = []
+        self.directories: list[DirectorySnapshot] = []
         for each in self._directories:
             each.deleter.holds += 1
 
     def describe(self) -> Iterator[None]:
         """Build the description, yielding after every few logs."""
         for directory, logs, points in zip(self._directories, self._taken, self._points, strict=True):
-            partitions: list[PartitionCut] = []
-            self.directories.append(DirectoryCut(directory.path, partitions))
+            partitions: list[LogSnapshot] = []
+            self.directories.append(DirectorySnapshot(directory.path, partitions))
             for number, taken in enumerate(logs, 1):
                 key = (taken.log.topic, taken.log.partition)
                 point = min(max(each.get(key, 0) for each in points), taken.end_offset)
@@ -125,13 +125,13 @@ class Hold:
         self._directories = []
 
 
-def _described(taken: _Taken, point: int) -> PartitionCut:
+def _described(taken: _LogState, point: int) -> LogSnapshot:
     log, _, _, start, end, watermark, (last, size), segments = taken
     closed = [segment for segment in segments if segment.base_offset < last.base_offset]
     # A follower may truncate above its high watermark in place, so such files must not be hard-linked.
     cuts = [
-        SegmentCut(segment.base_offset, segment.size, segment.suffix, following.base_offset <= watermark)
+        SegmentSnapshot(segment.base_offset, segment.size, segment.suffix, following.base_offset <= watermark)
         for segment, following in pairwise([*closed, last])
     ]
-    cuts.append(SegmentCut(last.base_offset, size, last.suffix, settled=False))
-    return PartitionCut(log.topic, log.partition, start, end, min(watermark, end), point, cuts)
+    cuts.append(SegmentSnapshot(last.base_offset, size, last.suffix, settled=False))
+    return LogSnapshot(log.topic, log.partition, start, end, min(watermark, end), point, cuts)

@@ -19,7 +19,7 @@ from moldau.core.log.names import (
 from moldau.core.log.partition_log import PartitionLog
 
 
-def cut_files(files: Files, log: PartitionLog, offset: int) -> None:
+def truncate_files(files: Files, log: PartitionLog, offset: int) -> None:
     """Truncate the files of `log` at `offset`, or at the start of the batch that contains it. Raises OSError."""
     segment, position = log.position_of(offset)
     for later in reversed(log.segments):
@@ -31,7 +31,7 @@ def cut_files(files: Files, log: PartitionLog, offset: int) -> None:
     segment.offsets.truncate(segment.offsets.count_while(offset, 0))
     segment.times.truncate(segment.times.count_while(offset, 1))
     segment.aborted.truncate(offset)
-    _bring_indexes(files, log, segment.base_offset)
+    _flush_indexes(files, log, segment.base_offset)
     for name in files.list(log.directory):
         parsed = parse_segment_file(name)
         if parsed is not None and parsed[1] == SNAPSHOT_SUFFIX and parsed[0] > offset:
@@ -44,7 +44,7 @@ def cut_files(files: Files, log: PartitionLog, offset: int) -> None:
     files.write_file(f"{log.directory}/{EPOCHS_FILE}", encode_epochs(log.leader_epochs.entries))
 
 
-def _bring_indexes(files: Files, log: PartitionLog, last: int) -> None:
+def _flush_indexes(files: Files, log: PartitionLog, last: int) -> None:
     """Write the in-memory index entries of the segments up to `last`: the reload reads them from the files."""
     for segment in log.unindexed:
         if segment.base_offset <= last:

@@ -27,7 +27,7 @@ class DamagedSegment(CorruptData):
     """A segment's bytes changed on this disk. Unlike a malformed record from a producer, other replicas lack it."""
 
 
-class Kind(Enum):
+class DamageKind(Enum):
     """How a log is damaged."""
 
     CORRUPT = "corrupt"  # a batch cannot be read
@@ -39,17 +39,17 @@ class Kind(Enum):
 class Damage(NamedTuple):
     """The damage lies within the offsets [start, end)."""
 
-    kind: Kind
+    kind: DamageKind
     start: int
     end: int
     reason: str
 
     def expired(self, log_start_offset: int) -> bool:
         """Whether retention or DeleteRecords has since removed the affected offsets."""
-        return log_start_offset > self.end or (self.kind is not Kind.HEAD and log_start_offset == self.end)
+        return log_start_offset > self.end or (self.kind is not DamageKind.HEAD and log_start_offset == self.end)
 
 
-def missing(kind: Kind, start: int, end: int) -> Damage:
+def missing_records(kind: DamageKind, start: int, end: int) -> Damage:
     """The records at the offsets [start, end) are gone."""
     return Damage(kind, start, end, f"offsets {start} to {end - 1} are missing")
 
@@ -71,9 +71,9 @@ def load_damage(files: Files, directory: str) -> Damage | None:
         return None
     try:
         kind, start, end, reason = files.read_file(path).decode().rstrip("\n").split(" ", 3)
-        return Damage(Kind(kind), int(start), int(end), reason)
+        return Damage(DamageKind(kind), int(start), int(end), reason)
     except ValueError:
-        return Damage(Kind.CORRUPT, 0, LONG_MAX, f"{DAMAGE_FILE} exists but cannot be parsed")
+        return Damage(DamageKind.CORRUPT, 0, LONG_MAX, f"{DAMAGE_FILE} exists but cannot be parsed")
 
 
 def keep_original(files: Files, path: str) -> None:

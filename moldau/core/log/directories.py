@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator, Sequence
 from moldau.core.base.errors import StorageError
 from moldau.core.log.config import LogConfig
 from moldau.core.log.directory import LogDirectory
-from moldau.core.log.moving import Moves
+from moldau.core.log.moving import AlterLogDirsManager
 from moldau.core.log.names import METADATA_TOPIC
 from moldau.core.log.partition_log import PartitionLog
 
@@ -25,7 +25,7 @@ PREFERRED_MAX = 10_000  # bounds the memory that clients can fill with preferenc
 METADATA = (METADATA_TOPIC, 0)
 
 
-class LogDirectories:
+class LogManager:
     """`all` lists the directories of `log.dirs` in order; `metadata` is the one with the metadata log.
 
     `metadata` is not in `all` if `metadata.log.dir` names a separate directory.
@@ -34,7 +34,7 @@ class LogDirectories:
     def __init__(self, directories: Sequence[LogDirectory], metadata: LogDirectory | None = None) -> None:
         self.all = tuple(directories)
         self.metadata = metadata if metadata is not None else self.all[0]
-        self.moves: Moves | None = None
+        self.moves: AlterLogDirsManager | None = None
         self._preferred: dict[tuple[str, int], LogDirectory] = {}
         self._left: dict[tuple[str, int], LogDirectory] = {}  # the former directories of deleted logs
         self._deleted_offsets = 0  # the end offsets of logs that were deleted since the start

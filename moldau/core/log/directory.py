@@ -17,7 +17,7 @@ from moldau.core.base.errors import ErrorCode, StorageError
 from moldau.core.base.files import Files, remove_tree, unlink_all
 from moldau.core.base.ids import ZERO_UUID
 from moldau.core.base.pending import Pending
-from moldau.core.base.workers import Done, Work, Worker
+from moldau.core.base.workers import DoneCallback, Executor, Work
 from moldau.core.log import names
 from moldau.core.log.checkpoints import (
     MetaProperties,
@@ -25,28 +25,28 @@ from moldau.core.log.checkpoints import (
     encode_meta_properties,
     encode_offsets,
 )
-from moldau.core.log.closing import LastFlush, write_last, write_offsets
+from moldau.core.log.closing import ShutdownCheckpoint, write_offset_checkpoints, write_shutdown_checkpoint
 from moldau.core.log.config import DirectoryConfig, LogConfig
-from moldau.core.log.cutting import cut_files
-from moldau.core.log.epoch_files import EpochFiles
-from moldau.core.log.long_cuts import Around, cut
+from moldau.core.log.cutting import truncate_files
+from moldau.core.log.epoch_files import LeaderEpochWriter
+from moldau.core.log.long_cuts import TruncationContext, truncate_log
 from moldau.core.log.names import segment_paths
-from moldau.core.log.opening import forget_others, partition_directories, read_meta, read_offsets, take_lock
+from moldau.core.log.opening import lock_directory, partition_directories, prune_checkpoint, read_meta, read_offsets
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.points import (
     NEVER,
-    Checkpoints,
-    capture,
-    forget_replaced_snapshots,
+    Checkpointer,
+    capture_checkpoint,
+    drop_obsolete_snapshots,
     read_written_points,
     remove_all,
 )
-from moldau.core.log.recovery import Hints, Loader, Recovered
-from moldau.core.log.removal import Removals, Shortening, shorten
-from moldau.core.log.replacing import Replaced, Replacement
-from moldau.core.log.reserve import Reserve
-from moldau.core.log.retention import Retention
-from moldau.core.log.segment import Segment
+from moldau.core.log.recovery import CheckpointedOffsets, LogLoader, RecoveryStats
+from moldau.core.log.removal import FileDeleter, LogStartChange, persist_start_offsets
+from moldau.core.log.replacing import SegmentSwap, SwapCallback
+from moldau.core.log.reserve import DiskReserve
+from moldau.core.log.retention import RetentionChecker
+from moldau.core.log.segment import LogSegment
 from moldau.core.log.segment_list import encode_segment_list, take_segment_list
 from moldau.core.log.syncing import SyncRounds, sync_method
 from moldau.core.log.writer import CallSoon, LogWriter
@@ -54,23 +54,23 @@ from moldau.core.log.writer import CallSoon, LogWriter
 logger = logging.getLogger(__name__)
 
 Key = tuple[str, int]
-Saved = Callable[[bool], None]
-Aside = tuple[int, list[str]]  # how long files are kept, and their paths
+SavedCallback = Callable[[bool], None]
+DelayedDeletion = tuple[int, list[str]]  # how long files are kept, and their paths
 
 # How often to retry creating the disk reserve: after the disk was full, and if it never existed.
 RESERVE_MS, FIRST_RESERVE_MS = 1000, 60_000
 
 # Background syncs use fdatasync for up to this many dirty files.
-PATIENT_FILES_MAX = 64
+BACKGROUND_FDATASYNC_MAX = 64
 
 
-class Workers(NamedTuple):
+class DirectoryExecutors(NamedTuple):
     """The executors of a directory. Each kind of blocking call has its own, so that none waits for another kind."""
 
-    write: Worker
-    sync: Worker
-    background_sync: Worker
-    files: Worker
+    write: Executor
+    sync: Executor
+    background_sync: Executor
+    files: Executor
 
 
 class LogDirectory:
@@ -83,7 +83,7 @@ class LogDirectory:
         clock: Clock,
         config: DirectoryConfig,
         *,
-        workers: Workers,
+        workers: DirectoryExecutors,
         call_soon: CallSoon,
         defaults: LogConfig | None = None,
     ) -> None:
@@ -93,7 +93,7 @@ class LogDirectory:
         self.problem = ""  # why it is offline
         self.clean = False  # the last shutdown was clean
         self._crashed = False  # it had records and was not shut down cleanly
-        self.recovered = Recovered()  # bytes scanned and truncated at startup
+        self.recovered = RecoveryStats()  # bytes scanned and truncated at startup
         self.meta: MetaProperties | None = None
         self.on_offline: Callable[[str], None] = _ignore
         self.random: Callable[[int], bytes] = os.urandom
@@ -105,9 +105,9 @@ class LogDirectory:
         self.cordoned = False  # it gets no new partitions
         self._call_soon = call_soon
         self.writer = LogWriter(files, clock, config, workers.write, call_soon)
-        self.reserve = self.writer.reserve = Reserve(files, path, config.reserve_bytes)
+        self.reserve = self.writer.reserve = DiskReserve(files, path, config.reserve_bytes)
         self._reserve_tried_ms: int | None = None
-        self.checkpoints = Checkpoints(files, config, workers.files, path, call_soon, self.writer.uncheckpointed)
+        self.checkpoints = Checkpointer(files, config, workers.files, path, call_soon, self.writer.uncheckpointed)
         self._files = files
         self._clock = clock
         self._config = config
@@ -120,11 +120,11 @@ class LogDirectory:
         self._broker_epoch: int | None = -1
         self.last_broker_epoch = -1  # from the clean-shutdown marker; -1 after a crash
         self._checkpointed_ms = clock.monotonic_ms()
-        self.deleter = Removals(files, clock, workers.files)
-        self._retention = Retention(self._all_logs, call_soon)
+        self.deleter = FileDeleter(files, clock, workers.files)
+        self._retention = RetentionChecker(self._all_logs, call_soon)
         self._retention_due_ms = self._checkpointed_ms + config.initial_task_delay_ms
-        self._moved: list[tuple[PartitionLog, list[Segment]]] = []  # start offset changes still to be persisted
-        self._start_waits: list[Saved] = []
+        self._moved: list[tuple[PartitionLog, list[LogSegment]]] = []  # start offset changes still to be persisted
+        self._start_waits: list[SavedCallback] = []
         self._erasing: dict[Key, int] = {}  # deleted partitions: checkpoint files that still list them
         self._newcomers: dict[Key, list[PartitionLog]] = {}  # new logs of these names, paused until then
 
@@ -143,7 +143,7 @@ class LogDirectory:
         total, free = self._files.space(self.path)
         return total, 0 if self.reserve.released else free
 
-    def in_background(self, work: Work, done: Done) -> None:
+    def in_background(self, work: Work, done: DoneCallback) -> None:
         """Run file operations on the file thread, after all that were submitted earlier."""
         self._workers.files.submit(work, done)
 
@@ -157,7 +157,7 @@ class LogDirectory:
         """Lock the directory and recover every log. Raises StorageError with a message for the user."""
         try:
             self._files.make_directory(self.path)
-            self._lock = take_lock(self._files, self.path)
+            self._lock = lock_directory(self._files, self.path)
             self._open()
         except OSError as error:
             self.close()
@@ -178,7 +178,7 @@ class LogDirectory:
         self.meta = read_meta(self._files, self.path)
         self._handle = self._sync_handle()
         self._start_rounds()
-        marker = f"{self.path}/{names.CLEAN_FILE}"
+        marker = f"{self.path}/{names.CLEAN_SHUTDOWN_FILE}"
         self.clean = self._files.exists(marker)
         written = {} if self.clean else read_written_points(self._files, self.path)
         listed = take_segment_list(self._files, self.path)
@@ -199,23 +199,25 @@ class LogDirectory:
                 remove_tree(self._files, path)  # recovery may need the space
                 continue
             self._workers.files.submit(partial(remove_tree, self._files, path), _removed)
-        recovery = forget_others(self._files, self.path, names.RECOVERY_POINTS_FILE, known, ends)
+        recovery = prune_checkpoint(self._files, self.path, names.RECOVERY_POINTS_FILE, known, ends)
         starts, cleaned, watermarks = (
-            forget_others(self._files, self.path, name, known)
+            prune_checkpoint(self._files, self.path, name, known)
             for name in (
                 names.START_OFFSETS_FILE,
                 names.CLEANER_OFFSETS_FILE,
                 names.HIGH_WATERMARKS_FILE,
             )
         )
-        loaders: dict[PartitionLog, Loader] = {}
+        loaders: dict[PartitionLog, LogLoader] = {}
         for key in found.keys:
             synced = recovery.get(key, 0)
             point = max(synced, written.get(key, 0))
-            hints = Hints(self.clean, point, synced, starts.get(key), cleaned.get(key, 0), listed=listed.get(key))
+            hints = CheckpointedOffsets(
+                self.clean, point, synced, starts.get(key), cleaned.get(key, 0), listed=listed.get(key)
+            )
             log = self._new_log(*key, ZERO_UUID)
             log.last_watermark = watermarks.get(key, 0)
-            loaders[log] = Loader(self._files, log, hints)
+            loaders[log] = LogLoader(self._files, log, hints)
         self._load(loaders)
         self._crashed = not self.clean and any([*self.vanished, *(log.end_offset for log in loaders)])
         self._sync_recovered()
@@ -223,7 +225,7 @@ class LogDirectory:
             # After a clean shutdown all is synced; after a crash the old points stay until the next checkpoint.
             recovery[key] = log.end_offset if self.clean else min(recovery.get(key, 0), log.end_offset)
         self.checkpoints.start(self.recovered.scanned, recovery, written)
-        stale = [forget_replaced_snapshots(log) for log in self.logs.values()] if self.clean else []
+        stale = [drop_obsolete_snapshots(log) for log in self.logs.values()] if self.clean else []
         if any(part.paths for part in stale):
             self._workers.files.submit(partial(remove_all, stale), _removed)
         self.reserve.opened()
@@ -249,17 +251,17 @@ class LogDirectory:
         self.writer.on_disk_failure = self.fail
         self.writer.logs = self._all_logs
         self.writer.on_truncate = self._truncate
-        around = Around(self._workers.background_sync, self._call_soon, self.checkpoints.lower, self.fail)
-        self.writer.on_truncate_async = partial(cut, around=around)
+        around = TruncationContext(self._workers.background_sync, self._call_soon, self.checkpoints.lower, self.fail)
+        self.writer.on_truncate_async = partial(truncate_log, around=around)
         self.writer.on_start_moved = self._start_moved
         self.writer.background_rounds.saves_epochs = False
-        self.writer.on_epoch = EpochFiles(self._workers.files).save
+        self.writer.on_epoch = LeaderEpochWriter(self._workers.files).save
         self.checkpoints.on_failure = self.fail
         self.checkpoints.logs = self._all_logs
         self.checkpoints.on_idle = self._checkpoint_done
         self.checkpoints.filesystem_handle = self._sync_handle()
         # No response waits for these. Many small syncs beat a syncfs of all dirty page-cache logs.
-        patient = max(PATIENT_FILES_MAX, self.writer.durable_rounds.syncfs_threshold)
+        patient = max(BACKGROUND_FDATASYNC_MAX, self.writer.durable_rounds.syncfs_threshold)
         if self._config.sync_method == "auto":
             self.writer.background_rounds.syncfs_threshold = self.checkpoints.syncfs_threshold = patient
         else:
@@ -276,7 +278,7 @@ class LogDirectory:
         self._sync_handles.append(handle)
         return handle
 
-    def _load(self, loaders: dict[PartitionLog, Loader]) -> None:
+    def _load(self, loaders: dict[PartitionLog, LogLoader]) -> None:
         silent_before_ms = self._clock.wall_ms() - self._config.producer_id_expiration_ms
         try:
             for loader in loaders.values():
@@ -457,11 +459,11 @@ class LogDirectory:
         offset = log.batch_start(offset)
         log.fence()
         self.checkpoints.lower(log, offset)
-        cut_files(self._files, log, offset)
+        truncate_files(self._files, log, offset)
         synced = min(log.synced_offset, offset)
         log.reset_file_state()
-        hints = Hints(clean=False, point=offset, synced=synced, start_offset=log.start_offset, own=True)
-        loader = Loader(self._files, log, hints)
+        hints = CheckpointedOffsets(clean=False, point=offset, synced=synced, start_offset=log.start_offset, own=True)
+        loader = LogLoader(self._files, log, hints)
         loader.prepare()
         loader.load(self._clock.wall_ms() - self._config.producer_id_expiration_ms)
         if log.end_offset < offset:  # a gap from compaction: no checkpoint may cover the next appends
@@ -469,7 +471,7 @@ class LogDirectory:
         if log.durable and log.unsynced:
             self.writer.request_sync(log)  # a running round no longer counts, and responses may be waiting
 
-    def _start_moved(self, log: PartitionLog, gone: list[Segment]) -> None:
+    def _start_moved(self, log: PartitionLog, gone: list[LogSegment]) -> None:
         self._schedule_start_offsets()
         self._moved.append((log, gone))
         for segment in gone:
@@ -477,7 +479,7 @@ class LogDirectory:
         if log.listener is not None:
             log.listener.on_start_moved()
 
-    def when_start_offsets_saved(self, then: Saved) -> None:
+    def when_start_offsets_saved(self, then: SavedCallback) -> None:
         """Persist the current log start offsets, then call `then` with whether that succeeded."""
         self._schedule_start_offsets()
         self._start_waits.append(then)
@@ -494,12 +496,12 @@ class LogDirectory:
             for then in waits:
                 then(False)
             return
-        what = [Shortening.of(log, gone) for log, gone in moved if not log.deleted]
-        work = partial(shorten, self._files, self.path, self._starts(), what)
+        what = [LogStartChange.of(log, gone) for log, gone in moved if not log.deleted]
+        work = partial(persist_start_offsets, self._files, self.path, self._starts(), what)
         self._workers.files.submit(work, partial(self._start_offsets_persisted, waits))
 
     def _start_offsets_persisted(
-        self, waits: list[Saved], renamed: list[Aside] | None, failure: BaseException | None
+        self, waits: list[SavedCallback], renamed: list[DelayedDeletion] | None, failure: BaseException | None
     ) -> None:
         for then in waits:
             then(failure is None)
@@ -508,9 +510,9 @@ class LogDirectory:
         for delay_ms, paths in renamed or ():
             self.deleter.files(paths, delay_ms)
 
-    def replace_segments(self, log: PartitionLog, old: Sequence[Segment], done: Replaced) -> None:
+    def replace_segments(self, log: PartitionLog, old: Sequence[LogSegment], done: SwapCallback) -> None:
         """Replace the segments `old` with the `.cleaned` segment next to them."""
-        Replacement(self._files, self._workers.files, self.deleter, log, old).begin(done)
+        SegmentSwap(self._files, self._workers.files, self.deleter, log, old).begin(done)
 
     def _discard(self, log: PartitionLog, *, pointed: bool = False) -> None:
         if self._files.exists(log.directory):
@@ -546,7 +548,7 @@ class LogDirectory:
         if self.offline:
             return
         self.checkpoints.take(recovery=True)
-        work = partial(write_offsets, self._files, self.path, *self._offsets())
+        work = partial(write_offset_checkpoints, self._files, self.path, *self._offsets())
         self._workers.files.submit(work, partial(_written, self.path))
 
     def tick(self, now_ms: int) -> None:
@@ -669,14 +671,16 @@ class LogDirectory:
         for log in self.logs.values():
             log.seal()
         touched = [log for log in self.logs.values() if not log.untouched]
-        captures = [capture(log) for log in touched if self._files.exists(log.directory)]
+        captures = [capture_checkpoint(log) for log in touched if self._files.exists(log.directory)]
         points = encode_offsets({key: log.end_offset for key, log in self.logs.items()})
         unsynced = self.checkpoints.unsynced_files()
         changed = 3 * len(captures) + sum(len(part.paths) for part in unsynced)
         filesystem = self._handle if changed > self.checkpoints.syncfs_threshold else None
-        last = LastFlush(self.path, captures, unsynced, filesystem, points, *self._offsets(), self._broker_epoch)
+        last = ShutdownCheckpoint(
+            self.path, captures, unsynced, filesystem, points, *self._offsets(), self._broker_epoch
+        )
         last = last._replace(segment_list=encode_segment_list(self.logs.values(), points))
-        self._workers.files.submit(partial(write_last, self._files, last), self._closed)
+        self._workers.files.submit(partial(write_shutdown_checkpoint, self._files, last), self._closed)
 
     def _closed(self, _: object, failure: BaseException | None) -> None:
         closing, self._closing = self._closing, None

@@ -8,9 +8,9 @@ from __future__ import annotations
 import logging
 from functools import partial
 
-from moldau.core.base.workers import Worker
-from moldau.core.log.checkpoints import encode_epochs, replace_apart
-from moldau.core.log.epochs import LeaderEpochs
+from moldau.core.base.workers import Executor
+from moldau.core.log.checkpoints import encode_epochs, replace_concurrently
+from moldau.core.log.epochs import LeaderEpochCache
 from moldau.core.log.fencing import FilesGone
 from moldau.core.log.names import EPOCHS_FILE
 from moldau.core.log.partition_log import PartitionLog
@@ -18,10 +18,10 @@ from moldau.core.log.partition_log import PartitionLog
 logger = logging.getLogger(__name__)
 
 
-class EpochFiles:
+class LeaderEpochWriter:
     """All methods run on the loop."""
 
-    def __init__(self, worker: Worker) -> None:
+    def __init__(self, worker: Executor) -> None:
         self._worker = worker
 
     def save(self, log: PartitionLog) -> None:
@@ -32,10 +32,10 @@ class EpochFiles:
         content = encode_epochs(epochs.entries)
         path = f"{log.directory}/{EPOCHS_FILE}"
         done = partial(self._saved, log, epochs, version)
-        self._worker.submit(partial(replace_apart, log.worker_files, path, content), done)
+        self._worker.submit(partial(replace_concurrently, log.worker_files, path, content), done)
 
     def _saved(
-        self, log: PartitionLog, epochs: LeaderEpochs, version: int, _: object, failure: BaseException | None
+        self, log: PartitionLog, epochs: LeaderEpochCache, version: int, _: object, failure: BaseException | None
     ) -> None:
         log.pending_epoch_writes -= 1
         if failure is not None and not isinstance(failure, FilesGone):

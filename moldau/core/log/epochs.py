@@ -10,7 +10,7 @@ from bisect import bisect_right
 UNDEFINED = -1
 
 
-class LeaderEpochs:
+class LeaderEpochCache:
     """Ascending (epoch, start offset) entries. The file is current if `saved_version` equals `version`."""
 
     __slots__ = ("entries", "saved_version", "version")

@@ -22,7 +22,7 @@ Arguments = ParamSpec("Arguments")
 Result = TypeVar("Result")
 
 # Errors that may be temporary. Any other means that the disk or its data is lost.
-PASSING = frozenset(
+TRANSIENT_ERRNOS = frozenset(
     (errno.ENOSPC, errno.EDQUOT, errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS, errno.EINTR, errno.EAGAIN)
 )
 
@@ -31,14 +31,14 @@ class FilesGone(FileNotFoundError):
     """The files were deleted, moved or truncated after the job was submitted."""
 
 
-unless_gone = suppress(FilesGone)
+ignore_files_gone = suppress(FilesGone)
 
 
-def disk_is_lost(error: BaseException) -> bool:
+def is_disk_failure(error: BaseException) -> bool:
     """Whether `error` must take the log directory offline."""
     if isinstance(error, FilesGone):
         return False
-    return not isinstance(error, OSError) or error.errno not in PASSING
+    return not isinstance(error, OSError) or error.errno not in TRANSIENT_ERRNOS
 
 
 class FencedFiles:

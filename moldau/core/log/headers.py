@@ -17,7 +17,7 @@ PREFIX = struct.Struct(">qi")
 
 CODEC_LAST: Final = 4
 
-Header = tuple[int, int, int, int, int, int, int, int, int, int, int, int, int]
+BatchHeader = tuple[int, int, int, int, int, int, int, int, int, int, int, int, int]
 
 # Its field indexes. Building a named tuple would cost more than the rest of the scan.
 BASE_OFFSET, LENGTH, LEADER_EPOCH, MAGIC_BYTE, CHECKSUM, ATTRIBUTES, LAST_OFFSET_DELTA = range(7)
@@ -57,7 +57,7 @@ class BatchScan:
         self.next_offset = next_offset
         self.problem: str | None = None
 
-    def __iter__(self) -> Iterator[tuple[int, int, Header]]:
+    def __iter__(self) -> Iterator[tuple[int, int, BatchHeader]]:
         unpack, crc32c, check = HEADER.unpack_from, google_crc32c.value, self._check
         below = self._below
         chunk, chunk_start = b"", self.position
@@ -71,7 +71,7 @@ class BatchScan:
                 if available < HEADER_SIZE:
                     self.problem = "the file ends within a batch's header"
                     return
-            header: Header = unpack(chunk, begin)
+            header: BatchHeader = unpack(chunk, begin)
             base_offset, length, _, magic, crc, _, delta, _, _, _, _, _, _ = header
             size = length + LENGTH_FROM
             if magic != MAGIC or size < HEADER_SIZE or delta < 0:

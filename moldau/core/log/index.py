@@ -20,7 +20,7 @@ from typing import ClassVar
 
 from moldau.core.base.files import Files
 
-Entry = tuple[int, int]
+IndexEntry = tuple[int, int]
 
 # Ranges up to this size are read at once; larger ones are narrowed by binary search.
 _READ_WHOLE = 4096
@@ -36,10 +36,10 @@ class SparseIndex(ABC):
     def __init__(self, files: Files, path: str, base_offset: int) -> None:
         self._files = files
         self._base = base_offset
-        self._tail: list[Entry] = []
+        self._tail: list[IndexEntry] = []
         self.path = path
         self.flushed = 0  # entries in the file
-        self.last: Entry | None = None
+        self.last: IndexEntry | None = None
 
     def __len__(self) -> int:
         return self.flushed + len(self._tail)
@@ -55,11 +55,11 @@ class SparseIndex(ABC):
         self.flushed += count
         del self._tail[:count]
 
-    def entries(self) -> list[Entry]:
+    def entries(self) -> list[IndexEntry]:
         """All entries, for checks and tests."""
         return self._read_entries(0, self.flushed) + self._tail
 
-    def floor(self, key: int) -> Entry | None:
+    def floor(self, key: int) -> IndexEntry | None:
         """The last entry whose first number is <= `key`, or None."""
         tail = self._tail
         if tail and tail[0][0] <= key:
@@ -131,7 +131,7 @@ class SparseIndex(ABC):
             return self.flushed + bisect_left(tail, keep, key=itemgetter(field))
         return self._count_in_file(keep, field)
 
-    def last_below(self, keep: int, field: int) -> Entry | None:
+    def last_below(self, keep: int, field: int) -> IndexEntry | None:
         """The last entry whose `field` is < `keep`, or None."""
         tail = self._tail
         if tail and tail[0][field] < keep:
@@ -142,18 +142,18 @@ class SparseIndex(ABC):
     _offset_field: ClassVar[int]
 
     @abstractmethod
-    def _relative(self, entry: Entry) -> Entry:
+    def _relative(self, entry: IndexEntry) -> IndexEntry:
         """The entry with an offset relative to the base offset, as stored."""
 
     @abstractmethod
-    def _absolute(self, entry: Entry) -> Entry:
+    def _absolute(self, entry: IndexEntry) -> IndexEntry:
         """The stored entry with an absolute offset."""
 
-    def _append(self, entry: Entry) -> None:
+    def _append(self, entry: IndexEntry) -> None:
         self._tail.append(entry)
         self.last = entry
 
-    def _read_at(self, handle: int, index: int) -> Entry:
+    def _read_at(self, handle: int, index: int) -> IndexEntry:
         size = self.layout.size
         first, second = self.layout.unpack(self._files.pread(handle, size, index * size))
         return self._absolute((first, second))
@@ -169,7 +169,7 @@ class SparseIndex(ABC):
                 high = middle
         return low
 
-    def _read_entries(self, start: int, end: int) -> list[Entry]:
+    def _read_entries(self, start: int, end: int) -> list[IndexEntry]:
         if start >= end:
             return []
         handle = self._files.open_read(self.path)
@@ -180,18 +180,18 @@ class SparseIndex(ABC):
         content = content[: len(content) // self.layout.size * self.layout.size]
         return [self._absolute((first, second)) for first, second in self.layout.iter_unpack(content)]
 
-    def _last_in_file(self) -> Entry | None:
+    def _last_in_file(self) -> IndexEntry | None:
         found = self._read_entries(self.flushed - 1, self.flushed) if self.flushed else []
         return found[0] if found else None
 
-    def _floor_in_file(self, key: int) -> Entry | None:
+    def _floor_in_file(self, key: int) -> IndexEntry | None:
         return self._search_file(key + 1, 0)[1]
 
     def _count_in_file(self, keep: int, field: int) -> int:
         """Entries of the file whose number `field` is < `keep`."""
         return self._search_file(keep, field)[0]
 
-    def _search_file(self, keep: int, field: int) -> tuple[int, Entry | None]:
+    def _search_file(self, keep: int, field: int) -> tuple[int, IndexEntry | None]:
         """The number of entries in the file whose `field` is < `keep`, and the last of them.
 
         Every Fetch at an uncached offset gets here, so only compared entries are decoded.
@@ -213,7 +213,7 @@ class SparseIndex(ABC):
         finally:
             self._files.close(handle)
 
-        def entry_at(index: int) -> Entry:
+        def entry_at(index: int) -> IndexEntry:
             first, second = self.layout.unpack_from(content, index * size)
             return self._absolute((first, second))
 
@@ -238,10 +238,10 @@ class OffsetIndex(SparseIndex):
     def append(self, last_offset: int, position: int) -> None:
         self._append((last_offset, position))
 
-    def _relative(self, entry: Entry) -> Entry:
+    def _relative(self, entry: IndexEntry) -> IndexEntry:
         return entry[0] - self._base, entry[1]
 
-    def _absolute(self, entry: Entry) -> Entry:
+    def _absolute(self, entry: IndexEntry) -> IndexEntry:
         return entry[0] + self._base, entry[1]
 
 
@@ -258,12 +258,12 @@ class TimeIndex(SparseIndex):
         if last is None or timestamp > last[0]:
             self._append((timestamp, offset))
 
-    def _relative(self, entry: Entry) -> Entry:
+    def _relative(self, entry: IndexEntry) -> IndexEntry:
         return entry[0], entry[1] - self._base
 
-    def _absolute(self, entry: Entry) -> Entry:
+    def _absolute(self, entry: IndexEntry) -> IndexEntry:
         return entry[0], entry[1] + self._base
 
 
-def _first(entry: Entry) -> int:
+def _first(entry: IndexEntry) -> int:
     return entry[0]

@@ -25,44 +25,44 @@ from typing import NamedTuple
 from moldau.core.base.errors import CorruptData
 from moldau.core.base.files import OpenFile
 from moldau.core.base.options import KIB, MIB
-from moldau.core.base.workers import Worker
+from moldau.core.base.workers import Executor
 from moldau.core.log import transactions
 from moldau.core.log.headers import PRODUCER_ID, BatchScan
 from moldau.core.log.names import snapshot_path
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.producers import ProducerStates
-from moldau.core.log.segment import Segment
+from moldau.core.log.producers import ProducerStateManager
+from moldau.core.log.segment import LogSegment
 
 logger = logging.getLogger(__name__)
 
 LONG_BYTES = 8 * MIB  # freeing or syncing this much takes some milliseconds
-FAR_BYTES = 128 * KIB  # scanning this much means at most 2,000 batches
+REPLAY_BYTES_MAX = 128 * KIB  # scanning this much means at most 2,000 batches
 
 # The limits of the scan per loop turn.
 SLICE_BATCHES = 500
 SLICE_BYTES = MIB
 
 
-class Around(NamedTuple):
+class TruncationContext(NamedTuple):
     """What a background truncation needs from the log directory."""
 
-    worker: Worker
+    worker: Executor
     call_soon: Callable[[Callable[[], None]], object]
     lower_points: Callable[[PartitionLog, int], None]
     on_failure: Callable[[str], None]  # takes the directory offline
 
 
-class LongCut:
+class AsyncTruncation:
     """One background truncation. `slices` counts its loop turns."""
 
-    def __init__(self, log: PartitionLog, offset: int, around: Around) -> None:
+    def __init__(self, log: PartitionLog, offset: int, around: TruncationContext) -> None:
         self.slices = 0
         self._log = log
         self._offset = offset
         self._around = around
         self._generation = log.generation
         self._over = False
-        self._sizes: dict[Segment, int] = {}  # the new sizes of the segments that shrink
+        self._sizes: dict[LogSegment, int] = {}  # the new sizes of the segments that shrink
         self._lock = Lock()  # held while the worker shortens a file
 
     def begin(self) -> None:
@@ -96,7 +96,7 @@ class LongCut:
         log = self._log
         return self._over or log.offline or log.generation != self._generation or log.in_flight is not None
 
-    def _scan_step(self, learning: Iterator[ProducerStates | None]) -> None:
+    def _scan_step(self, learning: Iterator[ProducerStateManager | None]) -> None:
         """Scan the next batches. The last item of `learning` is the producer state."""
         log = self._log
         if self._is_late:
@@ -125,10 +125,10 @@ class LongCut:
             log.snapshot_offsets[self._offset] = True
         self._truncate_segments()
 
-    def _rebuild_producer_state(self) -> Iterator[ProducerStates | None]:
+    def _rebuild_producer_state(self) -> Iterator[ProducerStateManager | None]:
         """Rebuild the producer state as of the new end offset. Raises OSError, CorruptData."""
         log, end = self._log, self._offset
-        producers = ProducerStates()
+        producers = ProducerStateManager()
         known = _newest_snapshot(log, end)
         if known is not None:
             producers.load_snapshot(log.files.read_file(snapshot_path(log.directory, known)))
@@ -142,13 +142,13 @@ class LongCut:
                 if begin is None:
                     continue
                 # A throwaway segment: the real one has already indexed these aborted transactions.
-                beside = Segment(log.files, log.directory, segment.base_offset)
+                beside = LogSegment(log.files, log.directory, segment.base_offset)
                 scan = BatchScan(log.files, file.handle, begin, segment.size, check=False, below=end)
                 seen, seen_to = 0, begin
                 for position, size, header in scan:
                     if header[PRODUCER_ID] >= 0:
                         content = partial(transactions.content_at, log.files, file.handle, position, size)
-                        transactions.learn(producers, beside, header, content)
+                        transactions.replay_batch(producers, beside, header, content)
                     seen += 1
                     if seen >= SLICE_BATCHES or position - seen_to >= SLICE_BYTES:
                         seen, seen_to = 0, position
@@ -196,23 +196,23 @@ class LongCut:
         self.finish()
 
 
-def cut(log: PartitionLog, offset: int, around: Around) -> None:
+def truncate_log(log: PartitionLog, offset: int, around: TruncationContext) -> None:
     """Truncate `log` at `offset`: now if that is fast, otherwise in the background. Raises OSError."""
     offset = log.batch_start(max(offset, log.start_offset))
-    if _is_long(log, offset):
-        LongCut(log, offset, around).begin()
+    if _is_slow(log, offset):
+        AsyncTruncation(log, offset, around).begin()
     else:
         log.truncate_to(offset)
 
 
-def _is_long(log: PartitionLog, offset: int) -> bool:
+def _is_slow(log: PartitionLog, offset: int) -> bool:
     segment, position = log.position_of(offset)
     synced, synced_to = log.synced_at
     if _bytes_from(log, *min((segment.base_offset, position), (synced.base_offset, synced_to))) > LONG_BYTES:
         return True
     known = _newest_snapshot(log, offset)
     begin, at = (log.segments[0], 0) if known is None else log.position_of(known)
-    return _bytes_from(log, begin.base_offset, at) - _bytes_from(log, segment.base_offset, position) > FAR_BYTES
+    return _bytes_from(log, begin.base_offset, at) - _bytes_from(log, segment.base_offset, position) > REPLAY_BYTES_MAX
 
 
 def _bytes_from(log: PartitionLog, base_offset: int, position: int) -> int:

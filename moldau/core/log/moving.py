@@ -16,14 +16,22 @@ from moldau.core.base.clock import Clock
 from moldau.core.base.errors import StorageError
 from moldau.core.base.files import OpenFile
 from moldau.core.base.options import MIB
-from moldau.core.base.workers import Worker
+from moldau.core.base.workers import Executor
 from moldau.core.log import names
 from moldau.core.log.checkpoints import encode_epochs, encode_partition_metadata
-from moldau.core.log.copying import Arrival, HalfMoved, Piece, Round, SmallFile, arrive, copy
+from moldau.core.log.copying import (
+    CopyRound,
+    FileRange,
+    FinalCopy,
+    MoveRollbackFailed,
+    SmallFile,
+    complete_move,
+    copy_round,
+)
 from moldau.core.log.directory import LogDirectory
 from moldau.core.log.names import segment_paths, snapshot_path
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.segment import Segment
+from moldau.core.log.segment import LogSegment
 from moldau.core.log.writer import LogWriter
 
 logger = logging.getLogger(__name__)
@@ -35,17 +43,19 @@ LAST_BYTES = MIB  # writes pause for some milliseconds once this little is left
 ATTEMPTS = 5  # consecutive failures before the move is cancelled
 
 
-class _There(NamedTuple):
+class _CopiedFiles(NamedTuple):
     """What is copied after a round: the bytes of each segment, and of each index and snapshot."""
 
-    segments: dict[Segment, int]
+    segments: dict[LogSegment, int]
     small: dict[object, int]
 
 
-class Move:
+class ReplicaMove:
     """The move of one partition. All methods run on the loop."""
 
-    def __init__(self, log: PartitionLog, source: LogDirectory, target: LogDirectory, moves: Moves) -> None:
+    def __init__(
+        self, log: PartitionLog, source: LogDirectory, target: LogDirectory, moves: AlterLogDirsManager
+    ) -> None:
         name = names.moving_directory(log.topic, log.partition, target.random(16), names.FUTURE_SUFFIX)
         self.log = log
         self.source = source
@@ -55,7 +65,7 @@ class Move:
         self.newcomers: list[tuple[LogWriter, PartitionLog]] = []  # new logs of the same name
         self._moves = moves
         self._path = f"{target.path}/{name}"
-        self._copied: dict[Segment, int] = {}
+        self._copied: dict[LogSegment, int] = {}
         self._small: dict[object, int] = {}  # copied bytes by index, or by snapshot offset
         self._busy = False
         self._failures = 0
@@ -119,9 +129,11 @@ class Move:
         except OSError as error:
             self._failed(error)
             return
-        self._moves.worker.submit(partial(copy, self.log.worker_files, work), partial(self._round_done, held, there))
+        self._moves.worker.submit(
+            partial(copy_round, self.log.worker_files, work), partial(self._round_done, held, there)
+        )
 
-    def _round(self, room: int) -> tuple[Round, list[OpenFile], _There]:
+    def _round(self, room: int) -> tuple[CopyRound, list[OpenFile], _CopiedFiles]:
         """Plan a round of up to `room` bytes. Also returns the files it holds open and the state after it.
 
         Raises OSError.
@@ -135,7 +147,7 @@ class Move:
             if segment not in there and segment.base_offset not in bases
             for path in segment_paths(self._path, segment.base_offset)
         ]
-        pieces: list[Piece] = []
+        pieces: list[FileRange] = []
         held: list[OpenFile] = []
         try:
             for segment in log.segments:
@@ -144,7 +156,7 @@ class Move:
                 if end > start:
                     held.append(segment.borrow_file())
                     path = f"{self._path}/{names.segment_file(segment.base_offset, names.LOG_SUFFIX)}"
-                    pieces.append(Piece(held[-1], path, start, end))
+                    pieces.append(FileRange(held[-1], path, start, end))
                     there[segment] = end
                     room -= end - start
         except OSError:
@@ -153,9 +165,9 @@ class Move:
         beside = [each for each in self._auxiliary_files(there) if self._small.get(each[0]) != each[2]]
         small = [SmallFile(source, f"{self._path}/{source.rpartition('/')[2]}", size) for _, source, size in beside]
         # A checkpoint may extend an index during the copy, so record the planned size.
-        return Round(pieces, small, gone), held, _There(there, {what: size for what, _, size in beside})
+        return CopyRound(pieces, small, gone), held, _CopiedFiles(there, {what: size for what, _, size in beside})
 
-    def _auxiliary_files(self, there: dict[Segment, int]) -> Iterator[tuple[object, str, int]]:
+    def _auxiliary_files(self, there: dict[LogSegment, int]) -> Iterator[tuple[object, str, int]]:
         """(key, path, size) of the indexes of fully copied segments and of the snapshots; a size of -1 means all."""
         for segment in self.log.segments:
             if there.get(segment, 0) == segment.size:
@@ -165,7 +177,7 @@ class Move:
         for offset in self.log.snapshot_offsets:
             yield offset, snapshot_path(self.log.directory, offset), -1
 
-    def _round_done(self, held: list[OpenFile], there: _There, _: object, failure: BaseException | None) -> None:
+    def _round_done(self, held: list[OpenFile], there: _CopiedFiles, _: object, failure: BaseException | None) -> None:
         _release(held)
         if failure is not None:
             self._failed(failure)
@@ -210,7 +222,7 @@ class Move:
         self.source.writer.pause(log)
         log.pending_epoch_writes += 1  # so that no checkpoint touches its files
         # Wait for the file operations that are already queued.
-        self.source.in_background(_nothing, self._save_start_offset)
+        self.source.in_background(_barrier, self._save_start_offset)
 
     def _save_start_offset(self, _: object, _failure: BaseException | None) -> None:
         """Persist the log start offset in the target first, or deleted records could reappear."""
@@ -251,7 +263,7 @@ class Move:
             for segment in log.segments
             if not segment.size
         ]
-        arrival = Arrival(
+        arrival = FinalCopy(
             work,
             contents,
             self._path,
@@ -260,11 +272,11 @@ class Move:
             f"{self.target.path}/{name}",
         )
         self._moves.worker.submit(
-            partial(arrive, log.exclusive_files(), arrival), partial(self._swap_done, held, arrival)
+            partial(complete_move, log.exclusive_files(), arrival), partial(self._swap_done, held, arrival)
         )
 
     def _swap_done(
-        self, held: list[OpenFile], arrival: Arrival | None, _: object = None, failure: BaseException | None = None
+        self, held: list[OpenFile], arrival: FinalCopy | None, _: object = None, failure: BaseException | None = None
     ) -> None:
         """Finish the swap: it has either succeeded or changed nothing."""
         _release(held)
@@ -276,7 +288,7 @@ class Move:
         if failure is not None or log.deleted:
             self.target.checkpoints.forget(log)
             self.target.erase_offsets(log, pointed=self._point > 0)
-        if isinstance(failure, HalfMoved):
+        if isinstance(failure, MoveRollbackFailed):
             source.fail(str(failure))
         elif log.deleted:
             log.close()
@@ -336,23 +348,23 @@ class Move:
         self._moves.ended(self)
         self._moves.on_moved(log, target)
         if log.start_offset != self._start:
-            target.when_start_offsets_saved(_unheard)  # retention advanced it meanwhile
+            target.when_start_offsets_saved(_ignore_result)  # retention advanced it meanwhile
         if log.listener is not None:
             log.listener.on_synced()
 
 
-class Moves:
+class AlterLogDirsManager:
     """The moves of one broker. `rate` returns the limit in bytes per second; `is_cleaned` tests for compaction."""
 
     def __init__(
-        self, worker: Worker, clock: Clock, rate: Callable[[], int], is_cleaned: Callable[[PartitionLog], bool]
+        self, worker: Executor, clock: Clock, rate: Callable[[], int], is_cleaned: Callable[[PartitionLog], bool]
     ) -> None:
         self.worker = worker
         self.is_being_cleaned = is_cleaned
         self.on_moved: Callable[[PartitionLog, LogDirectory], None] = _ignore
         self._clock = clock
         self._rate = rate
-        self._moves: dict[Key, Move] = {}
+        self._moves: dict[Key, ReplicaMove] = {}
         self._next: dict[Key, LogDirectory] = {}  # moves requested during a swap
         self._due_ms = 0
         self._stopped = False
@@ -362,7 +374,7 @@ class Moves:
         """Whether any move is in its short final step."""
         return any(move.swapping for move in self._moves.values())
 
-    def to(self, directory: LogDirectory) -> Iterator[Move]:
+    def to(self, directory: LogDirectory) -> Iterator[ReplicaMove]:
         """The moves into a directory."""
         return (move for move in self._moves.values() if move.target is directory)
 
@@ -378,7 +390,7 @@ class Moves:
         if going is not None:
             going.end()
         if target is not source:
-            move = self._moves[key] = Move(log, source, target, self)
+            move = self._moves[key] = ReplicaMove(log, source, target, self)
             move.advance()
 
     def made(self, log: PartitionLog, directory: LogDirectory) -> None:
@@ -394,14 +406,14 @@ class Moves:
             for move in list(self._moves.values()):
                 move.advance()
 
-    def round_done(self, move: Move, size: int) -> None:
+    def round_done(self, move: ReplicaMove, size: int) -> None:
         """Account for `size` copied bytes, and continue if the rate allows it."""
         now_ms = self._clock.monotonic_ms()
         self._due_ms = max(self._due_ms, now_ms) + size * 1000 // max(self._rate(), 1)
         if now_ms >= self._due_ms and not self._stopped:
             move.advance()
 
-    def ended(self, move: Move) -> None:
+    def ended(self, move: ReplicaMove) -> None:
         """Forget a completed or cancelled move, and start one that was requested meanwhile."""
         if self._moves.get(move.key) is move:
             del self._moves[move.key]
@@ -420,11 +432,11 @@ def _release(held: list[OpenFile]) -> None:
         file.release()
 
 
-def _nothing() -> None:
+def _barrier() -> None:
     """A barrier in the file thread's queue."""
 
 
-def _unheard(_saved: bool) -> None:
+def _ignore_result(_saved: bool) -> None:
     """Ignore a failure: the next start applies retention again."""
 
 

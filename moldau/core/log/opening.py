@@ -10,7 +10,7 @@ from moldau.core.base.errors import CorruptData, StorageError
 from moldau.core.base.files import Files
 from moldau.core.log import names
 from moldau.core.log.checkpoints import MetaProperties, decode_meta_properties, decode_offsets, encode_offsets
-from moldau.core.log.fencing import disk_is_lost
+from moldau.core.log.fencing import is_disk_failure
 
 logger = logging.getLogger(__name__)
 
@@ -21,7 +21,7 @@ class DirectoryInUse(StorageError):
     """Another process holds the directory's lock."""
 
 
-def take_lock(files: Files, root: str) -> int:
+def lock_directory(files: Files, root: str) -> int:
     """Lock the directory and return the lock's handle. Raises DirectoryInUse, OSError."""
     try:
         return files.lock(f"{root}/{names.LOCK_FILE}")
@@ -57,7 +57,7 @@ def read_offsets(files: Files, root: str, name: str) -> dict[Key, int]:
         return {}
 
 
-def forget_others(
+def prune_checkpoint(
     files: Files, root: str, name: str, known: Set[Key], offsets: dict[Key, int] | None = None
 ) -> dict[Key, int]:
     """Remove absent partitions from an offset checkpoint, so that new ones of the same name do not inherit offsets.
@@ -71,13 +71,13 @@ def forget_others(
         try:
             files.write_file(f"{root}/{name}", encode_offsets(kept))
         except OSError as error:
-            if disk_is_lost(error):
+            if is_disk_failure(error):
                 raise
             logger.warning("%s/%s still lists deleted partitions: %s", root, name, error)
     return kept
 
 
-class FoundDirectories(NamedTuple):
+class LogDirListing(NamedTuple):
     """The content of a log directory: `left` are paths to delete, `unfinished` are partitions that were moving here.
 
     `undecided` partitions belong either here or in a log directory that is missing.
@@ -90,12 +90,12 @@ class FoundDirectories(NamedTuple):
     damaged: dict[tuple[bytes, int], str]  # paths of damaged copies, by topic id and partition
 
 
-def partition_directories(files: Files, root: str, siblings: Sequence[str] = ()) -> FoundDirectories:
+def partition_directories(files: Files, root: str, siblings: Sequence[str] = ()) -> LogDirListing:
     """List the partitions and the leftovers of a crash. Raises OSError.
 
     `siblings` are the broker's other log directories, to which a partition may have moved.
     """
-    found = FoundDirectories([], [], [], [], {})
+    found = LogDirListing([], [], [], [], {})
     for name in files.list(root):
         path = f"{root}/{name}"
         if not files.is_directory(path):
@@ -121,7 +121,7 @@ def partition_directories(files: Files, root: str, siblings: Sequence[str] = ())
     return found
 
 
-def _finish_move(files: Files, path: str, key: Key, roots: Sequence[str], found: FoundDirectories) -> None:
+def _finish_move(files: Files, path: str, key: Key, roots: Sequence[str], found: LogDirListing) -> None:
     """Resolve a `-moved` directory: a leftover if the partition exists elsewhere, otherwise its only copy."""
     name = names.partition_directory(*key)
     if any(files.exists(f"{root}/{name}") for root in roots):

@@ -14,39 +14,39 @@ import google_crc32c
 
 from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ErrorCode, InvariantBroken, Refusal
-from moldau.core.base.files import GATHER_MAX, Buffer, Files
+from moldau.core.base.files import IOV_MAX, Buffer, Files
 from moldau.core.base.options import INT_MAX, KIB, LONG_MAX, MIB
 from moldau.core.log import times, timestamps, transactions, validator
 from moldau.core.log.config import LogConfig
-from moldau.core.log.epochs import LeaderEpochs
+from moldau.core.log.epochs import LeaderEpochCache
 from moldau.core.log.fencing import FencedFiles
-from moldau.core.log.headers import HEAD, Header
+from moldau.core.log.headers import HEAD, BatchHeader
 from moldau.core.log.index import OffsetIndex, TimeIndex
 from moldau.core.log.names import METADATA_TOPIC
-from moldau.core.log.producers import Duplicate, ProducerStates
-from moldau.core.log.room import Room
-from moldau.core.log.run import Part, Run, Source, joined
-from moldau.core.log.segment import Segment
-from moldau.core.log.stored import StoredLog
-from moldau.core.log.times import Found
+from moldau.core.log.producers import DuplicateBatch, ProducerStateManager
+from moldau.core.log.room import Preallocation
+from moldau.core.log.run import PendingWrite, SegmentWrite, WriteTarget, coalesce
+from moldau.core.log.segment import LogSegment
+from moldau.core.log.stored import LogReader
+from moldau.core.log.times import TimestampAndOffset
 from moldau.core.protocol.batch import APPEND_TIME, CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FROM, MAGIC, NO_TIMESTAMP
 
 # Codec 0 to 4, and none of the bits for timestamp type, transaction and control.
 _PLAIN_MASK = 0x3F
 _PLAIN_LAST = 4
 
-NEWEST_MAX = 64 * KIB  # a last write up to this size is kept in memory for followers
+LAST_WRITE_MAX = 64 * KIB  # a last write up to this size is kept in memory for followers
 _ONE_BATCH = 2  # buffers per batch: the rewritten head and the rest
 
 # The writer checks its buffer limit at least this often, whatever index.interval.bytes is.
-LOOK_BYTES = MIB
+BUFFER_CHECK_BYTES = MIB
 
 _unpack_header = HEADER.unpack_from
 _pack_head = HEAD.pack
 _crc32c = google_crc32c.value
 
 
-class Newest(NamedTuple):
+class LastWrite(NamedTuple):
     """The last write, if it was small. Followers that are caught up fetch it without a file read."""
 
     log: PartitionLog
@@ -78,10 +78,10 @@ class RunningTruncation(Protocol):
         """Complete or cancel it now."""
 
 
-class Keeper(Protocol):
+class DirectoryWriter(Protocol):
     """The part of `LogWriter` that a log uses."""
 
-    newest: Newest | None
+    newest: LastWrite | None
 
     def mark_dirty(self, log: PartitionLog) -> None:
         """`log` has buffered appends."""
@@ -98,14 +98,14 @@ class Keeper(Protocol):
     def truncate_async(self, log: PartitionLog, offset: int) -> None:
         """Truncate `log` without blocking the loop for long."""
 
-    def start_moved(self, log: PartitionLog, gone: list[Segment]) -> None:
+    def start_moved(self, log: PartitionLog, gone: list[LogSegment]) -> None:
         """The log start offset advanced; delete the files of `gone`."""
 
     def mark_offline(self, problem: str) -> None:
         """Take the log directory offline."""
 
 
-class PartitionLog(StoredLog):
+class PartitionLog(LogReader):
     """A partition's log. `LogDirectory` creates and recovers it."""
 
     __slots__ = (
@@ -169,16 +169,16 @@ class PartitionLog(StoredLog):
         *,
         files: Files,
         clock: Clock,
-        writer: Keeper,
+        writer: DirectoryWriter,
         directory: str,
     ) -> None:
-        super().__init__(files, directory, [Segment(files, directory, 0)], LeaderEpochs())
+        super().__init__(files, directory, [LogSegment(files, directory, 0)], LeaderEpochCache())
         self.topic = topic
         self.partition = partition
         self.topic_id = topic_id
         self._clock = clock
         self.writer = writer
-        self.producers = ProducerStates()
+        self.producers = ProducerStateManager()
         self.listener: LogListener | None = None
         self.offline = False
         self.deleted = False
@@ -192,12 +192,12 @@ class PartitionLog(StoredLog):
         self.recovered_end = -1  # the end offset after a crash, which may have lost uncheckpointed records
         self.topic_id_written = False  # partition.metadata is written, though maybe not synced
         self.file_pending = False  # its segment file must be created although it is empty
-        self.in_flight: Run | None = None  # the write that the write thread has
+        self.in_flight: PendingWrite | None = None  # the write that the write thread has
         self.truncation: RunningTruncation | None = None  # no appends meanwhile
         self.held = False  # its buffer waits for a sync round or a checkpoint
-        self.unsynced: dict[Segment, None] = {}  # segments written to since their last sync
-        self.unindexed: dict[Segment, None] = {}  # segments with unwritten index entries
-        self.captured: list[Segment] = []  # segments whose indexes a checkpoint is writing
+        self.unsynced: dict[LogSegment, None] = {}  # segments written to since their last sync
+        self.unindexed: dict[LogSegment, None] = {}  # segments with unwritten index entries
+        self.captured: list[LogSegment] = []  # segments whose indexes a checkpoint is writing
         self.snapshot_offsets: dict[int, bool] = {}  # existing producer snapshots: whether known to be valid
         self.snapshots: list[tuple[int, bytes]] = []  # producer snapshots that a checkpoint is to write
         self.rolled = False
@@ -208,7 +208,7 @@ class PartitionLog(StoredLog):
         self._refusal: Refusal | None = None
         self._unsynced_since_ms: int | None = None
         self._buffered: list[Buffer] = []
-        self._parts: list[Part] = []
+        self._parts: list[SegmentWrite] = []
         self._buffered_start = 0
         self._mark = (NO_TIMESTAMP, 0)
         self._position: int = 0
@@ -217,7 +217,7 @@ class PartitionLog(StoredLog):
         self.reconfigure(LogConfig())
         self._activate()
 
-    def adopt(self, segments: list[Segment], start: int, end: int, epochs: LeaderEpochs) -> None:
+    def adopt(self, segments: list[LogSegment], start: int, end: int, epochs: LeaderEpochCache) -> None:
         """Take over the state that recovery loaded."""
         self.writer.newest = None  # its offsets may be reused
         self.segments = segments
@@ -281,7 +281,7 @@ class PartitionLog(StoredLog):
 
     def append(
         self, batch: Buffer, leader_epoch: int, *, internal: bool = False, transactional: bool = False
-    ) -> int | Duplicate | Refusal:
+    ) -> int | DuplicateBatch | Refusal:
         """Buffer one batch for this loop turn's write, and return its base offset.
 
         `batch` is one partition's records field of a Produce request; it may be reused after the call. `internal`
@@ -317,8 +317,8 @@ class PartitionLog(StoredLog):
             if sequence < 0 and not internal:
                 return self._refuse(batch, internal=internal)
             producers = self.producers
-            if attributes & transactions.BITS or producers.unstable:
-                verdict = transactions.admit(producers, self.segment_for, header, offset, tail)
+            if attributes & transactions.TRANSACTION_BITS or producers.unstable:
+                verdict = transactions.validate_and_apply(producers, self.segment_for, header, offset, tail)
             else:
                 verdict = producers.admit(producer_id, epoch, sequence, delta, offset, max_timestamp)
             if verdict is not None:
@@ -343,7 +343,7 @@ class PartitionLog(StoredLog):
         self.end_offset = last + 1
         return offset
 
-    def append_checked(self, header: Header, head: bytes, tail: bytes) -> Refusal | None:
+    def append_checked(self, header: BatchHeader, head: bytes, tail: bytes) -> Refusal | None:
         """Append a leader's batch unchanged, after `append_replicated` verified it. `tail` is the CRC-covered part."""
         if self._refusal is not None:
             return self._refusal
@@ -359,7 +359,7 @@ class PartitionLog(StoredLog):
             self._begin(position)
         segment = self._active
         if producer_id >= 0:
-            transactions.learn_replicated(self.producers, segment, header, tail)
+            transactions.replay_replicated(self.producers, segment, header, tail)
         if max_timestamp > segment.max_timestamp:
             segment.max_timestamp = max_timestamp
             segment.max_timestamp_offset = last
@@ -377,7 +377,7 @@ class PartitionLog(StoredLog):
         """Set the start offset of a new log that was never written."""
         if self.end_offset != self.segments[0].base_offset:
             raise InvariantBroken(f"{self.directory} holds records: it cannot restart at {offset}")
-        self.adopt([Segment(self.files, self.directory, offset)], offset, offset, LeaderEpochs())
+        self.adopt([LogSegment(self.files, self.directory, offset)], offset, offset, LeaderEpochCache())
 
     def make_file(self) -> None:
         """Create the segment file of an empty log now: only its name tells the next start where the log begins.
@@ -387,15 +387,15 @@ class PartitionLog(StoredLog):
         self.file_pending = True
         self._begin(0)
 
-    def offset_for_timestamp(self, timestamp: int, upto: int) -> Found | None:
+    def offset_for_timestamp(self, timestamp: int, upto: int) -> TimestampAndOffset | None:
         """The first record below `upto` that is not older than `timestamp`. Raises OSError, CorruptData."""
         with self.recording_damage():
-            return times.first_since(self, timestamp, upto)
+            return times.find_by_timestamp(self, timestamp, upto)
 
-    def max_timestamp(self, upto: int) -> Found | None:
+    def max_timestamp(self, upto: int) -> TimestampAndOffset | None:
         """The first record below `upto` with the largest timestamp. Raises OSError, CorruptData."""
         with self.recording_damage():
-            return times.newest(self, upto)
+            return times.find_max_timestamp(self, upto)
 
     def truncate_async(self, offset: int) -> None:
         """Like `truncate_to`, but a slow truncation continues in the background while `truncation` is set.
@@ -434,7 +434,7 @@ class PartitionLog(StoredLog):
             self._roll(self.end_offset)
         self._drop(self._begin_at(self.segments[count].base_offset))
 
-    def _drop(self, gone: list[Segment]) -> None:
+    def _drop(self, gone: list[LogSegment]) -> None:
         for segment in gone:
             self.unsynced.pop(segment, None)
             self.unindexed.pop(segment, None)
@@ -466,10 +466,12 @@ class PartitionLog(StoredLog):
         return segment.file is None and segment.size == 0
 
     def _refuse(self, batch: Buffer, *, internal: bool) -> Refusal:
-        found = validator.examine(batch, self.config.max_message_bytes, self.config.segment_size, internal=internal)
+        found = validator.validate_batch(
+            batch, self.config.max_message_bytes, self.config.segment_size, internal=internal
+        )
         return found if isinstance(found, Refusal) else Refusal(ErrorCode.INVALID_RECORD)
 
-    def segment_for(self, size: int) -> Segment:
+    def segment_for(self, size: int) -> LogSegment:
         """The segment for a one-record batch of `size` bytes, rolling if necessary."""
         if self._position + size > self._roll_at or self.end_offset > self._last_allowed:
             self._roll(self.end_offset)
@@ -482,7 +484,7 @@ class PartitionLog(StoredLog):
         if self._refusal is not None:
             return self._refusal
         config = self.config
-        size = validator.examine(
+        size = validator.validate_batch(
             batch, config.max_message_bytes, config.segment_size, internal=internal, transactional=transactional
         )
         if isinstance(size, Refusal):
@@ -491,14 +493,16 @@ class PartitionLog(StoredLog):
         _, _, _, _, crc, attributes, _, base_timestamp, max_timestamp, _, _, _, _ = _unpack_header(batch)
         self.append_time = NO_TIMESTAMP
         if not internal:
-            problem = timestamps.problem(self.config, self._clock, attributes, base_timestamp, max_timestamp, batch)
+            problem = timestamps.check_timestamps(
+                self.config, self._clock, attributes, base_timestamp, max_timestamp, batch
+            )
             if problem is not None:
                 return problem
         if self._append_time:
             max_timestamp = self.append_time = self._clock.wall_ms()
-            crc, tail = timestamps.renew(tail, attributes | APPEND_TIME, max_timestamp)
+            crc, tail = timestamps.rewrite_header(tail, attributes | APPEND_TIME, max_timestamp)
         elif attributes & APPEND_TIME:
-            crc, tail = timestamps.renew(tail, attributes & ~APPEND_TIME, max_timestamp)
+            crc, tail = timestamps.rewrite_header(tail, attributes & ~APPEND_TIME, max_timestamp)
         self._renew_time_limit(max_timestamp)
         return size - LENGTH_FROM, crc, max_timestamp, tail
 
@@ -539,7 +543,7 @@ class PartitionLog(StoredLog):
                     or len(segment.times) >= config.segment_index_bytes // TimeIndex.layout.size - 1
                 ):
                     self._roll_at = 0
-        self._index_at = position + min(config.index_interval_bytes, LOOK_BYTES) + 1
+        self._index_at = position + min(config.index_interval_bytes, BUFFER_CHECK_BYTES) + 1
         if self.held or self.in_flight is not None:
             self.writer.mark_dirty(self)  # lets the writer enforce its buffer limit
 
@@ -553,7 +557,7 @@ class PartitionLog(StoredLog):
         self.seal()
         if self._buffered:
             size = self._position - self._buffered_start
-            self._parts.append(Part(self._active, self._buffered_start, self._buffered, size))
+            self._parts.append(SegmentWrite(self._active, self._buffered_start, self._buffered, size))
             self._buffered = []
         elif self.in_flight is None:
             self.trim_preallocation(self._active)
@@ -561,7 +565,7 @@ class PartitionLog(StoredLog):
         self.snapshots.append((offset, self.producers.encode_snapshot(self.producers.before(offset))))
         if self._active.file is not None and self._active not in self._opened:
             self._keep_open(self._active)
-        self.segments.append(Segment(self.files, self.directory, offset))
+        self.segments.append(LogSegment(self.files, self.directory, offset))
         self.rolled = True
         self._activate()
         return 0
@@ -587,7 +591,7 @@ class PartitionLog(StoredLog):
             self._index_at = 0
         else:
             indexed = last[1] if last is not None else 0
-            self._index_at = indexed + min(self.config.index_interval_bytes, LOOK_BYTES) + 1
+            self._index_at = indexed + min(self.config.index_interval_bytes, BUFFER_CHECK_BYTES) + 1
 
     def last_write_from(self, offset: int) -> list[Buffer] | None:
         """The buffers of the last write, if it covers exactly the records from `offset` on."""
@@ -612,18 +616,20 @@ class PartitionLog(StoredLog):
         """
         segment, gather = self._active, self._buffered
         file, pieces = segment.file, len(gather)
-        if file is None or self._parts or pieces > GATHER_MAX:
+        if file is None or self._parts or pieces > IOV_MAX:
             return 0
         size = self._position - self._buffered_start
         if segment.preallocation is not None:
             segment.preallocation.write(gather, self._buffered_start)
-        elif self.files.writev(file.handle, gather if pieces == _ONE_BATCH else joined(gather, size)) != size:
+        elif self.files.writev(file.handle, gather if pieces == _ONE_BATCH else coalesce(gather, size)) != size:
             self.files.truncate(file.handle, self._buffered_start)
             return 0
         segment.size = self._position
         self.unsynced[segment] = self.unindexed[segment] = None
         end_offset = self.end_offset
-        self.writer.newest = Newest(self, self.written_offset, end_offset, gather) if size <= NEWEST_MAX else None
+        self.writer.newest = (
+            LastWrite(self, self.written_offset, end_offset, gather) if size <= LAST_WRITE_MAX else None
+        )
         self.written_offset = end_offset
         self.written_at = (segment, segment.size)
         self._buffered = []
@@ -631,19 +637,19 @@ class PartitionLog(StoredLog):
             self.producers.undo = []
         return pieces // _ONE_BATCH
 
-    def source(self) -> Source:
-        return Source(self.worker_files, self.topic_id, empty=not self.segments[0].size)
+    def source(self) -> WriteTarget:
+        return WriteTarget(self.worker_files, self.topic_id, empty=not self.segments[0].size)
 
-    def take_pending_write(self) -> Run:
+    def take_pending_write(self) -> PendingWrite:
         """Take the buffer as one write. It may be empty only if `file_pending` is set."""
         size = self._position - self._buffered_start
-        self._parts.append(Part(self._active, self._buffered_start, self._buffered, size))
-        run = Run(self.source(), self._parts, self.end_offset, self._mark, self.producers.undo)
+        self._parts.append(SegmentWrite(self._active, self._buffered_start, self._buffered, size))
+        run = PendingWrite(self.source(), self._parts, self.end_offset, self._mark, self.producers.undo)
         self._buffered, self._parts = [], []
         self.producers.undo = []
         return run
 
-    def write_completed(self, run: Run) -> None:
+    def write_completed(self, run: PendingWrite) -> None:
         """Update the log after `run` was written."""
         self.topic_id_written, self.file_pending = True, False
         self.writer.newest = None
@@ -658,7 +664,7 @@ class PartitionLog(StoredLog):
         self.written_offset = run.end_offset
         self.written_at = (segment, segment.size)
 
-    def write_failed(self, run: Run) -> None:
+    def write_failed(self, run: PendingWrite) -> None:
         """Roll the log back to before `run`, dropping later buffered appends too. The files are already rolled back."""
         self.file_pending = False
         self.producers.roll_back(run.undo + self.producers.undo)
@@ -681,9 +687,9 @@ class PartitionLog(StoredLog):
         """Preallocate space in the active segment. No write may be in flight."""
         segment = self._active
         if segment.preallocation is None and segment.size:
-            segment.preallocation = Room(self.files, segment.path(), segment.size)
+            segment.preallocation = Preallocation(self.files, segment.path(), segment.size)
 
-    def trim_preallocation(self, segment: Segment | None = None) -> None:
+    def trim_preallocation(self, segment: LogSegment | None = None) -> None:
         """Trim the preallocated space of `segment` (default: the active one). No write to it may be pending."""
         segment = segment or self._active
         if segment.preallocation is None:

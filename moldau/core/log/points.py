@@ -29,10 +29,10 @@ import google_crc32c
 from moldau.core.base.errors import CorruptData
 from moldau.core.base.files import Files, unlink_all
 from moldau.core.base.options import KIB
-from moldau.core.base.workers import Worker
-from moldau.core.log.aborted import AbortedIndex
+from moldau.core.base.workers import Executor
+from moldau.core.log.aborted import TransactionIndex
 from moldau.core.log.checkpoints import (
-    Offsets,
+    PartitionOffsets,
     decode_lines,
     encode_lines,
     encode_offsets,
@@ -40,7 +40,7 @@ from moldau.core.log.checkpoints import (
     write_at,
 )
 from moldau.core.log.config import DirectoryConfig
-from moldau.core.log.fencing import FencedFiles, FilesGone, disk_is_lost, unless_gone
+from moldau.core.log.fencing import FencedFiles, FilesGone, ignore_files_gone, is_disk_failure
 from moldau.core.log.index import SparseIndex
 from moldau.core.log.names import (
     CLEANER_OFFSETS_FILE,
@@ -50,7 +50,7 @@ from moldau.core.log.names import (
 )
 from moldau.core.log.opening import read_offsets
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.segment import Segment
+from moldau.core.log.segment import LogSegment
 
 logger = logging.getLogger(__name__)
 
@@ -68,14 +68,14 @@ NEVER = 1 << 62
 Key = tuple[str, int]
 
 
-class Capture(NamedTuple):
+class LogCheckpoint(NamedTuple):
     """The index entries and producer snapshots that a checkpoint at `offset` writes for one log."""
 
     log: PartitionLog
     files: FencedFiles
     offset: int
-    segments: list[Segment]
-    indexes: Sequence[tuple[SparseIndex | AbortedIndex, int, bytes]]  # index, position in its file, entries
+    segments: list[LogSegment]
+    indexes: Sequence[tuple[SparseIndex | TransactionIndex, int, bytes]]  # index, position in its file, entries
     snapshots: list[tuple[int, bytes]]
 
     @property
@@ -92,11 +92,11 @@ class PartitionPaths(NamedTuple):
     paths: list[str]
 
 
-def capture(log: PartitionLog) -> Capture:
+def capture_checkpoint(log: PartitionLog) -> LogCheckpoint:
     """Capture the state of `log` as of `written_offset`, excluding all later batches."""
     offset = log.written_offset
     segments = [segment for segment in log.unindexed if segment.base_offset < offset]
-    indexes: list[tuple[SparseIndex | AbortedIndex, int, bytes]] = [
+    indexes: list[tuple[SparseIndex | TransactionIndex, int, bytes]] = [
         (index, index.flushed * index.layout.size, index.unflushed(offset))
         for segment in segments
         for index in (segment.offsets, segment.times)
@@ -111,10 +111,10 @@ def capture(log: PartitionLog) -> Capture:
     if not log.snapshot_offsets.get(offset):
         undo = log.in_flight.undo + log.producers.undo if log.in_flight is not None else log.producers.undo
         snapshots.append((offset, log.producers.encode_snapshot(undo)))
-    return Capture(log, log.worker_files, offset, segments, indexes, snapshots)
+    return LogCheckpoint(log, log.worker_files, offset, segments, indexes, snapshots)
 
 
-def write_captures(captures: list[Capture]) -> list[OSError | None]:
+def write_log_checkpoints(captures: list[LogCheckpoint]) -> list[OSError | None]:
     """Write each log's index entries and snapshots, on a thread. A log that fails keeps its older point."""
     errors: list[OSError | None] = []
     for taken in captures:
@@ -130,7 +130,7 @@ def write_captures(captures: list[Capture]) -> list[OSError | None]:
     return errors
 
 
-def settle(taken: Capture) -> None:
+def mark_checkpoint_written(taken: LogCheckpoint) -> None:
     """Record in the log that `taken` was written. Runs on the loop."""
     log = taken.log
     if taken.files.gone:
@@ -144,7 +144,7 @@ def settle(taken: Capture) -> None:
     log.snapshots = [snapshot for snapshot in log.snapshots if snapshot[0] not in written]
 
 
-def forget_replaced_snapshots(log: PartitionLog) -> PartitionPaths:
+def drop_obsolete_snapshots(log: PartitionLog) -> PartitionPaths:
     """Drop the snapshots that are obsolete after a clean shutdown: all but the latest and those at base offsets."""
     needed = {segment.base_offset for segment in log.segments}
     needed.add(max(log.snapshot_offsets, default=0))
@@ -157,7 +157,7 @@ def forget_replaced_snapshots(log: PartitionLog) -> PartitionPaths:
 def remove_all(parts: Sequence[PartitionPaths]) -> None:
     """Delete files of several partitions, skipping missing and fenced ones. Raises OSError."""
     for part in parts:
-        with unless_gone:
+        with ignore_files_gone:
             unlink_all(*part)
 
 
@@ -167,7 +167,7 @@ def sync_paths(files: Files, parts: list[PartitionPaths], filesystem: int | None
         files.sync_filesystem(filesystem)
         return
     for part in parts:
-        with unless_gone:
+        with ignore_files_gone:
             _sync_each(*part)
 
 
@@ -186,7 +186,7 @@ def _sync_each(files: Files, paths: list[str]) -> None:
         files.sync_directory(directory)
 
 
-def encode_written_points(boot_id: str, recovery_points: bytes, points: Offsets) -> bytes:
+def encode_written_points(boot_id: str, recovery_points: bytes, points: PartitionOffsets) -> bytes:
     """The file of the written points, valid beside `recovery_points` (that file's content) and in this boot."""
     head = f"{boot_id} {google_crc32c.value(recovery_points)}"
     return encode_lines([head, *(f"{topic} {partition} {offset}" for (topic, partition), offset in points.items())])
@@ -210,7 +210,7 @@ def read_written_points(files: Files, root: str) -> dict[Key, int]:
         return {}
 
 
-class Exposure:
+class UncheckpointedBytes:
     """Counts what a start after a crash would have to scan. The writer adds to it and checkpoints catch up."""
 
     __slots__ = ("checkpointed", "cost", "due", "written")
@@ -222,17 +222,17 @@ class Exposure:
         self.due = NEVER  # the cost at which the next checkpoint is taken
 
 
-class Checkpoints:
+class Checkpointer:
     """Takes checkpoints, one at a time. All methods run on the loop."""
 
     def __init__(
         self,
         files: Files,
         config: DirectoryConfig,
-        worker: Worker,
+        worker: Executor,
         root: str,
         call_soon: Callable[..., object],
-        exposure: Exposure,
+        exposure: UncheckpointedBytes,
     ) -> None:
         self._files = files
         self._worker_files = FencedFiles(files)  # for the files of the points
@@ -246,7 +246,7 @@ class Checkpoints:
         self._captured_cost = 0
         self._apart_bytes = config.checkpoint_bytes  # the interval between checkpoints
         self._todo: list[PartitionLog] = []
-        self._written: list[Capture] = []
+        self._written: list[LogCheckpoint] = []
         self._filed: dict[PartitionLog, tuple[int, int]] = {}  # generation and batch count of its files
         self._pointed: dict[PartitionLog, int] = {}  # batch count at a checkpoint that skipped its files
         self._unsynced_paths: dict[PartitionLog, dict[str, None]] = {}  # written files that are not synced yet
@@ -260,7 +260,7 @@ class Checkpoints:
         self.filesystem_handle: int | None = None
         self.syncfs_threshold = 0
         self.logs: Callable[[], list[PartitionLog]] = list
-        self.on_failure: Callable[[str], None] = _complain
+        self.on_failure: Callable[[str], None] = _log_failure
         self.on_idle: Callable[[], None] = _nothing
         self.stopped = False
         self.taken = 0
@@ -274,7 +274,7 @@ class Checkpoints:
     def idle(self) -> bool:
         return self._stage == "idle"
 
-    def start(self, scanned: int, recovery: Offsets, written: Offsets) -> None:
+    def start(self, scanned: int, recovery: PartitionOffsets, written: PartitionOffsets) -> None:
         """Initialize from the points found at startup, where `scanned` bytes were scanned."""
         exposure = self._uncheckpointed
         exposure.cost = scanned
@@ -369,33 +369,33 @@ class Checkpoints:
 
     def _capture_some(self) -> None:
         part, self._todo = self._todo[:_SLICE], self._todo[_SLICE:]
-        captures: list[Capture] = []
+        captures: list[LogCheckpoint] = []
         for log in part:
             if log.offline or log.deleted or not log.directory.startswith(f"{self._root}/"):
                 continue  # deleted, offline or moved to another log directory
             if log.pending_epoch_writes or not log.leader_epochs.saved:
                 continue  # its leader epochs are being saved; the next checkpoint takes it
             captures.append(self._capture(log))
-        self._worker.submit(partial(write_captures, captures), partial(self._captured, captures))
+        self._worker.submit(partial(write_log_checkpoints, captures), partial(self._captured, captures))
 
-    def _capture(self, log: PartitionLog) -> Capture:
+    def _capture(self, log: PartitionLog) -> LogCheckpoint:
         batches, active = log.appended_batches, log.segments[-1]
         generation, filed = self._filed.get(log, (-1, 0))
         fresh = generation == log.generation and batches - filed < _LAG_BATCHES
         if fresh and not log.durable and not log.snapshots and list(log.unindexed) == [active]:
             self._pointed[log] = batches
-            return Capture(log, log.worker_files, log.written_offset, [active], (), [])
+            return LogCheckpoint(log, log.worker_files, log.written_offset, [active], (), [])
         self._pointed.pop(log, None)
         self._filed[log] = (log.generation, batches)
-        return capture(log)
+        return capture_checkpoint(log)
 
-    def _captured(self, captures: list[Capture], errors: list[OSError | None] | None, failure: object) -> None:
+    def _captured(self, captures: list[LogCheckpoint], errors: list[OSError | None] | None, failure: object) -> None:
         if self.stopped:
             self._end()
             return
         for taken, error in zip(captures, errors or [OSError(str(failure))] * len(captures), strict=True):
             if error is None:
-                settle(taken)
+                mark_checkpoint_written(taken)
                 self._written.append(taken)
             elif not isinstance(error, FilesGone):
                 logger.warning("%s: its checkpoint is postponed: %s", taken.log.directory, error)
@@ -409,7 +409,7 @@ class Checkpoints:
         self._write_points_when_synced()
 
     def _write_points_when_synced(self) -> None:
-        ready: list[Capture] = []
+        ready: list[LogCheckpoint] = []
         for taken in self._written:
             log = taken.log
             if log.deleted or log.offline or taken.files.gone:
@@ -480,9 +480,9 @@ class Checkpoints:
         for then in waits:
             then(self._recovery_saved)
         if failure is not None and not self.stopped and not isinstance(failure, FilesGone):
-            if isinstance(failure, SyncFailed):
+            if isinstance(failure, CheckpointSyncFailed):
                 self.on_failure(str(failure))
-            elif disk_is_lost(failure):
+            elif is_disk_failure(failure):
                 self.on_failure(f"{self._root}: the checkpoint could not be written: {failure}")
             else:
                 logger.warning("%s: the checkpoint could not be written: %s", self._root, failure)
@@ -505,7 +505,7 @@ class Checkpoints:
         return self._captured_cost + min(self._apart_bytes, self._config.scan_bytes_max // 2)
 
 
-class SyncFailed(CorruptData):
+class CheckpointSyncFailed(CorruptData):
     """Files that a recovery point needs could not be synced."""
 
 
@@ -522,13 +522,13 @@ def _write_points(
         try:
             sync()
         except OSError as error:
-            raise SyncFailed(f"{root}: syncing the files of a checkpoint failed: {error}") from error
+            raise CheckpointSyncFailed(f"{root}: syncing the files of a checkpoint failed: {error}") from error
         files.write_file(f"{root}/{RECOVERY_POINTS_FILE}", recovery)
     replace_unsynced(files, f"{root}/{WRITTEN_POINTS_FILE}", points)
     remove_all(stale)
 
 
-def _complain(problem: str) -> None:
+def _log_failure(problem: str) -> None:
     logger.critical("%s", problem)
 
 

@@ -31,19 +31,21 @@ _COUNT = struct.Struct(">i")
 _ENTRY = struct.Struct(">qhiqiqiq")
 
 # First sequence, last sequence, base offset, max timestamp.
-Batch = tuple[int, int, int, int]
+BatchMetadata = tuple[int, int, int, int]
 # Epoch, then up to five batches, newest last. Tuples are replaced, never changed: keeping the old one is the undo.
-State = tuple[int, tuple[Batch, ...]]
-Undo = tuple[int, State | None, "Transaction | bool | None"]  # False: its transaction was not changed
+ProducerStateEntry = tuple[int, tuple[BatchMetadata, ...]]
+ProducerUndo = tuple[
+    int, ProducerStateEntry | None, "ProducerTxnState | bool | None"
+]  # False: its transaction was not changed
 
 OPEN = -1
 
 # As `first_offset`: no transaction is open, and the log has a marker of the producer but none of its records.
 ANY_SEQUENCE = -2
 
-_NO_BATCH: Batch = (0, 0, -1, -1)
+_NO_BATCH: BatchMetadata = (0, 0, -1, -1)
 
-_NO_TRANSACTION = (-1, -1, -1, -1)  # as a `Transaction`
+_NO_TRANSACTION = (-1, -1, -1, -1)  # as a `ProducerTxnState`
 _OUT_OF_ORDER = Refusal(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)
 _IN_TRANSACTION = Refusal(ErrorCode.INVALID_TXN_STATE)
 _NOTHING: Mapping[int, int] = {}
@@ -51,7 +53,7 @@ _OLD_EPOCH = Refusal(ErrorCode.INVALID_PRODUCER_EPOCH)
 _OLD_COORDINATOR = Refusal(ErrorCode.TRANSACTION_COORDINATOR_FENCED)
 
 
-class Transaction(NamedTuple):
+class ProducerTxnState(NamedTuple):
     """The transactional state of a producer. `first_offset` is the start of its open transaction, or negative."""
 
     epoch: int
@@ -65,7 +67,7 @@ class Transaction(NamedTuple):
         return self.coordinator_epoch >= 0 and self.first_offset != ANY_SEQUENCE
 
 
-class Marker(NamedTuple):
+class EndTxnMarker(NamedTuple):
     """A commit or abort marker, without its type."""
 
     offset: int
@@ -73,7 +75,7 @@ class Marker(NamedTuple):
     coordinator_epoch: int = -1
 
 
-class Duplicate(NamedTuple):
+class DuplicateBatch(NamedTuple):
     """A batch that is already in the log. Its response waits until `end_offset` is committed."""
 
     base_offset: int
@@ -81,7 +83,7 @@ class Duplicate(NamedTuple):
     end_offset: int
 
 
-class ProducerStates:
+class ProducerStateManager:
     """The state by producer id. `undo` holds what each unwritten batch replaced, oldest first.
 
     `gaps` allows skipped sequences. That is safe for conditional topics, where each record has a version, and lets a
@@ -91,23 +93,23 @@ class ProducerStates:
     __slots__ = ("_looked_ms", "_newest", "_states", "gaps", "rolled_back", "transactions", "undo", "unstable")
 
     def __init__(self) -> None:
-        self._states: dict[int, State] = {}
+        self._states: dict[int, ProducerStateEntry] = {}
         # At the last expiration check: each producer's latest base offset, or ~timestamp of its marker if it has no
         # batch.
         self._newest: Mapping[int, int] = _NOTHING
         self._looked_ms: int | None = None
         self.gaps = False
-        self.undo: list[Undo] = []
+        self.undo: list[ProducerUndo] = []
         # From the last rollback, by producer: epoch, first sequence, and the sequence after the last.
         self.rolled_back: dict[int, tuple[int, int, int]] = {}
-        self.transactions: dict[int, Transaction] = {}  # by producer id
+        self.transactions: dict[int, ProducerTxnState] = {}  # by producer id
         # Maps first offsets, oldest first, to the offset after the marker, or OPEN.
         self.unstable: dict[int, int] = {}
 
     def __len__(self) -> int:
         return len(self._states)
 
-    def state(self, producer_id: int) -> State | None:
+    def state(self, producer_id: int) -> ProducerStateEntry | None:
         """Epoch and kept batches of a producer, or None."""
         return self._states.get(producer_id)
 
@@ -127,7 +129,7 @@ class ProducerStates:
 
     def admit(
         self, producer_id: int, epoch: int, sequence: int, delta: int, base_offset: int, timestamp: int
-    ) -> Duplicate | Refusal | None:
+    ) -> DuplicateBatch | Refusal | None:
         """Validate a client's batch and, unless it is rejected or a duplicate, record it at `base_offset`."""
         last = (sequence + delta) & SEQUENCE_MASK
         old = self._states.get(producer_id)
@@ -135,14 +137,14 @@ class ProducerStates:
             known = self.transactions.get(producer_id)
             if known is not None and epoch < known.epoch:  # a marker fenced it
                 return _OLD_EPOCH
-            batches: tuple[Batch, ...] = ((sequence, last, base_offset, timestamp),)
+            batches: tuple[BatchMetadata, ...] = ((sequence, last, base_offset, timestamp),)
         elif old[0] == epoch:
             kept = old[1]
             newest = kept[-1]
             if sequence != (newest[1] + 1) & SEQUENCE_MASK:
                 for first, known_last, offset, at in kept:
                     if first == sequence and known_last == last:
-                        return Duplicate(offset, at, offset + delta + 1)
+                        return DuplicateBatch(offset, at, offset + delta + 1)
                 if not self.gaps or (sequence - newest[1]) & SEQUENCE_MASK > SEQUENCE_MASK // 2:
                     return _OUT_OF_ORDER
             fresh = (sequence, last, base_offset, timestamp)
@@ -171,10 +173,10 @@ class ProducerStates:
         old = self.transactions.get(producer_id)
         if old is None or old.first_offset < 0:
             coordinator_epoch = -1 if old is None else old.coordinator_epoch
-            self.transactions[producer_id] = Transaction(epoch, coordinator_epoch, base_offset, timestamp)
+            self.transactions[producer_id] = ProducerTxnState(epoch, coordinator_epoch, base_offset, timestamp)
             self.unstable[base_offset] = OPEN
 
-    def replay_txn_end(self, producer_id: int, epoch: int, marker: Marker) -> int:
+    def replay_txn_end(self, producer_id: int, epoch: int, marker: EndTxnMarker) -> int:
         """Replay a marker: it ends the transaction, and a new epoch resets the sequence.
 
         Returns the transaction's first offset, or a negative number if none was open.
@@ -189,7 +191,7 @@ class ProducerStates:
         state = self._states.get(producer_id)
         unknown = state is None and (old is None or old.first_offset == ANY_SEQUENCE)
         following = ANY_SEQUENCE if unknown else -1
-        self.transactions[producer_id] = Transaction(epoch, coordinator_epoch, following, marker.timestamp)
+        self.transactions[producer_id] = ProducerTxnState(epoch, coordinator_epoch, following, marker.timestamp)
         if state is not None and state[0] != epoch:
             del self._states[producer_id]
         return first_offset
@@ -198,7 +200,7 @@ class ProducerStates:
 
     def admit_transactional(
         self, producer_id: int, epoch: int, sequence: int, delta: int, base_offset: int, timestamp: int
-    ) -> Duplicate | Refusal | None:
+    ) -> DuplicateBatch | Refusal | None:
         """Like `admit`, for a transactional batch; one without a sequence is the group coordinator's."""
         known = self.transactions.get(producer_id)
         old = self._states.get(producer_id)
@@ -219,13 +221,13 @@ class ProducerStates:
 
     def admit_non_transactional(
         self, producer_id: int, epoch: int, sequence: int, delta: int, base_offset: int, timestamp: int
-    ) -> Duplicate | Refusal | None:
+    ) -> DuplicateBatch | Refusal | None:
         """Like `admit`, while transactions are open: rejects a non-transactional batch from a producer that has one."""
         if self.in_transaction(producer_id):
             return _OLD_EPOCH if epoch < self.transactions[producer_id].epoch else _IN_TRANSACTION
         return self.admit(producer_id, epoch, sequence, delta, base_offset, timestamp)
 
-    def admit_marker(self, producer_id: int, epoch: int, marker: Marker) -> Refusal | int:
+    def admit_marker(self, producer_id: int, epoch: int, marker: EndTxnMarker) -> Refusal | int:
         """Validate and record a marker. Returns its transaction's first offset, or a negative number for none."""
         known = self.transactions.get(producer_id)
         old = self._states.get(producer_id)
@@ -251,7 +253,7 @@ class ProducerStates:
         """The first offset of the oldest open transaction."""
         return next((first for first, end in self.unstable.items() if end == OPEN), None)
 
-    def roll_back(self, undo: list[Undo]) -> None:
+    def roll_back(self, undo: list[ProducerUndo]) -> None:
         """Undo the batches of a failed write."""
         states = self._states
         taken_back = self.rolled_back = {}
@@ -268,7 +270,7 @@ class ProducerStates:
             if not isinstance(transaction, bool):
                 self._roll_back_transaction(producer_id, transaction)
 
-    def _roll_back_transaction(self, producer_id: int, old: Transaction | None) -> None:
+    def _roll_back_transaction(self, producer_id: int, old: ProducerTxnState | None) -> None:
         now = self.transactions.pop(producer_id)
         if old is not None:
             self.transactions[producer_id] = old
@@ -277,7 +279,7 @@ class ProducerStates:
                 return
         self.unstable.pop(now.first_offset, None)
 
-    def before(self, offset: int) -> list[Undo]:
+    def before(self, offset: int) -> list[ProducerUndo]:
         """The undo entries that restore the state before the batch at `offset`, which may already be recorded."""
         newest = self.undo[-1:]
         state = self._states.get(newest[0][0]) if newest else None
@@ -319,11 +321,11 @@ class ProducerStates:
         self._states = {id: state for id, state in self._states.items() if self.in_transaction(id)}
         self.transactions = {id: known for id, known in self.transactions.items() if known.first_offset >= 0}
 
-    def encode_snapshot(self, undo: list[Undo] | None = None) -> bytes:
+    def encode_snapshot(self, undo: list[ProducerUndo] | None = None) -> bytes:
         """Encode a snapshot; with `undo`, of the state before those batches."""
         states, transactions = self._states, self.transactions
         if undo:
-            earlier = ProducerStates()
+            earlier = ProducerStateManager()
             earlier._states, earlier.transactions = dict(states), dict(transactions)
             earlier.roll_back(undo)
             states, transactions = earlier._states, earlier.transactions
@@ -371,6 +373,6 @@ class ProducerStates:
                 first = (last - delta) & SEQUENCE_MASK
                 self.replay(producer_id, epoch, first, delta, last_offset - delta, timestamp)
             if last_offset < 0 or coordinator_epoch >= 0 or first_offset >= 0:
-                self.transactions[producer_id] = Transaction(epoch, coordinator_epoch, first_offset, timestamp)
+                self.transactions[producer_id] = ProducerTxnState(epoch, coordinator_epoch, first_offset, timestamp)
         firsts = sorted(known.first_offset for known in self.transactions.values() if known.first_offset >= 0)
         self.unstable = dict.fromkeys(firsts, OPEN)

@@ -24,7 +24,7 @@ CHUNK = 64 * KIB
 RANGES_MAX = 64
 
 
-class Range(NamedTuple):
+class VerifiedRange(NamedTuple):
     """The verified bytes [start, end). The next record's offset is at least `next_offset`."""
 
     start: int
@@ -32,7 +32,7 @@ class Range(NamedTuple):
     next_offset: int
 
 
-class Proof:
+class SegmentVerification:
     """The verification state of a segment's first `below` bytes. Updates are atomic, so any thread may read it."""
 
     __slots__ = ("_ranges", "below", "broken_at", "on_broken")
@@ -42,7 +42,7 @@ class Proof:
         self.on_broken = on_broken
         self.below = below
         self.broken_at: int | None = None
-        self._ranges: tuple[Range, ...] = ()
+        self._ranges: tuple[VerifiedRange, ...] = ()
 
     def covers(self, start: int, end: int) -> bool:
         """Whether the part of [start, end) that needs verification is verified."""
@@ -53,7 +53,7 @@ class Proof:
         """The minimum valid offset at `position`, if a verified range ends there."""
         return next((each.next_offset for each in self._ranges if each.end == position), None)
 
-    def add(self, fresh: Range) -> None:
+    def add(self, fresh: VerifiedRange) -> None:
         """Add a verified range, merging it with adjacent ones."""
         kept = []
         for each in self._ranges:
@@ -61,14 +61,14 @@ class Proof:
                 kept.append(each)
             else:
                 last = max(each, fresh, key=lambda range: range.end)
-                fresh = Range(min(each.start, fresh.start), last.end, last.next_offset)
+                fresh = VerifiedRange(min(each.start, fresh.start), last.end, last.next_offset)
         self._ranges = (*kept[-RANGES_MAX:], fresh)
 
 
-class Unproven(NamedTuple):
+class UnverifiedRange(NamedTuple):
     """A byte range to verify before it is served. Its offsets must be in [next_offset, limit)."""
 
-    proof: Proof
+    proof: SegmentVerification
     path: str
     start: int
     end: int
@@ -93,7 +93,7 @@ class Unproven(NamedTuple):
                 break
         problem = problem or scan.problem
         if good > self.start and (problem is None or good < proof.below):
-            proof.add(Range(self.start, good, next_offset))
+            proof.add(VerifiedRange(self.start, good, next_offset))
         if problem is not None:
             proof.broken_at = good if proof.broken_at is None else min(good, proof.broken_at)
             text = f"{self.path}: at byte {good}: {problem}"

@@ -15,7 +15,7 @@ from moldau.core.base.files import Buffer
 from moldau.core.base.options import LONG_MAX
 from moldau.core.log.config import LogConfig
 from moldau.core.log.headers import ATTRIBUTES, BASE_TIMESTAMP, MAX_TIMESTAMP, RECORD_COUNT
-from moldau.core.log.versions.claims import Claimed, read_claims
+from moldau.core.log.versions.claims import BatchWithClaims, read_claims
 from moldau.core.protocol.batch import (
     APPEND_TIME,
     CODEC_MASK,
@@ -27,18 +27,24 @@ from moldau.core.protocol.batch import (
     NO_TIMESTAMP,
     checksum,
 )
-from moldau.core.protocol.compression import MAX_DECOMPRESSED, TooLarge, by_name, compress_at, decompress
+from moldau.core.protocol.compression import (
+    MAX_DECOMPRESSED,
+    DecompressedSizeExceeded,
+    by_name,
+    compress_at,
+    decompress,
+)
 from moldau.core.protocol.primitives import read_zigzag, read_zigzag64, zigzag
 
 LZ4_USUAL = 9  # Kafka's default, which selects fast lz4 rather than a high-compression level
 ZSTD_USUAL = 3
-SHOWN = 3  # record errors quoted in the error message
-NAMED = 1000  # record errors listed in the response
+QUOTED_ERRORS_MAX = 3  # record errors quoted in the error message
+RECORD_ERRORS_MAX = 1000  # record errors listed in the response
 VARLONG_BYTES = 10
 _LEAST_RECORD = 7
 
 
-class Rules(NamedTuple):
+class RecordRules(NamedTuple):
     """What a topic requires of each record.
 
     Timestamps may range from `before_ms` ago to `after_ms` ahead. With `append_time` the broker sets them, and the
@@ -55,20 +61,20 @@ class Rules(NamedTuple):
 
 
 # The usual rules of a conditional topic: only the versions are checked.
-VERSIONS = Rules(versioned=True)
+VERSIONS_ONLY = RecordRules(versioned=True)
 
 
-def rules_of(config: LogConfig) -> Rules | None:
+def record_rules_for(config: LogConfig) -> RecordRules | None:
     """The topic's rules, or None if its batches are stored unchanged."""
     codec, level = _codec_of(config)
     keyed = config.compacted
     versioned = config.conditional
     if codec is None and not keyed and (config.log_append_time or config.message_timestamp_before_max_ms == LONG_MAX):
-        return VERSIONS if versioned else None
+        return VERSIONS_ONLY if versioned else None
     if config.log_append_time:
-        return Rules(codec, level, keyed, append_time=True, versioned=versioned)
+        return RecordRules(codec, level, keyed, append_time=True, versioned=versioned)
     before_ms, after_ms = config.message_timestamp_before_max_ms, config.message_timestamp_after_max_ms
-    return Rules(codec, level, keyed, before_ms, after_ms, versioned=versioned)
+    return RecordRules(codec, level, keyed, before_ms, after_ms, versioned=versioned)
 
 
 def _codec_of(config: LogConfig) -> tuple[str | None, int | None]:
@@ -86,7 +92,9 @@ def _codec_of(config: LogConfig) -> tuple[str | None, int | None]:
     return name, None
 
 
-def apply(rules: Rules, batch: Buffer, now_ms: int, place: str, max_bytes: int = MAX_DECOMPRESSED) -> bytes | Refusal:
+def validate_records(
+    rules: RecordRules, batch: Buffer, now_ms: int, place: str, max_bytes: int = MAX_DECOMPRESSED
+) -> bytes | Refusal:
     """Validate a single batch with a verified header and checksum, and return the batch to store.
 
     `place` names the partition in errors. Raises DecompressedSizeExceeded above `max_bytes`.
@@ -94,26 +102,26 @@ def apply(rules: Rules, batch: Buffer, now_ms: int, place: str, max_bytes: int =
     whole = bytes(batch)
     header = HEADER.unpack_from(whole)
     attributes, base_timestamp, max_timestamp = header[ATTRIBUTES], header[BASE_TIMESTAMP], header[MAX_TIMESTAMP]
-    data: bytes | Refusal = _unpacked(attributes & CODEC_MASK, whole[HEADER_SIZE:], max_bytes)
+    data: bytes | Refusal = _decompress(attributes & CODEC_MASK, whole[HEADER_SIZE:], max_bytes)
     if isinstance(data, Refusal):
         return data
-    if rules == VERSIONS:
-        return _claimed(whole, data, header[RECORD_COUNT])
+    if rules == VERSIONS_ONLY:
+        return _with_claims(whole, data, header[RECORD_COUNT])
     stamped = max_timestamp if attributes & APPEND_TIME else None
-    reader = _Reader(rules, now_ms, place, base_timestamp, stamped)
+    reader = _RecordChecker(rules, now_ms, place, base_timestamp, stamped)
     reader.packed = attributes & CODEC_MASK != 0
     try:
         in_order = reader.read(data, header[RECORD_COUNT])
     except (CorruptData, IndexError):
         return Refusal(ErrorCode.INVALID_RECORD)
     if reader.wrong:
-        return _refused(reader.wrong, late=reader.late)
+        return _rejection(reader.wrong, late=reader.late)
     newest = max_timestamp if stamped is not None else reader.newest
     stored = _stored(rules, header, whole, data, newest, in_order=in_order)
-    return _claimed(stored, data, header[RECORD_COUNT]) if rules.versioned else stored
+    return _with_claims(stored, data, header[RECORD_COUNT]) if rules.versioned else stored
 
 
-def glance(batch: bytes, count_max: int) -> Claimed | None:
+def validate_small_batch(batch: bytes, count_max: int) -> BatchWithClaims | None:
     """Fast path of `validate_records` with VERSIONS_ONLY for a small uncompressed batch; None for any other."""
     if len(batch) < HEADER_SIZE:
         return None
@@ -122,48 +130,50 @@ def glance(batch: bytes, count_max: int) -> Claimed | None:
         return None
     if checksum(batch[CRC_FROM:]) != crc:
         return None
-    claimed = _claimed(batch, batch[HEADER_SIZE:], count)
-    return claimed if isinstance(claimed, Claimed) else None
+    claimed = _with_claims(batch, batch[HEADER_SIZE:], count)
+    return claimed if isinstance(claimed, BatchWithClaims) else None
 
 
-def _claimed(batch: bytes, data: bytes, count: int) -> bytes | Refusal:
+def _with_claims(batch: bytes, data: bytes, count: int) -> bytes | Refusal:
     """The batch with the version claims of its decompressed records, `data`."""
     try:
         claims = read_claims(data, count)
     except (CorruptData, IndexError):
         return Refusal(ErrorCode.INVALID_RECORD)
-    return claims if isinstance(claims, Refusal) else Claimed.of(batch, claims)
+    return claims if isinstance(claims, Refusal) else BatchWithClaims.of(batch, claims)
 
 
-def _stored(rules: Rules, header: tuple[int, ...], whole: bytes, data: bytes, newest: int, *, in_order: bool) -> bytes:
+def _stored(
+    rules: RecordRules, header: tuple[int, ...], whole: bytes, data: bytes, newest: int, *, in_order: bool
+) -> bytes:
     """The batch to store for a valid one. `data` is its decompressed records."""
     attributes, max_timestamp = header[ATTRIBUTES], header[MAX_TIMESTAMP]
     codec = None if rules.codec is None else by_name(rules.codec)
     if codec is None or codec.number == attributes & CODEC_MASK:
-        return whole if newest == max_timestamp else _with(header, attributes, newest, whole[HEADER_SIZE:])
+        return whole if newest == max_timestamp else _rebuild_batch(header, attributes, newest, whole[HEADER_SIZE:])
     if not in_order:  # recompression renumbers them, as in Kafka
         data = _renumbered(data, header[RECORD_COUNT])
     packed = compress_at(codec.name, rules.level, data)
-    return _with(header, attributes & ~CODEC_MASK | codec.number, newest, packed)
+    return _rebuild_batch(header, attributes & ~CODEC_MASK | codec.number, newest, packed)
 
 
-def _unpacked(codec: int, packed: bytes, max_bytes: int) -> bytes | Refusal:
+def _decompress(codec: int, packed: bytes, max_bytes: int) -> bytes | Refusal:
     if codec == 0:
         return packed
     try:
         return decompress(codec, packed, max_bytes)
-    except TooLarge:
+    except DecompressedSizeExceeded:
         raise
     except CorruptData:
         return Refusal(ErrorCode.UNKNOWN_SERVER_ERROR)
 
 
-class _Reader:
+class _RecordChecker:
     """Checks the records of one batch and collects the invalid ones in `wrong`."""
 
     __slots__ = ("_base", "_latest", "_oldest", "_place", "_rules", "_stamped", "late", "newest", "packed", "wrong")
 
-    def __init__(self, rules: Rules, now_ms: int, place: str, base_timestamp: int, stamped: int | None) -> None:
+    def __init__(self, rules: RecordRules, now_ms: int, place: str, base_timestamp: int, stamped: int | None) -> None:
         self._rules = rules
         self._place = place
         self._base = base_timestamp
@@ -229,7 +239,7 @@ class _Reader:
         )
 
     def _reject(self, number: int, text: str) -> None:
-        if len(self.wrong) < NAMED:
+        if len(self.wrong) < RECORD_ERRORS_MAX:
             self.wrong.append((number, text))
 
 
@@ -248,12 +258,14 @@ def _check_headers(data: bytes, position: int, stop: int) -> None:
         raise CorruptData("a record does not match its declared length")
 
 
-def _refused(wrong: list[tuple[int, str]], *, late: bool) -> Refusal:
+def _rejection(wrong: list[tuple[int, str]], *, late: bool) -> Refusal:
     if late:
         code, text = ErrorCode.INVALID_TIMESTAMP, "One or more records have been rejected due to invalid timestamp"
     else:
         code = ErrorCode.INVALID_RECORD
-        shown = ", ".join(f"RecordError(batchIndex={number}, message='{why}')" for number, why in wrong[:SHOWN])
+        shown = ", ".join(
+            f"RecordError(batchIndex={number}, message='{why}')" for number, why in wrong[:QUOTED_ERRORS_MAX]
+        )
         text = (
             f"One or more records have been rejected due to {len(wrong)} record errors in total, "
             f"and only showing the first three errors at most: [{shown}]"
@@ -275,7 +287,7 @@ def _renumbered(data: bytes, count: int) -> bytes:
     return b"".join(parts)
 
 
-def _with(header: tuple[int, ...], attributes: int, max_timestamp: int, packed: bytes) -> bytes:
+def _rebuild_batch(header: tuple[int, ...], attributes: int, max_timestamp: int, packed: bytes) -> bytes:
     """Build a batch from `header` with new attributes, max timestamp and records."""
     length = HEADER_SIZE - LENGTH_FROM + len(packed)
     base_offset, _, epoch, magic, _, _, delta, base_timestamp, _, *rest = header

@@ -19,8 +19,8 @@ from moldau.core.base.files import Files, unlink_all
 from moldau.core.base.options import LONG_MAX
 from moldau.core.log import transactions
 from moldau.core.log.checkpoints import decode_epochs, decode_partition_metadata
-from moldau.core.log.damage import Kind, keep_original, load_damage, missing
-from moldau.core.log.epochs import LeaderEpochs
+from moldau.core.log.damage import DamageKind, keep_original, load_damage, missing_records
+from moldau.core.log.epochs import LeaderEpochCache
 from moldau.core.log.headers import (
     BASE_OFFSET,
     LAST_OFFSET_DELTA,
@@ -28,15 +28,15 @@ from moldau.core.log.headers import (
     MAX_TIMESTAMP,
     PRODUCER_ID,
     SCAN_CHUNK,
+    BatchHeader,
     BatchScan,
-    Header,
 )
 from moldau.core.log.names import (
-    APART_SUFFIX,
     EPOCHS_FILE,
     INDEX_SUFFIX,
     LOG_SUFFIX,
     METADATA_TOPIC,
+    NEW_SUFFIX,
     PARTITION_FILE,
     SNAPSHOT_SUFFIX,
     SWAP_SUFFIX,
@@ -48,28 +48,28 @@ from moldau.core.log.names import (
     snapshot_path,
 )
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.proving import Proof
-from moldau.core.log.replacing import finish_replacements
-from moldau.core.log.room import is_room
-from moldau.core.log.segment import Segment
-from moldau.core.log.segment_list import Sizes, lost_segments
+from moldau.core.log.proving import SegmentVerification
+from moldau.core.log.replacing import complete_interrupted_swaps
+from moldau.core.log.room import is_preallocated
+from moldau.core.log.segment import LogSegment
+from moldau.core.log.segment_list import SegmentSizes, lost_segments
 from moldau.core.protocol.batch import NO_TIMESTAMP
 
 logger = logging.getLogger(__name__)
 
 INDEX_SUFFIXES = (INDEX_SUFFIX, TIME_INDEX_SUFFIX, TRANSACTION_INDEX_SUFFIX)
-_LEFTOVERS = (TEMPORARY_SUFFIX, APART_SUFFIX, ".deleted", ".cleaned")
+_LEFTOVERS = (TEMPORARY_SUFFIX, NEW_SUFFIX, ".deleted", ".cleaned")
 
 
 @dataclass(slots=True)
-class Recovered:
+class RecoveryStats:
     """The bytes that recovery scanned and truncated."""
 
     scanned: int = 0
     truncated: int = 0
 
 
-class Hints(NamedTuple):
+class CheckpointedOffsets(NamedTuple):
     """What the directory's checkpoints say of one log."""
 
     clean: bool  # it was shut down cleanly, so no scan is needed
@@ -78,17 +78,17 @@ class Hints(NamedTuple):
     start_offset: int | None
     cleaned: int = 0  # everything below was compacted
     own: bool = False  # this process wrote or verified all of it
-    listed: Sizes | None = None  # its segments at the last shutdown, if it is compacted
+    listed: SegmentSizes | None = None  # its segments at the last shutdown, if it is compacted
 
 
-class Loader:
+class LogLoader:
     """Loads one log: `prepare` once, then `load` once.
 
     After a crash most of the time goes into waiting for the disk. Where many logs are prepared before the first is
     loaded, the disk reads what all of them need at the same time.
     """
 
-    def __init__(self, files: Files, log: PartitionLog, hints: Hints) -> None:
+    def __init__(self, files: Files, log: PartitionLog, hints: CheckpointedOffsets) -> None:
         self._files = files
         self._log = log
         self._point = LONG_MAX if hints.clean else hints.point
@@ -98,24 +98,24 @@ class Loader:
         self._clean = hints.clean
         self._own = hints.own
         self._start_offset = hints.start_offset
-        self._epochs = LeaderEpochs()
+        self._epochs = LeaderEpochCache()
         self._replayed_to = 0
         self._snapshot = -1  # the one that the producers were loaded from
         self._found: dict[str, list[int]] = {}
-        self._segments: list[Segment] = []
-        self._from_disk: Segment | None = None  # the segment whose cached pages were dropped
+        self._segments: list[LogSegment] = []
+        self._from_disk: LogSegment | None = None  # the segment whose cached pages were dropped
         self._start = 0  # the position where its scan starts
         self._cleaned = hints.cleaned
         self._listed = hints.listed if hints.clean else None
         self._checks_losses = not hints.own and log.topic != METADATA_TOPIC  # the quorum checks its own log
         self._lost_segments: list[int] = []  # base offsets of segments whose indexes describe records that are gone
-        self.result = Recovered()
+        self.result = RecoveryStats()
 
     def prepare(self) -> None:
         """List the segments and prefetch what `load` will verify. Raises OSError."""
         log = self._log
         self._list_directory()
-        segments = [Segment(self._files, log.directory, base) for base in self._found[LOG_SUFFIX]]
+        segments = [LogSegment(self._files, log.directory, base) for base in self._found[LOG_SUFFIX]]
         for segment in segments:
             handle = self._files.open_read(segment.path())
             segment.size = self._files.size(handle)
@@ -123,7 +123,7 @@ class Loader:
             segment.durable = segment.size > 0  # an empty file was never synced, nor was its directory
         segments = self._drop_below_start(segments)
         if not segments:
-            segments = [Segment(self._files, log.directory, self._start_offset or 0)]
+            segments = [LogSegment(self._files, log.directory, self._start_offset or 0)]
         # Offsets below the first segment need no recovery.
         self._point = max(self._point, segments[0].base_offset)
         self._load_epochs(segments)
@@ -140,7 +140,7 @@ class Loader:
         for segment in self._segments:
             segment.close()
 
-    def load(self, silent_before_ms: int) -> Recovered:
+    def load(self, silent_before_ms: int) -> RecoveryStats:
         """Recover the log. Its producers expire if it was last written before `silent_before_ms`. Raises OSError."""
         log, segments = self._log, self._segments
         first = next((n for n, s in enumerate(segments[1:], 1) if s.base_offset > self._point), len(segments)) - 1
@@ -159,7 +159,7 @@ class Loader:
         if self._checks_losses:
             self._find_losses(max(first_written, self._start_offset or 0))
         for segment in log.segments:
-            segment.verification = Proof(segment.size, log.mark_damaged) if segment.size else None
+            segment.verification = SegmentVerification(segment.size, log.mark_damaged) if segment.size else None
         last = log.segments[-1]
         if last.size and self._files.modified_ms(last.path()) < silent_before_ms:
             log.producers.expire_all()
@@ -171,9 +171,9 @@ class Loader:
         log.damage = load_damage(self._files, log.directory)
         log.recovered_end = -1 if self._clean else log.end_offset
         if log.end_offset < self._synced:
-            log.mark_missing(missing(Kind.TAIL, log.end_offset, self._synced))
+            log.mark_missing(missing_records(DamageKind.TAIL, log.end_offset, self._synced))
         if expected_start < log.start_offset:
-            log.mark_missing(missing(Kind.HEAD, expected_start, log.start_offset))
+            log.mark_missing(missing_records(DamageKind.HEAD, expected_start, log.start_offset))
         if self._listed:
             self._lost_segments += lost_segments(self._listed, {each.base_offset: each.size for each in log.segments})
         for segment, following in pairwise(log.segments):
@@ -182,7 +182,7 @@ class Loader:
             if end is None or end >= limit:
                 continue  # an invalid batch is detected when it is read
             if any(base <= lost < limit for lost in self._lost_segments):
-                log.mark_missing(missing(Kind.GAP, end, limit))
+                log.mark_missing(missing_records(DamageKind.GAP, end, limit))
             elif segment.size and limit > max(self._cleaned, log.start_offset):
                 log.gaps += ((end, limit),)
 
@@ -191,7 +191,7 @@ class Loader:
         self._found = {LOG_SUFFIX: [], SNAPSHOT_SUFFIX: []}
         found = self._files.list(log.directory)
         if any(name.endswith(SWAP_SUFFIX) for name in found):
-            finish_replacements(self._files, log.directory)
+            complete_interrupted_swaps(self._files, log.directory)
             found = self._files.list(log.directory)
         for name in found:
             parsed = parse_segment_file(name)
@@ -217,7 +217,7 @@ class Loader:
             logger.warning("ignoring %s: %s", path, error)
             self._files.unlink(path)
 
-    def _drop_below_start(self, segments: list[Segment]) -> list[Segment]:
+    def _drop_below_start(self, segments: list[LogSegment]) -> list[LogSegment]:
         """Finish deleting the segments that are entirely below the log start offset."""
         start = self._start_offset
         if start is None:
@@ -226,7 +226,7 @@ class Loader:
             self._remove(segments.pop(0))
         return segments
 
-    def _load_epochs(self, segments: list[Segment]) -> None:
+    def _load_epochs(self, segments: list[LogSegment]) -> None:
         path = f"{self._log.directory}/{EPOCHS_FILE}"
         try:
             self._epochs.entries = decode_epochs(self._files.read_file(path)) if self._files.exists(path) else []
@@ -236,7 +236,7 @@ class Loader:
             # Without the file, the epochs must be rebuilt from all batches.
             self._clean, self._point = False, segments[0].base_offset
 
-    def _load_sealed(self, segment: Segment) -> None:
+    def _load_sealed(self, segment: LogSegment) -> None:
         """Load a segment below the checkpoint, rebuilding its indexes only if they are invalid."""
         loaded = segment.offsets.load() and segment.times.load()
         if loaded and self._clean and not segment.size and segment.times.last is not None:
@@ -250,13 +250,13 @@ class Loader:
         self._rebuild(segment, self._load_indexes(segment, segment.base_offset), check=False)
         self._seal(segment)
 
-    def _sane(self, segment: Segment) -> bool:
+    def _sane(self, segment: LogSegment) -> bool:
         if segment.size and segment.times.last is None:
             return False  # sealing wrote one entry at least, unless no record has a timestamp
         last = segment.offsets.last
         return last is None or last[1] < segment.size
 
-    def _scan(self, segments: list[Segment], first: int) -> tuple[int, list[Segment]]:
+    def _scan(self, segments: list[LogSegment], first: int) -> tuple[int, list[LogSegment]]:
         """Verify everything from the checkpoint on. Returns the log end offset and the remaining segments."""
         prepared = segments[first] is self._from_disk
         start = self._start if prepared else self._load_indexes(segments[first], self._point)
@@ -288,7 +288,7 @@ class Loader:
                 self._seal(segment)
         return end, segments
 
-    def _rebuild(self, segment: Segment, start: int, *, check: bool) -> BatchScan:
+    def _rebuild(self, segment: LogSegment, start: int, *, check: bool) -> BatchScan:
         """Rebuild indexes, epochs and producer state from the batches from the position `start` on."""
         handle = segment.opened().handle if segment.size else -1
         if segment.times.last is not None:
@@ -311,7 +311,7 @@ class Loader:
         self.result.scanned += scan.position - start
         return scan
 
-    def _index_batches(self, segment: Segment, scan: BatchScan, indexed: int) -> int:
+    def _index_batches(self, segment: LogSegment, scan: BatchScan, indexed: int) -> int:
         """Index and replay the batches of `scan`. Takes and returns the position of the last index entry."""
         interval = self._log.config.index_interval_bytes
         latest, newest = self._epochs.latest, segment.max_timestamp
@@ -329,7 +329,7 @@ class Loader:
                 latest = self._epochs.latest
         return indexed
 
-    def _load_indexes(self, segment: Segment, trusted: int) -> int:
+    def _load_indexes(self, segment: LogSegment, trusted: int) -> int:
         """Keep the index entries that are below the offset `trusted` and within the file.
 
         Returns the position of the last one; the indexes are rebuilt from there.
@@ -351,7 +351,7 @@ class Loader:
         times.keep(times.count_while(last[0] + 1, 1) if last is not None else 0)
         return last[1] if last is not None else 0
 
-    def _load_producers(self, segments: list[Segment], first: int, start: int) -> None:
+    def _load_producers(self, segments: list[LogSegment], first: int, start: int) -> None:
         """Load the latest trusted snapshot, and replay the batches from there to the position `start`."""
         log = self._log
         log.producers.clear()
@@ -391,40 +391,40 @@ class Loader:
                     else:
                         log.unindexed[segment] = None  # the next start will not replay them
 
-    def _replay_batch(self, header: Header, segment: Segment, position: int, size: int) -> None:
+    def _replay_batch(self, header: BatchHeader, segment: LogSegment, position: int, size: int) -> None:
         offset, epoch = header[BASE_OFFSET], header[LEADER_EPOCH]
         # Deleted records too, while they are in a segment: the snapshot may know an older sequence of their producer.
         if header[PRODUCER_ID] >= 0 and offset >= self._replayed_to:
             content = partial(transactions.content_at, self._files, segment.opened().handle, position, size)
-            transactions.learn(self._log.producers, segment, header, content)
+            transactions.replay_batch(self._log.producers, segment, header, content)
         if epoch > self._epochs.latest:
             self._epochs.assign(epoch, offset)
 
-    def _seal(self, segment: Segment) -> None:
+    def _seal(self, segment: LogSegment) -> None:
         if segment.max_timestamp != NO_TIMESTAMP:
             segment.times.append(segment.max_timestamp, segment.max_timestamp_offset)
         self._log.unindexed[segment] = None
 
-    def _trim_preallocation(self, segment: Segment, scan: BatchScan, following: int) -> bool:
+    def _trim_preallocation(self, segment: LogSegment, scan: BatchScan, following: int) -> bool:
         """Trim the segment and return True if only preallocated zeros follow its last batch.
 
         `following` is the next segment's base offset. Zeros where batches used to be are a loss instead.
         """
         handle = segment.opened().handle
         lost = scan.next_offset < min(self._point, following)
-        if lost or not is_room(self._files, handle, scan.position, segment.size):
+        if lost or not is_preallocated(self._files, handle, scan.position, segment.size):
             return False
         self._files.truncate(handle, scan.position)
         segment.size = scan.position
         return True
 
-    def _keep_originals(self, segments: list[Segment], end: int) -> None:
+    def _keep_originals(self, segments: list[LogSegment], end: int) -> None:
         """Copy segments that are about to lose synced records. That is damage, not a torn write."""
         if self._checks_losses and end < self._synced:
             for segment in segments:
                 keep_original(self._files, segment.path())
 
-    def _truncate_segment(self, segment: Segment, scan: BatchScan) -> None:
+    def _truncate_segment(self, segment: LogSegment, scan: BatchScan) -> None:
         lost = segment.size - scan.position
         self.result.truncated += lost
         logger.warning(
@@ -438,25 +438,25 @@ class Loader:
         self._files.truncate(segment.opened().handle, scan.position)
         segment.size = scan.position
 
-    def _remove_segments(self, segments: list[Segment], keep: int, why: str) -> list[Segment]:
+    def _remove_segments(self, segments: list[LogSegment], keep: int, why: str) -> list[LogSegment]:
         for segment in segments[keep:]:
             self.result.truncated += segment.size
             logger.warning("%s is removed (%d bytes): %s", segment.path(), segment.size, why)
             self._remove(segment)
         return segments[:keep]
 
-    def _remove(self, segment: Segment) -> None:
+    def _remove(self, segment: LogSegment) -> None:
         segment.close()
         unlink_all(self._files, segment_paths(segment.directory, segment.base_offset))
         if segment.base_offset in self._found[SNAPSHOT_SUFFIX]:
             self._found[SNAPSHOT_SUFFIX].remove(segment.base_offset)
 
-    def _finish(self, segments: list[Segment], end: int) -> None:
+    def _finish(self, segments: list[LogSegment], end: int) -> None:
         log = self._log
         start = max(self._start_offset or 0, segments[0].base_offset)
         if start > end:
             logger.error("%s: log end offset %d is below log start offset %d: emptying it", log.directory, end, start)
-            fresh = Segment(self._files, log.directory, start)
+            fresh = LogSegment(self._files, log.directory, start)
             # Create it before deleting the others: its name keeps offsets from restarting.
             self._files.close(self._files.open_append(fresh.path()))
             self._files.sync_directory(log.directory)
@@ -480,7 +480,7 @@ class Loader:
         if segments[-1].size:
             segments[-1].reload_first_timestamp()
 
-    def _mark_unsynced(self, segments: list[Segment], end: int) -> None:
+    def _mark_unsynced(self, segments: list[LogSegment], end: int) -> None:
         """Mark everything after the recovery point as unsynced."""
         log = self._log
         synced = max(min(self._synced, end), segments[0].base_offset)

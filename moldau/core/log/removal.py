@@ -12,20 +12,20 @@ from typing import NamedTuple
 
 from moldau.core.base.clock import Clock
 from moldau.core.base.files import Files, remove_tree, unlink_all
-from moldau.core.base.workers import Worker
-from moldau.core.log.fencing import FencedFiles, unless_gone
+from moldau.core.base.workers import Executor
+from moldau.core.log.fencing import FencedFiles, ignore_files_gone
 from moldau.core.log.names import DELETED_SUFFIX, START_OFFSETS_FILE, segment_paths, snapshot_path
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.points import NEVER
-from moldau.core.log.segment import Segment
+from moldau.core.log.segment import LogSegment
 
 logger = logging.getLogger(__name__)
 
 
-class Removals:
+class FileDeleter:
     """The files that wait for deletion. All methods run on the loop."""
 
-    def __init__(self, files: Files, clock: Clock, worker: Worker) -> None:
+    def __init__(self, files: Files, clock: Clock, worker: Executor) -> None:
         self._files = files
         self._clock = clock
         self._worker = worker
@@ -63,7 +63,7 @@ def _removed(_: object, failure: BaseException | None) -> None:
         logger.warning("deleted files could not be removed, the next start removes them: %s", failure)
 
 
-class Shortening(NamedTuple):
+class LogStartChange(NamedTuple):
     """An advanced log start offset: the files to delete, and the new files of an emptied log."""
 
     files: FencedFiles
@@ -73,7 +73,7 @@ class Shortening(NamedTuple):
     snapshot: tuple[str, bytes] | None  # the producer snapshot at its base offset
 
     @classmethod
-    def of(cls, log: PartitionLog, gone: Sequence[Segment]) -> Shortening:
+    def of(cls, log: PartitionLog, gone: Sequence[LogSegment]) -> LogStartChange:
         paths = [path for segment in gone for path in segment_paths(log.directory, segment.base_offset)]
         first = log.segments[0]
         if not gone or first.size or len(log.segments) > 1:
@@ -83,7 +83,9 @@ class Shortening(NamedTuple):
         return cls(log.worker_files, paths, log.config.file_delete_delay_ms, first.path(), producers)
 
 
-def shorten(files: Files, root: str, start_offsets: bytes, logs: Sequence[Shortening]) -> list[tuple[int, list[str]]]:
+def persist_start_offsets(
+    files: Files, root: str, start_offsets: bytes, logs: Sequence[LogStartChange]
+) -> list[tuple[int, list[str]]]:
     """Persist the new log start offsets, then rename the obsolete files to `.deleted`. Raises OSError.
 
     Returns each log's deletion delay and renamed paths. An emptied log gets its new segment first, so that its offsets
@@ -91,26 +93,26 @@ def shorten(files: Files, root: str, start_offsets: bytes, logs: Sequence[Shorte
     """
     for each in logs:
         if each.fresh is not None:
-            with unless_gone:
-                _begin_again(each.files, each.fresh, each.snapshot)
+            with ignore_files_gone:
+                _create_empty_segment(each.files, each.fresh, each.snapshot)
     files.write_file(f"{root}/{START_OFFSETS_FILE}", start_offsets)
     aside: list[tuple[int, list[str]]] = []
     for each in logs:
         if not each.paths:
             continue
-        with unless_gone:
-            aside.append((each.delay_ms, put_aside(each.files, each.paths)))
+        with ignore_files_gone:
+            aside.append((each.delay_ms, rename_to_deleted(each.files, each.paths)))
     return aside
 
 
-def _begin_again(files: Files, fresh: str, snapshot: tuple[str, bytes] | None) -> None:
+def _create_empty_segment(files: Files, fresh: str, snapshot: tuple[str, bytes] | None) -> None:
     files.close(files.open_append(fresh))
     if snapshot is not None:
         files.write_file(*snapshot)
     files.sync_directory(fresh[: fresh.rindex("/")])
 
 
-def put_aside(files: Files, paths: Sequence[str]) -> list[str]:
+def rename_to_deleted(files: Files, paths: Sequence[str]) -> list[str]:
     """Rename the existing files to `.deleted` and return the new paths. Raises OSError."""
     renamed: list[str] = []
     for path in paths:

@@ -24,7 +24,7 @@ from functools import partial
 from moldau.core.base.errors import StorageError
 from moldau.core.base.files import Files, unlink_all
 from moldau.core.base.options import LONG_MAX
-from moldau.core.base.workers import Worker
+from moldau.core.base.workers import Executor
 from moldau.core.log.headers import BatchScan
 from moldau.core.log.names import (
     CLEANED_SUFFIX,
@@ -36,20 +36,20 @@ from moldau.core.log.names import (
     segment_paths,
 )
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.removal import Removals, put_aside
-from moldau.core.log.segment import Segment
+from moldau.core.log.removal import FileDeleter, rename_to_deleted
+from moldau.core.log.segment import LogSegment
 
 logger = logging.getLogger(__name__)
 
 # Called on the loop with None after a successful swap, otherwise with the error.
-Replaced = Callable[[Exception | None], None]
+SwapCallback = Callable[[Exception | None], None]
 
 
-class Replacement:
+class SegmentSwap:
     """One swap. Call `begin` once, on the loop."""
 
     def __init__(
-        self, files: Files, worker: Worker, removals: Removals, log: PartitionLog, old: Sequence[Segment]
+        self, files: Files, worker: Executor, removals: FileDeleter, log: PartitionLog, old: Sequence[LogSegment]
     ) -> None:
         self._files = files
         self._worker = worker
@@ -57,16 +57,16 @@ class Replacement:
         self._log = log
         self._worker_files = log.worker_files
         self._old = list(old)
-        self._done: Replaced = _ignore
+        self._done: SwapCallback = _ignore
 
-    def begin(self, done: Replaced) -> None:
+    def begin(self, done: SwapCallback) -> None:
         """Start the swap and call `done` at its end. The old segments must be consecutive, closed and synced."""
         self._done = done
         problem = self._problem()
         if problem is not None:
             self._abort(problem)
             return
-        new = Segment(self._files, self._log.directory, self._old[0].base_offset, CLEANED_SUFFIX)
+        new = LogSegment(self._files, self._log.directory, self._old[0].base_offset, CLEANED_SUFFIX)
         self._worker.submit(partial(_to_swap, self._worker_files, new), self._swapped)
 
     def _problem(self) -> str | None:
@@ -92,7 +92,7 @@ class Replacement:
         error = StorageError(f"{self._log.directory}: the segment at {base} is not replaced: {problem}")
         self._worker.submit(partial(unlink_all, self._worker_files, left), lambda _none, _failure: self._done(error))
 
-    def _swapped(self, new: Segment | None, failure: BaseException | None) -> None:
+    def _swapped(self, new: LogSegment | None, failure: BaseException | None) -> None:
         problem = self._problem()
         if new is None or problem is not None:
             self._abort(problem or str(failure))
@@ -107,9 +107,9 @@ class Replacement:
             for path in segment_paths(log.directory, segment.base_offset)
             if not path.endswith(SNAPSHOT_SUFFIX)
         ]
-        self._worker.submit(partial(put_aside, self._worker_files, paths), partial(self._aside, new))
+        self._worker.submit(partial(rename_to_deleted, self._worker_files, paths), partial(self._aside, new))
 
-    def _aside(self, new: Segment, renamed: list[str] | None, failure: BaseException | None) -> None:
+    def _aside(self, new: LogSegment, renamed: list[str] | None, failure: BaseException | None) -> None:
         log = self._log
         if self._worker_files.gone:
             failure = failure or StorageError("the log was deleted or truncated")
@@ -128,7 +128,7 @@ class Replacement:
             self._done(None)
 
 
-def finish_replacements(files: Files, directory: str) -> None:
+def complete_interrupted_swaps(files: Files, directory: str) -> None:
     """Complete or undo the swaps that a crash interrupted, before a log is loaded. Raises OSError."""
     cleaned: list[tuple[int, str]] = []
     swaps: list[tuple[int, str]] = []
@@ -167,7 +167,7 @@ def _end_of(files: Files, path: str, base: int) -> int:
         files.close(handle)
 
 
-def _to_swap(files: Files, new: Segment) -> Segment:
+def _to_swap(files: Files, new: LogSegment) -> LogSegment:
     """Rename the new segment to `.swap`, which commits the swap. Runs on a thread. Raises OSError."""
     new.rename(SWAP_SUFFIX, files)
     files.sync_directory(new.directory)

@@ -10,7 +10,7 @@ import google_crc32c
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.files import Buffer
-from moldau.core.log.headers import Header
+from moldau.core.log.headers import BatchHeader
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.protocol.batch import CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FROM, MAGIC
 
@@ -23,7 +23,7 @@ def append_replicated(log: PartitionLog, records: Buffer, leader_epoch: int) -> 
     """
     position, end = 0, len(records)
     while end - position >= HEADER_SIZE:
-        header: Header = HEADER.unpack_from(records, position)
+        header: BatchHeader = HEADER.unpack_from(records, position)
         base, length, epoch, magic, crc, _, delta, _, _, _, _, _, _ = header
         size = length + LENGTH_FROM
         if magic != MAGIC or size < HEADER_SIZE or delta < 0:

@@ -21,7 +21,7 @@ DISK_FULL = frozenset((errno.ENOSPC, errno.EDQUOT))
 SHARE = 16
 
 
-class Reserve:
+class DiskReserve:
     """The reserve of one log directory. A `size` of 0 disables it and the handling of a full disk."""
 
     def __init__(self, files: Files, root: str, size: int) -> None:

@@ -16,7 +16,7 @@ from datetime import UTC, datetime
 
 from moldau.core.base.options import MS_PER_HOUR
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.segment import Segment
+from moldau.core.log.segment import LogSegment
 from moldau.core.protocol.batch import NO_TIMESTAMP
 
 logger = logging.getLogger(__name__)
@@ -31,7 +31,7 @@ FAR_MS = MS_PER_HOUR
 NAMED = 10
 
 
-def retain(log: PartitionLog, now_ms: int) -> int:
+def delete_old_segments(log: PartitionLog, now_ms: int) -> int:
     """Drop the segments of `log` that are beyond its retention; returns how many. Raises OSError."""
     config = log.config
     if "delete" not in config.cleanup_policy or log.offline:
@@ -62,7 +62,7 @@ def _beyond_size(log: PartitionLog, retention_bytes: int) -> int:
     if retention_bytes < 0:
         return 0
     excess, count = log.size - retention_bytes, 0
-    for segment in _droppable(log, 0):
+    for segment in _deletable_segments(log, 0):
         excess -= segment.size
         if excess < 0:
             break
@@ -74,7 +74,7 @@ def _beyond_age(log: PartitionLog, retention_ms: int, now_ms: int, skip: int) ->
     if retention_ms < 0:
         return 0
     count = 0
-    for segment in _droppable(log, skip):
+    for segment in _deletable_segments(log, skip):
         newest = segment.max_timestamp
         if newest == NO_TIMESTAMP:
             newest = log.files.modified_ms(segment.path())
@@ -84,7 +84,7 @@ def _beyond_age(log: PartitionLog, retention_ms: int, now_ms: int, skip: int) ->
     return count
 
 
-def _droppable(log: PartitionLog, skip: int) -> Iterator[Segment]:
+def _deletable_segments(log: PartitionLog, skip: int) -> Iterator[LogSegment]:
     """The fully committed segments, oldest first, except an empty active one."""
     segments = log.segments
     committed = log.committed_offset
@@ -96,14 +96,14 @@ def _droppable(log: PartitionLog, skip: int) -> Iterator[Segment]:
         yield segments[index]
 
 
-def held_by_future(log: PartitionLog, now_ms: int) -> Segment | None:
+def segment_with_future_timestamp(log: PartitionLog, now_ms: int) -> LogSegment | None:
     """The segment that `retention.ms` cannot delete, since its newest record is dated far in the future."""
     oldest = log.segments[0]
     bounded = log.config.retention_ms >= 0 and "delete" in log.config.cleanup_policy
     return oldest if bounded and oldest.size and oldest.max_timestamp - now_ms > FAR_MS else None
 
 
-class Retention:
+class RetentionChecker:
     """Checks the retention of a directory's logs, a few per loop turn."""
 
     def __init__(self, logs: Callable[[], list[PartitionLog]], call_soon: Callable[..., object]) -> None:
@@ -123,10 +123,10 @@ class Retention:
         part, self._todo = self._todo[:SLICE], self._todo[SLICE:]
         for log in part:
             try:
-                retain(log, now_ms)
+                delete_old_segments(log, now_ms)
             except OSError as error:
                 logger.warning("%s: its retention check is postponed: %s", log.directory, error)
-            segment = held_by_future(log, now_ms)
+            segment = segment_with_future_timestamp(log, now_ms)
             if segment is not None:
                 self._held[log] = segment.base_offset
         if self._todo:

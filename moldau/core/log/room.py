@@ -14,17 +14,17 @@ from collections.abc import Sequence
 from moldau.core.base.files import Buffer, Files, OpenFile
 from moldau.core.base.options import KIB
 
-ROOM_BYTES = 256 * KIB
+PREALLOCATE_BYTES = 256 * KIB
 SMALL_BYTES = 16 * KIB  # larger writes gain nothing
 
 
-def is_room(files: Files, handle: int, position: int, size: int) -> bool:
+def is_preallocated(files: Files, handle: int, position: int, size: int) -> bool:
     """Whether a file of `size` bytes holds only preallocated zeros from `position` on. Raises OSError."""
     length = size - position
-    return length <= ROOM_BYTES and not files.pread(handle, length, position).strip(b"\0")
+    return length <= PREALLOCATE_BYTES and not files.pread(handle, length, position).strip(b"\0")
 
 
-class Room:
+class Preallocation:
     """The preallocated space of one file, and a handle for positional writes into it."""
 
     __slots__ = ("_end", "_files", "file")
@@ -51,8 +51,8 @@ class Room:
             self._keep_ahead_of(position)
 
     def _keep_ahead_of(self, position: int) -> None:
-        self._files.truncate(self.file.handle, position + ROOM_BYTES)
-        self._end = position + ROOM_BYTES
+        self._files.truncate(self.file.handle, position + PREALLOCATE_BYTES)
+        self._end = position + PREALLOCATE_BYTES
 
     def trim(self, size: int) -> None:
         """Trim the file to `size` and close. Raises OSError, in which case the space stays preallocated."""

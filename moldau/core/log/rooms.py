@@ -9,12 +9,12 @@ from moldau.core.log.partition_log import PartitionLog
 
 logger = logging.getLogger(__name__)
 
-LOOK_MS = 500
+CHECK_INTERVAL_MS = 500
 APPENDS_FIRST = 8  # appends within one check interval before a log qualifies
-ROOMS_MAX = 64  # each needs a descriptor, and more logs are synced by syncfs anyway
+LOGS_MAX = 64  # each needs a descriptor, and more logs are synced by syncfs anyway
 
 
-class Rooms:
+class PreallocationPolicy:
     """The policy of one log directory. All methods run on the loop."""
 
     def __init__(self, files: Files) -> None:
@@ -29,7 +29,7 @@ class Rooms:
         if log.segments[-1].preallocation is not None or not self._wanted:
             return
         appends = self._appends[log] = self._appends.get(log, 0) + 1
-        if appends < APPENDS_FIRST or len(self._seen) >= ROOMS_MAX:
+        if appends < APPENDS_FIRST or len(self._seen) >= LOGS_MAX:
             return
         try:
             log.preallocate()
@@ -40,7 +40,7 @@ class Rooms:
 
     def trim_idle(self, now_ms: int) -> None:
         """Trim the logs that were idle since the last check. Call it often."""
-        if now_ms - self._looked_ms < LOOK_MS:
+        if now_ms - self._looked_ms < CHECK_INTERVAL_MS:
             return
         self._looked_ms = now_ms
         self._appends.clear()

@@ -15,78 +15,78 @@ from typing import Any, NamedTuple
 
 from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
 from moldau.core.log import record_rules
-from moldau.core.log.record_rules import Rules
-from moldau.core.log.versions.claims import Claim, Claimed
-from moldau.core.protocol.compression import TooLarge
+from moldau.core.log.record_rules import RecordRules
+from moldau.core.log.versions.claims import BatchWithClaims, VersionClaim
+from moldau.core.protocol.compression import DecompressedSizeExceeded
 
 SIZES = struct.Struct(">II")
 
 
-class Job(NamedTuple):
+class ValidationJob(NamedTuple):
     """The arguments of `validate_records` for one batch."""
 
-    rules: Rules
+    rules: RecordRules
     batch: bytes
     now_ms: int
     place: str
 
 
-Outcome = bytes | Refusal
+ValidationResult = bytes | Refusal
 
 
-def run(job: Job) -> Outcome:
+def run_job(job: ValidationJob) -> ValidationResult:
     try:
-        return record_rules.apply(job.rules, job.batch, job.now_ms, job.place)
-    except TooLarge as error:
+        return record_rules.validate_records(job.rules, job.batch, job.now_ms, job.place)
+    except DecompressedSizeExceeded as error:
         return Refusal(ErrorCode.MESSAGE_TOO_LARGE, str(error))
 
 
-def encode_job(job: Job) -> bytes:
+def encode_job(job: ValidationJob) -> bytes:
     return _framed([list(job.rules), job.now_ms, job.place], job.batch)
 
 
-def encode_outcome(outcome: Outcome) -> bytes:
+def encode_result(outcome: ValidationResult) -> bytes:
     if isinstance(outcome, Refusal):
         return _framed([int(outcome.code), outcome.message, outcome.records], b"")
-    if isinstance(outcome, Claimed):  # Latin-1: each byte is a character
+    if isinstance(outcome, BatchWithClaims):  # Latin-1: each byte is a character
         claims = [(claim.key.decode("latin-1"), claim.version, claim.id.decode("latin-1")) for claim in outcome.claims]
         return _framed({"claims": claims}, outcome)
     return _framed(None, outcome)
 
 
-def read_job(read: Callable[[int], bytes]) -> Job | None:
+def read_job(read: Callable[[int], bytes]) -> ValidationJob | None:
     """The next job, or None at the end; `read(n)` gives n bytes, fewer only at the end. Raises CorruptData."""
     sizes = read(SIZES.size)
     if not sizes:
         return None
     head, batch = _unframed(sizes, read)
     rules, now_ms, place = head
-    return Job(Rules(*rules), batch, now_ms, place)
+    return ValidationJob(RecordRules(*rules), batch, now_ms, place)
 
 
-class OutcomeReader:
+class ValidationResultReader:
     """Splits a byte stream into results. Raises CorruptData for malformed input."""
 
     def __init__(self) -> None:
         self._rest = bytearray()
 
-    def feed(self, data: bytes) -> list[Outcome]:
+    def feed(self, data: bytes) -> list[ValidationResult]:
         """The results that `data` completes."""
         rest = self._rest
         rest += data
-        outcomes: list[Outcome] = []
+        outcomes: list[ValidationResult] = []
         start = 0
         while len(rest) - start >= SIZES.size:
             end = start + SIZES.size + sum(SIZES.unpack_from(rest, start))
             if len(rest) < end:
                 break
-            outcomes.append(_outcome(bytes(rest[start:end])))
+            outcomes.append(_decode_result(bytes(rest[start:end])))
             start = end
         del rest[:start]
         return outcomes
 
 
-def _outcome(frame: bytes) -> Outcome:
+def _decode_result(frame: bytes) -> ValidationResult:
     place = SIZES.size
 
     def read(size: int) -> bytes:
@@ -99,9 +99,12 @@ def _outcome(frame: bytes) -> Outcome:
         return batch
     try:
         if isinstance(head, dict):
-            return Claimed.of(
+            return BatchWithClaims.of(
                 batch,
-                [Claim(key.encode("latin-1"), version, id.encode("latin-1")) for key, version, id in head["claims"]],
+                [
+                    VersionClaim(key.encode("latin-1"), version, id.encode("latin-1"))
+                    for key, version, id in head["claims"]
+                ],
             )
         code, message, records = head
         return Refusal(ErrorCode(code), message, tuple((number, text) for number, text in records))

@@ -10,13 +10,13 @@ import os
 from typing import NamedTuple
 
 from moldau.core.base.errors import StorageError
-from moldau.core.base.files import GATHER_MAX, Buffer, Files
+from moldau.core.base.files import IOV_MAX, Buffer, Files
 from moldau.core.base.options import KIB
 from moldau.core.log.checkpoints import encode_partition_metadata, replace_unsynced
-from moldau.core.log.fencing import FencedFiles, unless_gone
+from moldau.core.log.fencing import FencedFiles, ignore_files_gone
 from moldau.core.log.names import LOCK_FILE, PARTITION_FILE
-from moldau.core.log.producers import Undo
-from moldau.core.log.segment import Segment
+from moldau.core.log.producers import ProducerUndo
+from moldau.core.log.segment import LogSegment
 
 # Many small pieces are cheaper to copy together than to hand over one by one (measured: 200 pieces of 85 bytes on
 # average, 16 us against 25).
@@ -24,19 +24,19 @@ JOIN_PIECES = 16
 JOIN_BYTES = 128 * KIB
 
 
-class Part:
+class SegmentWrite:
     """Pieces for one segment's file, to be appended at `position`."""
 
     __slots__ = ("pieces", "position", "segment", "size")
 
-    def __init__(self, segment: Segment, position: int, pieces: list[Buffer], size: int) -> None:
+    def __init__(self, segment: LogSegment, position: int, pieces: list[Buffer], size: int) -> None:
         self.segment = segment
         self.position = position
         self.pieces = pieces
         self.size = size
 
 
-class Source(NamedTuple):
+class WriteTarget(NamedTuple):
     """What a write needs to know about its log."""
 
     files: FencedFiles  # for the write thread
@@ -44,13 +44,18 @@ class Source(NamedTuple):
     empty: bool  # never written, so its directory may not exist yet
 
 
-class Run:
+class PendingWrite:
     """The buffered appends of one log, with their undo data. There are several parts only if a segment was rolled."""
 
     __slots__ = ("batches", "end_offset", "mark", "parts", "size", "source", "undo")
 
     def __init__(
-        self, source: Source, parts: list[Part], end_offset: int, mark: tuple[int, int], undo: list[Undo]
+        self,
+        source: WriteTarget,
+        parts: list[SegmentWrite],
+        end_offset: int,
+        mark: tuple[int, int],
+        undo: list[ProducerUndo],
     ) -> None:
         self.source = source
         self.parts = parts
@@ -61,20 +66,20 @@ class Run:
         self.batches = sum(len(part.pieces) for part in parts) // 2
 
 
-class Hold(Run):
+class PausedWrite(PendingWrite):
     """A placeholder for a write in flight, which pauses the log's writes."""
 
     __slots__ = ()
 
-    def __init__(self, source: Source, written_offset: int) -> None:
+    def __init__(self, source: WriteTarget, written_offset: int) -> None:
         super().__init__(source, [], written_offset, (-1, 0), [])
 
 
-class CutFailed(StorageError):
+class WriteRollbackFailed(StorageError):
     """A write failed and could not be rolled back, so the log directory must go offline."""
 
 
-def write_run(files: Files, run: Run) -> None:
+def write_pending(files: Files, run: PendingWrite) -> None:
     """Write all parts. After an OSError the files are rolled back. Raises OSError, WriteRollbackFailed."""
     try:
         for part in run.parts:
@@ -87,11 +92,11 @@ def write_run(files: Files, run: Run) -> None:
             else:
                 _write(files, handle, part.pieces, part.size)
     except OSError as error:
-        cut_back(files, run, error)
+        roll_back_write(files, run, error)
         raise
 
 
-def _make_directory(files: Files, source: Source, segment: Segment, *, first: bool) -> None:
+def _make_directory(files: Files, source: WriteTarget, segment: LogSegment, *, first: bool) -> None:
     """Create the partition's directory at its first append, with the topic id, since names can be reused.
 
     It is never recreated, and never created in a root without the lock file: the disk may have been unmounted.
@@ -107,15 +112,15 @@ def _make_directory(files: Files, source: Source, segment: Segment, *, first: bo
     replace_unsynced(files, path, encode_partition_metadata(source.topic_id))
 
 
-def joined(pieces: list[Buffer], size: int) -> list[Buffer]:
+def coalesce(pieces: list[Buffer], size: int) -> list[Buffer]:
     """Join many small buffers if that makes the write cheaper."""
     return [b"".join(pieces)] if len(pieces) > JOIN_PIECES and size < JOIN_BYTES else pieces
 
 
 def _write(files: Files, handle: int, pieces: list[Buffer], size: int) -> None:
-    pieces = joined(pieces, size)
-    for start in range(0, len(pieces), GATHER_MAX):
-        group = pieces[start : start + GATHER_MAX]
+    pieces = coalesce(pieces, size)
+    for start in range(0, len(pieces), IOV_MAX):
+        group = pieces[start : start + IOV_MAX]
         _write_rest(files, handle, group, files.writev(handle, group))
 
 
@@ -132,10 +137,10 @@ def _write_rest(files: Files, handle: int, pieces: list[Buffer], written: int) -
         written = files.writev(handle, rest)
 
 
-def cut_back(files: Files, run: Run, error: OSError) -> None:
+def roll_back_write(files: Files, run: PendingWrite, error: OSError) -> None:
     """Restore the files to their state before `run`, which failed with `error`. Raises WriteRollbackFailed."""
     try:
-        with unless_gone:
+        with ignore_files_gone:
             for part in reversed(run.parts):
                 path = part.segment.path()
                 if not files.exists(path):
@@ -146,6 +151,6 @@ def cut_back(files: Files, run: Run, error: OSError) -> None:
                 if part is not run.parts[0]:
                     files.unlink(path)
     except OSError as second:
-        raise CutFailed(
+        raise WriteRollbackFailed(
             f"{run.parts[0].segment.directory}: {error}; truncating the partial write failed too: {second}"
         ) from error

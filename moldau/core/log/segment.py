@@ -7,7 +7,7 @@ import logging
 import google_crc32c
 
 from moldau.core.base.files import Files, OpenFile
-from moldau.core.log.aborted import AbortedIndex
+from moldau.core.log.aborted import TransactionIndex
 from moldau.core.log.config import LogConfig
 from moldau.core.log.damage import DamagedSegment
 from moldau.core.log.headers import BASE_OFFSET, LAST_OFFSET_DELTA, MAGIC_BYTE, MAX_TIMESTAMP, BatchScan
@@ -19,8 +19,8 @@ from moldau.core.log.names import (
     TRANSACTION_INDEX_SUFFIX,
     segment_file,
 )
-from moldau.core.log.proving import Proof, Unproven
-from moldau.core.log.room import Room
+from moldau.core.log.proving import SegmentVerification, UnverifiedRange
+from moldau.core.log.room import Preallocation
 from moldau.core.protocol.batch import HEADER, HEADER_SIZE, MAGIC, NO_TIMESTAMP
 
 logger = logging.getLogger(__name__)
@@ -31,7 +31,7 @@ class FileSlice:
 
     __slots__ = ("file", "length", "position", "unverified")
 
-    def __init__(self, file: OpenFile, position: int, length: int, unproven: Unproven | None = None) -> None:
+    def __init__(self, file: OpenFile, position: int, length: int, unproven: UnverifiedRange | None = None) -> None:
         file.references += 1
         self.file = file
         self.position = position
@@ -66,7 +66,7 @@ class FileSlice:
         return self.file._files.pread(self.file.handle, self.length, self.position)
 
 
-class Segment:
+class LogSegment:
     """A file of batches from `base_offset` on. `size` counts written bytes, not buffered ones."""
 
     __slots__ = (
@@ -93,13 +93,13 @@ class Segment:
         self.base_offset = base_offset
         self.suffix = suffix  # .cleaned or .swap during a swap
         self.size = 0
-        self.verification: Proof | None = None  # for bytes from an earlier run; None if there are none
+        self.verification: SegmentVerification | None = None  # for bytes from an earlier run; None if there are none
         self.durable = False  # whether the directory's entry of its file was synced
         self.file: OpenFile | None = None
-        self.preallocation: Room | None = None  # if set, all appends go through it
+        self.preallocation: Preallocation | None = None  # if set, all appends go through it
         self.offsets = OffsetIndex(files, self.path(INDEX_SUFFIX), base_offset)
         self.times = TimeIndex(files, self.path(TIME_INDEX_SUFFIX), base_offset)
-        self.aborted = AbortedIndex(files, self.offsets)
+        self.aborted = TransactionIndex(files, self.offsets)
         self.max_timestamp = NO_TIMESTAMP
         self.max_timestamp_offset = base_offset
         self.first_timestamp = NO_TIMESTAMP

@@ -23,7 +23,7 @@ from moldau.core.log.partition_log import PartitionLog
 
 logger = logging.getLogger(__name__)
 
-Sizes = Mapping[int, int]  # bytes by base offset, in order
+SegmentSizes = Mapping[int, int]  # bytes by base offset, in order
 
 
 def encode_segment_list(logs: Iterable[PartitionLog], recovery_points: bytes) -> bytes:
@@ -56,7 +56,7 @@ def take_segment_list(files: Files, root: str) -> dict[tuple[str, int], dict[int
     return found
 
 
-def lost_segments(listed: Sizes, found: Sizes) -> list[int]:
+def lost_segments(listed: SegmentSizes, found: SegmentSizes) -> list[int]:
     """Listed segments that are gone, unless a compaction during the shutdown merged them into an earlier one."""
     return [
         base

@@ -13,18 +13,18 @@ ROUNDS = 32  # consecutive fast single-request rounds before syncing inline
 QUICK_MS = 10
 
 
-class Counted(Protocol):
+class RequestCounter(Protocol):
     """Counts the requests received from clients."""
 
     requests: int
 
 
-class Solitude:
+class InlineSyncPolicy:
     """The policy for the durable sync rounds of one log directory."""
 
     __slots__ = ("_before", "_counted", "_rounds", "other_nodes")
 
-    def __init__(self, counted: Counted) -> None:
+    def __init__(self, counted: RequestCounter) -> None:
         self._counted = counted
         self._before = 0  # the request count at the end of the last round
         self._rounds = 0

@@ -10,16 +10,16 @@ import google_crc32c
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.files import Files, OpenFile
-from moldau.core.log.damage import Damage, DamagedSegment, Kind, save_damage
-from moldau.core.log.epochs import LeaderEpochs
+from moldau.core.log.damage import Damage, DamagedSegment, DamageKind, save_damage
+from moldau.core.log.epochs import LeaderEpochCache
 from moldau.core.log.headers import BASE_OFFSET, CHECKSUM, LAST_OFFSET_DELTA, LENGTH, PREFIX
 from moldau.core.log.names import DAMAGE_FILE
-from moldau.core.log.proving import Proof, Unproven
-from moldau.core.log.segment import FileSlice, Segment
+from moldau.core.log.proving import SegmentVerification, UnverifiedRange
+from moldau.core.log.segment import FileSlice, LogSegment
 from moldau.core.protocol.batch import CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FROM
 
 # Where a batch begins: the segment and the position in its file.
-Place = tuple[Segment, int]
+LogPosition = tuple[LogSegment, int]
 
 POSITIONS_MAX = 64
 SEALED_OPEN_MAX = 4
@@ -28,7 +28,7 @@ REPLAY_CHUNK = 1 << 20
 OUT_OF_RANGE = Refusal(ErrorCode.OFFSET_OUT_OF_RANGE)
 
 
-class StoredLog:
+class LogReader:
     """The segments in order, and three end offsets: assigned, written and synced. All are batch boundaries."""
 
     __slots__ = (
@@ -48,7 +48,7 @@ class StoredLog:
         "written_offset",
     )
 
-    def __init__(self, files: Files, directory: str, segments: list[Segment], epochs: LeaderEpochs) -> None:
+    def __init__(self, files: Files, directory: str, segments: list[LogSegment], epochs: LeaderEpochCache) -> None:
         self.files = files
         self.directory = directory
         self.segments = segments
@@ -56,11 +56,11 @@ class StoredLog:
         last = segments[-1]
         self.start_offset = segments[0].base_offset
         self.end_offset = self.written_offset = self.synced_offset = last.base_offset
-        self.written_at: Place = (last, last.size)
-        self.synced_at: Place = self.written_at
+        self.written_at: LogPosition = (last, last.size)
+        self.synced_at: LogPosition = self.written_at
         # Caches where reads started and ended, so that tailing consumers need no index lookup.
-        self._positions: dict[int, Place] = {}
-        self._opened: list[Segment] = []
+        self._positions: dict[int, LogPosition] = {}
+        self._opened: list[LogSegment] = []
         self.damage: Damage | None = None
         # Offset gaps between segments found at startup. They are damage unless the topic is compacted.
         self.gaps: tuple[tuple[int, int], ...] = ()
@@ -68,13 +68,17 @@ class StoredLog:
     def mark_damaged(self, reason: str, below: int | None = None) -> None:
         """A batch below that offset (default: the log end) cannot be read. May be called on any thread."""
         if self.damage is None:
-            self.damage = Damage(Kind.CORRUPT, self.start_offset, self.end_offset if below is None else below, reason)
+            self.damage = Damage(
+                DamageKind.CORRUPT, self.start_offset, self.end_offset if below is None else below, reason
+            )
 
     def mark_missing(self, damage: Damage) -> None:
         """Records are missing. This is remembered across restarts, and several losses count as one range. Blocks."""
         known = self.damage
-        if known is not None and known.kind is not Kind.CORRUPT:
-            kind = next(each for each in (Kind.TAIL, Kind.HEAD, Kind.GAP) if each in (known.kind, damage.kind))
+        if known is not None and known.kind is not DamageKind.CORRUPT:
+            kind = next(
+                each for each in (DamageKind.TAIL, DamageKind.HEAD, DamageKind.GAP) if each in (known.kind, damage.kind)
+            )
             damage = Damage(kind, min(known.start, damage.start), max(known.end, damage.end), known.reason)
         if damage != known:
             self.damage = damage
@@ -105,7 +109,7 @@ class StoredLog:
         segment = self.segment_of(offset)
         proof = segment.verification
         if segment.size and (proof is None or (proof.broken_at is None and (again or proof.below < segment.size))):
-            segment.verification = Proof(segment.size, self.mark_damaged)
+            segment.verification = SegmentVerification(segment.size, self.mark_damaged)
 
     @property
     def size(self) -> int:
@@ -149,7 +153,9 @@ class StoredLog:
             return FileSlice(file, position, length)
         return self._checked_slice(segment, proof, FileSlice(file, position, length), offset)
 
-    def _checked_slice(self, segment: Segment, proof: Proof, piece: FileSlice, offset: int) -> FileSlice:
+    def _checked_slice(
+        self, segment: LogSegment, proof: SegmentVerification, piece: FileSlice, offset: int
+    ) -> FileSlice:
         """Shorten a slice of old bytes at known corruption, and mark it if it needs verification.
 
         Raises CorruptData if nothing is left.
@@ -170,7 +176,7 @@ class StoredLog:
             start, next_offset = min(start, entry[1] if entry is not None else 0), segment.base_offset
         last = segment is self.segments[-1]
         limit = self.end_offset if last else self._following(segment).base_offset
-        piece.unverified = Unproven(proof, segment.path(), start, end, next_offset, limit)
+        piece.unverified = UnverifiedRange(proof, segment.path(), start, end, next_offset, limit)
         return piece
 
     def batches(self, from_offset: int, upto: int) -> Iterator[bytes]:
@@ -213,12 +219,12 @@ class StoredLog:
         """The result for OffsetForLeaderEpoch. `current` is the leader's epoch."""
         return self.leader_epochs.end_offset_for(epoch, self.end_offset, current)
 
-    def segment_of(self, offset: int) -> Segment:
+    def segment_of(self, offset: int) -> LogSegment:
         """The segment whose range holds `offset`: the first one for anything below, the last for anything beyond."""
         index = bisect_right(self.segments, offset, key=_base_offset) - 1
         return self.segments[max(index, 0)]
 
-    def position_of(self, offset: int) -> Place:
+    def position_of(self, offset: int) -> LogPosition:
         """Where the batch that holds `offset` begins, or the end of its segment. Raises OSError, CorruptData."""
         segment = self.segment_of(offset)
         if offset <= segment.base_offset:
@@ -243,12 +249,12 @@ class StoredLog:
         self.directory = directory
         self.synced_offset, self.synced_at = self.written_offset, self.written_at
 
-    def _begin_at(self, offset: int) -> list[Segment]:
+    def _begin_at(self, offset: int) -> list[LogSegment]:
         """Advance the log start offset. Removes and returns the segments entirely below it."""
         if offset > self.start_offset:
             self.start_offset = offset
             self.leader_epochs.advance_start(offset)
-        gone: list[Segment] = []
+        gone: list[LogSegment] = []
         while len(self.segments) > 1 and self.segments[1].base_offset <= min(offset, self.written_offset):
             gone.append(self.segments.pop(0))
         first = self.segments[0]
@@ -262,7 +268,7 @@ class StoredLog:
         self._let_go(gone)
         return gone
 
-    def replace_segments(self, old: list[Segment], new: Segment) -> None:
+    def replace_segments(self, old: list[LogSegment], new: LogSegment) -> None:
         """Replace consecutive closed and synced segments with `new`. The caller deletes their files."""
         first = self.segments.index(old[0])
         self.segments[first : first + len(old)] = [new]
@@ -271,7 +277,7 @@ class StoredLog:
             self.synced_at = (following, 0)
         self._let_go(old)
 
-    def _let_go(self, gone: list[Segment]) -> None:
+    def _let_go(self, gone: list[LogSegment]) -> None:
         """Close removed segments. Readers keep their open files."""
         for segment in gone:
             if segment in self._opened:
@@ -279,14 +285,14 @@ class StoredLog:
             segment.close()
         self._positions = {at: place for at, place in self._positions.items() if place[0] not in gone}
 
-    def _boundary(self, upto: int) -> Place:
+    def _boundary(self, upto: int) -> LogPosition:
         if upto == self.synced_offset:
             return self.synced_at
         if upto == self.written_offset:
             return self.written_at
         return self._positions.get(upto) or self.position_of(upto)
 
-    def _following(self, segment: Segment) -> Segment:
+    def _following(self, segment: LogSegment) -> LogSegment:
         return self.segments[bisect_right(self.segments, segment.base_offset, key=_base_offset)]
 
     def _batch_size(self, file: OpenFile, position: int) -> int:
@@ -294,31 +300,31 @@ class StoredLog:
         size: int = length + LENGTH_FROM
         return size
 
-    def _remember(self, offset: int, segment: Segment, position: int) -> None:
+    def _remember(self, offset: int, segment: LogSegment, position: int) -> None:
         positions = self._positions
         if len(positions) >= POSITIONS_MAX:
             del positions[next(iter(positions))]
         positions[offset] = (segment, position)
 
-    def opened(self, segment: Segment) -> OpenFile:
+    def opened(self, segment: LogSegment) -> OpenFile:
         """The segment's file. Only the few most recently opened inactive segments stay open."""
         if segment.file is None and segment is not self.segments[-1]:
             self._keep_open(segment)
             self._check_size(segment)
         return segment.opened()
 
-    def _check_size(self, segment: Segment) -> None:
+    def _check_size(self, segment: LogSegment) -> None:
         """Notice a closed segment that was removed or truncated while the broker runs. Raises OSError."""
         if self.files.size(segment.opened().handle) < segment.size and segment in self.segments:
-            segment.verification = Proof(segment.size)
+            segment.verification = SegmentVerification(segment.size)
             segment.verification.broken_at = 0
             self.mark_damaged(f"{segment.path()} is missing or truncated", self._following(segment).base_offset)
 
-    def _keep_open(self, segment: Segment) -> None:
+    def _keep_open(self, segment: LogSegment) -> None:
         self._opened.append(segment)
         if len(self._opened) > SEALED_OPEN_MAX:
             self._opened.pop(0).close()
 
 
-def _base_offset(segment: Segment) -> int:
+def _base_offset(segment: LogSegment) -> int:
     return segment.base_offset

@@ -19,16 +19,16 @@ from typing import NamedTuple
 
 from moldau.core.base.clock import Clock
 from moldau.core.base.files import Files, OpenFile
-from moldau.core.base.sync_method import SyncMethod, choose
-from moldau.core.base.workers import InlineWorker, Worker
+from moldau.core.base.sync_method import SyncMethod, choose_sync_method
+from moldau.core.base.workers import Executor, InlineExecutor
 from moldau.core.log.checkpoints import encode_epochs, encode_partition_metadata, replace_unsynced
 from moldau.core.log.config import DirectoryConfig
-from moldau.core.log.fencing import unless_gone
+from moldau.core.log.fencing import ignore_files_gone
 from moldau.core.log.names import EPOCHS_FILE, PARTITION_FILE
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.reserve import DISK_FULL
-from moldau.core.log.solitude import Solitude
-from moldau.core.log.stored import Place
+from moldau.core.log.solitude import InlineSyncPolicy
+from moldau.core.log.stored import LogPosition
 
 logger = logging.getLogger(__name__)
 
@@ -37,18 +37,18 @@ logger = logging.getLogger(__name__)
 # would wait for two. So after a small round the next one lingers until as many bytes have arrived again, nothing has
 # arrived for some loop turns, or a millisecond has passed. After a large round it starts at once, since the loop has
 # enough to do meanwhile.
-GATHER_MAX = 4096
-GATHER_TURNS = 32
-GATHER_MS = 1
+LINGER_BYTES_MAX = 4096
+LINGER_TURNS = 32
+LINGER_MS = 1
 
 
-HERE = InlineWorker()
+INLINE = InlineExecutor()
 
 
-class _Covered(NamedTuple):
+class _SyncTarget(NamedTuple):
     log: PartitionLog
     offset: int
-    place: Place
+    place: LogPosition
     generation: int
     epochs_version: int
 
@@ -67,7 +67,7 @@ class SyncPlan(NamedTuple):
         return len(self.handles) == 1 and not self.directories and not self.contents and self.filesystem is None
 
 
-def _no_room() -> bool:
+def _no_reserve() -> bool:
     return False
 
 
@@ -75,7 +75,7 @@ class SyncRounds:
     """One set of rounds. Methods run on the loop; `run_plan` runs on a thread, or inline by `InlineSyncPolicy`."""
 
     def __init__(
-        self, files: Files, clock: Clock, config: DirectoryConfig, worker: Worker, root: str, root_handle: int
+        self, files: Files, clock: Clock, config: DirectoryConfig, worker: Executor, root: str, root_handle: int
     ) -> None:
         self._files = files
         self._clock = clock
@@ -86,7 +86,7 @@ class SyncRounds:
         self.syncfs_threshold = sync_method(files, config, root).files_max
         self.others: SyncRounds | None = None  # the directory's other set
         self._wanted: dict[PartitionLog, None] = {}
-        self.running: list[_Covered] | None = None
+        self.running: list[_SyncTarget] | None = None
         self._started_ms = 0
         self._held: list[OpenFile] = []
         self._running_bytes = 0
@@ -95,14 +95,14 @@ class SyncRounds:
         self.stopped = False
         self.saves_epochs = True
         self.call_soon: Callable[[Callable[[], None]], object] | None = None  # None: never linger
-        self.inline_policy: Solitude | None = None  # None: rounds never run on the loop
+        self.inline_policy: InlineSyncPolicy | None = None  # None: rounds never run on the loop
         self._linger_bytes = 0  # the next round lingers for this many bytes
         self._linger_turns = 0  # but for at most this many loop turns
         self._polling = False
         self._done_ms = 0
-        self.release_reserve: Callable[[], bool] = _no_room  # called on the thread when the disk is full
+        self.release_reserve: Callable[[], bool] = _no_reserve  # called on the thread when the disk is full
         self.on_round: Callable[[], None] = _nothing
-        self.on_failure: Callable[[str], None] = _complain
+        self.on_failure: Callable[[str], None] = _log_failure
         self.on_timed: Callable[[int], None] | None = None  # called with each round's duration in ms
         self.rounds = 0
 
@@ -119,7 +119,7 @@ class SyncRounds:
         self._wanted[log] = None
         self._new_bytes += size
         self.unsynced_bytes += size
-        self._linger_turns = GATHER_TURNS
+        self._linger_turns = LINGER_TURNS
 
     def request(self, log: PartitionLog) -> None:
         """Let the next round cover `log`."""
@@ -145,14 +145,14 @@ class SyncRounds:
         self._wanted = later
         self._running_bytes, self._new_bytes = self._new_bytes, 0
         self.running = [
-            _Covered(log, log.written_offset, log.written_at, log.generation, log.leader_epochs.version)
+            _SyncTarget(log, log.written_offset, log.written_at, log.generation, log.leader_epochs.version)
             for log in wanted
         ]
         self._started_ms = self._clock.monotonic_ms()
         self.rounds += 1
         plan = self._plan(wanted)
         work = partial(run_plan, self._files, plan, self.release_reserve)
-        (HERE if alone and plan.is_one_file else self._worker).submit(work, self._done)
+        (INLINE if alone and plan.is_one_file else self._worker).submit(work, self._done)
 
     def _in_other_round(self) -> dict[PartitionLog, None]:
         """Logs that want a sync and are in a running round of the other set: their durability has just changed."""
@@ -165,7 +165,7 @@ class SyncRounds:
         """Whether to linger, because the producers just acknowledged may send again in time."""
         if self.call_soon is None or self._polling:
             return self._polling
-        if self._linger_turns <= 0 or self._clock.monotonic_ms() - self._done_ms > GATHER_MS:
+        if self._linger_turns <= 0 or self._clock.monotonic_ms() - self._done_ms > LINGER_MS:
             self._linger_bytes = 0
             return False
         self._linger_turns -= 1
@@ -258,8 +258,8 @@ class SyncRounds:
                 log.synced_offset = offset
                 log.synced_at = place
                 moved.append(log)
-        self._linger_bytes = self._new_bytes + answered if answered <= GATHER_MAX else 0
-        self._linger_turns = GATHER_TURNS
+        self._linger_bytes = self._new_bytes + answered if answered <= LINGER_BYTES_MAX else 0
+        self._linger_turns = LINGER_TURNS
         self._done_ms = self._clock.monotonic_ms()
         if self._linger_bytes == 0:
             self.start()  # overlaps the next round with sending these responses
@@ -272,7 +272,7 @@ class SyncRounds:
             self.others.start()  # what waited for the end of this round
 
 
-def run_plan(files: Files, plan: SyncPlan, make_room: Callable[[], bool] = _no_room) -> None:
+def run_plan(files: Files, plan: SyncPlan, make_room: Callable[[], bool] = _no_reserve) -> None:
     """Write and sync a round's files. Raises OSError."""
     try:
         _write_contents(plan)
@@ -286,13 +286,13 @@ def run_plan(files: Files, plan: SyncPlan, make_room: Callable[[], bool] = _no_r
     for handle in plan.handles:
         files.sync_data(handle)
     for path, reached in plan.directories.items():
-        with unless_gone:
+        with ignore_files_gone:
             reached.sync_directory(path)
 
 
 def _write_contents(plan: SyncPlan) -> None:
     for reached, path, content in plan.contents:
-        with unless_gone:
+        with ignore_files_gone:
             if plan.filesystem is not None:
                 replace_unsynced(reached, path, content)
             else:
@@ -301,7 +301,7 @@ def _write_contents(plan: SyncPlan) -> None:
 
 def sync_method(files: Files, config: DirectoryConfig, root: str) -> SyncMethod:
     """The sync method for the file system of `root`."""
-    return choose(
+    return choose_sync_method(
         files.filesystem_type(root),
         kernel_reports=files.filesystem_sync_reports_errors(),
         asked=config.sync_method,
@@ -313,5 +313,5 @@ def _nothing() -> None:
     """The default callback."""
 
 
-def _complain(problem: str) -> None:
+def _log_failure(problem: str) -> None:
     logger.critical("%s", problem)

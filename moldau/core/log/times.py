@@ -16,17 +16,17 @@ from moldau.core.log.headers import (
     LAST_OFFSET_DELTA,
     LEADER_EPOCH,
     MAX_TIMESTAMP,
+    BatchHeader,
     BatchScan,
-    Header,
 )
-from moldau.core.log.segment import Segment
-from moldau.core.log.stored import StoredLog
+from moldau.core.log.segment import LogSegment
+from moldau.core.log.stored import LogReader
 from moldau.core.protocol.batch import APPEND_TIME, NO_TIMESTAMP, RecordBatch
 
 logger = logging.getLogger(__name__)
 
 
-class Found(NamedTuple):
+class TimestampAndOffset(NamedTuple):
     """A record's offset and timestamp, and the leader epoch of its batch."""
 
     offset: int
@@ -34,7 +34,7 @@ class Found(NamedTuple):
     leader_epoch: int
 
 
-def first_since(log: StoredLog, timestamp: int, upto: int) -> Found | None:
+def find_by_timestamp(log: LogReader, timestamp: int, upto: int) -> TimestampAndOffset | None:
     """The first record below `upto` that is not older than `timestamp`. Raises OSError, CorruptData."""
     for segment in log.segments:
         if segment.base_offset >= upto:
@@ -48,12 +48,12 @@ def first_since(log: StoredLog, timestamp: int, upto: int) -> Found | None:
     return None
 
 
-def newest(log: StoredLog, upto: int) -> Found | None:
+def find_max_timestamp(log: LogReader, upto: int) -> TimestampAndOffset | None:
     """The first record below `upto` with the largest timestamp. Raises OSError, CorruptData.
 
     As in Kafka, it may be below the log start offset while its segment exists: finding the next could take seconds.
     """
-    best: tuple[int, Segment, int] | None = None
+    best: tuple[int, LogSegment, int] | None = None
     for segment in log.segments:
         if segment.base_offset >= upto:
             break
@@ -65,7 +65,7 @@ def newest(log: StoredLog, upto: int) -> Found | None:
     return None if best is None else _search(log, best[1], best[2], best[0], upto, 0)
 
 
-def timestamp_from(log: StoredLog, offset: int) -> int | None:
+def timestamp_at_offset(log: LogReader, offset: int) -> int | None:
     """The first timestamp of the batch at or after `offset`, or None. Closed files stay closed.
 
     Raises OSError, CorruptData.
@@ -90,7 +90,7 @@ def timestamp_from(log: StoredLog, offset: int) -> int | None:
     return None
 
 
-def _start(log: StoredLog, segment: Segment, timestamp: int) -> int:
+def _start(log: LogReader, segment: LogSegment, timestamp: int) -> int:
     """The offset at which to start searching the segment; all earlier records are older."""
     entry = segment.times.floor(timestamp)
     if entry is not None and entry[1] >= log.written_offset:  # its batch is not written yet
@@ -105,7 +105,7 @@ def _start(log: StoredLog, segment: Segment, timestamp: int) -> int:
     return segment.base_offset
 
 
-def _newest_below(log: StoredLog, segment: Segment, upto: int) -> tuple[int, int]:
+def _newest_below(log: LogReader, segment: LogSegment, upto: int) -> tuple[int, int]:
     """The largest timestamp below `upto` and the last offset of its batch, if the segment's largest is later."""
     timestamp, offset, start = NO_TIMESTAMP, segment.base_offset, 0
     known = segment.times.last_below(upto, 1)
@@ -120,7 +120,9 @@ def _newest_below(log: StoredLog, segment: Segment, upto: int) -> tuple[int, int
     return timestamp, offset
 
 
-def _search(log: StoredLog, segment: Segment, start_offset: int, timestamp: int, upto: int, since: int) -> Found | None:
+def _search(
+    log: LogReader, segment: LogSegment, start_offset: int, timestamp: int, upto: int, since: int
+) -> TimestampAndOffset | None:
     """The first record in [since, upto) that is not older, in the batches from `start_offset` on."""
     start = log.position_of(max(start_offset, segment.base_offset))
     if start[0] is not segment:
@@ -136,17 +138,17 @@ def _search(log: StoredLog, segment: Segment, start_offset: int, timestamp: int,
 
 
 def _in_batch(
-    log: StoredLog, segment: Segment, place: tuple[int, int], header: Header, timestamp: int, since: int
-) -> Found | None:
+    log: LogReader, segment: LogSegment, place: tuple[int, int], header: BatchHeader, timestamp: int, since: int
+) -> TimestampAndOffset | None:
     if header[ATTRIBUTES] & APPEND_TIME:
-        return Found(max(header[BASE_OFFSET], since), header[MAX_TIMESTAMP], header[LEADER_EPOCH])
+        return TimestampAndOffset(max(header[BASE_OFFSET], since), header[MAX_TIMESTAMP], header[LEADER_EPOCH])
     position, size = place
     batch = RecordBatch(log.files.pread(log.opened(segment).handle, size, position))
     for record in batch.records():
         if record.timestamp >= timestamp and record.offset >= since:
-            return Found(record.offset, record.timestamp, header[LEADER_EPOCH])
+            return TimestampAndOffset(record.offset, record.timestamp, header[LEADER_EPOCH])
     return None
 
 
-def _scan(log: StoredLog, segment: Segment, start: int) -> BatchScan:
+def _scan(log: LogReader, segment: LogSegment, start: int) -> BatchScan:
     return BatchScan(log.files, log.opened(segment).handle, start, segment.size, check=False)

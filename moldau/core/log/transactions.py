@@ -13,13 +13,21 @@ from moldau.core.base.errors import CorruptData, Refusal
 from moldau.core.base.files import Buffer, Files
 from moldau.core.log.aborted import AbortedTransaction
 from moldau.core.log.cleaning.transactions import ABORT, COMMIT, marker_type
-from moldau.core.log.headers import Header
-from moldau.core.log.producers import Duplicate, Marker, ProducerStates
-from moldau.core.log.segment import FileSlice, Segment
-from moldau.core.log.stored import StoredLog
-from moldau.core.protocol.batch import CONTROL, CRC_FROM, HEADER_SIZE, TRANSACTIONAL, Producer, Record, build_batch
+from moldau.core.log.headers import BatchHeader
+from moldau.core.log.producers import DuplicateBatch, EndTxnMarker, ProducerStateManager
+from moldau.core.log.segment import FileSlice, LogSegment
+from moldau.core.log.stored import LogReader
+from moldau.core.protocol.batch import (
+    CONTROL,
+    CRC_FROM,
+    HEADER_SIZE,
+    TRANSACTIONAL,
+    ProducerSequence,
+    Record,
+    build_batch,
+)
 
-BITS = TRANSACTIONAL | CONTROL  # of a batch's attributes
+TRANSACTION_BITS = TRANSACTIONAL | CONTROL  # of a batch's attributes
 
 logger = logging.getLogger(__name__)
 
@@ -29,12 +37,16 @@ def build_marker(producer: tuple[int, int], coordinator_epoch: int, wall_ms: int
     key = (0).to_bytes(2, "big") + (COMMIT if commit else ABORT).to_bytes(2, "big")
     value = (0).to_bytes(2, "big") + coordinator_epoch.to_bytes(4, "big", signed=True)
     record = Record(0, wall_ms, key, value)
-    return build_batch([record], producer=Producer(*producer, -1), transactional=True, control=True)
+    return build_batch([record], producer=ProducerSequence(*producer, -1), transactional=True, control=True)
 
 
-def admit(
-    producers: ProducerStates, segment_for: Callable[[int], Segment], header: Header, offset: int, tail: Buffer
-) -> Duplicate | Refusal | None:
+def validate_and_apply(
+    producers: ProducerStateManager,
+    segment_for: Callable[[int], LogSegment],
+    header: BatchHeader,
+    offset: int,
+    tail: Buffer,
+) -> DuplicateBatch | Refusal | None:
     """Validate and record a batch at `offset` that is transactional or arrives while transactions are open.
 
     `segment_for` returns the segment for a marker of a given size. `tail` is the CRC-covered part of the batch.
@@ -42,20 +54,20 @@ def admit(
     _, _, _, _, _, attributes, delta, _, timestamp, producer_id, epoch, sequence, _ = header
     if attributes & CONTROL:
         segment = segment_for(CRC_FROM + len(tail))
-        return _admit_marker(producers, segment, (producer_id, epoch), Marker(offset, timestamp), tail)
+        return _admit_marker(producers, segment, (producer_id, epoch), EndTxnMarker(offset, timestamp), tail)
     decide = producers.admit_transactional if attributes & TRANSACTIONAL else producers.admit_non_transactional
     return decide(producer_id, epoch, sequence, delta, offset, timestamp)
 
 
 def _admit_marker(
-    producers: ProducerStates, segment: Segment, producer: tuple[int, int], marker: Marker, tail: Buffer
+    producers: ProducerStateManager, segment: LogSegment, producer: tuple[int, int], marker: EndTxnMarker, tail: Buffer
 ) -> Refusal | None:
     content = bytes(tail[HEADER_SIZE - CRC_FROM :])
     kind = marker_type(content)
     first = producers.admit_marker(*producer, marker._replace(coordinator_epoch=_coordinator_epoch(content)))
     if isinstance(first, Refusal):
         return first
-    _note(producers, segment, (producer[0], first, marker.offset), kind)
+    _index_abort(producers, segment, (producer[0], first, marker.offset), kind)
     return None
 
 
@@ -64,18 +76,20 @@ def content_at(files: Files, handle: int, position: int, size: int) -> bytes:
     return files.pread(handle, size - HEADER_SIZE, position + HEADER_SIZE)
 
 
-def learn(producers: ProducerStates, segment: Segment, header: Header, content: Callable[[], bytes]) -> None:
+def replay_batch(
+    producers: ProducerStateManager, segment: LogSegment, header: BatchHeader, content: Callable[[], bytes]
+) -> None:
     """Replay a stored batch of `segment` into the producer state. `content` reads the bytes after its header."""
     offset, _, _, _, _, attributes, delta, _, timestamp, producer_id, epoch, sequence, _ = header
     if attributes & CONTROL:
-        learn_marker(producers, segment, header, content())
+        replay_marker(producers, segment, header, content())
         return
     if attributes & TRANSACTIONAL:
         producers.replay_txn_begin(producer_id, epoch, offset, timestamp)
     producers.replay(producer_id, epoch, sequence, delta, offset, timestamp)
 
 
-def learn_replicated(producers: ProducerStates, segment: Segment, header: Header, tail: bytes) -> None:
+def replay_replicated(producers: ProducerStateManager, segment: LogSegment, header: BatchHeader, tail: bytes) -> None:
     """Replay a leader's batch that is appended to `segment`, with an undo entry."""
     offset, _, _, _, _, attributes, delta, _, timestamp, producer_id, epoch, sequence, _ = header
     state = producers.state(producer_id)
@@ -85,13 +99,13 @@ def learn_replicated(producers: ProducerStates, segment: Segment, header: Header
         return
     producers.undo.append((producer_id, state, producers.transactions.get(producer_id)))
     if attributes & CONTROL:
-        learn_marker(producers, segment, header, tail[HEADER_SIZE - CRC_FROM :])
+        replay_marker(producers, segment, header, tail[HEADER_SIZE - CRC_FROM :])
     else:
         producers.replay_txn_begin(producer_id, epoch, offset, timestamp)
         producers.replay(producer_id, epoch, sequence, delta, offset, timestamp)
 
 
-def learn_marker(producers: ProducerStates, segment: Segment, header: Header, content: bytes) -> None:
+def replay_marker(producers: ProducerStateManager, segment: LogSegment, header: BatchHeader, content: bytes) -> None:
     """Replay a marker of `segment`. `content` is the bytes after its header."""
     base_offset, _, _, _, _, _, delta, _, timestamp, producer_id, epoch, _, _ = header
     offset = base_offset + delta
@@ -100,11 +114,13 @@ def learn_marker(producers: ProducerStates, segment: Segment, header: Header, co
     except CorruptData as error:
         logger.warning("%s: the marker at offset %d cannot be read: %s", segment.path(), offset, error)
         kind, coordinator_epoch = None, -1
-    first = producers.replay_txn_end(producer_id, epoch, Marker(offset, timestamp, coordinator_epoch))
-    _note(producers, segment, (producer_id, first, offset), kind)
+    first = producers.replay_txn_end(producer_id, epoch, EndTxnMarker(offset, timestamp, coordinator_epoch))
+    _index_abort(producers, segment, (producer_id, first, offset), kind)
 
 
-def _note(producers: ProducerStates, segment: Segment, ended: tuple[int, int, int], kind: int | None) -> None:
+def _index_abort(
+    producers: ProducerStateManager, segment: LogSegment, ended: tuple[int, int, int], kind: int | None
+) -> None:
     """Index an aborted transaction. `ended` is (producer id, first offset, marker offset)."""
     producer_id, first, offset = ended
     if kind == ABORT and first >= 0:
@@ -119,7 +135,7 @@ def _coordinator_epoch(content: bytes) -> int:
     return int.from_bytes(content[-5:-1], "big", signed=True)
 
 
-def aborted_in(log: StoredLog, offset: int, piece: FileSlice, upto: int) -> list[AbortedTransaction]:
+def collect_aborted_transactions(log: LogReader, offset: int, piece: FileSlice, upto: int) -> list[AbortedTransaction]:
     """The aborted transactions for a Fetch of `piece`, which starts at `offset` and ends below `upto`.
 
     They are in marker order, and may include some that start later in the same segment.

@@ -25,11 +25,11 @@ _MAGIC_AT = 16
 _MINIMUM_LENGTH = 14
 
 
-def examine(
+def validate_batch(
     batch: Buffer, max_bytes: int, segment_bytes: int, *, internal: bool, transactional: bool = False
 ) -> Refusal | int:
     """The size of the single batch in `batch`, ignoring fewer than 12 trailing bytes, or its rejection."""
-    found = one_batch(batch)
+    found = single_batch_size(batch)
     if isinstance(found, Refusal):
         return found
     size = found
@@ -61,7 +61,7 @@ def examine(
     return size
 
 
-def one_batch(batch: Buffer) -> Refusal | int:
+def single_batch_size(batch: Buffer) -> Refusal | int:
     """The size of the batch, or a rejection unless `batch` holds exactly one complete batch of version 2."""
     size = _batch_size(batch, 0)
     if isinstance(size, Refusal):

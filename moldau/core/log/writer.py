@@ -16,24 +16,24 @@ from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ErrorCode, InvariantBroken, Refusal
 from moldau.core.base.files import Files, OpenFile
 from moldau.core.base.options import MIB
-from moldau.core.base.workers import Worker
+from moldau.core.base.workers import Executor
 from moldau.core.log.config import DirectoryConfig
-from moldau.core.log.fencing import disk_is_lost
+from moldau.core.log.fencing import is_disk_failure
 from moldau.core.log.names import METADATA_TOPIC
-from moldau.core.log.partition_log import Newest, PartitionLog
-from moldau.core.log.points import Exposure
-from moldau.core.log.reserve import DISK_FULL, Reserve
+from moldau.core.log.partition_log import LastWrite, PartitionLog
+from moldau.core.log.points import UncheckpointedBytes
+from moldau.core.log.reserve import DISK_FULL, DiskReserve
 from moldau.core.log.room import SMALL_BYTES
-from moldau.core.log.rooms import Rooms
-from moldau.core.log.run import CutFailed, Hold, Run, cut_back, write_run
-from moldau.core.log.segment import Segment
+from moldau.core.log.rooms import PreallocationPolicy
+from moldau.core.log.run import PausedWrite, PendingWrite, WriteRollbackFailed, roll_back_write, write_pending
+from moldau.core.log.segment import LogSegment
 from moldau.core.log.syncing import SyncRounds
 
 logger = logging.getLogger(__name__)
 
 CallSoon = Callable[[Callable[[], None]], object]
 
-_COMPLAIN_MS = 10_000  # between two warnings about failed writes
+_WARN_INTERVAL_MS = 10_000  # between two warnings about failed writes
 _STALLED = Refusal(ErrorCode.REQUEST_TIMED_OUT, "The disk cannot keep up with writes")
 _FULL = Refusal(ErrorCode.KAFKA_STORAGE_ERROR, "The disk is full")
 
@@ -42,7 +42,7 @@ class LogWriter:
     """Writes the logs of one directory. All methods run on the loop."""
 
     def __init__(
-        self, files: Files, clock: Clock, config: DirectoryConfig, worker: Worker, call_soon: CallSoon
+        self, files: Files, clock: Clock, config: DirectoryConfig, worker: Executor, call_soon: CallSoon
     ) -> None:
         self._files = files
         self._clock = clock
@@ -63,9 +63,9 @@ class LogWriter:
         self._batch_bytes = config.checkpoint_batch_bytes
         self._complained_ms: int | None = None
         self.offline = False
-        self.uncheckpointed = Exposure()
-        self.reserve = Reserve(files, "", 0)
-        self.preallocation_policy = Rooms(files)
+        self.uncheckpointed = UncheckpointedBytes()
+        self.reserve = DiskReserve(files, "", 0)
+        self.preallocation_policy = PreallocationPolicy(files)
         self._full = False
         self._full_logged_ms: int | None = None
         self.durable_rounds: SyncRounds
@@ -73,13 +73,13 @@ class LogWriter:
         self.on_checkpoint_due: Callable[[], None] = _nothing
         self.on_truncate: Callable[[PartitionLog, int], None] = _not_open
         self.on_truncate_async: Callable[[PartitionLog, int], None] = _not_open
-        self.on_start_moved: Callable[[PartitionLog, list[Segment]], None] = _not_open
+        self.on_start_moved: Callable[[PartitionLog, list[LogSegment]], None] = _not_open
         self.on_epoch: Callable[[PartitionLog], None] = _forget  # saves the leader epochs of a page-cache log
         self.on_idle: Callable[[], None] | None = None  # set during shutdown
-        self.on_disk_failure: Callable[[str], None] = _complain
+        self.on_disk_failure: Callable[[str], None] = _log_failure
         self.on_backpressure: Callable[[], None] = _nothing  # `backpressure` has changed
         self.logs: Callable[[], list[PartitionLog]] = list
-        self.newest: Newest | None = None
+        self.newest: LastWrite | None = None
         self.writes = 0
         self.write_failures = 0
 
@@ -114,7 +114,7 @@ class LogWriter:
         """Truncate `log` without blocking the loop for long. Raises OSError."""
         self.on_truncate_async(log, offset)
 
-    def start_moved(self, log: PartitionLog, gone: list[Segment]) -> None:
+    def start_moved(self, log: PartitionLog, gone: list[LogSegment]) -> None:
         """The log start offset advanced; delete the files of `gone` in the background."""
         self.on_start_moved(log, gone)
 
@@ -140,7 +140,7 @@ class LogWriter:
         if log.in_flight is None:
             log.trim_preallocation()
         self._holds[log] = self._holds.get(log, 0) + 1
-        log.in_flight = Hold(log.source(), log.written_offset)
+        log.in_flight = PausedWrite(log.source(), log.written_offset)
         self._in_flight[log] = None
 
     def unpause(self, log: PartitionLog) -> None:
@@ -173,7 +173,7 @@ class LogWriter:
         if durable.running is not None and durable.age_ms() > self._config.slow_sync_ms:
             room = 0  # a write could block on the running sync
         exposed = self.uncheckpointed.cost - self.uncheckpointed.checkpointed + self._in_flight_bytes
-        elsewhere: dict[PartitionLog, Run] = {}
+        elsewhere: dict[PartitionLog, PendingWrite] = {}
         written_logs: list[PartitionLog] = []
         for log in dirty:
             if log.in_flight is not None or log.deleted or log.writer is not self:
@@ -204,28 +204,28 @@ class LogWriter:
 
     def _write_inline(self, log: PartitionLog, size: int) -> bool:
         """Write the buffer of `log` on the loop. Returns False on failure."""
-        run: Run | None = None
+        run: PendingWrite | None = None
         try:
             batches = log.write_buffered()
             if not batches:
                 run = log.take_pending_write()
                 batches = run.batches
-                write_run(self._files, run)
+                write_pending(self._files, run)
                 log.write_completed(run)
         except OSError as error:
             return self._inline_write_failed(log, run, error)
-        except CutFailed as error:
+        except WriteRollbackFailed as error:
             self.on_disk_failure(str(error))
             return False
         self._written(log, size, batches)
         return True
 
-    def _inline_write_failed(self, log: PartitionLog, run: Run | None, error: OSError) -> bool:
+    def _inline_write_failed(self, log: PartitionLog, run: PendingWrite | None, error: OSError) -> bool:
         """Handle a failed write on the loop. Returns True if a retry in the disk reserve succeeded."""
         try:
             if run is None:
                 run = log.take_pending_write()
-                cut_back(self._files, run, error)
+                roll_back_write(self._files, run, error)
             if log.topic != METADATA_TOPIC:
                 self._failed(log, run, error)
                 return False
@@ -234,7 +234,7 @@ class LogWriter:
             except OSError as second:
                 self._failed(log, run, second)
                 return False
-        except CutFailed as second:
+        except WriteRollbackFailed as second:
             self.on_disk_failure(str(second))
             return False
         log.write_completed(run)
@@ -257,7 +257,7 @@ class LogWriter:
         now = self._clock.monotonic_ms()
         if not self._full:
             logger.info("%s: there is free space again, records are accepted", self.reserve.root)
-        elif self._full_logged_ms is None or now - self._full_logged_ms >= _COMPLAIN_MS:
+        elif self._full_logged_ms is None or now - self._full_logged_ms >= _WARN_INTERVAL_MS:
             self._full_logged_ms = now
             logger.warning(
                 "%s: the disk is full. Records are rejected until %d MiB more are free: delete topics or other files",
@@ -300,7 +300,7 @@ class LogWriter:
         self._dirty.clear()
         self._held.clear()
 
-    def _submit(self, runs: dict[PartitionLog, Run]) -> None:
+    def _submit(self, runs: dict[PartitionLog, PendingWrite]) -> None:
         self._in_flight_bytes += sum(run.size for run in runs.values())
         files: list[OpenFile] = []
         for log, run in runs.items():
@@ -314,7 +314,7 @@ class LogWriter:
 
     def _worker_done(
         self,
-        runs: dict[PartitionLog, Run],
+        runs: dict[PartitionLog, PendingWrite],
         files: list[OpenFile],
         errors: list[Exception | None] | None,
         failure: BaseException | None,
@@ -337,7 +337,7 @@ class LogWriter:
             asked = self._asked.pop(log, None)
             if log.deleted:
                 log.close()
-                if error is not None and disk_is_lost(error):
+                if error is not None and is_disk_failure(error):
                     self.on_disk_failure(f"{log.directory}: writing failed: {error}")
                 continue
             if error is None:
@@ -380,15 +380,15 @@ class LogWriter:
         if exposure.cost >= exposure.due:
             self.on_checkpoint_due()
 
-    def _failed(self, log: PartitionLog, run: Run, error: OSError) -> None:
+    def _failed(self, log: PartitionLog, run: PendingWrite, error: OSError) -> None:
         self.write_failures += 1
-        if disk_is_lost(error):
+        if is_disk_failure(error):
             self.on_disk_failure(f"{log.directory}: writing failed: {error}")
             return
         if error.errno in DISK_FULL:
             self.reserve.check_if_full()
         now = self._clock.monotonic_ms()
-        if self._complained_ms is None or now - self._complained_ms >= _COMPLAIN_MS:
+        if self._complained_ms is None or now - self._complained_ms >= _WARN_INTERVAL_MS:
             self._complained_ms = now
             name = errno.errorcode.get(error.errno or 0, str(error))
             logger.warning("%s: %d bytes could not be written: %s", log.directory, run.size, name)
@@ -427,25 +427,25 @@ def _notify(written: list[PartitionLog]) -> None:
             log.listener.on_written()
 
 
-def write_in_reserve(files: Files, run: Run, error: OSError, reserve: Reserve) -> None:
+def write_in_reserve(files: Files, run: PendingWrite, error: OSError, reserve: DiskReserve) -> None:
     """Retry a write that failed on a full disk, after releasing the reserve. Raises OSError, WriteRollbackFailed."""
     if error.errno not in DISK_FULL or not reserve.release():
         raise error
-    write_run(files, run)
+    write_pending(files, run)
 
 
-def _write_all(runs: dict[PartitionLog, Run], reserve: Reserve) -> list[Exception | None]:
+def _write_all(runs: dict[PartitionLog, PendingWrite], reserve: DiskReserve) -> list[Exception | None]:
     """Try every write, even if others fail. Runs on the thread."""
     errors: list[Exception | None] = []
     for log, run in runs.items():
         try:
             try:
-                write_run(run.source.files, run)
+                write_pending(run.source.files, run)
             except OSError as error:
                 if log.topic != METADATA_TOPIC:
                     raise
                 write_in_reserve(run.source.files, run, error, reserve)
-        except (OSError, CutFailed) as error:
+        except (OSError, WriteRollbackFailed) as error:
             errors.append(error)
         else:
             errors.append(None)
@@ -464,5 +464,5 @@ def _nothing() -> None:
     """The default callback."""
 
 
-def _complain(problem: str) -> None:
+def _log_failure(problem: str) -> None:
     logger.critical("%s", problem)

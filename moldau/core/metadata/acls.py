@@ -12,22 +12,30 @@ from typing import Any
 from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
 from moldau.core.base.ids import random_uuid
 from moldau.core.metadata.creation import RandomBytes
-from moldau.core.metadata.decision import Decision, Record
-from moldau.core.metadata.draft import ImageDraft
-from moldau.core.metadata.image import ClusterImage
+from moldau.core.metadata.decision import Decision, MetadataRecord
+from moldau.core.metadata.draft import MetadataDelta
+from moldau.core.metadata.image import MetadataImage
 from moldau.core.metadata.topics import OPERATIONS_MAX
 from moldau.core.protocol.stored.metadata import AccessControlEntryRecord, RemoveAccessControlEntryRecord
-from moldau.security.acl import CLUSTER_NAME, AclBinding, AclFilter, Operation, Pattern, Permission, Resource
+from moldau.security.acl import (
+    CLUSTER_NAME,
+    AclBinding,
+    AclFilter,
+    AclOperation,
+    AclPermissionType,
+    AclResourceType,
+    PatternType,
+)
 
-Outcome = Refusal | None
-Deleted = Refusal | list[AclBinding]
+CreateAclOutcome = Refusal | None
+DeleteAclsOutcome = Refusal | list[AclBinding]
 
 _TOO_MANY = Refusal(ErrorCode.POLICY_VIOLATION, "Unable to perform excessively large batch operation.")
 
 
 def acl_problem(acl: AclBinding) -> Refusal | None:
     """Why an ACL is invalid, or None."""
-    if acl.resource == Resource.CLUSTER and acl.name != CLUSTER_NAME:
+    if acl.resource == AclResourceType.CLUSTER and acl.name != CLUSTER_NAME:
         return _invalid("The only valid name for the CLUSTER resource is kafka-cluster")
     if not acl.name:
         return _invalid("Invalid empty resource name")
@@ -47,13 +55,13 @@ def acl_problem(acl: AclBinding) -> Refusal | None:
     return None
 
 
-def is_for_filters(acl: AclBinding) -> bool:
+def has_filter_only_value(acl: AclBinding) -> bool:
     """Whether the ACL has a value (ANY, MATCH) that only filters may have."""
     return (
-        acl.resource == Resource.ANY
-        or acl.pattern in (Pattern.ANY, Pattern.MATCH)
-        or acl.operation == Operation.ANY
-        or acl.permission == Permission.ANY
+        acl.resource == AclResourceType.ANY
+        or acl.pattern in (PatternType.ANY, PatternType.MATCH)
+        or acl.operation == AclOperation.ANY
+        or acl.permission == AclPermissionType.ANY
     )
 
 
@@ -66,22 +74,24 @@ def filter_problem(wanted: AclFilter) -> Refusal | None:
     return None
 
 
-_RESOURCES = frozenset(Resource) - {Resource.UNKNOWN}
-_PATTERNS = frozenset(Pattern) - {Pattern.UNKNOWN}
-_OPERATIONS = frozenset(Operation) - {Operation.UNKNOWN}
-_PERMISSIONS = frozenset(Permission) - {Permission.UNKNOWN}
+_RESOURCES = frozenset(AclResourceType) - {AclResourceType.UNKNOWN}
+_PATTERNS = frozenset(PatternType) - {PatternType.UNKNOWN}
+_OPERATIONS = frozenset(AclOperation) - {AclOperation.UNKNOWN}
+_PERMISSIONS = frozenset(AclPermissionType) - {AclPermissionType.UNKNOWN}
 
 
-def decide_creation(image: ClusterImage, wanted: Sequence[AclBinding], random: RandomBytes) -> Decision[list[Outcome]]:
+def decide_creation(
+    image: MetadataImage, wanted: Sequence[AclBinding], random: RandomBytes
+) -> Decision[list[CreateAclOutcome]]:
     """Create ACLs, with one result each. An existing ACL is not created again.
 
     As in Kafka, one ACL with a filter-only value fails the whole request.
     """
-    if any(map(is_for_filters, wanted)):
+    if any(map(has_filter_only_value, wanted)):
         return Decision([], [Refusal(ErrorCode.UNKNOWN_SERVER_ERROR)] * len(wanted))
     there = set(image.acls.values())
-    records: list[Record] = []
-    outcomes: list[Outcome] = []
+    records: list[MetadataRecord] = []
+    outcomes: list[CreateAclOutcome] = []
     for acl in wanted:
         problem = acl_problem(acl)
         outcomes.append(problem)
@@ -93,10 +103,10 @@ def decide_creation(image: ClusterImage, wanted: Sequence[AclBinding], random: R
     return Decision(records, outcomes)
 
 
-def decide_deletion(image: ClusterImage, filters: Sequence[AclFilter]) -> Decision[list[Deleted]]:
+def decide_deletion(image: MetadataImage, filters: Sequence[AclFilter]) -> Decision[list[DeleteAclsOutcome]]:
     """Delete the matching ACLs. Each filter's result lists all its matches, even those of another filter."""
     doomed: dict[bytes, None] = {}
-    answers: list[Deleted] = []
+    answers: list[DeleteAclsOutcome] = []
     for each in filters:
         problem = filter_problem(each)
         if problem is not None:
@@ -116,7 +126,7 @@ def _record(id: bytes, acl: AclBinding) -> AccessControlEntryRecord:
     )
 
 
-def _replay_entry(draft: ImageDraft, record: AccessControlEntryRecord) -> None:
+def _replay_entry(draft: MetadataDelta, record: AccessControlEntryRecord) -> None:
     draft.acls[record.id] = AclBinding(
         record.resource_type,
         record.resource_name,
@@ -128,18 +138,18 @@ def _replay_entry(draft: ImageDraft, record: AccessControlEntryRecord) -> None:
     )
 
 
-def _replay_removal(draft: ImageDraft, record: RemoveAccessControlEntryRecord) -> None:
+def _replay_removal(draft: MetadataDelta, record: RemoveAccessControlEntryRecord) -> None:
     if draft.acls.discard(record.id) is None:
         raise CorruptData(f"metadata removes an ACL that is not there: {record.id.hex()}")
 
 
-REPLAY: dict[type, Callable[[ImageDraft, Any], None]] = {
+REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {
     AccessControlEntryRecord: _replay_entry,
     RemoveAccessControlEntryRecord: _replay_removal,
 }
 
 
-def dump(image: ClusterImage) -> Iterator[Record]:
+def dump(image: MetadataImage) -> Iterator[MetadataRecord]:
     """The snapshot records of the ACLs."""
     for id, acl in image.acls.items():
         yield _record(id, acl)

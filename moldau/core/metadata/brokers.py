@@ -13,23 +13,23 @@ from typing import Any, NamedTuple
 from moldau.core.base.errors import CorruptData
 from moldau.core.metadata import leadership
 from moldau.core.metadata.decision import Decision
-from moldau.core.metadata.directories import directory_of, has_online
-from moldau.core.metadata.draft import ImageDraft
+from moldau.core.metadata.directories import directory_of, is_directory_online
+from moldau.core.metadata.draft import MetadataDelta
 from moldau.core.metadata.image import (
     NO_LEADER,
     BrokerImage,
-    ClusterImage,
     EndpointImage,
     FeatureRange,
+    MetadataImage,
     PartitionImage,
 )
 from moldau.core.metadata.partition_change import (
-    Candidates,
-    Target,
-    TopicSettings,
-    change,
+    LeaderCandidates,
+    PartitionTarget,
+    TopicConfigLookup,
+    build_partition_change,
     default_settings,
-    rules_of,
+    election_rules,
 )
 from moldau.core.protocol.stored.metadata import (
     BrokerEndpoint,
@@ -46,7 +46,7 @@ _UNFENCED = -1
 _FENCED = 1
 
 
-class Registration(NamedTuple):
+class LocalRegistration(NamedTuple):
     """What a broker process registers with."""
 
     broker_id: int
@@ -58,7 +58,7 @@ class Registration(NamedTuple):
     cordoned: tuple[bytes, ...] = ()
 
 
-def decide_registration(registration: Registration, offset: int) -> Decision[int]:
+def decide_registration(registration: LocalRegistration, offset: int) -> Decision[int]:
     """Register and unfence the broker. The result is its epoch: `offset`, which the first record will get."""
     register = RegisterBrokerRecord(
         broker_id=registration.broker_id,
@@ -90,8 +90,8 @@ def decide_registration(registration: Registration, offset: int) -> Decision[int
     return Decision([register, unfence], offset)
 
 
-def decide_claims(
-    image: ClusterImage, broker_id: int, settings: TopicSettings = default_settings
+def decide_startup_leaders(
+    image: MetadataImage, broker_id: int, settings: TopicConfigLookup = default_settings
 ) -> Iterator[Decision[None]]:
     """The partition changes after this broker's start, in chunks.
 
@@ -99,10 +99,12 @@ def decide_claims(
     partitions in a new leader epoch, and also leaderless ones for which it is in the ISR, eligible or the last known
     leader (KIP-966). Partitions in an offline directory get no leader.
     """
-    return leadership.in_chunks(_claims(image, broker_id, settings))
+    return leadership.in_chunks(_startup_changes(image, broker_id, settings))
 
 
-def _claims(image: ClusterImage, broker_id: int, settings: TopicSettings) -> Iterator[PartitionChangeRecord]:
+def _startup_changes(
+    image: MetadataImage, broker_id: int, settings: TopicConfigLookup
+) -> Iterator[PartitionChangeRecord]:
     broker = image.brokers.get(broker_id)
     online = broker.directories if broker is not None else ()
     others = {each.id for each in image.live_brokers()} - {broker_id}
@@ -110,18 +112,18 @@ def _claims(image: ClusterImage, broker_id: int, settings: TopicSettings) -> Ite
         for index, partition in enumerate(topic.partitions):
             record: PartitionChangeRecord | None = None
             if broker_id in partition.isr and not others.isdisjoint(partition.isr):
-                left = Target(in_sync=[replica for replica in partition.isr if replica != broker_id])
-                rules = rules_of(image, topic, settings)
-                record = change((topic, index), left, Candidates(image, without=broker_id), rules)
-            elif has_online(online, directory_of(partition, broker_id)):
-                record = _claim(topic.id, index, partition, broker_id)
+                left = PartitionTarget(in_sync=[replica for replica in partition.isr if replica != broker_id])
+                rules = election_rules(image, topic, settings)
+                record = build_partition_change((topic, index), left, LeaderCandidates(image, without=broker_id), rules)
+            elif is_directory_online(online, directory_of(partition, broker_id)):
+                record = _elect_self(topic.id, index, partition, broker_id)
             elif partition.leader == broker_id:
                 record = PartitionChangeRecord(partition_id=index, topic_id=topic.id, leader=NO_LEADER)
             if record is not None:
                 yield record
 
 
-def _claim(topic_id: bytes, index: int, partition: PartitionImage, broker_id: int) -> PartitionChangeRecord | None:
+def _elect_self(topic_id: bytes, index: int, partition: PartitionImage, broker_id: int) -> PartitionChangeRecord | None:
     if partition.leader == broker_id:
         return PartitionChangeRecord(partition_id=index, topic_id=topic_id, leader=broker_id)
     if partition.leader != NO_LEADER:
@@ -137,7 +139,7 @@ def _claim(topic_id: bytes, index: int, partition: PartitionImage, broker_id: in
     return None
 
 
-def _replay_register(draft: ImageDraft, record: RegisterBrokerRecord) -> None:
+def _replay_register(draft: MetadataDelta, record: RegisterBrokerRecord) -> None:
     draft.brokers[record.broker_id] = BrokerImage(
         id=record.broker_id,
         epoch=record.broker_epoch,
@@ -158,15 +160,15 @@ def _replay_register(draft: ImageDraft, record: RegisterBrokerRecord) -> None:
     )
 
 
-def _known(draft: ImageDraft, broker_id: int, epoch: int) -> BrokerImage:
+def _registered_broker(draft: MetadataDelta, broker_id: int, epoch: int) -> BrokerImage:
     broker = draft.brokers.get(broker_id)
     if broker is None or broker.epoch != epoch:
         raise CorruptData(f"metadata changes broker {broker_id} in epoch {epoch}, which is not registered")
     return broker
 
 
-def _replay_change(draft: ImageDraft, record: BrokerRegistrationChangeRecord) -> None:
-    broker = _known(draft, record.broker_id, record.broker_epoch)
+def _replay_change(draft: MetadataDelta, record: BrokerRegistrationChangeRecord) -> None:
+    broker = _registered_broker(draft, record.broker_id, record.broker_epoch)
     changes: dict[str, Any] = {}
     if record.fenced:
         changes["fenced"] = record.fenced == _FENCED
@@ -179,19 +181,19 @@ def _replay_change(draft: ImageDraft, record: BrokerRegistrationChangeRecord) ->
     draft.brokers[broker.id] = dataclasses.replace(broker, **changes)
 
 
-def _replay_fence(draft: ImageDraft, record: FenceBrokerRecord) -> None:
-    draft.brokers[record.id] = dataclasses.replace(_known(draft, record.id, record.epoch), fenced=True)
+def _replay_fence(draft: MetadataDelta, record: FenceBrokerRecord) -> None:
+    draft.brokers[record.id] = dataclasses.replace(_registered_broker(draft, record.id, record.epoch), fenced=True)
 
 
-def _replay_unfence(draft: ImageDraft, record: UnfenceBrokerRecord) -> None:
-    draft.brokers[record.id] = dataclasses.replace(_known(draft, record.id, record.epoch), fenced=False)
+def _replay_unfence(draft: MetadataDelta, record: UnfenceBrokerRecord) -> None:
+    draft.brokers[record.id] = dataclasses.replace(_registered_broker(draft, record.id, record.epoch), fenced=False)
 
 
-def _replay_unregister(draft: ImageDraft, record: UnregisterBrokerRecord) -> None:
-    draft.brokers.discard(_known(draft, record.broker_id, record.broker_epoch).id)
+def _replay_unregister(draft: MetadataDelta, record: UnregisterBrokerRecord) -> None:
+    draft.brokers.discard(_registered_broker(draft, record.broker_id, record.broker_epoch).id)
 
 
-REPLAY: dict[type, Callable[[ImageDraft, Any], None]] = {
+REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {
     RegisterBrokerRecord: _replay_register,
     BrokerRegistrationChangeRecord: _replay_change,
     FenceBrokerRecord: _replay_fence,
@@ -200,7 +202,7 @@ REPLAY: dict[type, Callable[[ImageDraft, Any], None]] = {
 }
 
 
-def dump(image: ClusterImage) -> Iterator[RegisterBrokerRecord]:
+def dump(image: MetadataImage) -> Iterator[RegisterBrokerRecord]:
     """The snapshot records of the brokers."""
     for broker in image.brokers.values():
         yield RegisterBrokerRecord(

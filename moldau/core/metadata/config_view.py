@@ -12,10 +12,10 @@ from typing import NamedTuple
 
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import READ_ONLY, Option, parse
-from moldau.core.log.broker_config import BROKER_KEYS, topic_defaults
+from moldau.core.log.broker_config import TOPIC_CONFIG_SYNONYMS, topic_defaults
 from moldau.core.log.config import LogConfig
 from moldau.core.metadata.configs import topic_options
-from moldau.core.metadata.image import CLUSTER_DEFAULT, ClusterImage, ResourceType
+from moldau.core.metadata.image import CLUSTER_DEFAULT, MetadataImage, ResourceType
 
 log = logging.getLogger("moldau.metadata")
 
@@ -24,12 +24,15 @@ CACHE_MAX = 1000
 NOT_ACTED_ON = "Accepted, checked and shown, but not acted on in this release."
 
 # For a broker key, all keys that set the same thing in some unit, highest precedence first.
-SPELLINGS: Mapping[str, tuple[str, ...]] = {
-    key: tuple(key for key, _ in names) for names in BROKER_KEYS.values() if len(names) > 1 for key, _ in names
+SYNONYM_KEYS: Mapping[str, tuple[str, ...]] = {
+    key: tuple(key for key, _ in names)
+    for names in TOPIC_CONFIG_SYNONYMS.values()
+    if len(names) > 1
+    for key, _ in names
 }
 
 
-class Source(IntEnum):
+class ConfigSource(IntEnum):
     """Kafka's ConfigSource: where a value comes from."""
 
     TOPIC = 1
@@ -42,7 +45,7 @@ class Source(IntEnum):
     GROUP = 8
 
 
-class ValueType(IntEnum):
+class ConfigType(IntEnum):
     """Kafka's ConfigType."""
 
     UNKNOWN = 0
@@ -56,34 +59,34 @@ class ValueType(IntEnum):
     PASSWORD = 9
 
 
-class Synonym(NamedTuple):
+class ConfigSynonym(NamedTuple):
     """A value of a config at one source, under the name that it has there."""
 
     name: str
     value: str | None
-    source: Source
+    source: ConfigSource
 
 
-class Row(NamedTuple):
+class ConfigEntry(NamedTuple):
     """One config as DescribeConfigs and CreateTopics return it. The first of `synonyms` is the effective value."""
 
     name: str
     value: str | None
-    source: Source
+    source: ConfigSource
     read_only: bool
-    type: ValueType
-    synonyms: list[Synonym]
+    type: ConfigType
+    synonyms: list[ConfigSynonym]
     documentation: str
     sensitive: bool = False
 
-    def hidden(self) -> Row:
+    def hidden(self) -> ConfigEntry:
         """The same entry without its values, for a secret."""
         synonyms = [synonym._replace(value=None) for synonym in self.synonyms]
         return self._replace(value=None, synonyms=synonyms, sensitive=True)
 
 
-def value_type(option: Option) -> ValueType:
-    return ValueType[option.kind]
+def value_type(option: Option) -> ConfigType:
+    return ConfigType[option.kind]
 
 
 def documentation(option: Option) -> str:
@@ -91,7 +94,7 @@ def documentation(option: Option) -> str:
     return option.doc if option.acted_on else f"{option.doc} {NOT_ACTED_ON}"
 
 
-def shown(option: Option, text: str) -> str:
+def display_value(option: Option, text: str) -> str:
     """A value as Kafka displays it: parsed and formatted again, if it is valid."""
     try:
         return option.text(option.parse(text))
@@ -119,7 +122,7 @@ class ConfigView:
 
     # -- effective configs
 
-    def settings(self, image: ClusterImage) -> Mapping[str, str]:
+    def settings(self, image: MetadataImage) -> Mapping[str, str]:
         """This broker's effective configs; the same object until a dynamic config changes.
 
         Dynamic configs that are unknown, read-only or invalid are ignored.
@@ -132,7 +135,7 @@ class ConfigView:
         for dynamic in (cluster, own):
             for key, text in dynamic.items():
                 if self._is_applicable(key, text):
-                    for spelling in SPELLINGS.get(key, ()):
+                    for spelling in SYNONYM_KEYS.get(key, ()):
                         found.pop(spelling, None)
                     found[key] = text
         self._settings = (cluster, own, found if cluster or own else self.given)
@@ -149,7 +152,7 @@ class ConfigView:
             return False
         return True
 
-    def topic_defaults(self, image: ClusterImage) -> LogConfig:
+    def topic_defaults(self, image: MetadataImage) -> LogConfig:
         """The config of a topic without overrides."""
         settings = self.settings(image)
         if self._defaults[0] is not settings:
@@ -157,7 +160,7 @@ class ConfigView:
             self._defaults = (settings, self._defaults[1] if config == self._defaults[1] else config)
         return self._defaults[1]
 
-    def log_config(self, image: ClusterImage, topic: str) -> LogConfig:
+    def log_config(self, image: MetadataImage, topic: str) -> LogConfig:
         """A topic's effective config. Topics with equal overrides share one object, until it changes.
 
         Stored configs that are unknown or invalid in this release are ignored.
@@ -185,83 +188,88 @@ class ConfigView:
 
     # -- DescribeConfigs
 
-    def topic_rows(self, image: ClusterImage, own: Mapping[str, str]) -> list[Row]:
+    def topic_rows(self, image: MetadataImage, own: Mapping[str, str]) -> list[ConfigEntry]:
         """All configs of a topic with the overrides `own`, sorted by name."""
         defaults = topic_defaults(self.settings(image))
-        rows: list[Row] = []
+        rows: list[ConfigEntry] = []
         for key, option in sorted(topic_options().items()):
             if option.internal and key not in own:
                 continue
-            value = shown(option, own.get(key, defaults.get(key, option.text(option.default))))
-            chosen = [Synonym(key, value, Source.TOPIC)] if key in own else []
-            names = BROKER_KEYS.get(key)
+            value = display_value(option, own.get(key, defaults.get(key, option.text(option.default))))
+            chosen = [ConfigSynonym(key, value, ConfigSource.TOPIC)] if key in own else []
+            names = TOPIC_CONFIG_SYNONYMS.get(key)
             if names is not None:
                 chosen += self._synonyms(image, names[0][0])
-            source = chosen[0].source if chosen else Source.DEFAULT
-            rows.append(Row(key, value, source, False, value_type(option), chosen, documentation(option)))
+            source = chosen[0].source if chosen else ConfigSource.DEFAULT
+            rows.append(ConfigEntry(key, value, source, False, value_type(option), chosen, documentation(option)))
         return rows
 
-    def broker_rows(self, image: ClusterImage) -> list[Row]:
+    def broker_rows(self, image: MetadataImage) -> list[ConfigEntry]:
         """All configs of this broker, sorted by name. Unknown keys are listed without their values."""
         settings = self.settings(image)
-        rows: list[Row] = []
+        rows: list[ConfigEntry] = []
         for key, option in self.options.items():
             if option.internal and key not in settings:
                 continue
             chosen = self._synonyms(image, key)
-            source = chosen[0].source if chosen else Source.DEFAULT
-            value = shown(option, settings[key]) if key in settings else chosen[0].value if chosen else None
+            source = chosen[0].source if chosen else ConfigSource.DEFAULT
+            value = display_value(option, settings[key]) if key in settings else chosen[0].value if chosen else None
             read_only = option.update == READ_ONLY
-            row = Row(key, value, source, read_only, value_type(option), chosen, documentation(option))
+            row = ConfigEntry(key, value, source, read_only, value_type(option), chosen, documentation(option))
             rows.append(row.hidden() if option.secret else row)
-        for name, source in ((self._node_id, Source.DYNAMIC_BROKER), (CLUSTER_DEFAULT, Source.DYNAMIC_DEFAULT)):
+        for name, source in (
+            (self._node_id, ConfigSource.DYNAMIC_BROKER),
+            (CLUSTER_DEFAULT, ConfigSource.DYNAMIC_DEFAULT),
+        ):
             known = {row.name for row in rows}
             strangers = image.config(ResourceType.BROKER, name).items()
             rows += [self._unknown_entry(key, text, source) for key, text in strangers if key not in known]
         return sorted(rows, key=lambda row: row.name)
 
-    def cluster_rows(self, image: ClusterImage) -> list[Row]:
+    def cluster_rows(self, image: MetadataImage) -> list[ConfigEntry]:
         """The cluster-wide dynamic defaults that are set, sorted by name."""
-        rows: list[Row] = []
+        rows: list[ConfigEntry] = []
         for key, value in sorted(image.config(ResourceType.BROKER, CLUSTER_DEFAULT).items()):
             option = self.options.get(key)
             if option is None:
-                rows.append(self._unknown_entry(key, value, Source.DYNAMIC_DEFAULT))
+                rows.append(self._unknown_entry(key, value, ConfigSource.DYNAMIC_DEFAULT))
                 continue
             read_only = option.update == READ_ONLY
-            synonyms = [Synonym(key, value, Source.DYNAMIC_DEFAULT)]
+            synonyms = [ConfigSynonym(key, value, ConfigSource.DYNAMIC_DEFAULT)]
             kind, text = value_type(option), documentation(option)
-            row = Row(key, value, Source.DYNAMIC_DEFAULT, read_only, kind, synonyms, text)
+            row = ConfigEntry(key, value, ConfigSource.DYNAMIC_DEFAULT, read_only, kind, synonyms, text)
             rows.append(row.hidden() if option.secret else row)
         return rows
 
-    def _unknown_entry(self, key: str, text: str, source: Source) -> Row:
+    def _unknown_entry(self, key: str, text: str, source: ConfigSource) -> ConfigEntry:
         """An unknown key may hold a secret, so its value is hidden, as in Kafka."""
         plain = key in self._plain
         value = text if plain else None
-        kind = ValueType.STRING if plain else ValueType.UNKNOWN
-        return Row(key, value, source, not plain, kind, [Synonym(key, value, source)], "", sensitive=not plain)
+        kind = ConfigType.STRING if plain else ConfigType.UNKNOWN
+        return ConfigEntry(
+            key, value, source, not plain, kind, [ConfigSynonym(key, value, source)], "", sensitive=not plain
+        )
 
-    def _synonyms(self, image: ClusterImage, key: str) -> list[Synonym]:
+    def _synonyms(self, image: MetadataImage, key: str) -> list[ConfigSynonym]:
         """All values of a broker key as they were given, highest precedence first.
 
         As in Kafka, the list starts at the first source that has this exact key; synonyms before it are omitted.
         """
-        names = SPELLINGS.get(key, (key,))
+        names = SYNONYM_KEYS.get(key, (key,))
         found = list(self._sources(image, names))
         start = next((at for at, synonym in enumerate(found) if synonym.name == key), len(found))
         return found[start:]
 
-    def _sources(self, image: ClusterImage, names: tuple[str, ...]) -> Iterator[Synonym]:
+    def _sources(self, image: MetadataImage, names: tuple[str, ...]) -> Iterator[ConfigSynonym]:
         own = image.config(ResourceType.BROKER, self._node_id)
         cluster = image.config(ResourceType.BROKER, CLUSTER_DEFAULT)
         for texts, source in (
-            (own, Source.DYNAMIC_BROKER),
-            (cluster, Source.DYNAMIC_DEFAULT),
-            (self.given, Source.STATIC),
+            (own, ConfigSource.DYNAMIC_BROKER),
+            (cluster, ConfigSource.DYNAMIC_DEFAULT),
+            (self.given, ConfigSource.STATIC),
         ):
-            yield from (Synonym(name, texts[name], source) for name in names if name in texts)
+            yield from (ConfigSynonym(name, texts[name], source) for name in names if name in texts)
         for name in names:
             option = self.options.get(name)
             if option is not None and not option.nullable:
-                yield Synonym(name, option.text(option.default), Source.DEFAULT)
+                yield ConfigSynonym(name, option.text(option.default), ConfigSource.DEFAULT)

@@ -9,8 +9,8 @@ from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import SHORT_MAX, Option, parse, table
 from moldau.core.log.config import KEY_VERSION, LogConfig
 from moldau.core.metadata import spares
-from moldau.core.metadata.draft import ImageDraft
-from moldau.core.metadata.image import ClusterImage
+from moldau.core.metadata.draft import MetadataDelta
+from moldau.core.metadata.image import MetadataImage
 from moldau.core.protocol.stored.metadata import ConfigRecord
 
 CONDITION = "moldau.append.condition"
@@ -59,14 +59,14 @@ def is_conditional(settings: Mapping[str, str]) -> bool:
     return settings.get(CONDITION, "").strip() == KEY_VERSION
 
 
-def not_acted_on(settings: Mapping[str, str]) -> list[str]:
+def ineffective_configs(settings: Mapping[str, str]) -> list[str]:
     """The keys among these topic configs that are accepted but have no effect."""
     options = topic_options()
     return [key for key, text in settings.items() if key in options and options[key].has_no_effect(text)]
 
 
-def _replay(draft: ImageDraft, record: ConfigRecord) -> None:
-    if spares.is_spare(record):
+def _replay(draft: MetadataDelta, record: ConfigRecord) -> None:
+    if spares.is_shadow_record(record):
         spares.replay(draft, record)
         return
     resource = (record.resource_type, record.resource_name)
@@ -81,10 +81,10 @@ def _replay(draft: ImageDraft, record: ConfigRecord) -> None:
         draft.configs.discard(resource)
 
 
-REPLAY: dict[type, Callable[[ImageDraft, Any], None]] = {ConfigRecord: _replay}
+REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {ConfigRecord: _replay}
 
 
-def dump(image: ClusterImage) -> Iterator[ConfigRecord]:
+def dump(image: MetadataImage) -> Iterator[ConfigRecord]:
     """The snapshot records of the configs."""
     for (resource_type, name), settings in image.configs.items():
         for key, value in settings.items():

@@ -8,37 +8,37 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from moldau.core.metadata.features import METADATA_LEVEL, METADATA_VERSION
-from moldau.core.metadata.image import BrokerImage, ClusterImage
+from moldau.core.metadata.image import BrokerImage, MetadataImage
 
-OURS = "moldau."
+MOLDAU_PREFIX = "moldau."
 
 
-def own_settings(settings: Iterable[str]) -> list[str]:
+def moldau_configs(settings: Iterable[str]) -> list[str]:
     """The config names that Apache Kafka does not know."""
-    return sorted(name for name in settings if name.startswith(OURS))
+    return sorted(name for name in settings if name.startswith(MOLDAU_PREFIX))
 
 
-def is_ours(broker: BrokerImage) -> bool:
+def is_moldau_broker(broker: BrokerImage) -> bool:
     """Whether a broker is Moldau's. Apache Kafka's brokers also support older levels of metadata.version."""
     levels = broker.features.get(METADATA_VERSION)
     return levels is None or levels.lowest >= METADATA_LEVEL
 
 
-def able_to_keep(image: ClusterImage, settings: Iterable[str]) -> list[BrokerImage]:
+def supporting_brokers(image: MetadataImage, settings: Iterable[str]) -> list[BrokerImage]:
     """The brokers that support these topic configs."""
-    everybody = not own_settings(settings)
-    return [broker for broker in image.brokers.values() if everybody or is_ours(broker)]
+    everybody = not moldau_configs(settings)
+    return [broker for broker in image.brokers.values() if everybody or is_moldau_broker(broker)]
 
 
-def hint(image: ClusterImage, settings: Iterable[str]) -> str:
+def constraint_hint(image: MetadataImage, settings: Iterable[str]) -> str:
     """A suffix for "too few brokers" errors if this constraint is a cause; otherwise empty."""
-    own = own_settings(settings)
-    others = own and any(not is_ours(broker) for broker in image.brokers.values())
+    own = moldau_configs(settings)
+    others = own and any(not is_moldau_broker(broker) for broker in image.brokers.values())
     return f" Apache Kafka's brokers do not know {own[0]}." if others else ""
 
 
-def problem(image: ClusterImage, settings: Mapping[str, str], replicas: Iterable[int]) -> str | None:
+def constraint_problem(image: MetadataImage, settings: Mapping[str, str], replicas: Iterable[int]) -> str | None:
     """Why these brokers cannot host a topic with these configs, or None."""
-    own = own_settings(settings)
-    others = [id for id in replicas if own and id in image.brokers and not is_ours(image.brokers[id])]
+    own = moldau_configs(settings)
+    others = [id for id in replicas if own and id in image.brokers and not is_moldau_broker(image.brokers[id])]
     return f"Broker {others[0]} is Apache Kafka's, and does not know {own[0]}" if others else None

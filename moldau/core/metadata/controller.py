@@ -30,21 +30,21 @@ from moldau.core.metadata import (
     scram,
     topics,
 )
-from moldau.core.metadata.altering import Alteration, Outcome, decide_alterations
-from moldau.core.metadata.brokers import Registration
-from moldau.core.metadata.configs import not_acted_on
+from moldau.core.metadata.altering import AlterConfigResult, ConfigAlteration, decide_alterations
+from moldau.core.metadata.brokers import LocalRegistration
+from moldau.core.metadata.configs import ineffective_configs
 from moldau.core.metadata.controller_config import ControllerConfig
-from moldau.core.metadata.creation import Answers, Created, Defaults, NewTopic, RandomBytes
-from moldau.core.metadata.decision import Admit, Decision, Record, unlimited
-from moldau.core.metadata.elections import Election, ElectionResults, Wanted
-from moldau.core.metadata.growth import Growth, Outcomes
-from moldau.core.metadata.image import ClusterImage
-from moldau.core.metadata.membership import Membership
-from moldau.core.metadata.partition_change import TopicSettings, default_settings
-from moldau.core.metadata.placement import able_to_take
+from moldau.core.metadata.creation import CreatedTopic, NewTopic, RandomBytes, TopicCreationResults, TopicDefaults
+from moldau.core.metadata.decision import Decision, MetadataRecord, MutationQuotaCheck, unlimited
+from moldau.core.metadata.elections import ElectionPartitions, ElectionResults, ElectionType
+from moldau.core.metadata.growth import NewPartitions, PartitionCreationResults
+from moldau.core.metadata.image import MetadataImage
+from moldau.core.metadata.membership import ClusterControlManager
+from moldau.core.metadata.partition_change import TopicConfigLookup, default_settings
+from moldau.core.metadata.placement import usable_brokers
 from moldau.core.metadata.sessions import BrokerEpoch
-from moldau.core.metadata.topics import Deletion, DoomedTopic
-from moldau.core.metadata.writer import WAIT_MS, MetadataWriter
+from moldau.core.metadata.topics import TopicDeletionResult, TopicToDelete
+from moldau.core.metadata.writer import COMMIT_TIMEOUT_MS, MetadataWriter
 from moldau.core.net.links import ControllerChannel
 from moldau.core.quorum.driver import QuorumDriver
 from moldau.security.acl import AclBinding, AclFilter
@@ -63,16 +63,16 @@ class ControllerSettings(NamedTuple):
     """
 
     cluster_id: str
-    defaults: Defaults
+    defaults: TopicDefaults
     internal_topics: Mapping[str, NewTopic]
-    bootstrap: Sequence[Record] = ()
+    bootstrap: Sequence[MetadataRecord] = ()
     group_limits: Mapping[str, int] = {}
     config: ControllerConfig = ControllerConfig()
-    topics: TopicSettings = default_settings
+    topics: TopicConfigLookup = default_settings
     side_by_side: bool = False
 
 
-class Controller:
+class QuorumController:
     """The metadata operations of clients and of this node's broker. Not thread-safe."""
 
     def __init__(
@@ -86,12 +86,12 @@ class Controller:
         self._clock = clock
         self._random = random
         self._denied = False  # the active controller denied this node's CreateTopics
-        minimum = settings.topics(ClusterImage(), "").min_insync_replicas
+        minimum = settings.topics(MetadataImage(), "").min_insync_replicas
         self.writer = MetadataWriter(
-            quorum, settings.cluster_id, eligible.with_minimum(settings.bootstrap, minimum), clock
+            quorum, settings.cluster_id, eligible.bootstrap_with_min_isr(settings.bootstrap, minimum), clock
         )
         self.on_image = self.writer.on_image
-        self.membership = Membership(self.writer, settings.config, settings.topics, clock)
+        self.membership = ClusterControlManager(self.writer, settings.config, settings.topics, clock)
         self.broker_id = -1
         self.broker_epoch = -1
         self.channel: ControllerChannel | None = None  # to the active controller, if it can be another node
@@ -102,12 +102,12 @@ class Controller:
         return self.writer.quorum
 
     @property
-    def image(self) -> ClusterImage:
+    def image(self) -> MetadataImage:
         """The committed metadata."""
         return self.writer.image
 
     @property
-    def latest(self) -> ClusterImage:
+    def latest(self) -> MetadataImage:
         """The metadata including this controller's uncommitted records."""
         return self.writer.latest
 
@@ -126,7 +126,7 @@ class Controller:
         """Join a quorum of several nodes. The broker then registers with a request. Raises StorageError."""
         self.writer.join_quorum()
 
-    def start(self, registration: Registration) -> Pending[Refusal | bool]:
+    def start(self, registration: LocalRegistration) -> Pending[Refusal | bool]:
         """Become leader as the only voter, register this broker and restore its leaderships. True once committed.
 
         Raises StorageError if the metadata is unusable.
@@ -136,8 +136,10 @@ class Controller:
         self.broker_id, self.broker_epoch = registration.broker_id, decision.answer
         refused = self.writer.append(decision.records)
         if refused is not None:
-            return _done(refused)
-        return self.writer.accept_all(brokers.decide_claims(self.latest, registration.broker_id, self._settings.topics))
+            return _completed(refused)
+        return self.writer.accept_all(
+            brokers.decide_startup_leaders(self.latest, registration.broker_id, self._settings.topics)
+        )
 
     # --- operations ------------------------------------------------------------------------------------------------
 
@@ -146,52 +148,56 @@ class Controller:
         wanted: Sequence[NewTopic],
         *,
         validate_only: bool = False,
-        timeout_ms: int = WAIT_MS,
-        admit: Admit = unlimited,
-    ) -> Pending[Answers | Refusal]:
+        timeout_ms: int = COMMIT_TIMEOUT_MS,
+        admit: MutationQuotaCheck = unlimited,
+    ) -> Pending[TopicCreationResults | Refusal]:
         """Create topics, with one result per name."""
         if timeout_ms <= 0:
-            return _done(Refusal(ErrorCode.REQUEST_TIMED_OUT))
+            return _completed(Refusal(ErrorCode.REQUEST_TIMED_OUT))
         decision = creation.decide_creation(self.latest, wanted, self._settings.defaults, self._random, admit)
         if validate_only:
             decision = Decision([], decision.answer)
-        return self.writer.submit(decision, timeout_ms, _say_what_is_not_acted_on)
+        return self.writer.submit(decision, timeout_ms, _warn_about_ineffective_configs)
 
     def create_partitions(
         self,
-        growths: Sequence[Growth],
+        growths: Sequence[NewPartitions],
         *,
         validate_only: bool = False,
-        timeout_ms: int = WAIT_MS,
-        admit: Admit = unlimited,
-    ) -> Pending[Outcomes | Refusal]:
+        timeout_ms: int = COMMIT_TIMEOUT_MS,
+        admit: MutationQuotaCheck = unlimited,
+    ) -> Pending[PartitionCreationResults | Refusal]:
         """Add partitions to topics, with one result per name."""
         if timeout_ms <= 0:
-            return _done(Refusal(ErrorCode.REQUEST_TIMED_OUT))
-        decision = growth.decide_growth(self.latest, growths, self._random, admit)
+            return _completed(Refusal(ErrorCode.REQUEST_TIMED_OUT))
+        decision = growth.decide_partition_creation(self.latest, growths, self._random, admit)
         if validate_only:
             decision = Decision([], decision.answer)
         return self.writer.submit(decision, timeout_ms)
 
     def elect_leaders(
-        self, wanted: Wanted, kind: Election, *, timeout_ms: int = WAIT_MS
+        self, wanted: ElectionPartitions, kind: ElectionType, *, timeout_ms: int = COMMIT_TIMEOUT_MS
     ) -> Pending[ElectionResults | Refusal]:
         """Run preferred or unclean leader elections."""
         if timeout_ms <= 0:
-            return _done(Refusal(ErrorCode.REQUEST_TIMED_OUT))
+            return _completed(Refusal(ErrorCode.REQUEST_TIMED_OUT))
         return self.writer.submit(
             elections.decide_elections(self.latest, wanted, kind, self._settings.topics), timeout_ms
         )
 
     def delete_topics(
-        self, doomed: Sequence[DoomedTopic], *, timeout_ms: int = WAIT_MS, admit: Admit = unlimited
-    ) -> Pending[list[Deletion] | Refusal]:
+        self,
+        doomed: Sequence[TopicToDelete],
+        *,
+        timeout_ms: int = COMMIT_TIMEOUT_MS,
+        admit: MutationQuotaCheck = unlimited,
+    ) -> Pending[list[TopicDeletionResult] | Refusal]:
         """Delete topics by name or id."""
         if timeout_ms <= 0:
-            return _done(Refusal(ErrorCode.REQUEST_TIMED_OUT))
+            return _completed(Refusal(ErrorCode.REQUEST_TIMED_OUT))
         decision = topics.decide_deletion(self.latest, doomed, admit)
         if not decision.records and not self.writer.active:  # unknown topics need no active controller
-            return _done(decision.answer)
+            return _completed(decision.answer)
         return self.writer.submit(decision, timeout_ms)
 
     def ensure_topic(self, name: str) -> Pending[Refusal | bool]:
@@ -201,30 +207,32 @@ class Controller:
         """
         answer: Pending[Refusal | bool] = Pending()
 
-        def created(outcome: Answers | Refusal) -> None:
+        def created(outcome: TopicCreationResults | Refusal) -> None:
             made = outcome if isinstance(outcome, Refusal) else outcome[name]
-            exists = isinstance(made, Created) or made.code == ErrorCode.TOPIC_ALREADY_EXISTS
+            exists = isinstance(made, CreatedTopic) or made.code == ErrorCode.TOPIC_ALREADY_EXISTS
             answer.complete(True if exists else made)  # type: ignore[arg-type]
 
         self.ensure_topics([name]).then(created)
         return answer
 
-    def ensure_topics(self, names: Sequence[str], admit: Admit = unlimited) -> Pending[Answers | Refusal]:
+    def ensure_topics(
+        self, names: Sequence[str], admit: MutationQuotaCheck = unlimited
+    ) -> Pending[TopicCreationResults | Refusal]:
         """Like `ensure_topic`, for several topics in one decision, with one result per name."""
         wanted = self.auto_create_specs(names)
         elsewhere = self._remote_controller
         if elsewhere is None:
             return self.create_topics(wanted, admit=admit)
-        answer: Pending[Answers | Refusal] = Pending()
+        answer: Pending[TopicCreationResults | Refusal] = Pending()
 
-        def heard(outcome: Answers | Refusal) -> None:
+        def heard(outcome: TopicCreationResults | Refusal) -> None:
             self._warn_if_denied(outcome)
             answer.complete(outcome)
 
         remote.create_topics(elsewhere, wanted).then(heard)
         return answer
 
-    def _warn_if_denied(self, outcome: Answers | Refusal) -> None:
+    def _warn_if_denied(self, outcome: TopicCreationResults | Refusal) -> None:
         """Log the first denial. Clients only see that no coordinator is available, and retry forever."""
         for name, made in () if isinstance(outcome, Refusal) else outcome.items():
             if isinstance(made, Refusal) and made.code == ErrorCode.TOPIC_AUTHORIZATION_FAILED and not self._denied:
@@ -240,7 +248,9 @@ class Controller:
         elsewhere = self._remote_controller
         if elsewhere is not None:
             return remote.allocate_producer_ids(elsewhere, BrokerEpoch(self.broker_id, self.broker_epoch))
-        return self.writer.submit(producer_ids.decide_block(self.latest, self.broker_id, self.broker_epoch), WAIT_MS)
+        return self.writer.submit(
+            producer_ids.decide_block(self.latest, self.broker_id, self.broker_epoch), COMMIT_TIMEOUT_MS
+        )
 
     def assign_directories(self, wanted: Mapping[tuple[bytes, int], bytes]) -> Pending[Refusal | bool]:
         """Record the log directories of this broker's replicas, by (topic id, partition). True once committed."""
@@ -257,38 +267,38 @@ class Controller:
         image, broker_id = self.latest, self.broker_id
         if len(image.live_brokers()) > 1 and broker_id in image.brokers:
             gone = set(image.brokers[broker_id].directories) - set(online)
-            given_up = leadership.give_up(image, broker_id, self._settings.topics, directories=gone)
+            given_up = leadership.remove_from_isrs(image, broker_id, self._settings.topics, directories=gone)
             refused = self.writer.append_all(leadership.in_chunks(given_up))
             if refused is not None:
-                return _done(refused)
+                return _completed(refused)
         return self.writer.accept_all(directories.decide_online(self.latest, broker_id, online))
 
     def alter_configs(
-        self, alterations: Sequence[Alteration], brokers: Mapping[str, Option], *, validate_only: bool = False
-    ) -> Pending[list[Outcome] | Refusal]:
+        self, alterations: Sequence[ConfigAlteration], brokers: Mapping[str, Option], *, validate_only: bool = False
+    ) -> Pending[list[AlterConfigResult] | Refusal]:
         """Alter configs, with one result per resource. `brokers` has the broker options by key."""
         decision = decide_alterations(self.latest, alterations, brokers, self._settings.group_limits)
         if validate_only:
             decision = Decision([], decision.answer)
-        return self.writer.submit(decision, WAIT_MS)
+        return self.writer.submit(decision, COMMIT_TIMEOUT_MS)
 
-    def create_acls(self, wanted: Sequence[AclBinding]) -> Pending[list[acls.Outcome] | Refusal]:
+    def create_acls(self, wanted: Sequence[AclBinding]) -> Pending[list[acls.CreateAclOutcome] | Refusal]:
         """Create ACLs, with one result each."""
-        return self.writer.submit(acls.decide_creation(self.latest, wanted, self._random), WAIT_MS)
+        return self.writer.submit(acls.decide_creation(self.latest, wanted, self._random), COMMIT_TIMEOUT_MS)
 
-    def delete_acls(self, filters: Sequence[AclFilter]) -> Pending[list[acls.Deleted] | Refusal]:
+    def delete_acls(self, filters: Sequence[AclFilter]) -> Pending[list[acls.DeleteAclsOutcome] | Refusal]:
         """Delete ACLs; each filter's result lists its matches."""
-        return self.writer.submit(acls.decide_deletion(self.latest, filters), WAIT_MS)
+        return self.writer.submit(acls.decide_deletion(self.latest, filters), COMMIT_TIMEOUT_MS)
 
     def alter_scram_credentials(
-        self, deletions: Sequence[scram.Deletion], upsertions: Sequence[scram.Upsertion]
-    ) -> Pending[scram.Outcomes | Refusal]:
+        self, deletions: Sequence[scram.ScramDeletion], upsertions: Sequence[scram.ScramUpsertion]
+    ) -> Pending[scram.ScramResults | Refusal]:
         """Set and remove SCRAM credentials; one outcome for each user."""
-        return self.writer.submit(scram.decide_alteration(self.latest, deletions, upsertions), WAIT_MS)
+        return self.writer.submit(scram.decide_alteration(self.latest, deletions, upsertions), COMMIT_TIMEOUT_MS)
 
-    def decide(self, decide: Callable[[ClusterImage, int], Decision[A]]) -> Pending[A | Refusal]:
+    def decide(self, decide: Callable[[MetadataImage, int], Decision[A]]) -> Pending[A | Refusal]:
         """Submit the decision that `decide` makes from the latest image and the wall clock."""
-        return self.writer.submit(decide(self.latest, self._clock.wall_ms()), WAIT_MS)
+        return self.writer.submit(decide(self.latest, self._clock.wall_ms()), COMMIT_TIMEOUT_MS)
 
     def alter_quotas(
         self, alterations: Sequence[quotas.QuotaAlteration], *, validate_only: bool = False
@@ -297,14 +307,18 @@ class Controller:
         decision = quotas.decide_quotas(self.latest, alterations)
         if validate_only:
             decision = Decision([], decision.answer)
-        return self.writer.submit(decision, WAIT_MS)
+        return self.writer.submit(decision, COMMIT_TIMEOUT_MS)
 
     def reassign(
-        self, wanted: Sequence[reassigning.Reassignment], *, factor_may_change: bool, timeout_ms: int = WAIT_MS
+        self,
+        wanted: Sequence[reassigning.ReassignmentTarget],
+        *,
+        factor_may_change: bool,
+        timeout_ms: int = COMMIT_TIMEOUT_MS,
     ) -> Pending[list[Refusal | None] | Refusal]:
         """Start or cancel partition reassignments, with one result each."""
         if timeout_ms <= 0:
-            return _done(Refusal(ErrorCode.REQUEST_TIMED_OUT))
+            return _completed(Refusal(ErrorCode.REQUEST_TIMED_OUT))
         decision = reassigning.decide_reassignments(
             self.latest, wanted, self._settings.topics, factor_may_change=factor_may_change
         )
@@ -332,7 +346,7 @@ class Controller:
             return self.writer.when_committed()
         if any(record.name == features.ELIGIBLE_REPLICAS_VERSION and record.feature_level for record in records):
             minimum = self._settings.topics(self.latest, "").min_insync_replicas
-            records = [*eligible.before_first(self.latest, minimum), *records]
+            records = [*eligible.records_before_enabling(self.latest, minimum), *records]
         return self.writer.accept(Decision(records, None))
 
     def cordon_directories(self, cordoned: Sequence[bytes]) -> Pending[Refusal | bool]:
@@ -356,21 +370,21 @@ class Controller:
         internal = self._settings.internal_topics.get(name)
         if internal is None:
             return NewTopic(name)
-        able = able_to_take(self.latest.brokers.values())
+        able = usable_brokers(self.latest.brokers.values())
         places = {broker.rack or broker.id for broker in able} if self._settings.side_by_side else able
         return internal._replace(replication_factor=max(1, min(internal.replication_factor, len(places))))
 
 
-def _done(answer: A) -> Pending[A]:
+def _completed(answer: A) -> Pending[A]:
     pending: Pending[A] = Pending()
     pending.complete(answer)
     return pending
 
 
-def _say_what_is_not_acted_on(answers: Answers) -> None:
+def _warn_about_ineffective_configs(answers: TopicCreationResults) -> None:
     for name, made in answers.items():
         if isinstance(made, Refusal) or name.startswith("__"):  # internal topics have Kafka's usual configs
             continue
-        idle = not_acted_on(made.configs)
+        idle = ineffective_configs(made.configs)
         if idle:
             log.warning("topic %s: accepted but not acted on in this release: %s", name, ", ".join(idle))

@@ -13,17 +13,17 @@ from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.ids import random_uuid
 from moldau.core.metadata import confined, placement
 from moldau.core.metadata.configs import topic_config_problem
-from moldau.core.metadata.decision import Admit, Decision, Record, unlimited
+from moldau.core.metadata.decision import Decision, MetadataRecord, MutationQuotaCheck, unlimited
 from moldau.core.metadata.directories import default_directory
-from moldau.core.metadata.image import ClusterImage, ResourceType
-from moldau.core.metadata.names import CLUSTER_METADATA, similar_form, topic_name_problem
+from moldau.core.metadata.image import MetadataImage, ResourceType
+from moldau.core.metadata.names import CLUSTER_METADATA, collision_key, topic_name_problem
 from moldau.core.metadata.topics import OPERATIONS_MAX
 from moldau.core.protocol.stored.metadata import ConfigRecord, PartitionRecord, TopicRecord
 
 DEFAULT = -1
 
-TOO_MANY = Refusal(ErrorCode.POLICY_VIOLATION, "Excessively large number of partitions per request.")
-DUPLICATE = Refusal(ErrorCode.INVALID_REQUEST, "Duplicate topic name.")
+TOO_MANY_PARTITIONS = Refusal(ErrorCode.POLICY_VIOLATION, "Excessively large number of partitions per request.")
+DUPLICATE_TOPIC = Refusal(ErrorCode.INVALID_REQUEST, "Duplicate topic name.")
 
 
 class NewTopic(NamedTuple):
@@ -36,7 +36,7 @@ class NewTopic(NamedTuple):
     configs: Sequence[tuple[str, str | None]] = ()
 
 
-class Created(NamedTuple):
+class CreatedTopic(NamedTuple):
     """A topic that was created, or only validated."""
 
     id: bytes
@@ -45,44 +45,44 @@ class Created(NamedTuple):
     configs: Mapping[str, str]
 
 
-class Defaults(NamedTuple):
+class TopicDefaults(NamedTuple):
     """The broker's `num.partitions` and `default.replication.factor`."""
 
     num_partitions: int = 1
     replication_factor: int = 1
 
 
-Answers = dict[str, Created | Refusal]
+TopicCreationResults = dict[str, CreatedTopic | Refusal]
 
 # The next `size` random bytes.
 RandomBytes = Callable[[int], bytes]
 
 
 def decide_creation(
-    image: ClusterImage,
+    image: MetadataImage,
     topics: Sequence[NewTopic],
-    defaults: Defaults,
+    defaults: TopicDefaults,
     random: RandomBytes,
-    admit: Admit = unlimited,
-) -> Decision[Answers]:
+    admit: MutationQuotaCheck = unlimited,
+) -> Decision[TopicCreationResults]:
     """Create topics, with one result per name in request order. A rejected one does not affect the others."""
-    answers: Answers = {}
+    answers: TopicCreationResults = {}
     wanted: list[NewTopic] = []
     counts: dict[str, int] = {}
     for topic in topics:
         counts[topic.name] = counts.get(topic.name, 0) + 1
     for topic in topics:
         if counts[topic.name] > 1:
-            answers[topic.name] = DUPLICATE
+            answers[topic.name] = DUPLICATE_TOPIC
         elif topic.name == CLUSTER_METADATA:
             text = f"Creation of internal topic {CLUSTER_METADATA} is prohibited."
             answers[topic.name] = Refusal(ErrorCode.INVALID_REQUEST, text)
         else:
             wanted.append(topic)
     if sum(_partition_count(topic, defaults) for topic in wanted) > OPERATIONS_MAX:
-        answers.update({topic.name: TOO_MANY for topic in wanted})
+        answers.update({topic.name: TOO_MANY_PARTITIONS for topic in wanted})
         wanted = []
-    records: list[Record] = []
+    records: list[MetadataRecord] = []
     for topic in wanted:
         made = _name_refusal(image, topic.name) or _create(image, topic, defaults, random)
         refused = made if isinstance(made, Refusal) else admit(made[0].num_partitions)
@@ -94,20 +94,20 @@ def decide_creation(
     return Decision(records, {topic.name: answers[topic.name] for topic in topics})
 
 
-def _partition_count(topic: NewTopic, defaults: Defaults) -> int:
+def _partition_count(topic: NewTopic, defaults: TopicDefaults) -> int:
     """A topic's share of the request's partition limit. A negative count must not make room for other topics."""
     if topic.assignments:
         return len(topic.assignments)
     return defaults.num_partitions if topic.num_partitions == DEFAULT else max(topic.num_partitions, 0)
 
 
-def _name_refusal(image: ClusterImage, name: str) -> Refusal | None:
+def _name_refusal(image: MetadataImage, name: str) -> Refusal | None:
     problem = topic_name_problem(name)
     if problem is not None:
         return Refusal(ErrorCode.INVALID_TOPIC_EXCEPTION, problem)
     if name in image.topics_by_name:
         return Refusal(ErrorCode.TOPIC_ALREADY_EXISTS, f"Topic '{name}' already exists.")
-    form = similar_form(name)
+    form = collision_key(name)
     similar = image.similar_names.get(form) if form is not None else None
     if similar:
         text = f"Topic '{name}' collides with existing topic: {min(similar)}"
@@ -116,8 +116,8 @@ def _name_refusal(image: ClusterImage, name: str) -> Refusal | None:
 
 
 def _create(
-    image: ClusterImage, topic: NewTopic, defaults: Defaults, random: RandomBytes
-) -> tuple[Created, list[Record]] | Refusal:
+    image: MetadataImage, topic: NewTopic, defaults: TopicDefaults, random: RandomBytes
+) -> tuple[CreatedTopic, list[MetadataRecord]] | Refusal:
     configs: dict[str, str] = {}
     for key, value in topic.configs:
         if value is None:
@@ -126,25 +126,29 @@ def _create(
     problem = topic_config_problem(configs)
     if problem is not None:
         return Refusal(ErrorCode.INVALID_CONFIG, problem)
-    placed = _assigned(image, topic) if topic.assignments else _placed(image, topic, configs, defaults, random)
+    placed = (
+        _manual_assignment(image, topic)
+        if topic.assignments
+        else _place_replicas(image, topic, configs, defaults, random)
+    )
     if isinstance(placed, Refusal):
         return placed
-    problem = confined.problem(image, configs, chain.from_iterable(placed))
+    problem = confined.constraint_problem(image, configs, chain.from_iterable(placed))
     if problem is not None:
         return Refusal(ErrorCode.INVALID_REPLICA_ASSIGNMENT, problem)
     id = random_uuid(random(16))
-    records: list[Record] = [TopicRecord(name=topic.name, topic_id=id)]
+    records: list[MetadataRecord] = [TopicRecord(name=topic.name, topic_id=id)]
     records += [
         ConfigRecord(resource_type=ResourceType.TOPIC, resource_name=topic.name, name=key, value=value)
         for key, value in configs.items()
     ]
     live = {broker.id for broker in image.live_brokers()}
     records += [new_partition(image, id, index, replicas, live) for index, replicas in enumerate(placed)]
-    return Created(id, len(placed), len(placed[0]), configs), records
+    return CreatedTopic(id, len(placed), len(placed[0]), configs), records
 
 
-def _placed(
-    image: ClusterImage, topic: NewTopic, configs: Iterable[str], defaults: Defaults, random: RandomBytes
+def _place_replicas(
+    image: MetadataImage, topic: NewTopic, configs: Iterable[str], defaults: TopicDefaults, random: RandomBytes
 ) -> list[list[int]] | Refusal:
     if topic.replication_factor < DEFAULT or topic.replication_factor == 0:
         text = "Replication factor must be larger than 0, or -1 to use the default value."
@@ -155,14 +159,14 @@ def _placed(
     partitions = defaults.num_partitions if topic.num_partitions == DEFAULT else topic.num_partitions
     factor = defaults.replication_factor if topic.replication_factor == DEFAULT else topic.replication_factor
     start = int.from_bytes(random(4), "big")
-    placed = placement.place(confined.able_to_keep(image, configs), partitions, factor, start)
+    placed = placement.place(confined.supporting_brokers(image, configs), partitions, factor, start)
     if isinstance(placed, Refusal):
-        why = f"{placed.message}{confined.hint(image, configs)}"
+        why = f"{placed.message}{confined.constraint_hint(image, configs)}"
         return Refusal(placed.code, f"Unable to replicate the partition {factor} time(s): {why}")
     return placed
 
 
-def _assigned(image: ClusterImage, topic: NewTopic) -> list[list[int]] | Refusal:
+def _manual_assignment(image: MetadataImage, topic: NewTopic) -> list[list[int]] | Refusal:
     """Validate a manual assignment, and return its replicas by partition."""
     specified = "A manual partition assignment was specified, but"
     if topic.replication_factor != DEFAULT:
@@ -186,7 +190,7 @@ def _assigned(image: ClusterImage, topic: NewTopic) -> list[list[int]] | Refusal
 
 
 def new_partition(
-    image: ClusterImage, topic_id: bytes, index: int, replicas: list[int], live: set[int]
+    image: MetadataImage, topic_id: bytes, index: int, replicas: list[int], live: set[int]
 ) -> PartitionRecord:
     """The record of a partition whose first live replica leads."""
     isr = [broker_id for broker_id in replicas if broker_id in live]

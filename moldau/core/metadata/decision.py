@@ -11,10 +11,10 @@ from moldau.core.base.errors import Refusal
 A = TypeVar("A")
 
 # A declared message of `core.protocol.stored.metadata`.
-Record = Any
+MetadataRecord = Any
 
 # The controller mutation quota (KIP-599): called with the number of partitions to create or delete, and may reject.
-Admit = Callable[[int], Refusal | None]
+MutationQuotaCheck = Callable[[int], Refusal | None]
 
 
 def unlimited(_partitions: int) -> None:
@@ -25,5 +25,5 @@ def unlimited(_partitions: int) -> None:
 class Decision(Generic[A]):
     """Records that take effect atomically, possibly none, and the response."""
 
-    records: list[Record]
+    records: list[MetadataRecord]
     answer: A

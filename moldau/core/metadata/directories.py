@@ -13,7 +13,7 @@ from moldau.core.metadata.image import (
     MIGRATING_DIRECTORY,
     NO_LEADER,
     UNASSIGNED_DIRECTORY,
-    ClusterImage,
+    MetadataImage,
     PartitionImage,
 )
 from moldau.core.protocol.stored.metadata import BrokerRegistrationChangeRecord, PartitionChangeRecord
@@ -30,13 +30,13 @@ def directory_of(partition: PartitionImage, broker_id: int) -> bytes:
     return UNASSIGNED_DIRECTORY
 
 
-def default_directory(image: ClusterImage, broker_id: int) -> bytes:
+def default_directory(image: MetadataImage, broker_id: int) -> bytes:
     """The directory of a new replica. A broker with several directories chooses one later."""
     broker = image.brokers.get(broker_id)
     return broker.directories[0] if broker is not None and len(broker.directories) == 1 else UNASSIGNED_DIRECTORY
 
 
-def has_online(directories: Collection[bytes], directory: bytes) -> bool:
+def is_directory_online(directories: Collection[bytes], directory: bytes) -> bool:
     """Whether `directory` is online on a broker that registered `directories`.
 
     A broker that registered none predates directory ids.
@@ -44,7 +44,7 @@ def has_online(directories: Collection[bytes], directory: bytes) -> bool:
     return not directories or directory in (UNASSIGNED_DIRECTORY, MIGRATING_DIRECTORY) or directory in directories
 
 
-def homeless(image: ClusterImage, broker_id: int) -> list[str]:
+def leaderless_in_offline_dirs(image: MetadataImage, broker_id: int) -> list[str]:
     """The partitions ("topic-index") that have no leader and whose directory on this broker is offline."""
     broker = image.brokers.get(broker_id)
     if broker is None:
@@ -56,24 +56,28 @@ def homeless(image: ClusterImage, broker_id: int) -> list[str]:
         for index, partition in enumerate(topic.partitions)
         if partition.leader == NO_LEADER
         and broker_id in partition.replicas
-        and not has_online(online, directory_of(partition, broker_id))
+        and not is_directory_online(online, directory_of(partition, broker_id))
     ]
 
 
-def offline_replicas(image: ClusterImage, partition: PartitionImage) -> list[int]:
+def offline_replicas(image: MetadataImage, partition: PartitionImage) -> list[int]:
     """The replicas whose broker is fenced or unregistered, or whose directory is offline."""
     if partition.leader != NO_LEADER and len(partition.replicas) == 1:
         return []
     lost: list[int] = []
     for replica in partition.replicas:
         broker = image.brokers.get(replica)
-        if broker is None or broker.fenced or not has_online(broker.directories, directory_of(partition, replica)):
+        if (
+            broker is None
+            or broker.fenced
+            or not is_directory_online(broker.directories, directory_of(partition, replica))
+        ):
             lost.append(replica)
     return lost
 
 
 def decide_assignment(
-    image: ClusterImage, broker_id: int, wanted: Mapping[tuple[bytes, int], bytes]
+    image: MetadataImage, broker_id: int, wanted: Mapping[tuple[bytes, int], bytes]
 ) -> Iterator[Decision[None]]:
     """Record where a broker keeps its replicas (AssignReplicasToDirs), in chunks. Keys are (topic id, partition)."""
     records: list[Any] = []
@@ -95,7 +99,7 @@ def decide_assignment(
         yield Decision(records, None)
 
 
-def decide_cordon(image: ClusterImage, broker_id: int, cordoned: Collection[bytes]) -> Iterator[Decision[None]]:
+def decide_cordon(image: MetadataImage, broker_id: int, cordoned: Collection[bytes]) -> Iterator[Decision[None]]:
     """Record a broker's cordoned directories, which take no new replicas (KIP-1066)."""
     broker = image.brokers.get(broker_id)
     if broker is not None and set(broker.cordoned or ()) != set(cordoned):
@@ -105,7 +109,7 @@ def decide_cordon(image: ClusterImage, broker_id: int, cordoned: Collection[byte
         yield Decision([change], None)
 
 
-def decide_online(image: ClusterImage, broker_id: int, online: Collection[bytes]) -> Iterator[Decision[None]]:
+def decide_online(image: MetadataImage, broker_id: int, online: Collection[bytes]) -> Iterator[Decision[None]]:
     """Record a broker's online directories, and remove it as leader of the partitions in the others.
 
     The last in-sync replica stays in the ISR, so that it leads again once its directory is back.
@@ -119,7 +123,7 @@ def decide_online(image: ClusterImage, broker_id: int, online: Collection[bytes]
     records: list[Any] = [change]
     for topic in image.topics_by_id.values():
         for index, partition in enumerate(topic.partitions):
-            if partition.leader == broker_id and not has_online(online, directory_of(partition, broker_id)):
+            if partition.leader == broker_id and not is_directory_online(online, directory_of(partition, broker_id)):
                 records.append(PartitionChangeRecord(partition_id=index, topic_id=topic.id, leader=NO_LEADER))
                 if len(records) == CHUNK:
                     yield Decision(records, None)

@@ -12,8 +12,8 @@ from typing import Any, Generic, TypeVar
 from moldau.core.base.errors import CorruptData
 from moldau.core.metadata.image import (
     BrokerImage,
-    ClusterImage,
     ConfigResource,
+    MetadataImage,
     PartitionImage,
     QuotaEntity,
     TopicImage,
@@ -24,7 +24,7 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 
-class Overlay(Generic[K, V]):
+class CopyOnWriteMap(Generic[K, V]):
     """A mapping that is copied when it is first written to."""
 
     __slots__ = ("_base", "_copy")
@@ -57,7 +57,7 @@ class Overlay(Generic[K, V]):
         return self._base if self._copy is None else self._copy
 
 
-class OpenTopic:
+class TopicDelta:
     """A topic that is being changed."""
 
     __slots__ = ("id", "name", "partitions")
@@ -77,7 +77,7 @@ class OpenTopic:
         return TopicImage(self.name, self.id, tuple(partitions))
 
 
-class ImageDraft:
+class MetadataDelta:
     __slots__ = (
         "_base",
         "_names",
@@ -94,35 +94,35 @@ class ImageDraft:
         "similar_names",
     )
 
-    def __init__(self, base: ClusterImage) -> None:
+    def __init__(self, base: MetadataImage) -> None:
         self._base = base
-        self._names: Overlay[str, TopicImage] = Overlay(base.topics_by_name)
-        self._topics: Overlay[bytes, TopicImage] = Overlay(base.topics_by_id)
-        self._open: dict[bytes, OpenTopic] = {}
+        self._names: CopyOnWriteMap[str, TopicImage] = CopyOnWriteMap(base.topics_by_name)
+        self._topics: CopyOnWriteMap[bytes, TopicImage] = CopyOnWriteMap(base.topics_by_id)
+        self._open: dict[bytes, TopicDelta] = {}
         self.cluster_id = base.cluster_id
-        self.brokers: Overlay[int, BrokerImage] = Overlay(base.brokers)
-        self.similar_names: Overlay[str, frozenset[str]] = Overlay(base.similar_names)
-        self.configs: Overlay[ConfigResource, Mapping[str, str]] = Overlay(base.configs)
-        self.features: Overlay[str, int] = Overlay(base.features)
-        self.kept: Overlay[tuple[object, ...], Any] = Overlay(base.kept)
+        self.brokers: CopyOnWriteMap[int, BrokerImage] = CopyOnWriteMap(base.brokers)
+        self.similar_names: CopyOnWriteMap[str, frozenset[str]] = CopyOnWriteMap(base.similar_names)
+        self.configs: CopyOnWriteMap[ConfigResource, Mapping[str, str]] = CopyOnWriteMap(base.configs)
+        self.features: CopyOnWriteMap[str, int] = CopyOnWriteMap(base.features)
+        self.kept: CopyOnWriteMap[tuple[object, ...], Any] = CopyOnWriteMap(base.kept)
         self.next_producer_id = base.next_producer_id
-        self.quotas: Overlay[QuotaEntity, Mapping[str, float]] = Overlay(base.quotas)
-        self.acls: Overlay[bytes, AclBinding] = Overlay(base.acls)
+        self.quotas: CopyOnWriteMap[QuotaEntity, Mapping[str, float]] = CopyOnWriteMap(base.quotas)
+        self.acls: CopyOnWriteMap[bytes, AclBinding] = CopyOnWriteMap(base.acls)
 
     def add_topic(self, name: str, id: bytes) -> None:
         """Add a topic without partitions. Raises CorruptData if its id is in use."""
         if id in self._open or self._topics.get(id) is not None:
             raise CorruptData(f"metadata creates topic {name} with an id that is in use")
-        self._open[id] = OpenTopic(name, id, [])
+        self._open[id] = TopicDelta(name, id, [])
 
-    def topic(self, id: bytes) -> OpenTopic:
+    def topic(self, id: bytes) -> TopicDelta:
         """The topic in mutable form. Raises CorruptData if it does not exist."""
         topic = self._open.get(id)
         if topic is None:
             closed = self._topics.get(id)
             if closed is None:
                 raise CorruptData(f"metadata changes a topic that is not there: {id.hex()}")
-            topic = self._open[id] = OpenTopic(closed.name, id, list(closed.partitions))
+            topic = self._open[id] = TopicDelta(closed.name, id, list(closed.partitions))
         return topic
 
     def topic_ids(self) -> list[bytes]:
@@ -138,14 +138,14 @@ class ImageDraft:
             self._names.discard(name)
         return name
 
-    def freeze(self, offset: int, epoch: int, timestamp_ms: int) -> ClusterImage:
+    def freeze(self, offset: int, epoch: int, timestamp_ms: int) -> MetadataImage:
         """The image as of `offset`, the last replayed record. The delta must not be used afterwards."""
         for topic in self._open.values():
             closed = topic.close()
             self._topics[closed.id] = closed
             self._names[closed.name] = closed
         self._open = {}
-        return ClusterImage(
+        return MetadataImage(
             cluster_id=self.cluster_id,
             offset=offset,
             epoch=epoch,

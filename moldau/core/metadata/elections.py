@@ -11,18 +11,18 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from moldau.core.base.errors import ErrorCode, Refusal
-from moldau.core.metadata.creation import TOO_MANY
-from moldau.core.metadata.decision import Decision, Record
+from moldau.core.metadata.creation import TOO_MANY_PARTITIONS
+from moldau.core.metadata.decision import Decision, MetadataRecord
 from moldau.core.metadata.directories import directory_of
-from moldau.core.metadata.image import NO_LEADER, UNASSIGNED_DIRECTORY, ClusterImage, PartitionImage
+from moldau.core.metadata.image import NO_LEADER, UNASSIGNED_DIRECTORY, MetadataImage, PartitionImage
 from moldau.core.metadata.partition_change import (
-    Candidates,
-    Choice,
-    Target,
-    TopicSettings,
-    change,
+    ElectionStrategy,
+    LeaderCandidates,
+    PartitionTarget,
+    TopicConfigLookup,
+    build_partition_change,
     default_settings,
-    rules_of,
+    election_rules,
 )
 from moldau.core.metadata.topics import OPERATIONS_MAX
 from moldau.core.protocol.stored.metadata import PartitionChangeRecord
@@ -32,14 +32,14 @@ NO_PREFERRED = Refusal(ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE, "The preferred 
 NO_ELIGIBLE = Refusal(ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE, "Eligible topic partition leaders are not available.")
 
 
-class Election(IntEnum):
+class ElectionType(IntEnum):
     """Kafka's ElectionType."""
 
     PREFERRED = 0
     UNCLEAN = 1
 
 
-class Elected(NamedTuple):
+class PartitionElectionResult(NamedTuple):
     """The result for one partition; `refusal` is None if it has a new leader."""
 
     partition: int
@@ -47,32 +47,32 @@ class Elected(NamedTuple):
 
 
 # Partitions by topic; None means all.
-Wanted = Sequence[tuple[str, Sequence[int]]] | None
-ElectionResults = list[tuple[str, list[Elected]]]
+ElectionPartitions = Sequence[tuple[str, Sequence[int]]] | None
+ElectionResults = list[tuple[str, list[PartitionElectionResult]]]
 
 
 def decide_elections(
-    image: ClusterImage, wanted: Wanted, kind: Election, settings: TopicSettings = default_settings
+    image: MetadataImage, wanted: ElectionPartitions, kind: ElectionType, settings: TopicConfigLookup = default_settings
 ) -> Decision[ElectionResults]:
     """Elect leaders. Each named partition gets a result; for "all", only those that needed an election do."""
-    records: list[Record] = []
+    records: list[MetadataRecord] = []
     outcome: ElectionResults = []
     for name, indexes in _partitions(image, wanted):
-        results: list[Elected] = []
+        results: list[PartitionElectionResult] = []
         for index in indexes:
             elected = _elect(image, (name, index), kind, settings)
             if isinstance(elected, PartitionChangeRecord):
-                refusal = TOO_MANY if len(records) >= OPERATIONS_MAX else None
+                refusal = TOO_MANY_PARTITIONS if len(records) >= OPERATIONS_MAX else None
                 records += [elected] if refusal is None else []
             else:
                 refusal = elected
             if wanted is not None or refusal is not NOT_NEEDED:
-                results.append(Elected(index, refusal))
+                results.append(PartitionElectionResult(index, refusal))
         outcome.append((name, results))
     return Decision(records, outcome)
 
 
-def count_unclean(image: ClusterImage, records: Iterable[Record]) -> int:
+def count_unclean(image: MetadataImage, records: Iterable[MetadataRecord]) -> int:
     """How many of these records, applied to `image`, elect a replica that may lack committed records."""
     count = 0
     for record in records:
@@ -84,7 +84,7 @@ def count_unclean(image: ClusterImage, records: Iterable[Record]) -> int:
     return count
 
 
-def _partitions(image: ClusterImage, wanted: Wanted) -> Iterator[tuple[str, Sequence[int]]]:
+def _partitions(image: MetadataImage, wanted: ElectionPartitions) -> Iterator[tuple[str, Sequence[int]]]:
     if wanted is not None:
         yield from wanted
         return
@@ -93,7 +93,7 @@ def _partitions(image: ClusterImage, wanted: Wanted) -> Iterator[tuple[str, Sequ
 
 
 def _elect(
-    image: ClusterImage, place: tuple[str, int], kind: Election, settings: TopicSettings
+    image: MetadataImage, place: tuple[str, int], kind: ElectionType, settings: TopicConfigLookup
 ) -> PartitionChangeRecord | Refusal:
     name, index = place
     topic = image.topics_by_name.get(name)
@@ -102,20 +102,24 @@ def _elect(
     if not 0 <= index < len(topic.partitions):
         return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"No such partition as {name}-{index}")
     partition = topic.partitions[index]
-    rules = rules_of(image, topic, settings)
-    if kind is Election.PREFERRED:
+    rules = election_rules(image, topic, settings)
+    if kind is ElectionType.PREFERRED:
         if partition.leader == partition.replicas[0]:
             return NOT_NEEDED
-        record = change((topic, index), Target(), Candidates(image), rules, Choice.PREFERRED)
+        record = build_partition_change(
+            (topic, index), PartitionTarget(), LeaderCandidates(image), rules, ElectionStrategy.PREFERRED
+        )
         return record if record is not None and record.leader == partition.replicas[0] else NO_PREFERRED
     if partition.leader != NO_LEADER:
         return NOT_NEEDED
-    record = change((topic, index), Target(), Candidates(image), rules, Choice.UNCLEAN)
-    return record if record is not None and record.leader >= 0 else _anew(image, topic.id, index, partition)
+    record = build_partition_change(
+        (topic, index), PartitionTarget(), LeaderCandidates(image), rules, ElectionStrategy.UNCLEAN
+    )
+    return record if record is not None and record.leader >= 0 else _recreate_empty(image, topic.id, index, partition)
 
 
-def _anew(
-    image: ClusterImage, topic_id: bytes, index: int, partition: PartitionImage
+def _recreate_empty(
+    image: MetadataImage, topic_id: bytes, index: int, partition: PartitionImage
 ) -> PartitionChangeRecord | Refusal:
     """Recreate the partition empty on a live broker that lost its directory; the broker picks another."""
     leader = next((id for id in partition.replicas if id in image.brokers and image.brokers[id].live), None)

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from moldau.core.base.errors import ErrorCode, Refusal
-from moldau.core.metadata.decision import Record
+from moldau.core.metadata.decision import MetadataRecord
 from moldau.core.metadata.features import ELIGIBLE_REPLICAS_VERSION
-from moldau.core.metadata.image import CLUSTER_DEFAULT, ClusterImage, ResourceType
+from moldau.core.metadata.image import CLUSTER_DEFAULT, MetadataImage, ResourceType
 from moldau.core.protocol.stored.metadata import (
     ClearElrRecord,
     ConfigRecord,
@@ -19,26 +19,26 @@ from moldau.core.protocol.stored.metadata import (
     PartitionChangeRecord,
 )
 
-MINIMUM = "min.insync.replicas"
+MIN_ISR_CONFIG = "min.insync.replicas"
 
 
-def are_kept(image: ClusterImage) -> bool:
+def is_elr_enabled(image: MetadataImage) -> bool:
     """Whether the ELR feature is enabled."""
     return image.features.get(ELIGIBLE_REPLICAS_VERSION, 0) > 0
 
 
-def before_first(image: ClusterImage, minimum: int) -> list[Record]:
+def records_before_enabling(image: MetadataImage, minimum: int) -> list[MetadataRecord]:
     """The records that precede enabling ELR: set a cluster-wide minimum, and remove per-broker ones."""
-    records: list[Record] = []
-    if MINIMUM not in image.config(ResourceType.BROKER, CLUSTER_DEFAULT):
+    records: list[MetadataRecord] = []
+    if MIN_ISR_CONFIG not in image.config(ResourceType.BROKER, CLUSTER_DEFAULT):
         records.append(_setting(CLUSTER_DEFAULT, str(minimum)))
     for (kind, name), settings in image.configs.items():
-        if kind == ResourceType.BROKER and name != CLUSTER_DEFAULT and MINIMUM in settings:
+        if kind == ResourceType.BROKER and name != CLUSTER_DEFAULT and MIN_ISR_CONFIG in settings:
             records.append(_setting(name, None))
     return records
 
 
-def with_minimum(bootstrap: Sequence[Record], minimum: int) -> list[Record]:
+def bootstrap_with_min_isr(bootstrap: Sequence[MetadataRecord], minimum: int) -> list[MetadataRecord]:
     """The bootstrap records, plus a cluster-wide minimum if they enable ELR, as in Kafka."""
     kept = any(
         isinstance(record, FeatureLevelRecord) and record.name == ELIGIBLE_REPLICAS_VERSION and record.feature_level
@@ -47,46 +47,46 @@ def with_minimum(bootstrap: Sequence[Record], minimum: int) -> list[Record]:
     return [*bootstrap, *([_setting(CLUSTER_DEFAULT, str(minimum))] if kept else ())]
 
 
-def overruled(image: ClusterImage, given: str | None) -> str | None:
+def overriding_min_isr(image: MetadataImage, given: str | None) -> str | None:
     """The cluster-wide minimum if it overrides a different static value, `given`; otherwise None."""
-    if given is None or not are_kept(image):
+    if given is None or not is_elr_enabled(image):
         return None
-    minimum = image.config(ResourceType.BROKER, CLUSTER_DEFAULT).get(MINIMUM)
+    minimum = image.config(ResourceType.BROKER, CLUSTER_DEFAULT).get(MIN_ISR_CONFIG)
     return None if minimum is None or minimum.strip() == given.strip() else minimum
 
 
 def _setting(broker: str, value: str | None) -> ConfigRecord:
-    return ConfigRecord(resource_type=ResourceType.BROKER, resource_name=broker, name=MINIMUM, value=value)
+    return ConfigRecord(resource_type=ResourceType.BROKER, resource_name=broker, name=MIN_ISR_CONFIG, value=value)
 
 
-def minimum_problem(image: ClusterImage, records: Iterable[Record]) -> Refusal | None:
+def min_isr_problem(image: MetadataImage, records: Iterable[MetadataRecord]) -> Refusal | None:
     """Why these config records are not allowed while ELR is enabled, or None."""
-    if not are_kept(image):
+    if not is_elr_enabled(image):
         return None
     for record in records:
-        if record.name != MINIMUM or record.resource_type != ResourceType.BROKER:
+        if record.name != MIN_ISR_CONFIG or record.resource_type != ResourceType.BROKER:
             continue
         if record.resource_name != CLUSTER_DEFAULT:
-            text = f"Broker-level {MINIMUM} cannot be altered while ELR is enabled."
+            text = f"Broker-level {MIN_ISR_CONFIG} cannot be altered while ELR is enabled."
             return Refusal(ErrorCode.INVALID_CONFIG, text)
         if record.value is None:
-            text = f"Cluster-level {MINIMUM} cannot be removed while ELR is enabled."
+            text = f"Cluster-level {MIN_ISR_CONFIG} cannot be removed while ELR is enabled."
             return Refusal(ErrorCode.INVALID_CONFIG, text)
     return None
 
 
-def after_change(image: ClusterImage, records: Iterable[Record]) -> list[Record]:
+def clear_elr_records(image: MetadataImage, records: Iterable[MetadataRecord]) -> list[MetadataRecord]:
     """The records that clear the ELR after a change of the minimum.
 
     Partitions with an empty ISR get theirs back: nothing can be committed there, so those replicas have every record,
     and no other could lead. Apache Kafka clears them too, which leaves only an unclean election.
     """
-    if not are_kept(image):
+    if not is_elr_enabled(image):
         return []
     names = {
         record.resource_name if record.resource_type == ResourceType.TOPIC else ""
         for record in records
-        if record.name == MINIMUM
+        if record.name == MIN_ISR_CONFIG
     }
     kept = [
         PartitionChangeRecord(

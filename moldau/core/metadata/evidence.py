@@ -17,29 +17,29 @@ from typing import Any
 
 from moldau.core.metadata.image import BrokerImage
 from moldau.core.metadata.sessions import BrokerEpoch
-from moldau.core.net.links import Address, LinkFailure, Links
+from moldau.core.net.links import NodeAddress, NodeClient, RequestFailure
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest
 
 log = logging.getLogger("moldau.metadata")
 
-TIMEOUT_MS = 2000
+PROBE_TIMEOUT_MS = 2000
 TRIES = 4  # a connection to a process that is exiting may be accepted and then lost
 
 
-class Evidence:
+class LivenessProbe:
     """Probes brokers, and calls `ended` for one whose process has exited.
 
     `listener` is the inter-broker listener, `own_host` this node's advertised host.
     """
 
-    def __init__(self, links: Links, listener: str, own_host: str, ended: Callable[[BrokerEpoch], None]) -> None:
+    def __init__(self, links: NodeClient, listener: str, own_host: str, ended: Callable[[BrokerEpoch], None]) -> None:
         self._links = links
         self._listener = listener
         self._own_host_is_local = _is_loopback(own_host)
         self._ended = ended
-        self._refused: dict[BrokerEpoch, Address] = {}
-        self._heard_once: dict[BrokerEpoch, Address] = {}  # those that sent one heartbeat after the refusal
-        self._unreliable_addresses: set[Address] = set()
+        self._refused: dict[BrokerEpoch, NodeAddress] = {}
+        self._heard_once: dict[BrokerEpoch, NodeAddress] = {}  # those that sent one heartbeat after the refusal
+        self._unreliable_addresses: set[NodeAddress] = set()
 
     def check_address(self, broker: BrokerImage) -> None:
         """Check whether a suspect broker's address still accepts connections."""
@@ -54,32 +54,32 @@ class Evidence:
             return
 
         def heard(outcome: Any) -> None:
-            if outcome is LinkFailure.TIMED_OUT:
+            if outcome is RequestFailure.TIMED_OUT:
                 hangs(epoch)
             else:
                 self._judge(epoch, address, TRIES, outcome)
 
         self._links.send(address, ApiVersionsRequest("moldau", "1"), heard, timeout_ms, "evidence")
 
-    def _address(self, broker: BrokerImage) -> Address | None:
+    def _address(self, broker: BrokerImage) -> NodeAddress | None:
         """The broker's address, if it is usable from this node."""
         endpoint = broker.endpoints.get(self._listener) or next(iter(broker.endpoints.values()), None)
         if endpoint is None:
             return None
-        address = Address(endpoint.host, endpoint.port, endpoint.name)
+        address = NodeAddress(endpoint.host, endpoint.port, endpoint.name)
         elsewhere = _is_loopback(endpoint.host) and not self._own_host_is_local
         return None if elsewhere or address in self._unreliable_addresses else address
 
-    def _ask(self, broker: BrokerEpoch, address: Address, tries: int) -> None:
+    def _ask(self, broker: BrokerEpoch, address: NodeAddress, tries: int) -> None:
         heard = partial(self._judge, broker, address, tries - 1)
-        self._links.send(address, ApiVersionsRequest("moldau", "1"), heard, TIMEOUT_MS, "evidence")
+        self._links.send(address, ApiVersionsRequest("moldau", "1"), heard, PROBE_TIMEOUT_MS, "evidence")
 
-    def _judge(self, broker: BrokerEpoch, address: Address, tries_left: int, outcome: Any) -> None:
-        if outcome is LinkFailure.REFUSED:
+    def _judge(self, broker: BrokerEpoch, address: NodeAddress, tries_left: int, outcome: Any) -> None:
+        if outcome is RequestFailure.REFUSED:
             log.warning("%s:%d refuses connections: broker %d has exited", *address[:2], broker.broker_id)
             self._refused[broker] = address
             self._ended(broker)
-        elif outcome is LinkFailure.LOST and tries_left:
+        elif outcome is RequestFailure.LOST and tries_left:
             self._ask(broker, address, tries_left)
 
     def heartbeat_proves_alive(self, broker: BrokerEpoch) -> bool:

@@ -11,8 +11,8 @@ from typing import Any, NamedTuple
 
 from moldau.core.base.errors import ConfigError, CorruptData, ErrorCode, Refusal
 from moldau.core.metadata.decision import Decision
-from moldau.core.metadata.draft import ImageDraft
-from moldau.core.metadata.image import ClusterImage, FeatureRange
+from moldau.core.metadata.draft import MetadataDelta
+from moldau.core.metadata.image import FeatureRange, MetadataImage
 from moldau.core.metadata.kept import registered_controllers
 from moldau.core.protocol.stored.metadata import FeatureLevelRecord
 
@@ -35,12 +35,12 @@ SUPPORTED = {
     ELIGIBLE_REPLICAS_VERSION: FeatureRange(0, 1),
 }
 
-NOT_SERVED = ("share.version", "streams.version")  # Apache Kafka's other features
+UNSUPPORTED_FEATURES = ("share.version", "streams.version")  # Apache Kafka's other features
 
-NONE = FeatureRange(0, 0)  # the supported range of an unknown feature
+DISABLED_RANGE = FeatureRange(0, 0)  # the supported range of an unknown feature
 
 # The levels of a new cluster. metadata.version comes first, because readers need it first.
-FINALIZED = {
+DEFAULT_LEVELS = {
     METADATA_VERSION: METADATA_LEVEL,
     GROUP_VERSION: 1,
     TRANSACTION_VERSION: TRANSACTION_LEVEL,
@@ -48,7 +48,7 @@ FINALIZED = {
 }
 
 
-def decide_bootstrap(image: ClusterImage, levels: Mapping[str, int] = {}) -> Decision[None]:
+def decide_bootstrap(image: MetadataImage, levels: Mapping[str, int] = {}) -> Decision[None]:
     """The feature records of a new cluster; none for an existing one.
 
     `levels` overrides the defaults. Raises ConfigError for an unsupported level.
@@ -56,14 +56,14 @@ def decide_bootstrap(image: ClusterImage, levels: Mapping[str, int] = {}) -> Dec
     if METADATA_VERSION in image.features:
         return Decision([], None)
     for name, level in levels.items():
-        supported = NONE if name in NOT_SERVED else SUPPORTED.get(name)
+        supported = DISABLED_RANGE if name in UNSUPPORTED_FEATURES else SUPPORTED.get(name)
         if supported is None:
             raise ConfigError(f"Unsupported feature: {name}. Supported features are: {', '.join(sorted(SUPPORTED))}")
         if not supported.lowest <= level <= supported.highest:
             low, high = supported
             levels_text = f"only {low} is" if low == high else f"{low} to {high} are"
             raise ConfigError(f"{name} {level} is not supported: {levels_text}")
-    chosen = {**FINALIZED, **levels}
+    chosen = {**DEFAULT_LEVELS, **levels}
     records = [
         FeatureLevelRecord(name=name, feature_level=level)
         for name, level in chosen.items()
@@ -72,7 +72,7 @@ def decide_bootstrap(image: ClusterImage, levels: Mapping[str, int] = {}) -> Dec
     return Decision(records, None)
 
 
-class Change(IntEnum):
+class UpgradeType(IntEnum):
     """Kafka's FeatureUpdate.UpgradeType."""
 
     UPGRADE = 1
@@ -85,10 +85,10 @@ class FeatureUpdate(NamedTuple):
 
     name: str
     level: int
-    change: int = Change.UPGRADE
+    change: int = UpgradeType.UPGRADE
 
 
-def decide_update(image: ClusterImage, updates: Sequence[FeatureUpdate], node_id: int) -> Decision[Refusal | None]:
+def decide_update(image: MetadataImage, updates: Sequence[FeatureUpdate], node_id: int) -> Decision[Refusal | None]:
     """Change feature levels atomically, with Kafka's checks and messages. The last update of a feature wins."""
     records: list[Any] = []
     for update in {each.name: each for each in updates}.values():
@@ -105,9 +105,9 @@ def decide_update(image: ClusterImage, updates: Sequence[FeatureUpdate], node_id
     return Decision(records, None)
 
 
-def _update_problem(image: ClusterImage, update: FeatureUpdate, node_id: int) -> str | None:
+def _update_problem(image: MetadataImage, update: FeatureUpdate, node_id: int) -> str | None:
     name, level, change = update
-    if change not in frozenset(Change):
+    if change not in frozenset(UpgradeType):
         return "The controller does not support the given upgrade type."
     if level < 0:
         return "A feature version cannot be less than 0."
@@ -119,22 +119,22 @@ def _update_problem(image: ClusterImage, update: FeatureUpdate, node_id: int) ->
     if not supported.lowest <= level <= supported.highest:
         return f"Local controller {node_id} only supports versions {supported.lowest}-{supported.highest}"
     for who, ranges in _other_nodes(image, node_id):
-        lowest, highest = ranges.get(name, NONE)
+        lowest, highest = ranges.get(name, DISABLED_RANGE)
         if not lowest <= level <= highest:
             known = f"only supports versions {lowest}-{highest}" if highest else "does not support this feature."
             return f"{who} {known}"
     if name == KRAFT_VERSION:  # stored in the quorum's control records, not in the image
         return "Can't downgrade the version of this feature." if level < KRAFT_LEVEL else None
     now = image.features.get(name, 0)
-    if level < now and change == Change.UPGRADE:
+    if level < now and change == UpgradeType.UPGRADE:
         return (
             "Can't downgrade the version of this feature without setting the upgrade type to either safe or "
             "unsafe downgrade."
         )
-    return "Can't downgrade to a newer version." if level > now and change != Change.UPGRADE else None
+    return "Can't downgrade to a newer version." if level > now and change != UpgradeType.UPGRADE else None
 
 
-def _other_nodes(image: ClusterImage, node_id: int) -> Iterator[tuple[str, Mapping[str, FeatureRange]]]:
+def _other_nodes(image: MetadataImage, node_id: int) -> Iterator[tuple[str, Mapping[str, FeatureRange]]]:
     """Every registered node, running or not, with its supported levels."""
     for broker in image.brokers.values():
         yield f"Broker {broker.id}", broker.features
@@ -146,21 +146,21 @@ def _other_nodes(image: ClusterImage, node_id: int) -> Iterator[tuple[str, Mappi
             yield f"Controller {controller.controller_id}", {name: FeatureRange(*each) for name, each in levels.items()}
 
 
-def unserved(levels: Mapping[str, int]) -> dict[str, int]:
+def unsupported_features(levels: Mapping[str, int]) -> dict[str, int]:
     """The features whose level this release does not support, each with the highest level that it does."""
-    ranges = {name: SUPPORTED.get(name, NONE) for name in sorted(levels)}
+    ranges = {name: SUPPORTED.get(name, DISABLED_RANGE) for name in sorted(levels)}
     return {name: high for name, (low, high) in ranges.items() if not low <= levels[name] <= high}
 
 
-def hint_to_join(image: ClusterImage) -> str:
+def downgrade_hint(image: MetadataImage) -> str:
     """A message suffix that says how to downgrade unsupported features; empty if there are none."""
-    wanted = [f"--feature {name}={level}" for name, level in unserved(image.features).items()]
+    wanted = [f"--feature {name}={level}" for name, level in unsupported_features(image.features).items()]
     if not wanted:
         return ""
     return f" (this release does not support the cluster's features: moldau cluster downgrade {' '.join(wanted)})"
 
 
-def format_problem(image: ClusterImage) -> str | None:
+def metadata_version_problem(image: MetadataImage) -> str | None:
     """Why this release cannot use the cluster's metadata.version, or None."""
     level = image.features.get(METADATA_VERSION, METADATA_LEVEL)
     if level == METADATA_LEVEL:
@@ -173,7 +173,7 @@ def format_problem(image: ClusterImage) -> str | None:
     return f"the cluster's metadata.version is {level}; this release reads and writes {METADATA_LEVEL}: {hint}"
 
 
-def raised(bootstrap: Sequence[Any]) -> list[Any]:
+def upgrade_bootstrap_records(bootstrap: Sequence[Any]) -> list[Any]:
     """The bootstrap records with an older metadata.version raised to ours, which is safe: the log is still empty.
 
     Raises CorruptData for a newer version.
@@ -188,17 +188,17 @@ def raised(bootstrap: Sequence[Any]) -> list[Any]:
     return found
 
 
-def _replay(draft: ImageDraft, record: FeatureLevelRecord) -> None:
+def _replay(draft: MetadataDelta, record: FeatureLevelRecord) -> None:
     if record.feature_level == 0:
         draft.features.discard(record.name)
     else:
         draft.features[record.name] = record.feature_level
 
 
-REPLAY: dict[type, Callable[[ImageDraft, Any], None]] = {FeatureLevelRecord: _replay}
+REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {FeatureLevelRecord: _replay}
 
 
-def dump(image: ClusterImage) -> Iterator[FeatureLevelRecord]:
+def dump(image: MetadataImage) -> Iterator[FeatureLevelRecord]:
     """The snapshot records of the features. metadata.version comes first, because readers need it first."""
     for name in sorted(image.features, key=lambda name: (name != METADATA_VERSION, name)):
         yield FeatureLevelRecord(name=name, feature_level=image.features[name])

@@ -8,9 +8,9 @@ from typing import NamedTuple
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.metadata import confined, placement
 from moldau.core.metadata.configs import is_conditional
-from moldau.core.metadata.creation import DUPLICATE, TOO_MANY, RandomBytes, new_partition
-from moldau.core.metadata.decision import Admit, Decision, Record, unlimited
-from moldau.core.metadata.image import ClusterImage, ResourceType, TopicImage
+from moldau.core.metadata.creation import DUPLICATE_TOPIC, TOO_MANY_PARTITIONS, RandomBytes, new_partition
+from moldau.core.metadata.decision import Decision, MetadataRecord, MutationQuotaCheck, unlimited
+from moldau.core.metadata.image import MetadataImage, ResourceType, TopicImage
 from moldau.core.metadata.topics import OPERATIONS_MAX
 
 CONDITIONAL = (
@@ -19,7 +19,7 @@ CONDITIONAL = (
 )
 
 
-class Growth(NamedTuple):
+class NewPartitions(NamedTuple):
     """A topic, its new partition count, and optionally the replicas of each new partition."""
 
     name: str
@@ -28,23 +28,23 @@ class Growth(NamedTuple):
 
 
 # By topic name, in request order; None means success.
-Outcomes = dict[str, Refusal | None]
+PartitionCreationResults = dict[str, Refusal | None]
 
 
-def decide_growth(
-    image: ClusterImage, growths: Sequence[Growth], random: RandomBytes, admit: Admit = unlimited
-) -> Decision[Outcomes]:
+def decide_partition_creation(
+    image: MetadataImage, growths: Sequence[NewPartitions], random: RandomBytes, admit: MutationQuotaCheck = unlimited
+) -> Decision[PartitionCreationResults]:
     """Add partitions, with one result per name. A rejected topic does not affect the others."""
     counts: dict[str, int] = {}
     for growth in growths:
         counts[growth.name] = counts.get(growth.name, 0) + 1
-    outcomes: Outcomes = {}
-    records: list[Record] = []
+    outcomes: PartitionCreationResults = {}
+    records: list[MetadataRecord] = []
     for growth in growths:
         if counts[growth.name] > 1:
-            outcomes[growth.name] = DUPLICATE
+            outcomes[growth.name] = DUPLICATE_TOPIC
             continue
-        new = _grow(image, growth, OPERATIONS_MAX - len(records), random, admit)
+        new = _add_partitions(image, growth, OPERATIONS_MAX - len(records), random, admit)
         if isinstance(new, Refusal):
             outcomes[growth.name] = new
         else:
@@ -53,7 +53,9 @@ def decide_growth(
     return Decision(records, outcomes)
 
 
-def _grow(image: ClusterImage, growth: Growth, room: int, random: RandomBytes, admit: Admit) -> list[Record] | Refusal:
+def _add_partitions(
+    image: MetadataImage, growth: NewPartitions, room: int, random: RandomBytes, admit: MutationQuotaCheck
+) -> list[MetadataRecord] | Refusal:
     topic = image.topics_by_name.get(growth.name)
     if topic is None:
         return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
@@ -75,19 +77,19 @@ def _grow(image: ClusterImage, growth: Growth, room: int, random: RandomBytes, a
     if is_conditional(image.config(ResourceType.TOPIC, growth.name)):
         return Refusal(ErrorCode.INVALID_PARTITIONS, CONDITIONAL)
     if more > room:
-        return TOO_MANY
+        return TOO_MANY_PARTITIONS
     refused = admit(more)
     if refused is not None:
         return refused
-    placed = _placed(image, topic, more, growth.assignments, random)
+    placed = _place_replicas(image, topic, more, growth.assignments, random)
     if isinstance(placed, Refusal):
         return placed
     live = {broker.id for broker in image.live_brokers()}
     return [new_partition(image, topic.id, there + number, replicas, live) for number, replicas in enumerate(placed)]
 
 
-def _placed(
-    image: ClusterImage,
+def _place_replicas(
+    image: MetadataImage,
     topic: TopicImage,
     more: int,
     assignments: Sequence[Sequence[int]] | None,
@@ -97,11 +99,11 @@ def _placed(
     there = len(topic.partitions)
     settings = image.config(ResourceType.TOPIC, topic.name)
     if assignments is None:
-        able = confined.able_to_keep(image, settings)
+        able = confined.supporting_brokers(image, settings)
         return placement.place(able, more, factor, int.from_bytes(random(4), "big"))
     for number, replicas in enumerate(assignments):
         problem = placement.assignment_problem(image, there + number, replicas, factor)
-        problem = problem or confined.problem(image, settings, replicas)
+        problem = problem or confined.constraint_problem(image, settings, replicas)
         if problem is not None:
             return Refusal(ErrorCode.INVALID_REPLICA_ASSIGNMENT, problem)
     return [list(replicas) for replicas in assignments]

@@ -14,10 +14,10 @@ from typing import NamedTuple
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.metadata import leadership
-from moldau.core.metadata.decision import Record
-from moldau.core.metadata.image import BrokerImage, ClusterImage
-from moldau.core.metadata.partition_change import TopicSettings
-from moldau.core.metadata.sessions import UNKNOWN, Session
+from moldau.core.metadata.decision import MetadataRecord
+from moldau.core.metadata.image import BrokerImage, MetadataImage
+from moldau.core.metadata.partition_change import TopicConfigLookup
+from moldau.core.metadata.sessions import UNKNOWN, BrokerSession
 from moldau.core.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest
 from moldau.core.protocol.stored.metadata import BrokerRegistrationChangeRecord
 
@@ -26,7 +26,7 @@ UNFENCE = -1
 LEAVING = 1
 
 
-class State(Enum):
+class BrokerControlState(Enum):
     """LEAVING: in controlled shutdown. GONE: its process may exit."""
 
     FENCED = "fenced"
@@ -35,7 +35,7 @@ class State(Enum):
     GONE = "gone"
 
 
-class Standing(NamedTuple):
+class MetadataOffsets(NamedTuple):
     """The metadata offsets that decide when a controlled shutdown is complete.
 
     `lowest_offset`: the lowest among live brokers, None if there is none. `last_offset`: of the latest metadata record;
@@ -46,7 +46,7 @@ class Standing(NamedTuple):
     last_offset: int
 
 
-def epoch_problem(image: ClusterImage, broker_id: int, epoch: int) -> Refusal | None:
+def epoch_problem(image: MetadataImage, broker_id: int, epoch: int) -> Refusal | None:
     """Reject the request of a broker that is unregistered, or registered with another epoch."""
     broker = image.brokers.get(broker_id)
     if broker is None:
@@ -57,71 +57,73 @@ def epoch_problem(image: ClusterImage, broker_id: int, epoch: int) -> Refusal | 
     return None
 
 
-def state_of(broker: BrokerImage) -> State:
+def state_of(broker: BrokerImage) -> BrokerControlState:
     """The broker's state according to its registration."""
     if broker.fenced:
-        return State.FENCED
-    return State.LEAVING if broker.in_controlled_shutdown else State.LIVE
+        return BrokerControlState.FENCED
+    return BrokerControlState.LEAVING if broker.in_controlled_shutdown else BrokerControlState.LIVE
 
 
-def next_state(image: ClusterImage, request: BrokerHeartbeatRequest, session: Session, standing: Standing) -> State:
+def next_state(
+    image: MetadataImage, request: BrokerHeartbeatRequest, session: BrokerSession, standing: MetadataOffsets
+) -> BrokerControlState:
     """The broker's state after this heartbeat."""
     broker = image.brokers[request.broker_id]
     state = state_of(broker)
-    if state is State.FENCED:
+    if state is BrokerControlState.FENCED:
         if request.want_shut_down:
-            return State.GONE
+            return BrokerControlState.GONE
         caught_up = request.current_metadata_offset >= broker.epoch
-        return State.LIVE if caught_up and not request.want_fence else State.FENCED
-    if state is State.LIVE:
+        return BrokerControlState.LIVE if caught_up and not request.want_fence else BrokerControlState.FENCED
+    if state is BrokerControlState.LIVE:
         if request.want_fence:
-            return State.GONE if request.want_shut_down else State.FENCED
+            return BrokerControlState.GONE if request.want_shut_down else BrokerControlState.FENCED
         if not request.want_shut_down:
-            return State.LIVE
-        return State.LEAVING if leadership.leads_any(image, broker.id) else State.GONE
+            return BrokerControlState.LIVE
+        return BrokerControlState.LEAVING if leadership.leads_any(image, broker.id) else BrokerControlState.GONE
     if leadership.leads_any(image, broker.id):
-        return State.LEAVING
+        return BrokerControlState.LEAVING
     since = standing.last_offset if session.leaving_since == UNKNOWN else session.leaving_since
     others_know = standing.lowest_offset is None or standing.lowest_offset >= since
-    return State.GONE if others_know else State.LEAVING
+    return BrokerControlState.GONE if others_know else BrokerControlState.LEAVING
 
 
-class Transition(NamedTuple):
+class BrokerTransition(NamedTuple):
     """The records of a state change: registration changes before and after the partition changes.
 
     `partitions` can be called again with a later image, and then yields what remains to be done.
     """
 
-    first: list[Record]
-    partitions: Callable[[ClusterImage], Iterator[Record]]
-    last: list[Record]
+    first: list[MetadataRecord]
+    partitions: Callable[[MetadataImage], Iterator[MetadataRecord]]
+    last: list[MetadataRecord]
 
 
-def transition(broker: BrokerImage, state: State, settings: TopicSettings) -> Transition:
+def transition(broker: BrokerImage, state: BrokerControlState, settings: TopicConfigLookup) -> BrokerTransition:
     """The transition from the broker's current state to a different one."""
 
-    def given_up(image: ClusterImage) -> Iterator[Record]:
-        return leadership.give_up(image, broker.id, settings)
+    def given_up(image: MetadataImage) -> Iterator[MetadataRecord]:
+        return leadership.remove_from_isrs(image, broker.id, settings)
 
-    if state is State.LIVE:
+    if state is BrokerControlState.LIVE:
         unfence = _registration_change(broker, fenced=UNFENCE)
-        return Transition([unfence], lambda image: leadership.take_up(image, broker.id, settings), [])
-    if state is State.LEAVING:
-        return Transition([_registration_change(broker, in_controlled_shutdown=LEAVING)], given_up, [])
+        return BrokerTransition([unfence], lambda image: leadership.elect_for_unfenced(image, broker.id, settings), [])
+    if state is BrokerControlState.LEAVING:
+        return BrokerTransition([_registration_change(broker, in_controlled_shutdown=LEAVING)], given_up, [])
     if broker.fenced:
-        return Transition([], lambda _image: iter(()), [])
-    return Transition([], given_up, [_registration_change(broker, fenced=FENCE)])
+        return BrokerTransition([], lambda _image: iter(()), [])
+    return BrokerTransition([], given_up, [_registration_change(broker, fenced=FENCE)])
 
 
 def directory_records(
-    image: ClusterImage, request: BrokerHeartbeatRequest, settings: TopicSettings
-) -> Iterator[Record]:
+    image: MetadataImage, request: BrokerHeartbeatRequest, settings: TopicConfigLookup
+) -> Iterator[MetadataRecord]:
     """The records for the offline and cordoned log directories that a heartbeat reports."""
     broker = image.brokers[request.broker_id]
     failed = set(request.offline_log_dirs) & set(broker.directories)
     if failed:
         left = [directory for directory in broker.directories if directory not in failed]
-        yield from leadership.give_up(image, broker.id, settings, directories=failed)
+        yield from leadership.remove_from_isrs(image, broker.id, settings, directories=failed)
         yield _registration_change(broker, log_dirs=left)
     cordoned = request.cordoned_log_dirs
     if cordoned is not None and set(cordoned) != set(broker.cordoned or ()):

@@ -109,7 +109,7 @@ class BrokerImage:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ClusterImage:
+class MetadataImage:
     """The metadata up to and including `offset` (-1: empty).
 
     `configs` is keyed by (resource type, name), and omits resources without configs. `similar_names` maps a name with

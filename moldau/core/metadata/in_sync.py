@@ -9,10 +9,17 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.metadata.decision import Decision, Record
-from moldau.core.metadata.image import ClusterImage, PartitionImage, TopicImage
-from moldau.core.metadata.partition_change import Candidates, Recovery, Target, TopicSettings, change, rules_of
-from moldau.core.metadata.topics import changed
+from moldau.core.metadata.decision import Decision, MetadataRecord
+from moldau.core.metadata.image import MetadataImage, PartitionImage, TopicImage
+from moldau.core.metadata.partition_change import (
+    LeaderCandidates,
+    LeaderRecoveryState,
+    PartitionTarget,
+    TopicConfigLookup,
+    build_partition_change,
+    election_rules,
+)
+from moldau.core.metadata.topics import apply_partition_change
 from moldau.core.protocol.messages.alter_partition import (
     AlteredPartition,
     AlterPartitionRequest,
@@ -25,11 +32,11 @@ EPOCHS_SINCE = 3  # the version of AlterPartition that names each replica with i
 ANY_EPOCH = -1
 
 
-def decide_in_sync(
-    image: ClusterImage, request: AlterPartitionRequest, version: int, settings: TopicSettings
+def decide_alter_partition(
+    image: MetadataImage, request: AlterPartitionRequest, version: int, settings: TopicConfigLookup
 ) -> Decision[list[TopicData]]:
     """Change the ISRs of partitions that the requesting broker leads, with one result each."""
-    records: list[Record] = []
+    records: list[MetadataRecord] = []
     answers: list[TopicData] = []
     seen: set[tuple[bytes, int]] = set()
     for asked in request.topics:
@@ -56,13 +63,13 @@ def _with_epochs(asked: AlteredPartition, version: int) -> Sequence[BrokerState]
 
 
 def _alter(
-    image: ClusterImage,
+    image: MetadataImage,
     topic: TopicImage,
     asked: AlteredPartition,
     wanted: Sequence[BrokerState],
     broker_id: int,
-    settings: TopicSettings,
-    records: list[Record],
+    settings: TopicConfigLookup,
+    records: list[MetadataRecord],
 ) -> PartitionData:
     index = asked.partition_index
     if not 0 <= index < len(topic.partitions):
@@ -71,12 +78,12 @@ def _alter(
     refused = _problem(image, state, asked, wanted, broker_id)
     if refused is not None:
         return PartitionData(index, refused)
-    rules = rules_of(image, topic, settings)
-    target = Target(in_sync=[each.broker_id for each in wanted], recovery_state=asked.leader_recovery_state)
-    record = change((topic, index), target, Candidates(image), rules, rules.choice)
+    rules = election_rules(image, topic, settings)
+    target = PartitionTarget(in_sync=[each.broker_id for each in wanted], recovery_state=asked.leader_recovery_state)
+    record = build_partition_change((topic, index), target, LeaderCandidates(image), rules, rules.choice)
     if record is not None:
         records.append(record)
-        state = changed(state, record)
+        state = apply_partition_change(state, record)
         if state.leader != broker_id:  # a reassignment is complete, and the old leader is no replica any more
             return PartitionData(index, ErrorCode.NEW_LEADER_ELECTED)
     return PartitionData(
@@ -91,7 +98,7 @@ def _alter(
 
 
 def _problem(
-    image: ClusterImage, state: PartitionImage, asked: AlteredPartition, wanted: Sequence[BrokerState], broker_id: int
+    image: MetadataImage, state: PartitionImage, asked: AlteredPartition, wanted: Sequence[BrokerState], broker_id: int
 ) -> ErrorCode | None:
     # A leader that knows newer epochs shows that this controller is out of date.
     if asked.leader_epoch > state.leader_epoch or asked.partition_epoch > state.partition_epoch:
@@ -105,12 +112,12 @@ def _problem(
     ids = [each.broker_id for each in wanted]
     if len(set(ids)) < len(ids) or not set(ids) <= set(state.replicas) or state.leader not in ids:
         return ErrorCode.INVALID_REQUEST
-    recovering = asked.leader_recovery_state == Recovery.RECOVERING
-    if recovering and (len(ids) > 1 or state.recovery_state == Recovery.RECOVERED):
+    recovering = asked.leader_recovery_state == LeaderRecoveryState.RECOVERING
+    if recovering and (len(ids) > 1 or state.recovery_state == LeaderRecoveryState.RECOVERED):
         return ErrorCode.INVALID_REQUEST
     return None if all(_may_be_in_sync(image, each) for each in wanted) else ErrorCode.INELIGIBLE_REPLICA
 
 
-def _may_be_in_sync(image: ClusterImage, replica: BrokerState) -> bool:
+def _may_be_in_sync(image: MetadataImage, replica: BrokerState) -> bool:
     broker = image.brokers.get(replica.broker_id)
     return broker is not None and broker.live and replica.broker_epoch in (ANY_EPOCH, broker.epoch)

@@ -4,19 +4,27 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator
 
-from moldau.core.metadata.decision import Decision, Record
+from moldau.core.metadata.decision import Decision, MetadataRecord
 from moldau.core.metadata.directories import directory_of
-from moldau.core.metadata.image import NO_LEADER, ClusterImage, PartitionImage
-from moldau.core.metadata.partition_change import Candidates, Choice, Rules, Target, TopicSettings, change, rules_of
+from moldau.core.metadata.image import NO_LEADER, MetadataImage, PartitionImage
+from moldau.core.metadata.partition_change import (
+    ElectionRules,
+    ElectionStrategy,
+    LeaderCandidates,
+    PartitionTarget,
+    TopicConfigLookup,
+    build_partition_change,
+    election_rules,
+)
 from moldau.core.protocol.stored.metadata import PartitionChangeRecord
 
 # Partition changes per append: far below every batch size limit, and short enough not to block the loop.
 CHUNK = 2000
 
 
-def in_chunks(records: Iterable[Record]) -> Iterator[Decision[None]]:
+def in_chunks(records: Iterable[MetadataRecord]) -> Iterator[Decision[None]]:
     """Split records that need not be atomic into appends of bounded size."""
-    chunk: list[Record] = []
+    chunk: list[MetadataRecord] = []
     for record in records:
         chunk.append(record)
         if len(chunk) == CHUNK:
@@ -26,10 +34,10 @@ def in_chunks(records: Iterable[Record]) -> Iterator[Decision[None]]:
         yield Decision(chunk, None)
 
 
-def give_up(
-    image: ClusterImage,
+def remove_from_isrs(
+    image: MetadataImage,
     broker_id: int,
-    settings: TopicSettings,
+    settings: TopicConfigLookup,
     *,
     lost: bool = False,
     directories: Collection[bytes] | None = None,
@@ -39,11 +47,11 @@ def give_up(
     Without ELR, the last ISR member stays in the ISR but stops leading. `lost`: the broker's logs may have become
     shorter, so it is not eligible either. `directories`: limit the change to replicas in these.
     """
-    candidates = Candidates(image, without=broker_id)
+    candidates = LeaderCandidates(image, without=broker_id)
 
-    def without(partition: PartitionImage) -> Target:
+    def without(partition: PartitionImage) -> PartitionTarget:
         left = [replica for replica in partition.isr if replica != broker_id]
-        return Target(in_sync=left, lost=(broker_id,) if lost else ())
+        return PartitionTarget(in_sync=left, lost=(broker_id,) if lost else ())
 
     def concerned(partition: PartitionImage) -> bool:
         if directories is not None and directory_of(partition, broker_id) not in directories:
@@ -53,90 +61,96 @@ def give_up(
     yield from _changes(image, concerned, without, candidates, settings, lambda rules: rules.choice)
 
 
-def relieve(image: ClusterImage, broker_id: int, settings: TopicSettings) -> Iterator[PartitionChangeRecord]:
+def move_leadership_away(
+    image: MetadataImage, broker_id: int, settings: TopicConfigLookup
+) -> Iterator[PartitionChangeRecord]:
     """Move leadership away from a hung broker, except where no other replica can lead: it may still be alive.
 
     It also leaves those ISRs, where it would delay every acknowledgement, unless they would fall below the minimum.
     """
-    candidates = Candidates(image, without=broker_id)
+    candidates = LeaderCandidates(image, without=broker_id)
     for topic in image.topics_by_id.values():
         for index, partition in enumerate(topic.partitions):
             left = [replica for replica in partition.isr if replica != broker_id]
             if partition.leader != broker_id or not any(candidates.may_lead(partition, each) for each in left):
                 continue
-            rules = rules_of(image, topic, settings)
-            target = Target(in_sync=left if len(left) >= rules.min_in_sync else None)
-            record = change((topic, index), target, candidates, rules)
+            rules = election_rules(image, topic, settings)
+            target = PartitionTarget(in_sync=left if len(left) >= rules.min_in_sync else None)
+            record = build_partition_change((topic, index), target, candidates, rules)
             if record is not None:
                 yield record
 
 
-def take_up(image: ClusterImage, broker_id: int, settings: TopicSettings) -> Iterator[PartitionChangeRecord]:
+def elect_for_unfenced(
+    image: MetadataImage, broker_id: int, settings: TopicConfigLookup
+) -> Iterator[PartitionChangeRecord]:
     """Elect leaders for the leaderless partitions of a broker that is being unfenced."""
-    candidates = Candidates(image, also=broker_id)
+    candidates = LeaderCandidates(image, also=broker_id)
 
     def leaderless(partition: PartitionImage) -> bool:
         return partition.leader == NO_LEADER and broker_id in partition.replicas
 
-    yield from _changes(image, leaderless, _as_it_is, candidates, settings, lambda rules: rules.choice)
+    yield from _changes(image, leaderless, _unchanged, candidates, settings, lambda rules: rules.choice)
 
 
-def elect_preferred(image: ClusterImage, settings: TopicSettings) -> Iterator[PartitionChangeRecord]:
+def elect_preferred(image: MetadataImage, settings: TopicConfigLookup) -> Iterator[PartitionChangeRecord]:
     """Elect the preferred replica wherever it is in sync."""
 
     def elsewhere(partition: PartitionImage) -> bool:
         return partition.leader != partition.replicas[0] and partition.replicas[0] in partition.isr
 
-    yield from _changes(image, elsewhere, _as_it_is, Candidates(image), settings, lambda _rules: Choice.PREFERRED)
+    yield from _changes(
+        image, elsewhere, _unchanged, LeaderCandidates(image), settings, lambda _rules: ElectionStrategy.PREFERRED
+    )
 
 
-def elect_uncleanly(image: ClusterImage, settings: TopicSettings) -> Iterator[PartitionChangeRecord]:
+def elect_uncleanly(image: MetadataImage, settings: TopicConfigLookup) -> Iterator[PartitionChangeRecord]:
     """Elect leaders for leaderless partitions, uncleanly where the topic allows it."""
 
     def leaderless(partition: PartitionImage) -> bool:
         return partition.leader == NO_LEADER
 
-    candidates = Candidates(image)
-    for record in _changes(image, leaderless, _as_it_is, candidates, settings, lambda rules: rules.choice):
+    candidates = LeaderCandidates(image)
+    for record in _changes(image, leaderless, _unchanged, candidates, settings, lambda rules: rules.choice):
         if record.leader >= 0:
             yield record
 
 
-def leads_any(image: ClusterImage, broker_id: int) -> bool:
+def leads_any(image: MetadataImage, broker_id: int) -> bool:
     """Whether a broker leads some partition."""
     return any(partition.leader == broker_id for topic in image.topics_by_id.values() for partition in topic.partitions)
 
 
-def is_imbalanced(image: ClusterImage) -> bool:
+def is_imbalanced(image: MetadataImage) -> bool:
     """Whether some partition with several replicas is not led by its preferred one."""
     partitions = (partition for topic in image.topics_by_id.values() for partition in topic.partitions)
     return any(len(partition.replicas) > 1 and partition.leader != partition.replicas[0] for partition in partitions)
 
 
-def holds_up_others(image: ClusterImage, broker_id: int) -> bool:
+def shares_an_isr(image: MetadataImage, broker_id: int) -> bool:
     """Whether a broker shares some ISR with other replicas, which could go on without it."""
     partitions = (partition for topic in image.topics_by_id.values() for partition in topic.partitions)
     return any(broker_id in partition.isr and len(partition.isr) > 1 for partition in partitions)
 
 
-def _as_it_is(_partition: PartitionImage) -> Target:
-    return Target()
+def _unchanged(_partition: PartitionImage) -> PartitionTarget:
+    return PartitionTarget()
 
 
 def _changes(
-    image: ClusterImage,
+    image: MetadataImage,
     concerned: Callable[[PartitionImage], bool],
-    target: Callable[[PartitionImage], Target],
-    candidates: Candidates,
-    settings: TopicSettings,
-    choice: Callable[[Rules], Choice],
+    target: Callable[[PartitionImage], PartitionTarget],
+    candidates: LeaderCandidates,
+    settings: TopicConfigLookup,
+    choice: Callable[[ElectionRules], ElectionStrategy],
 ) -> Iterator[PartitionChangeRecord]:
     for topic in image.topics_by_id.values():
-        rules: Rules | None = None
+        rules: ElectionRules | None = None
         for index, partition in enumerate(topic.partitions):
             if not concerned(partition):
                 continue
-            rules = rules or rules_of(image, topic, settings)
-            record = change((topic, index), target(partition), candidates, rules, choice(rules))
+            rules = rules or election_rules(image, topic, settings)
+            record = build_partition_change((topic, index), target(partition), candidates, rules, choice(rules))
             if record is not None:
                 yield record

@@ -10,19 +10,19 @@ from typing import Any
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.metadata import acls, brokers, configs, features, kept, producer_ids, quotas, topics
-from moldau.core.metadata.decision import Record
-from moldau.core.metadata.draft import ImageDraft
-from moldau.core.metadata.image import ClusterImage
+from moldau.core.metadata.decision import MetadataRecord
+from moldau.core.metadata.draft import MetadataDelta
+from moldau.core.metadata.image import MetadataImage
 from moldau.core.protocol.stored.metadata import AbortTransactionRecord, BeginTransactionRecord, EndTransactionRecord
 
 _AREAS = (features, brokers, topics, configs, producer_ids, acls, quotas, kept)
 
-_REPLAY: dict[type, Callable[[ImageDraft, Any], None]] = {
+_REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {
     record: replay for area in _AREAS for record, replay in area.REPLAY.items()
 }
 
 
-def replay(draft: ImageDraft, record: Record) -> None:
+def replay(draft: MetadataDelta, record: MetadataRecord) -> None:
     """Apply one record; nothing else changes a delta. Raises CorruptData for an invalid record."""
     handler = _REPLAY.get(type(record))
     if handler is None:
@@ -30,23 +30,23 @@ def replay(draft: ImageDraft, record: Record) -> None:
     handler(draft, record)
 
 
-def dump(image: ClusterImage) -> Iterator[Record]:
+def dump(image: MetadataImage) -> Iterator[MetadataRecord]:
     """The snapshot records of an image, in replay order."""
     for area in _AREAS:
         yield from area.dump(image)
 
 
-class Loader:
+class MetadataLoader:
     """Replays many batches into one new image. `transaction` is the previous loader's open transaction."""
 
-    def __init__(self, base: ClusterImage, transaction: list[Record] | None = None) -> None:
-        self._draft = ImageDraft(base)
+    def __init__(self, base: MetadataImage, transaction: list[MetadataRecord] | None = None) -> None:
+        self._draft = MetadataDelta(base)
         self._offset = base.offset
         self._epoch = base.epoch
         self._timestamp_ms = base.timestamp_ms
         self._transaction = transaction
 
-    def replay(self, records: Iterable[Record], offset: int, epoch: int, timestamp_ms: int) -> None:
+    def replay(self, records: Iterable[MetadataRecord], offset: int, epoch: int, timestamp_ms: int) -> None:
         """Replay a batch whose last offset is `offset`. Raises CorruptData."""
         for record in records:
             self._take(record)
@@ -54,12 +54,12 @@ class Loader:
         self._epoch = epoch
         self._timestamp_ms = max(self._timestamp_ms, timestamp_ms)
 
-    def image(self) -> ClusterImage:
+    def image(self) -> MetadataImage:
         """The image as of the last batch, without an open transaction. The loader must not be used afterwards."""
         return self._draft.freeze(self._offset, self._epoch, self._timestamp_ms)
 
     @property
-    def transaction(self) -> list[Record] | None:
+    def transaction(self) -> list[MetadataRecord] | None:
         """The buffered records of the open transaction, if any."""
         return self._transaction
 
@@ -68,7 +68,7 @@ class Loader:
         """Whether a transaction is open. The next writer must abort it first."""
         return self._transaction is not None
 
-    def _take(self, record: Record) -> None:
+    def _take(self, record: MetadataRecord) -> None:
         if isinstance(record, BeginTransactionRecord):
             self._transaction = []
         elif isinstance(record, AbortTransactionRecord):

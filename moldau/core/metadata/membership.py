@@ -16,14 +16,14 @@ from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
 from moldau.core.metadata import heartbeats, leadership, producer_ids, registering
 from moldau.core.metadata.controller_config import ControllerConfig
-from moldau.core.metadata.decision import Record
-from moldau.core.metadata.evidence import TIMEOUT_MS, Evidence
-from moldau.core.metadata.heartbeats import Standing, State
-from moldau.core.metadata.image import BrokerImage, ClusterImage
-from moldau.core.metadata.in_sync import decide_in_sync
-from moldau.core.metadata.partition_change import TopicSettings
+from moldau.core.metadata.decision import MetadataRecord
+from moldau.core.metadata.evidence import PROBE_TIMEOUT_MS, LivenessProbe
+from moldau.core.metadata.heartbeats import BrokerControlState, MetadataOffsets
+from moldau.core.metadata.image import BrokerImage, MetadataImage
+from moldau.core.metadata.in_sync import decide_alter_partition
+from moldau.core.metadata.partition_change import TopicConfigLookup
 from moldau.core.metadata.replica_directories import decide_directories
-from moldau.core.metadata.sessions import UNKNOWN, BrokerEpoch, Sessions
+from moldau.core.metadata.sessions import UNKNOWN, BrokerEpoch, BrokerHeartbeatManager
 from moldau.core.metadata.writer import NOT_ACTIVE, MetadataWriter
 from moldau.core.protocol.messages.allocate_producer_ids import AllocateProducerIdsRequest, AllocateProducerIdsResponse
 from moldau.core.protocol.messages.alter_partition import AlterPartitionRequest, AlterPartitionResponse, TopicData
@@ -41,31 +41,33 @@ from moldau.core.protocol.messages.controller_registration import (
 
 log = logging.getLogger("moldau.metadata")
 
-ANSWER_PART = 4  # a probe gets 1/4 of moldau.broker.silence.max.ms
-SLICE = 100  # partition changes per loop iteration: a few milliseconds
-REPLACED_KEPT = 1000  # how many replaced incarnation ids are remembered
+PROBE_TIMEOUT_DIVISOR = 4  # a probe gets 1/4 of moldau.broker.silence.max.ms
+CHANGES_PER_SLICE = 100  # partition changes per loop iteration: a few milliseconds
+REPLACED_INCARNATIONS_MAX = 1000  # how many replaced incarnation ids are remembered
 RESTART_REBALANCE_MS = 5000  # between preferred elections after a full restart
 ELECTIONS_MAX = 1000  # automatic elections per tick
 
 
-class Membership:
-    def __init__(self, writer: MetadataWriter, config: ControllerConfig, settings: TopicSettings, clock: Clock) -> None:
+class ClusterControlManager:
+    def __init__(
+        self, writer: MetadataWriter, config: ControllerConfig, settings: TopicConfigLookup, clock: Clock
+    ) -> None:
         self._writer = writer
         self._config = config
         self._settings = settings
         self._clock = clock
-        self._sessions = Sessions(config.session_timeout_ms)
+        self._sessions = BrokerHeartbeatManager(config.session_timeout_ms)
         self._rebalance_due_ms = self._unclean_due_ms = 0
         self._restart_ends_ms = 0  # until then leaders are rebalanced as soon as their replicas are in sync
-        self._image_at_takeover = ClusterImage()  # the image when this controller became active
+        self._image_at_takeover = MetadataImage()  # the image when this controller became active
         # sent a heartbeat since; per broker, the epoch in `_found` and the newest
         self._heard: set[BrokerEpoch] = set()
-        self.liveness_probe: Evidence | None = None  # set if there are other nodes
+        self.liveness_probe: LivenessProbe | None = None  # set if there are other nodes
         self.own_id = -1  # this node, which is known to be alive
-        self.defer: Callable[[Callable[[], None]], object] = _at_once  # to the next loop iteration
+        self.defer: Callable[[Callable[[], None]], object] = _call_now  # to the next loop iteration
         self._in_transition: set[BrokerEpoch] = set()
         self._ended: set[BrokerEpoch] = set()  # brokers that exited during their transition
-        self._replaced: deque[bytes] = deque(maxlen=REPLACED_KEPT)  # incarnation ids
+        self._replaced: deque[bytes] = deque(maxlen=REPLACED_INCARNATIONS_MAX)  # incarnation ids
         writer.on_lead = self._lead
         writer.on_rollback = self._restore_sessions
 
@@ -132,9 +134,9 @@ class Membership:
         else:
             if before in self._in_transition and known is not None and known.incarnation_id != request.incarnation_id:
                 self._ended.add(before)  # otherwise the two would keep undoing each other's partition changes
-            settings, takeover = self._settings, registering.Takeover(self._image_at_takeover, self._heard)
+            settings, takeover = self._settings, registering.ControllerTakeover(self._image_at_takeover, self._heard)
             self._in_slices(
-                lambda latest: registering.records_for_broker(latest, request, settings, takeover), registered
+                lambda latest: registering.restart_partition_changes(latest, request, settings, takeover), registered
             )
         return answer
 
@@ -158,20 +160,20 @@ class Membership:
             answer.complete(BrokerHeartbeatResponse(is_fenced=True))
             return answer
         session = self._sessions.heard(broker, request.current_metadata_offset, self._clock.monotonic_ms())
-        standing = Standing(self._sessions.lowest_offset(writer.latest), writer.latest.offset)
+        standing = MetadataOffsets(self._sessions.lowest_offset(writer.latest), writer.latest.offset)
         state = heartbeats.next_state(writer.latest, request, session, standing)
-        if fenced and state is State.LIVE:
+        if fenced and state is BrokerControlState.LIVE:
             self._notice_full_restart()
         if not request.want_fence:  # a restarted broker also sends those for its previous epoch
             self._heard.add(broker)
         response = BrokerHeartbeatResponse(
             is_caught_up=request.current_metadata_offset >= request.broker_epoch,
-            is_fenced=state in (State.FENCED, State.GONE),
-            should_shut_down=state is State.GONE,
+            is_fenced=state in (BrokerControlState.FENCED, BrokerControlState.GONE),
+            should_shut_down=state is BrokerControlState.GONE,
         )
 
         def done(refused: Refusal | None) -> None:
-            if state is State.LEAVING and session.leaving_since == UNKNOWN:
+            if state is BrokerControlState.LEAVING and session.leaving_since == UNKNOWN:
                 session.leaving_since = writer.latest.offset
             if refused is None and heartbeats.epoch_problem(writer.latest, *broker) is None:
                 news = heartbeats.directory_records(writer.latest, request, self._settings)
@@ -200,7 +202,7 @@ class Membership:
         refused = self._problem(request.broker_id, request.broker_epoch)
         topics: list[TopicData] = []
         if refused is None:
-            decision = decide_in_sync(self._writer.latest, request, version, self._settings)
+            decision = decide_alter_partition(self._writer.latest, request, version, self._settings)
             topics = decision.answer
             refused = self._writer.append(decision.records) if decision.records else None
         self._answer(
@@ -250,7 +252,7 @@ class Membership:
             refused = outcome if isinstance(outcome, Refusal) else Refusal(ErrorCode.NONE)
             answer.complete(ControllerRegistrationResponse(0, refused.code, refused.message))
 
-        self._writer.accept(registering.decide_controller(request)).then(decided)
+        self._writer.accept(registering.decide_controller_registration(request)).then(decided)
         return answer
 
     def _problem(self, broker_id: int, epoch: int) -> Refusal | None:
@@ -281,7 +283,7 @@ class Membership:
             self.fence(broker)
         silence_ms = self._config.silence_max_ms
         if silence_ms:
-            self._probe_silent_brokers(now_ms - silence_ms + silence_ms // ANSWER_PART)
+            self._probe_silent_brokers(now_ms - silence_ms + silence_ms // PROBE_TIMEOUT_DIVISOR)
         image, settings = self._writer.latest, self._settings
         if now_ms >= self._rebalance_due_ms:
             balanced = not self._config.rebalances_leaders or self._elect(leadership.elect_preferred(image, settings))
@@ -296,7 +298,7 @@ class Membership:
         """Probe the brokers that have sent no heartbeat since `since_ms`."""
         if self.liveness_probe is None:
             return
-        answer_ms = self._config.silence_max_ms // ANSWER_PART or TIMEOUT_MS
+        answer_ms = self._config.silence_max_ms // PROBE_TIMEOUT_DIVISOR or PROBE_TIMEOUT_MS
         for broker in self._sessions.silent(since_ms):
             found = self._writer.latest.brokers.get(broker.broker_id)
             if found is not None and found.live and found.epoch == broker.epoch and found.id != self.own_id:
@@ -308,7 +310,9 @@ class Membership:
         hangs = self._config.silence_max_ms > 0 and self._sessions.doubted(broker)
         if self._writer.active and hangs and heartbeats.epoch_problem(image, *broker) is None:
             log.warning("broker %d does not respond: moving its leaderships to other brokers", broker.broker_id)
-            self._writer.append_all(leadership.in_chunks(leadership.relieve(image, broker.broker_id, self._settings)))
+            self._writer.append_all(
+                leadership.in_chunks(leadership.move_leadership_away(image, broker.broker_id, self._settings))
+            )
 
     def fence(self, broker: BrokerEpoch) -> None:
         """Fence this epoch of a broker, and elect other leaders for its partitions."""
@@ -322,9 +326,11 @@ class Membership:
         if broker in self._in_transition:
             self._ended.add(broker)
         elif heartbeats.epoch_problem(self._writer.latest, *broker) is None:
-            self._transition(broker, State.FENCED, done)
+            self._transition(broker, BrokerControlState.FENCED, done)
 
-    def _transition(self, broker: BrokerEpoch, state: State, then: Callable[[Refusal | None], None]) -> None:
+    def _transition(
+        self, broker: BrokerEpoch, state: BrokerControlState, then: Callable[[Refusal | None], None]
+    ) -> None:
         """Move a broker to `state`, unless it is in that state or another transition is running."""
         found = self._writer.latest.brokers[broker.broker_id]
         before = heartbeats.state_of(found)
@@ -334,7 +340,7 @@ class Membership:
         log.info("broker %d: %s, was %s", broker.broker_id, state.value, before.value)
         first, partitions, last = heartbeats.transition(found, state, self._settings)
 
-        def still(image: ClusterImage) -> Iterator[Record]:
+        def still(image: MetadataImage) -> Iterator[MetadataRecord]:
             goes_on = broker not in self._ended and heartbeats.epoch_problem(image, *broker) is None
             return partitions(image) if goes_on else iter(())
 
@@ -355,25 +361,25 @@ class Membership:
             self._in_slices(still, done)
 
     def _in_slices(
-        self, wanted: Callable[[ClusterImage], Iterator[Record]], then: Callable[[Refusal | None], None]
+        self, wanted: Callable[[MetadataImage], Iterator[MetadataRecord]], then: Callable[[Refusal | None], None]
     ) -> None:
         """Append partition changes a slice per loop iteration, so that heartbeats and votes are not delayed.
 
         `wanted` yields the changes that remain for a given image.
         """
-        records = list(islice(wanted(self._writer.latest), SLICE))
+        records = list(islice(wanted(self._writer.latest), CHANGES_PER_SLICE))
         refused = self._writer.append(records) if records else None
-        if refused is not None or len(records) < SLICE:
+        if refused is not None or len(records) < CHANGES_PER_SLICE:
             then(refused)
         else:
             self.defer(lambda: self._in_slices(wanted, then))
 
-    def _elect(self, elections: Iterator[Record]) -> bool:
+    def _elect(self, elections: Iterator[MetadataRecord]) -> bool:
         """Append up to ELECTIONS_MAX elections; False if more may remain."""
         records = list(islice(elections, ELECTIONS_MAX))
         refused = self._writer.append(records) if records else None
         return refused is not None or len(records) < ELECTIONS_MAX
 
 
-def _at_once(call: Callable[[], None]) -> None:
+def _call_now(call: Callable[[], None]) -> None:
     call()

@@ -32,7 +32,7 @@ def topic_name_problem(name: str) -> str | None:
     return None
 
 
-def similar_form(name: str) -> str | None:
+def collision_key(name: str) -> str | None:
     """The key on which names collide: metrics write '.' as '_', so 'a.b' collides with 'a_b'.
 
     None for a name with neither character.

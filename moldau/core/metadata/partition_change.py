@@ -12,30 +12,30 @@ from enum import Enum, IntEnum
 from typing import NamedTuple
 
 from moldau.core.log.config import LogConfig
-from moldau.core.metadata.directories import default_directory, directory_of, has_online
+from moldau.core.metadata.directories import default_directory, directory_of, is_directory_online
 from moldau.core.metadata.features import ELIGIBLE_REPLICAS_VERSION
-from moldau.core.metadata.image import NO_LEADER, ClusterImage, PartitionImage, TopicImage
+from moldau.core.metadata.image import NO_LEADER, MetadataImage, PartitionImage, TopicImage
 from moldau.core.protocol.stored.metadata import PartitionChangeRecord
 
 # Gives a topic's effective config from the image and the topic's name.
-TopicSettings = Callable[[ClusterImage, str], LogConfig]
+TopicConfigLookup = Callable[[MetadataImage, str], LogConfig]
 
 DEFAULT_SETTINGS = LogConfig()
 
 
-def default_settings(_image: ClusterImage, _topic: str) -> LogConfig:
+def default_settings(_image: MetadataImage, _topic: str) -> LogConfig:
     """Kafka's defaults for every topic."""
     return DEFAULT_SETTINGS
 
 
-class Recovery(IntEnum):
+class LeaderRecoveryState(IntEnum):
     """Kafka's LeaderRecoveryState: RECOVERING from an unclean election until the new leader confirms."""
 
     RECOVERED = 0
     RECOVERING = 1
 
 
-class Choice(Enum):
+class ElectionStrategy(Enum):
     """ANY keeps the current leader if possible; PREFERRED tries the first replica first; UNCLEAN allows any replica."""
 
     ANY = "any"
@@ -43,7 +43,7 @@ class Choice(Enum):
     UNCLEAN = "unclean"
 
 
-class Rules(NamedTuple):
+class ElectionRules(NamedTuple):
     """The election settings of a topic. `keeps_eligible`: ELR is enabled."""
 
     min_in_sync: int = 1
@@ -51,28 +51,28 @@ class Rules(NamedTuple):
     keeps_eligible: bool = False
 
     @property
-    def choice(self) -> Choice:
+    def choice(self) -> ElectionStrategy:
         """The strategy for automatic elections."""
-        return Choice.UNCLEAN if self.unclean else Choice.ANY
+        return ElectionStrategy.UNCLEAN if self.unclean else ElectionStrategy.ANY
 
 
-def rules_of(image: ClusterImage, topic: TopicImage, settings: TopicSettings) -> Rules:
+def election_rules(image: MetadataImage, topic: TopicImage, settings: TopicConfigLookup) -> ElectionRules:
     config = settings(image, topic.name)
     replicas = len(topic.partitions[0].replicas) if topic.partitions else 1
-    return Rules(
+    return ElectionRules(
         min(config.min_insync_replicas, replicas),
         config.unclean_leader_election_enable,
         image.features.get(ELIGIBLE_REPLICAS_VERSION, 0) > 0,
     )
 
 
-class Candidates(NamedTuple):
+class LeaderCandidates(NamedTuple):
     """The brokers that may lead: live, and with the replica's directory online.
 
     `without` is being fenced and `also` is being unfenced; the image does not show that yet.
     """
 
-    image: ClusterImage
+    image: MetadataImage
     without: int = NO_LEADER
     also: int = NO_LEADER
 
@@ -80,11 +80,11 @@ class Candidates(NamedTuple):
         broker = self.image.brokers.get(broker_id)
         if broker is None or broker_id == self.without or not (broker.live or broker_id == self.also):
             return False
-        return has_online(broker.directories, directory_of(partition, broker_id))
+        return is_directory_online(broker.directories, directory_of(partition, broker_id))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Target:
+class PartitionTarget:
     """The desired state of a partition; None leaves a field unchanged.
 
     `lost`: replicas whose logs may have become shorter. `complete`: replicas outside the ISR and ELR that are known to
@@ -101,13 +101,17 @@ class Target:
     complete: Collection[int] = ()
 
 
-class _Elected(NamedTuple):
+class _ElectedLeader(NamedTuple):
     leader: int
     unclean: bool = False
 
 
-def change(
-    place: tuple[TopicImage, int], target: Target, candidates: Candidates, rules: Rules, choice: Choice = Choice.ANY
+def build_partition_change(
+    place: tuple[TopicImage, int],
+    target: PartitionTarget,
+    candidates: LeaderCandidates,
+    rules: ElectionRules,
+    choice: ElectionStrategy = ElectionStrategy.ANY,
 ) -> PartitionChangeRecord | None:
     """The record that moves a partition (topic, index) towards `target`; None if nothing changes."""
     topic, index = place
@@ -129,16 +133,16 @@ def change(
     elected = _elect(old, replicas, valid, choice)
     if elected.leader == NO_LEADER and rules.keeps_eligible and not in_sync and not eligible:
         elected = _last_leader(old, candidates)
-    if elected.leader == NO_LEADER and choice is Choice.UNCLEAN:
+    if elected.leader == NO_LEADER and choice is ElectionStrategy.UNCLEAN:
         anybody = next((replica for replica in replicas if candidates.may_lead(old, replica)), NO_LEADER)
-        elected = _Elected(anybody, unclean=anybody != NO_LEADER)
+        elected = _ElectedLeader(anybody, unclean=anybody != NO_LEADER)
     if elected.leader != old.leader:
         record.leader = elected.leader
         if elected.unclean:
             in_sync, eligible = (elected.leader,), ()
             record.isr = [elected.leader]  # even if unchanged: it tells readers that records may be lost
-            if old.recovery_state != Recovery.RECOVERING:
-                record.leader_recovery_state = Recovery.RECOVERING
+            if old.recovery_state != LeaderRecoveryState.RECOVERING:
+                record.leader_recovery_state = LeaderRecoveryState.RECOVERING
         elif elected.leader in eligible:
             in_sync, eligible = (elected.leader,), tuple(each for each in eligible if each != elected.leader)
     elif not set(old.replicas) <= set(replicas):
@@ -179,7 +183,11 @@ def _or(wanted: Sequence[int] | None, old: tuple[int, ...]) -> tuple[int, ...]:
 
 
 def _eligible(
-    old: PartitionImage, replicas: tuple[int, ...], in_sync: tuple[int, ...], target: Target, rules: Rules
+    old: PartitionImage,
+    replicas: tuple[int, ...],
+    in_sync: tuple[int, ...],
+    target: PartitionTarget,
+    rules: ElectionRules,
 ) -> tuple[int, ...]:
     """The ELR: replicas outside the ISR that have every committed record, as nothing commits below the minimum."""
     if not rules.keeps_eligible:
@@ -195,19 +203,21 @@ def _eligible(
     )
 
 
-def _elect(old: PartitionImage, replicas: tuple[int, ...], valid: Callable[[int], bool], choice: Choice) -> _Elected:
-    order = (*replicas[:1], old.leader, *replicas) if choice is Choice.PREFERRED else (old.leader, *replicas)
-    return _Elected(next((replica for replica in order if valid(replica)), NO_LEADER))
+def _elect(
+    old: PartitionImage, replicas: tuple[int, ...], valid: Callable[[int], bool], choice: ElectionStrategy
+) -> _ElectedLeader:
+    order = (*replicas[:1], old.leader, *replicas) if choice is ElectionStrategy.PREFERRED else (old.leader, *replicas)
+    return _ElectedLeader(next((replica for replica in order if valid(replica)), NO_LEADER))
 
 
-def _last_leader(old: PartitionImage, candidates: Candidates) -> _Elected:
+def _last_leader(old: PartitionImage, candidates: LeaderCandidates) -> _ElectedLeader:
     """With ISR and ELR empty, elect the last known leader: it has the most records."""
     if len(old.last_known_eligible) == 1 and candidates.may_lead(old, old.last_known_eligible[0]):
-        return _Elected(old.last_known_eligible[0], unclean=True)
-    return _Elected(NO_LEADER)
+        return _ElectedLeader(old.last_known_eligible[0], unclean=True)
+    return _ElectedLeader(NO_LEADER)
 
 
-def _remember_last_leader(record: PartitionChangeRecord, old: PartitionImage, rules: Rules) -> None:
+def _remember_last_leader(record: PartitionChangeRecord, old: PartitionImage, rules: ElectionRules) -> None:
     if not rules.keeps_eligible:
         return
     if record.leader == NO_LEADER and old.leader != NO_LEADER and not old.last_known_eligible:
@@ -221,7 +231,7 @@ def _assign(
     old: PartitionImage,
     assignment: tuple[tuple[int, ...], tuple[int, ...], tuple[int, ...]],
     chosen: Mapping[int, bytes],
-    image: ClusterImage,
+    image: MetadataImage,
 ) -> None:
     replicas, adding, removing = assignment
     known = {**dict(zip(old.replicas, old.directories, strict=False)), **chosen}

@@ -7,7 +7,7 @@ from itertools import zip_longest
 from typing import TypeVar
 
 from moldau.core.base.errors import ErrorCode, Refusal
-from moldau.core.metadata.image import BrokerImage, ClusterImage
+from moldau.core.metadata.image import BrokerImage, MetadataImage
 
 T = TypeVar("T")
 
@@ -18,7 +18,7 @@ def place(brokers: Iterable[BrokerImage], partitions: int, factor: int, start: i
     Leaders are unfenced. Fenced brokers count towards the replication factor, and are used last within a rack. Brokers
     in controlled shutdown, or with all log directories cordoned, get nothing.
     """
-    able = sorted(able_to_take(brokers), key=lambda broker: broker.id)
+    able = sorted(usable_brokers(brokers), key=lambda broker: broker.id)
     racks: dict[str, list[BrokerImage]] = {}
     for broker in able:
         racks.setdefault(broker.rack or "", []).append(broker)
@@ -40,18 +40,18 @@ def place(brokers: Iterable[BrokerImage], partitions: int, factor: int, start: i
         leader = leaders[(start + index) % len(leaders)]
         # Each round of leaders shifts the followers by one, so that the same brokers are not always paired.
         turn = start + index + index // len(leaders)
-        others = _turned([rack for rack in sorted(racks) if rack != home[leader]], turn)
+        others = _rotated([rack for rack in sorted(racks) if rack != home[leader]], turn)
         followers = _round_robin([_followers(racks[rack], leader, turn) for rack in (*others, home[leader])])
         placed.append([leader, *followers[: factor - 1]])
     return placed
 
 
-def able_to_take(brokers: Iterable[BrokerImage]) -> list[BrokerImage]:
+def usable_brokers(brokers: Iterable[BrokerImage]) -> list[BrokerImage]:
     """The brokers that may get new replicas."""
-    return [broker for broker in brokers if broker.accepts_new_replicas and not _leaves(broker)]
+    return [broker for broker in brokers if broker.accepts_new_replicas and not _is_shutting_down(broker)]
 
 
-def _leaves(broker: BrokerImage) -> bool:
+def _is_shutting_down(broker: BrokerImage) -> bool:
     return broker.in_controlled_shutdown and not broker.fenced
 
 
@@ -59,10 +59,10 @@ def _followers(rack: list[BrokerImage], leader: int, turn: int) -> list[int]:
     """The possible followers in one rack, fenced ones last."""
     live = [broker.id for broker in rack if broker.live and broker.id != leader]
     fenced = [broker.id for broker in rack if not broker.live]
-    return [*_turned(live, turn), *_turned(fenced, turn)]
+    return [*_rotated(live, turn), *_rotated(fenced, turn)]
 
 
-def _turned(items: list[T], by: int) -> list[T]:
+def _rotated(items: list[T], by: int) -> list[T]:
     at = by % len(items) if items else 0
     return items[at:] + items[:at]
 
@@ -72,7 +72,7 @@ def _round_robin(lists: list[list[int]]) -> list[int]:
     return [found for row in zip_longest(*lists) for found in row if found is not None]
 
 
-def assignment_problem(image: ClusterImage, index: int, replicas: Sequence[int], factor: int) -> str | None:
+def assignment_problem(image: MetadataImage, index: int, replicas: Sequence[int], factor: int) -> str | None:
     """Why a manual assignment for new partition `index` is invalid, with Kafka's messages, or None.
 
     `factor` is the replica count of the topic's other partitions.
@@ -86,7 +86,7 @@ def assignment_problem(image: ClusterImage, index: int, replicas: Sequence[int],
     return problem
 
 
-def replicas_problem(image: ClusterImage, replicas: Sequence[int], factor: int) -> str | None:
+def replicas_problem(image: MetadataImage, replicas: Sequence[int], factor: int) -> str | None:
     """Why a replica list is invalid, or None."""
     includes = "The manual partition assignment includes"
     if not replicas:

@@ -8,14 +8,14 @@ from typing import Any
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.options import LONG_MAX
 from moldau.core.metadata.decision import Decision
-from moldau.core.metadata.draft import ImageDraft
-from moldau.core.metadata.image import ClusterImage
+from moldau.core.metadata.draft import MetadataDelta
+from moldau.core.metadata.image import MetadataImage
 from moldau.core.protocol.stored.metadata import ProducerIdsRecord
 
-BLOCK = 1000
+BLOCK_SIZE = 1000
 
 
-def decide_block(image: ClusterImage, broker_id: int, broker_epoch: int) -> Decision[range | Refusal]:
+def decide_block(image: MetadataImage, broker_id: int, broker_epoch: int) -> Decision[range | Refusal]:
     """The next block for a broker. Rejected if the broker epoch is not registered, or no ids are left."""
     broker = image.brokers.get(broker_id)
     if broker is None:
@@ -24,20 +24,20 @@ def decide_block(image: ClusterImage, broker_id: int, broker_epoch: int) -> Deci
         text = f"broker {broker_id} is registered in epoch {broker.epoch}, not {broker_epoch}"
         return Decision([], Refusal(ErrorCode.STALE_BROKER_EPOCH, text))
     first = image.next_producer_id
-    if first > LONG_MAX - BLOCK:
+    if first > LONG_MAX - BLOCK_SIZE:
         return Decision([], Refusal(ErrorCode.UNKNOWN_SERVER_ERROR, "there are no producer ids left"))
-    record = ProducerIdsRecord(broker_id=broker_id, broker_epoch=broker_epoch, next_producer_id=first + BLOCK)
-    return Decision([record], range(first, first + BLOCK))
+    record = ProducerIdsRecord(broker_id=broker_id, broker_epoch=broker_epoch, next_producer_id=first + BLOCK_SIZE)
+    return Decision([record], range(first, first + BLOCK_SIZE))
 
 
-def _replay(draft: ImageDraft, record: ProducerIdsRecord) -> None:
+def _replay(draft: MetadataDelta, record: ProducerIdsRecord) -> None:
     draft.next_producer_id = max(draft.next_producer_id, record.next_producer_id)
 
 
-REPLAY: dict[type, Callable[[ImageDraft, Any], None]] = {ProducerIdsRecord: _replay}
+REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {ProducerIdsRecord: _replay}
 
 
-def dump(image: ClusterImage) -> Iterator[ProducerIdsRecord]:
+def dump(image: MetadataImage) -> Iterator[ProducerIdsRecord]:
     """The snapshot record of the next producer id, if a block was ever allocated."""
     if image.next_producer_id:
         yield ProducerIdsRecord(broker_id=-1, broker_epoch=-1, next_producer_id=image.next_producer_id)

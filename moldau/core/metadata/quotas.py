@@ -11,9 +11,9 @@ from ipaddress import ip_address
 from typing import Any, NamedTuple
 
 from moldau.core.base.errors import ErrorCode, Refusal
-from moldau.core.metadata.decision import Decision, Record
-from moldau.core.metadata.draft import ImageDraft
-from moldau.core.metadata.image import ClusterImage, QuotaEntity
+from moldau.core.metadata.decision import Decision, MetadataRecord
+from moldau.core.metadata.draft import MetadataDelta
+from moldau.core.metadata.image import MetadataImage, QuotaEntity
 from moldau.core.protocol.stored.metadata import ClientQuotaRecord, EntityData
 
 USER = "user"
@@ -99,9 +99,9 @@ def quota_filter(components: Sequence[tuple[str, int, str | None]], *, strict: b
     return QuotaFilter(exact, frozenset(typed), strict)
 
 
-def decide_quotas(image: ClusterImage, alterations: Sequence[QuotaAlteration]) -> Decision[list[Refusal | None]]:
+def decide_quotas(image: MetadataImage, alterations: Sequence[QuotaAlteration]) -> Decision[list[Refusal | None]]:
     """Set and remove quotas, with one result per entity. A rejected one does not affect the others."""
-    records: list[Record] = []
+    records: list[MetadataRecord] = []
     outcomes: list[Refusal | None] = []
     for alteration in alterations:
         decided = _decide(image, alteration)
@@ -113,13 +113,13 @@ def decide_quotas(image: ClusterImage, alterations: Sequence[QuotaAlteration]) -
     return Decision(records, outcomes)
 
 
-def _decide(image: ClusterImage, alteration: QuotaAlteration) -> list[Record] | Refusal:
+def _decide(image: MetadataImage, alteration: QuotaAlteration) -> list[MetadataRecord] | Refusal:
     keys = _keys_of(alteration.entity)
     if isinstance(keys, Refusal):
         return keys
     current = image.quotas.get(frozenset(alteration.entity), {})
     parts = [EntityData(kind, name) for kind, name in alteration.entity]
-    records: list[Record] = []
+    records: list[MetadataRecord] = []
     for key, value in alteration.changes.items():
         if value is None:
             if key in current:
@@ -183,7 +183,7 @@ def _value_problem(keys: Mapping[str, tuple[str, int] | None], key: str, value: 
     return f"{key} cannot be a fractional value." if value % 1.0 > FRACTION else None
 
 
-def _replay(draft: ImageDraft, record: ClientQuotaRecord) -> None:
+def _replay(draft: MetadataDelta, record: ClientQuotaRecord) -> None:
     entity = frozenset((part.entity_type, part.entity_name) for part in record.entity)
     quotas = dict(draft.quotas.get(entity) or {})
     if record.remove:
@@ -196,10 +196,10 @@ def _replay(draft: ImageDraft, record: ClientQuotaRecord) -> None:
         draft.quotas.discard(entity)
 
 
-REPLAY: dict[type, Callable[[ImageDraft, Any], None]] = {ClientQuotaRecord: _replay}
+REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {ClientQuotaRecord: _replay}
 
 
-def dump(image: ClusterImage) -> Iterator[Record]:
+def dump(image: MetadataImage) -> Iterator[MetadataRecord]:
     """The snapshot records of the quotas."""
     for entity, quotas in image.quotas.items():
         parts = [EntityData(kind, name) for kind, name in sorted(entity)]

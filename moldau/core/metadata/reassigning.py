@@ -15,25 +15,25 @@ from typing import NamedTuple
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.metadata import confined, leadership
-from moldau.core.metadata.creation import TOO_MANY
-from moldau.core.metadata.decision import Decision, Record
-from moldau.core.metadata.image import ClusterImage, PartitionImage, ResourceType, TopicImage
+from moldau.core.metadata.creation import TOO_MANY_PARTITIONS
+from moldau.core.metadata.decision import Decision, MetadataRecord
+from moldau.core.metadata.image import MetadataImage, PartitionImage, ResourceType, TopicImage
 from moldau.core.metadata.partition_change import (
-    Candidates,
-    Target,
-    TopicSettings,
-    change,
+    LeaderCandidates,
+    PartitionTarget,
+    TopicConfigLookup,
+    build_partition_change,
     default_settings,
-    rules_of,
+    election_rules,
 )
 from moldau.core.metadata.placement import replicas_problem
 from moldau.core.metadata.topics import OPERATIONS_MAX
 from moldau.core.protocol.stored.metadata import PartitionChangeRecord, UnregisterBrokerRecord
 
-NOTHING_GOES_ON = Refusal(ErrorCode.NO_REASSIGNMENT_IN_PROGRESS)
+NO_REASSIGNMENT = Refusal(ErrorCode.NO_REASSIGNMENT_IN_PROGRESS)
 
 
-class Reassignment(NamedTuple):
+class ReassignmentTarget(NamedTuple):
     """The target replicas of a partition, preferred leader first; None cancels the reassignment."""
 
     topic: str
@@ -42,20 +42,20 @@ class Reassignment(NamedTuple):
 
 
 def decide_reassignments(
-    image: ClusterImage,
-    wanted: Sequence[Reassignment],
-    settings: TopicSettings = default_settings,
+    image: MetadataImage,
+    wanted: Sequence[ReassignmentTarget],
+    settings: TopicConfigLookup = default_settings,
     *,
     factor_may_change: bool = True,
 ) -> Decision[list[Refusal | None]]:
     """Start or cancel reassignments, with one result each. A rejected one does not affect the others."""
-    records: dict[tuple[bytes, int], Record] = {}
+    records: dict[tuple[bytes, int], MetadataRecord] = {}
     outcomes: list[Refusal | None] = []
     for each in wanted:
         record = _reassign(image, each, settings, factor_may_change=factor_may_change)
         if isinstance(record, PartitionChangeRecord):
             if len(records) >= OPERATIONS_MAX:
-                outcomes.append(TOO_MANY)
+                outcomes.append(TOO_MANY_PARTITIONS)
                 continue
             records[record.topic_id, record.partition_id] = record  # the last request for a partition wins
         outcomes.append(record if isinstance(record, Refusal) else None)
@@ -63,7 +63,7 @@ def decide_reassignments(
 
 
 def _reassign(
-    image: ClusterImage, wanted: Reassignment, settings: TopicSettings, *, factor_may_change: bool
+    image: MetadataImage, wanted: ReassignmentTarget, settings: TopicConfigLookup, *, factor_may_change: bool
 ) -> PartitionChangeRecord | Refusal | None:
     name, index, replicas = wanted
     topic = image.topics_by_name.get(name)
@@ -76,17 +76,19 @@ def _reassign(
         return _cancel(image, topic, index, settings)
     problem = replicas_problem(image, replicas, len(replicas))
     new = set(replicas) - set(state.replicas)
-    problem = problem or confined.problem(image, image.config(ResourceType.TOPIC, name), sorted(new))
+    problem = problem or confined.constraint_problem(image, image.config(ResourceType.TOPIC, name), sorted(new))
     if problem is not None:
         return Refusal(ErrorCode.INVALID_REPLICA_ASSIGNMENT, problem)
     before = len(set(state.replicas) - set(state.removing))
     if not factor_may_change and len(replicas) != before:
         text = f"The replication factor is changed from {before} to {len(replicas)}"
         return Refusal(ErrorCode.INVALID_REPLICATION_FACTOR, text)
-    return change((topic, index), _target(state, replicas), Candidates(image), rules_of(image, topic, settings))
+    return build_partition_change(
+        (topic, index), _target(state, replicas), LeaderCandidates(image), election_rules(image, topic, settings)
+    )
 
 
-def _target(state: PartitionImage, wanted: Sequence[int]) -> Target:
+def _target(state: PartitionImage, wanted: Sequence[int]) -> PartitionTarget:
     """The first step towards `wanted`. Replicas that were still being added and are no longer wanted are dropped."""
     dropped = set(state.adding) - set(wanted)
     left = [replica for replica in state.isr if replica not in dropped]
@@ -94,7 +96,7 @@ def _target(state: PartitionImage, wanted: Sequence[int]) -> Target:
         dropped, left = set(), list(state.isr)
     had = [replica for replica in state.replicas if replica not in state.adding]
     removing = sorted(set(state.replicas) - set(wanted) - dropped)
-    return Target(
+    return PartitionTarget(
         in_sync=left,
         replicas=[*wanted, *removing],
         adding=sorted(set(wanted) - set(had)),
@@ -103,12 +105,12 @@ def _target(state: PartitionImage, wanted: Sequence[int]) -> Target:
 
 
 def _cancel(
-    image: ClusterImage, topic: TopicImage, index: int, settings: TopicSettings
+    image: MetadataImage, topic: TopicImage, index: int, settings: TopicConfigLookup
 ) -> PartitionChangeRecord | Refusal | None:
     state = topic.partitions[index]
     if not state.adding and not state.removing:
-        return NOTHING_GOES_ON
-    rules = rules_of(image, topic, settings)
+        return NO_REASSIGNMENT
+    rules = election_rules(image, topic, settings)
     replicas = [replica for replica in state.replicas if replica not in state.adding]
     in_sync = [replica for replica in state.isr if replica not in state.adding]
     if not in_sync and not rules.unclean:
@@ -117,12 +119,12 @@ def _cancel(
             "leader election."
         )
         return Refusal(ErrorCode.INVALID_REPLICA_ASSIGNMENT, text)
-    target = Target(in_sync=in_sync or replicas[:1], replicas=replicas, adding=(), removing=())
-    return change((topic, index), target, Candidates(image), rules, rules.choice)
+    target = PartitionTarget(in_sync=in_sync or replicas[:1], replicas=replicas, adding=(), removing=())
+    return build_partition_change((topic, index), target, LeaderCandidates(image), rules, rules.choice)
 
 
 def decide_unregistration(
-    image: ClusterImage, broker_id: int, own_id: int, settings: TopicSettings = default_settings
+    image: MetadataImage, broker_id: int, own_id: int, settings: TopicConfigLookup = default_settings
 ) -> Decision[Refusal | None]:
     """Unregister a broker. It loses its leaderships, and leaves every ISR of which it is not the last member."""
     broker = image.brokers.get(broker_id)
@@ -131,5 +133,5 @@ def decide_unregistration(
         return Decision([], Refusal(ErrorCode.BROKER_ID_NOT_REGISTERED, text))
     if broker_id == own_id:
         return Decision([], Refusal(ErrorCode.INVALID_REQUEST, f"Broker {broker_id} is still running: stop it first."))
-    records: list[Record] = list(leadership.give_up(image, broker_id, settings, lost=True))
+    records: list[MetadataRecord] = list(leadership.remove_from_isrs(image, broker_id, settings, lost=True))
     return Decision([*records, UnregisterBrokerRecord(broker_id=broker_id, broker_epoch=broker.epoch)], None)

@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 from moldau.core.base.errors import CorruptData
-from moldau.core.metadata.decision import Record
+from moldau.core.metadata.decision import MetadataRecord
 from moldau.core.protocol.schema import schema_of
 from moldau.core.protocol.stored import frame
 
 
-def encode(record: Record) -> bytes:
+def encode(record: MetadataRecord) -> bytes:
     return frame.encode_metadata(record, schema_of(type(record)).versions.high)
 
 
-def decode(value: bytes) -> Record:
+def decode(value: bytes) -> MetadataRecord:
     """Raises CorruptData, also for an unknown record type: skipping it would serve and snapshot incomplete state."""
     record = frame.decode_metadata(value)
     if record is None:

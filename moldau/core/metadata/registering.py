@@ -17,19 +17,25 @@ from typing import NamedTuple
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.metadata import leadership
-from moldau.core.metadata.confined import is_ours
-from moldau.core.metadata.decision import Decision, Record
+from moldau.core.metadata.confined import is_moldau_broker
+from moldau.core.metadata.decision import Decision, MetadataRecord
 from moldau.core.metadata.directories import directory_of
 from moldau.core.metadata.features import ELIGIBLE_REPLICAS_VERSION, METADATA_VERSION
 from moldau.core.metadata.image import (
     MIGRATING_DIRECTORY,
     UNASSIGNED_DIRECTORY,
     BrokerImage,
-    ClusterImage,
+    MetadataImage,
     PartitionImage,
     TopicImage,
 )
-from moldau.core.metadata.partition_change import Candidates, Target, TopicSettings, change, rules_of
+from moldau.core.metadata.partition_change import (
+    LeaderCandidates,
+    PartitionTarget,
+    TopicConfigLookup,
+    build_partition_change,
+    election_rules,
+)
 from moldau.core.protocol.messages.broker_registration import BrokerRegistrationRequest
 from moldau.core.protocol.messages.controller_registration import ControllerRegistrationRequest
 from moldau.core.protocol.stored.metadata import (
@@ -45,15 +51,15 @@ RESERVED_DIRECTORIES = 100  # Kafka reserves the lowest directory ids
 SECURITY_PROTOCOLS = range(4)  # Kafka's numbers, from PLAINTEXT to SASL_SSL
 
 
-class Takeover(NamedTuple):
+class ControllerTakeover(NamedTuple):
     """The image when this controller became active, and the broker epochs that have sent a heartbeat since."""
 
-    image: ClusterImage
+    image: MetadataImage
     heard: Collection[tuple[int, int]]
 
 
 def registration_problem(
-    image: ClusterImage, request: BrokerRegistrationRequest, *, heard: bool, replaced: bool = False
+    image: MetadataImage, request: BrokerRegistrationRequest, *, heard: bool, replaced: bool = False
 ) -> Refusal | None:
     """Why a broker cannot register, or None.
 
@@ -87,7 +93,7 @@ def _has_directory_of(request: BrokerRegistrationRequest, known: BrokerImage | N
     return known is not None and not set(known.directories).isdisjoint(request.log_dirs)
 
 
-def _directories_problem(image: ClusterImage, request: BrokerRegistrationRequest) -> Refusal | None:
+def _directories_problem(image: MetadataImage, request: BrokerRegistrationRequest) -> Refusal | None:
     named = request.log_dirs
     problem = None
     if not named:
@@ -102,7 +108,7 @@ def _directories_problem(image: ClusterImage, request: BrokerRegistrationRequest
     return None if problem is None else Refusal(ErrorCode.INVALID_REGISTRATION, problem)
 
 
-def _features_problem(image: ClusterImage, request: BrokerRegistrationRequest) -> Refusal | None:
+def _features_problem(image: MetadataImage, request: BrokerRegistrationRequest) -> Refusal | None:
     """A broker must support every finalized feature level."""
     ranges = {each.name: (each.min_supported_version, each.max_supported_version) for each in request.features}
     if METADATA_VERSION not in ranges:
@@ -119,9 +125,12 @@ def _features_problem(image: ClusterImage, request: BrokerRegistrationRequest) -
     return None
 
 
-def records_for_broker(
-    image: ClusterImage, request: BrokerRegistrationRequest, settings: TopicSettings, takeover: Takeover | None = None
-) -> Iterator[Record]:
+def restart_partition_changes(
+    image: MetadataImage,
+    request: BrokerRegistrationRequest,
+    settings: TopicConfigLookup,
+    takeover: ControllerTakeover | None = None,
+) -> Iterator[MetadataRecord]:
     """The partition changes for a restarted broker.
 
     Its registration record comes last, so that the broker retries if the controller fails in between.
@@ -131,37 +140,37 @@ def records_for_broker(
         return
     stopped_cleanly = known.epoch == request.previous_broker_epoch
     if stopped_cleanly or not image.features.get(ELIGIBLE_REPLICAS_VERSION, 0):
-        yield from leadership.give_up(image, known.id, settings)
+        yield from leadership.remove_from_isrs(image, known.id, settings)
         return
-    candidates = Candidates(image, without=known.id)
+    candidates = LeaderCandidates(image, without=known.id)
     for topic in image.topics_by_id.values():
         for index, partition in enumerate(topic.partitions):
             if known.id not in (*partition.isr, *partition.eligible, partition.leader):
                 continue
             left = [replica for replica in partition.isr if replica != known.id]
             synced = settings(image, topic.name).durable
-            if synced and _kept_log(known, partition, request.log_dirs):
-                target = Target(in_sync=left)
+            if synced and _still_has_log(known, partition, request.log_dirs):
+                target = PartitionTarget(in_sync=left)
             else:
                 last = synced and not left and set(partition.eligible) <= {known.id}
                 complete = _in_sync_before_outage(image, topic, index, known, takeover) if last and takeover else ()
-                target = Target(in_sync=left, lost=(known.id,), complete=complete)
-            rules = rules_of(image, topic, settings)
-            record = change((topic, index), target, candidates, rules, rules.choice)
+                target = PartitionTarget(in_sync=left, lost=(known.id,), complete=complete)
+            rules = election_rules(image, topic, settings)
+            record = build_partition_change((topic, index), target, candidates, rules, rules.choice)
             if record is not None:
                 yield record
 
 
-def _kept_log(before: BrokerImage, partition: PartitionImage, directories: Collection[bytes]) -> bool:
+def _still_has_log(before: BrokerImage, partition: PartitionImage, directories: Collection[bytes]) -> bool:
     """Whether a broker that now has `directories` still has what it synced. Apache Kafka's brokers do not sync."""
     directory = directory_of(partition, before.id)
     unknown = directory in (UNASSIGNED_DIRECTORY, MIGRATING_DIRECTORY)
     needed = set(before.directories) if unknown else {directory}
-    return is_ours(before) and bool(needed) and needed <= set(directories)
+    return is_moldau_broker(before) and bool(needed) and needed <= set(directories)
 
 
 def _in_sync_before_outage(
-    image: ClusterImage, topic: TopicImage, index: int, last: BrokerImage, takeover: Takeover
+    image: MetadataImage, topic: TopicImage, index: int, last: BrokerImage, takeover: ControllerTakeover
 ) -> list[int]:
     """The replicas that were in sync with `last` when all of them went down together, and still have their logs.
 
@@ -183,11 +192,11 @@ def _in_sync_before_outage(
         for each in members
         if each.id in image.brokers
         and directory_of(now, each.id) == directory_of(old, each.id)
-        and _kept_log(each, old, image.brokers[each.id].directories)
+        and _still_has_log(each, old, image.brokers[each.id].directories)
     ]
 
 
-def registration_record(image: ClusterImage, request: BrokerRegistrationRequest, offset: int) -> RegisterBrokerRecord:
+def registration_record(image: MetadataImage, request: BrokerRegistrationRequest, offset: int) -> RegisterBrokerRecord:
     """The registration record to be written at `offset`, which becomes the epoch of a new process."""
     record = RegisterBrokerRecord(
         broker_id=request.broker_id,
@@ -205,18 +214,18 @@ def registration_record(image: ClusterImage, request: BrokerRegistrationRequest,
     )
     known = image.brokers.get(request.broker_id)
     if known is not None and known.incarnation_id == request.incarnation_id:
-        _keep_standing(record, known)
+        _keep_state(record, known)
     return record
 
 
-def _keep_standing(record: RegisterBrokerRecord, known: BrokerImage) -> None:
+def _keep_state(record: RegisterBrokerRecord, known: BrokerImage) -> None:
     """The same process registers again: keep its epoch and state."""
     record.broker_epoch = known.epoch
     record.fenced = known.fenced
     record.in_controlled_shutdown = known.in_controlled_shutdown
 
 
-def decide_controller(request: ControllerRegistrationRequest) -> Decision[Refusal | None]:
+def decide_controller_registration(request: ControllerRegistrationRequest) -> Decision[Refusal | None]:
     """Register a controller's endpoints and supported features."""
     problem = _protocols_problem(each.security_protocol for each in request.listeners)
     if problem is not None:

@@ -10,9 +10,9 @@ from typing import Any, TypeVar
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
-from moldau.core.metadata.creation import Answers, Created, NewTopic
+from moldau.core.metadata.creation import CreatedTopic, NewTopic, TopicCreationResults
 from moldau.core.metadata.sessions import BrokerEpoch
-from moldau.core.net.links import ControllerChannel, LinkFailure
+from moldau.core.net.links import ControllerChannel, RequestFailure
 from moldau.core.protocol.messages.allocate_producer_ids import AllocateProducerIdsRequest
 from moldau.core.protocol.messages.assign_replicas_to_dirs import (
     AssignReplicasToDirsRequest,
@@ -29,10 +29,10 @@ from moldau.core.protocol.messages.create_topics import (
 
 A = TypeVar("A")
 
-WAIT_MS = 30_000
+REQUEST_TIMEOUT_MS = 30_000
 
 
-def creation(wanted: Sequence[NewTopic]) -> CreateTopicsRequest:
+def create_topics_request(wanted: Sequence[NewTopic]) -> CreateTopicsRequest:
     """A CreateTopics request without manual assignments."""
     topics = [
         CreatableTopic(
@@ -43,23 +43,23 @@ def creation(wanted: Sequence[NewTopic]) -> CreateTopicsRequest:
         )
         for topic in wanted
     ]
-    return CreateTopicsRequest(topics, WAIT_MS)
+    return CreateTopicsRequest(topics, REQUEST_TIMEOUT_MS)
 
 
-def create_topics(channel: ControllerChannel, wanted: Sequence[NewTopic]) -> Pending[Answers | Refusal]:
+def create_topics(channel: ControllerChannel, wanted: Sequence[NewTopic]) -> Pending[TopicCreationResults | Refusal]:
     """Create topics as this broker's principal."""
 
-    def answers(response: Any) -> Answers:
-        return {each.name: _made(each) for each in response.topics}
+    def answers(response: Any) -> TopicCreationResults:
+        return {each.name: _creation_result(each) for each in response.topics}
 
-    return _ask(channel, creation(wanted), answers)
+    return _send(channel, create_topics_request(wanted), answers)
 
 
-def _made(result: CreatableTopicResult) -> Created | Refusal:
+def _creation_result(result: CreatableTopicResult) -> CreatedTopic | Refusal:
     if result.error_code:
         return Refusal(ErrorCode(result.error_code), result.error_message)
     settings = {each.name: each.value or "" for each in result.configs or ()}
-    return Created(result.topic_id, result.num_partitions, result.replication_factor, settings)
+    return CreatedTopic(result.topic_id, result.num_partitions, result.replication_factor, settings)
 
 
 def allocate_producer_ids(channel: ControllerChannel, broker: BrokerEpoch) -> Pending[range | Refusal]:
@@ -68,7 +68,7 @@ def allocate_producer_ids(channel: ControllerChannel, broker: BrokerEpoch) -> Pe
     def block(response: Any) -> range:
         return range(response.producer_id_start, response.producer_id_start + response.producer_id_len)
 
-    return _ask(channel, AllocateProducerIdsRequest(*broker), block)
+    return _send(channel, AllocateProducerIdsRequest(*broker), block)
 
 
 def assign_directories(
@@ -82,14 +82,14 @@ def assign_directories(
         PlacedDirectory(directory, [PlacedTopic(topic_id, partitions) for topic_id, partitions in topics.items()])
         for directory, topics in placed.items()
     ]
-    return _ask(channel, AssignReplicasToDirsRequest(*broker, directories), lambda _response: True)
+    return _send(channel, AssignReplicasToDirsRequest(*broker, directories), lambda _response: True)
 
 
-def _ask(channel: ControllerChannel, request: Any, read: Callable[[Any], A]) -> Pending[A | Refusal]:
+def _send(channel: ControllerChannel, request: Any, read: Callable[[Any], A]) -> Pending[A | Refusal]:
     answer: Pending[A | Refusal] = Pending()
 
     def heard(outcome: Any) -> None:
-        if isinstance(outcome, LinkFailure):
+        if isinstance(outcome, RequestFailure):
             text = f"the active controller could not be reached: {outcome.value}"
             answer.complete(Refusal(ErrorCode.REQUEST_TIMED_OUT, text))
         elif getattr(outcome, "error_code", 0):
@@ -97,5 +97,5 @@ def _ask(channel: ControllerChannel, request: Any, read: Callable[[Any], A]) -> 
         else:
             answer.complete(read(outcome))
 
-    channel.ask(request, heard, WAIT_MS)
+    channel.ask(request, heard, REQUEST_TIMEOUT_MS)
     return answer

@@ -3,9 +3,15 @@
 from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.metadata.decision import Decision, Record
-from moldau.core.metadata.image import BrokerImage, ClusterImage, TopicImage
-from moldau.core.metadata.partition_change import Candidates, Target, TopicSettings, change, rules_of
+from moldau.core.metadata.decision import Decision, MetadataRecord
+from moldau.core.metadata.image import BrokerImage, MetadataImage, TopicImage
+from moldau.core.metadata.partition_change import (
+    LeaderCandidates,
+    PartitionTarget,
+    TopicConfigLookup,
+    build_partition_change,
+    election_rules,
+)
 from moldau.core.protocol.messages.assign_replicas_to_dirs import (
     AssignReplicasToDirsRequest,
     DirectoryData,
@@ -15,11 +21,11 @@ from moldau.core.protocol.messages.assign_replicas_to_dirs import (
 
 
 def decide_directories(
-    image: ClusterImage, request: AssignReplicasToDirsRequest, settings: TopicSettings
+    image: MetadataImage, request: AssignReplicasToDirsRequest, settings: TopicConfigLookup
 ) -> Decision[list[DirectoryData]]:
     """Record the directories, with one result per replica. A replica in an offline directory leaves the ISR."""
     broker = image.brokers[request.broker_id]
-    records: list[Record] = []
+    records: list[MetadataRecord] = []
     answers: list[DirectoryData] = []
     for directory in request.directories:
         topics: list[TopicData] = []
@@ -46,21 +52,21 @@ def _problem(topic: TopicImage | None, index: int, broker_id: int) -> ErrorCode:
 
 
 def _records(
-    image: ClusterImage,
+    image: MetadataImage,
     topic: TopicImage,
     indexes: list[int],
     broker: BrokerImage,
     directory: bytes,
-    settings: TopicSettings,
-) -> list[Record]:
-    rules = rules_of(image, topic, settings)
+    settings: TopicConfigLookup,
+) -> list[MetadataRecord]:
+    rules = election_rules(image, topic, settings)
     lost = directory not in broker.directories
-    candidates = Candidates(image, without=broker.id) if lost else Candidates(image)
-    records: list[Record] = []
+    candidates = LeaderCandidates(image, without=broker.id) if lost else LeaderCandidates(image)
+    records: list[MetadataRecord] = []
     for index in dict.fromkeys(indexes):
         left = [replica for replica in topic.partitions[index].isr if replica != broker.id] if lost else None
-        target = Target(in_sync=left, directories={broker.id: directory})
-        record = change((topic, index), target, candidates, rules, rules.choice)
+        target = PartitionTarget(in_sync=left, directories={broker.id: directory})
+        record = build_partition_change((topic, index), target, candidates, rules, rules.choice)
         if record is not None:
             records.append(record)
     return records

@@ -118,7 +118,7 @@ class ClientMetricsSettings:
     metrics: tuple[str, ...] = option("metrics", (), acted_on=False, doc="Prefixes of the metrics that clients send.")
 
 
-class _Bound(NamedTuple):
+class _ConfigBound(NamedTuple):
     """The broker configs that limit a group config, with their default values."""
 
     key: str
@@ -128,8 +128,8 @@ class _Bound(NamedTuple):
     highest: int
 
 
-def _bounds() -> tuple[_Bound, ...]:
-    found: list[_Bound] = []
+def _bounds() -> tuple[_ConfigBound, ...]:
+    found: list[_ConfigBound] = []
     for kind in ("consumer", "share", "streams"):
         for key, lowest, highest in (
             ("heartbeat.interval.ms", 5000, 15_000),
@@ -137,16 +137,16 @@ def _bounds() -> tuple[_Bound, ...]:
             ("assignment.interval.ms", 0, 15_000),
         ):
             names = (f"group.{kind}.min.{key}", f"group.{kind}.max.{key}")
-            found.append(_Bound(f"{kind}.{key}", names[0], lowest, names[1], highest))
+            found.append(_ConfigBound(f"{kind}.{key}", names[0], lowest, names[1], highest))
     for key, lowest, highest in (
         ("record.lock.duration.ms", 15_000, 60_000),
         ("delivery.count.limit", 2, 10),
         ("partition.max.record.locks", 100, 10_000),
     ):
         names = (f"group.share.min.{key}", f"group.share.max.{key}")
-        found.append(_Bound(f"share.{key}", names[0], lowest, names[1], highest))
+        found.append(_ConfigBound(f"share.{key}", names[0], lowest, names[1], highest))
     cap = "group.streams.max.standby.replicas"
-    found.append(_Bound("streams.num.standby.replicas", cap, 0, cap, 2))
+    found.append(_ConfigBound("streams.num.standby.replicas", cap, 0, cap, 2))
     return tuple(found)
 
 

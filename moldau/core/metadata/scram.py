@@ -9,23 +9,23 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from moldau.core.base.errors import ErrorCode, Refusal
-from moldau.core.metadata.decision import Decision, Record
-from moldau.core.metadata.image import ClusterImage
+from moldau.core.metadata.decision import Decision, MetadataRecord
+from moldau.core.metadata.image import MetadataImage
 from moldau.core.protocol.stored.metadata import RemoveUserScramCredentialRecord, UserScramCredentialRecord
-from moldau.security.scram import ITERATIONS_MAX, ITERATIONS_MIN, Credential, Mechanism, credential
+from moldau.security.scram import ITERATIONS_MAX, ITERATIONS_MIN, ScramCredential, ScramMechanism, credential
 
 KIND = "scram"
 _TWICE = "A user credential cannot be altered twice in the same request"
 
 
-class Deletion(NamedTuple):
+class ScramDeletion(NamedTuple):
     """A credential to delete. `mechanism` comes from the wire and may be invalid."""
 
     name: str
     mechanism: int
 
 
-class Upsertion(NamedTuple):
+class ScramUpsertion(NamedTuple):
     """A credential to set, from the password that the client salted."""
 
     name: str
@@ -35,26 +35,26 @@ class Upsertion(NamedTuple):
     salted_password: bytes
 
 
-Outcomes = Mapping[str, Refusal | None]
+ScramResults = Mapping[str, Refusal | None]
 
 
-def find(image: ClusterImage, name: str, mechanism: Mechanism) -> Credential | None:
+def find(image: MetadataImage, name: str, mechanism: ScramMechanism) -> ScramCredential | None:
     """A user's credential for a mechanism."""
     return _credential_in(image.kept.get((KIND, name, int(mechanism))))
 
 
-def any_of(image: ClusterImage, mechanism: Mechanism) -> Credential | None:
+def any_credential(image: MetadataImage, mechanism: ScramMechanism) -> ScramCredential | None:
     """The first credential of any user for a mechanism."""
     return _credential_in(next((each for key, each in image.kept.items() if key[::2] == (KIND, mechanism)), None))
 
 
-def _credential_in(record: UserScramCredentialRecord | None) -> Credential | None:
+def _credential_in(record: UserScramCredentialRecord | None) -> ScramCredential | None:
     if record is None:
         return None
-    return Credential(record.salt, record.stored_key, record.server_key, record.iterations)
+    return ScramCredential(record.salt, record.stored_key, record.server_key, record.iterations)
 
 
-def users(image: ClusterImage) -> dict[str, list[tuple[int, int]]]:
+def users(image: MetadataImage) -> dict[str, list[tuple[int, int]]]:
     """(mechanism, iterations) of every user who has credentials, by name."""
     found: dict[str, list[tuple[int, int]]] = {}
     for key, record in image.kept.items():
@@ -64,12 +64,12 @@ def users(image: ClusterImage) -> dict[str, list[tuple[int, int]]]:
 
 
 def decide_alteration(
-    image: ClusterImage, deletions: Sequence[Deletion], upsertions: Sequence[Upsertion]
-) -> Decision[Outcomes]:
+    image: MetadataImage, deletions: Sequence[ScramDeletion], upsertions: Sequence[ScramUpsertion]
+) -> Decision[ScramResults]:
     """One result per user. A user who is named twice is not altered at all."""
     outcomes: dict[str, Refusal | None] = {}
-    records: dict[str, Record] = {}
-    wanted: list[Deletion | Upsertion] = [*deletions, *upsertions]
+    records: dict[str, MetadataRecord] = {}
+    wanted: list[ScramDeletion | ScramUpsertion] = [*deletions, *upsertions]
     for one in wanted:
         if outcomes.get(one.name) is not None:
             continue
@@ -83,12 +83,12 @@ def decide_alteration(
     return Decision(list(records.values()), outcomes)
 
 
-def _problem(image: ClusterImage, one: Deletion | Upsertion) -> Refusal | None:
+def _problem(image: MetadataImage, one: ScramDeletion | ScramUpsertion) -> Refusal | None:
     if not one.name:
         return Refusal(ErrorCode.UNACCEPTABLE_CREDENTIAL, "Username must not be empty")
-    if one.mechanism not in set(Mechanism):
+    if one.mechanism not in set(ScramMechanism):
         return Refusal(ErrorCode.UNSUPPORTED_SASL_MECHANISM, "Unknown SCRAM mechanism")
-    if isinstance(one, Deletion):
+    if isinstance(one, ScramDeletion):
         missing = (KIND, one.name, one.mechanism) not in image.kept
         text = "Attempt to delete a user credential that does not exist"
         return Refusal(ErrorCode.RESOURCE_NOT_FOUND, text) if missing else None
@@ -101,10 +101,10 @@ def _problem(image: ClusterImage, one: Deletion | Upsertion) -> Refusal | None:
     return None
 
 
-def _record(one: Deletion | Upsertion) -> Record:
-    if isinstance(one, Deletion):
+def _record(one: ScramDeletion | ScramUpsertion) -> MetadataRecord:
+    if isinstance(one, ScramDeletion):
         return RemoveUserScramCredentialRecord(name=one.name, mechanism=one.mechanism)
-    made = credential(Mechanism(one.mechanism), one.salted_password, one.salt, one.iterations)
+    made = credential(ScramMechanism(one.mechanism), one.salted_password, one.salt, one.iterations)
     return UserScramCredentialRecord(
         name=one.name,
         mechanism=one.mechanism,

@@ -9,10 +9,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from moldau.core.metadata.image import ClusterImage
+from moldau.core.metadata.image import MetadataImage
 
 UNKNOWN = -1
-LATE_MS = 1000  # a longer gap between two checks means that this process was paused
+PAUSE_THRESHOLD_MS = 1000  # a longer gap between two checks means that this process was paused
 
 
 class BrokerEpoch(NamedTuple):
@@ -23,7 +23,7 @@ class BrokerEpoch(NamedTuple):
 
 
 @dataclass(slots=True)
-class Session:
+class BrokerSession:
     """`leaving_since`: the metadata offset when its controlled shutdown began. `doubted`: probed since its last
     heartbeat.
     """
@@ -34,34 +34,34 @@ class Session:
     leaving_since: int = UNKNOWN
 
 
-class Sessions:
+class BrokerHeartbeatManager:
     """Sessions by broker and epoch."""
 
     def __init__(self, timeout_ms: int) -> None:
         self.timeout_ms = timeout_ms
-        self._sessions: dict[BrokerEpoch, Session] = {}
+        self._sessions: dict[BrokerEpoch, BrokerSession] = {}
         self._looked_ms = 0
 
-    def start_all(self, image: ClusterImage, now_ms: int) -> None:
+    def start_all(self, image: MetadataImage, now_ms: int) -> None:
         """This controller became active: start a session for every unfenced broker."""
         self._looked_ms = now_ms
         self._sessions = {
-            BrokerEpoch(broker.id, broker.epoch): Session(now_ms)
+            BrokerEpoch(broker.id, broker.epoch): BrokerSession(now_ms)
             for broker in image.brokers.values()
             if not broker.fenced
         }
 
-    def start_missing(self, image: ClusterImage, now_ms: int) -> None:
+    def start_missing(self, image: MetadataImage, now_ms: int) -> None:
         """After a rollback: start a session for each unfenced broker that has none."""
         for broker in image.brokers.values():
             if not broker.fenced:
-                self._sessions.setdefault(BrokerEpoch(broker.id, broker.epoch), Session(now_ms))
+                self._sessions.setdefault(BrokerEpoch(broker.id, broker.epoch), BrokerSession(now_ms))
 
-    def heard(self, broker: BrokerEpoch, metadata_offset: int, now_ms: int) -> Session:
+    def heard(self, broker: BrokerEpoch, metadata_offset: int, now_ms: int) -> BrokerSession:
         """Record a heartbeat."""
         session = self._sessions.get(broker)
         if session is None:
-            session = self._sessions[broker] = Session(now_ms)
+            session = self._sessions[broker] = BrokerSession(now_ms)
         session.heard_ms = now_ms
         session.doubted = False
         session.metadata_offset = metadata_offset
@@ -80,7 +80,7 @@ class Sessions:
         """The brokers with expired sessions, oldest heartbeat first. Call it several times a second."""
         late_ms = now_ms - self._looked_ms
         self._looked_ms = now_ms
-        if late_ms > LATE_MS:
+        if late_ms > PAUSE_THRESHOLD_MS:
             for session in self._sessions.values():
                 session.heard_ms = min(session.heard_ms + late_ms, now_ms)
         over = [broker for broker, session in self._sessions.items() if now_ms - session.heard_ms > self.timeout_ms]
@@ -98,7 +98,7 @@ class Sessions:
         session = self._sessions.get(broker)
         return session is not None and session.doubted
 
-    def lowest_offset(self, image: ClusterImage) -> int | None:
+    def lowest_offset(self, image: MetadataImage) -> int | None:
         """The lowest metadata offset among live brokers; None if there is none."""
         offsets = [
             session.metadata_offset

@@ -12,17 +12,17 @@ from collections.abc import Iterator, Sequence
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.base.ids import uuid_from_text, uuid_text
-from moldau.core.metadata.confined import OURS, own_settings
-from moldau.core.metadata.decision import Record
-from moldau.core.metadata.draft import ImageDraft
-from moldau.core.metadata.image import ClusterImage, ResourceType
+from moldau.core.metadata.confined import MOLDAU_PREFIX, moldau_configs
+from moldau.core.metadata.decision import MetadataRecord
+from moldau.core.metadata.draft import MetadataDelta
+from moldau.core.metadata.image import MetadataImage, ResourceType
 from moldau.core.protocol.stored.metadata import ConfigRecord, RemoveTopicRecord, TopicRecord
 
-NOBODY = "-1"  # Kafka's controllers need a number here; requests cannot name this one
+SHADOW_BROKER_ID = "-1"  # Kafka's controllers need a number here; requests cannot name this one
 KIND = "spare"  # in the keys of `image.kept`
 
 
-def of(image: ClusterImage, records: Sequence[Record]) -> Iterator[ConfigRecord]:
+def shadow_records(image: MetadataImage, records: Sequence[MetadataRecord]) -> Iterator[ConfigRecord]:
     """The shadow records to append after `records`."""
     made: dict[str, bytes] = {}
     for record in records:
@@ -30,35 +30,37 @@ def of(image: ClusterImage, records: Sequence[Record]) -> Iterator[ConfigRecord]
             made[record.name] = record.topic_id
         elif isinstance(record, RemoveTopicRecord) and record.topic_id in image.topics_by_id:
             settings = image.config(ResourceType.TOPIC, image.topics_by_id[record.topic_id].name)
-            yield from (_spare(_name(record.topic_id, key), None) for key in own_settings(settings))
+            yield from (_shadow_record(_name(record.topic_id, key), None) for key in moldau_configs(settings))
         elif isinstance(record, ConfigRecord) and _is_own(record):
             id = made.get(record.resource_name) or image.topics_by_name[record.resource_name].id
-            yield _spare(_name(id, record.name), record.value)
+            yield _shadow_record(_name(id, record.name), record.value)
 
 
-def amends(image: ClusterImage) -> list[ConfigRecord]:
+def repair_records(image: MetadataImage) -> list[ConfigRecord]:
     """Records that fix the copies: an earlier release wrote none, and Apache Kafka removes none."""
     wanted = {
         _name(image.topics_by_name[name].id, key): settings[key]
         for (kind, name), settings in image.configs.items()
         if kind == ResourceType.TOPIC and name in image.topics_by_name
-        for key in own_settings(settings)
+        for key in moldau_configs(settings)
     }
     there = {record.name: record.value for key, record in image.kept.items() if key[0] == KIND}
-    return [_spare(name, wanted.get(name)) for name in sorted(wanted | there) if wanted.get(name) != there.get(name)]
+    return [
+        _shadow_record(name, wanted.get(name)) for name in sorted(wanted | there) if wanted.get(name) != there.get(name)
+    ]
 
 
 def _is_own(record: ConfigRecord) -> bool:
     """Whether this is a topic config that Apache Kafka does not know."""
-    return record.resource_type == ResourceType.TOPIC and record.name.startswith(OURS)
+    return record.resource_type == ResourceType.TOPIC and record.name.startswith(MOLDAU_PREFIX)
 
 
-def is_spare(record: ConfigRecord) -> bool:
+def is_shadow_record(record: ConfigRecord) -> bool:
     """Whether this is a shadow copy rather than a broker config."""
-    return record.resource_type == ResourceType.BROKER and record.resource_name == NOBODY
+    return record.resource_type == ResourceType.BROKER and record.resource_name == SHADOW_BROKER_ID
 
 
-def replay(draft: ImageDraft, record: ConfigRecord) -> None:
+def replay(draft: MetadataDelta, record: ConfigRecord) -> None:
     """Keep the copy for snapshots, and set the config on its topic if it is missing."""
     if record.value is None:
         draft.kept.discard((KIND, record.name))
@@ -78,5 +80,5 @@ def _name(topic_id: bytes, key: str) -> str:
     return f"{uuid_text(topic_id)}.{key}"
 
 
-def _spare(name: str, value: str | None) -> ConfigRecord:
-    return ConfigRecord(resource_type=ResourceType.BROKER, resource_name=NOBODY, name=name, value=value)
+def _shadow_record(name: str, value: str | None) -> ConfigRecord:
+    return ConfigRecord(resource_type=ResourceType.BROKER, resource_name=SHADOW_BROKER_ID, name=name, value=value)

@@ -35,8 +35,8 @@ from moldau.core.log.names import (
     partition_directory,
 )
 from moldau.core.metadata import features, records
-from moldau.core.metadata.decision import Record
-from moldau.core.metadata.image import ClusterImage
+from moldau.core.metadata.decision import MetadataRecord
+from moldau.core.metadata.image import MetadataImage
 from moldau.core.metadata.names import CLUSTER_METADATA
 from moldau.core.quorum import self_formatted, snapshot
 from moldau.core.quorum.snapshot import SnapshotId
@@ -53,7 +53,7 @@ _START = SnapshotId(0, 0)
 _IGNORED = frozenset((LOCK_FILE, "lost+found", "broker.log", "broker.log.1", "quickstart.json"))
 
 
-class Identity(NamedTuple):
+class StorageIdentity(NamedTuple):
     """The ids of a node's directories. The tuples are in the order of the log dirs.
 
     An unusable directory has a zero id and a problem; the others have "" as their problem.
@@ -66,11 +66,11 @@ class Identity(NamedTuple):
     metadata_directory_id: bytes = ZERO_UUID
 
 
-class LostDirectory(StorageError):
+class LogDirFailure(StorageError):
     """One directory's disk has failed; the other directories stay usable."""
 
 
-class Formatter(NamedTuple):
+class StorageFormatter(NamedTuple):
     """The inputs of formatting.
 
     `endpoint`: this node's controller listener; None if it does not start a quorum of its own. `voters`: the initial
@@ -83,7 +83,7 @@ class Formatter(NamedTuple):
     clock: Clock
     random: Callable[[int], bytes]
     endpoint: VoterEndpoint | None
-    first: Sequence[Record] = ()
+    first: Sequence[MetadataRecord] = ()
     voters: tuple[Voter, ...] = ()
     levels: Mapping[str, int] = {}
     automatic: bool = False
@@ -95,9 +95,9 @@ class Formatter(NamedTuple):
         return known[0] if known else random_uuid(self.random(16))
 
 
-def prepare(
-    formatter: Formatter, directories: Sequence[str], node_id: int, cluster_id: str, metadata_directory: str = ""
-) -> Identity:
+def prepare_directories(
+    formatter: StorageFormatter, directories: Sequence[str], node_id: int, cluster_id: str, metadata_directory: str = ""
+) -> StorageIdentity:
     """Check every log dir and format the new ones. An empty `cluster_id` means the stored one, or a random one.
 
     `metadata_directory` defaults to the first log dir, and need not be a log dir. Raises ConfigError if a directory
@@ -113,8 +113,8 @@ def prepare(
     problems: dict[str, str] = {}
     for path in dict.fromkeys([metadata_directory, *directories]):
         try:
-            found[path] = _look(formatter.files, path)
-        except LostDirectory as error:
+            found[path] = _read_meta_properties(formatter.files, path)
+        except LogDirFailure as error:
             if path == metadata_directory:
                 raise
             problems[path] = str(error)
@@ -136,7 +136,7 @@ def prepare(
             meta = MetaProperties(chosen, node_id, formatter.new_id(node_id, of_metadata=is_new))
             try:
                 _format(formatter, path, meta, with_metadata=is_new)
-            except LostDirectory as error:
+            except LogDirFailure as error:
                 if path == metadata_directory:
                     raise
                 problems[path] = str(error)
@@ -146,7 +146,7 @@ def prepare(
         ids[path] = meta.directory_id
     if all(path in problems for path in directories):
         raise StorageError("no log dir can be used: " + "; ".join(problems.values()))
-    return Identity(
+    return StorageIdentity(
         chosen,
         node_id,
         tuple(ids.get(path, ZERO_UUID) for path in directories),
@@ -188,22 +188,24 @@ def _check_metadata(files: Files, found: Mapping[str, MetaProperties | None], fi
                 )
 
 
-def read_bootstrap(files: Files, directory: str) -> list[Record]:
+def read_bootstrap(files: Files, directory: str) -> list[MetadataRecord]:
     """The bootstrap records of a new cluster from bootstrap.checkpoint, or the defaults if it is missing.
 
     Raises StorageError if the file is unreadable or from a newer release.
     """
     path = f"{directory}/{BOOTSTRAP_FILE}"
     if not files.exists(path):
-        return features.decide_bootstrap(ClusterImage()).records
+        return features.decide_bootstrap(MetadataImage()).records
     try:
         entries = snapshot.decode(files.read_file(path), BOOTSTRAP_FILE)
-        return features.raised([records.decode(value) for entry in entries for value in entry.values])
+        return features.upgrade_bootstrap_records(
+            [records.decode(value) for entry in entries for value in entry.values]
+        )
     except CorruptData as error:
         raise StorageError(f"{path}: {error}") from error
 
 
-def _look(files: Files, path: str) -> MetaProperties | None:
+def _read_meta_properties(files: Files, path: str) -> MetaProperties | None:
     """A directory's meta.properties; None if it is new. Raises LogDirFailure after a disk error."""
     try:
         files.make_directory(path)
@@ -215,7 +217,7 @@ def _look(files: Files, path: str) -> MetaProperties | None:
     except CorruptData as error:
         raise StorageError(f"{path}/{META_FILE}: {error}") from error
     except OSError as error:
-        raise LostDirectory(f"{path} cannot be used as a data directory: {error.strerror or error}") from error
+        raise LogDirFailure(f"{path} cannot be used as a data directory: {error.strerror or error}") from error
 
 
 def _check_empty(files: Files, path: str, names: list[str]) -> None:
@@ -245,18 +247,18 @@ def _check_owner(path: str, meta: MetaProperties, node_id: int, cluster_id: str)
         raise ConfigError(f"{path} belongs to cluster {meta.cluster_id}, not to {cluster_id}")
 
 
-def _format(formatter: Formatter, path: str, meta: MetaProperties, *, with_metadata: bool) -> None:
+def _format(formatter: StorageFormatter, path: str, meta: MetaProperties, *, with_metadata: bool) -> None:
     files = formatter.files
     try:
         if with_metadata:
             _write_metadata(formatter, path, ReplicaKey(meta.node_id, meta.directory_id))
         files.write_file(f"{path}/{META_FILE}", encode_meta_properties(meta))
     except OSError as error:
-        raise LostDirectory(f"{path} cannot be formatted: {error.strerror or error}") from error
+        raise LogDirFailure(f"{path} cannot be formatted: {error.strerror or error}") from error
     log.info("formatted %s for node %d of cluster %s", path, meta.node_id, meta.cluster_id)
 
 
-def _write_metadata(formatter: Formatter, path: str, me: ReplicaKey) -> None:
+def _write_metadata(formatter: StorageFormatter, path: str, me: ReplicaKey) -> None:
     files, now_ms = formatter.files, formatter.clock.wall_ms()
     files.make_directory(f"{path}/{METADATA_DIRECTORY}")
     topic = encode_partition_metadata(METADATA_TOPIC_ID)
@@ -268,7 +270,7 @@ def _write_metadata(formatter: Formatter, path: str, me: ReplicaKey) -> None:
     if voters:
         start = b"".join(snapshot.encode(_START, VoterSet(voters), [], now_ms, now_ms))
         files.write_file(f"{path}/{METADATA_DIRECTORY}/{_START.file}", start)
-    known = [*features.decide_bootstrap(ClusterImage(), formatter.levels).records, *formatter.first]
+    known = [*features.decide_bootstrap(MetadataImage(), formatter.levels).records, *formatter.first]
     values = [records.encode(record) for record in known]
     bootstrap = b"".join(snapshot.encode(_START, VoterSet((), STATIC_VOTERS), values, 0, now_ms))
     files.write_file(f"{path}/{BOOTSTRAP_FILE}", bootstrap)

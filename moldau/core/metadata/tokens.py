@@ -16,7 +16,7 @@ from moldau.core.base.ids import random_uuid, uuid_text
 from moldau.core.base.options import LONG_MAX
 from moldau.core.metadata.creation import RandomBytes
 from moldau.core.metadata.decision import Decision
-from moldau.core.metadata.image import ClusterImage
+from moldau.core.metadata.image import MetadataImage
 from moldau.core.protocol.stored.metadata import DelegationTokenRecord, RemoveDelegationTokenRecord
 
 KIND = "token"
@@ -25,7 +25,7 @@ USER = "User:"
 Token = DelegationTokenRecord
 
 
-class Terms(NamedTuple):
+class DelegationTokenConfig(NamedTuple):
     """The cluster's `delegation.token.*` settings."""
 
     secret: str
@@ -46,33 +46,33 @@ class NewToken(NamedTuple):
 
 
 @lru_cache(maxsize=16_384)
-def secret_of(key: str, token_id: str) -> bytes:
+def token_hmac(key: str, token_id: str) -> bytes:
     """A token's HMAC."""
     return hmac.digest(key.encode(), token_id.encode(), "sha512")
 
 
-def tokens(image: ClusterImage) -> Iterator[Token]:
+def tokens(image: MetadataImage) -> Iterator[Token]:
     """All tokens, including expired ones that are not removed yet."""
     return (record for key, record in image.kept.items() if key[0] == KIND)
 
 
-def find(image: ClusterImage, token_id: str, now_ms: int) -> Token | None:
+def find(image: MetadataImage, token_id: str, now_ms: int) -> Token | None:
     """The token with this id, unless it has expired."""
     found: Token | None = image.kept.get((KIND, token_id))
-    return None if found is None or is_over(found, now_ms) else found
+    return None if found is None or is_expired(found, now_ms) else found
 
 
-def is_over(token: Token, now_ms: int) -> bool:
+def is_expired(token: Token, now_ms: int) -> bool:
     return min(token.max_timestamp, token.expiration_timestamp) < now_ms
 
 
-def concerns(token: Token, principal: str) -> bool:
+def is_owner_or_renewer(token: Token, principal: str) -> bool:
     """Whether the principal owns the token or may renew it."""
     return principal == token.owner or principal in token.renewers
 
 
 def decide_creation(
-    wanted: NewToken, terms: Terms, now_ms: int, random: RandomBytes
+    wanted: NewToken, terms: DelegationTokenConfig, now_ms: int, random: RandomBytes
 ) -> Decision[DelegationTokenRecord | Refusal]:
     if not all(each.startswith(USER) for each in wanted.renewers):
         return Decision([], Refusal(ErrorCode.INVALID_PRINCIPAL_TYPE))
@@ -91,55 +91,57 @@ def decide_creation(
 
 
 def decide_renewal(
-    image: ClusterImage, secret: bytes, principal: str, period_ms: int, terms: Terms, now_ms: int
+    image: MetadataImage, secret: bytes, principal: str, period_ms: int, terms: DelegationTokenConfig, now_ms: int
 ) -> Decision[int | Refusal]:
     """Renew a token; the result is its new expiry time. `period_ms` <= 0 means the maximum."""
-    token = _changeable(image, secret, principal, terms)
+    token = _authorized_token(image, secret, principal, terms)
     if isinstance(token, Refusal):
         return Decision([], token)
-    if is_over(token, now_ms):
+    if is_expired(token, now_ms):
         return Decision([], Refusal(ErrorCode.DELEGATION_TOKEN_EXPIRED))
     lifetime_ms = min(terms.renewal_ms, period_ms) if period_ms > 0 else terms.renewal_ms
-    return _expiring(token, now_ms + lifetime_ms)
+    return _with_expiry(token, now_ms + lifetime_ms)
 
 
 def decide_expiry(
-    image: ClusterImage, secret: bytes, principal: str, period_ms: int, terms: Terms, now_ms: int
+    image: MetadataImage, secret: bytes, principal: str, period_ms: int, terms: DelegationTokenConfig, now_ms: int
 ) -> Decision[int | Refusal]:
     """Expire a token after `period_ms`, or remove it if that is negative; the result is the expiry time."""
-    token = _changeable(image, secret, principal, terms)
+    token = _authorized_token(image, secret, principal, terms)
     if isinstance(token, Refusal):
         return Decision([], token)
     if period_ms < 0:
         return Decision([RemoveDelegationTokenRecord(token_id=token.token_id)], now_ms)
-    if is_over(token, now_ms):
+    if is_expired(token, now_ms):
         return Decision([], Refusal(ErrorCode.DELEGATION_TOKEN_EXPIRED))
-    return _expiring(token, now_ms + period_ms)
+    return _with_expiry(token, now_ms + period_ms)
 
 
-def decide_removal(image: ClusterImage, now_ms: int) -> Decision[int]:
+def decide_removal(image: MetadataImage, now_ms: int) -> Decision[int]:
     """Remove expired tokens; the result is their number."""
-    over = [RemoveDelegationTokenRecord(token_id=each.token_id) for each in tokens(image) if is_over(each, now_ms)]
+    over = [RemoveDelegationTokenRecord(token_id=each.token_id) for each in tokens(image) if is_expired(each, now_ms)]
     return Decision(list(over[:REMOVALS_MAX]), min(len(over), REMOVALS_MAX))
 
 
 REMOVALS_MAX = 1000  # per append
 
 
-def _changeable(image: ClusterImage, secret: bytes, principal: str, terms: Terms) -> DelegationTokenRecord | Refusal:
+def _authorized_token(
+    image: MetadataImage, secret: bytes, principal: str, terms: DelegationTokenConfig
+) -> DelegationTokenRecord | Refusal:
     """The token with this HMAC, if the principal may renew or expire it."""
     found = None
     for token in tokens(image):  # no early exit, so that the timing reveals nothing
-        if hmac.compare_digest(secret_of(terms.secret, token.token_id), secret):
+        if hmac.compare_digest(token_hmac(terms.secret, token.token_id), secret):
             found = token
     if found is None:
         return Refusal(ErrorCode.DELEGATION_TOKEN_NOT_FOUND)
-    if not concerns(found, principal):
+    if not is_owner_or_renewer(found, principal):
         return Refusal(ErrorCode.DELEGATION_TOKEN_OWNER_MISMATCH)
     return found
 
 
-def _expiring(token: DelegationTokenRecord, expires_ms: int) -> Decision[int | Refusal]:
+def _with_expiry(token: DelegationTokenRecord, expires_ms: int) -> Decision[int | Refusal]:
     expires_ms = min(token.max_timestamp, expires_ms)
     changed = DelegationTokenRecord(
         owner=token.owner,

@@ -7,10 +7,10 @@ from typing import Any, NamedTuple
 
 from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
 from moldau.core.base.ids import ZERO_UUID
-from moldau.core.metadata.decision import Admit, Decision, Record, unlimited
-from moldau.core.metadata.draft import ImageDraft, OpenTopic
-from moldau.core.metadata.image import MIGRATING_DIRECTORY, ClusterImage, PartitionImage, ResourceType, TopicImage
-from moldau.core.metadata.names import similar_form
+from moldau.core.metadata.decision import Decision, MetadataRecord, MutationQuotaCheck, unlimited
+from moldau.core.metadata.draft import MetadataDelta, TopicDelta
+from moldau.core.metadata.image import MIGRATING_DIRECTORY, MetadataImage, PartitionImage, ResourceType, TopicImage
+from moldau.core.metadata.names import collision_key
 from moldau.core.protocol.stored.metadata import (
     ClearElrRecord,
     PartitionChangeRecord,
@@ -22,18 +22,18 @@ from moldau.core.protocol.stored.metadata import (
 # Kafka's limit on the records of one atomic operation.
 OPERATIONS_MAX = 10_000
 
-_LEADER_STAYS = -2
-_STATE_STAYS = -1
+_NO_LEADER_CHANGE = -2
+_NO_RECOVERY_STATE_CHANGE = -1
 
 
-class DoomedTopic(NamedTuple):
+class TopicToDelete(NamedTuple):
     """Which topic to delete: by name, or by id where the name is None."""
 
     name: str | None
     id: bytes = ZERO_UUID
 
 
-class Deletion(NamedTuple):
+class TopicDeletionResult(NamedTuple):
     """The result for one topic: its name and id as far as known, and the error, if any."""
 
     name: str | None
@@ -42,8 +42,8 @@ class Deletion(NamedTuple):
 
 
 def decide_deletion(
-    image: ClusterImage, doomed: Sequence[DoomedTopic], admit: Admit = unlimited
-) -> Decision[list[Deletion]]:
+    image: MetadataImage, doomed: Sequence[TopicToDelete], admit: MutationQuotaCheck = unlimited
+) -> Decision[list[TopicDeletionResult]]:
     """Delete topics, with one result per requested name or id."""
     answers, wanted = _distinct(doomed)
     by_id: dict[bytes, int] = {}
@@ -53,26 +53,26 @@ def decide_deletion(
         found.append(topic)
         if topic is not None:
             by_id[topic.id] = by_id.get(topic.id, 0) + 1
-    records: list[Record] = []
+    records: list[MetadataRecord] = []
     for entry, topic in zip(wanted, found, strict=True):
         if topic is None:
-            answers.append(Deletion(entry.name, entry.id, _unknown(entry)))
+            answers.append(TopicDeletionResult(entry.name, entry.id, _unknown(entry)))
         elif by_id[topic.id] == 1:
             refused = admit(len(topic.partitions))
             if refused is None:
                 records.append(RemoveTopicRecord(topic_id=topic.id))
-            answers.append(Deletion(topic.name, topic.id, refused))
+            answers.append(TopicDeletionResult(topic.name, topic.id, refused))
         elif by_id[topic.id] > 1:
             by_id[topic.id] = 0
             text = "The provided topic name maps to an ID that was already supplied."
-            answers.append(Deletion(topic.name, topic.id, Refusal(ErrorCode.INVALID_REQUEST, text)))
+            answers.append(TopicDeletionResult(topic.name, topic.id, Refusal(ErrorCode.INVALID_REQUEST, text)))
     return Decision(records, answers)
 
 
-def _distinct(doomed: Sequence[DoomedTopic]) -> tuple[list[Deletion], list[DoomedTopic]]:
+def _distinct(doomed: Sequence[TopicToDelete]) -> tuple[list[TopicDeletionResult], list[TopicToDelete]]:
     """Split a request into the results of invalid or duplicate entries, and the remaining entries."""
-    refused: dict[DoomedTopic, str] = {}
-    seen: dict[DoomedTopic, None] = {}
+    refused: dict[TopicToDelete, str] = {}
+    seen: dict[TopicToDelete, None] = {}
     for entry in doomed:
         if entry.name is not None and entry.id != ZERO_UUID:
             refused[entry] = "You may not specify both topic name and topic id."
@@ -83,25 +83,26 @@ def _distinct(doomed: Sequence[DoomedTopic]) -> tuple[list[Deletion], list[Doome
         else:
             seen[entry] = None
     answers = [
-        Deletion(entry.name, entry.id, Refusal(ErrorCode.INVALID_REQUEST, text)) for entry, text in refused.items()
+        TopicDeletionResult(entry.name, entry.id, Refusal(ErrorCode.INVALID_REQUEST, text))
+        for entry, text in refused.items()
     ]
     return answers, [entry for entry in seen if entry not in refused]
 
 
-def _unknown(entry: DoomedTopic) -> Refusal:
+def _unknown(entry: TopicToDelete) -> Refusal:
     if entry.name is None:
         return Refusal(ErrorCode.UNKNOWN_TOPIC_ID, "This server does not host this topic ID.")
     return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "This server does not host this topic-partition.")
 
 
-def _replay_topic(draft: ImageDraft, record: TopicRecord) -> None:
+def _replay_topic(draft: MetadataDelta, record: TopicRecord) -> None:
     draft.add_topic(record.name, record.topic_id)
-    form = similar_form(record.name)
+    form = collision_key(record.name)
     if form is not None:
         draft.similar_names[form] = (draft.similar_names.get(form) or frozenset()) | {record.name}
 
 
-def _replay_partition(draft: ImageDraft, record: PartitionRecord) -> None:
+def _replay_partition(draft: MetadataDelta, record: PartitionRecord) -> None:
     partitions = draft.topic(record.topic_id).partitions
     index = record.partition_id
     if not 0 <= index < OPERATIONS_MAX + len(partitions):
@@ -124,16 +125,16 @@ def _replay_partition(draft: ImageDraft, record: PartitionRecord) -> None:
     )
 
 
-def _open_partition(topic: OpenTopic, index: int) -> PartitionImage:
+def _open_partition(topic: TopicDelta, index: int) -> PartitionImage:
     partition = topic.partitions[index] if 0 <= index < len(topic.partitions) else None
     if partition is None:
         raise CorruptData(f"metadata changes partition {index} of topic {topic.name}, which does not exist")
     return partition
 
 
-def changed(old: PartitionImage, record: PartitionChangeRecord) -> PartitionImage:
+def apply_partition_change(old: PartitionImage, record: PartitionChangeRecord) -> PartitionImage:
     """The partition after a change. Naming a leader, even the same one, bumps the leader epoch."""
-    led = record.leader != _LEADER_STAYS
+    led = record.leader != _NO_LEADER_CHANGE
     return PartitionImage(
         record.leader if led else old.leader,
         old.leader_epoch + led,
@@ -145,19 +146,21 @@ def changed(old: PartitionImage, record: PartitionChangeRecord) -> PartitionImag
         old.removing if record.removing_replicas is None else tuple(record.removing_replicas),
         old.eligible if record.eligible_leader_replicas is None else tuple(record.eligible_leader_replicas),
         old.last_known_eligible if record.last_known_elr is None else tuple(record.last_known_elr),
-        old.recovery_state if record.leader_recovery_state == _STATE_STAYS else record.leader_recovery_state,
+        old.recovery_state
+        if record.leader_recovery_state == _NO_RECOVERY_STATE_CHANGE
+        else record.leader_recovery_state,
     )
 
 
-def _replay_change(draft: ImageDraft, record: PartitionChangeRecord) -> None:
+def _replay_change(draft: MetadataDelta, record: PartitionChangeRecord) -> None:
     topic = draft.topic(record.topic_id)
-    topic.partitions[record.partition_id] = changed(_open_partition(topic, record.partition_id), record)
+    topic.partitions[record.partition_id] = apply_partition_change(_open_partition(topic, record.partition_id), record)
 
 
-def _replay_removal(draft: ImageDraft, record: RemoveTopicRecord) -> None:
+def _replay_removal(draft: MetadataDelta, record: RemoveTopicRecord) -> None:
     name = draft.remove_topic(record.topic_id)
     draft.configs.discard((ResourceType.TOPIC, name))
-    form = similar_form(name)
+    form = collision_key(name)
     if form is None:
         return
     left = (draft.similar_names.get(form) or frozenset()) - {name}
@@ -167,7 +170,7 @@ def _replay_removal(draft: ImageDraft, record: RemoveTopicRecord) -> None:
         draft.similar_names.discard(form)
 
 
-def _replay_clear(draft: ImageDraft, record: ClearElrRecord) -> None:
+def _replay_clear(draft: MetadataDelta, record: ClearElrRecord) -> None:
     """An empty name means every topic."""
     for id in draft.topic_ids():
         topic = draft.topic(id)
@@ -180,7 +183,7 @@ def _replay_clear(draft: ImageDraft, record: ClearElrRecord) -> None:
                 )
 
 
-REPLAY: dict[type, Callable[[ImageDraft, Any], None]] = {
+REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {
     TopicRecord: _replay_topic,
     PartitionRecord: _replay_partition,
     PartitionChangeRecord: _replay_change,
@@ -189,7 +192,7 @@ REPLAY: dict[type, Callable[[ImageDraft, Any], None]] = {
 }
 
 
-def dump(image: ClusterImage) -> Iterator[Record]:
+def dump(image: MetadataImage) -> Iterator[MetadataRecord]:
     """The snapshot records of the topics."""
     for topic in image.topics_by_id.values():
         yield TopicRecord(name=topic.name, topic_id=topic.id)

@@ -18,12 +18,12 @@ from moldau.core.base.clock import Clock
 from moldau.core.base.errors import CorruptData, ErrorCode, Refusal, StorageError
 from moldau.core.base.pending import Pending
 from moldau.core.metadata import elections, features, leadership, records, spares
-from moldau.core.metadata.decision import Decision, Record
-from moldau.core.metadata.image import ClusterImage
-from moldau.core.metadata.loader import Loader, dump
+from moldau.core.metadata.decision import Decision, MetadataRecord
+from moldau.core.metadata.image import MetadataImage
+from moldau.core.metadata.loader import MetadataLoader, dump
 from moldau.core.protocol.stored.metadata import AbortTransactionRecord
 from moldau.core.quorum.driver import QuorumDriver
-from moldau.core.quorum.entries import Entry
+from moldau.core.quorum.entries import LogEntry
 from moldau.core.quorum.snapshot import SnapshotId
 
 log = logging.getLogger("moldau.metadata")
@@ -31,17 +31,17 @@ log = logging.getLogger("moldau.metadata")
 A = TypeVar("A")
 
 # Called with the new and the old committed image.
-ImageListener = Callable[[ClusterImage, ClusterImage], None]
+ImageListener = Callable[[MetadataImage, MetadataImage], None]
 
 # The default timeout for a commit.
-WAIT_MS = 30_000
+COMMIT_TIMEOUT_MS = 30_000
 
 RETRY_MS = 1000  # before a failed write of the bootstrap records is retried
 
 NOT_ACTIVE = Refusal(ErrorCode.NOT_CONTROLLER, "No controller appears to be active.")
 
 
-class _Waiting(NamedTuple):
+class _DeferredResponse(NamedTuple):
     """A response that waits for `end` to be committed; `deadline_ms` is monotonic."""
 
     end: int
@@ -50,30 +50,32 @@ class _Waiting(NamedTuple):
     refuse: Callable[[Refusal], None]
 
 
-class _Appended(NamedTuple):
+class _UncommittedImage(NamedTuple):
     """The image as it will be when `end` is committed."""
 
     end: int
-    image: ClusterImage
+    image: MetadataImage
 
 
 class MetadataWriter:
     """The only writer of metadata on this node. Not thread-safe. `bootstrap`: the first records of a new cluster."""
 
-    def __init__(self, quorum: QuorumDriver, cluster_id: str, bootstrap: Sequence[Record], clock: Clock) -> None:
+    def __init__(
+        self, quorum: QuorumDriver, cluster_id: str, bootstrap: Sequence[MetadataRecord], clock: Clock
+    ) -> None:
         self.quorum = quorum
         self._bootstrap = bootstrap
         self._clock = clock
-        self.image = ClusterImage(cluster_id=cluster_id)
+        self.image = MetadataImage(cluster_id=cluster_id)
         self.latest = self.image
         self.on_image: list[ImageListener] = []
-        self.on_lead: Callable[[], None] = _nobody
-        self.on_rollback: Callable[[], None] = _nobody
+        self.on_lead: Callable[[], None] = _no_op
+        self.on_rollback: Callable[[], None] = _no_op
         self.active = False
         self.unclean_elections = 0  # that this node decided
-        self._appended: deque[_Appended] = deque()
-        self._waiting: deque[_Waiting] = deque()
-        self._loader = Loader(self.image)
+        self._appended: deque[_UncommittedImage] = deque()
+        self._waiting: deque[_DeferredResponse] = deque()
+        self._loader = MetadataLoader(self.image)
         self._loaded = False
         self._begin_at_ms = 0  # when to check that the bootstrap records are written
         self._aborted = -1  # the end offset of an uncommitted abort of the previous leader's transaction
@@ -87,14 +89,14 @@ class MetadataWriter:
         except CorruptData as error:
             raise StorageError(f"the metadata log cannot be replayed: {error}") from error
         self.latest = self._image_so_far()
-        problem = features.format_problem(self.latest)
+        problem = features.metadata_version_problem(self.latest)
         if problem is not None:
             raise StorageError(problem)
         self._loaded = True
 
-    def stored(self) -> ClusterImage:
+    def stored(self) -> MetadataImage:
         """The image of everything stored, including uncommitted records. Raises StorageError."""
-        loader = Loader(ClusterImage(cluster_id=self.image.cluster_id))
+        loader = MetadataLoader(MetadataImage(cluster_id=self.image.cluster_id))
         try:
             for entry in self.quorum.recover():
                 values = [records.decode(value) for value in entry.values]
@@ -111,7 +113,7 @@ class MetadataWriter:
     # --- decide, append, replay ------------------------------------------------------------------------------------
 
     def submit(
-        self, decision: Decision[A], timeout_ms: int = WAIT_MS, then: Callable[[A], None] | None = None
+        self, decision: Decision[A], timeout_ms: int = COMMIT_TIMEOUT_MS, then: Callable[[A], None] | None = None
     ) -> Pending[A | Refusal]:
         """Append a decision made on `latest`. After the commit, call `then` and complete with its response."""
         pending: Pending[A | Refusal] = Pending()
@@ -152,11 +154,11 @@ class MetadataWriter:
             self.wait(lambda: pending.complete(True), pending.complete)
         return pending
 
-    def append(self, new: Sequence[Record]) -> Refusal | None:
+    def append(self, new: Sequence[MetadataRecord]) -> Refusal | None:
         """Append records atomically, and replay them into `latest`."""
         if not self.active:
             return self._not_active()
-        new = [*new, *spares.of(self.latest, new)]
+        new = [*new, *spares.shadow_records(self.latest, new)]
         aborts = self._loader.in_transaction and self._aborted < 0
         if aborts:
             new = [AbortTransactionRecord(reason="the controller changed"), *new]
@@ -164,10 +166,10 @@ class MetadataWriter:
         if isinstance(end, Refusal):
             return end
         self.unclean_elections += elections.count_unclean(self.latest, new)
-        loader = Loader(self.latest)
+        loader = MetadataLoader(self.latest)
         loader.replay(new, end - 1, self.quorum.epoch, self._clock.wall_ms())
         self.latest = loader.image()
-        self._appended.append(_Appended(end, self.latest))
+        self._appended.append(_UncommittedImage(end, self.latest))
         if aborts:
             self._aborted = end
         return None
@@ -178,7 +180,9 @@ class MetadataWriter:
         text = f"The active controller appears to be node {leader}." if leader >= 0 else NOT_ACTIVE.message
         return NOT_ACTIVE._replace(message=text)
 
-    def wait(self, answer: Callable[[], None], refuse: Callable[[Refusal], None], timeout_ms: int = WAIT_MS) -> None:
+    def wait(
+        self, answer: Callable[[], None], refuse: Callable[[Refusal], None], timeout_ms: int = COMMIT_TIMEOUT_MS
+    ) -> None:
         """Call `answer` once everything appended so far is committed, possibly at once."""
         if self._appended:
             self._wait_for(self._appended[-1].end, answer, refuse, timeout_ms)
@@ -190,7 +194,7 @@ class MetadataWriter:
         pending: Pending[Refusal | bool] = Pending()
         end = self.quorum.end_offset
         if end > self.quorum.high_watermark:
-            self._wait_for(end, lambda: pending.complete(True), pending.complete, WAIT_MS)
+            self._wait_for(end, lambda: pending.complete(True), pending.complete, COMMIT_TIMEOUT_MS)
         else:
             pending.complete(True)
         return pending
@@ -198,7 +202,7 @@ class MetadataWriter:
     def _wait_for(
         self, end: int, answer: Callable[[], None], refuse: Callable[[Refusal], None], timeout_ms: int
     ) -> None:
-        self._waiting.append(_Waiting(end, self._clock.monotonic_ms() + timeout_ms, answer, refuse))
+        self._waiting.append(_DeferredResponse(end, self._clock.monotonic_ms() + timeout_ms, answer, refuse))
 
     def tick(self) -> None:
         """Time out responses whose commit is late (it may still happen), and retry a failed bootstrap write."""
@@ -213,12 +217,12 @@ class MetadataWriter:
 
     # --- the quorum's callbacks ------------------------------------------------------------------------------------
 
-    def restore(self, entries: Iterator[Entry]) -> None:
+    def restore(self, entries: Iterator[LogEntry]) -> None:
         """Replace the state with a snapshot."""
-        self._loader = Loader(ClusterImage(cluster_id=self.image.cluster_id))
+        self._loader = MetadataLoader(MetadataImage(cluster_id=self.image.cluster_id))
         self.replay(entries)
 
-    def replay(self, entries: Iterable[Entry]) -> None:
+    def replay(self, entries: Iterable[LogEntry]) -> None:
         """Replay committed entries and publish the image. While loading, publishing waits for the new epoch."""
         for entry in entries:
             values = [records.decode(value) for value in entry.values]
@@ -228,23 +232,23 @@ class MetadataWriter:
             self._publish(self.latest)
             self._take_snapshot_when_due()
 
-    def _image_so_far(self) -> ClusterImage:
+    def _image_so_far(self) -> MetadataImage:
         """The image as of the last entry. Replay continues from it."""
         image = self._loader.image()
-        self._loader = Loader(image, self._loader.transaction)
+        self._loader = MetadataLoader(image, self._loader.transaction)
         return image
 
     def lead(self, epoch: int) -> None:
         """Become the active controller. The previous leader's open transaction is aborted first."""
         log.debug("the active controller of epoch %d is this node", epoch)
         if self.latest is not self.image:  # the loaded metadata is published when this epoch is committed
-            self._appended.append(_Appended(self.quorum.end_offset, self.latest))
+            self._appended.append(_UncommittedImage(self.quorum.end_offset, self.latest))
         self.active = True
         refused: Refusal | None = None
         if self._loader.in_transaction:
             refused = self.append([])
         if refused is None:
-            refused = self._begin_cluster() or self.append_all(leadership.in_chunks(spares.amends(self.latest)))
+            refused = self._begin_cluster() or self.append_all(leadership.in_chunks(spares.repair_records(self.latest)))
         if refused is not None:
             log.error("cannot append to the metadata log: %s", refused.message or refused.code.name)
         self.on_lead()
@@ -267,24 +271,24 @@ class MetadataWriter:
         self.unclean_elections = 0
         self._appended.clear()
         self.latest = self.image
-        self._loader = Loader(self.image, self._loader.transaction)
+        self._loader = MetadataLoader(self.image, self._loader.transaction)
         self._aborted = -1
         refused, self._waiting = self._waiting, deque()
         for waiting in refused:
             waiting.refuse(NOT_ACTIVE)
 
-    def _publish(self, image: ClusterImage) -> None:
+    def _publish(self, image: MetadataImage) -> None:
         old, self.image = self.image, image
         for listener in self.on_image:
             listener(image, old)
 
     def committed(self, offset: int) -> None:
         """Publish the image as of `offset`, then complete the responses that waited for it."""
-        newest: ClusterImage | None = None
+        newest: MetadataImage | None = None
         while self._appended and self._appended[0].end <= offset:
             newest = self._appended.popleft().image
         if 0 <= self._aborted <= offset:
-            self._loader, self._aborted = Loader(self.image), -1
+            self._loader, self._aborted = MetadataLoader(self.image), -1
         if newest is not None:
             self._publish(newest)
         while self._waiting and self._waiting[0].end <= offset:
@@ -314,5 +318,5 @@ class MetadataWriter:
             self.quorum.take_snapshot(SnapshotId(image.offset + 1, image.epoch), values, image.timestamp_ms)
 
 
-def _nobody() -> None:
+def _no_op() -> None:
     """The default callback."""

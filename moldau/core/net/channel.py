@@ -17,13 +17,13 @@ from typing import Any, NamedTuple, cast
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.base.options import KIB, MIB
-from moldau.core.net.links import LinkFailure, Outcome
+from moldau.core.net.links import RequestFailure, RequestOutcome
 from moldau.core.protocol import single_fetch
 from moldau.core.protocol.codec import decoder, encoder
 from moldau.core.protocol.compile_encoder import CannotEncode
 from moldau.core.protocol.framing import parse_response_header, request_frame
 from moldau.core.protocol.messages.fetch import FetchRequest
-from moldau.core.protocol.registry import APIS, Api
+from moldau.core.protocol.registry import APIS, ApiSpec
 from moldau.core.protocol.schema import schema_of
 
 log = logging.getLogger("moldau.links")
@@ -33,10 +33,10 @@ RESPONSE_MAX = 256 * MIB
 _SIZE = struct.Struct(">i")
 
 
-class _Spoken(NamedTuple):
+class _NegotiatedApi(NamedTuple):
     """An API with its negotiated version and codecs."""
 
-    api: Api
+    api: ApiSpec
     version: int
     encode: Callable[[Any], bytes]
     decode: Callable[[Any, int, int], tuple[Any, int]]
@@ -44,24 +44,24 @@ class _Spoken(NamedTuple):
     flexible_response: bool
 
 
-class _Awaited(NamedTuple):
+class _InFlightRequest(NamedTuple):
     """A request that awaits its response. `deadline` is in loop time."""
 
     correlation_id: int
-    spoken: _Spoken
-    then: Callable[[Outcome], None]
+    spoken: _NegotiatedApi
+    then: Callable[[RequestOutcome], None]
     deadline: float
 
 
 @cache
-def _spoken_in(key: int, version: int) -> _Spoken:
+def _negotiated_api(key: int, version: int) -> _NegotiatedApi:
     api = APIS[key]
     encode = single_fetch.encoder(version) if api.request is FetchRequest else encoder(api.request, version)
     flexible = api.flexible_request(version), api.flexible_response(version)
-    return _Spoken(api, version, encode, decoder(api.response, version), *flexible)
+    return _NegotiatedApi(api, version, encode, decoder(api.response, version), *flexible)
 
 
-class Channel(asyncio.BufferedProtocol):
+class NodeConnection(asyncio.BufferedProtocol):
     """The asyncio protocol of one connection. It cannot be reopened."""
 
     __slots__ = (
@@ -86,14 +86,14 @@ class Channel(asyncio.BufferedProtocol):
     def __init__(self, loop: asyncio.AbstractEventLoop, client_id: str, on_closed: Callable[[], None]) -> None:
         self.closed = False
         self.versions: Mapping[int, tuple[int, int]] = {}  # the other node's version ranges, by API key
-        self._negotiated: dict[type[Any], _Spoken] = {}  # by request type: the highest common version
+        self._negotiated: dict[type[Any], _NegotiatedApi] = {}  # by request type: the highest common version
         self._loop = loop
         self._client_id = client_id
         self._on_closed = on_closed
         self._transport: asyncio.Transport | None = None
         self._correlation_id = 0
         self._descriptor = -1  # the socket's descriptor, if writes may bypass the transport
-        self._in_flight: deque[_Awaited] = deque()
+        self._in_flight: deque[_InFlightRequest] = deque()
         self._buffer = bytearray(SHARED_BYTES)
         self._view = memoryview(self._buffer)
         self._filled = 0
@@ -105,7 +105,7 @@ class Channel(asyncio.BufferedProtocol):
     def idle(self) -> bool:
         return not self._in_flight
 
-    def send(self, request: Any, then: Callable[[Outcome], None], deadline: float) -> None:
+    def send(self, request: Any, then: Callable[[RequestOutcome], None], deadline: float) -> None:
         """Send with the highest version that both sides support."""
         kind = type(request)
         spoken = self._negotiated.get(kind)
@@ -115,30 +115,32 @@ class Channel(asyncio.BufferedProtocol):
             version = min(high, api.max_version)
             if version < max(low, api.min_version):
                 log.warning("%s is not supported by the other node", api.name)
-                self._loop.call_soon(then, LinkFailure.UNSUPPORTED)
+                self._loop.call_soon(then, RequestFailure.UNSUPPORTED)
                 return
-            spoken = self._negotiated[kind] = _spoken_in(api.key, version)
+            spoken = self._negotiated[kind] = _negotiated_api(api.key, version)
         self._send(request, spoken, then, deadline)
 
-    def send_version(self, request: Any, version: int, then: Callable[[Outcome], None], deadline: float) -> None:
-        self._send(request, _spoken_in(schema_of(type(request)).key, version), then, deadline)
+    def send_version(self, request: Any, version: int, then: Callable[[RequestOutcome], None], deadline: float) -> None:
+        self._send(request, _negotiated_api(schema_of(type(request)).key, version), then, deadline)
 
-    def _send(self, request: Any, spoken: _Spoken, then: Callable[[Outcome], None], deadline: float) -> None:
+    def _send(
+        self, request: Any, spoken: _NegotiatedApi, then: Callable[[RequestOutcome], None], deadline: float
+    ) -> None:
         transport = self._transport
         if transport is None or self.closed:
-            self._loop.call_soon(then, LinkFailure.LOST)
+            self._loop.call_soon(then, RequestFailure.LOST)
             return
         api, version = spoken.api, spoken.version
         try:
             body = spoken.encode(request)
         except CannotEncode as error:
             log.warning("%s does not fit version %d, the highest of the other node: %s", api.name, version, error)
-            self._loop.call_soon(then, LinkFailure.UNSUPPORTED)
+            self._loop.call_soon(then, RequestFailure.UNSUPPORTED)
             return
         correlation_id = self._correlation_id = (self._correlation_id + 1) & 0x7FFF_FFFF
         flexible = spoken.flexible_request
         self._write(transport, request_frame(api.key, version, correlation_id, self._client_id, body, flexible))
-        self._in_flight.append(_Awaited(correlation_id, spoken, then, deadline))
+        self._in_flight.append(_InFlightRequest(correlation_id, spoken, then, deadline))
         if self._watch is None or deadline < self._watch_deadline:
             self._watch_until(deadline)
 
@@ -154,7 +156,7 @@ class Channel(asyncio.BufferedProtocol):
             frame = frame[sent:]
         transport.write(frame)
 
-    def close(self, why: LinkFailure = LinkFailure.LOST) -> None:
+    def close(self, why: RequestFailure = RequestFailure.LOST) -> None:
         """Close the connection. Requests in flight fail with `why`."""
         if self.closed:
             return
@@ -188,7 +190,7 @@ class Channel(asyncio.BufferedProtocol):
             return
         for each in late:
             self._in_flight.remove(each)
-            self._loop.call_soon(each.then, LinkFailure.TIMED_OUT)
+            self._loop.call_soon(each.then, RequestFailure.TIMED_OUT)
         self.close()
 
     # -- transport callbacks
@@ -248,7 +250,7 @@ class Channel(asyncio.BufferedProtocol):
             response, _ = spoken.decode(frame, start, len(frame))
         except CorruptData as error:
             log.warning("closing a connection: the response to %s cannot be read: %s", spoken.api.name, error)
-            self._loop.call_soon(then, LinkFailure.LOST)
+            self._loop.call_soon(then, RequestFailure.LOST)
             self.close()
             return
         try:

@@ -9,11 +9,11 @@ from collections.abc import Callable
 from enum import Enum
 from typing import Any, NamedTuple, Protocol, TypeAlias
 
-RECONNECT_FIRST_MS = 50
-RECONNECT_MOST_MS = 500
+RECONNECT_BACKOFF_MS = 50
+RECONNECT_BACKOFF_MAX_MS = 500
 
 
-class Address(NamedTuple):
+class NodeAddress(NamedTuple):
     """Where another node listens. The listener name selects the TLS and SASL settings."""
 
     host: str
@@ -21,7 +21,7 @@ class Address(NamedTuple):
     listener: str
 
 
-class LinkFailure(Enum):
+class RequestFailure(Enum):
     """Why a request got no response. Only REFUSED proves that no process listens there."""
 
     REFUSED = "connection refused"
@@ -31,14 +31,14 @@ class LinkFailure(Enum):
     UNSUPPORTED = "the other node does not support this request"
 
 
-Outcome: TypeAlias = Any | LinkFailure
+RequestOutcome: TypeAlias = Any | RequestFailure
 
 
-class Links(Protocol):
+class NodeClient(Protocol):
     """Sends requests to other nodes, connecting on demand."""
 
     def send(
-        self, to: Address, request: Any, then: Callable[[Outcome], None], timeout_ms: int, purpose: str = ""
+        self, to: NodeAddress, request: Any, then: Callable[[RequestOutcome], None], timeout_ms: int, purpose: str = ""
     ) -> None:
         """Send a request. Never blocks, and never calls `then` before returning.
 
@@ -51,11 +51,11 @@ class Links(Protocol):
 class ControllerChannel(Protocol):
     """Sends requests to the active controller, in this process or on another node."""
 
-    def ask(self, request: Any, then: Callable[[Outcome], None], timeout_ms: int) -> None:
+    def ask(self, request: Any, then: Callable[[RequestOutcome], None], timeout_ms: int) -> None:
         """Like `NodeClient.send`, but follows controller failovers until the timeout."""
 
 
-class Backoff:
+class ReconnectBackoff:
     """Reconnect backoff: each consecutive failure doubles the wait, up to a limit."""
 
     __slots__ = ("_wait_ms", "ready_at_ms")
@@ -65,7 +65,7 @@ class Backoff:
         self._wait_ms = 0
 
     def failed(self, now_ms: int) -> None:
-        self._wait_ms = min(max(2 * self._wait_ms, RECONNECT_FIRST_MS), RECONNECT_MOST_MS)
+        self._wait_ms = min(max(2 * self._wait_ms, RECONNECT_BACKOFF_MS), RECONNECT_BACKOFF_MAX_MS)
         self.ready_at_ms = now_ms + self._wait_ms
 
     def succeeded(self) -> None:

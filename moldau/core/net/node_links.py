@@ -16,8 +16,8 @@ from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from moldau.core.base.errors import ConfigError, ErrorCode
-from moldau.core.net.channel import Channel
-from moldau.core.net.links import Address, Backoff, LinkFailure, Outcome
+from moldau.core.net.channel import NodeConnection
+from moldau.core.net.links import NodeAddress, ReconnectBackoff, RequestFailure, RequestOutcome
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest
 from moldau.core.protocol.messages.sasl_authenticate import SaslAuthenticateRequest
 from moldau.core.protocol.messages.sasl_handshake import SaslHandshakeRequest
@@ -32,7 +32,7 @@ IDLE_MS = 600_000  # an unused connection is closed after once to twice this tim
 RENEW_AT = 0.85  # fraction of a SASL session's lifetime after which the connection is replaced
 
 
-class Login(NamedTuple):
+class NodeLogin(NamedTuple):
     """TLS and SASL settings for a listener. An empty `mechanism` means no SASL.
 
     `tls` creates a context per connection, so that renewed certificates take effect.
@@ -47,52 +47,52 @@ class Login(NamedTuple):
         return f"Login(tls={self.tls is not None}, mechanism={self.mechanism!r}, user={self.user!r})"
 
 
-class _Unsent(NamedTuple):
+class _UnsentRequest(NamedTuple):
     """A request that waits for its connection."""
 
     request: Any
-    then: Callable[[Outcome], None]
+    then: Callable[[RequestOutcome], None]
     deadline: float
 
 
-class _Failed(Exception):
+class _ConnectFailed(Exception):
     """Opening a connection failed."""
 
-    def __init__(self, why: LinkFailure, text: str) -> None:
+    def __init__(self, why: RequestFailure, text: str) -> None:
         super().__init__(text)
         self.why = why
 
 
-class _Reach:
+class _AddressState:
     """The connection state of an address, shared by all purposes."""
 
     __slots__ = ("backoff", "failure")
 
     def __init__(self) -> None:
-        self.backoff = Backoff()
-        self.failure: LinkFailure | None = None  # of the last attempt; only changes are logged
+        self.backoff = ReconnectBackoff()
+        self.failure: RequestFailure | None = None  # of the last attempt; only changes are logged
 
 
-class _Link:
+class _ManagedConnection:
     """The connection to one address for one purpose: absent, connecting or open."""
 
     def __init__(
-        self, loop: asyncio.AbstractEventLoop, to: Address, login: Login, client_id: str, reach: _Reach
+        self, loop: asyncio.AbstractEventLoop, to: NodeAddress, login: NodeLogin, client_id: str, reach: _AddressState
     ) -> None:
         self._loop = loop
         self._to = to
         self._login = login
         self._client_id = client_id
         self._reach = reach
-        self._channel: Channel | None = None
+        self._channel: NodeConnection | None = None
         self._opening: asyncio.Task[None] | None = None
-        self._unsent: deque[_Unsent] = deque()
+        self._unsent: deque[_UnsentRequest] = deque()
         self._expiry: asyncio.Handle | None = None
         self._expiry_deadline = 0.0  # for a time in the past, uvloop returns a handle without `when()`
         self._renew_at = 0.0
         self.used = True  # since the last idle check
 
-    def send(self, request: Any, then: Callable[[Outcome], None], timeout_ms: int) -> None:
+    def send(self, request: Any, then: Callable[[RequestOutcome], None], timeout_ms: int) -> None:
         self.used = True
         deadline = self._loop.time() + timeout_ms / 1000
         channel = self._channel
@@ -102,7 +102,7 @@ class _Link:
         if channel is not None:
             channel.send(request, then, deadline)
             return
-        self._unsent.append(_Unsent(request, then, deadline))
+        self._unsent.append(_UnsentRequest(request, then, deadline))
         if self._expiry is None or deadline < self._expiry_deadline:
             self._expire_at(deadline)
         if self._opening is None:
@@ -118,7 +118,7 @@ class _Link:
             self._opening.cancel()
         if self._channel is not None:
             self._channel.close()
-        self._fail_unsent(LinkFailure.LOST)
+        self._fail_unsent(RequestFailure.LOST)
 
     # -- requests that wait for a connection
 
@@ -134,7 +134,7 @@ class _Link:
         unsent, self._unsent = self._unsent, deque()
         for each in unsent:
             if each.deadline <= now:
-                self._loop.call_soon(each.then, LinkFailure.TIMED_OUT)
+                self._loop.call_soon(each.then, RequestFailure.TIMED_OUT)
             else:
                 self._unsent.append(each)
         if self._unsent:
@@ -144,7 +144,7 @@ class _Link:
             self._opening = None
             self._reach.backoff.failed(_ms(now))
 
-    def _fail_unsent(self, why: LinkFailure) -> None:
+    def _fail_unsent(self, why: RequestFailure) -> None:
         if self._expiry is not None:
             self._expiry.cancel()
             self._expiry = None
@@ -161,13 +161,13 @@ class _Link:
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT_S):
                 channel = await self._connected()
-        except (_Failed, TimeoutError, OSError, ValueError) as error:  # ValueError: an invalid host name
-            why = error.why if isinstance(error, _Failed) else LinkFailure.LOST
+        except (_ConnectFailed, TimeoutError, OSError, ValueError) as error:  # ValueError: an invalid host name
+            why = error.why if isinstance(error, _ConnectFailed) else RequestFailure.LOST
             self._opening = None
             self._reach.backoff.failed(_ms(self._loop.time()))
             if why is not self._reach.failure:
                 self._reach.failure = why
-                level = logging.WARNING if why is LinkFailure.LOGIN else logging.INFO
+                level = logging.WARNING if why is RequestFailure.LOGIN else logging.INFO
                 log.log(level, "no connection to %s:%d (%s): %s", *self._to, error or "no response in time")
             self._fail_unsent(why)
             return
@@ -184,7 +184,7 @@ class _Link:
         for each in unsent:
             channel.send(*each)
 
-    async def _connected(self) -> Channel:
+    async def _connected(self) -> NodeConnection:
         """Connect, authenticate and fetch the other node's API versions. Raises _ConnectFailed, OSError."""
         channel = await self._connect()
         try:
@@ -197,15 +197,15 @@ class _Link:
             raise
         return channel
 
-    async def _connect(self) -> Channel:
+    async def _connect(self) -> NodeConnection:
         """Try each address of the host. Raises _ConnectFailed, with REFUSED only if all of them refuse."""
         try:
             context = self._login.tls() if self._login.tls is not None else None
         except ConfigError as error:  # for example, the certificate files are being replaced
-            raise _Failed(LinkFailure.LOGIN, str(error)) from None
+            raise _ConnectFailed(RequestFailure.LOGIN, str(error)) from None
         refused, problem = True, ""
         for host in await self._addresses():
-            channel = Channel(self._loop, self._client_id, self._lost)
+            channel = NodeConnection(self._loop, self._client_id, self._lost)
             try:
                 await self._loop.create_connection(
                     lambda made=channel: made,
@@ -217,11 +217,11 @@ class _Link:
                 return channel
             except ssl.SSLError as error:
                 text = getattr(error, "verify_message", "") or error.reason or error
-                raise _Failed(LinkFailure.LOGIN, f"TLS failed: {text}") from None
+                raise _ConnectFailed(RequestFailure.LOGIN, f"TLS failed: {text}") from None
             except OSError as error:
                 refused = refused and isinstance(error, ConnectionRefusedError)
                 problem = error.strerror or str(error)
-        raise _Failed(LinkFailure.REFUSED if refused else LinkFailure.LOST, problem)
+        raise _ConnectFailed(RequestFailure.REFUSED if refused else RequestFailure.LOST, problem)
 
     async def _addresses(self) -> list[str]:
         try:
@@ -231,19 +231,21 @@ class _Link:
             return list(dict.fromkeys(str(each[4][0]) for each in found))
         return [self._to.host]
 
-    async def _log_in(self, channel: Channel) -> None:
+    async def _log_in(self, channel: NodeConnection) -> None:
         login = self._login
-        said = sasl_client.dialogue(login.mechanism, login.user, login.password, secrets.token_urlsafe(NONCE_BYTES))
+        said = sasl_client.client_messages(
+            login.mechanism, login.user, login.password, secrets.token_urlsafe(NONCE_BYTES)
+        )
         token = next(said)
         chosen = await self._exchange(channel, SaslHandshakeRequest(login.mechanism), 1)
         if chosen.error_code:
             offered = ", ".join(chosen.mechanisms) or "no mechanism"
-            raise _Failed(LinkFailure.LOGIN, f"the listener accepts {offered}, not {login.mechanism}")
+            raise _ConnectFailed(RequestFailure.LOGIN, f"the listener accepts {offered}, not {login.mechanism}")
         while True:
             answer = await self._exchange(channel, SaslAuthenticateRequest(token), 1)
             if answer.error_code:
                 text = answer.error_message or ErrorCode(answer.error_code).name
-                raise _Failed(LinkFailure.LOGIN, f"the login of {login.user} failed: {text}")
+                raise _ConnectFailed(RequestFailure.LOGIN, f"the login of {login.user} failed: {text}")
             try:
                 token = said.send(answer.auth_bytes)
             except StopIteration:
@@ -251,20 +253,20 @@ class _Link:
                 self._renew_at = self._loop.time() + RENEW_AT * lifetime_s if lifetime_s else 0
                 return
             except AuthenticationFailed as error:
-                raise _Failed(LinkFailure.LOGIN, str(error)) from None
+                raise _ConnectFailed(RequestFailure.LOGIN, str(error)) from None
 
-    async def _exchange(self, channel: Channel, request: Any, version: int) -> Any:
+    async def _exchange(self, channel: NodeConnection, request: Any, version: int) -> Any:
         """Send one request of the connection setup. Raises _ConnectFailed."""
-        answer: asyncio.Future[Outcome] = self._loop.create_future()
+        answer: asyncio.Future[RequestOutcome] = self._loop.create_future()
 
-        def heard(outcome: Outcome) -> None:
+        def heard(outcome: RequestOutcome) -> None:
             if not answer.done():
                 answer.set_result(outcome)
 
         channel.send_version(request, version, heard, self._loop.time() + CONNECT_TIMEOUT_S)
         outcome = await answer
-        if isinstance(outcome, LinkFailure):
-            raise _Failed(outcome, "the other node closed the connection during the login")
+        if isinstance(outcome, RequestFailure):
+            raise _ConnectFailed(outcome, "the other node closed the connection during the login")
         return outcome
 
     def _lost(self) -> None:
@@ -272,15 +274,15 @@ class _Link:
             self._channel = None
 
 
-class NodeLinks:
+class NetworkClient:
     """Implements `NodeClient`. `login_of` returns the security settings for a listener name."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, client_id: str, login_of: Callable[[str], Login]) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, client_id: str, login_of: Callable[[str], NodeLogin]) -> None:
         self._loop = loop
         self._client_id = client_id
         self._login_of = login_of
-        self._links: dict[tuple[Address, str], _Link] = {}
-        self._reaches: dict[Address, _Reach] = {}
+        self._links: dict[tuple[NodeAddress, str], _ManagedConnection] = {}
+        self._reaches: dict[NodeAddress, _AddressState] = {}
         self._looked_ms: int | None = None
         self._closed = False
 
@@ -298,15 +300,15 @@ class NodeLinks:
         self._reaches = {to: reach for to, reach in self._reaches.items() if to in needed}
 
     def send(
-        self, to: Address, request: Any, then: Callable[[Outcome], None], timeout_ms: int, purpose: str = ""
+        self, to: NodeAddress, request: Any, then: Callable[[RequestOutcome], None], timeout_ms: int, purpose: str = ""
     ) -> None:
         if self._closed:
-            self._loop.call_soon(then, LinkFailure.LOST)
+            self._loop.call_soon(then, RequestFailure.LOST)
             return
         link = self._links.get((to, purpose))
         if link is None:
-            reach = self._reaches.setdefault(to, _Reach())
-            link = _Link(self._loop, to, self._login_of(to.listener), self._client_id, reach)
+            reach = self._reaches.setdefault(to, _AddressState())
+            link = _ManagedConnection(self._loop, to, self._login_of(to.listener), self._client_id, reach)
             self._links[to, purpose] = link
         link.send(request, then, timeout_ms)
 

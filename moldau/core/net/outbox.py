@@ -18,8 +18,8 @@ from collections.abc import Callable, Iterable
 from typing import Protocol
 
 from moldau.core.base.options import KIB, MIB
-from moldau.core.base.workers import Worker
-from moldau.core.net.receive import Budget
+from moldau.core.base.workers import Executor
+from moldau.core.net.receive import MemoryBudget
 
 COPY_MAX = 64 * KIB
 SEND_AT_ONCE = 4 * MIB
@@ -29,7 +29,7 @@ NOWAIT = getattr(os, "RWF_NOWAIT", 0)
 _MORE = getattr(socket, "MSG_MORE", 0)
 
 
-class Slice(Protocol):
+class SendableSlice(Protocol):
     """A range of a file, such as the log's `FileSlice`."""
 
     @property
@@ -54,10 +54,10 @@ class Slice(Protocol):
     def mark_verified(self) -> None: ...
 
 
-Chunk = bytes | Slice
+Chunk = bytes | SendableSlice
 
 
-class Outbox:
+class SendQueue:
     """Sends chunks in order. Calls `on_drained` when the queue has emptied and `on_broken` when the peer is gone."""
 
     __slots__ = (
@@ -79,8 +79,8 @@ class Outbox:
         self,
         loop: asyncio.AbstractEventLoop,
         descriptor: int,
-        cold_reads: Worker,
-        budget: Budget,
+        cold_reads: Executor,
+        budget: MemoryBudget,
         on_drained: Callable[[], None],
         on_broken: Callable[[], None],
     ) -> None:
@@ -126,7 +126,7 @@ class Outbox:
     def write_chunks(self, chunks: list[Chunk]) -> None:
         """Send a response that contains file slices."""
         if self._waits_for == "closed":
-            release(chunks)
+            release_slices(chunks)
             return
         if not self.waiting:
             chunks = _copy_short(chunks)
@@ -144,7 +144,7 @@ class Outbox:
         """Release all slices and stop writing."""
         self._unwatch()
         self._waits_for = "closed"
-        release(self.waiting)
+        release_slices(self.waiting)
         self.waiting.clear()
         held, self.waiting_bytes = self.waiting_bytes, 0
         if held:
@@ -177,7 +177,7 @@ class Outbox:
         else:
             position = chunk.position + self._sent
             if position >= self._warm_until:
-                if chunk.unverified is not None or not is_warm(chunk, position):
+                if chunk.unverified is not None or not is_cached(chunk, position):
                     self._read_cold(chunk, position)
                     return False
                 self._warm_until = min(chunk.position + len(chunk), position + SEND_AT_ONCE)
@@ -223,7 +223,7 @@ class Outbox:
         self.close()
         self._on_broken()
 
-    def _read_cold(self, chunk: Slice, position: int) -> None:
+    def _read_cold(self, chunk: SendableSlice, position: int) -> None:
         """Load an uncached range on the cold-read pool, holding a reference to the slice meanwhile."""
         self._unwatch()
         self._waits_for = "disk"
@@ -256,7 +256,7 @@ class Outbox:
         self._cold.submit(read_through, finished)
 
 
-def is_warm(chunk: Slice, position: int) -> bool:
+def is_cached(chunk: SendableSlice, position: int) -> bool:
     """Whether the next range is in the page cache, judged by probing single bytes."""
     if not NOWAIT:
         return True
@@ -296,7 +296,7 @@ def _copy_short(chunks: list[Chunk]) -> list[Chunk]:
     return merged
 
 
-def _read_warm(chunk: Slice) -> bytes | bytearray | None:
+def _read_warm(chunk: SendableSlice) -> bytes | bytearray | None:
     """The whole slice, or None if it is uncached or unreadable."""
     data = bytearray(len(chunk))
     try:
@@ -308,7 +308,7 @@ def _read_warm(chunk: Slice) -> bytes | bytearray | None:
     return data if got == len(data) else None
 
 
-def _read_blocking(chunk: Slice) -> bytes | None:
+def _read_blocking(chunk: SendableSlice) -> bytes | None:
     """For a file system without RWF_NOWAIT (tmpfs): its pages are memory anyway."""
     try:
         data = chunk.read()
@@ -317,7 +317,7 @@ def _read_blocking(chunk: Slice) -> bytes | None:
     return data if len(data) == len(chunk) else None
 
 
-def release(chunks: Iterable[Chunk]) -> None:
+def release_slices(chunks: Iterable[Chunk]) -> None:
     """Release the slices among `chunks`."""
     for chunk in chunks:
         if not isinstance(chunk, bytes):

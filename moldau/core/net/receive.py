@@ -29,7 +29,7 @@ GROWTH = 4
 Retry = Callable[[], bool]
 
 
-class Budget:
+class MemoryBudget:
     """A shared limit on bytes, with a FIFO queue of waiters."""
 
     __slots__ = ("_line", "limit", "on_exceeded", "used")
@@ -75,7 +75,7 @@ class ReceivePool:
 
     __slots__ = ("_common", "_first", "_free", "_scarce", "budget", "frame_max", "room", "shared", "shared_view")
 
-    def __init__(self, budget: Budget, frame_max: int, shared_bytes: int = SHARED_BYTES) -> None:
+    def __init__(self, budget: MemoryBudget, frame_max: int, shared_bytes: int = SHARED_BYTES) -> None:
         self.budget = budget
         self.frame_max = frame_max
         self.shared = bytearray(shared_bytes)
@@ -124,7 +124,7 @@ class ReceivePool:
             self.room = self.shared_view
 
 
-class Unfinished:
+class PartialFrame:
     """A frame that is only partly received."""
 
     __slots__ = ("_buffer", "_charged", "_needed", "_pool", "_seen", "_seen_ms", "filled")
@@ -215,9 +215,9 @@ def frame_size(buffer: bytearray | memoryview, at: int, frame_max: int) -> int:
     """The declared size of a frame. Raises CorruptData if it is out of range."""
     size: int = SIZE.unpack_from(buffer, at)[0]
     if not 0 < size <= frame_max:
-        raise impossible_size(size, frame_max)
+        raise invalid_frame_size(size, frame_max)
     return size
 
 
-def impossible_size(size: int, frame_max: int) -> CorruptData:
+def invalid_frame_size(size: int, frame_max: int) -> CorruptData:
     return CorruptData(f"a frame of {size} bytes; allowed are 1 to {frame_max}")

@@ -13,16 +13,16 @@ from collections.abc import Callable
 from typing import Protocol
 
 from moldau.core.base.options import KIB, MIB
-from moldau.core.base.workers import Worker
-from moldau.core.net.outbox import NOWAIT, Chunk, Outbox, Slice, release
-from moldau.core.net.receive import Budget
+from moldau.core.base.workers import Executor
+from moldau.core.net.outbox import NOWAIT, Chunk, SendableSlice, SendQueue, release_slices
+from moldau.core.net.receive import MemoryBudget
 
 PORTION_BYTES = 32 * KIB  # the most that is passed to OpenSSL in one call
 PIECE_BYTES = 4 * PORTION_BYTES
 TURN_BYTES = MIB  # the most that one connection encrypts per loop turn
 
 
-class Scratch:
+class TlsBuffers:
     """Scratch buffers shared by all connections of a loop. Their content is valid only within one call."""
 
     __slots__ = ("piece", "received")
@@ -35,7 +35,7 @@ class Scratch:
 class Encryptor(Protocol):
     """The part of `TlsTransport` that the send queue uses."""
 
-    scratch: Scratch
+    scratch: TlsBuffers
 
     def encrypt(self, data: bytes | memoryview) -> None: ...
 
@@ -44,7 +44,7 @@ class Encryptor(Protocol):
     def get_extra_info(self, name: str) -> socket.socket: ...
 
 
-class SecureOutbox(Outbox):
+class TlsSendQueue(SendQueue):
     """A `SendQueue` that encrypts."""
 
     __slots__ = ("_encryptor", "_piece_charged", "_piece_chunks", "_piece_in_flight", "_sent_after_piece")
@@ -54,8 +54,8 @@ class SecureOutbox(Outbox):
         encryptor: Encryptor,
         loop: asyncio.AbstractEventLoop,
         descriptor: int,
-        cold_reads: Worker,
-        budget: Budget,
+        cold_reads: Executor,
+        budget: MemoryBudget,
         on_drained: Callable[[], None],
         on_broken: Callable[[], None],
     ) -> None:
@@ -85,7 +85,7 @@ class SecureOutbox(Outbox):
 
     def write_chunks(self, chunks: list[Chunk]) -> None:
         if self._waits_for == "closed":
-            release(chunks)
+            release_slices(chunks)
         else:
             self._append(chunks)
 
@@ -186,7 +186,7 @@ class SecureOutbox(Outbox):
         return self._encryptor.get_extra_info("socket")
 
 
-def _read(chunk: Slice, position: int, room: memoryview) -> int:
+def _read(chunk: SendableSlice, position: int, room: memoryview) -> int:
     """Read a cached range into `room`. Returns 0 if it is not cached. Raises OSError."""
     try:
         got = os.preadv(chunk.handle, [room], position, NOWAIT)

@@ -20,14 +20,14 @@ from functools import partial
 from typing import Any
 
 from moldau.core.base.options import KIB
-from moldau.core.net.secure_outbox import PORTION_BYTES, Scratch, SecureOutbox
+from moldau.core.net.secure_outbox import PORTION_BYTES, TlsBuffers, TlsSendQueue
 
 log = logging.getLogger("moldau.server")
 
 # Called once: with "" after a successful handshake, otherwise with the reason. Raises PermissionError to reject the
 # peer.
 HandshakeEnded = Callable[[str], None]
-GONE = "the client disconnected"
+CLIENT_DISCONNECTED = "the client disconnected"
 PORTIONS_MAX = 16  # reads per loop turn; a peer may send tiny records that are costly to process
 RECEIVE_THRESHOLD_BYTES = 64 * KIB
 BULK_BYTES = 4 * KIB  # a read of this size suggests that more of the request follows
@@ -38,7 +38,7 @@ UNSENT_PIECES_MAX = 100  # limit on alerts queued for a peer that does not read
 _NO_TLS = frozenset({"WRONG_VERSION_NUMBER", "HTTP_REQUEST", "HTTPS_PROXY_REQUEST"})
 
 
-class SecureTransport:
+class TlsTransport:
     """Passes decrypted bytes and the end of the connection to `protocol`. The creator calls `connection_made`."""
 
     __slots__ = (
@@ -67,7 +67,7 @@ class SecureTransport:
         connection: socket.socket,
         context: ssl.SSLContext,
         protocol: asyncio.BufferedProtocol,
-        scratch: Scratch,
+        scratch: TlsBuffers,
         missing: Callable[[], int] = int,
     ) -> None:
         """Takes ownership of the non-blocking `connection`. `missing` returns the bytes left of the current frame."""
@@ -101,7 +101,7 @@ class SecureTransport:
         if name == "socket":
             return self._socket
         if name == "outbox":
-            return partial(SecureOutbox, self)
+            return partial(TlsSendQueue, self)
         if name == "peername":
             return self._peer
         return _address(self._socket.getsockname) if name == "sockname" else default
@@ -140,7 +140,7 @@ class SecureTransport:
 
     def _lost(self) -> None:
         try:
-            self._end_handshake(GONE)
+            self._end_handshake(CLIENT_DISCONNECTED)
         finally:
             self._protocol.connection_lost(None)
             self._socket.close()
@@ -316,7 +316,7 @@ def _reason(error: Exception) -> str:
     return "the client does not use TLS" if reason in _NO_TLS else reason.lower().replace("_", " ")
 
 
-class Acceptor(asyncio.Protocol):
+class TlsAcceptor(asyncio.Protocol):
     """Takes an accepted socket away from the loop's transport, so that `TlsTransport` can own it."""
 
     def __init__(self, take: Callable[[socket.socket], None]) -> None:

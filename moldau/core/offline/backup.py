@@ -25,7 +25,7 @@ from moldau import __version__
 from moldau.core.base.errors import CorruptData, StorageError
 from moldau.core.base.files import OsFiles
 from moldau.core.log.checkpoints import decode_meta_properties, encode_offsets
-from moldau.core.log.cut import DirectoryCut
+from moldau.core.log.cut import DirectorySnapshot
 from moldau.core.log.names import (
     CONTROL_FILE,
     HIGH_WATERMARKS_FILE,
@@ -39,11 +39,11 @@ from moldau.core.log.names import (
     is_deleted_directory,
     parse_partition_directory,
 )
-from moldau.core.log.opening import read_offsets, take_lock
+from moldau.core.log.opening import lock_directory, read_offsets
 from moldau.core.metadata.storage import METADATA_DIRECTORY
-from moldau.core.offline.running import RunningBroker, running_broker
-from moldau.core.offline.staging import Piece, Staging
-from moldau.core.offline.targets import MANIFEST, Target
+from moldau.core.offline.running import BrokerControlClient, connect_to_broker
+from moldau.core.offline.staging import BackupFile, StagingArea
+from moldau.core.offline.targets import MANIFEST, BackupTarget
 
 ATTEMPTS = 10
 PAUSE_S = 0.2
@@ -52,7 +52,7 @@ PAUSE_S = 0.2
 _LEFT_OUT = frozenset((LOCK_FILE, CONTROL_FILE, RESERVE_FILE, WRITTEN_POINTS_FILE, MANIFEST))
 
 
-class Folder(msgspec.Struct, frozen=True):
+class BackupFolder(msgspec.Struct, frozen=True):
     """One log directory: its folder in the backup, and its original path."""
 
     folder: str
@@ -60,7 +60,7 @@ class Folder(msgspec.Struct, frozen=True):
     metadata: bool
 
 
-class Manifest(msgspec.Struct, frozen=True):
+class BackupManifest(msgspec.Struct, frozen=True):
     """The content of `moldau-backup.json`. `taken` is the instant in UTC; `running` is whether the broker ran."""
 
     format: int
@@ -71,10 +71,10 @@ class Manifest(msgspec.Struct, frozen=True):
     running: bool
     partitions: int
     bytes: int
-    directories: list[Folder]
+    directories: list[BackupFolder]
 
 
-def back_up(paths: Sequence[str], target: Target) -> Manifest:
+def back_up(paths: Sequence[str], target: BackupTarget) -> BackupManifest:
     """Back up one node. Raises StorageError, OSError.
 
     For a stopped broker `paths` must name all log directories. A running broker reports its own, so one is enough.
@@ -83,19 +83,19 @@ def back_up(paths: Sequence[str], target: Target) -> Manifest:
     for path in known:
         if not os.path.isdir(path):
             raise StorageError(f"There is no data directory {path}: name the broker's with --data-dir or -c FILE")
-    broker = running_broker(known)
+    broker = connect_to_broker(known)
     if broker is None:
         return _back_up_stopped(known, target)
     with broker, ExitStack() as stack:
-        taken, cut, stagings = _take(broker, known, stack)
+        taken, cut, stagings = _snapshot_and_link(broker, known, stack)
         broker.ask("release")
         parts = [(each.path, stagings[each.path].pieces, _checkpoints(each)) for each in cut]
         return _write(parts, target, taken, running=True)
 
 
-def _take(
-    broker: RunningBroker, known: Sequence[str], stack: ExitStack
-) -> tuple[float, list[DirectoryCut], dict[str, Staging]]:
+def _snapshot_and_link(
+    broker: BrokerControlClient, known: Sequence[str], stack: ExitStack
+) -> tuple[float, list[DirectorySnapshot], dict[str, StagingArea]]:
     """Take a snapshot and link its files. Retries if partitions were deleted or moved meanwhile."""
     problem = ""
     for _ in range(ATTEMPTS):
@@ -104,7 +104,7 @@ def _take(
             for staging in stagings.values():
                 staging.take_metadata_snapshots()
             taken = time.time()
-            cut = broker.ask("cut", list[DirectoryCut])
+            cut = broker.ask("cut", list[DirectorySnapshot])
             missing: list[str] = []
             for each in cut:
                 if each.path not in stagings:
@@ -123,16 +123,16 @@ def _take(
     )
 
 
-def _staged(path: str, stack: ExitStack) -> Staging:
+def _staged(path: str, stack: ExitStack) -> StagingArea:
     try:
-        staging = Staging(path)
+        staging = StagingArea(path)
     except PermissionError as error:
         raise StorageError(f"{path}: {error.strerror}. Run this as the broker's user, or as root") from error
     stack.callback(staging.close)
     return staging
 
 
-def _checkpoints(cut: DirectoryCut) -> dict[str, str]:
+def _checkpoints(cut: DirectorySnapshot) -> dict[str, str]:
     """The offset checkpoint files as of the snapshot."""
     keyed = {(each.topic, each.partition): each for each in cut.partitions}
     offsets = {
@@ -143,14 +143,14 @@ def _checkpoints(cut: DirectoryCut) -> dict[str, str]:
     return {name: encode_offsets(each).decode() for name, each in offsets.items()}
 
 
-def _back_up_stopped(known: Sequence[str], target: Target) -> Manifest:
+def _back_up_stopped(known: Sequence[str], target: BackupTarget) -> BackupManifest:
     """Back up while holding the directory locks, so that no broker can start."""
     files = OsFiles()
     handles: list[int] = []
     try:
         for path in known:
             try:
-                handles.append(take_lock(files, path))
+                handles.append(lock_directory(files, path))
             except StorageError as error:
                 raise StorageError(
                     f"{path} is in use, and its process does not answer `moldau backup`: it is still starting, is "
@@ -163,30 +163,30 @@ def _back_up_stopped(known: Sequence[str], target: Target) -> Manifest:
             files.close(handle)
 
 
-def _all_files(root: str) -> Iterator[Piece]:
+def _all_files(root: str) -> Iterator[BackupFile]:
     watermarks = read_offsets(OsFiles(), root, HIGH_WATERMARKS_FILE)
     for name in sorted(os.listdir(root)):
         path = f"{root}/{name}"
         if os.path.isfile(path) and name not in _LEFT_OUT:
-            yield Piece(name, path)
+            yield BackupFile(name, path)
         elif os.path.isdir(path) and parse_partition_directory(name) is not None and not is_deleted_directory(name):
-            settled = _settled(path, watermarks.get(parse_partition_directory(name) or ("", 0), 0))
+            settled = _immutable_segments(path, watermarks.get(parse_partition_directory(name) or ("", 0), 0))
             for each in sorted(os.listdir(path)):
                 if os.path.isfile(f"{path}/{each}"):
-                    yield Piece(f"{name}/{each}", f"{path}/{each}", settled=each in settled)
+                    yield BackupFile(f"{name}/{each}", f"{path}/{each}", settled=each in settled)
 
 
-def _settled(path: str, watermark: int) -> set[str]:
+def _immutable_segments(path: str, watermark: int) -> set[str]:
     """The immutable segments: closed and below the high watermark."""
     segments = sorted(name for name in os.listdir(path) if name.endswith(LOG_SUFFIX))
     return {name for name, following in pairwise(segments) if int(following.removesuffix(LOG_SUFFIX)) <= watermark}
 
 
 def _write(
-    parts: list[tuple[str, list[Piece], dict[str, str]]], target: Target, taken: float, *, running: bool
-) -> Manifest:
+    parts: list[tuple[str, list[BackupFile], dict[str, str]]], target: BackupTarget, taken: float, *, running: bool
+) -> BackupManifest:
     folders = [
-        Folder("" if len(parts) == 1 else str(number), path, _has_metadata(path))
+        BackupFolder("" if len(parts) == 1 else str(number), path, _has_metadata(path))
         for number, (path, _, _) in enumerate(parts, 1)
     ]
     size, partitions = 0, set()
@@ -207,7 +207,7 @@ def _write(
             if "/" in piece.name:
                 partitions.add(prefix + piece.name.partition("/")[0])
     cluster_id, node_id = _identity(parts[0][0])
-    manifest = Manifest(
+    manifest = BackupManifest(
         1,
         __version__,
         cluster_id,

@@ -12,18 +12,18 @@ from moldau.core.base.errors import ConfigError, CorruptData
 from moldau.core.base.files import OsFiles
 from moldau.core.base.ids import random_uuid, uuid_from_text, uuid_text
 from moldau.core.log.checkpoints import decode_meta_properties
-from moldau.core.log.names import CLEAN_FILE, META_FILE, parse_partition_directory
+from moldau.core.log.names import CLEAN_SHUTDOWN_FILE, META_FILE, parse_partition_directory
 from moldau.core.metadata import features
-from moldau.core.metadata.decision import Record
-from moldau.core.metadata.image import ClusterImage
-from moldau.core.metadata.scram import Upsertion, decide_alteration
-from moldau.core.metadata.storage import Formatter, prepare
+from moldau.core.metadata.decision import MetadataRecord
+from moldau.core.metadata.image import MetadataImage
+from moldau.core.metadata.scram import ScramUpsertion, decide_alteration
+from moldau.core.metadata.storage import StorageFormatter, prepare_directories
 from moldau.core.quorum.voters import ReplicaKey, Voter, VoterEndpoint
 from moldau.core.server.cluster_config import advertised_controllers, controller_listener
 from moldau.core.server.config import CONTROLLER, BrokerConfig
-from moldau.core.server.configs import configs_from
-from moldau.core.server.open_directories import formatter_of, paths_of
-from moldau.security.scram import SALT_BYTES, Mechanism, salted_password
+from moldau.core.server.configs import parse_node_config
+from moldau.core.server.open_directories import create_formatter, log_dir_paths
+from moldau.security.scram import SALT_BYTES, ScramMechanism, salted_password
 
 COLUMNS = ("path", "state", "cluster_id", "node_id", "directory_id", "partitions", "bytes", "clean")
 FORMATTED = "formatted"
@@ -40,16 +40,16 @@ def random_id() -> str:
 
 def directories_of(settings: Mapping[str, str]) -> list[str]:
     """The log directories for these settings, including the metadata directory. Raises ConfigError."""
-    paths, metadata_path = paths_of(configs_from(settings).broker)
+    paths, metadata_path = log_dir_paths(parse_node_config(settings).broker)
     return list(dict.fromkeys([*paths, metadata_path]))
 
 
 def metadata_directory_of(settings: Mapping[str, str]) -> str:
     """The directory of the metadata log for these settings. Raises ConfigError."""
-    return paths_of(configs_from(settings).broker)[1]
+    return log_dir_paths(parse_node_config(settings).broker)[1]
 
 
-class Quorum(NamedTuple):
+class InitialQuorum(NamedTuple):
     """The initial controller quorum, as in the flags of `kafka-storage format`. By default the settings decide."""
 
     standalone: bool = False
@@ -57,12 +57,12 @@ class Quorum(NamedTuple):
     no_initial_controllers: bool = False
 
 
-def format_new(
+def format_directories(
     settings: Mapping[str, str],
     cluster_id: str,
     users: Mapping[str, str] | None = None,
     *,
-    quorum: Quorum | None = None,
+    quorum: InitialQuorum | None = None,
     levels: Mapping[str, int] | None = None,
 ) -> None:
     """Format the unformatted directories. Raises ConfigError, StorageError.
@@ -70,11 +70,11 @@ def format_new(
     An empty `cluster_id` keeps the existing one. `users` maps initial SCRAM users to passwords; `levels` maps features
     to levels.
     """
-    config = configs_from(settings).broker
-    paths, metadata_path = paths_of(config)
-    formatter = formatter_of(config, OsFiles(), SystemClock(), os.urandom)
+    config = parse_node_config(settings).broker
+    paths, metadata_path = log_dir_paths(config)
+    formatter = create_formatter(config, OsFiles(), SystemClock(), os.urandom)
     formatter = formatter._replace(first=_credentials(users or {}), levels=levels or {})
-    formatter = _with_quorum(formatter, config, quorum or Quorum())
+    formatter = _with_quorum(formatter, config, quorum or InitialQuorum())
     if formatter.endpoint is None and not (cluster_id or config.cluster_id):
         raise ConfigError(
             "A node of a multi-node cluster needs the cluster id: pass the same -t ID on every node. "
@@ -86,10 +86,10 @@ def format_new(
             f"Cannot set kraft.version to {level}: it is 0 with controller.quorum.voters, which names static voters, "
             "and 1 without"
         )
-    prepare(formatter, paths, config.node_id, cluster_id or config.cluster_id, metadata_path)
+    prepare_directories(formatter, paths, config.node_id, cluster_id or config.cluster_id, metadata_path)
 
 
-def _with_quorum(formatter: Formatter, config: BrokerConfig, quorum: Quorum) -> Formatter:
+def _with_quorum(formatter: StorageFormatter, config: BrokerConfig, quorum: InitialQuorum) -> StorageFormatter:
     if sum(map(bool, quorum)) > 1:
         raise ConfigError("--standalone, --initial-controllers and --no-initial-controllers exclude each other")
     if config.quorum_voters and (quorum.standalone or quorum.initial_controllers):
@@ -129,15 +129,15 @@ def parse_initial_controllers(text: str, listener: str) -> tuple[Voter, ...]:
     return tuple(found[id] for id in sorted(found))
 
 
-def _credentials(users: Mapping[str, str]) -> list[Record]:
+def _credentials(users: Mapping[str, str]) -> list[MetadataRecord]:
     """Credential records for every SCRAM mechanism, as `kafka-storage format --add-scram` writes them."""
-    records: list[Record] = []
+    records: list[MetadataRecord] = []
     for name, password in users.items():
-        for mechanism in Mechanism:
+        for mechanism in ScramMechanism:
             salt = os.urandom(SALT_BYTES)
             salted = salted_password(mechanism, password, salt, ITERATIONS)
-            wanted = Upsertion(name, mechanism, ITERATIONS, salt, salted)
-            decision = decide_alteration(ClusterImage(), [], [wanted])
+            wanted = ScramUpsertion(name, mechanism, ITERATIONS, salt, salted)
+            decision = decide_alteration(MetadataImage(), [], [wanted])
             refusal = decision.answer[name]
             if refusal is not None:
                 raise ConfigError(refusal.message or refusal.code.name)
@@ -166,7 +166,7 @@ def describe(path: str) -> dict[str, Any]:
         "directory_id": uuid_text(meta.directory_id),
         "partitions": len(partitions),
         "bytes": sum(_size(f"{path}/{name}") for name in partitions),
-        "clean": CLEAN_FILE in names,
+        "clean": CLEAN_SHUTDOWN_FILE in names,
     }
 
 

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 from moldau.core.base.errors import StorageError
 from moldau.core.log.checkpoints import decode_lines
 from moldau.core.log.names import EPOCHS_FILE, SNAPSHOT_SUFFIX
-from moldau.core.log.producers import ProducerStates
+from moldau.core.log.producers import ProducerStateManager
 from moldau.core.offline.internal_records import as_text, decoder_for
 from moldau.core.offline.partitions import batch_row, batches_of, index_entries
 
@@ -19,7 +19,7 @@ BATCH_COLUMNS = (
 )
 _BATCH_FILES = (".log", ".checkpoint", ".log.deleted", ".log.swap", ".log.cleaned", ".log.damaged")
 
-Complain = Callable[[str], None]
+ProblemCallback = Callable[[str], None]
 
 
 class Dump(NamedTuple):
@@ -29,7 +29,7 @@ class Dump(NamedTuple):
     rows: Iterator[dict[str, Any]]
 
 
-def dumped(path: str, *, records: bool, complain: Complain) -> Dump:
+def dump_file(path: str, *, records: bool, complain: ProblemCallback) -> Dump:
     """The content of a file. Raises StorageError for an unknown file type, CorruptData for a corrupt file."""
     name = os.path.basename(path)
     if name.endswith(_BATCH_FILES):
@@ -49,7 +49,7 @@ def dumped(path: str, *, records: bool, complain: Complain) -> Dump:
     raise StorageError(f"{path} is not a segment, index, producer snapshot or checkpoint")
 
 
-def _records(path: str, complain: Complain) -> Iterator[dict[str, Any]]:
+def _records(path: str, complain: ProblemCallback) -> Iterator[dict[str, Any]]:
     decode = decoder_for(os.path.abspath(path))
     for _, batch, intact in batches_of(path):
         if not intact:
@@ -67,7 +67,7 @@ def _records(path: str, complain: Complain) -> Iterator[dict[str, Any]]:
 
 
 def _producers(path: str) -> Iterator[dict[str, Any]]:
-    states = ProducerStates()
+    states = ProducerStateManager()
     with open(path, "rb") as file:
         states.load_snapshot(file.read())
     for producer_id, epoch, offset in states.newest():

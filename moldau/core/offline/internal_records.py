@@ -55,7 +55,7 @@ def _metadata(batch: RecordBatch, record: Record) -> tuple[Any, Any]:
         decoded = metadata_records.decode(record.value)
     except CorruptData:
         return _plain(batch, record)
-    return type(decoded).__name__, _shown(decoded)
+    return type(decoded).__name__, _to_json(decoded)
 
 
 def _group(batch: RecordBatch, record: Record) -> tuple[Any, Any]:
@@ -64,9 +64,11 @@ def _group(batch: RecordBatch, record: Record) -> tuple[Any, Any]:
     try:
         key = parse_key(record.key)
         if isinstance(key, OffsetKey):
-            return _shown(key._asdict()), None if record.value is None else _shown(parse_offset(record.value)._asdict())
+            return _to_json(key._asdict()), None if record.value is None else _to_json(
+                parse_offset(record.value)._asdict()
+            )
         if isinstance(key, GroupKey):
-            return _shown(key._asdict()), None if record.value is None else _shown(parse_group(record.value))
+            return _to_json(key._asdict()), None if record.value is None else _to_json(parse_group(record.value))
     except CorruptData:
         pass
     return _plain(batch, record)
@@ -86,14 +88,14 @@ def _transaction(batch: RecordBatch, record: Record) -> tuple[Any, Any]:
     return name, {**shown, "state": known.state.shown, "partitions": sorted(known.partitions)}
 
 
-def _shown(value: Any) -> Any:
+def _to_json(value: Any) -> Any:
     """Plain values for JSON: structs as objects, 16 bytes as an id, other bytes as text."""
     if isinstance(value, msgspec.Struct):
-        return {name: _shown(getattr(value, name)) for name in value.__struct_fields__}
+        return {name: _to_json(getattr(value, name)) for name in value.__struct_fields__}
     if isinstance(value, dict):
-        return {str(name): _shown(each) for name, each in value.items()}
+        return {str(name): _to_json(each) for name, each in value.items()}
     if isinstance(value, (list, tuple)):
-        return [_shown(each) for each in value]
+        return [_to_json(each) for each in value]
     if isinstance(value, (bytes, bytearray, memoryview)):
         return uuid_text(bytes(value)) if len(value) == 16 else as_text(bytes(value))
     return value

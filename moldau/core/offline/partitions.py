@@ -23,7 +23,7 @@ from moldau.core.log.names import (
     parse_segment_file,
     segment_file,
 )
-from moldau.core.log.room import is_room
+from moldau.core.log.room import is_preallocated
 from moldau.core.protocol import compression
 from moldau.core.protocol.batch import RecordBatch, read_batches
 
@@ -32,7 +32,7 @@ DAMAGED_SUFFIX = ".damaged"
 
 
 @dataclass(frozen=True, slots=True)
-class Problem:
+class FileProblem:
     """A problem with one file. `mend` describes what a repair does; it is empty if there is no repair."""
 
     path: str
@@ -41,7 +41,7 @@ class Problem:
 
 
 @dataclass(slots=True)
-class Checked:
+class PartitionReport:
     """The result of verifying a partition. `cut` is where a repair truncates it, if anywhere."""
 
     path: str
@@ -51,7 +51,7 @@ class Checked:
     bytes: int = 0
     start: int = 0
     end: int = 0
-    problems: list[Problem] = field(default_factory=list)
+    problems: list[FileProblem] = field(default_factory=list)
     cut: tuple[int, int] | None = None  # base offset of a segment, and the position in its file
 
 
@@ -70,28 +70,28 @@ def partitions_below(path: str) -> list[str]:
     return found
 
 
-def check(path: str, files: Files) -> Checked:
+def verify_partition(path: str, files: Files) -> PartitionReport:
     """Verify the checksums, offset order and indexes of a partition. Changes nothing."""
-    found = Checked(path, segments_of(path))
+    found = PartitionReport(path, segments_of(path))
     next_offset = 0
     for number, base in enumerate(found.segments):
         last = number == len(found.segments) - 1
         if number and base < next_offset:
             found.problems.append(
-                Problem(_file(path, base), f"begins below offset {next_offset}, where the previous ends")
+                FileProblem(_file(path, base), f"begins below offset {next_offset}, where the previous ends")
             )
         next_offset = _check_segment(found, base, max(base, next_offset), files, last=last)
         if found.cut is not None:
             break
     damage = load_damage(files, path)
     if damage is not None:
-        found.problems.append(Problem(f"{path}/{DAMAGE_FILE}", damage.reason, "the loss is accepted"))
+        found.problems.append(FileProblem(f"{path}/{DAMAGE_FILE}", damage.reason, "the loss is accepted"))
     found.start = found.segments[0]
     found.end = next_offset
     return found
 
 
-def mend(found: Checked, files: Files) -> None:
+def repair_partition(found: PartitionReport, files: Files) -> None:
     """Truncate after the last valid batch, rename later segments to `.damaged`, and rebuild indexes."""
     if found.cut is not None:
         base, position = found.cut
@@ -112,23 +112,23 @@ def mend(found: Checked, files: Files) -> None:
     for base in found.segments:
         names = {_file(found.path, base, suffix) for suffix in (LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX)}
         if names & broken and files.exists(_file(found.path, base)):
-            _make_indexes(found.path, base, files)
+            _rebuild_indexes(found.path, base, files)
     files.sync_directory(found.path)
 
 
 def _accept_losses(path: str, files: Files) -> None:
     """Fill each gap between segments with an empty segment, which a start does not report, and drop the damage file."""
     for base, following in pairwise(segments_of(path)):
-        end = _check_segment(Checked(path, [base]), base, base, files, last=False)
+        end = _check_segment(PartitionReport(path, [base]), base, base, files, last=False)
         if base < end < following:
             files.write_file(_file(path, end), b"")
-            _make_indexes(path, end, files)
+            _rebuild_indexes(path, end, files)
         elif end == base:
-            _make_indexes(path, base, files)
+            _rebuild_indexes(path, base, files)
     files.unlink(f"{path}/{DAMAGE_FILE}")
 
 
-def held_by_nobody(partition: str, files: Files) -> None:
+def lock_log_directory(partition: str, files: Files) -> None:
     """Lock the log directory that contains `partition`. Raises StorageError if a broker is using it."""
     parent = os.path.dirname(os.path.abspath(partition))
     if not files.exists(f"{parent}/meta.properties"):
@@ -201,7 +201,7 @@ def _file(path: str, base: int, suffix: str = LOG_SUFFIX) -> str:
     return f"{path}/{segment_file(base, suffix)}"
 
 
-def _check_segment(found: Checked, base: int, next_offset: int, files: Files, *, last: bool) -> int:
+def _check_segment(found: PartitionReport, base: int, next_offset: int, files: Files, *, last: bool) -> int:
     """Verify one segment and its indexes, and return its end offset."""
     path = _file(found.path, base)
     handle = files.open_read(path)
@@ -218,34 +218,34 @@ def _check_segment(found: Checked, base: int, next_offset: int, files: Files, *,
             positions[position] = header[BASE_OFFSET] + header[LAST_OFFSET_DELTA]
             largest = max(largest, header[MAX_TIMESTAMP])
             newest[header[BASE_OFFSET] + header[LAST_OFFSET_DELTA]] = largest
-        only_room = scan.problem is not None and last and is_room(files, handle, scan.position, size)
+        only_room = scan.problem is not None and last and is_preallocated(files, handle, scan.position, size)
     finally:
         files.close(handle)
     if scan.problem is not None and not only_room:
         lost = size - scan.position
         what = f"{scan.problem} (position {scan.position}; {lost} bytes from there on)"
         mend_by = "truncated there" if last else "truncated there, later segments renamed to .damaged"
-        found.problems.append(Problem(path, what, mend_by))
+        found.problems.append(FileProblem(path, what, mend_by))
         found.cut = (base, scan.position)
     _check_index(found, OffsetIndex(files, _file(found.path, base, INDEX_SUFFIX), base), positions, may_miss=last)
     _check_index(found, TimeIndex(files, _file(found.path, base, TIME_INDEX_SUFFIX), base), newest, may_miss=last)
     return scan.next_offset
 
 
-def _check_index(found: Checked, index: SparseIndex, known: dict[int, int], *, may_miss: bool) -> None:
+def _check_index(found: PartitionReport, index: SparseIndex, known: dict[int, int], *, may_miss: bool) -> None:
     """Check that each entry matches a batch. `known` maps positions to last offsets, or these to timestamps."""
     if may_miss and not os.path.exists(index.path):
         return  # the active segment's indexes are only written at checkpoints
     if not index.load():
-        found.problems.append(Problem(index.path, "is missing or malformed", "rebuilt"))
+        found.problems.append(FileProblem(index.path, "is missing or malformed", "rebuilt"))
         return
     for first, second in index.entries():
         if known.get(second) != first:
-            found.problems.append(Problem(index.path, f"the entry {first}, {second} matches no batch", "rebuilt"))
+            found.problems.append(FileProblem(index.path, f"the entry {first}, {second} matches no batch", "rebuilt"))
             return
 
 
-def _make_indexes(path: str, base: int, files: Files) -> None:
+def _rebuild_indexes(path: str, base: int, files: Files) -> None:
     offsets = OffsetIndex(files, _file(path, base, INDEX_SUFFIX), base)
     times = TimeIndex(files, _file(path, base, TIME_INDEX_SUFFIX), base)
     handle = files.open_read(_file(path, base))

@@ -19,22 +19,22 @@ import msgspec
 
 from moldau.core.base.errors import StorageError
 from moldau.core.base.files import OsFiles
-from moldau.core.log.names import CLEAN_FILE, LOCK_FILE, META_FILE
-from moldau.core.offline.backup import Folder, Manifest
+from moldau.core.log.names import CLEAN_SHUTDOWN_FILE, LOCK_FILE, META_FILE
+from moldau.core.offline.backup import BackupFolder, BackupManifest
 from moldau.core.offline.targets import CHUNK, MANIFEST, copy_file, tar_files
 
 _HARMLESS = frozenset(("lost+found", LOCK_FILE))
-_LEFT = frozenset((CLEAN_FILE,))  # `mv *` leaves it; removed so that the restored logs are recovered
+_LEFT = frozenset((CLEAN_SHUTDOWN_FILE,))  # `mv *` leaves it; removed so that the restored logs are recovered
 _PART = ".moldau-restore"
 
 
-def restore_folder(source: str, paths: Sequence[str], metadata_path: str) -> Manifest:
+def restore_folder(source: str, paths: Sequence[str], metadata_path: str) -> BackupManifest:
     """Restore a backup folder into these log directories. Raises StorageError, OSError."""
     several = [name for name in os.listdir(source) if os.path.exists(f"{source}/{name}/{MANIFEST}")]
     if several:
         raise StorageError(f"{source} holds {len(several)} backups: name one. The last is {source}/{max(several)}")
     manifest = _read(f"{source}/{MANIFEST}", source)
-    places = _places(manifest, paths, metadata_path)
+    places = _destinations(manifest, paths, metadata_path)
     with _all_or_nothing(paths):
         for folder, path in places.items():
             top = f"{source}/{folder}" if folder else source
@@ -43,11 +43,11 @@ def restore_folder(source: str, paths: Sequence[str], metadata_path: str) -> Man
                     target = f"{path}/{_PART}/{name}"
                     os.makedirs(os.path.dirname(target), exist_ok=True)
                     copy_file(f"{top}/{name}", target, os.path.getsize(f"{top}/{name}"))
-        _settle({path: f"{path}/{_PART}" for path in places.values()}, metadata_path)
+        _move_into_place({path: f"{path}/{_PART}" for path in places.values()}, metadata_path)
     return manifest
 
 
-def restore_stream(stream: IO[bytes], paths: Sequence[str], metadata_path: str) -> Manifest:
+def restore_stream(stream: IO[bytes], paths: Sequence[str], metadata_path: str) -> BackupManifest:
     """Restore a tar stream into these log directories, in one pass. Raises StorageError, OSError."""
     part = f"{paths[0]}/{_PART}"  # the manifest, which assigns the files, comes last
     with _all_or_nothing(paths):
@@ -57,8 +57,10 @@ def restore_stream(stream: IO[bytes], paths: Sequence[str], metadata_path: str) 
                 shutil.copyfileobj(file, writing, CHUNK)
         manifest = _read(f"{part}/{MANIFEST}", "the archive")
         os.unlink(f"{part}/{MANIFEST}")
-        places = _places(manifest, paths, metadata_path)
-        _settle({path: f"{part}/{folder}" if folder else part for folder, path in places.items()}, metadata_path)
+        places = _destinations(manifest, paths, metadata_path)
+        _move_into_place(
+            {path: f"{part}/{folder}" if folder else part for folder, path in places.items()}, metadata_path
+        )
     return manifest
 
 
@@ -96,7 +98,7 @@ def _clear(path: str) -> None:
         shutil.rmtree(place, ignore_errors=True) if os.path.isdir(place) else os.unlink(place)
 
 
-def _settle(tops: Mapping[str, str], metadata_path: str) -> None:
+def _move_into_place(tops: Mapping[str, str], metadata_path: str) -> None:
     """Move the complete files from their temporary folders into the log directories."""
     for path, top in tops.items():
         for name in os.listdir(top):
@@ -121,10 +123,10 @@ def _give_to_owner(path: str) -> None:
                 os.chown(f"{directory}/{name}", owner.st_uid, owner.st_gid, follow_symlinks=False)
 
 
-def _read(path: str, source: str) -> Manifest:
+def _read(path: str, source: str) -> BackupManifest:
     try:
         with open(path, "rb") as file:
-            manifest = msgspec.json.decode(file.read(), type=Manifest)
+            manifest = msgspec.json.decode(file.read(), type=BackupManifest)
     except FileNotFoundError:
         raise StorageError(f"{source} has no {MANIFEST}: it is not a backup, or the backup is incomplete") from None
     except msgspec.MsgspecError as error:
@@ -134,9 +136,9 @@ def _read(path: str, source: str) -> Manifest:
     return manifest
 
 
-def _places(manifest: Manifest, paths: Sequence[str], metadata_path: str) -> dict[str, str]:
+def _destinations(manifest: BackupManifest, paths: Sequence[str], metadata_path: str) -> dict[str, str]:
     """Map backup folders to log directories: the metadata to its directory, the others in order."""
-    folders: list[Folder] = manifest.directories
+    folders: list[BackupFolder] = manifest.directories
     if len(folders) != len(paths):
         were = ", ".join(each.path for each in folders)
         raise StorageError(

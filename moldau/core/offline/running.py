@@ -11,19 +11,19 @@ import msgspec
 
 from moldau.core.base.errors import StorageError
 from moldau.core.log.names import CONTROL_FILE
-from moldau.core.server.control import address_of
+from moldau.core.server.control import socket_address
 
 TIMEOUT_S = 60.0
 
 
-class RunningBroker:
+class BrokerControlClient:
     """One connection. Raises StorageError if the broker rejects a request, OSError if the connection is lost."""
 
     def __init__(self, directory: str, timeout_s: float = TIMEOUT_S) -> None:
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         self._socket.settimeout(timeout_s)
         try:
-            with address_of(f"{directory}/{CONTROL_FILE}") as address:
+            with socket_address(f"{directory}/{CONTROL_FILE}") as address:
                 self._socket.connect(address)
         except OSError:
             self._socket.close()
@@ -54,12 +54,12 @@ class RunningBroker:
         self.close()
 
 
-def running_broker(paths: list[str]) -> RunningBroker | None:
+def connect_to_broker(paths: list[str]) -> BrokerControlClient | None:
     """Connect to the broker that uses one of these directories; None if none is running. Raises PermissionError."""
     for path in paths:
         if os.path.exists(f"{path}/{CONTROL_FILE}"):
             try:
-                return RunningBroker(path)
+                return BrokerControlClient(path)
             except (ConnectionRefusedError, FileNotFoundError):
                 continue  # it was killed
     return None

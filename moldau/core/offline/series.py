@@ -20,7 +20,7 @@ _FORMAT = "%Y-%m-%dT%H%M%SZ"
 _NAME = re.compile(r"\d{4}-\d\d-\d\dT\d{6}Z")
 
 
-class Series:
+class BackupSeries:
     """The folder, locked while a backup is created in it. Raises StorageError, OSError."""
 
     def __init__(self, folder: str) -> None:

@@ -17,7 +17,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from moldau.core.base.files import OsFiles
-from moldau.core.log.cut import DirectoryCut, PartitionCut
+from moldau.core.log.cut import DirectorySnapshot, LogSnapshot
 from moldau.core.log.index import OffsetIndex, TimeIndex
 from moldau.core.log.names import (
     CLEANER_OFFSETS_FILE,
@@ -46,7 +46,7 @@ _BESIDE_PARTITIONS = (META_FILE, BOOTSTRAP_FILE, CLEANER_OFFSETS_FILE)
 _BESIDE_SEGMENTS = (EPOCHS_FILE, PARTITION_FILE, VERSIONS_FILE, VOTES_FILE)
 
 
-class Piece(NamedTuple):
+class BackupFile(NamedTuple):
     """One file of a backup. `name` is relative to the log directory; no `size` means all; `settled` is immutable."""
 
     name: str
@@ -55,14 +55,14 @@ class Piece(NamedTuple):
     settled: bool = False
 
 
-class Staging:
+class StagingArea:
     """The links in one log directory. `pieces` lists the linked files."""
 
     def __init__(self, root: str) -> None:
         self.root = root
-        self.pieces: list[Piece] = []
+        self.pieces: list[BackupFile] = []
         self._files = OsFiles()
-        sweep(root)
+        remove_stale_staging(root)
         self.path = f"{root}/{deleted_directory(_NAME, 0, os.urandom(16))}"
         self._make_folder(self.path)
         self._lock = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
@@ -77,7 +77,7 @@ class Staging:
         """Link the metadata snapshots first: one that the backup needs may be replaced right after its instant."""
         self._take_snapshots(METADATA_DIRECTORY, None)
 
-    def take(self, cut: DirectoryCut) -> list[str]:
+    def take(self, cut: DirectorySnapshot) -> list[str]:
         """Link every file of `cut`, and return the paths that were missing."""
         missing: list[str] = []
         for name in _BESIDE_PARTITIONS:
@@ -89,7 +89,7 @@ class Staging:
                 missing.append(f"{self.root}/{partition.name}")
         return missing
 
-    def _take_partition(self, partition: PartitionCut) -> Iterator[str]:
+    def _take_partition(self, partition: LogSnapshot) -> Iterator[str]:
         for segment in partition.segments:
             name = segment_file(segment.base_offset, LOG_SUFFIX)
             there = self._take(partition.name, name, segment.suffix, segment.size, settled=segment.settled)
@@ -126,7 +126,7 @@ class Staging:
             if name.endswith(_METADATA_SNAPSHOT):
                 self._take(directory, name)
         if end is not None:
-            self.pieces = [piece for piece in self.pieces if not _is_behind(piece, end)]
+            self.pieces = [piece for piece in self.pieces if not _is_after(piece, end)]
 
     def _make_folder(self, path: str) -> None:
         """Create a folder owned by the broker's user, even as root, so that the broker can remove it."""
@@ -151,17 +151,17 @@ class Staging:
                 continue
             except FileExistsError:
                 return True  # a metadata snapshot that is already linked
-            self.pieces.append(Piece(place, target, size, settled))
+            self.pieces.append(BackupFile(place, target, size, settled))
             return True
         return False
 
 
-def _is_behind(piece: Piece, end: int) -> bool:
+def _is_after(piece: BackupFile, end: int) -> bool:
     directory, _, name = piece.name.rpartition("/")
     return directory == METADATA_DIRECTORY and name.endswith(_METADATA_SNAPSHOT) and int(name.partition("-")[0]) > end
 
 
-def sweep(root: str) -> None:
+def remove_stale_staging(root: str) -> None:
     """Remove the staging folders of interrupted backups."""
     for name in os.listdir(root):
         if _OURS.fullmatch(name):

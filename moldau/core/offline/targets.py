@@ -16,7 +16,7 @@ from typing import IO, Protocol, cast
 
 from moldau.core.base.errors import StorageError
 from moldau.core.base.files import OsFiles
-from moldau.core.offline.staging import Piece
+from moldau.core.offline.staging import BackupFile
 
 MANIFEST = "moldau-backup.json"
 
@@ -26,10 +26,10 @@ CHUNK = 1 << 20
 _NO_RANGES = frozenset((errno.EXDEV, errno.ENOSYS, errno.EINVAL, errno.EOPNOTSUPP, errno.EPERM, errno.EBADF))
 
 
-class Target(Protocol):
+class BackupTarget(Protocol):
     """Receives a backup's files by their relative names. All methods raise OSError."""
 
-    def add(self, piece: Piece) -> int:
+    def add(self, piece: BackupFile) -> int:
         """Add a file and return its size."""
 
     def write(self, name: str, content: bytes) -> None:
@@ -59,7 +59,7 @@ class FolderTarget:
         except OSError as error:
             raise StorageError(f"{path} cannot be created: {error.strerror}") from error
 
-    def add(self, piece: Piece) -> int:
+    def add(self, piece: BackupFile) -> int:
         target = self._place(piece.name)
         state = os.stat(piece.path)
         size = state.st_size if piece.size is None else piece.size
@@ -102,7 +102,7 @@ class FolderTarget:
         os.makedirs(os.path.dirname(path), mode=0o700, exist_ok=True)
         return path
 
-    def _earlier(self, piece: Piece, state: os.stat_result) -> str | None:
+    def _earlier(self, piece: BackupFile, state: os.stat_result) -> str | None:
         """The same file in the previous backup, recognized by size and modification time."""
         if self._previous is None:
             return None
@@ -114,7 +114,7 @@ class FolderTarget:
         return path if (found.st_size, found.st_mtime_ns) == (state.st_size, state.st_mtime_ns) else None
 
 
-class _Written:
+class _FailOnceStream:
     """A stream that ignores writes after a failure: tarfile flushes its buffer again when it is collected."""
 
     def __init__(self, stream: IO[bytes]) -> None:
@@ -135,10 +135,10 @@ class TarTarget:
     """A tar stream whose last member is the manifest."""
 
     def __init__(self, stream: IO[bytes]) -> None:
-        place = cast(IO[bytes], _Written(stream))
+        place = cast(IO[bytes], _FailOnceStream(stream))
         self._tar = tarfile.open(fileobj=place, mode="w|", format=tarfile.PAX_FORMAT)  # noqa: SIM115
 
-    def add(self, piece: Piece) -> int:
+    def add(self, piece: BackupFile) -> int:
         with open(piece.path, "rb") as file:
             info = self._tar.gettarinfo(arcname=piece.name, fileobj=file)
             info.type, info.linkname = tarfile.REGTYPE, ""  # a hard link, but its other names are not in the archive

@@ -15,16 +15,16 @@ from moldau.core.base.errors import StorageError
 from moldau.core.base.files import Files, OsFiles
 from moldau.core.base.options import LONG_MAX
 from moldau.core.log.cleaning.transactions import ABORT, marker_type
-from moldau.core.log.headers import ATTRIBUTES, BASE_OFFSET, LAST_OFFSET_DELTA, PRODUCER_ID, BatchScan, Header
+from moldau.core.log.headers import ATTRIBUTES, BASE_OFFSET, LAST_OFFSET_DELTA, PRODUCER_ID, BatchHeader, BatchScan
 from moldau.core.log.names import LOG_SUFFIX, START_OFFSETS_FILE, parse_partition_directory, segment_file
 from moldau.core.log.opening import read_offsets
 from moldau.core.offline.partitions import segments_of
 from moldau.core.protocol.batch import CONTROL, HEADER_SIZE, TRANSACTIONAL, Headers, Record, RecordBatch
 
-Complain = Callable[[str], None]
+ProblemCallback = Callable[[str], None]
 
 
-class StoredRecord(NamedTuple):
+class OfflineMessage(NamedTuple):
     """One record, with the methods of confluent-kafka's Message."""
 
     name: str
@@ -53,33 +53,33 @@ class StoredRecord(NamedTuple):
         return self.record.headers
 
 
-class _Copy(NamedTuple):
+class _ReplicaFiles(NamedTuple):
     path: str
     start: int  # records below it were deleted
     segments: list[int]
 
 
-class _Batch(NamedTuple):
-    header: Header
+class _LazyBatch(NamedTuple):
+    header: BatchHeader
     read: Callable[[], RecordBatch]
 
 
-def topic_records(topic: str, directories: Sequence[str], complain: Complain) -> Iterator[list[StoredRecord]]:
+def topic_records(topic: str, directories: Sequence[str], complain: ProblemCallback) -> Iterator[list[OfflineMessage]]:
     """The records, batch by batch and partition by partition. Raises StorageError if the topic is not found."""
     files = OsFiles()
-    copies: dict[int, list[_Copy]] = {}
+    copies: dict[int, list[_ReplicaFiles]] = {}
     for root in _roots(directories):
         starts = read_offsets(files, root, START_OFFSETS_FILE)
         for name in os.listdir(root):
             key = parse_partition_directory(name)
             if key is not None and key[0] == topic and (segments := segments_of(f"{root}/{name}")):
-                copies.setdefault(key[1], []).append(_Copy(f"{root}/{name}", starts.get(key, 0), segments))
+                copies.setdefault(key[1], []).append(_ReplicaFiles(f"{root}/{name}", starts.get(key, 0), segments))
     if not copies:
         raise StorageError(f"{', '.join(directories)}: there are no records of the topic {topic}")
     for partition, found in sorted(copies.items()):
         copy = found[0] if len(found) == 1 else max(found, key=lambda each: _end(files, each))
         for records in _committed(files, copy, complain):
-            yield [StoredRecord(topic, partition, record) for record in records]
+            yield [OfflineMessage(topic, partition, record) for record in records]
 
 
 def _roots(directories: Sequence[str]) -> Iterator[str]:
@@ -89,14 +89,14 @@ def _roots(directories: Sequence[str]) -> Iterator[str]:
         yield from (f"{path}/{name}" for name in sorted(os.listdir(path)) if name.isdecimal())
 
 
-def _end(files: Files, copy: _Copy) -> int:
+def _end(files: Files, copy: _ReplicaFiles) -> int:
     end = copy.segments[-1]
     for batch in _batches(files, copy._replace(segments=copy.segments[-1:]), lambda _: None):
         end = batch.header[BASE_OFFSET] + batch.header[LAST_OFFSET_DELTA] + 1
     return end
 
 
-def _committed(files: Files, copy: _Copy, complain: Complain) -> Iterator[list[Record]]:
+def _committed(files: Files, copy: _ReplicaFiles, complain: ProblemCallback) -> Iterator[list[Record]]:
     left_out = _not_committed(files, copy)
     for header, read in _batches(files, copy, complain):
         offset, producer = header[BASE_OFFSET], header[PRODUCER_ID]
@@ -110,7 +110,7 @@ def _committed(files: Files, copy: _Copy, complain: Complain) -> Iterator[list[R
             yield records
 
 
-def _not_committed(files: Files, copy: _Copy) -> dict[int, list[tuple[int, int]]]:
+def _not_committed(files: Files, copy: _ReplicaFiles) -> dict[int, list[tuple[int, int]]]:
     """The offset ranges [first, end) of each producer's aborted and open transactions."""
     found: dict[int, list[tuple[int, int]]] = {}
     begun: dict[int, int] = {}
@@ -129,7 +129,7 @@ def _not_committed(files: Files, copy: _Copy) -> dict[int, list[tuple[int, int]]
     return found
 
 
-def _batches(files: Files, copy: _Copy, complain: Complain) -> Iterator[_Batch]:
+def _batches(files: Files, copy: _ReplicaFiles, complain: ProblemCallback) -> Iterator[_LazyBatch]:
     next_offset = 0
     for base in copy.segments:
         path = f"{copy.path}/{segment_file(base, LOG_SUFFIX)}"
@@ -137,7 +137,7 @@ def _batches(files: Files, copy: _Copy, complain: Complain) -> Iterator[_Batch]:
         try:
             scan = BatchScan(files, handle, 0, files.size(handle), check=True, next_offset=max(base, next_offset))
             for position, size, header in scan:
-                yield _Batch(header, partial(_read, files, handle, size, position))
+                yield _LazyBatch(header, partial(_read, files, handle, size, position))
             next_offset = scan.next_offset
             if scan.problem is not None:
                 complain(f"{path}: {scan.problem} (position {scan.position}): later records in the file are skipped")

@@ -56,7 +56,7 @@ class Record(NamedTuple):
     headers: Headers = ()
 
 
-class Producer(NamedTuple):
+class ProducerSequence(NamedTuple):
     """Who produced a batch, and the sequence of its first record."""
 
     id: int
@@ -64,7 +64,7 @@ class Producer(NamedTuple):
     sequence: int
 
 
-NO_PRODUCER = Producer(-1, -1, -1)
+NO_PRODUCER = ProducerSequence(-1, -1, -1)
 
 
 class RecordBatch:
@@ -258,7 +258,7 @@ def build_batch(
     base_offset: int = 0,
     leader_epoch: int = 0,
     compression: str = "none",
-    producer: Producer = NO_PRODUCER,
+    producer: ProducerSequence = NO_PRODUCER,
     transactional: bool = False,
     control: bool = False,
 ) -> bytes:
@@ -295,7 +295,7 @@ def pack_batch(
     base_offset: int = 0,
     leader_epoch: int = 0,
     compression: str = "none",
-    producer: Producer = NO_PRODUCER,
+    producer: ProducerSequence = NO_PRODUCER,
     transactional: bool = False,
     control: bool = False,
 ) -> bytes:

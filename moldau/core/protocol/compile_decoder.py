@@ -21,8 +21,8 @@ from typing import Any
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.protocol import primitives
-from moldau.core.protocol.primitives import MAX_ARRAY, MAX_ITEMS, MAX_TAGS, READY
-from moldau.core.protocol.schema import Field, schema_of
+from moldau.core.protocol.primitives import MAX_ARRAY, MAX_ITEMS, MAX_TAGS, SHORT_LIMIT
+from moldau.core.protocol.schema import FieldSpec, schema_of
 
 Decoder = Callable[[Any, int, int], tuple[Any, int]]
 
@@ -49,7 +49,7 @@ text_readers = cache(primitives.text_readers)
 compact_text_readers = cache(primitives.compact_text_readers)
 
 
-def smallest(fields: tuple[Field, ...], version: int, flexible: bool) -> int:
+def min_size(fields: tuple[FieldSpec, ...], version: int, flexible: bool) -> int:
     """The minimum encoded size of a struct with these fields at `version`."""
     size = 1 if flexible else 0
     for field in fields:
@@ -58,13 +58,13 @@ def smallest(fields: tuple[Field, ...], version: int, flexible: bool) -> int:
     return size
 
 
-def _smallest_value(field: Field, version: int, flexible: bool) -> int:
+def _smallest_value(field: FieldSpec, version: int, flexible: bool) -> int:
     if field.type in FIXED:
         return struct.calcsize(">" + FIXED[field.type])
     if field.struct is not None:
         if field.nullable.covers(version):
             return 1
-        return smallest(schema_of(field.struct).fields, version, flexible)
+        return min_size(schema_of(field.struct).fields, version, flexible)
     return 1 if flexible else struct.calcsize(">" + _CLASSIC_PREFIX[field.type])
 
 
@@ -210,7 +210,7 @@ class DecoderSource:
         self.names[cls.__name__] = cls
         arguments: list[str] = []
         last = 0  # the arguments up to the last one that is not a declared default
-        tagged: list[tuple[Field, str]] = []
+        tagged: list[tuple[FieldSpec, str]] = []
         for field in schema.fields:
             if not field.versions.covers(self.version):
                 arguments.append(self._default(field))
@@ -227,14 +227,14 @@ class DecoderSource:
         self._flush()
         return f"{cls.__name__}({', '.join(arguments[:last])})"
 
-    def _default(self, field: Field) -> str:
+    def _default(self, field: FieldSpec) -> str:
         if field.has_new_default():
             return "[]"
         if field.default is None or isinstance(field.default, (int, str)):
             return repr(field.default)
         return self._constant(field.default, "default")
 
-    def _tags(self, name: str, tagged: list[tuple[Field, str]]) -> None:
+    def _tags(self, name: str, tagged: list[tuple[FieldSpec, str]]) -> None:
         for field, target in tagged:
             self._write(f"{target} = {self._default(field)}")
         count = self._local("t")
@@ -248,7 +248,7 @@ class DecoderSource:
             self._known_tags(name, count, tagged)
         self.depth -= 1
 
-    def _known_tags(self, name: str, count: str, tagged: list[tuple[Field, str]]) -> None:
+    def _known_tags(self, name: str, count: str, tagged: list[tuple[FieldSpec, str]]) -> None:
         tag, size, stop = self._local("tag"), self._local("size"), self._local("stop")
         self._write(f"if {count} > 127:")
         self._write(f"    {count}, p = uvarint_tail(buf, p, {count})")
@@ -275,7 +275,7 @@ class DecoderSource:
 
     # --- values
 
-    def _value(self, field: Field, target: str) -> None:
+    def _value(self, field: FieldSpec, target: str) -> None:
         """Writes what puts one value into the local `target`; fixed-size values stay pending."""
         nullable = field.nullable.covers(self.version)
         if field.type in FIXED:
@@ -285,7 +285,7 @@ class DecoderSource:
         else:
             self._sized(field, target, nullable)
 
-    def _nested(self, field: Field, target: str, nullable: bool) -> None:
+    def _nested(self, field: FieldSpec, target: str, nullable: bool) -> None:
         assert field.struct is not None
         if not nullable:
             self._write(f"{target} = {self._struct(field.struct)}")
@@ -300,7 +300,7 @@ class DecoderSource:
         self._write(f"{target} = {self._struct(field.struct)}")
         self.depth -= 1
 
-    def _sized(self, field: Field, target: str, nullable: bool) -> None:
+    def _sized(self, field: FieldSpec, target: str, nullable: bool) -> None:
         """A length-prefixed value. A compact prefix is the length plus one, 0 for null; a classic null is -1."""
         length = self._local("n")
         if not self.flexible:
@@ -330,13 +330,13 @@ class DecoderSource:
         self._write(f"if {condition}:")
         self._write(f'    raise CorruptData("{self.title}: {why}")')
 
-    def _null(self, field: Field, target: str, nullable: bool) -> None:
+    def _null(self, field: FieldSpec, target: str, nullable: bool) -> None:
         if nullable:
             self._write(f"{target} = None")
         else:
             self._write(f'raise CorruptData("{self.title}: {field.name} is null")')
 
-    def _long_length(self, field: Field, length: str) -> None:
+    def _long_length(self, field: FieldSpec, length: str) -> None:
         self._write(f"if {length} > 127:")
         if field.type == "array":
             self._write(f"    {self.again if self.hands_over else f'{length}, p = array_tail(buf, p, {length})'}")
@@ -350,14 +350,14 @@ class DecoderSource:
         self._write("    else:")
         self._write(f"        {length}, p = length_tail(buf, p, {length})")
 
-    def _compact_text(self, field: Field, target: str, length: str, nullable: bool) -> None:
+    def _compact_text(self, field: FieldSpec, target: str, length: str, nullable: bool) -> None:
         """Short strings are read inline, skipping their length byte; all others by a call."""
         self._fixed("B", length)
         self._flush(held=1)
         if self.views:
             # A struct copies out of a memoryview faster than a slice of it is made.
             self.names["read_compact_text"] = compact_text_readers()
-            short, text = READY, f"read_compact_text[{length}](buf, p)[0].decode()"
+            short, text = SHORT_LIMIT, f"read_compact_text[{length}](buf, p)[0].decode()"
         else:
             short, text = 128, f"buf[p + 1:p + {length}].decode()"
         if self.careful:
@@ -379,7 +379,7 @@ class DecoderSource:
         self._write("p += 1")
         self.depth -= 1
 
-    def _octets(self, field: Field, target: str, length: str) -> None:
+    def _octets(self, field: FieldSpec, target: str, length: str) -> None:
         stop = self._local("stop")
         self._write(f"{stop} = p + {length}")
         if field.type == "string":
@@ -393,7 +393,7 @@ class DecoderSource:
             self._write(f"{target} = buf[p:{stop}]")
         self._write(f"p = {stop}")
 
-    def _array(self, field: Field, target: str, count: str) -> None:
+    def _array(self, field: FieldSpec, target: str, count: str) -> None:
         """Reads `count` items (one less if compact), after checking that enough bytes remain."""
         item = field.item
         assert item is not None
@@ -431,7 +431,7 @@ class DecoderSource:
 
     def _numbers(self, code: str, target: str, count: str) -> None:
         self.names[f"read_some_{code}"] = number_readers(code)
-        self._write(f"if {count} < {READY}:")
+        self._write(f"if {count} < {SHORT_LIMIT}:")
         self._write(f"    {target} = list(read_some_{code}[{count}](buf, p))")
         self._write("else:")
         self._write(f'    {target} = list(unpack_from(">%d{code}" % {count}, buf, p))')

@@ -16,8 +16,8 @@ from typing import Any
 from moldau.core.base.errors import InvariantBroken
 from moldau.core.protocol import primitives
 from moldau.core.protocol.compile_decoder import FIXED
-from moldau.core.protocol.primitives import READY
-from moldau.core.protocol.schema import Field, schema_of
+from moldau.core.protocol.primitives import SHORT_LIMIT
+from moldau.core.protocol.schema import FieldSpec, schema_of
 
 Encoder = Callable[[Any], Any]
 
@@ -140,7 +140,7 @@ class EncoderSource:
             self.pending = []
         self._write(f"out.append({short} if {length} < 128 else {long})")
 
-    def _unless_null(self, field: Field, value: str) -> bool:
+    def _unless_null(self, field: FieldSpec, value: str) -> bool:
         """Writes null and opens the other branch, one level deeper; False if the field has no null here."""
         if not field.nullable.covers(self.version):
             return False
@@ -155,7 +155,7 @@ class EncoderSource:
         self.pending = before
         return True
 
-    def _null(self, field: Field) -> tuple[str, str]:
+    def _null(self, field: FieldSpec) -> tuple[str, str]:
         if self.flexible:
             return "x", ""
         return ("h" if field.type == "string" else "i"), "-1"
@@ -198,7 +198,7 @@ class EncoderSource:
         self._flush()
         self.depth -= 1
 
-    def _fields(self, plain: list[Field], tagged: list[Field], source: str) -> None:
+    def _fields(self, plain: list[FieldSpec], tagged: list[FieldSpec], source: str) -> None:
         for field in plain:
             self._value(field, f"{source}.{field.name}")
         if tagged:
@@ -206,25 +206,25 @@ class EncoderSource:
         elif self.flexible:
             self._fixed("x")
 
-    def _is_spare(self, field: Field) -> bool:
+    def _is_spare(self, field: FieldSpec) -> bool:
         """Whether a field is nearly always empty: an array or nullable value that later versions added, or a null."""
         if field.type == "array":
             return field.versions.low > self.first or field.nullable.covers(self.version)
         return field.type in ("string", "bytes") and field.nullable.covers(self.version) and field.default is None
 
-    def _spare_condition(self, field: Field, value: str) -> str:
+    def _spare_condition(self, field: FieldSpec, value: str) -> str:
         return f"{value} is None" if field.nullable.covers(self.version) else f"not {value}"
 
-    def _spare_bytes(self, field: Field) -> tuple[str, str]:
+    def _spare_bytes(self, field: FieldSpec) -> tuple[str, str]:
         if field.nullable.covers(self.version):
             return self._null(field)
         return ("B", "1") if self.flexible else ("i", "0")
 
-    def _absent(self, name: str, field: Field, source: str) -> None:
+    def _absent(self, name: str, field: FieldSpec, source: str) -> None:
         self._write(f"if {self._differs(field, f'{source}.{field.name}')}:")
         self._write(f'    raise CannotEncode("{self.title} cannot carry {name}.{field.name}")')
 
-    def _differs(self, field: Field, value: str) -> str:
+    def _differs(self, field: FieldSpec, value: str) -> str:
         """The condition that a value is not the declared default."""
         default = field.default
         if field.has_new_default():
@@ -238,7 +238,7 @@ class EncoderSource:
         constant = self._constant(default)
         return f"{value} is not {constant} and {value} != {constant}"
 
-    def _tags(self, tagged: list[Field], source: str) -> None:
+    def _tags(self, tagged: list[FieldSpec], source: str) -> None:
         conditions = [self._differs(field, f"{source}.{field.name}") for field in tagged]
         values = self._local("some")
         # The usual case, no tag at all, goes out with the run before it.
@@ -272,7 +272,7 @@ class EncoderSource:
 
     # --- values
 
-    def _value(self, field: Field, source: str) -> None:
+    def _value(self, field: FieldSpec, source: str) -> None:
         if field.type in FIXED:
             self._fixed(FIXED[field.type], source)
         elif field.type == "struct":
@@ -284,7 +284,7 @@ class EncoderSource:
         else:
             self._octets(field, source)
 
-    def _nested(self, field: Field, source: str) -> None:
+    def _nested(self, field: FieldSpec, source: str) -> None:
         assert field.struct is not None
         value = self._local("s")
         if not field.nullable.covers(self.version):
@@ -302,7 +302,7 @@ class EncoderSource:
         self._flush()
         self.depth -= 1
 
-    def _text(self, field: Field, source: str) -> None:
+    def _text(self, field: FieldSpec, source: str) -> None:
         if not field.nullable.covers(self.version):
             self._flush()
             self._write(f"out.append(texts[{source}])")
@@ -314,7 +314,7 @@ class EncoderSource:
         self._write(f"out.append(texts[{value}])")
         self.depth -= 1
 
-    def _octets(self, field: Field, source: str) -> None:
+    def _octets(self, field: FieldSpec, source: str) -> None:
         """Bytes and records: a length prefix, then the content."""
         value, length = self._local("b"), self._local("n")
         self._write(f"{value} = {source}")
@@ -332,7 +332,7 @@ class EncoderSource:
             self._write(f"out.append({value})")
         self.depth -= deeper
 
-    def _array(self, field: Field, source: str) -> None:
+    def _array(self, field: FieldSpec, source: str) -> None:
         item = field.item
         assert item is not None
         value, length = self._local("a"), self._local("n")
@@ -357,7 +357,7 @@ class EncoderSource:
     def _numbers(self, code: str, value: str) -> None:
         self.names[f"write_some_{code}"] = number_writers(code)
         self._write(f"if {value}:")
-        self._write(f"    if len({value}) < {READY}:")
+        self._write(f"    if len({value}) < {SHORT_LIMIT}:")
         self._write(f"        out.append(write_some_{code}[len({value})](*{value}))")
         self._write("    else:")
         self._write(f'        out.append(pack(">%d{code}" % len({value}), *{value}))')

@@ -25,7 +25,7 @@ _GROWTH = 4
 _OUTPUT_FULL = "failed to write whole buffer"
 
 
-class Codec(NamedTuple):
+class CompressionCodec(NamedTuple):
     """One codec: its number in a batch's attributes, its name in configs, and both directions."""
 
     number: int
@@ -59,7 +59,7 @@ def compress_at(name: str, level: int | None, data: bytes) -> bytes:
     return compress(name, data)
 
 
-def by_name(name: str) -> Codec:
+def by_name(name: str) -> CompressionCodec:
     """The codec of a config's name. Raises InvariantBroken: names are checked where configs are read."""
     codec = _BY_NAME.get(name)
     if codec is None:
@@ -67,12 +67,12 @@ def by_name(name: str) -> Codec:
     return codec
 
 
-class TooLarge(CorruptData):
+class DecompressedSizeExceeded(CorruptData):
     """The decompressed data exceeds the caller's limit."""
 
 
-def _too_large(max_bytes: int) -> TooLarge:
-    return TooLarge(f"compressed data expands to more than {max_bytes} bytes")
+def _too_large(max_bytes: int) -> DecompressedSizeExceeded:
+    return DecompressedSizeExceeded(f"compressed data expands to more than {max_bytes} bytes")
 
 
 # --- none
@@ -202,11 +202,11 @@ def _unpack(into: Callable[[bytes, bytearray], int], name: str, data: bytes, max
 
 
 CODECS = (
-    Codec(0, "none", _same, _same_within),
-    Codec(1, "gzip", _gzip, _gunzip),
-    Codec(2, "snappy", _snappy, _unsnappy),
-    Codec(3, "lz4", _lz4, _unlz4),
-    Codec(4, "zstd", _zstd, _unzstd),
+    CompressionCodec(0, "none", _same, _same_within),
+    CompressionCodec(1, "gzip", _gzip, _gunzip),
+    CompressionCodec(2, "snappy", _snappy, _unsnappy),
+    CompressionCodec(3, "lz4", _lz4, _unlz4),
+    CompressionCodec(4, "zstd", _zstd, _unzstd),
 )
 BY_NUMBER = {codec.number: codec for codec in CODECS}
 _BY_NAME = {codec.name: codec for codec in CODECS}

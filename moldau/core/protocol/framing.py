@@ -15,15 +15,15 @@ from typing import Any
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.protocol.compile_decoder import text_readers
-from moldau.core.protocol.primitives import READY, Buffer, skip_tags
+from moldau.core.protocol.primitives import SHORT_LIMIT, Buffer, skip_tags
 
 SIZE = struct.Struct(">i")
 HEAD = struct.Struct(">hhi")  # api key, api version, correlation id
 
 _NULL = b"\xff\xff"
 _NULL_LENGTH = 1 << 15  # lengths from here on are negative
-_ANSWER = struct.Struct(">ii")
-_FLEXIBLE_ANSWER = struct.Struct(">iix")
+_RESPONSE = struct.Struct(">ii")
+_FLEXIBLE_RESPONSE = struct.Struct(">iix")
 _TEXT = text_readers()
 _NOTHING = struct.Struct("0s").unpack_from
 
@@ -33,7 +33,7 @@ def parse_request_header(buffer: Buffer, start: int, end: int, flexible: bool) -
     start += HEAD.size
     try:
         length = buffer[start + 1]
-        if length < READY and not buffer[start]:
+        if length < SHORT_LIMIT and not buffer[start]:
             client_id: str | None = _TEXT[length](buffer, start + 2)[0].decode()
             position = start + 2 + length
         else:
@@ -107,14 +107,14 @@ def _parse_lenient(buffer: Buffer, start: int, end: int, flexible: bool) -> tupl
 def response_frame(correlation_id: int, body: bytes, flexible: bool) -> bytes:
     """A whole response of an encoded body."""
     if flexible:
-        return _FLEXIBLE_ANSWER.pack(len(body) + 5, correlation_id) + body
-    return _ANSWER.pack(len(body) + 4, correlation_id) + body
+        return _FLEXIBLE_RESPONSE.pack(len(body) + 5, correlation_id) + body
+    return _RESPONSE.pack(len(body) + 4, correlation_id) + body
 
 
 def response_chunks(correlation_id: int, chunks: list[Any], flexible: bool) -> list[Any]:
     """Like `response_frame`, for the chunks of `codec.chunk_encoder`; the header joins the first one if it is bytes."""
     size = sum(map(len, chunks)) + (5 if flexible else 4)
-    head = (_FLEXIBLE_ANSWER if flexible else _ANSWER).pack(size, correlation_id)
+    head = (_FLEXIBLE_RESPONSE if flexible else _RESPONSE).pack(size, correlation_id)
     if chunks and type(chunks[0]) is bytes:
         return [head + chunks[0], *chunks[1:]]
     return [head, *chunks]

@@ -162,12 +162,12 @@ def skip_tags(buffer: Buffer, position: int, first: int, end: int) -> int:
 
 
 # Arrays of numbers below this length use one precompiled struct per length.
-READY = 64
+SHORT_LIMIT = 64
 
 
 def number_readers(code: str) -> tuple[Callable[[Buffer, int], tuple[int, ...]], ...]:
     """`unpack_from` for each short count of big-endian numbers in the struct format `code`."""
-    return tuple(struct.Struct(f">{n}{code}").unpack_from for n in range(READY))
+    return tuple(struct.Struct(f">{n}{code}").unpack_from for n in range(SHORT_LIMIT))
 
 
 def text_readers() -> tuple[Callable[[Buffer, int], tuple[bytes]], ...]:
@@ -177,10 +177,10 @@ def text_readers() -> tuple[Callable[[Buffer, int], tuple[bytes]], ...]:
 
 def compact_text_readers() -> tuple[Callable[[Buffer, int], tuple[bytes]], ...]:
     """`unpack_from` for short compact strings, indexed by their length byte, which is skipped."""
-    layouts = (struct.Struct(f">x{max(0, n - 1)}s") for n in range(READY))
+    layouts = (struct.Struct(f">x{max(0, n - 1)}s") for n in range(SHORT_LIMIT))
     return cast("tuple[Callable[[Buffer, int], tuple[bytes]], ...]", tuple(layout.unpack_from for layout in layouts))
 
 
 def number_writers(code: str) -> tuple[Callable[..., bytes], ...]:
     """`pack` for each short count of big-endian numbers in the struct format `code`."""
-    return tuple(struct.Struct(f">{n}{code}").pack for n in range(READY))
+    return tuple(struct.Struct(f">{n}{code}").pack for n in range(SHORT_LIMIT))

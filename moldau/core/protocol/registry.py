@@ -96,7 +96,7 @@ class ListenerKind(Enum):
     CONTROLLER = "controller"
 
 
-class Api(NamedTuple):
+class ApiSpec(NamedTuple):
     """One API: its messages, its version range, and its first flexible version.
 
     `listeners`: where Kafka accepts it. `forwarded`: a broker forwards it to the active controller.
@@ -143,10 +143,10 @@ def _listeners(key: int) -> frozenset[ListenerKind]:
     return frozenset(ListenerKind) if key in _ON_BOTH else frozenset({ListenerKind.BROKER})
 
 
-def _api(request: type[Any], response: type[Any]) -> Api:
+def _api(request: type[Any], response: type[Any]) -> ApiSpec:
     schema = schema_of(request)
     low, high = schema.versions
-    return Api(
+    return ApiSpec(
         key=schema.key,
         name=schema.name.removesuffix("Request"),
         request=request,
@@ -160,7 +160,7 @@ def _api(request: type[Any], response: type[Any]) -> Api:
     )
 
 
-APIS: dict[int, Api] = {
+APIS: dict[int, ApiSpec] = {
     api.key: api
     for api in (
         _api(produce.ProduceRequest, produce.ProduceResponse),

@@ -76,7 +76,7 @@ _TYPE_DEFAULTS: dict[str, Any] = {
 }
 
 
-class More(TypedDict, total=False):
+class FieldOptions(TypedDict, total=False):
     """The keyword options of every field helper."""
 
     nullable: str  # the versions in which null is a value
@@ -87,7 +87,7 @@ class More(TypedDict, total=False):
     entity: EntityType
 
 
-class Field:
+class FieldSpec:
     """One declared field. `type` is Kafka's name of it, "array" (of `item`) or "struct" (of class `struct`)."""
 
     __slots__ = (
@@ -109,9 +109,9 @@ class Field:
         type_name: str,
         versions: str = "0+",
         *,
-        item: Field | None = None,
+        item: FieldSpec | None = None,
         struct: type[Any] | None = None,
-        **more: Unpack[More],
+        **more: Unpack[FieldOptions],
     ) -> None:
         self.name = ""
         self.type = type_name
@@ -135,21 +135,21 @@ class Field:
         return self.type == "array" and isinstance(self.default, _Unset)
 
 
-class Schema(NamedTuple):
+class MessageSpec(NamedTuple):
     """What a declaration says, for the codec, the registry and the tests."""
 
     name: str
-    fields: tuple[Field, ...]
+    fields: tuple[FieldSpec, ...]
     kind: MessageKind | None
     key: int
     versions: Versions
     flexible: Versions
 
 
-def schema_of(cls: type[Any]) -> Schema:
+def schema_of(cls: type[Any]) -> MessageSpec:
     """The spec of a declared class. Raises InvariantBroken for any other class."""
     schema = cls.__dict__.get("__schema__")
-    if not isinstance(schema, Schema):
+    if not isinstance(schema, MessageSpec):
         raise InvariantBroken(f"{cls.__name__} is not a declared message or struct")
     return schema
 
@@ -158,80 +158,80 @@ def schema_of(cls: type[Any]) -> Schema:
 # The helpers return a FieldSpec, typed as the value it declares: to a type checker it reads as that field's default.
 
 
-def int8(versions: str = "0+", **more: Unpack[More]) -> int:
+def int8(versions: str = "0+", **more: Unpack[FieldOptions]) -> int:
     """A signed byte."""
-    return cast("int", Field("int8", versions, **more))
+    return cast("int", FieldSpec("int8", versions, **more))
 
 
-def int16(versions: str = "0+", **more: Unpack[More]) -> int:
+def int16(versions: str = "0+", **more: Unpack[FieldOptions]) -> int:
     """Two bytes, signed."""
-    return cast("int", Field("int16", versions, **more))
+    return cast("int", FieldSpec("int16", versions, **more))
 
 
-def int32(versions: str = "0+", **more: Unpack[More]) -> int:
+def int32(versions: str = "0+", **more: Unpack[FieldOptions]) -> int:
     """Four bytes, signed."""
-    return cast("int", Field("int32", versions, **more))
+    return cast("int", FieldSpec("int32", versions, **more))
 
 
-def int64(versions: str = "0+", **more: Unpack[More]) -> int:
+def int64(versions: str = "0+", **more: Unpack[FieldOptions]) -> int:
     """Eight bytes, signed."""
-    return cast("int", Field("int64", versions, **more))
+    return cast("int", FieldSpec("int64", versions, **more))
 
 
-def uint16(versions: str = "0+", **more: Unpack[More]) -> int:
+def uint16(versions: str = "0+", **more: Unpack[FieldOptions]) -> int:
     """Two bytes, unsigned."""
-    return cast("int", Field("uint16", versions, **more))
+    return cast("int", FieldSpec("uint16", versions, **more))
 
 
-def uint32(versions: str = "0+", **more: Unpack[More]) -> int:
+def uint32(versions: str = "0+", **more: Unpack[FieldOptions]) -> int:
     """Four bytes, unsigned."""
-    return cast("int", Field("uint32", versions, **more))
+    return cast("int", FieldSpec("uint32", versions, **more))
 
 
-def float64(versions: str = "0+", **more: Unpack[More]) -> float:
+def float64(versions: str = "0+", **more: Unpack[FieldOptions]) -> float:
     """An IEEE 754 double."""
-    return cast("float", Field("float64", versions, **more))
+    return cast("float", FieldSpec("float64", versions, **more))
 
 
-def boolean(versions: str = "0+", **more: Unpack[More]) -> bool:
+def boolean(versions: str = "0+", **more: Unpack[FieldOptions]) -> bool:
     """A byte; anything but 0 is true."""
-    return cast("bool", Field("bool", versions, **more))
+    return cast("bool", FieldSpec("bool", versions, **more))
 
 
-def uuid(versions: str = "0+", **more: Unpack[More]) -> bytes:
+def uuid(versions: str = "0+", **more: Unpack[FieldOptions]) -> bytes:
     """16 raw bytes."""
-    return cast("bytes", Field("uuid", versions, **more))
+    return cast("bytes", FieldSpec("uuid", versions, **more))
 
 
-def string(versions: str = "0+", **more: Unpack[More]) -> str:
+def string(versions: str = "0+", **more: Unpack[FieldOptions]) -> str:
     """UTF-8 text of at most 32,767 bytes."""
-    return cast("str", Field("string", versions, **more))
+    return cast("str", FieldSpec("string", versions, **more))
 
 
-def octets(versions: str = "0+", **more: Unpack[More]) -> bytes:
+def octets(versions: str = "0+", **more: Unpack[FieldOptions]) -> bytes:
     """Kafka's `bytes`: a copy on decode."""
-    return cast("bytes", Field("bytes", versions, **more))
+    return cast("bytes", FieldSpec("bytes", versions, **more))
 
 
-def records(versions: str = "0+", **more: Unpack[More]) -> Any:
+def records(versions: str = "0+", **more: Unpack[FieldOptions]) -> Any:
     """Record batches: on decode a memoryview of the input; on encode bytes-like, or anything with a length."""
-    return Field("records", versions, **more)
+    return FieldSpec("records", versions, **more)
 
 
-def nested(cls: type[T], versions: str = "0+", **more: Unpack[More]) -> T:
+def nested(cls: type[T], versions: str = "0+", **more: Unpack[FieldOptions]) -> T:
     """One struct."""
-    return cast("T", Field("struct", versions, struct=cls, **more))
+    return cast("T", FieldSpec("struct", versions, struct=cls, **more))
 
 
 @overload
-def array(item: type[T], versions: str = "0+", **more: Unpack[More]) -> list[T]: ...
+def array(item: type[T], versions: str = "0+", **more: Unpack[FieldOptions]) -> list[T]: ...
 @overload
-def array(item: T, versions: str = "0+", **more: Unpack[More]) -> list[T]: ...
-def array(item: Any, versions: str = "0+", **more: Unpack[More]) -> Any:
+def array(item: T, versions: str = "0+", **more: Unpack[FieldOptions]) -> list[T]: ...
+def array(item: Any, versions: str = "0+", **more: Unpack[FieldOptions]) -> Any:
     """A list of structs (`array(Class)`) or of plain values (`array(int32())`)."""
     # A struct that is only ever an array's item needs no default instance.
-    of = item if isinstance(item, Field) else Field("struct", struct=item, default=None)
-    return Field("array", versions, item=of, **more)
+    of = item if isinstance(item, FieldSpec) else FieldSpec("struct", struct=item, default=None)
+    return FieldSpec("array", versions, item=of, **more)
 
 
 # --- decorators -------------------------------------------------------------------------------------------------
@@ -278,11 +278,11 @@ def _declare(
     fields = []
     for attribute in get_annotations(cls):
         declared = cls.__dict__[attribute]
-        if not isinstance(declared, Field):
+        if not isinstance(declared, FieldSpec):
             raise InvariantBroken(f"{cls.__name__}.{attribute} is not declared by a field helper")
         declared.name = attribute
         fields.append(declared)
-    schema = Schema(name or cls.__name__, tuple(fields), kind, key, versions, flexible)
+    schema = MessageSpec(name or cls.__name__, tuple(fields), kind, key, versions, flexible)
     made = msgspec.defstruct(
         cls.__name__,
         [(field.name, Any, _default_of(field)) for field in fields],
@@ -294,5 +294,5 @@ def _declare(
     return cast("type[T]", made)
 
 
-def _default_of(field: Field) -> Any:
+def _default_of(field: FieldSpec) -> Any:
     return msgspec.field(default_factory=list) if field.has_new_default() else field.default

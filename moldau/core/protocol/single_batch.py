@@ -15,7 +15,7 @@ import msgspec
 from moldau.core.protocol import codec
 from moldau.core.protocol.compile_decoder import Decoder
 from moldau.core.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from moldau.core.protocol.primitives import READY, Buffer
+from moldau.core.protocol.primitives import SHORT_LIMIT, Buffer
 
 SINCE = 9  # the first flexible version
 IDS_SINCE = 13
@@ -25,7 +25,7 @@ ONE = 2  # a compact count of one
 TAGS = bytes(3)  # of partition, topic and request: none
 
 
-class SingleBatch(msgspec.Struct, gc=False):
+class SingleBatchProduce(msgspec.Struct, gc=False):
     """The request. `key` is the topic on the wire: its name, or its id."""
 
     acks: int
@@ -47,13 +47,13 @@ class SingleBatch(msgspec.Struct, gc=False):
 
 
 # By the length byte of the name: transactional id, acks, timeout, topics, name, partitions, index, size of the records.
-_BY_NAME = tuple(struct.Struct(f">bhibx{max(0, n - 1)}sbiBB").unpack_from for n in range(READY))
+_BY_NAME = tuple(struct.Struct(f">bhibx{max(0, n - 1)}sbiBB").unpack_from for n in range(SHORT_LIMIT))
 _BY_ID = struct.Struct(f">bhib{ID_BYTES}sbiBB").unpack_from
 _TAGS = struct.Struct(f"{len(TAGS)}s").unpack_from
 
 # Responses: topics, name length, name, partitions, index, error, base offset, append time, log start offset, record
 # errors; the remaining fields are zero.
-_NAMED = tuple(struct.Struct(f">BB{n}sBihqqqB8x").pack for n in range(READY))
+_NAMED = tuple(struct.Struct(f">BB{n}sBihqqqB8x").pack for n in range(SHORT_LIMIT))
 _WITH_ID = struct.Struct(f">B{ID_BYTES}sBihqqqB8x").pack
 
 
@@ -89,7 +89,7 @@ def decoder(_cls: type[ProduceRequest], version: int) -> Decoder:
             ):
                 if not by_id:
                     topic = key.decode()
-                return SingleBatch(acks, timeout_ms, topic, key, index, buffer[at:stop]), end
+                return SingleBatchProduce(acks, timeout_ms, topic, key, index, buffer[at:stop]), end
         except (IndexError, struct.error, UnicodeDecodeError):
             pass
         return whole(buffer, start, end)
@@ -97,7 +97,7 @@ def decoder(_cls: type[ProduceRequest], version: int) -> Decoder:
     return decode
 
 
-def appended(single: SingleBatch, base_offset: int, append_time_ms: int, log_start_offset: int) -> bytes:
+def encode_response(single: SingleBatchProduce, base_offset: int, append_time_ms: int, log_start_offset: int) -> bytes:
     """The encoded response for an appended batch, identical to the generic codec's."""
     key = single.key
     if single.topic:

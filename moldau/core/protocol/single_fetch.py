@@ -28,17 +28,17 @@ SINCE = 15
 ONE = 2  # a compact count of one
 
 # Wait, sizes, isolation, session; one topic; one partition; the fixed trailer; the follower; no more tags.
-_ASKED = struct.Struct(">iiibiiB16sBiiqiqi7siqB")
+_REQUEST = struct.Struct(">iiibiiB16sBiiqiqi7siqB")
 # Tags of partition and topic: none. Forgotten topics, rack: none. One tag: the first, of 13 bytes.
-_BEHIND = b"\0\0\1\1\1\1\x0d"
-_pack_asked = _ASKED.pack
-NOBODY, NOWHERE = ReplicaState(), FetchPartition()  # defaults, which are not encoded
+_TRAILER = b"\0\0\1\1\1\1\x0d"
+_pack_request = _REQUEST.pack
+DEFAULT_REPLICA_STATE, DEFAULT_PARTITION = ReplicaState(), FetchPartition()  # defaults, which are not encoded
 # Throttle time, error, session; one topic; one partition: index, error, offsets, no transactions, no other replica.
-_ANSWER = struct.Struct(">ihiB16sBihqqqBi").pack
+_RESPONSE = struct.Struct(">ihiB16sBihqqqBi").pack
 _TAGS = bytes(3)  # no tags for the partition, the topic and the response
 
 
-class SingleFetch(msgspec.Struct, gc=False):
+class SinglePartitionFetch(msgspec.Struct, gc=False):
     """The request."""
 
     max_wait_ms: int
@@ -65,7 +65,7 @@ class SingleFetch(msgspec.Struct, gc=False):
         )
 
 
-class SingleFetched(msgspec.Struct, gc=False):
+class SinglePartitionFetchResponse(msgspec.Struct, gc=False):
     """An encoded response with the records of one partition."""
 
     topic_id: bytes
@@ -78,7 +78,7 @@ def decoder(_cls: type[FetchRequest], version: int) -> Decoder:
     whole: Decoder = codec.decoder(FetchRequest, version)
     if version < SINCE:
         return whole
-    size, read = _ASKED.size, _ASKED.unpack_from
+    size, read = _REQUEST.size, _REQUEST.unpack_from
 
     def decode(buffer: Buffer, start: int, end: int) -> tuple[Any, int]:
         if end - start == size:
@@ -103,10 +103,10 @@ def decoder(_cls: type[FetchRequest], version: int) -> Decoder:
                 follower_epoch,
                 tags,
             ) = read(buffer, start)
-            if behind == _BEHIND and topics == partitions == ONE and isolation == tags == 0:
+            if behind == _TRAILER and topics == partitions == ONE and isolation == tags == 0:
                 asked = FetchPartition(index, leader_epoch, offset, last_epoch, log_start, partition_max_bytes)
                 return (
-                    SingleFetch(
+                    SinglePartitionFetch(
                         max_wait_ms,
                         min_bytes,
                         max_bytes,
@@ -136,14 +136,14 @@ def encoder(version: int) -> Callable[[FetchRequest], bytes]:
             topic, state = topics[0], request.replica_state
             asked = topic.partitions[0]
             if (
-                state.replica_id != NOBODY.replica_id
+                state.replica_id != DEFAULT_REPLICA_STATE.replica_id
                 and not request.isolation_level
                 and not request.rack_id
                 and request.cluster_id is None
-                and asked.replica_directory_id == NOWHERE.replica_directory_id
-                and asked.high_watermark == NOWHERE.high_watermark
+                and asked.replica_directory_id == DEFAULT_PARTITION.replica_directory_id
+                and asked.high_watermark == DEFAULT_PARTITION.high_watermark
             ):
-                return _pack_asked(
+                return _pack_request(
                     request.max_wait_ms,
                     request.min_bytes,
                     request.max_bytes,
@@ -159,7 +159,7 @@ def encoder(version: int) -> Callable[[FetchRequest], bytes]:
                     asked.last_fetched_epoch,
                     asked.log_start_offset,
                     asked.partition_max_bytes,
-                    _BEHIND,
+                    _TRAILER,
                     state.replica_id,
                     state.replica_epoch,
                     0,
@@ -169,17 +169,17 @@ def encoder(version: int) -> Callable[[FetchRequest], bytes]:
     return encode
 
 
-def fetched(
+def encode_response(
     session_id: int,
     topic_id: bytes,
     index: int,
     watermarks: tuple[int, int, int],
     records: Sequence[Buffer],
-) -> SingleFetched:
+) -> SinglePartitionFetchResponse:
     """Encode a response to a follower. `watermarks` is (high watermark, last stable offset, log start offset)."""
     size = sum(map(len, records))
-    head = _ANSWER(0, 0, session_id, ONE, topic_id, ONE, index, 0, *watermarks, 0, -1)
-    return SingleFetched(topic_id, size, b"".join((head, uvarint(size + 1), *records, _TAGS)))
+    head = _RESPONSE(0, 0, session_id, ONE, topic_id, ONE, index, 0, *watermarks, 0, -1)
+    return SinglePartitionFetchResponse(topic_id, size, b"".join((head, uvarint(size + 1), *records, _TAGS)))
 
 
 def chunk_encoder(version: int) -> Callable[[Any], list[Any]]:
@@ -187,6 +187,6 @@ def chunk_encoder(version: int) -> Callable[[Any], list[Any]]:
     whole = codec.chunk_encoder(FetchResponse, version)
 
     def encode(answer: Any) -> list[Any]:
-        return [answer.body] if type(answer) is SingleFetched else whole(answer)
+        return [answer.body] if type(answer) is SinglePartitionFetchResponse else whole(answer)
 
     return encode

@@ -39,11 +39,11 @@ NO_WATERMARK = -1
 
 # A replica that is silent for this long has abandoned its snapshot download. It needs time to write the snapshot to
 # disk before it fetches the log after it.
-READER_MS = 60_000
-READERS_MAX = 1000  # further replicas may have to restart their download
+SNAPSHOT_READER_TIMEOUT_MS = 60_000
+SNAPSHOT_READERS_MAX = 1000  # further replicas may have to restart their download
 
 
-class _Waiting(NamedTuple):
+class _DelayedFetch(NamedTuple):
     """A fetch that waits for data."""
 
     request: FetchRequest
@@ -53,18 +53,18 @@ class _Waiting(NamedTuple):
     answer: Pending[FetchResponse]
 
 
-class _Reader(NamedTuple):
+class _SnapshotReader(NamedTuple):
     """A replica that is catching up: the snapshot that it downloads, and the time of its last request."""
 
     id: SnapshotId
     heard_ms: int
 
 
-class Answers:
+class QuorumRequestHandler:
     def __init__(self, quorum: QuorumReplica) -> None:
         self._quorum = quorum
-        self.waiting: list[_Waiting] = []
-        self._readers: dict[ReplicaKey, _Reader] = {}
+        self.waiting: list[_DelayedFetch] = []
+        self._readers: dict[ReplicaKey, _SnapshotReader] = {}
         self._was_fetched = False  # by a node of this cluster
         self._kinds: dict[type[Any], Callable[[Any, Any, int, str], Any]] = {
             VoteRequest: self._vote,
@@ -114,7 +114,7 @@ class Answers:
             granted = raft.vote(candidate, asked.replica_epoch, end, now_ms, pre_vote=asked.pre_vote)
         quorum.process_ready()
         leads = quorum.leadership.as_reported_to(asked.replica_id)
-        return wire.voted(code, leads, listener, version, granted=granted)
+        return wire.vote_response(code, leads, listener, version, granted=granted)
 
     def _begin_epoch(
         self, request: BeginQuorumEpochRequest, asked: BegunEpoch, version: int, listener: str
@@ -129,7 +129,7 @@ class Answers:
             if not self._is_addressed_to_me(request.voter_id, asked.voter_directory_id):
                 code = ErrorCode.INVALID_VOTER_KEY
         quorum.process_ready()
-        return wire.begun(
+        return wire.begin_epoch_response(
             code, quorum.leadership.as_reported_to(asked.leader_id, asked.leader_epoch), listener, version
         )
 
@@ -149,7 +149,7 @@ class Answers:
             successors = successors or [ReplicaKey(id, ZERO_UUID) for id in asked.preferred_successors]
             quorum.raft.on_end_epoch(asked.leader_id, successors, now_ms)
         quorum.process_ready()
-        return wire.ended(
+        return wire.end_epoch_response(
             code, quorum.leadership.as_reported_to(asked.leader_id, asked.leader_epoch), listener, version
         )
 
@@ -166,7 +166,7 @@ class Answers:
         if request.max_wait_ms <= 0 or self._is_worth_sending(request, answer):
             return answer
         waiting: Pending[FetchResponse] = Pending()
-        place = _Waiting(request, version, listener, self._now_ms() + request.max_wait_ms, waiting)
+        place = _DelayedFetch(request, version, listener, self._now_ms() + request.max_wait_ms, waiting)
         waiting.on_abandoned = lambda: self.waiting.remove(place) if place in self.waiting else None
         self.waiting.append(place)
         self._quorum.process_ready()  # sets the timer
@@ -186,7 +186,7 @@ class Answers:
             except (CorruptData, OSError) as error:
                 log.error("the metadata log cannot be read: %s", error)
                 answer.error_code = ErrorCode.KAFKA_STORAGE_ERROR
-                return wire.fetched(answer, quorum.leadership, listener, version)
+                return wire.fetch_response(answer, quorum.leadership, listener, version)
             if answer.diverging_epoch.epoch < 0 and answer.snapshot_id.epoch < 0 and replica_id >= 0:
                 key = ReplicaKey(replica_id, asked.replica_directory_id)
                 quorum.raft.replica_fetched(key, asked.fetch_offset, self._now_ms())
@@ -195,7 +195,7 @@ class Answers:
             answer.log_start_offset = quorum.log.start_offset
             if progress.high_watermark is not None:
                 answer.high_watermark = progress.high_watermark
-        return wire.fetched(answer, quorum.leadership.as_reported_to(replica_id), listener, version)
+        return wire.fetch_response(answer, quorum.leadership.as_reported_to(replica_id), listener, version)
 
     def _fill(self, answer: PartitionData, asked: FetchPartition, max_bytes: int) -> None:
         """Fill in records, or the diverging epoch, or the snapshot that the replica needs first."""
@@ -246,10 +246,10 @@ class Answers:
         if not answer.error_code:
             key, now_ms = ReplicaKey(request.replica_id, asked.replica_directory_id), self._now_ms()
             quorum.raft.on_replica_contact(key, now_ms)
-            if key in self._readers or len(self._readers) < READERS_MAX:
-                self._readers[key] = _Reader(id, now_ms)
+            if key in self._readers or len(self._readers) < SNAPSHOT_READERS_MAX:
+                self._readers[key] = _SnapshotReader(id, now_ms)
         leads = quorum.leadership.as_reported_to(request.replica_id)
-        return wire.snapshot_fetched(answer, leads, listener, version)
+        return wire.fetch_snapshot_response(answer, leads, listener, version)
 
     def _fill_piece(self, answer: PartitionSnapshot, id: SnapshotId, position: int, max_bytes: int) -> ErrorCode:
         quorum = self._quorum
@@ -278,7 +278,7 @@ class Answers:
 
     def snapshots_in_use(self) -> set[SnapshotId]:
         """The snapshots that replicas are catching up from. They and the log after them must be kept."""
-        least_ms = self._now_ms() - READER_MS
+        least_ms = self._now_ms() - SNAPSHOT_READER_TIMEOUT_MS
         self._readers = {key: each for key, each in self._readers.items() if each.heard_ms > least_ms}
         return {each.id for each in self._readers.values()}
 
@@ -299,7 +299,7 @@ class Answers:
         if self.waiting:
             self._wake(lambda each, answer: self._is_worth_sending(each.request, answer))
 
-    def _wake(self, is_ready: Callable[[_Waiting, FetchResponse], bool]) -> None:
+    def _wake(self, is_ready: Callable[[_DelayedFetch, FetchResponse], bool]) -> None:
         for each in list(self.waiting):
             if each in self.waiting:  # completing one fetch may have cancelled another
                 answer = self._read(each.request, each.version, each.listener)

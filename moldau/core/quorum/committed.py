@@ -19,7 +19,7 @@ from moldau.core.log.partition_log import PartitionLog
 from moldau.core.protocol.batch import RecordBatch
 from moldau.core.protocol.stored.raft import LeaderChangeMessage
 from moldau.core.quorum.entries import read_entries
-from moldau.core.quorum.host import Host
+from moldau.core.quorum.host import QuorumEnvironment
 from moldau.core.quorum.raft import LogEnd, Raft
 from moldau.core.quorum.snapshot import SnapshotId
 
@@ -29,7 +29,7 @@ FILE = "committed-offset"
 WRITE_INTERVAL_MS = 1000
 
 
-class Anchor(NamedTuple):
+class CommittedBatch(NamedTuple):
     """A committed batch that every legitimate leader has. `before` is the log end just before it."""
 
     before: LogEnd
@@ -39,14 +39,14 @@ class Anchor(NamedTuple):
 class _Owner(Protocol):
     """The replica, which may replace its `log` and `raft` at any time."""
 
-    host: Host
+    host: QuorumEnvironment
     log: PartitionLog
     raft: Raft
     oldest: SnapshotId | None
     retired: bool
 
 
-class CommittedOffset:
+class CommittedOffsetFile:
     """The highest offset below which this replica's log is known to be committed."""
 
     def __init__(self, owner: _Owner, directory: str) -> None:
@@ -114,7 +114,7 @@ class CommittedOffset:
         self._writing = False
         self.advanced()
 
-    def anchor(self) -> Anchor | None:
+    def anchor(self) -> CommittedBatch | None:
         """The last committed batch; None if only a snapshot has it. Raises CorruptData, OSError."""
         owner = self._owner
         own, offset = owner.log, self.offset
@@ -126,8 +126,8 @@ class CommittedOffset:
         base = RecordBatch(batch).base_offset
         epoch_before = own.leader_epochs.epoch_at(base - 1)  # unknown for batches that a snapshot has replaced
         if base > own.start_offset and epoch_before >= 0:
-            return Anchor(LogEnd(epoch_before, base), bytes(batch))
+            return CommittedBatch(LogEnd(epoch_before, base), bytes(batch))
         if base == 0:
-            return Anchor(LogEnd(0, 0), bytes(batch))
+            return CommittedBatch(LogEnd(0, 0), bytes(batch))
         oldest = owner.oldest
-        return Anchor(LogEnd(oldest.epoch, base), bytes(batch)) if oldest and oldest.offset == base else None
+        return CommittedBatch(LogEnd(oldest.epoch, base), bytes(batch)) if oldest and oldest.offset == base else None

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from moldau.core.base.options import INT_MAX, MIB, option
 from moldau.core.log.config import LogConfig
-from moldau.core.quorum.raft import Timing
+from moldau.core.quorum.raft import RaftTimeouts
 
 LEAST_WAIT_MS = 10
 
@@ -95,7 +95,7 @@ class QuorumConfig:
         """The config of the metadata log: only snapshots shorten it, never retention."""
         return LogConfig(segment_bytes=self.segment_bytes, retention_ms=-1, retention_bytes=-1)
 
-    def timing(self) -> Timing:
+    def timing(self) -> RaftTimeouts:
         """The quorum's timeouts. Kafka allows 0, which would cause busy loops, so they have a minimum."""
         waits = (self.election_timeout_ms, self.fetch_timeout_ms, self.election_backoff_max_ms, self.retry_backoff_ms)
-        return Timing(*(max(wait_ms, LEAST_WAIT_MS) for wait_ms in waits))
+        return RaftTimeouts(*(max(wait_ms, LEAST_WAIT_MS) for wait_ms in waits))

@@ -14,29 +14,29 @@ from typing import Any
 from moldau.core.base.errors import CorruptData, ErrorCode, InvariantBroken, Refusal, StorageError
 from moldau.core.base.options import KIB
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.net.links import LinkFailure
+from moldau.core.net.links import RequestFailure
 from moldau.core.protocol.batch import RecordBatch
 from moldau.core.protocol.stored.raft import KRaftVersionRecord, LeaderChangeMessage
 from moldau.core.quorum import election, self_formatted, snapshot, wire
-from moldau.core.quorum.answering import Answers
+from moldau.core.quorum.answering import QuorumRequestHandler
 from moldau.core.quorum.config import QuorumConfig
 from moldau.core.quorum.election import ElectionState
-from moldau.core.quorum.entries import ControlType, Entry, data_batch, read_entries
-from moldau.core.quorum.following import Fetcher
-from moldau.core.quorum.host import Host, KnownNodes, StateMachine
-from moldau.core.quorum.membership import Membership
-from moldau.core.quorum.raft import NEVER_MS, Ready, Role, Sending
+from moldau.core.quorum.entries import ControlType, LogEntry, data_batch, read_entries
+from moldau.core.quorum.following import QuorumFetcher
+from moldau.core.quorum.host import QuorumEnvironment, QuorumNodes, StateMachine
+from moldau.core.quorum.membership import VoterChangeHandler
+from moldau.core.quorum.raft import NEVER_MS, RaftActions, RaftRequest, RaftRole
 from moldau.core.quorum.replica import QuorumReplica, record_voters
 from moldau.core.quorum.snapshot import SnapshotId
 from moldau.core.quorum.voters import (
-    LOGGED_VOTERS,
+    DYNAMIC_VOTERS,
     ReplicaKey,
     Voter,
     VoterHistory,
     leader_change_voters,
     to_record,
 )
-from moldau.core.quorum.wire import Leadership
+from moldau.core.quorum.wire import QuorumLeadership
 
 log = logging.getLogger("moldau.quorum")
 
@@ -51,17 +51,17 @@ class QuorumDriver(QuorumReplica):
         self,
         metadata_log: PartitionLog,
         directory: str,
-        host: Host,
+        host: QuorumEnvironment,
         me: ReplicaKey,
         config: QuorumConfig,
-        nodes: KnownNodes | None = None,
+        nodes: QuorumNodes | None = None,
     ):
         super().__init__(metadata_log, directory, host, me, config, nodes)
-        self._request_handler = Answers(self)
-        self._fetcher = Fetcher(self)
-        self.membership = Membership(self)
+        self._request_handler = QuorumRequestHandler(self)
+        self._fetcher = QuorumFetcher(self)
+        self.membership = VoterChangeHandler(self)
         self._machine: StateMachine | None = None
-        self._reported_leadership = Leadership(-1, -1)  # the leadership last reported to the state machine
+        self._reported_leadership = QuorumLeadership(-1, -1)  # the leadership last reported to the state machine
         self._applied = 0  # the state machine has everything below
         self._replaying = False
         self._timer_due_ms = NEVER_MS
@@ -91,7 +91,7 @@ class QuorumDriver(QuorumReplica):
             self._applied = self.log.end_offset
             self._snapshot_generator.replayed(size)
 
-    def recover(self) -> Iterator[Entry]:
+    def recover(self) -> Iterator[LogEntry]:
         """Everything stored, in order: the newest snapshot, then the log after it.
 
         A snapshot's entries all carry the snapshot's offset and epoch. Raises StorageError for an unusable directory.
@@ -190,7 +190,7 @@ class QuorumDriver(QuorumReplica):
 
     def on_synced(self) -> None:
         self.raft.synced(self.log.synced_offset)
-        if self.raft.role is Role.FOLLOWER:
+        if self.raft.role is RaftRole.FOLLOWER:
             self.adopt_leader_watermark(self._leader_watermark)
         self.process_ready()
 
@@ -236,7 +236,7 @@ class QuorumDriver(QuorumReplica):
         self._fetcher.poll()
         self._set_timer()
 
-    def _execute(self, ready: Ready) -> None:
+    def _execute(self, ready: RaftActions) -> None:
         """In the order that `moldau.core.quorum.raft` requires."""
         if ready.election is not None:
             self.host.files.make_directory(self._directory)
@@ -254,9 +254,9 @@ class QuorumDriver(QuorumReplica):
     def _roles_changed(self) -> None:
         raft = self.raft
         self._sync_voters()
-        if raft.role is not Role.LEADER:
+        if raft.role is not RaftRole.LEADER:
             self._leading = False
-            told = Leadership(raft.epoch, raft.leader_id if raft.role is Role.FOLLOWER else -1)
+            told = QuorumLeadership(raft.epoch, raft.leader_id if raft.role is RaftRole.FOLLOWER else -1)
             if told != self._reported_leadership and self._machine is not None:
                 self._reported_leadership = told
                 self._machine.follow(told.epoch, told.leader_id)
@@ -275,7 +275,7 @@ class QuorumDriver(QuorumReplica):
             self._sync_voters()
             if not self._replaying:
                 self._replay()
-        if self.raft.role is Role.LEADER:
+        if self.raft.role is RaftRole.LEADER:
             self.membership.committed()
         self._request_handler.complete_delayed_fetches()
 
@@ -298,8 +298,8 @@ class QuorumDriver(QuorumReplica):
         else:
             self._activate_state_machine()
 
-    def _next_committed(self) -> list[Entry]:
-        entries: list[Entry] = []
+    def _next_committed(self) -> list[LogEntry]:
+        entries: list[LogEntry] = []
         size = 0
         for batch in self.log.batches(self._applied, self.high_watermark):
             entries += read_entries(batch)
@@ -319,7 +319,7 @@ class QuorumDriver(QuorumReplica):
         alone = self.voters.is_alone(self.me) and self._applied >= progress.epoch_start
         if alone or (progress.high_watermark is not None and self._applied >= progress.high_watermark):
             self._leading = True
-            self._reported_leadership = Leadership(self.epoch, self.me.id)
+            self._reported_leadership = QuorumLeadership(self.epoch, self.me.id)
             self._machine.lead(self.epoch)
 
     def _time_commits(self, high_watermark: int) -> None:
@@ -339,7 +339,7 @@ class QuorumDriver(QuorumReplica):
         records: list[tuple[ControlType, Any]] = [(ControlType.LEADER_CHANGE, change)]
         voters, mine = self.voters, Voter(self.me, self.nodes.endpoints)
         is_new = self.history.offset < 0 or voters.find(self.me.id) != mine
-        if is_new and mine.endpoints and voters.kraft_version >= LOGGED_VOTERS:
+        if is_new and mine.endpoints and voters.kraft_version >= DYNAMIC_VOTERS:
             records.append((ControlType.KRAFT_VERSION, KRaftVersionRecord(kraft_version=voters.kraft_version)))
             records.append((ControlType.KRAFT_VOTERS, to_record(voters.with_voter(mine))))
         outcome = self.append_control(records)
@@ -366,24 +366,24 @@ class QuorumDriver(QuorumReplica):
         change = self.membership.kinds.get(type(request))
         return self._request_handler.answer(request, version, listener) if change is None else change(request, listener)
 
-    def _send(self, sending: Sending) -> None:
+    def _send(self, sending: RaftRequest) -> None:
         address = self.address_of(sending.to.endpoints)
         links = self.host.links
         if links is None or address is None:
             self.raft.on_request_failed(sending, self._now_ms())
             return
-        request = wire.question(sending, self.nodes.cluster_id, self.me, self.log_end(), self.nodes.endpoints)
+        request = wire.election_request(sending, self.nodes.cluster_id, self.me, self.log_end(), self.nodes.endpoints)
         links.send(address, request, partial(self._on_response, sending), self.config.request_timeout_ms, "votes")
 
-    def _on_response(self, sending: Sending, answer: Any) -> None:
+    def _on_response(self, sending: RaftRequest, answer: Any) -> None:
         now_ms = self._now_ms()
         raft = self.raft
         leads = None
-        if not isinstance(answer, LinkFailure) and not answer.error_code:
+        if not isinstance(answer, RequestFailure) and not answer.error_code:
             leads = wire.leadership_of(answer, self.nodes.listener)
         if leads is None:
-            unknown = answer is LinkFailure.UNSUPPORTED or (
-                not isinstance(answer, LinkFailure) and answer.error_code == ErrorCode.UNSUPPORTED_VERSION
+            unknown = answer is RequestFailure.UNSUPPORTED or (
+                not isinstance(answer, RequestFailure) and answer.error_code == ErrorCode.UNSUPPORTED_VERSION
             )
             raft.on_request_failed(sending, now_ms, knows=not unknown)
         else:
@@ -472,13 +472,13 @@ class QuorumDriver(QuorumReplica):
         if header is not None:
             record_voters(self.history, header, id.offset - 1)
 
-    def _stored_snapshot(self, id: SnapshotId) -> Iterator[Entry]:
+    def _stored_snapshot(self, id: SnapshotId) -> Iterator[LogEntry]:
         try:
             yield from _entries_of(id, self.snapshots.read(id))
         except (CorruptData, OSError) as error:
             raise StorageError(f"{self._directory}: {error}") from error
 
-    def _stored_log(self) -> Iterator[Entry]:
+    def _stored_log(self) -> Iterator[LogEntry]:
         offset = self.snapshot.offset if self.snapshot is not None else 0
         try:
             self._check_no_gap(offset)
@@ -518,7 +518,7 @@ class QuorumDriver(QuorumReplica):
         )
 
 
-def _entries_of(id: SnapshotId, content: bytes) -> Iterator[Entry]:
+def _entries_of(id: SnapshotId, content: bytes) -> Iterator[LogEntry]:
     """A snapshot's entries, each with the snapshot's offset and epoch."""
     for entry in snapshot.decode(content, id.file):
         yield entry._replace(last_offset=id.offset - 1, epoch=id.epoch)

@@ -45,7 +45,7 @@ _MESSAGES: dict[ControlType, type[Any]] = {
 }
 
 
-class Entry(NamedTuple):
+class LogEntry(NamedTuple):
     """One stored batch: `values` for the state machine, or `control` records. They take effect together."""
 
     last_offset: int
@@ -73,22 +73,22 @@ def control_batch(records: Sequence[tuple[ControlType, Any]], base_offset: int, 
     return build_batch(encoded, base_offset=base_offset, leader_epoch=epoch, control=True)
 
 
-def read_entries(stored: bytes) -> Iterator[Entry]:
+def read_entries(stored: bytes) -> Iterator[LogEntry]:
     """The entries of whole stored batches, checksums checked. Raises CorruptData."""
     for batch in read_batches(stored):
         yield _read(batch)
 
 
-def _read(batch: RecordBatch) -> Entry:
+def _read(batch: RecordBatch) -> LogEntry:
     if batch.is_control:
         control = [found for record in batch.records() if (found := _control(record)) is not None]
-        return Entry(batch.last_offset, batch.epoch, batch.max_timestamp, (), control)
+        return LogEntry(batch.last_offset, batch.epoch, batch.max_timestamp, (), control)
     values: list[bytes] = []
     for record in batch.records():
         if record.value is None:
             raise CorruptData(f"entry {record.offset} of the metadata is null")
         values.append(record.value)
-    return Entry(batch.last_offset, batch.epoch, batch.max_timestamp, values, ())
+    return LogEntry(batch.last_offset, batch.epoch, batch.max_timestamp, values, ())
 
 
 def _control(record: Record) -> tuple[ControlType, Any] | None:

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any
 
 from moldau.core.base.errors import CorruptData, ErrorCode
-from moldau.core.net.links import Address, LinkFailure
+from moldau.core.net.links import NodeAddress, RequestFailure
 from moldau.core.protocol.batch import read_batches
 from moldau.core.protocol.messages.add_raft_voter import AddRaftVoterRequest, AddRaftVoterResponse, Listener
 from moldau.core.protocol.messages.fetch import PartitionData
@@ -20,11 +20,11 @@ from moldau.core.protocol.messages.fetch_snapshot import PartitionSnapshot
 from moldau.core.protocol.messages.remove_raft_voter import RemoveRaftVoterRequest, RemoveRaftVoterResponse
 from moldau.core.protocol.messages.update_raft_voter import UpdateRaftVoterResponse
 from moldau.core.quorum import wire
-from moldau.core.quorum.committed import Anchor
-from moldau.core.quorum.raft import Role
+from moldau.core.quorum.committed import CommittedBatch
+from moldau.core.quorum.raft import RaftRole
 from moldau.core.quorum.replica import QuorumReplica
 from moldau.core.quorum.snapshot import SnapshotId
-from moldau.core.quorum.voters import LOGGED_VOTERS, Voter
+from moldau.core.quorum.voters import DYNAMIC_VOTERS, Voter
 
 log = logging.getLogger("moldau.quorum")
 
@@ -36,7 +36,7 @@ RETRY_MS = 50
 
 
 @dataclass(slots=True)
-class _Snapshot:
+class _SnapshotDownload:
     """A snapshot that is being downloaded."""
 
     id: SnapshotId
@@ -48,7 +48,7 @@ class _Snapshot:
         return len(self.content) == self.size
 
 
-class Fetcher:
+class QuorumFetcher:
     """Call `poll` whenever something may have changed."""
 
     def __init__(self, quorum: QuorumReplica) -> None:
@@ -56,11 +56,11 @@ class Fetcher:
         self._round = 0  # rises with each role change; responses of older rounds are ignored
         self._busy = False  # a request is in flight, a snapshot is being written, or a backoff runs
         self._failures = 0  # in a row
-        self._snapshot: _Snapshot | None = None
+        self._snapshot: _SnapshotDownload | None = None
         self._update_due_ms = 0
         self._introduced = False  # a static voter sends UpdateRaftVoter to each leader, for a later upgrade
         self._verified = False  # this leader has what is committed here
-        self._anchor: Anchor | None = None  # the batch that the current request fetches, to compare it
+        self._anchor: CommittedBatch | None = None  # the batch that the current request fetches, to compare it
 
     def role_changed(self) -> None:
         """Reset after a change of role, epoch or leader."""
@@ -83,7 +83,12 @@ class Fetcher:
         """Send the next request, if one is due."""
         quorum = self._quorum
         links = quorum.host.links
-        if self._busy or links is None or quorum.retired or quorum.raft.role not in (Role.FOLLOWER, Role.UNATTACHED):
+        if (
+            self._busy
+            or links is None
+            or quorum.retired
+            or quorum.raft.role not in (RaftRole.FOLLOWER, RaftRole.UNATTACHED)
+        ):
             return
         if quorum.log.offline or quorum.log.synced_offset < quorum.log.end_offset:
             return  # `on_synced` comes back here
@@ -94,7 +99,7 @@ class Fetcher:
         request, timeout_ms = self._request(), quorum.config.request_timeout_ms + MAX_WAIT_MS
         links.send(address, request, partial(self._on_response, self._round, address), timeout_ms, "metadata")
 
-    def _address(self) -> Address | None:
+    def _address(self) -> NodeAddress | None:
         """The leader's address; if it is unknown or failing, the other voters and bootstrap servers in turn."""
         quorum = self._quorum
         leader = quorum.address_of(quorum.raft.leader_endpoints)
@@ -109,20 +114,20 @@ class Fetcher:
         epoch, config, name = quorum.epoch, quorum.config, quorum.nodes.cluster_id
         if self._snapshot is not None:
             id, position = self._snapshot.id, len(self._snapshot.content)
-            return wire.fetching_snapshot(name, quorum.me, epoch, id, position, config.fetch_snapshot_max_bytes)
+            return wire.fetch_snapshot_request(name, quorum.me, epoch, id, position, config.fetch_snapshot_max_bytes)
         self._anchor = None if self._verified else self._last_committed()
         if self._anchor is not None:
             # Without a replica id, so that the leader does not take this offset for the end of this log.
             anonymous, before = quorum.me._replace(id=-1), self._anchor.before
-            return wire.fetching(name, anonymous, epoch, before, -1, -1, max_wait_ms=0, max_bytes=1)
+            return wire.fetch_request(name, anonymous, epoch, before, -1, -1, max_wait_ms=0, max_bytes=1)
         self._verified = True
         now_ms = quorum.host.clock.monotonic_ms()
-        if quorum.raft.role is Role.FOLLOWER and quorum.nodes.endpoints and now_ms >= self._update_due_ms:
+        if quorum.raft.role is RaftRole.FOLLOWER and quorum.nodes.endpoints and now_ms >= self._update_due_ms:
             self._update_due_ms = now_ms + config.fetch_timeout_ms
             news = self._voter_request(Voter(quorum.me, quorum.nodes.endpoints))
             if news is not None:
                 return news
-        return wire.fetching(
+        return wire.fetch_request(
             name,
             quorum.me,
             epoch,
@@ -133,7 +138,7 @@ class Fetcher:
             max_bytes=config.fetch_max_bytes,
         )
 
-    def _last_committed(self) -> Anchor | None:
+    def _last_committed(self) -> CommittedBatch | None:
         try:
             return self._quorum.committed.anchor()
         except (CorruptData, OSError) as error:
@@ -145,10 +150,10 @@ class Fetcher:
         quorum = self._quorum
         voters, name = quorum.voters, quorum.nodes.cluster_id
         known = voters.find(mine.key.id)
-        is_logged = voters.kraft_version >= LOGGED_VOTERS
+        is_logged = voters.kraft_version >= DYNAMIC_VOTERS
         if quorum.raft.votes:
             is_known = known == mine if is_logged else self._introduced
-            return None if is_known else wire.updating(name, quorum.epoch, mine)
+            return None if is_known else wire.update_voter_request(name, quorum.epoch, mine)
         if not is_logged or not quorum.config.auto_join:
             return None
         if not quorum.may_join():
@@ -159,13 +164,13 @@ class Fetcher:
         listeners = [Listener(*endpoint) for endpoint in mine.endpoints]
         return AddRaftVoterRequest(name, quorum.config.request_timeout_ms, *mine.key, listeners, False)
 
-    def _on_response(self, round: int, address: Address, answer: Any) -> None:
+    def _on_response(self, round: int, address: NodeAddress, answer: Any) -> None:
         if round != self._round:
             return
         quorum = self._quorum
         now_ms = quorum.host.clock.monotonic_ms()
-        if isinstance(answer, LinkFailure) or not self._take(answer, address, now_ms):
-            if answer is LinkFailure.REFUSED and address == quorum.address_of(quorum.raft.leader_endpoints):
+        if isinstance(answer, RequestFailure) or not self._take(answer, address, now_ms):
+            if answer is RequestFailure.REFUSED and address == quorum.address_of(quorum.raft.leader_endpoints):
                 quorum.raft.on_leader_exited(now_ms)
             self._failures += 1
             quorum.host.after(max(RETRY_MS, quorum.config.retry_backoff_ms), partial(self._try_again, round))
@@ -179,7 +184,7 @@ class Fetcher:
             self._busy = False
             self.poll()
 
-    def _take(self, answer: Any, address: Address, now_ms: int) -> bool:
+    def _take(self, answer: Any, address: NodeAddress, now_ms: int) -> bool:
         """Process a response; False means back off."""
         quorum = self._quorum
         raft = quorum.raft
@@ -203,7 +208,7 @@ class Fetcher:
                 quorum.halt_diverged(leads.leader_id)
             return False
         partition = wire.partition_of(answer)
-        if leads.epoch != quorum.epoch or raft.role is not Role.FOLLOWER:
+        if leads.epoch != quorum.epoch or raft.role is not RaftRole.FOLLOWER:
             return False
         try:
             if hasattr(partition, "unaligned_records"):
@@ -222,7 +227,7 @@ class Fetcher:
         raft.fetched(now_ms)
         return True
 
-    def _compare(self, anchor: Anchor, partition: PartitionData) -> None:
+    def _compare(self, anchor: CommittedBatch, partition: PartitionData) -> None:
         """Stop unless the leader has this committed batch. A snapshot in its place cannot be compared."""
         theirs = next(iter(read_batches(bytes(partition.records or b""), cut_tail=True)), None)
         same = theirs is not None and bytes(theirs.data()) == anchor.batch
@@ -242,7 +247,7 @@ class Fetcher:
             if snapshot.end_offset < quorum.committed.offset:
                 quorum.halt_diverged(quorum.leader_id)
             else:
-                self._snapshot = _Snapshot(SnapshotId(snapshot.end_offset, snapshot.epoch))
+                self._snapshot = _SnapshotDownload(SnapshotId(snapshot.end_offset, snapshot.epoch))
         else:
             if partition.records:
                 quorum.append_fetched(bytes(partition.records))

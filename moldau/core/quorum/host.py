@@ -8,10 +8,10 @@ from typing import NamedTuple, Protocol
 
 from moldau.core.base.clock import Clock
 from moldau.core.base.files import Files
-from moldau.core.base.workers import Worker
+from moldau.core.base.workers import Executor
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.net.links import Address, Links
-from moldau.core.quorum.entries import Entry
+from moldau.core.net.links import NodeAddress, NodeClient
+from moldau.core.quorum.entries import LogEntry
 from moldau.core.quorum.voters import Voter, VoterEndpoint
 
 log = logging.getLogger("moldau.quorum")
@@ -25,7 +25,7 @@ def _no_choice(_count: int) -> int:
     return 0
 
 
-class Host(NamedTuple):
+class QuorumEnvironment(NamedTuple):
     """I/O, time and randomness. `defer` runs a call in the next loop iteration.
 
     The rest is for a quorum of several nodes. `after` runs a call after some milliseconds. `random(n)` returns 0 to n -
@@ -35,16 +35,16 @@ class Host(NamedTuple):
 
     files: Files
     clock: Clock
-    worker: Worker
+    worker: Executor
     defer: Callable[[Callable[[], None]], None]
-    links: Links | None = None
+    links: NodeClient | None = None
     after: Callable[[int, Callable[[], None]], None] = _no_timer
     random: Callable[[int], int] = _no_choice
     renew: Callable[[int], PartitionLog] | None = None
     fail: Callable[[str], None] = log.critical
 
 
-class KnownNodes(NamedTuple):
+class QuorumNodes(NamedTuple):
     """The quorum as this node's configuration describes it.
 
     `voters`: `controller.quorum.voters`, without directory ids. `bootstrap`: where else to ask for the leader.
@@ -53,7 +53,7 @@ class KnownNodes(NamedTuple):
 
     cluster_id: str | None = None
     voters: tuple[Voter, ...] = ()
-    bootstrap: tuple[Address, ...] = ()
+    bootstrap: tuple[NodeAddress, ...] = ()
     endpoints: tuple[VoterEndpoint, ...] = ()
     listener: str = "CONTROLLER"
 
@@ -61,10 +61,10 @@ class KnownNodes(NamedTuple):
 class StateMachine(Protocol):
     """Consumes the log. It gets each committed entry once, through `restore`, `replay` or `committed`."""
 
-    def restore(self, entries: Iterator[Entry]) -> None:
+    def restore(self, entries: Iterator[LogEntry]) -> None:
         """A snapshot replaces everything so far."""
 
-    def replay(self, entries: Iterable[Entry]) -> None:
+    def replay(self, entries: Iterable[LogEntry]) -> None:
         """Apply, in order, entries that were committed under another leader or in an earlier epoch."""
 
     def lead(self, epoch: int) -> None:

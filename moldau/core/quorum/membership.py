@@ -12,7 +12,7 @@ from typing import Any, NamedTuple, TypeAlias
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
-from moldau.core.net.links import LinkFailure
+from moldau.core.net.links import RequestFailure
 from moldau.core.protocol.messages.add_raft_voter import AddRaftVoterRequest, AddRaftVoterResponse
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest
 from moldau.core.protocol.messages.remove_raft_voter import RemoveRaftVoterRequest, RemoveRaftVoterResponse
@@ -20,20 +20,20 @@ from moldau.core.protocol.messages.update_raft_voter import UpdateRaftVoterReque
 from moldau.core.protocol.stored.raft import KRaftVersionRecord
 from moldau.core.quorum import wire
 from moldau.core.quorum.entries import ControlType
-from moldau.core.quorum.raft import NEVER_MS, Role
+from moldau.core.quorum.raft import NEVER_MS, RaftRole
 from moldau.core.quorum.replica import QuorumReplica
-from moldau.core.quorum.voters import LOGGED_VOTERS, ReplicaKey, Voter, VoterSet, to_record
+from moldau.core.quorum.voters import DYNAMIC_VOTERS, ReplicaKey, Voter, VoterSet, to_record
 
 FEATURE = "kraft.version"
-UNNAMED = bytes(16)
+NO_DIRECTORY_ID = bytes(16)
 
 # A new voter must have caught up once, and fetched within this time.
 CAUGHT_UP_MS = 3_600_000
 
-Answer: TypeAlias = AddRaftVoterResponse | RemoveRaftVoterResponse
+VoterChangeResponse: TypeAlias = AddRaftVoterResponse | RemoveRaftVoterResponse
 
 
-class _Change(NamedTuple):
+class _PendingVoterChange(NamedTuple):
     """A change in progress. `end` is the end offset of its record, or -1 before that is appended."""
 
     answer: Pending[Any]
@@ -42,10 +42,10 @@ class _Change(NamedTuple):
     end: int = -1
 
 
-class Membership:
+class VoterChangeHandler:
     def __init__(self, quorum: QuorumReplica) -> None:
         self._quorum = quorum
-        self._change: _Change | None = None
+        self._change: _PendingVoterChange | None = None
         self._updates: VoterSet | None = None  # the static voters with their UpdateRaftVoter data
         self.kinds: dict[type[Any], Callable[[Any, str], Any]] = {
             AddRaftVoterRequest: self._add,
@@ -61,7 +61,7 @@ class Membership:
         key = ReplicaKey(request.voter_id, request.voter_directory_id)
         endpoints = wire.endpoints_of(request.listeners)
         refusal = self._refusal(request.cluster_id)
-        if refusal is None and (key.id < 0 or key.directory_id == UNNAMED):
+        if refusal is None and (key.id < 0 or key.directory_id == NO_DIRECTORY_ID):
             refusal = Refusal(ErrorCode.INVALID_REQUEST, "Add voter request didn't include a valid voter")
         if refusal is None and all(endpoint.name != quorum.nodes.listener for endpoint in endpoints):
             text = f"Add voter request didn't include the endpoint for the default listener {quorum.nodes.listener}"
@@ -79,19 +79,19 @@ class Membership:
         quorum.host.links.send(address, ApiVersionsRequest("moldau", "1"), then, timeout_ms, "votes")
         return change.answer
 
-    def _asked_versions(self, change: _Change, voter: Voter, acknowledged_late: bool, answer: Any) -> None:
+    def _asked_versions(self, change: _PendingVoterChange, voter: Voter, acknowledged_late: bool, answer: Any) -> None:
         """Continue with the new voter's ApiVersions response, which has its kraft.version range."""
         if self._change is not change:
             return
         quorum = self._quorum
         known = None
-        if not isinstance(answer, LinkFailure) and not answer.error_code:
+        if not isinstance(answer, RequestFailure) and not answer.error_code:
             known = next((each for each in answer.supported_features if each.name == FEATURE), None)
         progress = quorum.raft.progress
         replica = progress.replica(voter.key) if progress is not None else None
         now_ms = quorum.host.clock.monotonic_ms()
-        if isinstance(answer, LinkFailure) or answer.error_code:
-            why = answer.value if isinstance(answer, LinkFailure) else ErrorCode(answer.error_code).name
+        if isinstance(answer, RequestFailure) or answer.error_code:
+            why = answer.value if isinstance(answer, RequestFailure) else ErrorCode(answer.error_code).name
             text = f"Aborted add voter operation since API_VERSIONS returned an error {why}"
             self._end(Refusal(ErrorCode.REQUEST_TIMED_OUT, text))
         elif known is None or not known.min_version <= quorum.voters.kraft_version <= known.max_version:
@@ -112,7 +112,7 @@ class Membership:
         voters = self._quorum.voters
         key = ReplicaKey(request.voter_id, request.voter_directory_id)
         refusal = self._refusal(request.cluster_id)
-        if refusal is None and (key.id < 0 or key.directory_id == UNNAMED):
+        if refusal is None and (key.id < 0 or key.directory_id == NO_DIRECTORY_ID):
             refusal = Refusal(ErrorCode.INVALID_REQUEST, "Remove voter request didn't include a valid voter")
         left = voters.without(key)
         if refusal is None and (left == voters or not left.voters):
@@ -140,7 +140,7 @@ class Membership:
         if code == ErrorCode.NONE:
             quorum.raft.on_replica_contact(key, quorum.host.clock.monotonic_ms())
             quorum.process_ready()
-        return wire.updated(code, quorum.leadership.as_reported_to(key.id), listener)
+        return wire.update_voter_response(code, quorum.leadership.as_reported_to(key.id), listener)
 
     def _take_update(self, voter: Voter) -> ErrorCode:
         quorum = self._quorum
@@ -153,7 +153,7 @@ class Membership:
             return ErrorCode.LISTENER_NOT_FOUND
         if not voter.kraft_versions[0] <= voters.kraft_version <= voter.kraft_versions[1]:
             return ErrorCode.UNSUPPORTED_VERSION
-        if voters.kraft_version < LOGGED_VOTERS:
+        if voters.kraft_version < DYNAMIC_VOTERS:
             self._updates = self._known_voters().with_voter(voter)
         elif voters.find(voter.key.id) != voter:
             outcome = quorum.append_control([(ControlType.KRAFT_VOTERS, to_record(voters.with_voter(voter)))])
@@ -172,7 +172,7 @@ class Membership:
         current = quorum.voters.kraft_version
         if level == current:
             return None
-        if quorum.raft.role is not Role.LEADER:
+        if quorum.raft.role is not RaftRole.LEADER:
             return Refusal(ErrorCode.NOT_CONTROLLER)
         if level < current:
             text = (
@@ -181,7 +181,9 @@ class Membership:
             return Refusal(ErrorCode.INVALID_UPDATE_VERSION, text)
         known = self._known_voters()
         unheard = [
-            str(key.id) for key, _, versions in known.voters if key.directory_id == UNNAMED or versions[1] < level
+            str(key.id)
+            for key, _, versions in known.voters
+            if key.directory_id == NO_DIRECTORY_ID or versions[1] < level
         ]
         if unheard:
             text = f"Invalid upgrade of {FEATURE} to {level} because not all of the voters support it: "
@@ -211,9 +213,9 @@ class Membership:
         if self._is_foreign(cluster_id):
             text = f'The given id "{cluster_id}" doesn\'t match the cluster id "{quorum.nodes.cluster_id}"'
             return Refusal(ErrorCode.INCONSISTENT_CLUSTER_ID, text)
-        if quorum.raft.role is not Role.LEADER:
+        if quorum.raft.role is not RaftRole.LEADER:
             return Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER, "")
-        if quorum.voters.kraft_version < LOGGED_VOTERS:
+        if quorum.voters.kraft_version < DYNAMIC_VOTERS:
             level = quorum.voters.kraft_version
             text = f"Cluster doesn't support changing voters because the {FEATURE} feature is {level}"
             return Refusal(ErrorCode.UNSUPPORTED_VERSION, text)
@@ -229,13 +231,13 @@ class Membership:
         committed = progress.high_watermark if progress is not None else None
         return self._change is not None or committed is None or quorum.history.offset >= committed
 
-    def _begin(self, response: type[Any]) -> _Change:
+    def _begin(self, response: type[Any]) -> _PendingVoterChange:
         quorum = self._quorum
         deadline_ms = quorum.host.clock.monotonic_ms() + quorum.config.request_timeout_ms
-        self._change = _Change(Pending(), response, deadline_ms)
+        self._change = _PendingVoterChange(Pending(), response, deadline_ms)
         return self._change
 
-    def _write(self, change: _Change, voters: VoterSet) -> None:
+    def _write(self, change: _PendingVoterChange, voters: VoterSet) -> None:
         outcome = self._quorum.append_control([(ControlType.KRAFT_VOTERS, to_record(voters))])
         if isinstance(outcome, Refusal):
             self._end(outcome)

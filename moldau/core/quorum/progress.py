@@ -16,7 +16,7 @@ OBSERVER_SESSION_MS = 300_000
 NEVER = -1
 
 
-class Replica:
+class QuorumReplicaState:
     """One replica, as its leader sees it. The times are monotonic."""
 
     __slots__ = ("_leader_end", "caught_up_ms", "end_offset", "fetched_ms", "key")
@@ -39,31 +39,31 @@ class Replica:
         self.end_offset = offset
 
 
-class Progress:
+class LeaderState:
     """The replicas of one leader's epoch, which begins at `epoch_start`."""
 
     __slots__ = ("_others", "_quorum_heard", "epoch_start", "high_watermark", "me", "quorum_heard_ms", "since_ms")
 
     def __init__(self, me: ReplicaKey, epoch_start: int, now_ms: int) -> None:
-        self.me = Replica(me)
+        self.me = QuorumReplicaState(me)
         self.epoch_start = epoch_start
         self.high_watermark: int | None = None  # None until a record of this epoch is committed
         self.since_ms = now_ms
         self.quorum_heard_ms = now_ms  # when a majority had last fetched
         self._quorum_heard: set[int] = set()
-        self._others: dict[ReplicaKey, Replica] = {}
+        self._others: dict[ReplicaKey, QuorumReplicaState] = {}
 
-    def replica(self, key: ReplicaKey) -> Replica | None:
+    def replica(self, key: ReplicaKey) -> QuorumReplicaState | None:
         return self.me if key == self.me.key else self._others.get(key)
 
-    def voter(self, key: ReplicaKey) -> Replica:
+    def voter(self, key: ReplicaKey) -> QuorumReplicaState:
         """The voter with this key. A static voter has no directory id, so the directory that fetched last counts."""
         if key.matches(self.me.key):
             return self.me
         found = [known for known in self._others.values() if key.matches(known.key)]
-        return max(found, key=_last_heard, default=None) or Replica(key)
+        return max(found, key=_last_heard, default=None) or QuorumReplicaState(key)
 
-    def observers(self, voters: VoterSet, now_ms: int) -> list[Replica]:
+    def observers(self, voters: VoterSet, now_ms: int) -> list[QuorumReplicaState]:
         """The replicas that fetch but do not vote. Drops those whose session has expired."""
         for key, replica in list(self._others.items()):
             if now_ms - replica.fetched_ms >= OBSERVER_SESSION_MS and not voters.includes(key):
@@ -75,7 +75,7 @@ class Progress:
         """Record a replica's fetch from `offset`."""
         replica = self._others.get(key)
         if replica is None:
-            replica = self._others[key] = Replica(key)
+            replica = self._others[key] = QuorumReplicaState(key)
         replica.fetched(offset, leader_end, now_ms)
 
     def heard(self, key: ReplicaKey, voters: VoterSet, now_ms: int) -> None:
@@ -109,5 +109,5 @@ class Progress:
         return sorted(others, key=lambda key: (-self.voter(key).end_offset, key))
 
 
-def _last_heard(replica: Replica) -> int:
+def _last_heard(replica: QuorumReplicaState) -> int:
     return replica.fetched_ms

@@ -22,7 +22,7 @@ from enum import Enum
 from typing import NamedTuple
 
 from moldau.core.quorum.election import NOBODY, ElectionState
-from moldau.core.quorum.progress import NEVER, Progress
+from moldau.core.quorum.progress import NEVER, LeaderState
 from moldau.core.quorum.voters import ReplicaKey, Voter, VoterEndpoint, VoterSet
 
 log = logging.getLogger("moldau.quorum")
@@ -36,7 +36,7 @@ SUCCESSION_MS = 100
 BACKOFF_MIN_MS = 50
 
 
-class Role(Enum):
+class RaftRole(Enum):
     UNATTACHED = "unattached"  # it knows no leader
     PROSPECTIVE = "prospective"  # it asks whether it would be elected (KIP-996)
     CANDIDATE = "candidate"
@@ -52,7 +52,7 @@ class LogEnd(NamedTuple):
     offset: int
 
 
-class Timing(NamedTuple):
+class RaftTimeouts(NamedTuple):
     """The quorum's timeouts."""
 
     election_timeout_ms: int = 1000
@@ -61,7 +61,7 @@ class Timing(NamedTuple):
     retry_backoff_ms: int = 20
 
 
-class Ask(Enum):
+class RaftRequestType(Enum):
     """The requests that voters send each other."""
 
     PRE_VOTE = "pre-vote"
@@ -70,24 +70,24 @@ class Ask(Enum):
     END_EPOCH = "end epoch"
 
 
-class Sending(NamedTuple):
+class RaftRequest(NamedTuple):
     """A request to send. Report its outcome with `on_vote_response`, `on_epoch_response` or `on_request_failed`."""
 
-    ask: Ask
+    ask: RaftRequestType
     to: Voter
     epoch: int
     successors: tuple[ReplicaKey, ...] = ()
 
 
 @dataclass(slots=True)
-class Ready:
+class RaftActions:
     """What to do now, in the order of the fields."""
 
     election: ElectionState | None = None
     opening: tuple[int, ...] | None = None  # append the LeaderChange batch, with these granting voters
     high_watermark: int | None = None
     moved: bool = False  # the role, epoch or leader changed
-    sending: list[Sending] = field(default_factory=list)
+    sending: list[RaftRequest] = field(default_factory=list)
 
 
 class Raft:
@@ -129,7 +129,7 @@ class Raft:
         election: ElectionState,
         log_end: Callable[[], LogEnd],
         random: Callable[[int], int],
-        timing: Timing,
+        timing: RaftTimeouts,
         endpoints: tuple[VoterEndpoint, ...] = (),
     ) -> None:
         self.me = me
@@ -140,18 +140,18 @@ class Raft:
         # one with that record. Its own vote does not count then.
         self.may_be_candidate = self.votes
         self.election = election
-        self.role = Role.UNATTACHED
+        self.role = RaftRole.UNATTACHED
         self.high_watermark = 0
         self.endpoints = endpoints  # where this node's controller listens
         self.leader_endpoints: tuple[VoterEndpoint, ...] = ()
-        self.progress: Progress | None = None  # set while this replica leads
+        self.progress: LeaderState | None = None  # set while this replica leads
         # With an empty log, wait this long for all voters: a majority may have lost their disks.
         self.first_wait_ms = 0
         self._first_wait_ends_ms = NEVER_MS
         self._log_end = log_end
         self._random = random
         self._timing = timing
-        self._ready = Ready()
+        self._ready = RaftActions()
         self._deadline_ms = NEVER_MS
         self._heard_ms = NEVER  # when this epoch's leader last responded to a fetch
         self._leader_left = False  # it resigned, or its process is gone: no pre-vote is needed
@@ -171,9 +171,9 @@ class Raft:
         """This epoch's leader, or -1. Still set after it resigned: no other node can lead the epoch."""
         return self.election.leader_id
 
-    def take(self) -> Ready:
+    def take(self) -> RaftActions:
         """Return and clear the pending work."""
-        ready, self._ready = self._ready, Ready()
+        ready, self._ready = self._ready, RaftActions()
         return ready
 
     # --- time --------------------------------------------------------------------------------------------------------
@@ -199,9 +199,9 @@ class Raft:
     @property
     def deadline_ms(self) -> int:
         """When `tick` next has work, unless another event comes first."""
-        if self.role is Role.LEADER:
+        if self.role is RaftRole.LEADER:
             return NEVER_MS if self.alone else min(self._quorum_lost_ms, self._next_retry_ms)
-        if self.role is Role.FOLLOWER or self.role is Role.UNATTACHED:
+        if self.role is RaftRole.FOLLOWER or self.role is RaftRole.UNATTACHED:
             return self._deadline_ms if self.may_be_candidate else NEVER_MS
         return min(self._deadline_ms, self._next_retry_ms)
 
@@ -217,7 +217,7 @@ class Raft:
 
     def tick(self, now_ms: int) -> None:
         """Handle expired timers."""
-        if self.role is Role.LEADER:
+        if self.role is RaftRole.LEADER:
             if now_ms >= self._quorum_lost_ms:
                 log.warning("a majority of the voters does not follow: resigning from epoch %d", self.epoch)
                 self.resign(now_ms)
@@ -226,11 +226,11 @@ class Raft:
         self._send_again(now_ms)
 
     def _on_timeout(self, now_ms: int) -> None:
-        if self.role is Role.RESIGNED:
+        if self.role is RaftRole.RESIGNED:
             self._become_unattached(self.epoch + 1, now_ms)
         elif not self.may_be_candidate:
             self._deadline_ms = NEVER_MS
-        elif self.role is Role.PROSPECTIVE:
+        elif self.role is RaftRole.PROSPECTIVE:
             self._lose_pre_vote(now_ms)
         elif self._leader_left and not self._needs_all_voters:
             self._become_candidate(now_ms)
@@ -252,7 +252,7 @@ class Raft:
 
     # --- transitions -------------------------------------------------------------------------------------------------
 
-    def _enter(self, role: Role, election: ElectionState) -> None:
+    def _enter(self, role: RaftRole, election: ElectionState) -> None:
         if election != self.election:
             self.election = self._ready.election = election
         self.role = role
@@ -265,8 +265,10 @@ class Raft:
 
     def _become_unattached(self, epoch: int, now_ms: int) -> None:
         """No leader is known in this epoch."""
-        keeps_time = self.role in (Role.UNATTACHED, Role.CANDIDATE, Role.RESIGNED) and self._deadline_ms < NEVER_MS
-        self._enter(Role.UNATTACHED, self.election if epoch == self.epoch else ElectionState(epoch))
+        keeps_time = (
+            self.role in (RaftRole.UNATTACHED, RaftRole.CANDIDATE, RaftRole.RESIGNED) and self._deadline_ms < NEVER_MS
+        )
+        self._enter(RaftRole.UNATTACHED, self.election if epoch == self.epoch else ElectionState(epoch))
         self.leader_endpoints = ()
         self._leader_left = False
         if not keeps_time or self._deadline_ms <= now_ms:
@@ -277,7 +279,7 @@ class Raft:
             election = self.election._replace(leader_id=leader_id)  # keep this epoch's vote
         else:
             election = ElectionState(epoch, leader_id)
-        self._enter(Role.FOLLOWER, election)
+        self._enter(RaftRole.FOLLOWER, election)
         self.leader_endpoints = endpoints
         self._heard_ms = NEVER
         self._leader_left = False
@@ -289,7 +291,7 @@ class Raft:
         if self.alone:
             self._become_candidate(now_ms)
             return
-        self._enter(Role.PROSPECTIVE, self.election)
+        self._enter(RaftRole.PROSPECTIVE, self.election)
         self._reset_election_timer(now_ms)
         self._request_votes(now_ms)
 
@@ -298,7 +300,7 @@ class Raft:
         if self.leader_id not in (NOBODY, self.me.id) and self.leader_endpoints:
             self._become_follower(self.epoch, self.leader_id, self.leader_endpoints, now_ms)
         else:
-            self._enter(Role.UNATTACHED, self.election)
+            self._enter(RaftRole.UNATTACHED, self.election)
             self._reset_election_timer(now_ms)
 
     def _become_candidate(self, now_ms: int) -> None:
@@ -311,35 +313,35 @@ class Raft:
         self._leader_left = False
         self.leader_endpoints = ()
         candidate = ElectionState(self.epoch + 1, voted_id=self.me.id, voted_directory_id=self.me.directory_id)
-        self._enter(Role.CANDIDATE, candidate)
+        self._enter(RaftRole.CANDIDATE, candidate)
         self._request_votes(now_ms)
 
     def _request_votes(self, now_ms: int) -> None:
         self._granted, self._rejected = {self.me.id}, set()  # it counts only if this replica votes
-        if self.role is Role.CANDIDATE:
+        if self.role is RaftRole.CANDIDATE:
             self._reset_election_timer(now_ms)
         for voter in self.voters.voters:
             self._send(voter)
 
     def _become_leader(self, now_ms: int) -> None:
         granted = tuple(sorted(self._granted))
-        self._enter(Role.LEADER, ElectionState(self.epoch, self.me.id))
+        self._enter(RaftRole.LEADER, ElectionState(self.epoch, self.me.id))
         self._ready.election = self.election
         self._ready.opening = granted
         self.leader_endpoints = self.endpoints
         self._losses = 0
-        self.progress = Progress(self.me, self._log_end().offset, now_ms)
+        self.progress = LeaderState(self.me, self._log_end().offset, now_ms)
         for voter in self.voters.voters:
             self._send(voter)
 
     def resign(self, now_ms: int) -> None:
         """Step down, and ask the others to elect a successor, preferring the longest log."""
-        if self.role is Role.LEADER and self.progress is not None and not self.alone:
+        if self.role is RaftRole.LEADER and self.progress is not None and not self.alone:
             self._successors = tuple(self.progress.successors_by_log_end(self.voters))
             self._resign(now_ms)
 
     def _resign(self, now_ms: int) -> None:
-        self._enter(Role.RESIGNED, self.election)
+        self._enter(RaftRole.RESIGNED, self.election)
         self._reset_election_timer(now_ms)
         for voter in self.voters.voters:
             self._send(voter)
@@ -351,41 +353,43 @@ class Raft:
         id = voter.key.id
         if id == self.me.id or id in self._asked:
             return
-        if self.role is Role.LEADER:
-            ask = Ask.BEGIN_EPOCH
-        elif self.role is Role.RESIGNED:
-            ask = Ask.END_EPOCH
-        elif self.role in (Role.PROSPECTIVE, Role.CANDIDATE) and id not in self._granted | self._rejected:
-            ask = Ask.VOTE if self.role is Role.CANDIDATE else Ask.PRE_VOTE
+        if self.role is RaftRole.LEADER:
+            ask = RaftRequestType.BEGIN_EPOCH
+        elif self.role is RaftRole.RESIGNED:
+            ask = RaftRequestType.END_EPOCH
+        elif self.role in (RaftRole.PROSPECTIVE, RaftRole.CANDIDATE) and id not in self._granted | self._rejected:
+            ask = RaftRequestType.VOTE if self.role is RaftRole.CANDIDATE else RaftRequestType.PRE_VOTE
         else:
             return
         self._asked.add(id)
-        self._ready.sending.append(Sending(ask, voter, self.epoch, self._successors if ask is Ask.END_EPOCH else ()))
+        self._ready.sending.append(
+            RaftRequest(ask, voter, self.epoch, self._successors if ask is RaftRequestType.END_EPOCH else ())
+        )
 
-    def on_request_failed(self, sent: Sending, now_ms: int, *, knows: bool = True) -> None:
+    def on_request_failed(self, sent: RaftRequest, now_ms: int, *, knows: bool = True) -> None:
         """A request failed or got no usable response. `knows` is False if the voter does not support its version."""
         if not self._is_current(sent):
             return
         self._asked.discard(sent.to.key.id)
-        if not knows and sent.ask is Ask.PRE_VOTE:
+        if not knows and sent.ask is RaftRequestType.PRE_VOTE:
             self._become_candidate(now_ms)  # Kafka before 4.0 has no pre-vote
         else:
             self._retry_ms[sent.to.key.id] = now_ms + self._timing.retry_backoff_ms
 
-    def on_vote_response(self, sent: Sending, now_ms: int, *, granted: bool) -> None:
+    def on_vote_response(self, sent: RaftRequest, now_ms: int, *, granted: bool) -> None:
         """Count a vote. Call `observe_leader` with the response's epoch and leader first."""
-        if not self._is_current(sent) or self.role not in (Role.PROSPECTIVE, Role.CANDIDATE):
+        if not self._is_current(sent) or self.role not in (RaftRole.PROSPECTIVE, RaftRole.CANDIDATE):
             return
         (self._granted if granted else self._rejected).add(sent.to.key.id)
         if not granted:
             self._first_wait_ends_ms = NEVER_MS  # that voter may have the metadata: it is the one to be elected
         if self.voters.is_majority(self._granted):
-            if self.role is Role.CANDIDATE:
+            if self.role is RaftRole.CANDIDATE:
                 self._become_leader(now_ms)
             elif not self._waits_for_voters(now_ms):
                 self._become_candidate(now_ms)
         elif len(self._rejected & set(self.voters.ids)) > len(self.voters.voters) - self.voters.majority:
-            if self.role is Role.CANDIDATE:
+            if self.role is RaftRole.CANDIDATE:
                 self._back_off(now_ms)
             else:
                 self._lose_pre_vote(now_ms)
@@ -419,19 +423,19 @@ class Raft:
         self._losses += 1
         self._deadline_ms = min(self._deadline_ms, now_ms + BACKOFF_MIN_MS + self._random(most_ms))
 
-    def on_epoch_response(self, sent: Sending, now_ms: int) -> None:
+    def on_epoch_response(self, sent: RaftRequest, now_ms: int) -> None:
         """A voter acknowledged BeginQuorumEpoch or EndQuorumEpoch."""
-        if self._is_current(sent) and self.role is Role.LEADER:
+        if self._is_current(sent) and self.role is RaftRole.LEADER:
             # BeginQuorumEpoch is repeated unless the voter fetches.
             self._asked.discard(sent.to.key.id)
             self._retry_ms[sent.to.key.id] = now_ms + self._timing.fetch_timeout_ms // 2
 
-    def _is_current(self, sent: Sending) -> bool:
+    def _is_current(self, sent: RaftRequest) -> bool:
         expected = {
-            Role.PROSPECTIVE: Ask.PRE_VOTE,
-            Role.CANDIDATE: Ask.VOTE,
-            Role.LEADER: Ask.BEGIN_EPOCH,
-            Role.RESIGNED: Ask.END_EPOCH,
+            RaftRole.PROSPECTIVE: RaftRequestType.PRE_VOTE,
+            RaftRole.CANDIDATE: RaftRequestType.VOTE,
+            RaftRole.LEADER: RaftRequestType.BEGIN_EPOCH,
+            RaftRole.RESIGNED: RaftRequestType.END_EPOCH,
         }
         return sent.epoch == self.epoch and expected.get(self.role) is sent.ask
 
@@ -441,7 +445,7 @@ class Raft:
         """Adopt the epoch and leader (or -1) that another replica reports. False if the epoch has a second leader."""
         if epoch < self.epoch:
             return True
-        if leader_id == self.me.id and (epoch > self.epoch or self.role not in (Role.LEADER, Role.RESIGNED)):
+        if leader_id == self.me.id and (epoch > self.epoch or self.role not in (RaftRole.LEADER, RaftRole.RESIGNED)):
             if epoch > self.epoch:  # this directory has forgotten that it led
                 self._become_unattached(epoch, now_ms)
             return True
@@ -456,8 +460,8 @@ class Raft:
             if self.leader_id not in (NOBODY, leader_id):
                 log.error("node %d claims to lead epoch %d, which node %d leads", leader_id, epoch, self.leader_id)
                 return False
-            knows_nobody = self.role is not Role.PROSPECTIVE or self.leader_id == NOBODY
-            if self.role is Role.FOLLOWER:
+            knows_nobody = self.role is not RaftRole.PROSPECTIVE or self.leader_id == NOBODY
+            if self.role is RaftRole.FOLLOWER:
                 if len(where) > len(self.leader_endpoints):
                     self.leader_endpoints = where
             elif leader_id != self.me.id and where and knows_nobody:
@@ -471,7 +475,7 @@ class Raft:
         up_to_date = end >= self._log_end()
         if pre_vote:
             return up_to_date and not self._leader_is_alive(now_ms)
-        if self.role not in (Role.UNATTACHED, Role.PROSPECTIVE):
+        if self.role not in (RaftRole.UNATTACHED, RaftRole.PROSPECTIVE):
             return False
         if self.election.voted_id != NOBODY:
             return ReplicaKey(self.election.voted_id, self.election.voted_directory_id).matches(candidate)
@@ -484,13 +488,13 @@ class Raft:
 
     def _leader_is_alive(self, now_ms: int) -> bool:
         """Whether the leader is alive, so that an election would only disrupt. It responds to fetches in 500 ms."""
-        if self.role is Role.FOLLOWER:
+        if self.role is RaftRole.FOLLOWER:
             return self._heard_ms != NEVER and now_ms - self._heard_ms < self._timing.fetch_timeout_ms // 2
-        return self.role is Role.LEADER
+        return self.role is RaftRole.LEADER
 
     def on_end_epoch(self, leader_id: int, successors: Sequence[ReplicaKey], now_ms: int) -> None:
         """The leader resigned: start an election, the sooner the earlier this replica is in `successors`."""
-        if self.role is not Role.FOLLOWER or self.leader_id != leader_id:
+        if self.role is not RaftRole.FOLLOWER or self.leader_id != leader_id:
             return
         place = next((place for place, each in enumerate(successors) if each.matches(self.me)), len(successors))
         self._heard_ms = NEVER
@@ -503,7 +507,7 @@ class Raft:
 
     def fetched(self, now_ms: int) -> None:
         """The leader responded to a fetch."""
-        if self.role is Role.FOLLOWER:
+        if self.role is RaftRole.FOLLOWER:
             self._heard_ms = now_ms
             self._leader_left = False
             self._deadline_ms = now_ms + self._timing.fetch_timeout_ms
@@ -514,7 +518,7 @@ class Raft:
         The other voters see that too, so no pre-vote is needed. They become candidates in turn, to avoid a split vote.
         A replica that never reached this leader ignores it: its own configuration may be wrong.
         """
-        if self.role is not Role.FOLLOWER or self._heard_ms == NEVER or not self.may_be_candidate:
+        if self.role is not RaftRole.FOLLOWER or self._heard_ms == NEVER or not self.may_be_candidate:
             return
         self._leader_left = True
         self._heard_ms = NEVER
@@ -560,7 +564,7 @@ class Raft:
             if key.id in self._retry_ms and self.voters.includes(key):
                 self._retry_ms[key.id] = now_ms + self._timing.fetch_timeout_ms // 2
 
-    def _agree(self, progress: Progress) -> None:
+    def _agree(self, progress: LeaderState) -> None:
         agreed = progress.update_high_watermark_alone() if self.alone else progress.update_high_watermark(self.voters)
         if agreed and progress.high_watermark is not None:
             self.advance_high_watermark(progress.high_watermark)

@@ -9,20 +9,20 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from moldau.core.base.errors import CorruptData, ErrorCode, InvariantBroken, Refusal
-from moldau.core.base.recent import Recent
+from moldau.core.base.recent import WindowedStat
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.net.links import Address
+from moldau.core.net.links import NodeAddress
 from moldau.core.protocol.batch import read_batches
 from moldau.core.protocol.stored.raft import KRaftVersionRecord, VotersRecord
 from moldau.core.quorum import self_formatted
-from moldau.core.quorum.committed import CommittedOffset
+from moldau.core.quorum.committed import CommittedOffsetFile
 from moldau.core.quorum.config import QuorumConfig
 from moldau.core.quorum.election import ElectionState
-from moldau.core.quorum.entries import ControlType, Entry, control_batch, read_entries
-from moldau.core.quorum.host import Host, KnownNodes
-from moldau.core.quorum.raft import LogEnd, Raft, Role
+from moldau.core.quorum.entries import ControlType, LogEntry, control_batch, read_entries
+from moldau.core.quorum.host import QuorumEnvironment, QuorumNodes
+from moldau.core.quorum.raft import LogEnd, Raft, RaftRole
 from moldau.core.quorum.snapshot import SnapshotId, SnapshotStore
-from moldau.core.quorum.snapshot_taker import SnapshotTaker
+from moldau.core.quorum.snapshot_taker import SnapshotGenerator
 from moldau.core.quorum.voters import (
     STATIC_VOTERS,
     ReplicaKey,
@@ -32,7 +32,7 @@ from moldau.core.quorum.voters import (
     VoterSet,
     from_record,
 )
-from moldau.core.quorum.wire import METADATA_TOPIC_ID, Leadership
+from moldau.core.quorum.wire import METADATA_TOPIC_ID, QuorumLeadership
 
 log = logging.getLogger("moldau.quorum")
 
@@ -46,14 +46,14 @@ class QuorumReplica(ABC):
         self,
         metadata_log: PartitionLog,
         directory: str,
-        host: Host,
+        host: QuorumEnvironment,
         me: ReplicaKey,
         config: QuorumConfig,
-        nodes: KnownNodes | None = None,
+        nodes: QuorumNodes | None = None,
     ):
         self.host = host
         self.config = config
-        self.nodes = nodes or KnownNodes()
+        self.nodes = nodes or QuorumNodes()
         self.me = me
         self.log = metadata_log
         self._prepare_log()
@@ -65,7 +65,7 @@ class QuorumReplica(ABC):
         first = self.nodes.voters or (() if self.nodes.bootstrap else (Voter(me),))
         self.history = VoterHistory(VoterSet(first, STATIC_VOTERS))
         self.raft = self._make_raft(ElectionState())
-        self.committed = CommittedOffset(self, directory)
+        self.committed = CommittedOffsetFile(self, directory)
         self.self_formatted = False
         self._leading = False  # `StateMachine.lead` was called
         self._leader_watermark = 0  # the leader's high watermark; this log may end below it
@@ -73,10 +73,10 @@ class QuorumReplica(ABC):
         # Whether auto-join is allowed now: a node that is about to stop would take a vote with it.
         self.may_join: Callable[[], bool] = _always
         self.halted = False  # halted, or a vote could not be written: it stops responding and exits
-        self._snapshot_generator = SnapshotTaker(self.snapshots, host, config.snapshot_bytes, self._snapshot_taken)
+        self._snapshot_generator = SnapshotGenerator(self.snapshots, host, config.snapshot_bytes, self._snapshot_taken)
         self._uncommitted: deque[tuple[int, int, int]] = deque()  # end offset, entry count, append time
-        self.appended = Recent()  # entries
-        self.commit_ms = Recent()  # time from append to commit
+        self.appended = WindowedStat()  # entries
+        self.commit_ms = WindowedStat()  # time from append to commit
 
     @abstractmethod
     def process_ready(self) -> None:
@@ -116,7 +116,7 @@ class QuorumReplica(ABC):
     @property
     def leader_id(self) -> int:
         """The leader's id, or -1."""
-        return -1 if self.raft.role is Role.RESIGNED else self.raft.leader_id
+        return -1 if self.raft.role is RaftRole.RESIGNED else self.raft.leader_id
 
     @property
     def leading(self) -> bool:
@@ -124,9 +124,9 @@ class QuorumReplica(ABC):
         return self._leading
 
     @property
-    def leadership(self) -> Leadership:
+    def leadership(self) -> QuorumLeadership:
         """The current epoch, its leader and the leader's endpoints."""
-        return Leadership(self.raft.epoch, self.raft.leader_id, self.raft.leader_endpoints)
+        return QuorumLeadership(self.raft.epoch, self.raft.leader_id, self.raft.leader_endpoints)
 
     @property
     def end_offset(self) -> int:
@@ -149,13 +149,13 @@ class QuorumReplica(ABC):
             return ErrorCode.FENCED_LEADER_EPOCH
         if epoch > self.epoch:
             return ErrorCode.UNKNOWN_LEADER_EPOCH
-        return ErrorCode.NONE if self.raft.role is Role.LEADER else ErrorCode.NOT_LEADER_OR_FOLLOWER
+        return ErrorCode.NONE if self.raft.role is RaftRole.LEADER else ErrorCode.NOT_LEADER_OR_FOLLOWER
 
-    def address_of(self, endpoints: Sequence[VoterEndpoint]) -> Address | None:
+    def address_of(self, endpoints: Sequence[VoterEndpoint]) -> NodeAddress | None:
         """Where to reach a controller from here."""
         name = self.nodes.listener
         same = [endpoint for endpoint in endpoints if endpoint.name == name]
-        return next((Address(each.host, each.port, name) for each in same or endpoints), None)
+        return next((NodeAddress(each.host, each.port, name) for each in same or endpoints), None)
 
     # --- leading ------------------------------------------------------------------------------------------------------
 
@@ -164,7 +164,7 @@ class QuorumReplica(ABC):
         batch = control_batch(records, 0, self.epoch, self.host.clock.wall_ms())
         outcome = self._append(batch, len(records))
         if isinstance(outcome, int):
-            self._note(Entry(outcome - 1, self.epoch, 0, (), records))
+            self._note(LogEntry(outcome - 1, self.epoch, 0, (), records))
         return outcome
 
     def _append(self, batch: bytes, count: int) -> int | Refusal:
@@ -216,7 +216,7 @@ class QuorumReplica(ABC):
         stands = self.history.names(self.me, self.high_watermark)
         self.raft.set_voters(self.voters, self._now_ms(), stands=stands)
 
-    def _note(self, entry: Entry) -> None:
+    def _note(self, entry: LogEntry) -> None:
         if record_voters(self.history, entry, entry.last_offset):
             self._sync_voters()
             log.info("the voters of the metadata quorum are %s", ", ".join(map(str, self.voters.ids)))
@@ -248,7 +248,7 @@ class QuorumReplica(ABC):
             self.host.fail(why)
 
 
-def record_voters(history: VoterHistory, entry: Entry, offset: int) -> bool:
+def record_voters(history: VoterHistory, entry: LogEntry, offset: int) -> bool:
     """Add the entry's voter set to the history; False if it has none."""
     if not entry.control:
         return False

@@ -19,8 +19,8 @@ from typing import NamedTuple
 from moldau.core.base.errors import CorruptData
 from moldau.core.base.files import Files
 from moldau.core.protocol.stored.raft import KRaftVersionRecord, SnapshotFooterRecord, SnapshotHeaderRecord
-from moldau.core.quorum.entries import ControlType, Entry, control_batch, data_batch, read_entries
-from moldau.core.quorum.voters import LOGGED_VOTERS, VoterSet, to_record
+from moldau.core.quorum.entries import ControlType, LogEntry, control_batch, data_batch, read_entries
+from moldau.core.quorum.voters import DYNAMIC_VOTERS, VoterSet, to_record
 
 log = logging.getLogger("moldau.quorum")
 
@@ -49,7 +49,7 @@ def encode(
     header: list[tuple[ControlType, object]] = [
         (ControlType.SNAPSHOT_HEADER, SnapshotHeaderRecord(last_contained_log_timestamp=timestamp_ms))
     ]
-    if voters.kraft_version >= LOGGED_VOTERS:
+    if voters.kraft_version >= DYNAMIC_VOTERS:
         header.append((ControlType.KRAFT_VERSION, KRaftVersionRecord(kraft_version=voters.kraft_version)))
         header.append((ControlType.KRAFT_VOTERS, to_record(voters)))
     yield control_batch(header, 0, id.epoch, now_ms)
@@ -67,9 +67,9 @@ def encode(
     yield control_batch([(ControlType.SNAPSHOT_FOOTER, SnapshotFooterRecord())], offset, id.epoch, now_ms)
 
 
-def decode(content: bytes, name: str) -> Iterator[Entry]:
+def decode(content: bytes, name: str) -> Iterator[LogEntry]:
     """The file's batches. Raises CorruptData for a broken batch, and where header or footer is missing."""
-    last: Entry | None = None
+    last: LogEntry | None = None
     for entry in read_entries(content):
         if last is None and not entry.has(ControlType.SNAPSHOT_HEADER):
             raise CorruptData(f"snapshot {name} has no header")

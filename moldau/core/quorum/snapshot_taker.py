@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 
 from moldau.core.base.options import KIB
 from moldau.core.quorum import snapshot
-from moldau.core.quorum.host import Host
+from moldau.core.quorum.host import QuorumEnvironment
 from moldau.core.quorum.snapshot import SnapshotId, SnapshotStore
 from moldau.core.quorum.voters import VoterSet
 
@@ -18,11 +18,11 @@ log = logging.getLogger("moldau.quorum")
 REPLAY_BYTES = 256 * KIB
 
 
-class SnapshotTaker:
+class SnapshotGenerator:
     """`appended_bytes` counts the log since the last snapshot. `on_taken` is called once a snapshot is on disk."""
 
     def __init__(
-        self, store: SnapshotStore, host: Host, due_bytes: int, on_taken: Callable[[SnapshotId], None]
+        self, store: SnapshotStore, host: QuorumEnvironment, due_bytes: int, on_taken: Callable[[SnapshotId], None]
     ) -> None:
         self.appended_bytes = 0
         self._store = store

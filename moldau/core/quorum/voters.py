@@ -16,7 +16,7 @@ from moldau.core.protocol.stored.raft import (
 
 # Levels of kraft.version: 0 has static voters, 1 keeps them in the log with their directory ids.
 STATIC_VOTERS = 0
-LOGGED_VOTERS = 1
+DYNAMIC_VOTERS = 1
 
 
 class ReplicaKey(NamedTuple):
@@ -47,14 +47,14 @@ class Voter(NamedTuple):
 
     key: ReplicaKey
     endpoints: tuple[VoterEndpoint, ...] = ()
-    kraft_versions: tuple[int, int] = (STATIC_VOTERS, LOGGED_VOTERS)
+    kraft_versions: tuple[int, int] = (STATIC_VOTERS, DYNAMIC_VOTERS)
 
 
 class VoterSet(NamedTuple):
     """The voters, and how they are kept (`kraft_version`)."""
 
     voters: tuple[Voter, ...]
-    kraft_version: int = LOGGED_VOTERS
+    kraft_version: int = DYNAMIC_VOTERS
 
     @property
     def ids(self) -> tuple[int, ...]:

@@ -18,7 +18,7 @@ from moldau.core.protocol.messages import (
     update_raft_voter,
     vote,
 )
-from moldau.core.quorum.raft import Ask, LogEnd, Sending
+from moldau.core.quorum.raft import LogEnd, RaftRequest, RaftRequestType
 from moldau.core.quorum.snapshot import SnapshotId
 from moldau.core.quorum.voters import ReplicaKey, Voter, VoterEndpoint
 
@@ -30,7 +30,7 @@ FETCH_BY_ID_SINCE = 13
 FETCH_NAMES_LEADER_SINCE = 17
 
 
-class Leadership(NamedTuple):
+class QuorumLeadership(NamedTuple):
     """An epoch and its leader (-1: none), with the leader's endpoints if known."""
 
     epoch: int
@@ -44,25 +44,25 @@ class Leadership(NamedTuple):
         same = [endpoint for endpoint in self.endpoints if endpoint.name == listener]
         return next(((self.leader_id, each.host, each.port) for each in same or self.endpoints), None)
 
-    def as_reported_to(self, asker: int, led: int = -1) -> Leadership:
+    def as_reported_to(self, asker: int, led: int = -1) -> QuorumLeadership:
         """The leadership to report to node `asker`. `led` is the epoch that the node itself claims to have led.
 
         A node is never named to itself as leader of another epoch: it may have lost its disk, or resigned. A leader is
         never named without endpoints, which the node may not know. Apache Kafka crashes on either.
         """
         is_known = self.endpoints and (asker != self.leader_id or led == self.epoch)
-        return self if is_known else Leadership(self.epoch, -1)
+        return self if is_known else QuorumLeadership(self.epoch, -1)
 
 
 # --- requests --------------------------------------------------------------------------------------------------------
 
 
-def question(
-    sending: Sending, cluster_id: str | None, me: ReplicaKey, end: LogEnd, mine: Iterable[VoterEndpoint]
+def election_request(
+    sending: RaftRequest, cluster_id: str | None, me: ReplicaKey, end: LogEnd, mine: Iterable[VoterEndpoint]
 ) -> Any:
     """The Vote, BeginQuorumEpoch or EndQuorumEpoch request. `mine`: this node's controller endpoints."""
     to, epoch = sending.to.key, sending.epoch
-    if sending.ask is Ask.BEGIN_EPOCH:
+    if sending.ask is RaftRequestType.BEGIN_EPOCH:
         begun = begin_quorum_epoch.BegunEpoch(0, to.directory_id, me.id, epoch)
         return begin_quorum_epoch.BeginQuorumEpochRequest(
             cluster_id,
@@ -70,7 +70,7 @@ def question(
             [begin_quorum_epoch.BegunTopic(TOPIC, [begun])],
             [begin_quorum_epoch.LeaderEndpoint(*endpoint) for endpoint in mine],
         )
-    if sending.ask is Ask.END_EPOCH:
+    if sending.ask is RaftRequestType.END_EPOCH:
         candidates = [end_quorum_epoch.ReplicaInfo(*key) for key in sending.successors]
         ended = end_quorum_epoch.EndedEpoch(0, me.id, epoch, [key.id for key in sending.successors], candidates)
         return end_quorum_epoch.EndQuorumEpochRequest(
@@ -79,12 +79,19 @@ def question(
             [end_quorum_epoch.LeaderEndpoint(*endpoint) for endpoint in mine],
         )
     asked = vote.AskedVote(
-        0, epoch, me.id, me.directory_id, to.directory_id, end.epoch, end.offset, sending.ask is Ask.PRE_VOTE
+        0,
+        epoch,
+        me.id,
+        me.directory_id,
+        to.directory_id,
+        end.epoch,
+        end.offset,
+        sending.ask is RaftRequestType.PRE_VOTE,
     )
     return vote.VoteRequest(cluster_id, to.id, [vote.AskedTopic(TOPIC, [asked])])
 
 
-def fetching(
+def fetch_request(
     cluster_id: str | None,
     me: ReplicaKey,
     epoch: int,
@@ -112,7 +119,7 @@ def fetching(
     )
 
 
-def fetching_snapshot(
+def fetch_snapshot_request(
     cluster_id: str | None, me: ReplicaKey, epoch: int, id: SnapshotId, position: int, max_bytes: int
 ) -> fetch_snapshot.FetchSnapshotRequest:
     """A FetchSnapshot request to the leader of `epoch`, from byte `position`."""
@@ -122,7 +129,7 @@ def fetching_snapshot(
     )
 
 
-def updating(cluster_id: str | None, epoch: int, voter: Voter) -> update_raft_voter.UpdateRaftVoterRequest:
+def update_voter_request(cluster_id: str | None, epoch: int, voter: Voter) -> update_raft_voter.UpdateRaftVoterRequest:
     """An UpdateRaftVoter request with this voter's endpoints."""
     return update_raft_voter.UpdateRaftVoterRequest(
         cluster_id,
@@ -158,7 +165,7 @@ _NAMES: dict[type[Any], tuple[str, str]] = {
 }
 
 
-def leadership_of(response: Any, listener: str) -> Leadership | None:
+def leadership_of(response: Any, listener: str) -> QuorumLeadership | None:
     """The leadership that a response reports. Its endpoints get the name of the listener that the request used."""
     partition = partition_of(response)
     if partition is None:
@@ -169,7 +176,7 @@ def leadership_of(response: Any, listener: str) -> Leadership | None:
         for node in response.node_endpoints
         if node.node_id == said.leader_id
     )
-    return Leadership(said.leader_epoch, said.leader_id, where)
+    return QuorumLeadership(said.leader_epoch, said.leader_id, where)
 
 
 def endpoints_of(named: Iterable[Any]) -> tuple[VoterEndpoint, ...]:
@@ -180,13 +187,15 @@ def endpoints_of(named: Iterable[Any]) -> tuple[VoterEndpoint, ...]:
 # --- responses -------------------------------------------------------------------------------------------------------
 
 
-def voted(code: ErrorCode, leads: Leadership, listener: str, version: int, *, granted: bool) -> vote.VoteResponse:
+def vote_response(
+    code: ErrorCode, leads: QuorumLeadership, listener: str, version: int, *, granted: bool
+) -> vote.VoteResponse:
     partition = vote.PartitionData(0, code, leads.leader_id, leads.epoch, granted)
     return vote.VoteResponse(0, [vote.TopicData(TOPIC, [partition])], _nodes(vote, leads, listener, version >= 1))
 
 
-def begun(
-    code: ErrorCode, leads: Leadership, listener: str, version: int
+def begin_epoch_response(
+    code: ErrorCode, leads: QuorumLeadership, listener: str, version: int
 ) -> begin_quorum_epoch.BeginQuorumEpochResponse:
     messages = begin_quorum_epoch
     partition = messages.PartitionData(0, code, leads.leader_id, leads.epoch)
@@ -194,22 +203,26 @@ def begun(
     return messages.BeginQuorumEpochResponse(0, [messages.TopicData(TOPIC, [partition])], nodes)
 
 
-def ended(code: ErrorCode, leads: Leadership, listener: str, version: int) -> end_quorum_epoch.EndQuorumEpochResponse:
+def end_epoch_response(
+    code: ErrorCode, leads: QuorumLeadership, listener: str, version: int
+) -> end_quorum_epoch.EndQuorumEpochResponse:
     messages = end_quorum_epoch
     partition = messages.PartitionData(0, code, leads.leader_id, leads.epoch)
     nodes = _nodes(messages, leads, listener, version >= 1)
     return messages.EndQuorumEpochResponse(0, [messages.TopicData(TOPIC, [partition])], nodes)
 
 
-def fetched(partition: fetch.PartitionData, leads: Leadership, listener: str, version: int) -> fetch.FetchResponse:
+def fetch_response(
+    partition: fetch.PartitionData, leads: QuorumLeadership, listener: str, version: int
+) -> fetch.FetchResponse:
     partition.current_leader = fetch.LeaderIdAndEpoch(leads.leader_id, leads.epoch)
     topic = fetch.FetchableTopicResponse(TOPIC, METADATA_TOPIC_ID, [partition])
     nodes = _nodes(fetch, leads, listener, version >= FETCH_NAMES_LEADER_SINCE)
     return fetch.FetchResponse(responses=[topic], node_endpoints=nodes)
 
 
-def snapshot_fetched(
-    partition: fetch_snapshot.PartitionSnapshot, leads: Leadership, listener: str, version: int
+def fetch_snapshot_response(
+    partition: fetch_snapshot.PartitionSnapshot, leads: QuorumLeadership, listener: str, version: int
 ) -> fetch_snapshot.FetchSnapshotResponse:
     partition.current_leader = fetch_snapshot.LeaderIdAndEpoch(leads.leader_id, leads.epoch)
     topic = fetch_snapshot.TopicSnapshot(TOPIC, [partition])
@@ -217,12 +230,14 @@ def snapshot_fetched(
     return fetch_snapshot.FetchSnapshotResponse(topics=[topic], node_endpoints=nodes)
 
 
-def updated(code: ErrorCode, leads: Leadership, listener: str) -> update_raft_voter.UpdateRaftVoterResponse:
+def update_voter_response(
+    code: ErrorCode, leads: QuorumLeadership, listener: str
+) -> update_raft_voter.UpdateRaftVoterResponse:
     _, host, port = leads.at(listener) or (-1, "", 0)
     leader = update_raft_voter.CurrentLeader(leads.leader_id, leads.epoch, host, port)
     return update_raft_voter.UpdateRaftVoterResponse(0, code, leader)
 
 
-def _nodes(messages: Any, leads: Leadership, listener: str, wanted: bool) -> list[Any]:
+def _nodes(messages: Any, leads: QuorumLeadership, listener: str, wanted: bool) -> list[Any]:
     where = leads.at(listener) if wanted else None
     return [] if where is None else [messages.NodeEndpoint(*where)]

@@ -19,7 +19,7 @@ from moldau.core.replication.fetch_sessions import FULL_EPOCH, NO_SESSION, next_
 Key = tuple[bytes, int]  # topic id, partition
 
 
-class AskedSession:
+class FetchSessionClient:
     __slots__ = ("_changed", "_epoch", "_forgotten", "_id", "_known")
 
     def __init__(self) -> None:

@@ -18,12 +18,12 @@ from moldau.core.base.files import Buffer
 from moldau.core.log.cleaning.transactions import COMMIT, marker_type
 from moldau.core.log.headers import ATTRIBUTES, PRODUCER_ID
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.producers import SEQUENCE_MASK, Duplicate
+from moldau.core.log.producers import SEQUENCE_MASK, DuplicateBatch
 from moldau.core.log.versions.claims import claims_of
 from moldau.core.log.versions.index import NO_PRODUCER
 from moldau.core.log.versions.keeping import InBackground
 from moldau.core.protocol.batch import CONTROL, HEADER, HEADER_SIZE, NO_TIMESTAMP, TRANSACTIONAL
-from moldau.core.replication.standby import Standby
+from moldau.core.replication.standby import StandbyVersions
 
 log = logging.getLogger("moldau.replication")
 
@@ -48,7 +48,7 @@ class ConditionalLog:
         *,
         at_once: bool = True,
         has_time: bool = True,
-        standby: Standby | None = None,
+        standby: StandbyVersions | None = None,
     ) -> None:
         """`at_once`: load everything now, at startup. `has_time`: a slice fits into this loop iteration.
 
@@ -57,7 +57,7 @@ class ConditionalLog:
         self._log = partition_log
         self._in_background = in_background
         if standby is None or standby.log is not partition_log:
-            standby = Standby(partition_log, partitions, in_background)
+            standby = StandbyVersions(partition_log, partitions, in_background)
         self.index, self._keeper, slices = standby.take_over()
         self._refusal: Refusal | None = _LOADING
         self._end_offset = partition_log.end_offset
@@ -92,7 +92,7 @@ class ConditionalLog:
 
     def append(
         self, batch: Buffer, leader_epoch: int, *, internal: bool = False, transactional: bool = False
-    ) -> int | Duplicate | Refusal:
+    ) -> int | DuplicateBatch | Refusal:
         """As `PartitionLog.append`."""
         if self._refusal is not None:
             return self._refusal
@@ -110,7 +110,7 @@ class ConditionalLog:
             if isinstance(verdict, Refusal):
                 return verdict
             if verdict is not None:
-                return Duplicate(verdict, NO_TIMESTAMP, verdict + len(claims))
+                return DuplicateBatch(verdict, NO_TIMESTAMP, verdict + len(claims))
         outcome = self._log.append(whole, leader_epoch, internal=internal, transactional=transactional)
         if type(outcome) is int:
             self.index.take(claims, outcome, producer_id)
@@ -137,7 +137,7 @@ class ConditionalLog:
         last = (sequence + delta) & SEQUENCE_MASK
         return any(known[0] == sequence and known[1] == last for known in state[1])
 
-    def _end_transaction(self, marker: bytes, leader_epoch: int, producer_id: int) -> int | Duplicate | Refusal:
+    def _end_transaction(self, marker: bytes, leader_epoch: int, producer_id: int) -> int | DuplicateBatch | Refusal:
         outcome = self._log.append(marker, leader_epoch, internal=True)
         if type(outcome) is int:
             self.index.end(producer_id, outcome, commit=marker_type(marker[HEADER_SIZE:]) == COMMIT)

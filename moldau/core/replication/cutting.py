@@ -8,10 +8,10 @@ from __future__ import annotations
 from enum import Enum
 from typing import NamedTuple
 
-from moldau.core.log.epochs import UNDEFINED, LeaderEpochs
+from moldau.core.log.epochs import UNDEFINED, LeaderEpochCache
 
 
-def where_to_cut(epochs: LeaderEpochs, end_offset: int, leader_epoch: int, leader_end: int) -> int:
+def truncation_offset(epochs: LeaderEpochCache, end_offset: int, leader_epoch: int, leader_end: int) -> int:
     """The offset to truncate to, given that `leader_epoch` ends at `leader_end` on the leader.
 
     If this log lacks that epoch, it is truncated to the end of the previous one, and the follower fetches again.
@@ -24,7 +24,7 @@ def where_to_cut(epochs: LeaderEpochs, end_offset: int, leader_epoch: int, leade
     return min(known_end, leader_end, end_offset)
 
 
-class Way(Enum):
+class OutOfRangeAction(Enum):
     """What a follower does after OFFSET_OUT_OF_RANGE."""
 
     CUT = "truncate the log to the offset"
@@ -32,15 +32,15 @@ class Way(Enum):
     GO_ON = "fetch again"
 
 
-class Step(NamedTuple):
-    way: Way
+class OutOfRangeStep(NamedTuple):
+    way: OutOfRangeAction
     offset: int
 
 
-def after_out_of_range(end_offset: int, leader_start: int, leader_end: int) -> Step:
+def after_out_of_range(end_offset: int, leader_start: int, leader_end: int) -> OutOfRangeStep:
     """The action for a follower whose `end_offset` is outside the leader's log."""
     if leader_end < end_offset:  # an unclean election lost the records after it
-        return Step(Way.CUT, leader_end)
+        return OutOfRangeStep(OutOfRangeAction.CUT, leader_end)
     if leader_start > end_offset:
-        return Step(Way.ANEW, leader_start)
-    return Step(Way.GO_ON, end_offset)  # the leader has moved on since
+        return OutOfRangeStep(OutOfRangeAction.ANEW, leader_start)
+    return OutOfRangeStep(OutOfRangeAction.GO_ON, end_offset)  # the leader has moved on since

@@ -19,14 +19,14 @@ FULL_EPOCH = 0  # a full fetch that asks for a new session
 FINAL_EPOCH = -1  # no session; closes the one that is named
 EPOCH_MAX = 0x7FFF_FFFF
 
-UNHEARD = -2  # a broker epoch that no follower sends
+INVALIDATED_EPOCH = -2  # a broker epoch that no follower sends
 
 EVICTION_MS = 120_000  # a session unused for this long is stale; a younger one is not evicted for being small
 SESSION_BYTES = 1024  # approximate memory use
 PARTITION_BYTES = 800  # its key and its topic's name come on top of that
 
-Key = tuple[str | bytes, int]  # topic name, or its id in sessions of version 13 and later; partition
-Place = tuple[str, bytes, FetchPartition]  # topic name, topic id (only one is set), request
+SessionKey = tuple[str | bytes, int]  # topic name, or its id in sessions of version 13 and later; partition
+RequestedPartition = tuple[str, bytes, FetchPartition]  # topic name, topic id (only one is set), request
 
 
 class SessionWaiter(Protocol):
@@ -125,7 +125,7 @@ class FetchSession:
         self.timer_due_ms = 0  # when its timer fires; 0 if there is none
         self.size = 0  # partitions at its last use
         self.weight = SESSION_BYTES
-        self.partitions: dict[Key, SessionPartition] = {}
+        self.partitions: dict[SessionKey, SessionPartition] = {}
         self.due: dict[SessionPartition, None] = {}
         self.waiter: SessionWaiter | None = None
         self._turn = 0
@@ -174,7 +174,7 @@ class FetchSession:
 
     def invalidate_offsets(self) -> None:
         """The leader's view of the follower's offsets may be stale: process them all again with its next request."""
-        self.follower_epoch = UNHEARD
+        self.follower_epoch = INVALIDATED_EPOCH
 
     def set_follower_epoch(self, follower_epoch: int) -> None:
         """Make every partition due if the follower's broker epoch changed, or the offsets were invalidated."""
@@ -235,7 +235,7 @@ class FetchSession:
             part.unwatch()
 
 
-class FetchSessions:
+class FetchSessionCache:
     """The sessions of one broker: at most `slots`, and at most `bytes_max` of memory."""
 
     def __init__(self, slots: int, bytes_max: int, random: Callable[[int], bytes]) -> None:
@@ -264,7 +264,7 @@ class FetchSessions:
                 session.waiter.answer()
             session.close()
 
-    def create(self, places: list[Place], now_ms: int, *, by_id: bool) -> FetchSession | None:
+    def create(self, places: list[RequestedPartition], now_ms: int, *, by_id: bool) -> FetchSession | None:
         """Create a session of these distinct partitions, in this order; None if the cache is full."""
         size = len(places)
         weight = SESSION_BYTES + size * PARTITION_BYTES + sum(len(name or topic_id) for name, topic_id, _ in places)

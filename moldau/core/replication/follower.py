@@ -10,17 +10,17 @@ from moldau.core.log.config import LogConfig
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.replicated import append_replicated, first_offsets
 from moldau.core.protocol.messages.fetch import FetchPartition, PartitionData
-from moldau.core.replication.cutting import where_to_cut
-from moldau.core.replication.hosted import Replica
+from moldau.core.replication.cutting import truncation_offset
+from moldau.core.replication.hosted import LocalReplica
 
 log = logging.getLogger("moldau.replication")
 
 FIRST_BACKOFF_MS = 50
 
-_HELD = Refusal(ErrorCode.REQUEST_TIMED_OUT, "The log is being moved, and cannot be truncated meanwhile")
+_LOG_IS_MOVING = Refusal(ErrorCode.REQUEST_TIMED_OUT, "The log is being moved, and cannot be truncated meanwhile")
 
 
-class Follower(Replica):
+class Follower(LocalReplica):
     """The follower of one partition, and the listener of its log."""
 
     __slots__ = (
@@ -110,10 +110,10 @@ class Follower(Replica):
         """Apply a successful fetch response."""
         if answer.diverging_epoch.epoch >= 0:
             if self.log.in_flight is not None:
-                return _HELD
+                return _LOG_IS_MOVING
             diverging = answer.diverging_epoch
             partition_log = self.log
-            ends = where_to_cut(
+            ends = truncation_offset(
                 partition_log.leader_epochs, partition_log.end_offset, diverging.epoch, diverging.end_offset
             )
             self.truncate_to(ends, answer.log_start_offset)

@@ -17,11 +17,11 @@ from moldau.core.base.files import Buffer
 from moldau.core.base.options import KIB
 from moldau.core.log import record_rules, validator
 from moldau.core.log.config import LogConfig
-from moldau.core.log.record_rules import Rules
-from moldau.core.log.rule_jobs import Job, Outcome
-from moldau.core.log.versions.claims import Claimed
+from moldau.core.log.record_rules import RecordRules
+from moldau.core.log.rule_jobs import ValidationJob, ValidationResult
+from moldau.core.log.versions.claims import BatchWithClaims
 from moldau.core.protocol.batch import HEADER
-from moldau.core.protocol.compression import TooLarge
+from moldau.core.protocol.compression import DecompressedSizeExceeded
 
 log = logging.getLogger("moldau.replication")
 
@@ -30,49 +30,49 @@ SMALL_BYTES = 4 * KIB
 SMALL_UNPACKED = 8 * KIB
 SMALL_COUNT = 32
 
-FULL = Refusal(ErrorCode.REQUEST_TIMED_OUT, "Too many batches are waiting for record validation")
+QUEUE_FULL = Refusal(ErrorCode.REQUEST_TIMED_OUT, "Too many batches are waiting for record validation")
 
-Then = Callable[[Outcome], None]
+OutcomeCallback = Callable[[ValidationResult], None]
 
 
-class Recoder(Protocol):
+class BatchProcessor(Protocol):
     """Validates and recompresses large batches off the loop."""
 
-    def submit(self, job: Job, done: Then) -> None:
+    def submit(self, job: ValidationJob, done: OutcomeCallback) -> None:
         """Call `done` later, on the loop. Jobs may complete in any order."""
 
 
-class Gates:
+class ValidationQueues:
     """What all validation queues of a broker share. `bytes_max` limits their total size."""
 
-    def __init__(self, recoder: Recoder, clock: Clock, bytes_max: int) -> None:
+    def __init__(self, recoder: BatchProcessor, clock: Clock, bytes_max: int) -> None:
         self.recoder = recoder
         self.clock = clock
         self.bytes_max = bytes_max
         self.bytes_held = 0
 
 
-class _Held:
+class _QueuedBatch:
     """A batch that waits for its own validation, or for earlier batches."""
 
     __slots__ = ("deadline_ms", "outcome", "size", "then")
 
-    def __init__(self, size: int, then: Then, deadline_ms: int) -> None:
+    def __init__(self, size: int, then: OutcomeCallback, deadline_ms: int) -> None:
         self.size = size
-        self.then: Then | None = then
+        self.then: OutcomeCallback | None = then
         self.deadline_ms = deadline_ms
-        self.outcome: Outcome | None = None
+        self.outcome: ValidationResult | None = None
 
 
-class Gate:
+class ValidationQueue:
     """One partition's queue. `rules` is None if the topic's rules were removed while batches still wait."""
 
     __slots__ = ("_gates", "_queue", "_releasing", "_report_directory", "config", "rules")
 
-    def __init__(self, gates: Gates, place: str, config: LogConfig, rules: Rules | None) -> None:
+    def __init__(self, gates: ValidationQueues, place: str, config: LogConfig, rules: RecordRules | None) -> None:
         self._gates = gates
         self._report_directory = place
-        self._queue: deque[_Held] = deque()
+        self._queue: deque[_QueuedBatch] = deque()
         self._releasing = False
         self.config = config
         self.rules = rules
@@ -82,19 +82,21 @@ class Gate:
         """Whether any batch is queued."""
         return bool(self._queue)
 
-    def peek(self, batch: Buffer) -> Claimed | None:
+    def peek(self, batch: Buffer) -> BatchWithClaims | None:
         """The fast path for a small batch whose only rule is key versions. None: use `take`."""
-        if self._queue or self.rules is not record_rules.VERSIONS or len(batch) > SMALL_BYTES:
+        if self._queue or self.rules is not record_rules.VERSIONS_ONLY or len(batch) > SMALL_BYTES:
             return None
-        return record_rules.glance(bytes(batch), SMALL_COUNT)
+        return record_rules.validate_small_batch(bytes(batch), SMALL_COUNT)
 
-    def take(self, batch: Buffer, then: Then, deadline_ms: int, *, transactional: bool = False) -> Outcome | None:
+    def take(
+        self, batch: Buffer, then: OutcomeCallback, deadline_ms: int, *, transactional: bool = False
+    ) -> ValidationResult | None:
         """The batch to append now, or an error. None if it was queued; `then` is later called once with either.
 
         `transactional`: the request has a transactional id.
         """
         config, gates = self.config, self._gates
-        size = validator.examine(
+        size = validator.validate_batch(
             batch, config.max_message_bytes, config.segment_size, internal=False, transactional=transactional
         )
         if isinstance(size, Refusal):
@@ -106,19 +108,21 @@ class Gate:
         if free and rules is not None and _is_small(rules, batch, size):
             try:
                 now_ms = gates.clock.wall_ms()
-                return record_rules.apply(rules, batch[:size], now_ms, self._report_directory, SMALL_UNPACKED)
-            except TooLarge:
+                return record_rules.validate_records(
+                    rules, batch[:size], now_ms, self._report_directory, SMALL_UNPACKED
+                )
+            except DecompressedSizeExceeded:
                 pass  # small only while compressed
         if gates.bytes_held + size > gates.bytes_max:
-            return FULL
-        held = _Held(size, then, deadline_ms)
+            return QUEUE_FULL
+        held = _QueuedBatch(size, then, deadline_ms)
         gates.bytes_held += size
         self._queue.append(held)
         whole = bytes(batch[:size])
         if rules is None:
             held.outcome = whole
         else:
-            job = Job(rules, whole, gates.clock.wall_ms(), self._report_directory)
+            job = ValidationJob(rules, whole, gates.clock.wall_ms(), self._report_directory)
             gates.recoder.submit(job, lambda outcome: self._on_outcome(held, outcome))
         return None
 
@@ -135,7 +139,7 @@ class Gate:
             self._gates.bytes_held -= held.size
             self._answer(held, Refusal(code))
 
-    def _on_outcome(self, held: _Held, outcome: Outcome) -> None:
+    def _on_outcome(self, held: _QueuedBatch, outcome: ValidationResult) -> None:
         held.outcome = outcome
         if self._releasing:
             return
@@ -147,7 +151,7 @@ class Gate:
             self._answer(first, ready)
         self._releasing = False
 
-    def _answer(self, held: _Held, outcome: Outcome) -> None:
+    def _answer(self, held: _QueuedBatch, outcome: ValidationResult) -> None:
         then, held.then = held.then, None
         if then is None:
             return  # it has timed out already
@@ -157,5 +161,5 @@ class Gate:
             log.exception("appending a queued batch to %s failed", self._report_directory)
 
 
-def _is_small(rules: Rules, batch: Buffer, size: int) -> bool:
+def _is_small(rules: RecordRules, batch: Buffer, size: int) -> bool:
     return size <= SMALL_BYTES and rules.level is None and HEADER.unpack_from(batch)[12] <= SMALL_COUNT

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.replication.insync import InSync
+from moldau.core.replication.insync import IsrState
 from moldau.core.replication.waiters import FetchWaiter
 
 log = logging.getLogger("moldau.replication")
@@ -13,7 +13,7 @@ log = logging.getLogger("moldau.replication")
 FAILED = "a delayed operation on %s-%d failed"
 
 
-class Replica:
+class LocalReplica:
     """A replica on this broker: `Partition` if it leads, `Follower` otherwise."""
 
     __slots__ = (
@@ -40,7 +40,7 @@ class Replica:
         self.synced_only = partition_log.durable
         self.high_watermark = partition_log.start_offset
         self.fetch_waiters: dict[FetchWaiter, None] = {}
-        self.in_sync: InSync | None = None  # set on a leader that has followers
+        self.in_sync: IsrState | None = None  # set on a leader that has followers
         self.closed = False  # removed, or replaced after a role change
 
     @property

@@ -19,10 +19,10 @@ UNKNOWN = -1
 LOST_DIRECTORY = bytes(15) + b"\x02"
 
 # Whether a broker may join the ISR, given its id and the broker epoch of its fetches.
-Eligible = Callable[[int, int], bool]
+IsrEligibility = Callable[[int, int], bool]
 
 
-class Progress:
+class FollowerState:
     """The leader's state for one follower."""
 
     __slots__ = ("broker_epoch", "caught_up_ms", "end_offset", "fetched_ms", "repeats", "seen_end", "start_offset")
@@ -56,14 +56,14 @@ class Progress:
         return self.end_offset == leader_end or now_ms - self.caught_up_ms <= lag_max_ms
 
 
-class Patience(NamedTuple):
+class IsrTimeouts(NamedTuple):
     """When a follower is removed from the ISR."""
 
     lag_max_ms: int  # if it lags
     silence_max_ms: int  # if it does not fetch while acknowledgements wait
 
 
-class Change(NamedTuple):
+class IsrChange(NamedTuple):
     """A proposed ISR."""
 
     isr: tuple[int, ...]
@@ -71,7 +71,7 @@ class Change(NamedTuple):
     partition_epoch: int
 
 
-class Verdict(Enum):
+class IsrChangeRetry(Enum):
     """What to do after a failed AlterPartition."""
 
     DONE = "nothing more is to be done"
@@ -93,7 +93,7 @@ _AWAIT_METADATA = frozenset(
 _REJECTED = frozenset({ErrorCode.OPERATION_NOT_ATTEMPTED, ErrorCode.INELIGIBLE_REPLICA})
 
 
-class InSync:
+class IsrState:
     """The ISR state for one leader epoch of a partition with several replicas."""
 
     __slots__ = (
@@ -112,14 +112,14 @@ class InSync:
         "successor",
     )
 
-    def __init__(self, me: int, state: PartitionImage, epoch_start: int, now_ms: int, eligible: Eligible) -> None:
+    def __init__(self, me: int, state: PartitionImage, epoch_start: int, now_ms: int, eligible: IsrEligibility) -> None:
         """`epoch_start`: where the log ended when the epoch began."""
         self._me = me
         self._eligible = eligible
         self.epoch_start = self._end_offset = epoch_start
         self.leader_epoch = state.leader_epoch
-        self.followers: dict[int, Progress] = {}
-        self.pending: Change | None = None
+        self.followers: dict[int, FollowerState] = {}
+        self.pending: IsrChange | None = None
         self.successor = UNKNOWN  # the follower that leadership is being handed over to
         self._take(state, now_ms)
 
@@ -132,7 +132,7 @@ class InSync:
         self.lost = tuple(id for id, at in zip(state.replicas, state.directories, strict=False) if at == LOST_DIRECTORY)
         followers = {id: progress for id, progress in self.followers.items() if id not in self.lost}
         self.followers = {
-            id: followers.get(id) or Progress(now_ms if id in state.isr else -(1 << 62))
+            id: followers.get(id) or FollowerState(now_ms if id in state.isr else -(1 << 62))
             for id in state.replicas
             if id != self._me
         }
@@ -154,7 +154,7 @@ class InSync:
                 own_end = progress.end_offset
         return own_end
 
-    def committed(self, own_end: int, now_ms: int, patience: Patience) -> int:
+    def committed(self, own_end: int, now_ms: int, patience: IsrTimeouts) -> int:
         """The high watermark: the lowest end offset in the maximal ISR.
 
         A follower outside it that is nearly caught up counts too. Otherwise it might never reach the high watermark.
@@ -173,7 +173,7 @@ class InSync:
                 committed = end
         return committed
 
-    def _may_join(self, id: int, progress: Progress) -> bool:
+    def _may_join(self, id: int, progress: FollowerState) -> bool:
         return id not in self.lost and self._eligible(id, progress.broker_epoch)
 
     def wrote(self, end_offset: int, now_ms: int) -> None:
@@ -183,7 +183,7 @@ class InSync:
                 progress.caught_up_ms = now_ms
         self._end_offset = end_offset
 
-    def expansion(self, high_watermark: int) -> Change | None:
+    def expansion(self, high_watermark: int) -> IsrChange | None:
         """The change that adds a follower which has caught up."""
         if self.pending is not None or self.handing_over:
             return None
@@ -200,23 +200,23 @@ class InSync:
         """Whether a successor is in the ISR, or may be."""
         return self.successor in self.maximal
 
-    def with_successor(self, id: int, broker_epoch: int, now_ms: int) -> Change | None:
+    def with_successor(self, id: int, broker_epoch: int, now_ms: int) -> IsrChange | None:
         """The change that adds a follower with a longer log. Its end stays unknown, so nothing more is committed."""
         if self.pending is not None or not self._eligible(id, broker_epoch):
             return None
-        progress = self.followers[id] = Progress(now_ms)
+        progress = self.followers[id] = FollowerState(now_ms)
         progress.broker_epoch, progress.fetched_ms = broker_epoch, now_ms
         self.successor = id
         self.maximal = frozenset((*self.isr, id))
         return self._propose((*self.isr, id))
 
-    def without(self, id: int) -> Change | None:
+    def without(self, id: int) -> IsrChange | None:
         """The change that removes a follower which has lost records."""
         if self.pending is not None or id not in self.isr:
             return None
         return self._propose(tuple(each for each in self.isr if each != id))
 
-    def shrink_lagging(self, leader_end: int, now_ms: int, lag_max_ms: int) -> Change | None:
+    def shrink_lagging(self, leader_end: int, now_ms: int, lag_max_ms: int) -> IsrChange | None:
         """The change that removes followers which have not caught up for too long."""
         if self.pending is not None:
             return None
@@ -228,7 +228,7 @@ class InSync:
         )
         return self._propose(left) if len(left) < len(self.isr) else None
 
-    def without_silent(self, leader_end: int, now_ms: int, silence_max_ms: int, least: int) -> Change | None:
+    def without_silent(self, leader_end: int, now_ms: int, silence_max_ms: int, least: int) -> IsrChange | None:
         """The change that removes lagging followers which have stopped fetching, if `least` replicas remain."""
         if self.pending is not None or len(self.isr) <= least:
             return None
@@ -242,26 +242,26 @@ class InSync:
         )
         return self._propose(left) if least <= len(left) < len(self.isr) else None
 
-    def _propose(self, isr: tuple[int, ...]) -> Change:
-        self.pending = Change(isr, self.leader_epoch, self.partition_epoch)
+    def _propose(self, isr: tuple[int, ...]) -> IsrChange:
+        self.pending = IsrChange(isr, self.leader_epoch, self.partition_epoch)
         return self.pending
 
-    def agreed(self, change: Change, isr: tuple[int, ...], leader_epoch: int, partition_epoch: int) -> None:
+    def agreed(self, change: IsrChange, isr: tuple[int, ...], leader_epoch: int, partition_epoch: int) -> None:
         """The controller accepted a change, and returned this ISR."""
         if self.pending is change and leader_epoch == self.leader_epoch and partition_epoch >= self.partition_epoch:
             self.isr, self.maximal = isr, frozenset(isr)
             self.partition_epoch = partition_epoch
             self.pending = None
 
-    def refused(self, change: Change, code: int) -> Verdict:
+    def refused(self, change: IsrChange, code: int) -> IsrChangeRetry:
         """The controller rejected a change, or its outcome is unknown."""
         if self.pending is not change or code in _AWAIT_METADATA:
-            return Verdict.DONE
+            return IsrChangeRetry.DONE
         if code in _REJECTED:
             self.pending = None
             self.maximal = frozenset(self.isr)
-            return Verdict.DONE
-        return Verdict.AGAIN
+            return IsrChangeRetry.DONE
+        return IsrChangeRetry.AGAIN
 
     def low_watermark(self, own_start: int) -> int:
         """The lowest log start offset of all live replicas."""

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Callable
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.net.links import ControllerChannel, LinkFailure
+from moldau.core.net.links import ControllerChannel, RequestFailure
 from moldau.core.protocol.messages.alter_partition import (
     AlteredPartition,
     AlteredTopic,
@@ -14,7 +14,7 @@ from moldau.core.protocol.messages.alter_partition import (
     AlterPartitionResponse,
     BrokerState,
 )
-from moldau.core.replication.insync import Change, Verdict
+from moldau.core.replication.insync import IsrChange, IsrChangeRetry
 from moldau.core.replication.partition import Partition
 
 log = logging.getLogger("moldau.replication")
@@ -24,16 +24,16 @@ TIMEOUT_MS = 5000
 Key = tuple[bytes, int]  # topic id, partition
 
 
-class IsrChanges:
+class AlterPartitionManager:
     def __init__(self, node_id: int, controller: ControllerChannel, broker_epoch: Callable[[], int]) -> None:
         self._node_id = node_id
         self._controller = controller
         self._broker_epoch = broker_epoch
-        self._wanted: dict[Key, tuple[Partition, Change]] = {}
+        self._wanted: dict[Key, tuple[Partition, IsrChange]] = {}
         self._waiting = False
         self.shrinks = self.expansions = 0  # counters for metrics
 
-    def propose(self, partition: Partition, change: Change) -> None:
+    def propose(self, partition: Partition, change: IsrChange) -> None:
         """Queue a change; it replaces an unsent one of the same partition."""
         self._wanted[partition.topic_id, partition.index] = (partition, change)
         self.send()
@@ -69,11 +69,11 @@ class IsrChanges:
             self._controller.ask(request, lambda outcome: self._on_response(wanted, outcome), TIMEOUT_MS)
 
     def _on_response(
-        self, asked: dict[Key, tuple[Partition, Change]], outcome: AlterPartitionResponse | LinkFailure
+        self, asked: dict[Key, tuple[Partition, IsrChange]], outcome: AlterPartitionResponse | RequestFailure
     ) -> None:
         self._waiting = False
-        if isinstance(outcome, LinkFailure) or outcome.error_code:
-            why = outcome if isinstance(outcome, LinkFailure) else ErrorCode(outcome.error_code)
+        if isinstance(outcome, RequestFailure) or outcome.error_code:
+            why = outcome if isinstance(outcome, RequestFailure) else ErrorCode(outcome.error_code)
             log.warning("the in-sync replicas could not be changed, trying again: %s", why.name)
             self._wanted = {**asked, **self._wanted}  # with the next tick
             return
@@ -89,5 +89,5 @@ class IsrChanges:
                 self.expansions += len(answer.isr) > len(in_sync.isr)
                 in_sync.agreed(change, tuple(answer.isr), answer.leader_epoch, answer.partition_epoch)
                 partition.advance()
-            elif in_sync.refused(change, answer.error_code if answer is not None else -1) is Verdict.AGAIN:
+            elif in_sync.refused(change, answer.error_code if answer is not None else -1) is IsrChangeRetry.AGAIN:
                 self._wanted.setdefault(key, (partition, change))

@@ -16,22 +16,22 @@ from typing import Any, Protocol
 from moldau.core.base.errors import ErrorCode, KafkaError, Refusal
 from moldau.core.base.options import LONG_MAX
 from moldau.core.log.config import LogConfig
-from moldau.core.log.damage import Kind
+from moldau.core.log.damage import DamageKind
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.producers import Duplicate
-from moldau.core.log.record_rules import rules_of
-from moldau.core.log.run import Hold
+from moldau.core.log.producers import DuplicateBatch
+from moldau.core.log.record_rules import record_rules_for
+from moldau.core.log.run import PausedWrite
 from moldau.core.replication.conditional import ConditionalLog
-from moldau.core.replication.gate import Gate, Gates
-from moldau.core.replication.hosted import FAILED, Replica
-from moldau.core.replication.insync import UNKNOWN, Change, InSync, Patience
-from moldau.core.replication.refused import RefusedBatches
-from moldau.core.replication.waiters import Callback, FetchWaiter, ProducePending, Settled
+from moldau.core.replication.gate import ValidationQueue, ValidationQueues
+from moldau.core.replication.hosted import FAILED, LocalReplica
+from moldau.core.replication.insync import UNKNOWN, IsrChange, IsrState, IsrTimeouts
+from moldau.core.replication.refused import RejectedBatches
+from moldau.core.replication.waiters import CallbackWaiter, DelayedProduce, FetchWaiter, OffsetWaiter
 
 log = logging.getLogger("moldau.replication")
 
 # (end offset to wait for, waiter, the waiter's own data)
-Wait = tuple[int, Settled, Any]
+Wait = tuple[int, OffsetWaiter, Any]
 
 # What idle partitions share: an empty deque takes 600 bytes. Never changed.
 _NO_WAITS: deque[Wait] = deque()
@@ -44,20 +44,20 @@ _NOT_ENOUGH = Refusal(ErrorCode.NOT_ENOUGH_REPLICAS, "Fewer replicas are in sync
 _LOST_TAIL = Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER, "This replica lost records and is giving up leadership")
 
 
-class Overseer(Protocol):
+class IsrSupport(Protocol):
     """What a leader needs from its broker to maintain the ISR."""
 
-    isr_timeouts: Patience
+    isr_timeouts: IsrTimeouts
 
     @property
     def now_ms(self) -> int:
         """Monotonic."""
 
-    def propose(self, partition: Partition, change: Change) -> None:
+    def propose(self, partition: Partition, change: IsrChange) -> None:
         """Ask the controller for an ISR change."""
 
 
-class Partition(Replica):
+class Partition(LocalReplica):
     """Leader of one partition. The listener of its log."""
 
     __slots__ = (
@@ -80,14 +80,14 @@ class Partition(Replica):
         leader_epoch: int,
         *,
         internal: bool,
-        gates: Gates | None = None,
-        refused: RefusedBatches | None = None,
+        gates: ValidationQueues | None = None,
+        refused: RejectedBatches | None = None,
     ) -> None:
         super().__init__(partition_log, leader_epoch, internal=internal)
         # The log itself, or the wrapper that checks conditional appends.
         self.appends: PartitionLog | ConditionalLog = partition_log
         self.high_watermark = self.own_end
-        self._isr_support: Overseer | None = None
+        self._isr_support: IsrSupport | None = None
         self.guarded = internal  # whether clients' writes may have to be rejected
         self._written_waits: list[Wait] = []
         self._committed_waits = _NO_WAITS
@@ -96,7 +96,7 @@ class Partition(Replica):
         self.failures = NO_FAILURES  # rejected or lost batches, by error code
         self.refused = refused  # the broker's recently rejected batches, kept across role changes
         self._gates = gates
-        self.gate: Gate | None = None  # set if the topic validates records before storing them
+        self.gate: ValidationQueue | None = None  # set if the topic validates records before storing them
         if gates is not None:
             self._set_gate(gates)
         partition_log.listener = self
@@ -110,22 +110,22 @@ class Partition(Replica):
         if self._gates is not None:
             self._set_gate(self._gates)
 
-    def _set_gate(self, gates: Gates) -> None:
+    def _set_gate(self, gates: ValidationQueues) -> None:
         config = self.log.config
-        rules = None if self.internal else rules_of(config)
+        rules = None if self.internal else record_rules_for(config)
         gate = self.gate
         if gate is not None and (rules is not None or gate.waiting):
             gate.config, gate.rules = config, rules
         else:
-            self.gate = None if rules is None else Gate(gates, f"{self.topic}-{self.index}", config, rules)
+            self.gate = None if rules is None else ValidationQueue(gates, f"{self.topic}-{self.index}", config, rules)
 
     # -- other replicas
 
-    def start_replication(self, in_sync: InSync, overseer: Overseer, committed: int) -> None:
+    def start_replication(self, in_sync: IsrState, overseer: IsrSupport, committed: int) -> None:
         """Start tracking followers. `committed` is the last known high watermark."""
         self.in_sync = in_sync
         self._isr_support = overseer
-        if self.log.damage is not None and self.log.damage.kind is Kind.TAIL:
+        if self.log.damage is not None and self.log.damage.kind is DamageKind.TAIL:
             self.log.reject_appends(_LOST_TAIL)  # other replicas have records at these offsets
         self.high_watermark = self.log.replicated_offset = min(committed, self.high_watermark)
         self.advance()
@@ -133,7 +133,7 @@ class Partition(Replica):
     def stop_replication(self) -> None:
         """Stop tracking followers: this is the only replica left."""
         self.in_sync = self._isr_support = None
-        if self.log.damage is not None and self.log.damage.kind is Kind.TAIL:
+        if self.log.damage is not None and self.log.damage.kind is DamageKind.TAIL:
             self.log.clear_damage()
             self.log.reject_appends(None)
         self.log.replicated_offset = LONG_MAX
@@ -148,7 +148,7 @@ class Partition(Replica):
         in_sync = self.in_sync
         return in_sync is not None and len(in_sync.isr) < self._min_isr(in_sync)
 
-    def _min_isr(self, in_sync: InSync) -> int:
+    def _min_isr(self, in_sync: IsrState) -> int:
         return min(self.log.config.min_insync_replicas, len(in_sync.replicas))
 
     def advance(self) -> None:
@@ -240,7 +240,7 @@ class Partition(Replica):
         start_offset = self.log.start_offset
         return start_offset if self.in_sync is None else self.in_sync.low_watermark(start_offset)
 
-    def wait_deleted(self, offset: int, who: Settled) -> None:
+    def wait_deleted(self, offset: int, who: OffsetWaiter) -> None:
         """Notify `who` once no live replica has records below `offset`."""
         self._deleted_waits.append((offset, who, None))
         self._settle_deletions()
@@ -253,11 +253,11 @@ class Partition(Replica):
 
     # -- appending
 
-    def wait_written(self, end_offset: int, who: Settled, part: Any) -> None:
+    def wait_written(self, end_offset: int, who: OffsetWaiter, part: Any) -> None:
         """Notify `who` once everything below `end_offset` is written."""
         self._written_waits.append((end_offset, who, part))
 
-    def wait_committed(self, end_offset: int, who: Settled, part: Any) -> None:
+    def wait_committed(self, end_offset: int, who: OffsetWaiter, part: Any) -> None:
         """Notify `who` once the high watermark has reached `end_offset`."""
         waits = self._committed_waits
         if end_offset <= self.high_watermark:
@@ -284,7 +284,7 @@ class Partition(Replica):
         log = self.log
         if log.offline:
             return ErrorCode.KAFKA_STORAGE_ERROR
-        if isinstance(log.in_flight, Hold):
+        if isinstance(log.in_flight, PausedWrite):
             return ErrorCode.REQUEST_TIMED_OUT  # the log is being moved, which takes milliseconds
         if self.internal:
             return ErrorCode.INVALID_TOPIC_EXCEPTION
@@ -319,11 +319,11 @@ class Partition(Replica):
         result = self.appends.append(batch, self.leader_epoch, internal=True)
         if isinstance(result, Refusal):
             raise KafkaError(result.code, result.message)
-        return result.base_offset if isinstance(result, Duplicate) else result
+        return result.base_offset if isinstance(result, DuplicateBatch) else result
 
     def when_committed(self, end_offset: int, then: Callable[[ErrorCode], None]) -> None:
         """Call `then` with NONE once everything below `end_offset` is committed, or with an error."""
-        self.wait_committed(end_offset, Callback(then, NEVER_MS), None)
+        self.wait_committed(end_offset, CallbackWaiter(then, NEVER_MS), None)
 
     def batches(self) -> Iterator[bytes]:
         """Every committed batch, oldest first.
@@ -422,7 +422,7 @@ class Partition(Replica):
     def _settle(self, waits: list[Wait], code: ErrorCode) -> None:
         """Notify each waiter. An exception in one must not reach the others, or the log's writer that calls this."""
         for _, who, part in waits:
-            if code and isinstance(who, ProducePending):
+            if code and isinstance(who, DelayedProduce):
                 self.count_failure(code)
             try:
                 who.settled(part, code)

@@ -11,26 +11,26 @@ from typing import Any
 
 from moldau.core.base.clock import Clock
 from moldau.core.metadata import remote
-from moldau.core.metadata.image import CLUSTER_DEFAULT, BrokerImage, ClusterImage, ResourceType
+from moldau.core.metadata.image import CLUSTER_DEFAULT, BrokerImage, MetadataImage, ResourceType
 from moldau.core.metadata.sessions import BrokerEpoch
-from moldau.core.net.links import Address, ControllerChannel, LinkFailure, Links
+from moldau.core.net.links import ControllerChannel, NodeAddress, NodeClient, RequestFailure
 from moldau.core.replication.config import ReplicationConfig
 from moldau.core.replication.follower import Follower
-from moldau.core.replication.hosted import Replica
-from moldau.core.replication.insync import UNKNOWN, Change, Patience
-from moldau.core.replication.isr_changes import IsrChanges
+from moldau.core.replication.hosted import LocalReplica
+from moldau.core.replication.insync import UNKNOWN, IsrChange, IsrTimeouts
+from moldau.core.replication.isr_changes import AlterPartitionManager
 from moldau.core.replication.partition import Partition
-from moldau.core.replication.stream import LeaderStream, Reader
-from moldau.core.replication.throttle import FOLLOWER_RATE, LEADER_RATE, Throttle, is_throttled, parse_rate
+from moldau.core.replication.stream import FetchingBroker, ReplicaFetcher
+from moldau.core.replication.throttle import FOLLOWER_RATE, LEADER_RATE, ReplicationThrottle, is_throttled, parse_rate
 
 SYNCED, PAGE_CACHE = "replication-synced", "replication-page-cache"  # purposes of connections
 
 
-class Peers:
+class PeerBrokers:
     def __init__(
         self,
         node_id: int,
-        links: Links,
+        links: NodeClient,
         controller: ControllerChannel,
         *,
         listener: str,
@@ -44,19 +44,19 @@ class Peers:
         self._listener = listener
         self._clock = clock
         self._config = config
-        self._reader = Reader(node_id, broker_epoch, clock.monotonic_ms)
-        self._fetchers: dict[tuple[int, bool], LeaderStream] = {}
+        self._reader = FetchingBroker(node_id, broker_epoch, clock.monotonic_ms)
+        self._fetchers: dict[tuple[int, bool], ReplicaFetcher] = {}
         self._brokers: Mapping[int, BrokerImage] = {}
-        self.changes = IsrChanges(node_id, controller, broker_epoch)
-        self.isr_timeouts = Patience(config.lag_time_max_ms, config.silence_max_ms)
-        self._leader_throttle, self._follower_throttle = Throttle(), Throttle()
+        self.changes = AlterPartitionManager(node_id, controller, broker_epoch)
+        self.isr_timeouts = IsrTimeouts(config.lag_time_max_ms, config.silence_max_ms)
+        self._leader_throttle, self._follower_throttle = ReplicationThrottle(), ReplicationThrottle()
 
     @property
     def now_ms(self) -> int:
         """Monotonic."""
         return self._clock.monotonic_ms()
 
-    def apply_image(self, image: ClusterImage) -> None:
+    def apply_image(self, image: MetadataImage) -> None:
         """Take the brokers and throttle rates from a newly committed image."""
         self._brokers = image.brokers
         own = image.config(ResourceType.BROKER, str(self._reader.node_id))
@@ -64,7 +64,7 @@ class Peers:
         self._leader_throttle.rate = parse_rate(own.get(LEADER_RATE, common.get(LEADER_RATE)))
         self._follower_throttle.rate = parse_rate(own.get(FOLLOWER_RATE, common.get(FOLLOWER_RATE)))
 
-    def throttle_of(self, partition: Replica, follower: int) -> Throttle | None:
+    def throttle_of(self, partition: LocalReplica, follower: int) -> ReplicationThrottle | None:
         """The leader throttle that applies to a follower of this partition, if any."""
         listed = partition.log.config.leader_replication_throttled_replicas
         in_sync = partition.in_sync
@@ -72,7 +72,7 @@ class Peers:
             return None
         return None if in_sync is None or follower in in_sync.isr else self._leader_throttle
 
-    def _own_throttle_of(self, follower: Follower) -> Throttle | None:
+    def _own_throttle_of(self, follower: Follower) -> ReplicationThrottle | None:
         listed = follower.log.config.follower_replication_throttled_replicas
         if follower.caught_up or not is_throttled(listed, follower.index, self._reader.node_id):
             return None
@@ -83,7 +83,7 @@ class Peers:
         broker = self._brokers.get(id)
         return broker is not None and broker.live and epoch in (UNKNOWN, broker.epoch)
 
-    def preferred_read_replica(self, partition: Replica, rack: str, offset: int) -> int:
+    def preferred_read_replica(self, partition: LocalReplica, rack: str, offset: int) -> int:
         """The preferred read replica (KIP-392) for a consumer in `rack` at `offset`; -1 for this broker."""
         in_sync, brokers = partition.in_sync, self._brokers
         here = brokers.get(self._reader.node_id)
@@ -100,7 +100,7 @@ class Peers:
         ]
         return max(near)[1] if near else UNKNOWN
 
-    def propose(self, partition: Partition, change: Change) -> None:
+    def propose(self, partition: Partition, change: IsrChange) -> None:
         """Ask the controller for an ISR change."""
         self.changes.propose(partition, change)
 
@@ -117,7 +117,7 @@ class Peers:
         stream = self._fetchers.get(place)
         if stream is None:
             send = partial(self.send, follower.leader, SYNCED if follower.synced_only else PAGE_CACHE)
-            stream = self._fetchers[place] = LeaderStream(
+            stream = self._fetchers[place] = ReplicaFetcher(
                 follower.leader, send, self._reader, self._config, self._own_throttle_of
             )
         stream.add(follower)
@@ -151,6 +151,8 @@ class Peers:
         broker = self._brokers.get(broker_id)
         endpoint = None if broker is None else broker.endpoints.get(self._listener)
         if endpoint is None:
-            then(LinkFailure.UNSUPPORTED)
+            then(RequestFailure.UNSUPPORTED)
         else:
-            self._links.send(Address(endpoint.host, endpoint.port, endpoint.name), request, then, timeout_ms, purpose)
+            self._links.send(
+                NodeAddress(endpoint.host, endpoint.port, endpoint.name), request, then, timeout_ms, purpose
+            )

@@ -16,16 +16,16 @@ from typing import Any, NamedTuple, TypeVar
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.log.headers import BASE_SEQUENCE, LAST_OFFSET_DELTA, PRODUCER_EPOCH, PRODUCER_ID
-from moldau.core.log.producers import SEQUENCE_MASK, ProducerStates
+from moldau.core.log.producers import SEQUENCE_MASK, ProducerStateManager
 from moldau.core.protocol.batch import HEADER, HEADER_SIZE
 
 # Pipelined batches arrive within this time: clients give up a request after 30 s (request.timeout.ms).
-KEPT_MS = 30_000
-KEPT_MAX = 10_000
+RETENTION_MS = 30_000
+ENTRIES_MAX = 10_000
 
 K = TypeVar("K")
 
-PASSING = frozenset(
+RETRIABLE_ERRORS = frozenset(
     {
         ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
         ErrorCode.UNKNOWN_TOPIC_ID,
@@ -39,7 +39,7 @@ PASSING = frozenset(
 _WHY = "An earlier batch of this producer was rejected, and must be retried first"
 
 
-class Refused(NamedTuple):
+class RejectedSequences(NamedTuple):
     """A producer's rejected sequences, from `sequence` up to but excluding `following`. Later ones get `answer`."""
 
     epoch: int
@@ -52,7 +52,7 @@ class Refused(NamedTuple):
 Key = tuple[str | bytes, int, int]  # topic as the request names it, partition, producer id
 
 
-class RefusedBatches(dict[Key, Refused]):
+class RejectedBatches(dict[Key, RejectedSequences]):
     """The first rejected batch of each producer that the log does not know.
 
     Nearly always empty, which is all that a request checks. `of_known` has the rejected batches of known producers, and
@@ -64,49 +64,53 @@ class RefusedBatches(dict[Key, Refused]):
     def __init__(self) -> None:
         super().__init__()
         self._now_ms = 0
-        self.of_known: dict[tuple[ProducerStates, int], Refused] = {}
+        self.of_known: dict[tuple[ProducerStateManager, int], RejectedSequences] = {}
 
-    def note(self, topic: str | bytes, index: int, records: Any, code: int, producers: ProducerStates | None) -> None:
+    def note(
+        self, topic: str | bytes, index: int, records: Any, code: int, producers: ProducerStateManager | None
+    ) -> None:
         """Record a rejected batch. `producers` is the log's producer state, if there is a log."""
-        if code not in PASSING or records is None or len(records) < HEADER_SIZE:
+        if code not in RETRIABLE_ERRORS or records is None or len(records) < HEADER_SIZE:
             return
         header = HEADER.unpack_from(records)
         producer_id, epoch, sequence = header[PRODUCER_ID], header[PRODUCER_EPOCH], header[BASE_SEQUENCE]
         if producer_id < 0 or sequence < 0 or (producers is not None and producers.gaps):
             return
         following = (sequence + header[LAST_OFFSET_DELTA] + 1) & SEQUENCE_MASK
-        refused = Refused(epoch, sequence, following, self._now_ms + KEPT_MS, Refusal(ErrorCode(code), _WHY))
+        refused = RejectedSequences(
+            epoch, sequence, following, self._now_ms + RETENTION_MS, Refusal(ErrorCode(code), _WHY)
+        )
         if producers is None or producers.state(producer_id) is None:
             self._note_unknown((topic, index, producer_id), refused)
         else:
             self._note_known((producers, producer_id), refused)
 
     def note_rolled_back(
-        self, topics: tuple[str | bytes, ...], index: int, code: ErrorCode, producers: ProducerStates
+        self, topics: tuple[str | bytes, ...], index: int, code: ErrorCode, producers: ProducerStateManager
     ) -> None:
         """Record batches that were rolled back after a failed write. `topics` has the topic's name and id."""
         if producers.gaps:
             return
         for producer_id, (epoch, sequence, following) in producers.rolled_back.items():
-            refused = Refused(epoch, sequence, following, self._now_ms + KEPT_MS, Refusal(code, _WHY))
+            refused = RejectedSequences(epoch, sequence, following, self._now_ms + RETENTION_MS, Refusal(code, _WHY))
             if producers.state(producer_id) is not None:
                 self._note_known((producers, producer_id), refused)
                 continue
             for topic in topics:
                 self._note_unknown((topic, index, producer_id), refused)
 
-    def _note_unknown(self, key: Key, refused: Refused) -> None:
+    def _note_unknown(self, key: Key, refused: RejectedSequences) -> None:
         before = self.get(key)
         if before is None or before.epoch != refused.epoch or _precedes(refused.sequence, before.sequence):
             _keep(self, key, refused)
 
-    def _note_known(self, key: tuple[ProducerStates, int], refused: Refused) -> None:
+    def _note_known(self, key: tuple[ProducerStateManager, int], refused: RejectedSequences) -> None:
         before = self.of_known.get(key)
         if before is not None and before.epoch == refused.epoch and before.following == refused.sequence:
             refused = refused._replace(sequence=before.sequence)
         _keep(self.of_known, key, refused)
 
-    def problem(self, topic: str | bytes, index: int, records: Any, producers: ProducerStates) -> Refusal | None:
+    def problem(self, topic: str | bytes, index: int, records: Any, producers: ProducerStateManager) -> Refusal | None:
         """The error for an unknown producer's batch that must wait for an earlier, rejected one."""
         if records is None or len(records) < HEADER_SIZE:
             return None
@@ -122,7 +126,7 @@ class RefusedBatches(dict[Key, Refused]):
         del self[key]
         return None
 
-    def cause(self, records: Any, producers: ProducerStates) -> Refusal | None:
+    def cause(self, records: Any, producers: ProducerStateManager) -> Refusal | None:
         """The error for an out-of-order batch, if the missing batch was rejected here."""
         header = HEADER.unpack_from(records)
         producer_id, epoch = header[PRODUCER_ID], header[PRODUCER_EPOCH]
@@ -141,13 +145,13 @@ class RefusedBatches(dict[Key, Refused]):
         _forget(self.of_known, now_ms)
 
 
-def _keep(batches: dict[K, Refused], key: K, refused: Refused) -> None:
-    if key not in batches and len(batches) >= KEPT_MAX:
+def _keep(batches: dict[K, RejectedSequences], key: K, refused: RejectedSequences) -> None:
+    if key not in batches and len(batches) >= ENTRIES_MAX:
         del batches[next(iter(batches))]
     batches[key] = refused
 
 
-def _forget(batches: dict[K, Refused], now_ms: int) -> None:
+def _forget(batches: dict[K, RejectedSequences], now_ms: int) -> None:
     for key in [key for key, refused in batches.items() if refused.until_ms <= now_ms]:
         del batches[key]
 

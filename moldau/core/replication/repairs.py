@@ -17,16 +17,16 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 
-from moldau.core.log.damage import Damage, Kind
-from moldau.core.log.directories import LogDirectories
+from moldau.core.log.damage import Damage, DamageKind
+from moldau.core.log.directories import LogManager
 from moldau.core.log.directory import LogDirectory
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.metadata.directories import directory_of
-from moldau.core.metadata.image import NO_LEADER, ClusterImage, PartitionImage
+from moldau.core.metadata.image import NO_LEADER, MetadataImage, PartitionImage
 from moldau.core.replication.follower import Follower
 from moldau.core.replication.insync import LOST_DIRECTORY
 from moldau.core.replication.partition import Partition
-from moldau.core.replication.peers import Peers
+from moldau.core.replication.peers import PeerBrokers
 
 log = logging.getLogger("moldau.replication")
 
@@ -36,13 +36,13 @@ RETRY_MS = 1000
 Key = tuple[bytes, int]  # topic id, partition
 
 
-class Repairs:
+class ReplicaRepairs:
     """The repairs of one broker's replicas."""
 
     def __init__(
         self,
         node_id: int,
-        directories: LogDirectories,
+        directories: LogManager,
         leader: Callable[[str, int], Partition | None],
         follower: Callable[[Key], Follower | None],
         replace: Callable[[Key], None],
@@ -69,7 +69,7 @@ class Repairs:
             return "it is being copied from the leader again"
         return None
 
-    def tick(self, image: ClusterImage, peers: Peers | None, now_ms: int) -> None:
+    def tick(self, image: MetadataImage, peers: PeerBrokers | None, now_ms: int) -> None:
         """Take the next step of every repair."""
         if now_ms < self._due_ms:
             return
@@ -83,7 +83,7 @@ class Repairs:
             self._send_at_ms = now_ms + RETRY_MS
             peers.assign_directories(self._assigning)
 
-    def _step(self, image: ClusterImage, key: Key) -> None:
+    def _step(self, image: MetadataImage, key: Key) -> None:
         topic, index = image.topics_by_id.get(key[0]), key[1]
         if topic is None or index >= len(topic.partitions) or self._node_id not in topic.partitions[index].replicas:
             self._forget(key)
@@ -123,13 +123,13 @@ class Repairs:
                 self._assign(key, home.id)
         elif state.leader == NO_LEADER:
             # The other in-sync replicas failed before the controller got the request.
-            if damage.kind is not Kind.TAIL and not self._is_copying(key):
+            if damage.kind is not DamageKind.TAIL and not self._is_copying(key):
                 self._assign(key, home.id)
         elif follower is not None and self._node_id not in state.isr:
             self._replace(key)
 
-    def _must_step_down(self, image: ClusterImage, state: PartitionImage, damage: Damage) -> bool:
-        if damage.kind is Kind.TAIL and len(state.replicas) > 1:
+    def _must_step_down(self, image: MetadataImage, state: PartitionImage, damage: Damage) -> bool:
+        if damage.kind is DamageKind.TAIL and len(state.replicas) > 1:
             return True
         others = (image.brokers.get(id) for id in state.isr if id != self._node_id)
         return state.leader != NO_LEADER and any(broker is not None and broker.live for broker in others)

@@ -7,40 +7,40 @@ from collections.abc import Callable
 from functools import partial
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.base.workers import Done, Work
+from moldau.core.base.workers import DoneCallback, Work
 from moldau.core.log.config import LogConfig
-from moldau.core.log.damage import Kind, missing
-from moldau.core.log.directories import LogDirectories
+from moldau.core.log.damage import DamageKind, missing_records
+from moldau.core.log.directories import LogManager
 from moldau.core.log.directory import LogDirectory
 from moldau.core.log.names import METADATA_TOPIC
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.metadata.directories import directory_of
-from moldau.core.metadata.image import NO_LEADER, ClusterImage, PartitionImage, ResourceType, TopicImage
+from moldau.core.metadata.image import NO_LEADER, MetadataImage, PartitionImage, ResourceType, TopicImage
 from moldau.core.metadata.names import INTERNAL_TOPICS
 from moldau.core.replication.conditional import ConditionalLog
 from moldau.core.replication.follower import Follower
-from moldau.core.replication.gate import Gates
+from moldau.core.replication.gate import ValidationQueues
 from moldau.core.replication.handover import is_successor
-from moldau.core.replication.hosted import Replica
-from moldau.core.replication.insync import LOST_DIRECTORY, InSync
+from moldau.core.replication.hosted import LocalReplica
+from moldau.core.replication.insync import LOST_DIRECTORY, IsrState
 from moldau.core.replication.partition import Partition
-from moldau.core.replication.peers import Peers
-from moldau.core.replication.refused import RefusedBatches
-from moldau.core.replication.repairs import Repairs
-from moldau.core.replication.standby import Standby
-from moldau.core.replication.turns import Turns
+from moldau.core.replication.peers import PeerBrokers
+from moldau.core.replication.refused import RejectedBatches
+from moldau.core.replication.repairs import ReplicaRepairs
+from moldau.core.replication.standby import StandbyVersions
+from moldau.core.replication.turns import LoopTimeBudget
 
 log = logging.getLogger("moldau.replication")
 
 # The log of a replica that was reassigned away is kept this long. If it is assigned back, its leader may still rely on
 # the old fetch offset.
-DEPARTED_MS = 10_000
+REMOVED_REPLICA_RETENTION_MS = 10_000
 
 # None: this broker does not lead the partition.
-Hosted = Partition | None
+LedPartition = Partition | None
 
 
-class Replicas:
+class ReplicaManager:
     """A lookup by topic name or id costs one dictionary access: a topic's partitions are a list."""
 
     __slots__ = (
@@ -69,25 +69,27 @@ class Replicas:
     )
 
     def __init__(
-        self, node_id: int, directories: LogDirectories, config_of: Callable[[ClusterImage, str], LogConfig]
+        self, node_id: int, directories: LogManager, config_of: Callable[[MetadataImage, str], LogConfig]
     ) -> None:
         self.node_id = node_id
         self.directories = directories
         self._config_of = config_of
         self._laggards_due_ms = 0
         self._removed_replicas: dict[tuple[bytes, int], tuple[str, int]] = {}  # topic name, and when to delete the log
-        self._standbys: dict[tuple[bytes, int], Standby] = {}  # of partitions that others lead
+        self._standbys: dict[tuple[bytes, int], StandbyVersions] = {}  # of partitions that others lead
         self._starting = True  # no client is served yet
-        self.by_name: dict[str, list[Hosted]] = {}
-        self.by_id: dict[bytes, list[Hosted]] = {}
-        self.peers: Peers | None = None  # set before the first image, or never
+        self.by_name: dict[str, list[LedPartition]] = {}
+        self.by_id: dict[bytes, list[LedPartition]] = {}
+        self.peers: PeerBrokers | None = None  # set before the first image, or never
         self.followed: dict[tuple[bytes, int], Follower] = {}  # partitions that others lead, by topic id and index
-        self.validation_queues: Gates | None = None  # for topics that validate records; set at startup, or never
-        self.turns: Turns | None = None  # for loading key versions; set at startup, or never
+        self.validation_queues: ValidationQueues | None = (
+            None  # for topics that validate records; set at startup, or never
+        )
+        self.turns: LoopTimeBudget | None = None  # for loading key versions; set at startup, or never
         self.failures: dict[int, int] = {}  # batches for partitions that are not here, by error code
-        self.refused = RefusedBatches()
-        self.repairs = Repairs(node_id, directories, self.get, self.followed.get, self._replace_damaged)
-        self._image: ClusterImage | None = None  # None before the first one, and once closed
+        self.refused = RejectedBatches()
+        self.repairs = ReplicaRepairs(node_id, directories, self.get, self.followed.get, self._replace_damaged)
+        self._image: MetadataImage | None = None  # None before the first one, and once closed
         self.now_ms = 0  # as of the last tick: coarse, and free on the hot path
         self.on_became_leader: Callable[[Partition], None] | None = None
         self.on_lost_leadership: Callable[[Partition], None] | None = None
@@ -102,7 +104,7 @@ class Replicas:
             return None
         return partitions[index]
 
-    def replica(self, topic: str, index: int) -> Replica | None:
+    def replica(self, topic: str, index: int) -> LocalReplica | None:
         """The local replica, leader or follower."""
         partition = self.get(topic, index)
         if partition is not None or not self.followed:
@@ -110,7 +112,7 @@ class Replicas:
         partition_log = self.directories.get(topic, index)
         return None if partition_log is None else self.followed.get((partition_log.topic_id, index))
 
-    def named(self, topic: str | bytes, index: int) -> Replica | None:
+    def named(self, topic: str | bytes, index: int) -> LocalReplica | None:
         """Like `replica`, where the topic may be an id."""
         if isinstance(topic, str):
             return self.replica(topic, index)
@@ -141,7 +143,7 @@ class Replicas:
         """Every partition that this broker leads."""
         return [partition for partitions in self.by_name.values() for partition in partitions if partition is not None]
 
-    def apply(self, image: ClusterImage, before: ClusterImage | None) -> None:
+    def apply(self, image: MetadataImage, before: MetadataImage | None) -> None:
         """Update the replicas to match a newly committed image."""
         if self.peers is not None:
             self.peers.apply_image(image)
@@ -182,7 +184,7 @@ class Replicas:
                 if partition is not None:
                     partition.expire(now_ms)
                     if partition.in_sync is not None:
-                        _look_after_followers(partition, partition.in_sync, laggards=laggards)
+                        _maintain_isr(partition, partition.in_sync, laggards=laggards)
         if self._standbys:
             self._read_versions()
         if self._removed_replicas:
@@ -227,7 +229,7 @@ class Replicas:
         for partition in self.all():
             partition.close(code)
 
-    def _reconfigure(self, image: ClusterImage, before: ClusterImage) -> None:
+    def _reconfigure(self, image: MetadataImage, before: MetadataImage) -> None:
         """Apply changed configs to the open logs."""
         changed = {resource for resource, own in image.configs.items() if before.configs.get(resource) is not own}
         changed |= before.configs.keys() - image.configs.keys()
@@ -246,7 +248,7 @@ class Replicas:
                     self.peers.unfollow(follower)  # each durability has its own fetcher
                     self.peers.follow(follower)
 
-    def _update(self, image: ClusterImage, topic: TopicImage) -> None:
+    def _update(self, image: MetadataImage, topic: TopicImage) -> None:
         hosted = self.by_name.get(topic.name)
         if hosted is None or self.by_id.get(topic.id) is not hosted:
             hosted = []
@@ -273,7 +275,7 @@ class Replicas:
         elif self.repairs.lost:
             self.repairs.lost.discard((topic.id, index))
 
-    def _lead(self, image: ClusterImage, topic: TopicImage, index: int, partition: Hosted) -> Partition:
+    def _lead(self, image: MetadataImage, topic: TopicImage, index: int, partition: LedPartition) -> Partition:
         state = topic.partitions[index]
         follower = self.followed.pop((topic.id, index), None)
         if follower is not None:
@@ -301,12 +303,12 @@ class Replicas:
         peers = self.peers
         if peers is not None and len(state.replicas) > 1:
             end_offset = partition.log.end_offset
-            in_sync = InSync(self.node_id, state, end_offset, peers.now_ms, peers.eligible)
+            in_sync = IsrState(self.node_id, state, end_offset, peers.now_ms, peers.eligible)
             partition.start_replication(in_sync, peers, committed)
         elif partition.in_sync is not None:
             partition.stop_replication()
 
-    def _stop_leading(self, partition: Hosted) -> Hosted:
+    def _stop_leading(self, partition: LedPartition) -> LedPartition:
         """Stop leading a partition."""
         if partition is None or partition.closed:
             return partition
@@ -321,7 +323,7 @@ class Replicas:
         partition.close(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         return None
 
-    def _follow(self, image: ClusterImage, topic: TopicImage, index: int, peers: Peers) -> None:
+    def _follow(self, image: MetadataImage, topic: TopicImage, index: int, peers: PeerBrokers) -> None:
         """Follow the partition if it is assigned to this broker; otherwise schedule its deletion."""
         state = topic.partitions[index]
         key = (topic.id, index)
@@ -335,7 +337,7 @@ class Replicas:
             self._stop_following(follower)
         if self.node_id not in state.replicas:
             if self.directories.get(topic.name, index) is not None:
-                self._removed_replicas.setdefault(key, (topic.name, self.now_ms + DEPARTED_MS))
+                self._removed_replicas.setdefault(key, (topic.name, self.now_ms + REMOVED_REPLICA_RETENTION_MS))
             return
         self._removed_replicas.pop(key, None)
         absent = self.directories.get(topic.name, index) is None
@@ -354,7 +356,7 @@ class Replicas:
         )
         if partition_log.config.conditional and key not in self._standbys:
             in_background = partial(self._in_background, topic.name, index)
-            self._standbys[key] = Standby(partition_log, len(topic.partitions), in_background)
+            self._standbys[key] = StandbyVersions(partition_log, len(topic.partitions), in_background)
         self._report_directory(topic, index, state)
         if state.leader != NO_LEADER:
             peers.follow(follower)
@@ -398,7 +400,7 @@ class Replicas:
         self._follow(image, image.topics_by_id[key[0]], follower.index, peers)
         peers.flush()
 
-    def _create_leader(self, image: ClusterImage, topic: TopicImage, index: int) -> Partition:
+    def _create_leader(self, image: MetadataImage, topic: TopicImage, index: int) -> Partition:
         state = topic.partitions[index]
         partition_log = self._log_of(image, topic, index, state)
         partition = Partition(
@@ -433,7 +435,7 @@ class Replicas:
         if home is not None and directory_of(state, self.node_id) not in (home.id, LOST_DIRECTORY):
             self._unassigned[topic.id, index] = home.id
 
-    def _in_background(self, topic: str, index: int, work: Work, done: Done) -> None:
+    def _in_background(self, topic: str, index: int, work: Work, done: DoneCallback) -> None:
         """Run `work` off the loop, in order with the other file operations of the partition's directory."""
         home = self.directories.directory_of(topic, index)
         if home is None or home.offline:
@@ -448,7 +450,7 @@ class Replicas:
         home = self.directories.by_id(directory_of(state, self.node_id))
         return home if home is not None and (topic.name, index) in home.vanished else None
 
-    def _log_of(self, image: ClusterImage, topic: TopicImage, index: int, state: PartitionImage) -> PartitionLog:
+    def _log_of(self, image: MetadataImage, topic: TopicImage, index: int, state: PartitionImage) -> PartitionLog:
         """Open the partition's log, and mark the losses found at startup as damage where they matter."""
         partition_log = self._open_log(image, topic, index, state)
         partition_log.under_replicated = len(state.isr) < len(state.replicas)
@@ -456,19 +458,19 @@ class Replicas:
         if home is not None:
             end_offset = home.vanished.pop((topic.name, index))
             if not partition_log.end_offset:
-                partition_log.mark_missing(missing(Kind.TAIL, 0, end_offset))
+                partition_log.mark_missing(missing_records(DamageKind.TAIL, 0, end_offset))
         gaps, partition_log.gaps = partition_log.gaps, ()
         if not partition_log.config.compacted:
             for start, end in gaps:
-                partition_log.mark_missing(missing(Kind.GAP, start, end))
+                partition_log.mark_missing(missing_records(DamageKind.GAP, start, end))
         damage = partition_log.damage
-        if damage is not None and damage.kind is Kind.TAIL and len(state.replicas) == 1:
+        if damage is not None and damage.kind is DamageKind.TAIL and len(state.replicas) == 1:
             # No other replica has them, and new records are about to get their offsets.
             log.error("%s: %s, and there is no other replica", partition_log.directory, damage.reason)
             partition_log.clear_damage()
         return partition_log
 
-    def _open_log(self, image: ClusterImage, topic: TopicImage, index: int, state: PartitionImage) -> PartitionLog:
+    def _open_log(self, image: MetadataImage, topic: TopicImage, index: int, state: PartitionImage) -> PartitionLog:
         config = self._config_of(image, topic.name)
         directories = self.directories
         assigned = directory_of(state, self.node_id)
@@ -483,7 +485,7 @@ class Replicas:
         existing.reconfigure(config)
         return existing
 
-    def belongs(self, image: ClusterImage, partition_log: PartitionLog) -> bool:
+    def belongs(self, image: MetadataImage, partition_log: PartitionLog) -> bool:
         """Whether the metadata has this log's partition on this broker, whoever leads it.
 
         The log of a replica that was reassigned away counts too: `_departed` deletes it, also after a crash.
@@ -518,7 +520,7 @@ class Replicas:
             self.directories.delete_log(topic.name, partition.index)
 
 
-def _look_after_followers(partition: Partition, in_sync: InSync, *, laggards: bool) -> None:
+def _maintain_isr(partition: Partition, in_sync: IsrState, *, laggards: bool) -> None:
     if len(in_sync.isr) < len(in_sync.replicas):
         # A caught-up follower does not resend its offset when it becomes eligible, so check here.
         partition.maybe_expand_isr()

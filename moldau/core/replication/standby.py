@@ -15,22 +15,22 @@ from moldau.core.base.errors import CorruptData
 from moldau.core.base.options import LONG_MAX
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.versions.index import VersionIndex
-from moldau.core.log.versions.keeping import UNREAD, InBackground, VersionKeeper
+from moldau.core.log.versions.keeping import UNREAD, InBackground, VersionIndexStore
 
 log = logging.getLogger("moldau.replication")
 
-SLICES_A_TICK = 10  # each takes a millisecond or two
+SLICES_PER_TICK = 10  # each takes a millisecond or two
 
 
-class Versions(NamedTuple):
+class LoadedVersions(NamedTuple):
     """The index so far, and the slices that remain to be loaded."""
 
     entries: VersionIndex
-    keeper: VersionKeeper
+    keeper: VersionIndexStore
     slices: Iterator[None]
 
 
-class Standby:
+class StandbyVersions:
     """Call `follow` often."""
 
     __slots__ = ("_broken", "_busy", "_in_background", "_left", "_partitions", "_slices", "index", "keeper", "log")
@@ -46,15 +46,15 @@ class Standby:
 
     def _begin(self) -> None:
         self.index = VersionIndex(self.log.partition, self._partitions)
-        self.keeper = VersionKeeper(self.log, self.index, self._in_background)
+        self.keeper = VersionIndexStore(self.log, self.index, self._in_background)
         self.keeper.follows = True
         self._slices: Iterator[None] | None = self.keeper.read_slices()  # None: all of them were loaded
         self.log.least_end = LONG_MAX
 
-    def over(self, partition_log: PartitionLog) -> Standby:
+    def over(self, partition_log: PartitionLog) -> StandbyVersions:
         """A new instance for the log that replaced this one."""
         self._busy = False
-        return Standby(partition_log, self._partitions, self._in_background)
+        return StandbyVersions(partition_log, self._partitions, self._in_background)
 
     def follow(self, committed: int) -> None:
         """Continue reading up to `committed`."""
@@ -65,7 +65,7 @@ class Standby:
         if self._slices is None and committed > self.keeper.offset:
             self._slices = self.keeper.replay_slices(committed)
         if self._slices is not None:
-            self._busy, self._left = True, SLICES_A_TICK
+            self._busy, self._left = True, SLICES_PER_TICK
             self._in_background(_nothing, self._go_on)
 
     def _handle_truncation(self) -> None:
@@ -100,13 +100,13 @@ class Standby:
             self._busy = True
             self._in_background(_nothing, self._go_on)
 
-    def take_over(self) -> Versions:
+    def take_over(self) -> LoadedVersions:
         """Hand the index over when this broker becomes leader."""
         self._busy = False
         self._handle_truncation()
         self.keeper.follows = False
         self.keeper.replayed = 0  # count only what writers wait for
-        return Versions(self.index, self.keeper, chain(self._slices or (), self.keeper.replay_slices()))
+        return LoadedVersions(self.index, self.keeper, chain(self._slices or (), self.keeper.replay_slices()))
 
 
 def _nothing() -> None:

@@ -16,7 +16,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from moldau.core.base.errors import ErrorCode, MoldauError, Refusal
-from moldau.core.net.links import LinkFailure
+from moldau.core.net.links import RequestFailure
 from moldau.core.protocol.messages.fetch import (
     FetchPartition,
     FetchRequest,
@@ -30,21 +30,21 @@ from moldau.core.protocol.messages.list_offsets import (
     ListOffsetsResponse,
     ListOffsetsTopic,
 )
-from moldau.core.replication.asked import AskedSession, Key
+from moldau.core.replication.asked import FetchSessionClient, Key
 from moldau.core.replication.config import ReplicationConfig
-from moldau.core.replication.cutting import Way, after_out_of_range
+from moldau.core.replication.cutting import OutOfRangeAction, after_out_of_range
 from moldau.core.replication.follower import FIRST_BACKOFF_MS, Follower
-from moldau.core.replication.throttle import Throttle
+from moldau.core.replication.throttle import ReplicationThrottle
 
 log = logging.getLogger("moldau.replication")
 
 LATEST, EARLIEST_LOCAL = -1, -4
 
 Send = Callable[[Any, Callable[[Any], None], int], None]
-ThrottleOf = Callable[[Follower], Throttle | None]
+ThrottleOf = Callable[[Follower], ReplicationThrottle | None]
 
 # Transient errors while metadata propagates; not worth a warning.
-_PASSING = frozenset(
+_TRANSIENT_ERRORS = frozenset(
     {
         ErrorCode.NOT_LEADER_OR_FOLLOWER,
         ErrorCode.UNKNOWN_LEADER_EPOCH,
@@ -55,7 +55,7 @@ _PASSING = frozenset(
     }
 )
 
-_NO_SESSION = frozenset(
+_SESSION_ERRORS = frozenset(
     {
         ErrorCode.FETCH_SESSION_ID_NOT_FOUND,
         ErrorCode.INVALID_FETCH_SESSION_EPOCH,
@@ -64,7 +64,7 @@ _NO_SESSION = frozenset(
 )
 
 
-class Reader(NamedTuple):
+class FetchingBroker(NamedTuple):
     """The fetching broker."""
 
     node_id: int
@@ -72,11 +72,11 @@ class Reader(NamedTuple):
     now_ms: Callable[[], int]  # monotonic
 
 
-class LeaderStream:
+class ReplicaFetcher:
     """`send(request, callback, timeout_ms)` sends a request to the leader."""
 
     def __init__(
-        self, leader: int, send: Send, reader: Reader, config: ReplicationConfig, throttle_of: ThrottleOf
+        self, leader: int, send: Send, reader: FetchingBroker, config: ReplicationConfig, throttle_of: ThrottleOf
     ) -> None:
         self.leader = leader
         self._send = send
@@ -84,7 +84,7 @@ class LeaderStream:
         self._config = config
         self._throttle_of = throttle_of
         self._followers: dict[Key, Follower] = {}
-        self._asked = AskedSession()
+        self._asked = FetchSessionClient()
         self._positions: dict[Key, tuple[int, int, int]] = {}  # as last sent to the leader: see `_position_of`
         self._named: dict[Key, int] = {}  # the number of the request that sent the position
         self._sent = 0
@@ -187,12 +187,12 @@ class LeaderStream:
 
     # -- responses
 
-    def _on_response(self, generation: int, number: int, outcome: FetchResponse | LinkFailure) -> None:
+    def _on_response(self, generation: int, number: int, outcome: FetchResponse | RequestFailure) -> None:
         if generation != self._generation:
             return
         self._waiting -= 1
-        if isinstance(outcome, LinkFailure) or outcome.error_code:
-            self._failed(outcome if isinstance(outcome, LinkFailure) else ErrorCode(outcome.error_code))
+        if isinstance(outcome, RequestFailure) or outcome.error_code:
+            self._failed(outcome if isinstance(outcome, RequestFailure) else ErrorCode(outcome.error_code))
             return
         self._failures = 0
         self._asked.answered(outcome)
@@ -212,13 +212,13 @@ class LeaderStream:
                     take()
         self.maybe_fetch()
 
-    def _failed(self, why: LinkFailure | ErrorCode) -> None:
+    def _failed(self, why: RequestFailure | ErrorCode) -> None:
         """The whole request failed, so the state of the leader's session is unknown."""
         self._asked.reset()
         self._waiting = 0
         self._generation += 1
         self._failures += 1
-        if self._failures == 1 and why in _NO_SESSION:
+        if self._failures == 1 and why in _SESSION_ERRORS:
             self.maybe_fetch()
             return
         wait_ms = min(FIRST_BACKOFF_MS << min(self._failures - 1, 10), self._config.fetch_backoff_ms)
@@ -245,7 +245,7 @@ class LeaderStream:
                 self._schedule_fetch(key, follower)
                 return
             code, why = refusal.code, refusal.message or refusal.code.name
-        if code not in _PASSING and not follower.backoff_ms:
+        if code not in _TRANSIENT_ERRORS and not follower.backoff_ms:
             log.warning("%s-%d cannot be copied from broker %d: %s", follower.topic, follower.index, self.leader, why)
         self._delay(key, follower)
 
@@ -265,10 +265,10 @@ class LeaderStream:
             request = ListOffsetsRequest(self._reader.node_id, topics=[ListOffsetsTopic(follower.topic, [part])])
             self._send(request, lambda outcome: answered(outcome, then), self._config.socket_timeout_ms)
 
-        def answered(outcome: ListOffsetsResponse | LinkFailure, then: Callable[[int], None]) -> None:
+        def answered(outcome: ListOffsetsResponse | RequestFailure, then: Callable[[int], None]) -> None:
             if self._followers.get(key) is not follower:
                 return
-            found = None if isinstance(outcome, LinkFailure) else outcome.topics[0].partitions[0]
+            found = None if isinstance(outcome, RequestFailure) else outcome.topics[0].partitions[0]
             if found is None or found.error_code or found.offset < 0:
                 self._delay(key, follower)
             else:
@@ -277,9 +277,9 @@ class LeaderStream:
         def go_on(leader_end: int, leader_start: int) -> None:
             step = after_out_of_range(follower.log.end_offset, leader_start, leader_end)
             try:
-                if step.way is Way.CUT:
+                if step.way is OutOfRangeAction.CUT:
                     follower.truncate_to(step.offset, leader_start)
-                elif step.way is Way.ANEW:
+                elif step.way is OutOfRangeAction.ANEW:
                     follower.reset(step.offset)
             except (MoldauError, OSError) as error:
                 log.warning("%s-%d cannot be truncated: %s", follower.topic, follower.index, error)

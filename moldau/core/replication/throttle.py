@@ -27,7 +27,7 @@ def is_throttled(listed: tuple[str, ...], index: int, broker: int) -> bool:
     return bool(listed) and (listed == ALL or f"{index}:{broker}" in listed)
 
 
-class Throttle:
+class ReplicationThrottle:
     """A limit in bytes per second: after a transfer, the next waits until its time has passed."""
 
     __slots__ = ("_free_at_ms", "_rate")

@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 
-TURN_MS = 3  # no slice starts later than this in an iteration
+BUDGET_MS = 3  # no slice starts later than this in an iteration
 
 
-class Turns:
+class LoopTimeBudget:
     """`now_ms` is monotonic. `call_soon` runs a call in the next loop iteration."""
 
     __slots__ = ("_call_soon", "_now_ms", "_until_ms", "_waiting")
@@ -25,7 +25,7 @@ class Turns:
     def has_time(self) -> bool:
         """Whether a slice may start now. The first call of an iteration starts its budget."""
         if self._until_ms is None:
-            self._until_ms = self._now_ms() + TURN_MS
+            self._until_ms = self._now_ms() + BUDGET_MS
             self._call_soon(self._next_turn)
             return True
         return self._now_ms() < self._until_ms

@@ -12,7 +12,7 @@ from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import WEIGHT, Pending
 
 
-class Settled(Protocol):
+class OffsetWaiter(Protocol):
     """Waits for an offset to be acknowledged."""
 
     deadline_ms: int
@@ -21,7 +21,7 @@ class Settled(Protocol):
         """The offset is acknowledged (NONE), or never will be. `part` is what was given with the wait."""
 
 
-class PartsPending(Pending[Any]):
+class DelayedResponse(Pending[Any]):
     """A response that waits for an offset in each of its partitions."""
 
     __slots__ = ("deadline_ms", "remaining", "response")
@@ -37,7 +37,7 @@ class PartsPending(Pending[Any]):
         self.deadline_ms = deadline_ms
 
 
-class ProducePending(PartsPending):
+class DelayedProduce(DelayedResponse):
     """A delayed Produce response. `part` is one partition's response, whose error is filled in here."""
 
     __slots__ = ()
@@ -62,13 +62,13 @@ class ProducePending(PartsPending):
             part.log_append_time_ms = -1
 
 
-class EarlyProducePending(ProducePending):
+class LegacyDelayedProduce(DelayedProduce):
     """A delayed Produce response of a version without per-record errors."""
 
     __slots__ = ()
 
 
-class Callback:
+class CallbackWaiter:
     """A plain function that waits for an offset (coordinators, ListOffsets)."""
 
     __slots__ = ("_then", "deadline_ms")

@@ -14,24 +14,24 @@ from typing import Any, NamedTuple
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.coordinators.transaction.coordinator import TransactionCoordinator
-from moldau.core.coordinators.transaction.machine import TV2, Caller
-from moldau.core.coordinators.waiting import when_answered
+from moldau.core.coordinators.transaction.machine import TV2, ProducerIdAndEpoch
+from moldau.core.coordinators.waiting import when_complete
 from moldau.core.log.headers import ATTRIBUTES, BASE_SEQUENCE, PRODUCER_EPOCH, PRODUCER_ID
-from moldau.core.log.producers import Duplicate, Transaction
+from moldau.core.log.producers import DuplicateBatch, ProducerTxnState
 from moldau.core.protocol.batch import HEADER, HEADER_SIZE, TRANSACTIONAL
 from moldau.core.replication.partition import Partition
-from moldau.core.server.transaction_partitions import Errors, TransactionPartitions, ended_since
+from moldau.core.server.transaction_partitions import AddPartitionsToTxnManager, PartitionErrors, ended_since
 
 ADDS_SINCE = 12
 ABORTABLE_SINCE = 11
 TOPIC_IDS_SINCE = 13
 
-Coordinator = TransactionCoordinator | TransactionPartitions  # local only, or on any broker
-Outcome = int | Duplicate | Refusal
-Then = Callable[[Outcome, bytes], None]  # receives a held batch's outcome, and the batch
+AnyTransactionCoordinator = TransactionCoordinator | AddPartitionsToTxnManager  # local only, or on any broker
+AppendOutcome = int | DuplicateBatch | Refusal
+AppendCallback = Callable[[AppendOutcome, bytes], None]  # receives a held batch's outcome, and the batch
 
 
-class NotAdmitted(Refusal):
+class VerificationFailure(Refusal):
     """The coordinator rejected the batch; no append was attempted."""
 
     __slots__ = ()
@@ -40,7 +40,7 @@ class NotAdmitted(Refusal):
 NOT_ADDED = "Partition was not added to the transaction"
 
 # Transient coordinator errors. Older clients may not retry them, but all clients retry NOT_ENOUGH_REPLICAS.
-_PASSING = frozenset(
+_TRANSIENT_ERRORS = frozenset(
     {
         ErrorCode.CONCURRENT_TRANSACTIONS,
         ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
@@ -51,16 +51,16 @@ _PASSING = frozenset(
 )
 
 
-class _Held(NamedTuple):
+class _HeldBatch(NamedTuple):
     """A batch that waits for the coordinator."""
 
     partition: Partition
     records: bytes
-    then: Then
-    known: Transaction | None  # the producer's transaction state in the partition when the batch arrived
+    then: AppendCallback
+    known: ProducerTxnState | None  # the producer's transaction state in the partition when the batch arrived
 
 
-class Admissions:
+class PartitionVerifier:
     """Counts the held batches of all connections, by partition and producer.
 
     `verifies`: whether batches of older clients are verified (`transaction.partition.verification.enable`).
@@ -68,7 +68,7 @@ class Admissions:
 
     __slots__ = ("_held", "coordinator", "verifies")
 
-    def __init__(self, coordinator: Coordinator, verifies: Callable[[], bool]) -> None:
+    def __init__(self, coordinator: AnyTransactionCoordinator, verifies: Callable[[], bool]) -> None:
         self.coordinator = coordinator
         self.verifies = verifies
         self._held: dict[tuple[Partition, int], int] = {}
@@ -89,7 +89,7 @@ class Admissions:
             del self._held[key]
 
 
-class Admission:
+class TransactionalAppend:
     """The appends of one transactional Produce request.
 
     Batches held while `gathering` are verified in one coordinator request; later ones are verified one by one.
@@ -97,14 +97,14 @@ class Admission:
 
     __slots__ = ("_admissions", "_gathered", "_name", "_version", "gathering")
 
-    def __init__(self, admissions: Admissions, name: str, version: int) -> None:
+    def __init__(self, admissions: PartitionVerifier, name: str, version: int) -> None:
         self._admissions = admissions
         self._name = name
         self._version = version
-        self._gathered: dict[Caller, list[_Held]] = {}
+        self._gathered: dict[ProducerIdAndEpoch, list[_HeldBatch]] = {}
         self.gathering = True
 
-    def append(self, partition: Partition, records: Any, then: Then) -> Outcome | None:
+    def append(self, partition: Partition, records: Any, then: AppendCallback) -> AppendOutcome | None:
         """Append a batch, like a log does. Returns None if it is held; `then` receives the outcome later."""
         log = partition.appends
         if len(records) < HEADER_SIZE:
@@ -112,7 +112,7 @@ class Admission:
         header = HEADER.unpack_from(records)
         if not header[ATTRIBUTES] & TRANSACTIONAL:
             return log.append(records, partition.leader_epoch)
-        caller = Caller(header[PRODUCER_ID], header[PRODUCER_EPOCH])
+        caller = ProducerIdAndEpoch(header[PRODUCER_ID], header[PRODUCER_EPOCH])
         known = partition.log.producers.transactions.get(caller.producer_id)
         is_open = known is not None and known.first_offset >= 0 and known.epoch == caller.epoch
         passes = is_open or (self._version < ADDS_SINCE and not self._admissions.verifies())
@@ -120,7 +120,7 @@ class Admission:
             return log.append(records, partition.leader_epoch, transactional=True)
         self._admissions.hold(partition, caller.producer_id)
         kept = records if isinstance(records, bytes) else bytes(records)
-        self._gathered.setdefault(caller, []).append(_Held(partition, kept, then, known))
+        self._gathered.setdefault(caller, []).append(_HeldBatch(partition, kept, then, known))
         if not self.gathering:
             self.ask()
         return None
@@ -134,11 +134,13 @@ class Admission:
             partitions = frozenset((each.partition.topic, each.partition.index) for each in held)
             answered = partial(self._answered, caller, held)
             if self._version >= ADDS_SINCE:
-                when_answered(coordinator.add(self._name, caller, partitions, TV2), answered)
+                when_complete(coordinator.add(self._name, caller, partitions, TV2), answered)
             else:
-                when_answered(coordinator.verify(self._name, caller, partitions), answered)
+                when_complete(coordinator.verify(self._name, caller, partitions), answered)
 
-    def _answered(self, caller: Caller, held: list[_Held], answer: ErrorCode | Errors) -> None:
+    def _answered(
+        self, caller: ProducerIdAndEpoch, held: list[_HeldBatch], answer: ErrorCode | PartitionErrors
+    ) -> None:
         for each in held:
             partition, records = each.partition, each.records
             self._admissions.release(partition, caller.producer_id)
@@ -148,7 +150,9 @@ class Admission:
                 partition.refused.note(topic, partition.index, records, outcome.code, producers)
             each.then(outcome, records)
 
-    def _outcome(self, caller: Caller, held: _Held, answer: ErrorCode | Errors) -> Outcome:
+    def _outcome(
+        self, caller: ProducerIdAndEpoch, held: _HeldBatch, answer: ErrorCode | PartitionErrors
+    ) -> AppendOutcome:
         partition, records, _, known = held
         producers, refused = partition.log.producers, partition.refused
         where = partition.topic, partition.index
@@ -164,7 +168,7 @@ class Admission:
         # An earlier batch may have been rejected while this one waited.
         if refused and (early := refused.problem(self._key_of(partition), partition.index, records, producers)):
             return early
-        if self._version >= ADDS_SINCE and _skips(partition, records):
+        if self._version >= ADDS_SINCE and _skips_first_sequence(partition, records):
             return Refusal(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)
         return partition.appends.append(records, partition.leader_epoch, transactional=True)
 
@@ -172,23 +176,23 @@ class Admission:
         """The topic as this request names it."""
         return partition.topic if self._version < TOPIC_IDS_SINCE else partition.topic_id
 
-    def refusal(self, error: ErrorCode) -> NotAdmitted:
+    def refusal(self, error: ErrorCode) -> VerificationFailure:
         """Translate a coordinator error into the error for the producer."""
         if error is ErrorCode.CONCURRENT_TRANSACTIONS and self._version >= ADDS_SINCE:
-            return NotAdmitted(error)  # these clients expect it while the previous transaction completes
-        if error in _PASSING:
-            return NotAdmitted(
+            return VerificationFailure(error)  # these clients expect it while the previous transaction completes
+        if error in _TRANSIENT_ERRORS:
+            return VerificationFailure(
                 ErrorCode.NOT_ENOUGH_REPLICAS,
                 f"Unable to verify the partition has been added to the transaction. Underlying error: {error.name}",
             )
         if error is ErrorCode.PRODUCER_FENCED:
-            return NotAdmitted(ErrorCode.INVALID_PRODUCER_EPOCH)
+            return VerificationFailure(ErrorCode.INVALID_PRODUCER_EPOCH)
         if error is ErrorCode.TRANSACTION_ABORTABLE and self._version < ABORTABLE_SINCE:
-            return NotAdmitted(ErrorCode.INVALID_TXN_STATE, NOT_ADDED)
-        return NotAdmitted(error)
+            return VerificationFailure(ErrorCode.INVALID_TXN_STATE, NOT_ADDED)
+        return VerificationFailure(error)
 
 
-def _skips(partition: Partition, records: bytes) -> bool:
+def _skips_first_sequence(partition: Partition, records: bytes) -> bool:
     """Whether a producer unknown to the partition starts with a sequence other than 0.
 
     With KIP-890 that is always an error: each transaction has its own epoch, whose sequences start at 0.
@@ -197,13 +201,13 @@ def _skips(partition: Partition, records: bytes) -> bool:
     return header[BASE_SEQUENCE] != 0 and partition.log.producers.state(header[PRODUCER_ID]) is None
 
 
-class Appended:
+class CompletedAppend:
     """Stands in for a `TransactionalAppend` when the outcome is already known."""
 
     __slots__ = ("_outcome",)
 
-    def __init__(self, outcome: Outcome) -> None:
+    def __init__(self, outcome: AppendOutcome) -> None:
         self._outcome = outcome
 
-    def append(self, _partition: Partition, _records: Any, _then: Then) -> Outcome:
+    def append(self, _partition: Partition, _records: Any, _then: AppendCallback) -> AppendOutcome:
         return self._outcome

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Hashable
 
 from moldau.core.base.options import KIB, MIB
-from moldau.core.metadata.image import ClusterImage
+from moldau.core.metadata.image import MetadataImage
 
 # Clients must not be able to fill the memory with one-off requests.
 ENTRIES_MAX = 5000
@@ -17,7 +17,7 @@ ENTRY_BYTES_MAX = 128 * KIB
 BYTES_MAX = 32 * MIB
 
 
-class AnswerCache:
+class ResponseCache:
     """Encoded responses by request key, all for the same topics, brokers and ACLs."""
 
     __slots__ = ("_answers", "_authorizer", "_brokers", "_bytes", "_topics")
@@ -32,7 +32,7 @@ class AnswerCache:
     def __len__(self) -> int:
         return len(self._answers)
 
-    def get(self, image: ClusterImage, authorizer: object, question: Hashable) -> bytes | None:
+    def get(self, image: MetadataImage, authorizer: object, question: Hashable) -> bytes | None:
         """The cached response, if it is still valid for `image` and `authorizer` (None without ACLs)."""
         if (
             image.topics_by_id is not self._topics

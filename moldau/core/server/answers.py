@@ -14,17 +14,19 @@ from typing import Any
 
 from moldau.core.base.options import KIB
 from moldau.core.base.pending import Pending
-from moldau.core.net.outbox import Outbox, release
-from moldau.core.net.receive import Budget
+from moldau.core.net.outbox import SendQueue, release_slices
+from moldau.core.net.receive import MemoryBudget
 from moldau.core.protocol.framing import response_chunks, response_frame
-from moldau.core.server.registry import Endpoint
+from moldau.core.server.registry import ApiEndpoint
 
 log = logging.getLogger("moldau.server")
 
-HEAVY = 64 * KIB  # a pending response of this size is checked against the budget at once, not at the next tick
+LARGE_RESPONSE_BYTES = (
+    64 * KIB
+)  # a pending response of this size is checked against the budget at once, not at the next tick
 
 
-class Answers:
+class ResponseQueue:
     """`on_fewer_waiting` is called when the queue shrinks, `on_broken` when a response cannot be encoded."""
 
     __slots__ = (
@@ -43,8 +45,8 @@ class Answers:
 
     def __init__(
         self,
-        outbox: Outbox,
-        budget: Budget,
+        outbox: SendQueue,
+        budget: MemoryBudget,
         on_fewer_waiting: Callable[[], None],
         on_broken: Callable[[], None],
         call_soon: Callable[[Callable[[], None]], object],
@@ -63,7 +65,7 @@ class Answers:
         self.waiting_bytes = 0  # total weight of the pending responses
         self.closed = False
 
-    def send(self, answer: Any, correlation: int, endpoint: Endpoint) -> None:
+    def send(self, answer: Any, correlation: int, endpoint: ApiEndpoint) -> None:
         """Send a completed response now, or queue it after the pending ones."""
         if self.queue:
             self.queue.append((self._held(answer, correlation, endpoint), 0, None))
@@ -74,12 +76,12 @@ class Answers:
         elif chunks:
             self._outbox.write_chunks(chunks)
 
-    def wait(self, answer: Pending[Any], correlation: int, endpoint: Endpoint) -> None:
+    def wait(self, answer: Pending[Any], correlation: int, endpoint: ApiEndpoint) -> None:
         """Queue a pending response."""
         self.queue.append((answer, correlation, endpoint))
         weight = answer.weight
         self.waiting_bytes += weight
-        if weight < HEAVY:
+        if weight < LARGE_RESPONSE_BYTES:
             self._budget.used += weight  # `charge`, without the call: this is the hot path
         else:
             self._budget.charge(weight)
@@ -91,9 +93,9 @@ class Answers:
         queue, self.queue = self.queue, deque()
         for answer, correlation, endpoint in queue:
             if endpoint is None:
-                release(answer)
+                release_slices(answer)
             elif answer.done:
-                release(self._encode(answer.value, correlation, endpoint))
+                release_slices(self._encode(answer.value, correlation, endpoint))
             else:
                 answer.abandon()
         self._budget.give_back(self.held_bytes + self.waiting_bytes)
@@ -128,7 +130,7 @@ class Answers:
 
     def _send(self, ready: list[Any]) -> None:
         if self.closed:
-            release(ready)
+            release_slices(ready)
             return
         if len(ready) == 1:
             self._outbox.write(ready[0])
@@ -165,14 +167,14 @@ class Answers:
                 self.waiting_bytes -= answer.weight
                 self._budget.give_back(answer.weight)
 
-    def _held(self, answer: Any, correlation: int, endpoint: Endpoint) -> list[Any]:
+    def _held(self, answer: Any, correlation: int, endpoint: ApiEndpoint) -> list[Any]:
         chunks = self._encode(answer, correlation, endpoint)
         size = _bytes_in(chunks)
         self.held_bytes += size
         self._budget.charge(size)
         return chunks
 
-    def _encode(self, answer: Any, correlation: int, endpoint: Endpoint) -> list[Any]:
+    def _encode(self, answer: Any, correlation: int, endpoint: ApiEndpoint) -> list[Any]:
         """The response frame as chunks: bytes, and file slices for records.
 
         Never raises: the caller that completed a pending response has other waiters to complete.

@@ -15,29 +15,29 @@ from moldau.core.base.errors import InvariantBroken
 from moldau.core.base.pending import Pending
 from moldau.core.metadata import scram
 from moldau.core.server.auditing import logins as audited
-from moldau.core.server.peer import Peer
+from moldau.core.server.peer import ClientIdentity
 from moldau.core.server.security_config import PLAIN, SCRAM, SaslSettings
-from moldau.security.errors import AuthenticationFailed, OutOfTurn
+from moldau.security.errors import AuthenticationFailed, IllegalSaslState
 from moldau.security.oauthbearer import MECHANISM as OAUTHBEARER
-from moldau.security.oauthbearer import BearerExchange
-from moldau.security.plain import PlainExchange
-from moldau.security.sasl import Answer, Dialogue, Exchange, State
-from moldau.security.scram import Known, Lookup, Mechanism, ScramExchange
+from moldau.security.oauthbearer import OAuthBearerSaslServer
+from moldau.security.plain import PlainSaslServer
+from moldau.security.sasl import SaslResult, SaslServer, SaslServerAuthenticator, SaslState
+from moldau.security.scram import ScramLookup, ScramLookupResult, ScramMechanism, ScramSaslServer
 
 NONCE_BYTES = 24
 # Minimum time between two re-authentications, as in Kafka. The first one of an expiring session is allowed at any time.
 # Kafka rejects it altogether for a session that never expires.
-REAUTH_LEAST_MS = 1000
+REAUTH_INTERVAL_MIN_MS = 1000
 
 # Seeds the fake salts of unknown users, which only need to be stable within one process.
 _SECRET = os.urandom(32)
 
 
 # The server's reply and the session lifetime in ms (0: unlimited, or not authenticated yet); or a failure.
-Outcome = tuple[bytes, int] | AuthenticationFailed
+SaslOutcome = tuple[bytes, int] | AuthenticationFailed
 
 
-class Authentication:
+class SaslAuthenticator:
     """`open_gate` allows all APIs on the connection, `shut_gate` only SASL.
 
     `session_over` is called when the client has not re-authenticated in time.
@@ -45,7 +45,7 @@ class Authentication:
 
     def __init__(
         self,
-        ctx: Peer,
+        ctx: ClientIdentity,
         settings: SaslSettings,
         open_gate: Callable[[], None],
         shut_gate: Callable[[], None],
@@ -61,13 +61,13 @@ class Authentication:
         self._shut_gate = shut_gate
         self._session_expired = session_over
         self._expiry: Callable[[], None] | None = None
-        self._checking: Pending[Outcome] | None = None
+        self._checking: Pending[SaslOutcome] | None = None
         self._authenticated_ms = 0
         self._renewable_from_ms = 0
         self._session_ms = 0  # session lifetime, counted from authentication; 0: unlimited
         self.api_versions_requested = False
         self.raw_tokens = False  # after SaslHandshake v0, tokens have no request header
-        self.dialogue = Dialogue(
+        self.dialogue = SaslServerAuthenticator(
             {name: self._exchange_factory(name) for name in settings.mechanisms}, settings.token_bytes_max
         )
 
@@ -86,8 +86,8 @@ class Authentication:
         if self.authenticated:
             now_ms = self._ctx.clock.monotonic_ms()
             if version == 0 or now_ms < self._renewable_from_ms:
-                raise OutOfTurn("SaslHandshake was repeated too soon")
-            self._renewable_from_ms = now_ms + REAUTH_LEAST_MS
+                raise IllegalSaslState("SaslHandshake was repeated too soon")
+            self._renewable_from_ms = now_ms + REAUTH_INTERVAL_MIN_MS
             self._shut_gate()
         chosen = self.dialogue.handshake(mechanism)
         self.raw_tokens = chosen and version == 0
@@ -98,40 +98,40 @@ class Authentication:
         """Whether the client authenticated with a delegation token."""
         return self.dialogue.by_token
 
-    def step(self, token: bytes) -> Outcome | Pending[Outcome]:
+    def step(self, token: bytes) -> SaslOutcome | Pending[SaslOutcome]:
         """Process one SASL token from the client. Raises if none is expected."""
         # Failures of other clients at the same address do not block re-authentication.
-        waits = self.dialogue.state is State.TOKENS and not self.authenticated
+        waits = self.dialogue.state is SaslState.TOKENS and not self.authenticated
         if waits and self._logins.failed.too_many(self._ctx.client_host, self._ctx.clock.monotonic_ms()):
-            self.dialogue.state = State.FAILED
+            self.dialogue.state = SaslState.FAILED
             refusal = AuthenticationFailed("Authentication failed: too many logins from this address have failed")
             audited.login_failed(self._ctx, self.dialogue.mechanism, str(refusal), self.dialogue.claimed)
             return refusal
         answer = self._step(token)
         if not isinstance(answer, Pending):
             return self._on_step_result(answer)
-        outcome: Pending[Outcome] = Pending(answer.abandon)
+        outcome: Pending[SaslOutcome] = Pending(answer.abandon)
         self._checking = outcome
         answer.then(lambda value: outcome.complete(self._on_step_result(value)))
         return outcome
 
-    def _step(self, token: bytes) -> Answer | Pending[Answer]:
+    def _step(self, token: bytes) -> SaslResult | Pending[SaslResult]:
         try:
             return self.dialogue.step(token)
         except AuthenticationFailed as error:
             return error
 
-    def _on_step_result(self, answer: Answer) -> Outcome:
-        if self.dialogue.state is State.DONE:
+    def _on_step_result(self, answer: SaslResult) -> SaslOutcome:
+        if self.dialogue.state is SaslState.DONE:
             problem = self._rejection_reason()
             if problem:
-                self.dialogue.state = State.FAILED
+                self.dialogue.state = SaslState.FAILED
                 answer = AuthenticationFailed(f"Authentication failed: {problem}")
         if isinstance(answer, AuthenticationFailed):
             audited.login_failed(self._ctx, self.dialogue.mechanism, str(answer), self.dialogue.claimed)
             self._logins.failed.failed(self._ctx.client_host, self._ctx.clock.monotonic_ms())
             return answer
-        if self.dialogue.state is not State.DONE:
+        if self.dialogue.state is not SaslState.DONE:
             return answer, 0
         self.raw_tokens = False
         self._ctx.principal = f"User:{self.dialogue.user}"
@@ -139,7 +139,7 @@ class Authentication:
         lifetime_ms = self._session_ms = self._lifetime_ms()
         self._cancel_expiry()
         if not lifetime_ms:
-            self._renewable_from_ms = self._authenticated_ms + REAUTH_LEAST_MS
+            self._renewable_from_ms = self._authenticated_ms + REAUTH_INTERVAL_MIN_MS
         else:
             self._expiry = self._ctx.services.loop.call_later(lifetime_ms / 1000, self._session_expired).cancel
         self._open_gate()
@@ -186,22 +186,24 @@ class Authentication:
             self._expiry()
             self._expiry = None
 
-    def _exchange_factory(self, name: str) -> Callable[[], Exchange]:
+    def _exchange_factory(self, name: str) -> Callable[[], SaslServer]:
         if name == PLAIN:
-            return lambda: PlainExchange(self._settings.plain_users)
+            return lambda: PlainSaslServer(self._settings.plain_users)
         if name == OAUTHBEARER:
-            return lambda: BearerExchange(self._logins.bearers[self._ctx.listener_name].check)
+            return lambda: OAuthBearerSaslServer(self._logins.bearers[self._ctx.listener_name].check)
         mechanism = SCRAM[name]
-        return lambda: ScramExchange(mechanism, self._lookup(mechanism), token_urlsafe(NONCE_BYTES), _SECRET)
+        return lambda: ScramSaslServer(mechanism, self._lookup(mechanism), token_urlsafe(NONCE_BYTES), _SECRET)
 
-    def _lookup(self, mechanism: Mechanism) -> Lookup:
-        def known(name: str, by_token: bool) -> Known | Pending[Known]:
+    def _lookup(self, mechanism: ScramMechanism) -> ScramLookup:
+        def known(name: str, by_token: bool) -> ScramLookupResult | Pending[ScramLookupResult]:
             if not by_token:
                 found = scram.find(self._ctx.image, name, mechanism)
                 return (
-                    Known(None, like=scram.any_of(self._ctx.image, mechanism)) if found is None else Known(found, name)
+                    ScramLookupResult(None, like=scram.any_credential(self._ctx.image, mechanism))
+                    if found is None
+                    else ScramLookupResult(found, name)
                 )
             tokens = self._logins.tokens
-            return Known(None) if tokens is None else tokens.known(self._ctx.image, name, mechanism)
+            return ScramLookupResult(None) if tokens is None else tokens.known(self._ctx.image, name, mechanism)
 
         return known

@@ -17,41 +17,41 @@ from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.extras import install_command
 from moldau.core.base.pending import Pending
-from moldau.core.base.workers import Worker
-from moldau.core.server.bearer_config import BearerSettings
-from moldau.core.server.key_source import fetch
-from moldau.security.claims import bearer_of, parse
-from moldau.security.errors import TokenRefused, UnknownKey
-from moldau.security.key_times import KeyTimes
-from moldau.security.oauthbearer import Bearer
+from moldau.core.base.workers import Executor
+from moldau.core.server.bearer_config import OAuthListenerSettings
+from moldau.core.server.key_source import fetch_jwks
+from moldau.security.claims import parse, validate_claims
+from moldau.security.errors import InvalidToken, UnknownSigningKey
+from moldau.security.key_times import KeyRefreshSchedule
+from moldau.security.oauthbearer import ValidatedToken
 
 log = logging.getLogger("moldau.server")
 
 WAITING_MAX = 1000  # limit on tokens being checked or waiting for a key; their senders are unauthenticated
 SIGNATURES = "moldau.security.signatures"
 
-Outcome = Bearer | TokenRefused
+ValidationOutcome = ValidatedToken | InvalidToken
 
 
-class BearerChecker:
+class OAuthTokenValidator:
     """For one listener. `workers`: one for signatures, one for key fetches. Raises ConfigError without python-jose."""
 
-    def __init__(self, settings: BearerSettings, clock: Clock, workers: tuple[Worker, Worker]) -> None:
+    def __init__(self, settings: OAuthListenerSettings, clock: Clock, workers: tuple[Executor, Executor]) -> None:
         self._settings = settings
         self._clock = clock
         self._checks, self._fetches = workers
         config = settings.config
-        self._times = KeyTimes(config.refresh_ms, config.backoff_ms, config.backoff_max_ms)
+        self._times = KeyRefreshSchedule(config.refresh_ms, config.backoff_ms, config.backoff_max_ms)
         self._signatures = None if settings.unsigned else _signatures()
         self._keys: Any = {}
         self._checking = 0
         self._waiting: list[Callable[[], None]] = []  # tokens whose key may come with the next fetch
 
-    def check(self, token: str) -> Pending[Outcome]:
+    def check(self, token: str) -> Pending[ValidationOutcome]:
         """The token's subject, or the reason why it is rejected."""
-        answer: Pending[Outcome] = Pending()
+        answer: Pending[ValidationOutcome] = Pending()
         if self._checking >= WAITING_MAX:
-            answer.complete(TokenRefused("too many tokens are being checked"))
+            answer.complete(InvalidToken("too many tokens are being checked"))
             return answer
         self._submit(token, answer, again=True)
         return answer
@@ -65,37 +65,37 @@ class BearerChecker:
 
     # -- tokens
 
-    def _submit(self, token: str, answer: Pending[Outcome], *, again: bool) -> None:
+    def _submit(self, token: str, answer: Pending[ValidationOutcome], *, again: bool) -> None:
         self._checking += 1
         keys = self._keys
 
         def verified(bearer: Any, error: Any) -> None:
             self._checking -= 1
-            if isinstance(error, UnknownKey) and keys is not self._keys:
+            if isinstance(error, UnknownSigningKey) and keys is not self._keys:
                 self._submit(token, answer, again=again)  # new keys arrived meanwhile: retry without a fetch
             else:
                 self._verified(token, answer, again, bearer, error)
 
         self._checks.submit(partial(self._verify, token, keys, self._clock.wall_ms()), verified)
 
-    def _verify(self, token: str, keys: Any, now_ms: int) -> Bearer:
+    def _verify(self, token: str, keys: Any, now_ms: int) -> ValidatedToken:
         """Runs in a thread."""
         if self._signatures is None:
-            return bearer_of(parse(token, unsigned=True).claims, self._settings.wanted, now_ms, unsigned=True)
-        bearer: Bearer = self._signatures.verify(token, keys, self._settings.wanted, now_ms)
+            return validate_claims(parse(token, unsigned=True).claims, self._settings.wanted, now_ms, unsigned=True)
+        bearer: ValidatedToken = self._signatures.verify(token, keys, self._settings.wanted, now_ms)
         return bearer
 
-    def _verified(self, token: str, answer: Pending[Outcome], again: bool, bearer: Any, error: Any) -> None:
-        if again and isinstance(error, UnknownKey) and self._may_wait():
+    def _verified(self, token: str, answer: Pending[ValidationOutcome], again: bool, bearer: Any, error: Any) -> None:
+        if again and isinstance(error, UnknownSigningKey) and self._may_wait():
             self._waiting.append(partial(self._submit, token, answer, again=False))
             self.tick(0)
             return
         if error is None:
             answer.complete(bearer)
             return
-        if not isinstance(error, TokenRefused):
+        if not isinstance(error, InvalidToken):
             log.error("a token could not be checked: %s", type(error).__name__)
-            error = TokenRefused("it could not be checked")
+            error = InvalidToken("it could not be checked")
         log.info("rejected an OAUTHBEARER token: %s", error)
         answer.complete(error)
 
@@ -107,7 +107,7 @@ class BearerChecker:
 
     def _fetch(self, url: str, timeout_ms: int) -> Any:
         """Runs in a thread."""
-        return _signatures().keys_from(fetch(url, timeout_ms, self._settings.ca_path))
+        return _signatures().keys_from(fetch_jwks(url, timeout_ms, self._settings.ca_path))
 
     def _fetched(self, keys: Any, error: BaseException | None) -> None:
         now_ms = self._clock.monotonic_ms()

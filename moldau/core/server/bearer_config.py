@@ -14,10 +14,10 @@ from dataclasses import dataclass
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import INT_MAX, Option, option, table
 from moldau.security.jaas import parse_jaas
-from moldau.security.oauthbearer import Wanted
+from moldau.security.oauthbearer import ExpectedClaims
 
-URL = "sasl.oauthbearer.jwks.endpoint.url"
-HANDLER = "sasl.server.callback.handler.class"
+JWKS_URL_KEY = "sasl.oauthbearer.jwks.endpoint.url"
+CALLBACK_HANDLER_KEY = "sasl.server.callback.handler.class"
 _PACKAGE = "org.apache.kafka.common.security.oauthbearer"
 SIGNED_HANDLERS = (f"{_PACKAGE}.OAuthBearerValidatorCallbackHandler",)
 UNSIGNED_HANDLER = f"{_PACKAGE}.internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler"
@@ -28,11 +28,11 @@ _CA_KIND = "ssl.truststore.type"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class BearerConfig:
+class OAuthConfig:
     """Defaults for all OAUTHBEARER listeners."""
 
     keys_url: str = option(
-        URL,
+        JWKS_URL_KEY,
         "",
         nullable=True,
         doc="The https:// or file:// URL of the keys that sign OAUTHBEARER tokens (JWKS).",
@@ -83,7 +83,7 @@ class BearerConfig:
         doc="The claim that contains the user name. The principal is User:NAME.",
     )
     handler: str = option(
-        HANDLER,
+        CALLBACK_HANDLER_KEY,
         "",
         nullable=True,
         choices=("", *SIGNED_HANDLERS, UNSIGNED_HANDLER),
@@ -93,36 +93,38 @@ class BearerConfig:
 
 
 @dataclass(frozen=True, slots=True)
-class BearerSettings:
+class OAuthListenerSettings:
     """One listener's token requirements. `ca_path`: PEM file of CAs for the key server; empty for the system's."""
 
-    config: BearerConfig
-    wanted: Wanted
+    config: OAuthConfig
+    wanted: ExpectedClaims
     unsigned: bool
     ca_path: str = ""
 
 
-def bearer_settings(value: Callable[[str], str | None], jaas: str | None, listener: str) -> BearerSettings:
+def oauth_listener_settings(
+    value: Callable[[str], str | None], jaas: str | None, listener: str
+) -> OAuthListenerSettings:
     """A listener's effective settings. `value` looks up a key's most specific value. Raises ConfigError."""
-    given = {row.field: row.parse(text) for key, row in table(BearerConfig).items() if (text := value(key)) is not None}
-    config = BearerConfig(**given)  # type: ignore[arg-type]  # each text was parsed to its field's type
+    given = {row.field: row.parse(text) for key, row in table(OAuthConfig).items() if (text := value(key)) is not None}
+    config = OAuthConfig(**given)  # type: ignore[arg-type]  # each text was parsed to its field's type
     unsigned = config.handler == UNSIGNED_HANDLER
     if not unsigned:
         _check_url(config.keys_url, listener)
-    wanted = Wanted(config.issuer, config.audiences, config.subject_claim, config.clock_skew_s * MS_PER_S)
-    return BearerSettings(config, wanted, unsigned, _ca_path(jaas) if jaas else "")
+    wanted = ExpectedClaims(config.issuer, config.audiences, config.subject_claim, config.clock_skew_s * MS_PER_S)
+    return OAuthListenerSettings(config, wanted, unsigned, _ca_path(jaas) if jaas else "")
 
 
 def rows() -> dict[str, Option]:
     """The options that can be overridden per listener."""
-    return dict(table(BearerConfig))
+    return dict(table(OAuthConfig))
 
 
 def _check_url(url: str, listener: str) -> None:
     if not url:
         raise ConfigError(
-            f"listener {listener} has OAUTHBEARER enabled, but {URL} is not set (for development, "
-            f"{HANDLER}={UNSIGNED_HANDLER} accepts unsigned tokens)"
+            f"listener {listener} has OAUTHBEARER enabled, but {JWKS_URL_KEY} is not set (for development, "
+            f"{CALLBACK_HANDLER_KEY}={UNSIGNED_HANDLER} accepts unsigned tokens)"
         )
     from urllib.parse import urlsplit  # keeps startup fast without OAUTHBEARER
 
@@ -130,7 +132,9 @@ def _check_url(url: str, listener: str) -> None:
     if parts.scheme == "file" and parts.path and parts.netloc in ("", "localhost"):
         return
     if parts.scheme != "https" or not parts.hostname or parts.username is not None:
-        raise ConfigError(f"{URL} of listener {listener} must be https://HOST/PATH or file:///PATH, without a password")
+        raise ConfigError(
+            f"{JWKS_URL_KEY} of listener {listener} must be https://HOST/PATH or file:///PATH, without a password"
+        )
 
 
 def _ca_path(jaas: str) -> str:

@@ -20,62 +20,69 @@ from moldau.core.base.errors import ConfigError, ErrorCode, Refusal, StorageErro
 from moldau.core.base.files import Files, OsFiles
 from moldau.core.base.ids import random_uuid
 from moldau.core.base.pending import Pending
-from moldau.core.base.workers import ThreadWorker
+from moldau.core.base.workers import ThreadExecutor
 from moldau.core.coordinators.coordinator import GroupCoordinator
 from moldau.core.coordinators.group.config import OFFSETS_TOPIC
 from moldau.core.coordinators.transaction.config import TRANSACTIONS_TOPIC
 from moldau.core.coordinators.transaction.coordinator import TransactionCoordinator
 from moldau.core.log.cleaning.manager import LogCleaner
-from moldau.core.log.directory import LogDirectory, Workers
-from moldau.core.log.moving import Moves
-from moldau.core.log.solitude import Solitude
+from moldau.core.log.directory import DirectoryExecutors, LogDirectory
+from moldau.core.log.moving import AlterLogDirsManager
+from moldau.core.log.solitude import InlineSyncPolicy
 from moldau.core.metadata import eligible, features, storage
-from moldau.core.metadata.brokers import Registration
+from moldau.core.metadata.brokers import LocalRegistration
 from moldau.core.metadata.config_view import ConfigView
-from moldau.core.metadata.controller import Controller
-from moldau.core.metadata.image import ClusterImage, EndpointImage
-from moldau.core.net.node_links import NodeLinks
-from moldau.core.replication.fetch_sessions import FetchSessions
-from moldau.core.replication.gate import Gates
+from moldau.core.metadata.controller import QuorumController
+from moldau.core.metadata.image import EndpointImage, MetadataImage
+from moldau.core.net.node_links import NetworkClient
+from moldau.core.replication.fetch_sessions import FetchSessionCache
+from moldau.core.replication.gate import ValidationQueues
 from moldau.core.replication.partition import Partition
-from moldau.core.replication.peers import Peers
-from moldau.core.replication.replicas import Replicas
-from moldau.core.replication.turns import Turns
+from moldau.core.replication.peers import PeerBrokers
+from moldau.core.replication.replicas import ReplicaManager
+from moldau.core.replication.turns import LoopTimeBudget
 from moldau.core.server import kafka_keys
-from moldau.core.server.admission import Admissions
-from moldau.core.server.answer_cache import AnswerCache
-from moldau.core.server.auditing.auditor import auditor_where_asked
-from moldau.core.server.authorizing.guards import authorizer_of, guard
-from moldau.core.server.authorizing.topic_guards import go_straight
+from moldau.core.server.admission import PartitionVerifier
+from moldau.core.server.answer_cache import ResponseCache
+from moldau.core.server.auditing.auditor import create_auditor
+from moldau.core.server.authorizing.guards import create_authorizer, install_guards
+from moldau.core.server.authorizing.topic_guards import install_produce_fast_path
 from moldau.core.server.cleaner_process import CleanerProcess
-from moldau.core.server.cluster_config import inter_broker_listener, own_host
-from moldau.core.server.config import BROKER, CONTROLLER, WILDCARDS, Endpoint, metrics_endpoint, protocol_number
-from moldau.core.server.configs import Configs, configs_from, options
-from moldau.core.server.connections import Connections, SessionMaker, cannot_listen
-from moldau.core.server.dynamic import LiveConfigs
-from moldau.core.server.forwarding import forward
-from moldau.core.server.logins import Logins
-from moldau.core.server.marking import MarkerWriter
-from moldau.core.server.member import Member
-from moldau.core.server.metadata_replica import Around, make_controller
-from moldau.core.server.monitoring import Monitoring
-from moldau.core.server.node_logins import logins_between_nodes
-from moldau.core.server.open_directories import formatter_of, open_directories, warn_of_homeless
-from moldau.core.server.peer import Services
-from moldau.core.server.placements import Placements
-from moldau.core.server.producer_ids import ProducerIds
-from moldau.core.server.quotas import ClientQuotas
-from moldau.core.server.recoder import Recoder
-from moldau.core.server.registry import Table
+from moldau.core.server.cluster_config import default_advertised_host, inter_broker_listener
+from moldau.core.server.config import (
+    BROKER,
+    CONTROLLER,
+    WILDCARDS,
+    ListenerAddress,
+    metrics_endpoint,
+    security_protocol_id,
+)
+from moldau.core.server.configs import NodeConfig, options, parse_node_config
+from moldau.core.server.connections import ConnectionManager, SessionFactory, listen_error
+from moldau.core.server.dynamic import DynamicBrokerConfig
+from moldau.core.server.forwarding import install_forwarding
+from moldau.core.server.logins import LoginServices
+from moldau.core.server.marking import TxnMarkerWriter
+from moldau.core.server.member import ClusterMembership
+from moldau.core.server.metadata_replica import MetadataReplicaDependencies, make_controller
+from moldau.core.server.monitoring import MonitoringEndpoints
+from moldau.core.server.node_logins import inter_node_logins
+from moldau.core.server.open_directories import create_formatter, open_directories, warn_about_missing_log_dirs
+from moldau.core.server.peer import BrokerServices
+from moldau.core.server.placements import DirectoryAssignmentReporter
+from moldau.core.server.producer_ids import ProducerIdManager
+from moldau.core.server.quotas import ClientQuotaManager
+from moldau.core.server.recoder import RecompressionPool
+from moldau.core.server.registry import DispatchTable
 from moldau.core.server.sasl_session import SaslSession
-from moldau.core.server.session import Session
-from moldau.core.server.standing_aside import StandingAside
-from moldau.core.server.state import process_state
-from moldau.core.server.status_log import Status, StatusLog
+from moldau.core.server.session import ClientSession
+from moldau.core.server.standing_aside import DiskFullFencing
+from moldau.core.server.state import process_diagnostics
+from moldau.core.server.status_log import BrokerStatus, StatusLog
 from moldau.core.server.ticker import Ticker
-from moldau.core.server.tls import Tls
-from moldau.core.server.tls_config import live_options
-from moldau.core.server.transaction_partitions import TransactionPartitions
+from moldau.core.server.tls import TlsListeners
+from moldau.core.server.tls_config import dynamic_tls_options
+from moldau.core.server.transaction_partitions import AddPartitionsToTxnManager
 
 log = logging.getLogger("moldau.server")
 
@@ -85,15 +92,15 @@ DRAIN_STEP_S = 0.01
 COLD_READ_THREADS = 2
 HOUSEKEEPING_MS = 5000
 NO_CONTROLLER_MS = 1000  # how long a shutdown waits while no active controller is known
-HAND_OVER_LOOK_MS = 50
+CONTROLLED_SHUTDOWN_POLL_MS = 50
 
 
-class Broker:
+class BrokerServer:
     """One node of a cluster, on the running event loop."""
 
-    def __init__(self, configs: Configs, *, files: Files | None = None, clock: Clock | None = None) -> None:
+    def __init__(self, configs: NodeConfig, *, files: Files | None = None, clock: Clock | None = None) -> None:
         self.configs = configs
-        self.endpoints: list[Endpoint] = []
+        self.endpoints: list[ListenerAddress] = []
         self.failed = asyncio.Event()
         self.failure = "the metadata log directory or all log directories are offline"  # why `failed` is set
         self._files = files or OsFiles()
@@ -101,18 +108,18 @@ class Broker:
             self._files.reserve_descriptors(configs.broker.reserved_descriptors)
         self._clock = clock or SystemClock()
         self._loop = asyncio.get_running_loop()
-        self._recoder = Recoder(self._loop, configs.broker.recoder_processes_max)
-        self._workers: list[ThreadWorker] = []
+        self._recoder = RecompressionPool(self._loop, configs.broker.recoder_processes_max)
+        self._workers: list[ThreadExecutor] = []
         self._opened: list[LogDirectory] = []
         self._housekeeping_due_ms = 0
-        self._services: Services | None = None
+        self._services: BrokerServices | None = None
         self._metrics_endpoint = metrics_endpoint(configs.broker)
         self._random: Callable[[int], bytes] = os.urandom
-        logins = logins_between_nodes(configs.given, configs.broker, configs.cluster)
-        self._links = NodeLinks(self._loop, f"node-{configs.broker.node_id}", logins)
-        self._controllers: Connections | None = None  # connections of the controller listeners
+        logins = inter_node_logins(configs.given, configs.broker, configs.cluster)
+        self._links = NetworkClient(self._loop, f"node-{configs.broker.node_id}", logins)
+        self._controllers: ConnectionManager | None = None  # connections of the controller listeners
         self._ticker: Ticker | None = None
-        self._stored: ClusterImage | None = None  # the metadata on disk, until it is known to be committed
+        self._stored: MetadataImage | None = None  # the metadata on disk, until it is known to be committed
         self.joining = False  # startup is waiting for other nodes
         self._catching_up = False  # catching up with the metadata: images may be stale and are not applied
 
@@ -142,20 +149,20 @@ class Broker:
         config = self.configs.broker
         self.directories, identity = open_directories(config, self._formatter(), self._make_directory)
         self._opened += self.directories.opened
-        known = {**options(), **live_options(self.configs.tls)}
+        known = {**options(), **dynamic_tls_options(self.configs.tls)}
         self.view = ConfigView(config.node_id, known, self.configs.given, kafka_keys.DYNAMIC)
         self.controller = self._make_controller(identity)
-        self.member = Member(self.configs, self._clock, self._loop, self._links, self.controller)
+        self.member = ClusterMembership(self.configs, self._clock, self._loop, self._links, self.controller)
         self.controller.channel = self.member.channel("broker")
         self.member.watch_brokers()
         self.member.register_controller(random_uuid(self._random(16)))
-        self._disk_full_fencing = StandingAside(config.node_id, self.view.log_config, self._is_on_full_disk)
-        self.live = LiveConfigs(self.configs, self.view)
+        self._disk_full_fencing = DiskFullFencing(config.node_id, self.view.log_config, self._is_on_full_disk)
+        self.live = DynamicBrokerConfig(self.configs, self.view)
         self.live.on_change.append(self._settings_changed)
-        self.replicas = Replicas(config.node_id, self.directories, self.view.log_config)
-        self.replicas.validation_queues = Gates(self._recoder, self._clock, config.recoder_bytes_max)
-        self.replicas.turns = Turns(self._clock.monotonic_ms, self._soon)
-        self.replicas.peers = Peers(
+        self.replicas = ReplicaManager(config.node_id, self.directories, self.view.log_config)
+        self.replicas.validation_queues = ValidationQueues(self._recoder, self._clock, config.recoder_bytes_max)
+        self.replicas.turns = LoopTimeBudget(self._clock.monotonic_ms, self._soon)
+        self.replicas.peers = PeerBrokers(
             config.node_id,
             self._links,
             self.member.channel("replication"),
@@ -164,7 +171,9 @@ class Broker:
             clock=self._clock,
             config=self.configs.replication,
         )
-        self._placements = Placements(self.controller.assign_directories, self._soon, self._clock.monotonic_ms)
+        self._placements = DirectoryAssignmentReporter(
+            self.controller.assign_directories, self._soon, self._clock.monotonic_ms
+        )
         self.replicas.on_directories_assigned = self._placements.report
         self.replicas.now_ms = self._clock.monotonic_ms()  # requests come before the first tick
         self.groups = GroupCoordinator(
@@ -173,8 +182,8 @@ class Broker:
             lambda: str(uuid.UUID(bytes=random_uuid(self._random(16)))),
             self._loop.call_soon,
         )
-        self._producer_ids = ProducerIds(self.controller.allocate_producer_ids)
-        self._marker_writer = MarkerWriter(self.replicas, self.groups, self._clock, lambda: self.controller.image)
+        self._producer_ids = ProducerIdManager(self.controller.allocate_producer_ids)
+        self._marker_writer = TxnMarkerWriter(self.replicas, self.groups, self._clock, lambda: self.controller.image)
         self.transactions = TransactionCoordinator(
             self.configs.transactions,
             self._clock,
@@ -203,7 +212,7 @@ class Broker:
 
     async def _start_single_node(self) -> None:
         registration = self._registration()
-        outcome = await settled(self.controller.start(registration))
+        outcome = await wait_for_pending(self.controller.start(registration))
         if isinstance(outcome, Refusal):
             path = self.directories.metadata.path
             raise StorageError(f"{path}: the metadata cannot be written: {outcome.message or outcome.code.name}")
@@ -234,31 +243,31 @@ class Broker:
         life.register(self.member.registration_request(self._registration(), self.controller.image.cluster_id, epoch))
         timeout_ms = self.configs.cluster.registration_timeout_ms
         try:
-            await asyncio.wait_for(settled(life.registered), timeout_ms / 1000)
+            await asyncio.wait_for(wait_for_pending(life.registered), timeout_ms / 1000)
         except TimeoutError:
             raise ConfigError(
                 f"this broker could not register with a controller in {timeout_ms} ms "
                 "(initial.broker.registration.timeout.ms): see the log for the cause"
             ) from None
-        await settled(life.caught_up)
+        await wait_for_pending(life.caught_up)
         self._catching_up = False
-        self._image_changed(self.controller.image, ClusterImage())
+        self._image_changed(self.controller.image, MetadataImage())
         self._check_partitions()
         await self._listen()
         life.ready()
-        await settled(life.unfenced)
+        await wait_for_pending(life.unfenced)
 
     def _check_partitions(self) -> None:
         """With current metadata: set stray partitions aside; warn about missing ones and ignored settings."""
         self.directories.rename_strays(partial(self.replicas.belongs, self.controller.image))
-        warn_of_homeless(self.controller.image, self.configs.broker.node_id)
-        given = self.configs.given.get(eligible.MINIMUM)
-        minimum = eligible.overruled(self.controller.image, given)
+        warn_about_missing_log_dirs(self.controller.image, self.configs.broker.node_id)
+        given = self.configs.given.get(eligible.MIN_ISR_CONFIG)
+        minimum = eligible.overriding_min_isr(self.controller.image, given)
         if minimum is not None:
             log.warning(
                 "%s=%s has no effect: %s was set for the whole cluster, at its first start or later. To change it: "
                 "moldau cluster alter --default --set %s=%s",
-                *(eligible.MINIMUM, given, minimum, eligible.MINIMUM, given),
+                *(eligible.MIN_ISR_CONFIG, given, minimum, eligible.MIN_ISR_CONFIG, given),
             )
 
     def _start_ticking(self) -> None:
@@ -281,8 +290,8 @@ class Broker:
 
     # -- building
 
-    def _make_moves(self) -> Moves:
-        moves = Moves(
+    def _make_moves(self) -> AlterLogDirsManager:
+        moves = AlterLogDirsManager(
             self._worker("moves"),
             self._clock,
             lambda: self.live.current.broker.moving_bytes_per_second,
@@ -293,8 +302,8 @@ class Broker:
         )
         return moves
 
-    def _worker(self, name: str, threads: int = 1) -> ThreadWorker:
-        worker = ThreadWorker(self._loop, name, threads)
+    def _worker(self, name: str, threads: int = 1) -> ThreadExecutor:
+        worker = ThreadExecutor(self._loop, name, threads)
         self._workers.append(worker)
         return worker
 
@@ -307,19 +316,19 @@ class Broker:
             self._files,
             self._clock,
             self.configs.directory,
-            workers=Workers(*(self._worker(name) for name in Workers._fields)),
+            workers=DirectoryExecutors(*(self._worker(name) for name in DirectoryExecutors._fields)),
             call_soon=self._loop.call_soon,
             defaults=self.configs.topics,
         )
         directory.on_offline = lambda _problem: self._directory_lost(directory)
         return directory
 
-    def _formatter(self) -> storage.Formatter:
-        return formatter_of(self.configs.broker, self._files, self._clock, self._random)
+    def _formatter(self) -> storage.StorageFormatter:
+        return create_formatter(self.configs.broker, self._files, self._clock, self._random)
 
-    def _make_controller(self, identity: storage.Identity) -> Controller:
+    def _make_controller(self, identity: storage.StorageIdentity) -> QuorumController:
         worker = self._worker("metadata")
-        around = Around(
+        around = MetadataReplicaDependencies(
             self._files, self._clock, worker, self._links, self._soon, self._later, self._random, self._quorum_failed
         )
         return make_controller(self.configs, self.view, identity, self.directories.metadata, around)
@@ -332,15 +341,15 @@ class Broker:
         self.failure = why
         self.failed.set()
 
-    def _registration(self) -> Registration:
+    def _registration(self) -> LocalRegistration:
         config = self.configs.broker
         advertised = config.advertised()
         endpoints = tuple(
             EndpointImage(
                 each.name,
-                own_host(config) if where.host in WILDCARDS else where.host,
+                default_advertised_host(config) if where.host in WILDCARDS else where.host,
                 where.port,
-                protocol_number(config.protocol(each.name)),
+                security_protocol_id(config.protocol(each.name)),
             )
             for each in config.endpoints()
             for where in [advertised.get(each.name, each)]
@@ -348,16 +357,18 @@ class Broker:
         rack = config.broker_rack or None
         online = self.directories.online_ids
         cordoned = self.directories.cordon(config.cordoned_log_dirs)
-        return Registration(config.node_id, self._random(16), endpoints, features.SUPPORTED, online, rack, cordoned)
+        return LocalRegistration(
+            config.node_id, self._random(16), endpoints, features.SUPPORTED, online, rack, cordoned
+        )
 
     def _assemble(self) -> None:
         """Build the request-handling services."""
-        table = self.table = Table()
+        table = self.table = DispatchTable()
         config = self.configs.broker
         if config.authorizer_class_name:
-            guard(table)
-        self.logins = Logins(self.configs, self.controller, self._clock, self._random, self._worker)
-        services = self._services = Services(
+            install_guards(table)
+        self.logins = LoginServices(self.configs, self.controller, self._clock, self._random, self._worker)
+        services = self._services = BrokerServices(
             config=self.live.current.broker,
             clock=self._clock,
             loop=self._loop,
@@ -368,34 +379,36 @@ class Broker:
             config_view=self.view,
             apis=table.apis,
             advertised=config.advertised(),
-            answer_cache=AnswerCache(),
+            answer_cache=ResponseCache(),
             producer_ids=self._producer_ids,
-            admissions=Admissions(
-                TransactionPartitions(self.transactions, self.replicas, lambda: self.controller.image),
+            admissions=PartitionVerifier(
+                AddPartitionsToTxnManager(self.transactions, self.replicas, lambda: self.controller.image),
                 lambda: self.live.current.transactions.verifies,
             ),
             marker_writer=self._marker_writer,
-            fetch_sessions=FetchSessions(config.fetch_session_slots, config.fetch_session_cache_bytes, self._random),
-            authorizer=authorizer_of(config, self._acl_image(self.controller.image)),
+            fetch_sessions=FetchSessionCache(
+                config.fetch_session_slots, config.fetch_session_cache_bytes, self._random
+            ),
+            authorizer=create_authorizer(config, self._acl_image(self.controller.image)),
             logins=self.logins,
         )
         around = (self._files, self._worker)
-        self.auditor = auditor_where_asked(self.configs.audit, services, table, around, self._random(4).hex())
+        self.auditor = create_auditor(self.configs.audit, services, table, around, self._random(4).hex())
         services.to_controller = self.member.channel("forwarding")
         services.controller_table = self.member.table
-        forward(table)
+        install_forwarding(table)
         if config.authorizer_class_name:
-            go_straight(table)
-        quotas = ClientQuotas(self.configs.quotas)
+            install_produce_fast_path(table)
+        quotas = ClientQuotaManager(self.configs.quotas)
         self._cold_reads = self._worker("cold-reads", COLD_READ_THREADS)
-        self._connections = Connections(services, table, self._cold_reads, quotas)
+        self._connections = ConnectionManager(services, table, self._cold_reads, quotas)
         self._connections.apply_quotas(self.controller.image.quotas)
         for directory in self._opened:
             directory.writer.on_backpressure = self._pace_connections
-            directory.writer.durable_rounds.inline_policy = Solitude(self._connections)
-        self.monitoring = Monitoring(services, self._connections, lambda: self._opened)
+            directory.writer.durable_rounds.inline_policy = InlineSyncPolicy(self._connections)
+        self.monitoring = MonitoringEndpoints(services, self._connections, lambda: self._opened)
         services.trial = self._check_settings
-        self.tls = Tls(self._loop, self._clock, self.configs.tls_limits, self.configs.tls)
+        self.tls = TlsListeners(self._loop, self._clock, self.configs.tls_limits, self.configs.tls)
         self.tls.load(self.live.current.tls)  # apply dynamic settings stored before this start
         self.monitoring.watch_tls(self.tls)
         if CONTROLLER in config.process_roles:
@@ -422,12 +435,14 @@ class Broker:
             if BROKER not in config.process_roles:
                 self.endpoints.append(opened)
 
-    async def _open(self, endpoint: Endpoint, connections: Connections, *, shared: bool = False) -> Endpoint:
+    async def _open(
+        self, endpoint: ListenerAddress, connections: ConnectionManager, *, shared: bool = False
+    ) -> ListenerAddress:
         try:
             port = await connections.listen(endpoint, self._session_maker(endpoint), shared=shared)
         except (OSError, UnicodeError) as error:
             self._stop_listening()
-            raise cannot_listen(endpoint, error) from error
+            raise listen_error(endpoint, error) from error
         return endpoint._replace(port=port)
 
     def _stop_listening(self) -> None:
@@ -439,11 +454,11 @@ class Broker:
         """While a disk lags, turn off request pipelining: producers are slowed down instead of rejected."""
         self._connections.serialize_requests(any(directory.writer.backpressure for directory in self._opened))
 
-    def _session_maker(self, endpoint: Endpoint) -> SessionMaker:
+    def _session_maker(self, endpoint: ListenerAddress) -> SessionFactory:
         settings = self.configs.sasl.get(endpoint.name)
 
-        def make(connections: Connections, name: str) -> Session:
-            return Session(connections, name) if settings is None else SaslSession(connections, name, settings)
+        def make(connections: ConnectionManager, name: str) -> ClientSession:
+            return ClientSession(connections, name) if settings is None else SaslSession(connections, name, settings)
 
         return self.tls.secured(make) if endpoint.name in self.configs.tls else make
 
@@ -454,7 +469,7 @@ class Broker:
                 await self.monitoring.listen(endpoint)
             except (OSError, UnicodeError) as error:
                 self._stop_listening()
-                raise cannot_listen(endpoint, error) from error
+                raise listen_error(endpoint, error) from error
 
     # -- running
 
@@ -468,7 +483,7 @@ class Broker:
         if self._services is not None:
             self.tls.reload()
 
-    def _settings_changed(self, configs: Configs) -> None:
+    def _settings_changed(self, configs: NodeConfig) -> None:
         """Pass dynamically changed settings to the components that keep a config."""
         for directory in self._opened:
             directory.reconfigure(configs.directory)
@@ -486,15 +501,15 @@ class Broker:
     def _check_settings(self, settings: Mapping[str, str]) -> str | None:
         """Why this broker could not run with `settings`; None if it could."""
         try:
-            return self.tls.problem(configs_from(settings).tls)
+            return self.tls.problem(parse_node_config(settings).tls)
         except ConfigError as error:
             return str(error)
 
-    def _image_changed(self, image: ClusterImage, before: ClusterImage) -> None:
+    def _image_changed(self, image: MetadataImage, before: MetadataImage) -> None:
         knows_rights = self._stored is not None and image.offset >= self._stored.offset
         if self._services is not None and (image.acls is not before.acls or knows_rights):  # also on a controller
             for services in filter(None, (self._services, self.member.services)):
-                services.authorizer = authorizer_of(self.configs.broker, self._acl_image(image))
+                services.authorizer = create_authorizer(self.configs.broker, self._acl_image(image))
         if self._catching_up:
             return
         self.live.image_changed(image)
@@ -504,7 +519,7 @@ class Broker:
         self.transactions.on_image(image)
         self.replicas.apply(image, before)
 
-    def _acl_image(self, image: ClusterImage) -> ClusterImage:
+    def _acl_image(self, image: MetadataImage) -> MetadataImage:
         """The image whose ACLs apply: the one on disk, until the committed one has caught up with it.
 
         Controllers listen before they know what is committed, and without ACLs they might allow everything.
@@ -570,11 +585,11 @@ class Broker:
 
     def state(self) -> dict[str, object]:
         """Diagnostics for a bug report that the Kafka protocol does not expose."""
-        return process_state(self.configs, self.directories, self._loop)
+        return process_diagnostics(self.configs, self.directories, self._loop)
 
-    def _status(self) -> Status:
+    def _status(self) -> BrokerStatus:
         partitions = sum(1 for _ in self.directories.logs())
-        return Status(self._connections.count, partitions, self.directories.offsets_assigned())
+        return BrokerStatus(self._connections.count, partitions, self.directories.offsets_assigned())
 
     # -- stopping
 
@@ -598,13 +613,13 @@ class Broker:
         life = self.member.lifecycle
         if self.configs.cluster.controlled_shutdown_enable:
             life.begin_controlled_shutdown()
-            released = asyncio.ensure_future(settled(life.released))
+            released = asyncio.ensure_future(wait_for_pending(life.released))
             left_ms = allowed_ms
             while not released.done() and left_ms > 0:
                 if not self.member.knows_controller:  # the other nodes may be stopping too
                     left_ms = min(left_ms, NO_CONTROLLER_MS)
-                await asyncio.wait([released], timeout=HAND_OVER_LOOK_MS / 1000)
-                left_ms -= HAND_OVER_LOOK_MS
+                await asyncio.wait([released], timeout=CONTROLLED_SHUTDOWN_POLL_MS / 1000)
+                left_ms -= CONTROLLED_SHUTDOWN_POLL_MS
             if not released.done():
                 released.cancel()
                 log.warning("controlled shutdown timed out: stopping without the controller's confirmation")
@@ -636,7 +651,7 @@ class Broker:
         if self.auditor is not None:
             left_s = max(0, deadline_ms - self._clock.monotonic_ms()) / 2000
             with contextlib.suppress(TimeoutError):  # the write failure is already logged
-                await asyncio.wait_for(settled(self.auditor.close()), left_s)
+                await asyncio.wait_for(wait_for_pending(self.auditor.close()), left_s)
         self.replicas.close(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         self._connections.close()
         if self._controllers is not None:
@@ -646,7 +661,7 @@ class Broker:
         self.monitoring.close()
         left_s = max(0, deadline_ms - self._clock.monotonic_ms()) / 1000
         try:
-            clean = await asyncio.wait_for(settled(self._shut_down(keep)), left_s)
+            clean = await asyncio.wait_for(wait_for_pending(self._shut_down(keep)), left_s)
         except TimeoutError:
             log.error("the flush did not finish in time: the next start will recover the logs")
             return False  # a hung disk would block closing the workers; their threads end with the process
@@ -667,7 +682,7 @@ def _warn_on_failure(what: str) -> Callable[[object], None]:
     return outcome
 
 
-async def settled(pending: Pending[T]) -> T:
+async def wait_for_pending(pending: Pending[T]) -> T:
     """Await a `Pending`."""
     future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
 

@@ -17,9 +17,9 @@ from typing import BinaryIO
 from moldau.core.base.clock import SystemClock
 from moldau.core.base.errors import CorruptData
 from moldau.core.base.files import OsFiles
-from moldau.core.log.cleaning.job import Failed, decode_job, encode_report
-from moldau.core.log.cleaning.round import Round
-from moldau.core.log.cleaning.throttle import Throttle
+from moldau.core.log.cleaning.job import RoundFailed, decode_job, encode_report
+from moldau.core.log.cleaning.round import CleanerRound
+from moldau.core.log.cleaning.throttle import CleanerThrottler
 from moldau.core.log.damage import DamagedSegment
 
 NICE = 10
@@ -45,22 +45,24 @@ def serve(jobs: BinaryIO, reports: BinaryIO, parent: int) -> None:
     for line in jobs:
         try:
             job = decode_job(line)
-            throttle = Throttle(job.io_bytes_per_second, clock, time.sleep)
+            throttle = CleanerThrottler(job.io_bytes_per_second, clock, time.sleep)
 
-            def spent(size: int, throttle: Throttle = throttle) -> None:
+            def spent(size: int, throttle: CleanerThrottler = throttle) -> None:
                 if os.getppid() != parent:
                     raise BrokenPipeError
                 throttle.spent(size)
 
-            for report in Round(files, job, spent).run():
+            for report in CleanerRound(files, job, spent).run():
                 reports.write(encode_report(report))
                 reports.flush()
         except BrokenPipeError:
             raise
         except CorruptData as error:
-            reports.write(encode_report(Failed(str(error), corrupt=True, damaged=isinstance(error, DamagedSegment))))
+            reports.write(
+                encode_report(RoundFailed(str(error), corrupt=True, damaged=isinstance(error, DamagedSegment)))
+            )
         except (OSError, MemoryError) as error:
-            reports.write(encode_report(Failed(f"{type(error).__name__}: {error}", corrupt=False)))
+            reports.write(encode_report(RoundFailed(f"{type(error).__name__}: {error}", corrupt=False)))
         reports.flush()
 
 

@@ -9,7 +9,7 @@ import sys
 from collections.abc import Callable
 
 from moldau.core.base.errors import CorruptData
-from moldau.core.log.cleaning.job import Failed, Job, Report, RoundDone, decode_report, encode_job
+from moldau.core.log.cleaning.job import CleanerJob, CleanerReport, RoundDone, RoundFailed, decode_report, encode_job
 from moldau.core.server.recoder import child_environment
 
 IDLE_S = 30.0  # a process without a job is ended after this time, which frees its memory
@@ -17,7 +17,7 @@ EXIT_POLL_S = 0.005
 EXIT_POLLS_MAX = 400  # a hung disk can keep a killed process alive
 COMMAND = (sys.executable, "-m", "moldau.core.server.cleaner_child")
 
-OnReport = Callable[[Report], None]
+OnReport = Callable[[CleanerReport], None]
 
 
 class CleanerProcess:
@@ -26,11 +26,11 @@ class CleanerProcess:
     def __init__(self, loop: asyncio.AbstractEventLoop, command: tuple[str, ...] = COMMAND) -> None:
         self._loop = loop
         self._command = command
-        self._process: _Process | None = None
+        self._process: _CleanerPipes | None = None
         self._on_report: OnReport | None = None
         self._first_job: bytes | None = None  # for a process that is being started
         self._starting: asyncio.Task[None] | None = None
-        self._ending: set[_Process] = set()
+        self._ending: set[_CleanerPipes] = set()
         self._idle: asyncio.TimerHandle | None = None
         self.started = 0  # processes so far
 
@@ -38,7 +38,7 @@ class CleanerProcess:
     def pid(self) -> int | None:
         return self._process.popen.pid if self._process is not None else None
 
-    def clean(self, job: Job, on_report: OnReport) -> None:
+    def clean(self, job: CleanerJob, on_report: OnReport) -> None:
         self._on_report = on_report
         if self._idle is not None:
             self._idle.cancel()
@@ -63,10 +63,10 @@ class CleanerProcess:
 
     async def _start(self) -> None:
         try:
-            process = _Process(self._command, self._received, self._ended)
+            process = _CleanerPipes(self._command, self._received, self._ended)
             await process.connect(self._loop)
         except OSError as error:
-            self._report(Failed(f"the cleaner process cannot be started: {error}", corrupt=False))
+            self._report(RoundFailed(f"the cleaner process cannot be started: {error}", corrupt=False))
             return
         finally:
             self._starting = None
@@ -78,16 +78,16 @@ class CleanerProcess:
         else:
             process.send(job)
 
-    def _received(self, process: _Process, line: bytes) -> None:
+    def _received(self, process: _CleanerPipes, line: bytes) -> None:
         if process is not self._process:
             return
         try:
             report = decode_report(line)
         except CorruptData as error:
-            report = Failed(f"the cleaner process sent a report that cannot be read: {error}", corrupt=False)
+            report = RoundFailed(f"the cleaner process sent a report that cannot be read: {error}", corrupt=False)
         self._report(report)
 
-    def _ended(self, process: _Process) -> None:
+    def _ended(self, process: _CleanerPipes) -> None:
         """The process closed its stdout: poll until it has exited."""
         self._ending.add(process)
         code = process.popen.poll()
@@ -98,11 +98,11 @@ class CleanerProcess:
         process.close()
         if process is self._process:
             self._process = None
-            self._report(Failed(f"the cleaner process exited with code {code}", corrupt=False))
+            self._report(RoundFailed(f"the cleaner process exited with code {code}", corrupt=False))
 
-    def _report(self, report: Report) -> None:
+    def _report(self, report: CleanerReport) -> None:
         on_report = self._on_report
-        if isinstance(report, (RoundDone, Failed)):
+        if isinstance(report, (RoundDone, RoundFailed)):
             self._on_report = None
             self._idle = self._loop.call_later(IDLE_S, self._kill)
         if on_report is not None:
@@ -118,7 +118,7 @@ class CleanerProcess:
             process.popen.kill()
 
 
-class _Process(asyncio.Protocol):
+class _CleanerPipes(asyncio.Protocol):
     """The child process and its two pipes; delivers complete lines.
 
     Uses `subprocess`, not the loop: uvloop forks the whole broker (45 ms or more at 800 MB), while this takes 3 ms at
@@ -128,8 +128,8 @@ class _Process(asyncio.Protocol):
     def __init__(
         self,
         command: tuple[str, ...],
-        on_line: Callable[[_Process, bytes], None],
-        on_end: Callable[[_Process], None],
+        on_line: Callable[[_CleanerPipes, bytes], None],
+        on_end: Callable[[_CleanerPipes], None],
     ) -> None:
         """Raises OSError when it cannot be started."""
         self._on_line = on_line

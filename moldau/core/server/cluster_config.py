@@ -14,13 +14,13 @@ from typing import NamedTuple
 
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import INT_MAX, option
-from moldau.core.server.config import BROKER, CONTROLLER, PLAINTEXT, WILDCARDS, BrokerConfig, Endpoint
+from moldau.core.server.config import BROKER, CONTROLLER, PLAINTEXT, WILDCARDS, BrokerConfig, ListenerAddress
 
 VOTERS, BOOTSTRAP = "controller.quorum.voters", "controller.quorum.bootstrap.servers"
 _ADDRESS = re.compile(r"(?:\[([^\[\]]+)\]|([^\[\]:/\s]+)):(\d+)")
 
 
-class Voter(NamedTuple):
+class ConfiguredVoter(NamedTuple):
     """One entry of `controller.quorum.voters`."""
 
     id: int
@@ -36,14 +36,14 @@ def parse_address(key: str, text: str) -> tuple[str, int]:
     return match[1] or match[2], int(match[3])
 
 
-def parse_voters(texts: Sequence[str]) -> tuple[Voter, ...]:
+def parse_voters(texts: Sequence[str]) -> tuple[ConfiguredVoter, ...]:
     """Parse ID@HOST:PORT entries. Raises ConfigError."""
-    found: dict[int, Voter] = {}
+    found: dict[int, ConfiguredVoter] = {}
     for text in texts:
         id, at, address = text.partition("@")
         if not at or not id.isdecimal():
             raise ConfigError(f"Invalid value {text} for configuration {VOTERS}: expected ID@HOST:PORT")
-        found[int(id)] = Voter(int(id), *parse_address(VOTERS, address))
+        found[int(id)] = ConfiguredVoter(int(id), *parse_address(VOTERS, address))
     return tuple(found.values())
 
 
@@ -87,7 +87,7 @@ class ClusterConfig:
     )
 
 
-def needs_others(config: BrokerConfig) -> bool:
+def is_multi_node(config: BrokerConfig) -> bool:
     """Whether the settings make this node depend on other nodes."""
     return (
         set(config.process_roles) != {BROKER, CONTROLLER}
@@ -96,19 +96,20 @@ def needs_others(config: BrokerConfig) -> bool:
     )
 
 
-def founds_quorum(config: BrokerConfig) -> bool:
+def bootstraps_quorum(config: BrokerConfig) -> bool:
     """Whether formatting this node creates a new quorum with it as the only voter."""
     servers = [parse_address(BOOTSTRAP, text) for text in config.quorum_bootstrap_servers]
     ports = {endpoint.port for endpoint in config.controller_endpoints()}
     # A bootstrap server is another node if its port is not one of our controller ports, or its host is not local.
     elsewhere = any(
-        (bool(ports) and 0 not in ports and port not in ports) or not _is_here(host, config) for host, port in servers
+        (bool(ports) and 0 not in ports and port not in ports) or not _is_local_host(host, config)
+        for host, port in servers
     )
     several = len(config.quorum_voters) > 1 or len(servers) > 1
     return CONTROLLER in config.process_roles and not several and not elsewhere
 
 
-def _is_here(host: str, config: BrokerConfig) -> bool:
+def _is_local_host(host: str, config: BrokerConfig) -> bool:
     """Whether `host` is this machine."""
     names = {each.host for each in (*config.controller_endpoints(), *config.advertised_endpoints())}
     names |= {"localhost", "127.0.0.1", "::1", socket.gethostname(), socket.getfqdn()}
@@ -130,12 +131,12 @@ def inter_broker_listener(config: BrokerConfig, cluster: ClusterConfig) -> str:
     name = cluster.security_inter_broker_protocol
     listeners = [endpoint.name for endpoint in config.endpoints()]
     # A single node may lack that listener: brokers that join later use its first one.
-    return name if name in listeners or needs_others(config) or not listeners else listeners[0]
+    return name if name in listeners or is_multi_node(config) or not listeners else listeners[0]
 
 
-def own_host(config: BrokerConfig) -> str:
+def default_advertised_host(config: BrokerConfig) -> str:
     """The host to advertise for a wildcard listener that has no advertised address."""
-    return socket.getfqdn() if needs_others(config) else "localhost"
+    return socket.getfqdn() if is_multi_node(config) else "localhost"
 
 
 def controller_listener(config: BrokerConfig) -> str:
@@ -143,7 +144,7 @@ def controller_listener(config: BrokerConfig) -> str:
     return config.controller_listener_names[0].upper() if config.controller_listener_names else ""
 
 
-def advertised_controllers(config: BrokerConfig) -> list[Endpoint]:
+def advertised_controllers(config: BrokerConfig) -> list[ListenerAddress]:
     """The advertised endpoints of this node's controller, chosen as in Kafka.
 
     In this order: advertised.listeners, the host that controller.quorum.voters has for this node, the listener itself.
@@ -156,8 +157,10 @@ def advertised_controllers(config: BrokerConfig) -> list[Endpoint]:
         if endpoint.name in advertised:
             found.append(advertised[endpoint.name])
         elif endpoint.host in WILDCARDS:
-            host, port = (here.host, here.port) if here is not None else (own_host(config), endpoint.port)
-            found.append(Endpoint(endpoint.name, host, port))
+            host, port = (
+                (here.host, here.port) if here is not None else (default_advertised_host(config), endpoint.port)
+            )
+            found.append(ListenerAddress(endpoint.name, host, port))
         else:
             found.append(endpoint)
     return found
@@ -173,7 +176,7 @@ def check(config: BrokerConfig, cluster: ClusterConfig) -> None:
             f"If process.roles contains the 'controller' role, the node id {config.node_id} must be included in the "
             f"set of voters {VOTERS}={','.join(config.quorum_voters)}"
         )
-    if not needs_others(config):
+    if not is_multi_node(config):
         return
     if not voters and not config.quorum_bootstrap_servers:
         raise ConfigError(

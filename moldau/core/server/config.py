@@ -16,10 +16,10 @@ DEFAULT_LISTENER = "PLAINTEXT://127.0.0.1:9092"
 WILDCARDS = ("", "0.0.0.0", "::")  # hosts of a listener on every address
 SSL, SASL_PLAINTEXT, SASL_SSL = "SSL", "SASL_PLAINTEXT", "SASL_SSL"
 _PROTOCOLS = (PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL)  # indexed by Kafka's protocol id
-_OWN_NAMES = tuple(f"{name}:{name}" for name in _PROTOCOLS)
+_DEFAULT_PROTOCOL_MAP = tuple(f"{name}:{name}" for name in _PROTOCOLS)
 
 
-class Endpoint(NamedTuple):
+class ListenerAddress(NamedTuple):
     """One listener: its name, and a host and port. An empty host means every address."""
 
     name: str
@@ -31,14 +31,14 @@ class Endpoint(NamedTuple):
         return f"{self.name}://{host}:{self.port}"
 
 
-def super_users_in(text: str) -> frozenset[str]:
+def parse_super_users(text: str) -> frozenset[str]:
     """Parse the principals in `super.users`."""
     return frozenset(user.strip() for user in text.split(";") if user.strip())
 
 
-def super_users_doubt(text: str) -> str | None:
+def super_users_warning(text: str) -> str | None:
     """A warning for a `super.users` entry that is valid but probably a mistake, and would silently match nobody."""
-    for user in sorted(super_users_in(text)):
+    for user in sorted(parse_super_users(text)):
         if user[0] in "\"'":
             return f"the quotes are part of the name {user}: remove them"
         if ",User:" in user.replace(" ", ""):
@@ -99,7 +99,7 @@ class BrokerConfig:
     )
     listener_security_protocol_map: tuple[str, ...] = option(
         "listener.security.protocol.map",
-        _OWN_NAMES,
+        _DEFAULT_PROTOCOL_MAP,
         doc="The security protocol of each listener name, as NAME:PROTOCOL. A listener that is named like a protocol "
         "uses it.",
     )
@@ -344,7 +344,7 @@ class BrokerConfig:
         "super.users",
         "",
         nullable=True,
-        doubt=super_users_doubt,
+        doubt=super_users_warning,
         doc="Users who may do everything, as Type:name, separated by semicolons.",
     )
     allow_everyone_without_acl: bool = option(
@@ -353,7 +353,7 @@ class BrokerConfig:
         doc="Whether everyone may use a resource that has no ACL.",
     )
 
-    def endpoints(self) -> list[Endpoint]:
+    def endpoints(self) -> list[ListenerAddress]:
         """The listeners for clients and other brokers. Raises ConfigError for an invalid one."""
         if BROKER not in self.process_roles:
             return []
@@ -367,14 +367,14 @@ class BrokerConfig:
             self.protocol(endpoint.name)
         return found
 
-    def client_listeners(self) -> list[Endpoint]:
+    def client_listeners(self) -> list[ListenerAddress]:
         """The entries of `listeners` that are not controller listeners."""
-        given = _endpoints("listeners", self.listeners)
+        given = _parse_listeners("listeners", self.listeners)
         return [endpoint for endpoint in given if endpoint.name not in self._controller_names]
 
-    def controller_endpoints(self) -> list[Endpoint]:
+    def controller_endpoints(self) -> list[ListenerAddress]:
         """The controller listeners of this node. Raises ConfigError."""
-        given = {endpoint.name: endpoint for endpoint in _endpoints("listeners", self.listeners)}
+        given = {endpoint.name: endpoint for endpoint in _parse_listeners("listeners", self.listeners)}
         names = [name.upper() for name in self.controller_listener_names]
         found = [given[name] for name in dict.fromkeys(names) if name in given]
         for endpoint in found:
@@ -391,23 +391,23 @@ class BrokerConfig:
             )
         return found
 
-    def shared_endpoints(self) -> list[Endpoint]:
+    def shared_endpoints(self) -> list[ListenerAddress]:
         """The addresses shared with other brokers on this machine. Raises ConfigError."""
         known = {endpoint.name for endpoint in self.endpoints()}
-        shared = _endpoints("moldau.shared.listeners", self.shared_listeners)
+        shared = _parse_listeners("moldau.shared.listeners", self.shared_listeners)
         for endpoint in shared:
             if endpoint.name not in known:
                 raise ConfigError(f"moldau.shared.listeners names {endpoint.name}, which is not among listeners")
         return shared
 
-    def advertised_endpoints(self) -> list[Endpoint]:
+    def advertised_endpoints(self) -> list[ListenerAddress]:
         """All entries of `advertised.listeners`, including those of controllers."""
-        return _endpoints("advertised.listeners", self.advertised_listeners)
+        return _parse_listeners("advertised.listeners", self.advertised_listeners)
 
-    def advertised(self) -> dict[str, Endpoint]:
+    def advertised(self) -> dict[str, ListenerAddress]:
         """Advertised addresses by listener name. Other listeners advertise the address the client connected to."""
         known = {endpoint.name for endpoint in self.endpoints()}
-        advertised: dict[str, Endpoint] = {}
+        advertised: dict[str, ListenerAddress] = {}
         for endpoint in self.advertised_endpoints():
             if endpoint.name in self._controller_names:
                 continue
@@ -427,7 +427,7 @@ class BrokerConfig:
         problem = cordon_problem(self.cordoned_log_dirs, self.log_dirs)
         if problem is not None:
             raise ConfigError(problem)
-        nameless = [user for user in sorted(super_users_in(self.super_users)) if ":" not in user]
+        nameless = [user for user in sorted(parse_super_users(self.super_users)) if ":" not in user]
         if nameless and self.authorizer_class_name:
             raise ConfigError(
                 f"Invalid value {self.super_users} for configuration super.users: users are written as Type:name: "
@@ -441,7 +441,7 @@ class BrokerConfig:
     def _protocols(self) -> dict[str, str]:
         found = {name: name for name in _PROTOCOLS}
         names = {*self._controller_names, *(text.partition(":")[0].upper() for text in self.listeners)}
-        if self.listener_security_protocol_map == _OWN_NAMES and names.isdisjoint(_PROTOCOLS[1:]):
+        if self.listener_security_protocol_map == _DEFAULT_PROTOCOL_MAP and names.isdisjoint(_PROTOCOLS[1:]):
             found |= dict.fromkeys(self._controller_names, PLAINTEXT)  # as in Kafka, if no listener is secured
         for pair in self.listener_security_protocol_map:
             name, colon, protocol = pair.partition(":")
@@ -466,21 +466,21 @@ def cordon_problem(cordoned: Sequence[str], log_dirs: Sequence[str]) -> str | No
     return f"{text} : {', '.join(missing)}"
 
 
-def protocol_number(protocol: str) -> int:
+def security_protocol_id(protocol: str) -> int:
     """Kafka's id of a security protocol."""
     return _PROTOCOLS.index(protocol)
 
 
-def metrics_endpoint(config: BrokerConfig) -> Endpoint | None:
+def metrics_endpoint(config: BrokerConfig) -> ListenerAddress | None:
     """The metrics listener, if there is one. Raises ConfigError."""
     text = config.metrics_listener
-    return _endpoint("moldau.metrics.listener", text if "://" in text else f"HTTP://{text}") if text else None
+    return _parse_listener("moldau.metrics.listener", text if "://" in text else f"HTTP://{text}") if text else None
 
 
-def _endpoints(key: str, texts: tuple[str, ...]) -> list[Endpoint]:
-    found: list[Endpoint] = []
+def _parse_listeners(key: str, texts: tuple[str, ...]) -> list[ListenerAddress]:
+    found: list[ListenerAddress] = []
     for text in texts:
-        endpoint = _endpoint(key, text)
+        endpoint = _parse_listener(key, text)
         if any(other.name == endpoint.name for other in found):
             raise ConfigError(f"Invalid value {','.join(texts)} for configuration {key}: {endpoint.name} occurs twice")
         found.append(endpoint)
@@ -489,9 +489,9 @@ def _endpoints(key: str, texts: tuple[str, ...]) -> list[Endpoint]:
     return found
 
 
-def _endpoint(key: str, text: str) -> Endpoint:
+def _parse_listener(key: str, text: str) -> ListenerAddress:
     name, separator, address = text.partition("://")
     host, colon, port = address.rpartition(":")
     if not separator or not colon or not port.isdigit() or int(port) > 65535 or not name:
         raise ConfigError(f"Invalid value {text} for configuration {key}: expected NAME://HOST:PORT")
-    return Endpoint(name.upper(), host.strip("[]"), int(port))
+    return ListenerAddress(name.upper(), host.strip("[]"), int(port))

@@ -10,7 +10,7 @@ from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import Option, parse, table
 from moldau.core.coordinators.group.config import GroupConfig
 from moldau.core.coordinators.transaction.config import TransactionConfig
-from moldau.core.log.broker_config import BROKER_KEYS, CleanerConfig, broker_rows, topic_defaults
+from moldau.core.log.broker_config import TOPIC_CONFIG_SYNONYMS, CleanerConfig, topic_default_options, topic_defaults
 from moldau.core.log.config import DirectoryConfig, LogConfig
 from moldau.core.metadata.configs import topic_options
 from moldau.core.metadata.controller_config import ControllerConfig
@@ -18,12 +18,12 @@ from moldau.core.metadata.resource_configs import client_metrics_options, group_
 from moldau.core.quorum.config import QuorumConfig
 from moldau.core.replication.config import ReplicationConfig
 from moldau.core.server import cluster_config
-from moldau.core.server.bearer_config import BearerConfig
+from moldau.core.server.bearer_config import OAuthConfig
 from moldau.core.server.cluster_config import ClusterConfig
 from moldau.core.server.config import CONTROLLER, SASL_PLAINTEXT, SASL_SSL, SSL, BrokerConfig
-from moldau.core.server.delegation_tokens import TokenConfig
+from moldau.core.server.delegation_tokens import DelegationTokenOptions
 from moldau.core.server.quota_rates import QuotaConfig
-from moldau.core.server.security_config import SaslSettings, SecurityConfig, listener_options, sasl_settings
+from moldau.core.server.security_config import SaslConfig, SaslSettings, listener_options, sasl_settings
 from moldau.core.server.tls_config import TlsConfig, TlsLimits, TlsSettings, tls_settings
 from moldau.security.audit.config import AuditConfig
 
@@ -38,19 +38,19 @@ _TABLES: tuple[type[Any], ...] = (
     TransactionConfig,
     QuorumConfig,
     ReplicationConfig,
-    SecurityConfig,
+    SaslConfig,
     QuotaConfig,
     TlsConfig,
     TlsLimits,
-    BearerConfig,
-    TokenConfig,
+    OAuthConfig,
+    DelegationTokenOptions,
     AuditConfig,
     ControllerConfig,
 )
 
 
 @dataclass(frozen=True, slots=True)
-class Configs:
+class NodeConfig:
     """The parsed configuration of one node. `given`: the explicitly set values, as strings."""
 
     broker: BrokerConfig
@@ -66,8 +66,8 @@ class Configs:
     quotas: QuotaConfig
     tls: Mapping[str, TlsSettings]
     tls_limits: TlsLimits
-    security: SecurityConfig
-    tokens: TokenConfig
+    security: SaslConfig
+    tokens: DelegationTokenOptions
     audit: AuditConfig
     cluster: ClusterConfig = ClusterConfig()  # noqa: RUF009 - frozen
     controller: ControllerConfig = ControllerConfig()  # noqa: RUF009 - frozen
@@ -78,10 +78,10 @@ def options() -> dict[str, Option]:
     rows: dict[str, Option] = {}
     for each in _TABLES:
         rows.update(table(each))
-    return {**broker_rows(), **rows}
+    return {**topic_default_options(), **rows}
 
 
-def configs_from(settings: Mapping[str, str]) -> Configs:
+def parse_node_config(settings: Mapping[str, str]) -> NodeConfig:
     """Parse and validate `settings`. Raises ConfigError for an invalid value or an unknown key."""
     known = {**options(), **listener_options(settings)}
     for key, text in settings.items():
@@ -97,7 +97,7 @@ def configs_from(settings: Mapping[str, str]) -> Configs:
     opened = broker.endpoints() + (broker.controller_endpoints() if CONTROLLER in broker.process_roles else [])
     groups = _pick(GroupConfig, settings)
     groups.check()
-    return Configs(
+    return NodeConfig(
         broker,
         _pick(DirectoryConfig, settings),
         _pick(CleanerConfig, settings),
@@ -119,8 +119,8 @@ def configs_from(settings: Mapping[str, str]) -> Configs:
             if broker.protocol(each.name) in (SSL, SASL_SSL)
         },
         _pick(TlsLimits, settings),
-        _pick(SecurityConfig, settings),
-        _pick(TokenConfig, settings),
+        _pick(SaslConfig, settings),
+        _pick(DelegationTokenOptions, settings),
         _pick(AuditConfig, settings),
         cluster,
         _pick(ControllerConfig, settings),
@@ -132,7 +132,7 @@ def _pick(config: type[C], settings: Mapping[str, str]) -> C:
     return parse(config, {key: text for key, text in settings.items() if key in rows})
 
 
-def remarks(configs: Configs) -> list[str]:
+def config_warnings(configs: NodeConfig) -> list[str]:
     """Warnings about settings that are valid but unsafe."""
     found: list[str] = []
     for name, sasl in configs.sasl.items():
@@ -143,10 +143,10 @@ def remarks(configs: Configs) -> list[str]:
     return found
 
 
-def belongs_to(key: str) -> str | None:
+def misplaced_setting_hint(key: str) -> str | None:
     """A hint if `key` is a topic, group or client metrics setting, not a broker setting; otherwise None."""
     if key in topic_options():
-        names = BROKER_KEYS.get(key)
+        names = TOPIC_CONFIG_SYNONYMS.get(key)
         return "a topic setting" + (f" (its broker default is {names[0][0]})" if names else "")
     if key in group_options():
         return "a group setting"

@@ -14,26 +14,26 @@ from typing import TYPE_CHECKING, Protocol
 from moldau.core.base import descriptors
 from moldau.core.base.errors import StorageError
 from moldau.core.base.options import INT_MAX
-from moldau.core.base.workers import Worker
+from moldau.core.base.workers import Executor
 from moldau.core.metadata.image import QuotaEntity
-from moldau.core.net.receive import Budget, ReceivePool
-from moldau.core.server.peer import Services
-from moldau.core.server.quotas import ClientQuotas
-from moldau.core.server.registry import Table
+from moldau.core.net.receive import MemoryBudget, ReceivePool
+from moldau.core.server.peer import BrokerServices
+from moldau.core.server.quotas import ClientQuotaManager
+from moldau.core.server.registry import DispatchTable
 
 if TYPE_CHECKING:
-    from moldau.core.server.config import Endpoint
+    from moldau.core.server.config import ListenerAddress
 
 log = logging.getLogger("moldau.server")
 
-REFUSAL_LOG_INTERVAL_MS = 10_000
-EVERY_ADDRESS = ("", "::")  # bind both IPv4 and IPv6, as Kafka does; an asyncio socket has only one family
+REJECTION_LOG_INTERVAL_MS = 10_000
+DUAL_STACK_HOSTS = ("", "::")  # bind both IPv4 and IPv6, as Kafka does; an asyncio socket has only one family
 # Timeout checks are spread over this many ticks, so that ten thousand connections do not stall the loop.
 TICKS_PER_SWEEP = 5
 CHECKED_PER_TICK_MIN = 250
 
 
-class Member(Protocol):
+class ManagedSession(Protocol):
     """What the connection manager needs from a session."""
 
     peer_host: str
@@ -61,10 +61,10 @@ class Member(Protocol):
 
 
 # Creates the protocol object of a new connection, given the listener name.
-SessionMaker = Callable[["Connections", str], asyncio.BaseProtocol]
+SessionFactory = Callable[["ConnectionManager", str], asyncio.BaseProtocol]
 
 
-class Connections:
+class ConnectionManager:
     """The open connections and what they share: buffers, budgets, limits and the dispatch table."""
 
     __slots__ = (
@@ -91,27 +91,29 @@ class Connections:
         "table",
     )
 
-    def __init__(self, services: Services, table: Table, cold_reads: Worker, quotas: ClientQuotas) -> None:
+    def __init__(
+        self, services: BrokerServices, table: DispatchTable, cold_reads: Executor, quotas: ClientQuotaManager
+    ) -> None:
         config = services.config
         self.services = services
         self.table = table
         self.cold_reads = cold_reads
-        self.pool = ReceivePool(Budget(config.receive_budget_bytes), config.socket_request_max_bytes)
-        self.send_budget = Budget(config.send_budget_bytes)
+        self.pool = ReceivePool(MemoryBudget(config.receive_budget_bytes), config.socket_request_max_bytes)
+        self.send_budget = MemoryBudget(config.send_budget_bytes)
         self.send_budget.on_exceeded = self._budget_exceeded
         self.responses_max = config.pipeline_max_answers
         self.response_bytes_max = config.pipeline_max_bytes
         self.now_ms = services.clock.monotonic_ms()
         self.quiescing = False  # shutting down: no new requests are processed
         self._client_quotas = quotas
-        self._sessions: set[Member] = set()
+        self._sessions: set[ManagedSession] = set()
         self._by_host: dict[str, int] = {}
         self._descriptor_limit = descriptors.soft_limit()
         self._servers: list[asyncio.Server] = []
         self._listeners: list[str] = []
         self._refusal_log_due_ms = self.now_ms
         self._relieving = False
-        self._unchecked: list[Member] = []
+        self._unchecked: list[ManagedSession] = []
         self.accepted = 0
         self.refused = 0
         self.requests = 0  # received so far
@@ -127,22 +129,22 @@ class Connections:
 
     # -- listeners
 
-    async def listen(self, endpoint: Endpoint, make_session: SessionMaker, *, shared: bool = False) -> int:
+    async def listen(self, endpoint: ListenerAddress, make_session: SessionFactory, *, shared: bool = False) -> int:
         """Accept connections at `endpoint`. Returns the port, which the kernel chooses if 0 was given.
 
         `shared`: use SO_REUSEPORT, so that the kernel spreads connections over several processes.
         """
         server = await self.services.loop.create_server(
             lambda: make_session(self, endpoint.name),
-            None if endpoint.host in EVERY_ADDRESS else endpoint.host,
+            None if endpoint.host in DUAL_STACK_HOSTS else endpoint.host,
             endpoint.port,
             reuse_port=shared or None,
             backlog=min(
-                self.services.config.socket_listen_backlog_size, descriptors.accepted_at_once(descriptors.soft_limit())
+                self.services.config.socket_listen_backlog_size, descriptors.accept_batch_size(descriptors.soft_limit())
             ),
         )
         for listener in server.sockets:
-            _without_pacing(listener)
+            _disable_loopback_pacing(listener)
         self._servers.append(server)
         self._listeners.append(endpoint.name)
         port: int = server.sockets[0].getsockname()[1]
@@ -156,7 +158,7 @@ class Connections:
 
     # -- connections
 
-    def admit(self, session: Member, descriptor: int = 0) -> bool:
+    def admit(self, session: ManagedSession, descriptor: int = 0) -> bool:
         """Register a new connection, unless a connection limit is reached or file descriptors run low."""
         config = self.services.config
         host = session.peer_host
@@ -199,7 +201,7 @@ class Connections:
         """Whether a connection's next request waits for the previous response, as it always does in Kafka."""
         self.responses_max = 0 if wanted else self.services.config.pipeline_max_answers
 
-    def remove(self, session: Member) -> None:
+    def remove(self, session: ManagedSession) -> None:
         """Unregister a closed connection."""
         self._sessions.discard(session)
         left = self._by_host[session.peer_host] - 1
@@ -210,7 +212,7 @@ class Connections:
 
     def _log_rejected(self, host: str, why: str) -> None:
         if self.now_ms >= self._refusal_log_due_ms:
-            self._refusal_log_due_ms = self.now_ms + REFUSAL_LOG_INTERVAL_MS
+            self._refusal_log_due_ms = self.now_ms + REJECTION_LOG_INTERVAL_MS
             log.warning("rejected a connection from %s: %d are open, %s", host, len(self._sessions), why)
 
     # -- memory
@@ -268,11 +270,11 @@ class Connections:
             session.close()
 
 
-def _held_bytes(session: Member) -> int:
+def _held_bytes(session: ManagedSession) -> int:
     return session.held_bytes
 
 
-def cannot_listen(endpoint: Endpoint, error: OSError | UnicodeError) -> StorageError:
+def listen_error(endpoint: ListenerAddress, error: OSError | UnicodeError) -> StorageError:
     """The error to report for an endpoint that cannot be opened."""
     why = getattr(error, "strerror", None) or str(error)
     if getattr(error, "errno", None) == errno.EADDRINUSE:
@@ -280,7 +282,7 @@ def cannot_listen(endpoint: Endpoint, error: OSError | UnicodeError) -> StorageE
     return StorageError(f"cannot listen on {endpoint}: {why}")
 
 
-def _without_pacing(listener: socket.socket) -> None:
+def _disable_loopback_pacing(listener: socket.socket) -> None:
     """Use Reno on loopback listeners, where nothing is lost and pacing only costs time.
 
     With BBR as the system default, its timers cost a sixth of consumer throughput. Connections inherit the setting.

@@ -13,22 +13,22 @@ import signal
 import sys
 from collections.abc import Sequence
 
-from moldau.core.server.config import WILDCARDS, BrokerConfig, Endpoint
+from moldau.core.server.config import WILDCARDS, BrokerConfig, ListenerAddress
 
 log = logging.getLogger("moldau.server")
 
 AGAIN_FIRST_S, AGAIN_MOST_S = 1.0, 60.0
-END_S = 5.0
+STOP_TIMEOUT_S = 5.0
 # Exit codes after which a restart would not help. The console has printed the cause.
-LASTING = frozenset({1, 2})
+FATAL_EXIT_CODES = frozenset({1, 2})
 
 # Prefer SASL listeners, so that each user of the console acts with their own permissions.
-_BEST_FIRST = ("SASL_PLAINTEXT", "SASL_SSL", "PLAINTEXT", "SSL")
+_PREFERRED_PROTOCOLS = ("SASL_PLAINTEXT", "SASL_SSL", "PLAINTEXT", "SSL")
 
 
-def command(config: BrokerConfig, endpoints: Sequence[Endpoint]) -> list[str]:
+def command(config: BrokerConfig, endpoints: Sequence[ListenerAddress]) -> list[str]:
     """The console's command line, for a broker that listens at `endpoints`."""
-    chosen = min(endpoints, key=lambda each: _BEST_FIRST.index(config.protocol(each.name)))
+    chosen = min(endpoints, key=lambda each: _PREFERRED_PROTOCOLS.index(config.protocol(each.name)))
     protocol = config.protocol(chosen.name)
     if protocol.endswith("SSL"):  # its certificate has the advertised name
         chosen = config.advertised().get(chosen.name, chosen)
@@ -44,7 +44,7 @@ def command(config: BrokerConfig, endpoints: Sequence[Endpoint]) -> list[str]:
 class ConsoleProcess:
     """Runs the console from `start` to `stop`. Both do nothing unless a console listener is configured."""
 
-    def __init__(self, config: BrokerConfig, endpoints: Sequence[Endpoint]) -> None:
+    def __init__(self, config: BrokerConfig, endpoints: Sequence[ListenerAddress]) -> None:
         self._command = command(config, endpoints) if config.console_listener else []
         self._task: asyncio.Task[None] | None = None
         self._process: asyncio.subprocess.Process | None = None
@@ -67,7 +67,7 @@ class ConsoleProcess:
         with contextlib.suppress(ProcessLookupError):
             process.send_signal(signal.SIGTERM)
         try:
-            await asyncio.wait_for(process.wait(), END_S)
+            await asyncio.wait_for(process.wait(), STOP_TIMEOUT_S)
         except TimeoutError:
             process.kill()
             await process.wait()
@@ -77,7 +77,7 @@ class ConsoleProcess:
         while True:
             self._process = await asyncio.create_subprocess_exec(*self._command, stdin=asyncio.subprocess.DEVNULL)
             code = await self._process.wait()
-            if code in LASTING:
+            if code in FATAL_EXIT_CODES:
                 log.error("the console exited with code %d and will not be restarted: see its error message", code)
                 return
             log.error("the console exited with code %d: restarting it in %.0f s", code, wait_s)

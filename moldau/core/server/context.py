@@ -9,15 +9,15 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.server.peer import Peer, Services
-from moldau.core.server.quotas import Client, ClientQuotas, MutationQuota, Who
+from moldau.core.server.peer import BrokerServices, ClientIdentity
+from moldau.core.server.quotas import ClientMeters, ClientQuotaManager, MutationQuota, QuotaIdentity
 
 if TYPE_CHECKING:
     from moldau.core.coordinators.coordinator import GroupCoordinator
     from moldau.core.metadata.config_view import ConfigView
-    from moldau.core.metadata.controller import Controller
-    from moldau.core.replication.replicas import Replicas
-    from moldau.core.server.authentication import Authentication
+    from moldau.core.metadata.controller import QuorumController
+    from moldau.core.replication.replicas import ReplicaManager
+    from moldau.core.server.authentication import SaslAuthenticator
     from moldau.core.server.config import BrokerConfig
     from moldau.security.acl import Authorizer
 
@@ -27,10 +27,10 @@ CLIENT_ID_MAX = 1000  # quotas track thousands of client ids, so their length is
 Denial = tuple[int, int, str]
 
 # Cached write permissions: the authorizer, the principal, and the allowed topics by name or id.
-Writable = tuple["Authorizer | None", str, set[str | bytes]]
+WritableTopics = tuple["Authorizer | None", str, set[str | bytes]]
 
 
-class Context(Peer):
+class RequestContext(ClientIdentity):
     """One connection as handlers see it."""
 
     __slots__ = (
@@ -46,18 +46,18 @@ class Context(Peer):
         "writable",
     )
 
-    def __init__(self, services: Services, listener_name: str, client_host: str, local: tuple[str, int]) -> None:
+    def __init__(self, services: BrokerServices, listener_name: str, client_host: str, local: tuple[str, int]) -> None:
         super().__init__(services, listener_name, client_host)
         self.local_address = local
         self.client_software = ("", "")
-        self.authentication: Authentication | None = None  # on SASL listeners
+        self.authentication: SaslAuthenticator | None = None  # on SASL listeners
         self.forwarded = False  # the request came in an Envelope from another broker
         self.token_login = False  # the forwarded principal used a delegation token
         self.denials: list[Denial] | None = None  # collected for the current request if denials are audited
-        self.writable: Writable | None = None  # maintained by the Produce guard
-        self._client: Client | None = None  # cache for `client`
+        self.writable: WritableTopics | None = None  # maintained by the Produce guard
+        self._client: ClientMeters | None = None  # cache for `client`
         self.on_closed: Callable[[], None] | None = None  # called when the connection closes
-        self.hang_up: Callable[[str], None] = _nobody  # closes the connection, given a reason
+        self.hang_up: Callable[[str], None] = _no_connection  # closes the connection, given a reason
 
     @property
     def by_token(self) -> bool:
@@ -74,7 +74,7 @@ class Context(Peer):
         return self.services.config
 
     @property
-    def controller(self) -> Controller:
+    def controller(self) -> QuorumController:
         return self.services.controller
 
     @property
@@ -82,7 +82,7 @@ class Context(Peer):
         return self.services.config_view
 
     @property
-    def replicas(self) -> Replicas:
+    def replicas(self) -> ReplicaManager:
         return self.services.replicas
 
     @property
@@ -90,11 +90,11 @@ class Context(Peer):
         return self.services.groups
 
     @property
-    def quota_identity(self) -> Who:
+    def quota_identity(self) -> QuotaIdentity:
         """The user name and client id, for quotas."""
         return self.principal.partition(":")[2], (self.client_id or "")[:CLIENT_ID_MAX]
 
-    def client(self, quotas: ClientQuotas) -> Client:
+    def client(self, quotas: ClientQuotaManager) -> ClientMeters:
         """This client's quota meters; nearly always reused from the previous request."""
         known = self._client
         if (
@@ -103,7 +103,7 @@ class Context(Peer):
             or known.client_id != self.client_id
             or known.principal != self.principal
         ):
-            known = self._client = Client(quotas, self.clock, self.principal, self.client_id)
+            known = self._client = ClientMeters(quotas, self.clock, self.principal, self.client_id)
         return known
 
     def mutations(self, *, strict: bool) -> MutationQuota:
@@ -156,5 +156,5 @@ class Context(Peer):
         return self.local_address if endpoint is None else (endpoint.host, endpoint.port)
 
 
-def _nobody(why: str) -> None:
+def _no_connection(why: str) -> None:
     """For a context without a connection."""

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from moldau.core.log.cut import Hold
+from moldau.core.log.cut import BackupSnapshot
 from moldau.core.log.names import CONTROL_FILE
 
 if TYPE_CHECKING:
@@ -37,7 +37,7 @@ CHECKPOINT_S = 30.0  # without a checkpoint, a restored backup only takes longer
 ADDRESS_MAX = 100  # bytes; the system's limit is 104 or 108
 
 
-class Control:
+class ControlSocket:
     def __init__(
         self, directories: Callable[[], Sequence[LogDirectory]], state: Callable[[], Mapping[str, Any]]
     ) -> None:
@@ -55,7 +55,7 @@ class Control:
         try:
             with contextlib.suppress(FileNotFoundError):
                 os.unlink(path)  # left by a broker that was killed
-            with address_of(path) as address:
+            with socket_address(path) as address:
                 listener.bind(address)
             os.chmod(path, 0o600)  # before listening
             self._server = await asyncio.start_unix_server(self._serve, sock=listener, limit=LINE_MAX)
@@ -81,7 +81,7 @@ class Control:
         assert task is not None
         try:
             if len(self._tasks) >= CONNECTIONS_MAX:
-                await _answer(writer, {"error": f"{CONNECTIONS_MAX} other clients are connected: try again later"})
+                await _respond(writer, {"error": f"{CONNECTIONS_MAX} other clients are connected: try again later"})
                 return
             self._tasks.add(task)
             await self._talk(reader, writer)
@@ -92,27 +92,27 @@ class Control:
             writer.close()
 
     async def _talk(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        hold: Hold | None = None
+        hold: BackupSnapshot | None = None
         try:
             async with asyncio.timeout(self.hold_s):
                 while line := await _line(reader):
                     request = line.decode(errors="replace").strip()
                     if request == "cut" and hold is None:
                         await self._checkpoint()
-                        hold = Hold(self._directories())
+                        hold = BackupSnapshot(self._directories())
                         for _ in hold.describe():
                             await asyncio.sleep(0)
-                        await _answer(writer, hold.directories)
+                        await _respond(writer, hold.directories)
                     elif request == "changed" and hold is not None:
-                        await _answer(writer, hold.changed())
+                        await _respond(writer, hold.changed())
                     elif request == "release" and hold is not None:
                         hold.release()
                         hold = None
-                        await _answer(writer, True)
+                        await _respond(writer, True)
                     elif request == "state":
-                        await _answer(writer, self._state())
+                        await _respond(writer, self._state())
                     else:
-                        await _answer(writer, {"error": f"unexpected request: {request!r}"})
+                        await _respond(writer, {"error": f"unexpected request: {request!r}"})
         except TimeoutError:
             log.warning("a backup took more than %d s to copy its files: they are no longer held for it", self.hold_s)
         finally:
@@ -143,13 +143,13 @@ async def _line(reader: asyncio.StreamReader) -> bytes:
         return b""
 
 
-async def _answer(writer: asyncio.StreamWriter, answer: Any) -> None:
+async def _respond(writer: asyncio.StreamWriter, answer: Any) -> None:
     writer.write(msgspec.json.encode(answer) + b"\n")
     await writer.drain()
 
 
 @contextlib.contextmanager
-def address_of(path: str) -> Iterator[str]:
+def socket_address(path: str) -> Iterator[str]:
     """An address for the socket at `path`. Its length is limited, so a long path goes through /proc/self/fd."""
     if len(os.fsencode(path)) <= ADDRESS_MAX:
         yield path

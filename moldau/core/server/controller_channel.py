@@ -14,34 +14,34 @@ from typing import Any, NamedTuple
 from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.net.links import Address, LinkFailure, Links, Outcome
+from moldau.core.net.links import NodeAddress, NodeClient, RequestFailure, RequestOutcome
 
 RETRY_MS = 50
-FINAL = (LinkFailure.TIMED_OUT, LinkFailure.LOGIN, LinkFailure.UNSUPPORTED)
+NOT_RETRIED = (RequestFailure.TIMED_OUT, RequestFailure.LOGIN, RequestFailure.UNSUPPORTED)
 
 
-class Here(Enum):
+class LocalController(Enum):
     """The active controller is this node."""
 
     HERE = "here"
 
 
-class Controllers(NamedTuple):
+class ControllerLocator(NamedTuple):
     """`active` locates the active controller (None if unknown); `handle` processes a request on this node."""
 
-    active: Callable[[], Address | Here | None]
+    active: Callable[[], NodeAddress | LocalController | None]
     handle: Callable[[Any], Any]
 
 
-class Channel:
+class NodeToControllerChannel:
     """A `ControllerChannel` for one purpose, whose responses arrive in order. `later` schedules a call in ms."""
 
     __slots__ = ("_clock", "_controllers", "_later", "_links", "_purpose")
 
     def __init__(
         self,
-        controllers: Controllers,
-        links: Links,
+        controllers: ControllerLocator,
+        links: NodeClient,
         clock: Clock,
         later: Callable[[int, Callable[[], None]], None],
         purpose: str,
@@ -52,17 +52,17 @@ class Channel:
         self._later = later
         self._purpose = purpose
 
-    def ask(self, request: Any, then: Callable[[Outcome], None], timeout_ms: int) -> None:
+    def ask(self, request: Any, then: Callable[[RequestOutcome], None], timeout_ms: int) -> None:
         self._send(request, then, self._clock.monotonic_ms() + timeout_ms)
 
-    def _send(self, request: Any, then: Callable[[Outcome], None], deadline_ms: int) -> None:
+    def _send(self, request: Any, then: Callable[[RequestOutcome], None], deadline_ms: int) -> None:
         left_ms = deadline_ms - self._clock.monotonic_ms()
         if left_ms <= 0:
-            self._later(0, lambda: then(LinkFailure.TIMED_OUT))
+            self._later(0, lambda: then(RequestFailure.TIMED_OUT))
             return
 
-        def heard(outcome: Outcome) -> None:
-            if outcome in FINAL if isinstance(outcome, LinkFailure) else not _is_elsewhere(outcome):
+        def heard(outcome: RequestOutcome) -> None:
+            if outcome in NOT_RETRIED if isinstance(outcome, RequestFailure) else not _is_not_controller(outcome):
                 then(outcome)
             else:
                 again()
@@ -73,12 +73,12 @@ class Channel:
         active = self._controllers.active()
         if active is None:
             again()
-        elif isinstance(active, Here):
+        elif isinstance(active, LocalController):
             self._later(0, lambda: self._handle_locally(request, heard))
         else:
             self._links.send(active, request, heard, left_ms, self._purpose)
 
-    def _handle_locally(self, request: Any, heard: Callable[[Outcome], None]) -> None:
+    def _handle_locally(self, request: Any, heard: Callable[[RequestOutcome], None]) -> None:
         answer = self._controllers.handle(request)
         if isinstance(answer, Pending):
             answer.then(heard)
@@ -86,5 +86,5 @@ class Channel:
             heard(answer)
 
 
-def _is_elsewhere(response: Any) -> bool:
+def _is_not_controller(response: Any) -> bool:
     return getattr(response, "error_code", 0) == ErrorCode.NOT_CONTROLLER

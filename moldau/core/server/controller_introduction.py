@@ -8,15 +8,15 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from moldau.core.metadata.image import ClusterImage
-from moldau.core.net.links import ControllerChannel, LinkFailure
+from moldau.core.metadata.image import MetadataImage
+from moldau.core.net.links import ControllerChannel, RequestFailure
 from moldau.core.protocol.messages.controller_registration import ControllerRegistrationRequest
 
 WAIT_MS = 30_000
-AGAIN_MS = 1000
+RETRY_MS = 1000
 
 
-class ControllerIntroduction:
+class ControllerRegistrationManager:
     """`image_changed` must be called for every image. `later` schedules a call in ms."""
 
     def __init__(
@@ -33,7 +33,7 @@ class ControllerIntroduction:
         self._in_flight = False
         self._known = False
 
-    def image_changed(self, image: ClusterImage, _before: ClusterImage) -> None:
+    def image_changed(self, image: MetadataImage, _before: MetadataImage) -> None:
         found = image.kept.get(("controller", self._request.controller_id))
         self._known = found is not None and found.incarnation_id == self._request.incarnation_id
         self._register()
@@ -45,8 +45,8 @@ class ControllerIntroduction:
         self._channel.ask(self._request, self._on_response, WAIT_MS)
 
     def _on_response(self, outcome: Any) -> None:
-        failed = isinstance(outcome, LinkFailure) or outcome.error_code
-        self._later(AGAIN_MS if failed else WAIT_MS, self._again)
+        failed = isinstance(outcome, RequestFailure) or outcome.error_code
+        self._later(RETRY_MS if failed else WAIT_MS, self._again)
 
     def _again(self) -> None:
         """Retry if still needed. Delayed even after a success, because the metadata arrives after the response."""

@@ -12,20 +12,28 @@ from moldau.core.base.clock import Clock
 from moldau.core.base.errors import Refusal
 from moldau.core.base.options import MS_PER_DAY, MS_PER_HOUR, option
 from moldau.core.base.pending import Pending
-from moldau.core.base.workers import Worker
+from moldau.core.base.workers import Executor
 from moldau.core.metadata import tokens
-from moldau.core.metadata.controller import Controller
+from moldau.core.metadata.controller import QuorumController
 from moldau.core.metadata.creation import RandomBytes
 from moldau.core.metadata.decision import Decision
-from moldau.core.metadata.image import ClusterImage
-from moldau.core.metadata.tokens import NewToken, Terms, Token
-from moldau.security.scram import ITERATIONS_MIN, SALT_BYTES, Credential, Known, Mechanism, credential, salted_password
+from moldau.core.metadata.image import MetadataImage
+from moldau.core.metadata.tokens import DelegationTokenConfig, NewToken, Token
+from moldau.security.scram import (
+    ITERATIONS_MIN,
+    SALT_BYTES,
+    ScramCredential,
+    ScramLookupResult,
+    ScramMechanism,
+    credential,
+    salted_password,
+)
 
 CACHED_MAX = 10_000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class TokenConfig:
+class DelegationTokenOptions:
     """Delegation tokens are disabled without a secret key."""
 
     secret: str = option(
@@ -56,19 +64,24 @@ class TokenConfig:
     )
 
 
-class DelegationTokens:
+class DelegationTokenManager:
     """Token operations for handlers. `worker` derives credentials, which takes milliseconds and releases the GIL."""
 
     def __init__(
-        self, config: TokenConfig, controller: Controller, clock: Clock, random: RandomBytes, worker: Worker
+        self,
+        config: DelegationTokenOptions,
+        controller: QuorumController,
+        clock: Clock,
+        random: RandomBytes,
+        worker: Executor,
     ) -> None:
-        self.terms = Terms(config.secret, config.lifetime_max_ms, config.renewal_ms)
+        self.terms = DelegationTokenConfig(config.secret, config.lifetime_max_ms, config.renewal_ms)
         self._interval_ms = config.check_interval_ms
         self._controller = controller
         self._clock = clock
         self._random = random
         self._worker = worker
-        self._credentials: dict[tuple[str, Mechanism], Credential] = {}
+        self._credentials: dict[tuple[str, ScramMechanism], ScramCredential] = {}
         self._due_ms = 0
 
     def create(self, wanted: NewToken) -> Pending[Token | Refusal]:
@@ -84,24 +97,26 @@ class DelegationTokens:
         """Expire a token now or after `period_ms`; completes with its new expiry time."""
         return self._change(tokens.decide_expiry, secret, principal, period_ms)
 
-    def known(self, image: ClusterImage, token_id: str, mechanism: Mechanism) -> Known | Pending[Known]:
+    def known(
+        self, image: MetadataImage, token_id: str, mechanism: ScramMechanism
+    ) -> ScramLookupResult | Pending[ScramLookupResult]:
         """A token's SCRAM credential. Its password is its HMAC in base64."""
         token = tokens.find(image, token_id, self._clock.wall_ms())
         if token is None or not token.owner.startswith(tokens.USER):
-            return Known(None)
+            return ScramLookupResult(None)
         place = (token_id, mechanism)
         user = token.owner.removeprefix(tokens.USER)
         expires_ms = min(token.expiration_timestamp, token.max_timestamp)
         if place in self._credentials:
-            return Known(self._credentials[place], user, expires_ms)
-        answer: Pending[Known] = Pending()
+            return ScramLookupResult(self._credentials[place], user, expires_ms)
+        answer: Pending[ScramLookupResult] = Pending()
 
-        def done(made: Credential | None, _error: BaseException | None) -> None:
+        def done(made: ScramCredential | None, _error: BaseException | None) -> None:
             if made is not None:
                 while len(self._credentials) >= CACHED_MAX:
                     del self._credentials[next(iter(self._credentials))]
                 self._credentials[place] = made
-            answer.complete(Known(made, user, expires_ms))
+            answer.complete(ScramLookupResult(made, user, expires_ms))
 
         self._worker.submit(partial(_credential, self.terms.secret, token_id, mechanism), done)
         return answer
@@ -111,7 +126,7 @@ class DelegationTokens:
         if now_ms >= self._due_ms:
             self._due_ms = now_ms + self._interval_ms
             image, wall_ms = self._controller.image, self._clock.wall_ms()
-            if any(tokens.is_over(each, wall_ms) for each in tokens.tokens(image)):
+            if any(tokens.is_expired(each, wall_ms) for each in tokens.tokens(image)):
                 self._controller.decide(tokens.decide_removal)
 
     def _change(
@@ -122,8 +137,8 @@ class DelegationTokens:
         )
 
 
-def _credential(key: str, token_id: str, mechanism: Mechanism) -> Credential:
+def _credential(key: str, token_id: str, mechanism: ScramMechanism) -> ScramCredential:
     """Runs in a thread."""
-    password = base64.b64encode(tokens.secret_of(key, token_id)).decode()
+    password = base64.b64encode(tokens.token_hmac(key, token_id)).decode()
     salt = os.urandom(SALT_BYTES)
     return credential(mechanism, salted_password(mechanism, password, salt, ITERATIONS_MIN), salt, ITERATIONS_MIN)

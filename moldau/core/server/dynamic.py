@@ -10,14 +10,14 @@ from collections.abc import Callable, Mapping, Sequence
 
 from moldau.core.base.errors import ConfigError, ErrorCode, Refusal
 from moldau.core.base.options import PER_BROKER, READ_ONLY, Option
-from moldau.core.metadata.altering import Alteration, Op, altered
+from moldau.core.metadata.altering import AlterConfigOp, ConfigAlteration, apply_alteration
 from moldau.core.metadata.config_view import ConfigView
-from moldau.core.metadata.image import CLUSTER_DEFAULT, ClusterImage, ResourceType
+from moldau.core.metadata.image import CLUSTER_DEFAULT, MetadataImage, ResourceType
 from moldau.core.replication.throttle import RATES
 from moldau.core.server import kafka_keys
 from moldau.core.server.config import cordon_problem
-from moldau.core.server.configs import Configs, belongs_to, configs_from
-from moldau.core.server.tls_config import LIVE, PREFIX
+from moldau.core.server.configs import NodeConfig, misplaced_setting_hint, parse_node_config
+from moldau.core.server.tls_config import DYNAMIC_TLS_KEYS, LISTENER_PREFIX
 
 log = logging.getLogger("moldau.server")
 
@@ -25,28 +25,28 @@ SHOWN_MAX = 100
 CORDONED = "cordoned.log.dirs"
 
 # Called with the new configuration.
-Listener = Callable[[Configs], None]
+ConfigListener = Callable[[NodeConfig], None]
 # Returns why the broker could not run with these settings, or None.
-Trial = Callable[[Mapping[str, str]], str | None]
+SettingsCheck = Callable[[Mapping[str, str]], str | None]
 
 
-class LiveConfigs:
+class DynamicBrokerConfig:
     """The current configuration: the static settings, overridden by those in the metadata."""
 
-    def __init__(self, static: Configs, view: ConfigView) -> None:
+    def __init__(self, static: NodeConfig, view: ConfigView) -> None:
         self.current = static
-        self.on_change: list[Listener] = []
+        self.on_change: list[ConfigListener] = []
         self._view = view
         self._settings: Mapping[str, str] = static.given
 
-    def image_changed(self, image: ClusterImage) -> None:
+    def image_changed(self, image: MetadataImage) -> None:
         """Apply this broker's dynamic settings from a newly committed image."""
         settings = self._view.settings(image)
         if settings is self._settings:
             return
         self._settings = settings
         try:
-            configs = configs_from(settings)
+            configs = parse_node_config(settings)
         except ConfigError as error:
             log.error("cannot apply the dynamic settings: %s", error)
             return
@@ -56,8 +56,8 @@ class LiveConfigs:
 
 
 def alteration_problem(
-    image: ClusterImage,
-    alteration: Alteration,
+    image: MetadataImage,
+    alteration: ConfigAlteration,
     options: Mapping[str, Option],
     node_id: int,
     log_dirs: Sequence[str] = (),
@@ -69,16 +69,16 @@ def alteration_problem(
         if problem is not None:
             return Refusal(ErrorCode.INVALID_REQUEST, problem)
     for key, op, _ in alteration.changes:
-        if op in (Op.APPEND, Op.SUBTRACT):
+        if op in (AlterConfigOp.APPEND, AlterConfigOp.SUBTRACT):
             option = options.get(key)
-            if option is None and not kafka_keys.is_kafkas(key):
+            if option is None and not kafka_keys.is_kafka_setting(key):
                 return Refusal(ErrorCode.INVALID_CONFIG, f"Unknown config name: {key}")
             if option is None or option.kind != "LIST":
-                text = f"Config value {Op(op).name.lower()} is not allowed for config key: {key}"
+                text = f"Config value {AlterConfigOp(op).name.lower()} is not allowed for config key: {key}"
                 return Refusal(ErrorCode.INVALID_CONFIG, text)
     stored = image.config(ResourceType.BROKER, name)
-    before = {key: text for key, text in stored.items() if _changeable(options, key)}
-    after = altered(before, alteration, options)
+    before = {key: text for key, text in stored.items() if _is_dynamic(options, key)}
+    after = apply_alteration(before, alteration, options)
     if isinstance(after, Refusal):
         return after
     problem = _settings_problem(after, options, at_cluster=name == CLUSTER_DEFAULT)
@@ -87,11 +87,13 @@ def alteration_problem(
     return None if problem is None else Refusal(ErrorCode.INVALID_REQUEST, problem)
 
 
-def trial_problem(image: ClusterImage, alteration: Alteration, view: ConfigView, trial: Trial | None) -> Refusal | None:
+def listener_settings_problem(
+    image: MetadataImage, alteration: ConfigAlteration, view: ConfigView, trial: SettingsCheck | None
+) -> Refusal | None:
     """Try out changed listener settings, to detect an unusable key or certificate."""
-    if trial is None or not any(change.name.startswith(PREFIX) for change in alteration.changes):
+    if trial is None or not any(change.name.startswith(LISTENER_PREFIX) for change in alteration.changes):
         return None
-    after = altered(image.config(ResourceType.BROKER, alteration.name), alteration, view.options)
+    after = apply_alteration(image.config(ResourceType.BROKER, alteration.name), alteration, view.options)
     if isinstance(after, Refusal):
         return after
     problem = trial({**view.given, **after})
@@ -111,35 +113,35 @@ def node_problem(name: str, node_id: int) -> str | None:
     )
 
 
-def ignored(alteration: Alteration, options: Mapping[str, Option]) -> list[str]:
+def no_effect_warnings(alteration: ConfigAlteration, options: Mapping[str, Option]) -> list[str]:
     """Warnings about changed settings that are stored but have no effect."""
     found: list[str] = []
     for key, op, text in alteration.changes:
         option = options.get(key)
-        if op in (Op.DELETE, Op.SUBTRACT) or text is None or key in RATES:
+        if op in (AlterConfigOp.DELETE, AlterConfigOp.SUBTRACT) or text is None or key in RATES:
             continue
         if option is not None:
             found += [f"{key}: has no effect in this release"] * option.has_no_effect(text)
-        elif kafka_keys.is_kafkas(key):
-            found.append(f"{key}: {kafka_keys.reason(key)}")
+        elif kafka_keys.is_kafka_setting(key):
+            found.append(f"{key}: {kafka_keys.no_effect_reason(key)}")
         else:
-            found.append(f"{_printable(key)}: {belongs_to(key) or 'neither Kafka nor Moldau knows it'}")
+            found.append(f"{_printable(key)}: {misplaced_setting_hint(key) or 'neither Kafka nor Moldau knows it'}")
     return found
 
 
 def _settings_problem(settings: Mapping[str, str], options: Mapping[str, Option], *, at_cluster: bool) -> str | None:
-    fixed = [key for key in settings if not _changeable(options, key) and not kafka_keys.is_security(key)]
+    fixed = [key for key in settings if not _is_dynamic(options, key) and not kafka_keys.is_security(key)]
     if fixed:
         return f"Cannot update these configs dynamically: [{', '.join(fixed)}]"
-    secured = [key for key in settings if kafka_keys.is_security(key) and not _changeable(options, key)]
-    general = [key for key in secured if key in LIVE]
+    secured = [key for key in settings if kafka_keys.is_security(key) and not _is_dynamic(options, key)]
+    general = [key for key in secured if key in DYNAMIC_TLS_KEYS]
     if general:
         return (
             "These security configs can be dynamically updated only per-listener using the listener prefix: "
             f"[{', '.join(general)}]"
         )
     if secured:
-        return f"{kafka_keys.reason(secured[0])}: [{', '.join(secured)}]"
+        return f"{kafka_keys.no_effect_reason(secured[0])}: [{', '.join(secured)}]"
     for key, text in settings.items():
         option = options.get(key) or RATES.get(key)
         if option is not None:
@@ -153,12 +155,12 @@ def _settings_problem(settings: Mapping[str, str], options: Mapping[str, Option]
     return None
 
 
-def _changeable(options: Mapping[str, Option], key: str) -> bool:
+def _is_dynamic(options: Mapping[str, Option], key: str) -> bool:
     """Unknown keys count as dynamic: Kafka stores them for plugins."""
     option = options.get(key)
     if option is not None:
         return option.update != READ_ONLY
-    return key in kafka_keys.DYNAMIC or not kafka_keys.is_kafkas(key)
+    return key in kafka_keys.DYNAMIC or not kafka_keys.is_kafka_setting(key)
 
 
 def _printable(key: str) -> str:

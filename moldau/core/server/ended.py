@@ -12,39 +12,39 @@ import logging
 from collections.abc import Mapping
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.net.links import Address, LinkFailure, Outcome
-from moldau.core.net.node_links import NodeLinks
+from moldau.core.net.links import NodeAddress, RequestFailure, RequestOutcome
+from moldau.core.net.node_links import NetworkClient
 from moldau.core.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest
-from moldau.core.server.configs import configs_from
-from moldau.core.server.node_logins import logins_between_nodes
+from moldau.core.server.configs import parse_node_config
+from moldau.core.server.node_logins import inter_node_logins
 
 log = logging.getLogger("moldau.supervisor")
 
 TIMEOUT_MS = 2000
 
 
-def note_of(epoch: int, controller: Address | None) -> str:
+def crash_note(epoch: int, controller: NodeAddress | None) -> str:
     """The note, as one line; empty if the broker is not registered or no remote controller is known."""
     return "" if epoch < 0 or controller is None else json.dumps([epoch, *controller])
 
 
-def tell_of_end(settings: Mapping[str, str], note: str) -> None:
+def fence_crashed_broker(settings: Mapping[str, str], note: str) -> None:
     """Ask the controller to fence this broker. One attempt is enough: the restarted broker asks too."""
-    asyncio.run(_tell(settings, note))
+    asyncio.run(_send_fence_request(settings, note))
 
 
-async def _tell(settings: Mapping[str, str], note: str) -> None:
-    configs, loop = configs_from(settings), asyncio.get_running_loop()
+async def _send_fence_request(settings: Mapping[str, str], note: str) -> None:
+    configs, loop = parse_node_config(settings), asyncio.get_running_loop()
     node_id = configs.broker.node_id
     epoch, *place = json.loads(note)
-    links = NodeLinks(loop, f"node-{node_id}", logins_between_nodes(configs.given, configs.broker, configs.cluster))
-    answer: asyncio.Future[Outcome] = loop.create_future()
+    links = NetworkClient(loop, f"node-{node_id}", inter_node_logins(configs.given, configs.broker, configs.cluster))
+    answer: asyncio.Future[RequestOutcome] = loop.create_future()
     request = BrokerHeartbeatRequest(node_id, epoch, current_metadata_offset=epoch, want_fence=True)
-    links.send(Address(*place), request, answer.set_result, TIMEOUT_MS)
+    links.send(NodeAddress(*place), request, answer.set_result, TIMEOUT_MS)
     outcome = await answer
     links.close()
-    if isinstance(outcome, LinkFailure) or outcome.error_code:
-        why = outcome.value if isinstance(outcome, LinkFailure) else ErrorCode(outcome.error_code).name
+    if isinstance(outcome, RequestFailure) or outcome.error_code:
+        why = outcome.value if isinstance(outcome, RequestFailure) else ErrorCode(outcome.error_code).name
         log.info("could not notify the controller that broker %d has exited: %s", node_id, why)
     else:
         log.info("notified the controller that broker %d has exited", node_id)

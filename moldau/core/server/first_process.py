@@ -12,16 +12,16 @@ import signal
 import sys
 from collections.abc import Callable
 
-PASSED_ON = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2)
+FORWARDED_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2)
 
 
-def is_first_process() -> bool:
+def is_pid_1() -> bool:
     return os.getpid() == 1
 
 
 def with_init(run: Callable[[], int]) -> int:
     """Call `run` in a child process. Returns its exit status. No thread may be running."""
-    watched = {*PASSED_ON, signal.SIGCHLD}
+    watched = {*FORWARDED_SIGNALS, signal.SIGCHLD}
     before = signal.pthread_sigmask(signal.SIG_BLOCK, watched)  # signals now stay pending until `sigwait`
     sys.stdout.flush()
     sys.stderr.flush()

@@ -15,7 +15,7 @@ from typing import Any
 
 from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError
 from moldau.core.base.pending import Pending
-from moldau.core.net.links import LinkFailure
+from moldau.core.net.links import RequestFailure
 from moldau.core.protocol import codec
 from moldau.core.protocol.framing import (
     HEAD,
@@ -26,47 +26,47 @@ from moldau.core.protocol.framing import (
     response_frame,
 )
 from moldau.core.protocol.messages.envelope import EnvelopeRequest, EnvelopeResponse
-from moldau.core.protocol.registry import APIS, Api
+from moldau.core.protocol.registry import APIS, ApiSpec
 from moldau.core.protocol.schema import schema_of
 from moldau.core.protocol.stored.principal import DefaultPrincipalData
-from moldau.core.server.context import Context
-from moldau.core.server.refusals import refusal
-from moldau.core.server.registry import Endpoint, Handler, Table
+from moldau.core.server.context import RequestContext
+from moldau.core.server.refusals import error_response
+from moldau.core.server.registry import ApiEndpoint, DispatchTable, Handler
 
 log = logging.getLogger("moldau.server")
 
 WAIT_MS = 30_000  # for the active controller, which may have to be elected first
 PRINCIPAL_VERSION = 0
 DESCRIBE_QUORUM_KEY = 55
-PARTLY_HERE = frozenset({33, 44})  # config changes: the broker handles its own part and forwards the rest
+PARTLY_FORWARDED = frozenset({33, 44})  # config changes: the broker handles its own part and forwards the rest
 _VERSION = struct.Struct(">h")
 
 
 # --- the broker's side ------------------------------------------------------------------------------------------------
 
 
-def forward(table: Table) -> None:
+def install_forwarding(table: DispatchTable) -> None:
     """Wrap the handlers of forwarded APIs. Call after adding guards and audit, which run on the controller."""
     for key, api in table.apis.items():
-        if api.forwarded and key not in PARTLY_HERE:
-            table.set_handler(key, forwarded(api, table.handler(key)))
+        if api.forwarded and key not in PARTLY_FORWARDED:
+            table.set_handler(key, forwarding_handler(api, table.handler(key)))
 
 
-def forwarded(api: Api, here: Handler) -> Handler:
+def forwarding_handler(api: ApiSpec, here: Handler) -> Handler:
     """A handler that forwards requests unless this node is the active controller."""
 
-    def handle(ctx: Context, request: Any, version: int) -> Any:
-        return here(ctx, request, version) if decides_here(ctx) else _send(ctx, api, request, version)
+    def handle(ctx: RequestContext, request: Any, version: int) -> Any:
+        return here(ctx, request, version) if is_active_controller(ctx) else _send(ctx, api, request, version)
 
     return handle
 
 
-def decides_here(ctx: Context) -> bool:
+def is_active_controller(ctx: RequestContext) -> bool:
     """Whether this node is the active controller, or the only node."""
     return ctx.services.to_controller is None or ctx.controller.writer.active
 
 
-def hand_on(ctx: Context, request: Any, version: int) -> Pending[Any]:
+def forward_to_controller(ctx: RequestContext, request: Any, version: int) -> Pending[Any]:
     """Forward a request, or the controller's part of one. Completes with the decoded response."""
     api = APIS[schema_of(type(request)).key]
     answer: Pending[Any] = Pending()
@@ -80,7 +80,7 @@ def hand_on(ctx: Context, request: Any, version: int) -> Pending[Any]:
     return answer
 
 
-def _send(ctx: Context, api: Api, request: Any, version: int) -> Pending[Any]:
+def _send(ctx: RequestContext, api: ApiSpec, request: Any, version: int) -> Pending[Any]:
     body = codec.encoder(api.request, version)(request)
     frame = request_frame(api.key, version, 0, ctx.client_id, body, api.flexible_request(version))
     envelope = EnvelopeRequest(frame[SIZE.size :], pack_principal(ctx), pack_address(ctx.client_host))
@@ -91,22 +91,22 @@ def _send(ctx: Context, api: Api, request: Any, version: int) -> Pending[Any]:
     return answer
 
 
-def _unpack(api: Api, request: Any, version: int, outcome: Any) -> Any:
+def _unpack(api: ApiSpec, request: Any, version: int, outcome: Any) -> Any:
     """The controller's encoded response for the client, or an error response."""
-    if isinstance(outcome, LinkFailure):
+    if isinstance(outcome, RequestFailure):
         log.warning("cannot forward %s to the active controller: %s", api.name, outcome.value)
         text = f"the active controller could not be reached: {outcome.value}"
-        return refusal(api, request, version, ErrorCode.REQUEST_TIMED_OUT, text)
+        return error_response(api, request, version, ErrorCode.REQUEST_TIMED_OUT, text)
     data = outcome.response_data
     if outcome.error_code or data is None:
         log.warning(
             "the active controller rejected a forwarded %s request: %s", api.name, ErrorCode(outcome.error_code).name
         )
-        return refusal(api, request, version, ErrorCode.UNKNOWN_SERVER_ERROR)
+        return error_response(api, request, version, ErrorCode.UNKNOWN_SERVER_ERROR)
     return data[parse_response_header(data, 0, api.flexible_response(version)) :]
 
 
-def pack_principal(ctx: Context) -> bytes:
+def pack_principal(ctx: RequestContext) -> bytes:
     """Serialize the principal as Kafka's DefaultKafkaPrincipalBuilder does."""
     kind, _, name = ctx.principal.partition(":")
     data = DefaultPrincipalData(kind, name, ctx.by_token)
@@ -124,13 +124,13 @@ def pack_address(host: str) -> bytes:
 # --- the controller's side --------------------------------------------------------------------------------------------
 
 
-def open_envelope(
-    ctx: Context, envelope: EnvelopeRequest, table: Table
+def handle_envelope(
+    ctx: RequestContext, envelope: EnvelopeRequest, table: DispatchTable
 ) -> EnvelopeResponse | Pending[EnvelopeResponse]:
     """Handle the enclosed request with the handlers of `table`, as the original principal."""
     try:
         services = ctx.services.of_clients or ctx.services  # the client's quotas apply, not the broker's
-        inner = Context(services, ctx.listener_name, _host(envelope.client_host_address), ctx.local_address)
+        inner = RequestContext(services, ctx.listener_name, _host(envelope.client_host_address), ctx.local_address)
         inner.forwarded = True
         inner.principal, inner.token_login = _principal(envelope.request_principal)
     except CorruptData as error:
@@ -151,17 +151,19 @@ def open_envelope(
     except CorruptData as error:
         log.warning("a request in an Envelope from %s cannot be read: %s", ctx.client_host, error)
         return EnvelopeResponse(error_code=ErrorCode.UNSUPPORTED_VERSION)
-    return _decided(endpoint, correlation_id, _decide(endpoint, inner, request))
+    return _envelope_response(endpoint, correlation_id, _handle(endpoint, inner, request))
 
 
-def _decide(endpoint: Endpoint, ctx: Context, request: Any) -> Any:
+def _handle(endpoint: ApiEndpoint, ctx: RequestContext, request: Any) -> Any:
     try:
         return endpoint.handle(ctx, request, endpoint.version)
     except KafkaError as error:
-        return refusal(endpoint.api, request, endpoint.version, error.code, error.message)
+        return error_response(endpoint.api, request, endpoint.version, error.code, error.message)
 
 
-def _decided(endpoint: Endpoint, correlation_id: int, answer: Any) -> EnvelopeResponse | Pending[EnvelopeResponse]:
+def _envelope_response(
+    endpoint: ApiEndpoint, correlation_id: int, answer: Any
+) -> EnvelopeResponse | Pending[EnvelopeResponse]:
     if not isinstance(answer, Pending):
         return _pack(endpoint, correlation_id, answer)
     response: Pending[EnvelopeResponse] = Pending()
@@ -169,7 +171,7 @@ def _decided(endpoint: Endpoint, correlation_id: int, answer: Any) -> EnvelopeRe
     return response
 
 
-def _pack(endpoint: Endpoint, correlation_id: int, answer: Any) -> EnvelopeResponse:
+def _pack(endpoint: ApiEndpoint, correlation_id: int, answer: Any) -> EnvelopeResponse:
     """Wrap the response with its header. NOT_CONTROLLER moves to the Envelope, so that the broker retries."""
     if type(answer) is not bytes:
         elsewhere = (

@@ -19,7 +19,7 @@ log = logging.getLogger("moldau.server")
 
 HEAD_MAX = 8 * 1024
 CONNECTIONS_MAX = 32
-LONG_PAGES_MAX = 4
+STREAMED_RESPONSES_MAX = 4
 TIME_LIMIT_S = 30.0
 # A response is generated for SLICE_S at a time, with pauses of at least PAUSE_S.
 SLICE_S = 0.0004
@@ -40,53 +40,53 @@ PLAIN = "text/plain; charset=utf-8"
 
 
 # A `Pending` piece adds no text; generation resumes when it completes.
-Piece = str | Pending[Any]
+BodyPiece = str | Pending[Any]
 
 
-class Page(NamedTuple):
+class MonitoringResponse(NamedTuple):
     """`body`: the text, or an iterator of pieces that each take well under a millisecond to generate."""
 
     status: int
-    body: str | Iterator[Piece]
+    body: str | Iterator[BodyPiece]
     content_type: str = PLAIN
 
 
-Route = Callable[[], Page]
+Route = Callable[[], MonitoringResponse]
 
 
-class HttpServer:
+class MonitoringHttpServer:
     """The listener and its connections. `routes` are by path."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, routes: Mapping[str, Route]) -> None:
         self.loop = loop
         self.routes = routes
         self.long_pages = 0
-        self._connections: set[HttpConnection] = set()
+        self._connections: set[MonitoringHttpConnection] = set()
         self._server: asyncio.Server | None = None
 
     async def listen(self, host: str, port: int) -> int:
         """Start listening and return the port. Raises OSError."""
-        self._server = await self.loop.create_server(lambda: HttpConnection(self), host or None, port)
+        self._server = await self.loop.create_server(lambda: MonitoringHttpConnection(self), host or None, port)
         found: int = self._server.sockets[0].getsockname()[1]
         return found
 
-    def admit(self, connection: HttpConnection) -> bool:
+    def admit(self, connection: MonitoringHttpConnection) -> bool:
         """Register a connection unless the limit is reached."""
         if len(self._connections) >= CONNECTIONS_MAX:
             return False
         self._connections.add(connection)
         return True
 
-    def remove(self, connection: HttpConnection) -> None:
+    def remove(self, connection: MonitoringHttpConnection) -> None:
         self._connections.discard(connection)
 
-    def page(self, path: str) -> Page:
+    def page(self, path: str) -> MonitoringResponse:
         route = self.routes.get(path)
         if route is None:
-            return Page(404, f"not found; the paths are {', '.join(sorted(self.routes))}\n")
+            return MonitoringResponse(404, f"not found; the paths are {', '.join(sorted(self.routes))}\n")
         page = route()
-        if not isinstance(page.body, str) and self.long_pages >= LONG_PAGES_MAX:
-            return Page(503, "too many requests in progress; try again\n")
+        if not isinstance(page.body, str) and self.long_pages >= STREAMED_RESPONSES_MAX:
+            return MonitoringResponse(503, "too many requests in progress; try again\n")
         return page
 
     def close(self) -> None:
@@ -97,17 +97,17 @@ class HttpServer:
             connection.abort()
 
 
-class HttpConnection(asyncio.Protocol):
+class MonitoringHttpConnection(asyncio.Protocol):
     """One request and its response."""
 
     __slots__ = ("_chunked", "_head", "_next", "_pieces", "_ready", "_server", "_timeout", "_transport", "_waiting")
 
-    def __init__(self, server: HttpServer) -> None:
+    def __init__(self, server: MonitoringHttpServer) -> None:
         self._server = server
         self._transport: asyncio.Transport
         self._head = b""
         self._ready = True  # the transport accepts more data
-        self._pieces: Iterator[Piece] | None = None
+        self._pieces: Iterator[BodyPiece] | None = None
         self._waiting: Pending[Any] | None = None  # what the next piece waits for
         self._chunked = False
         self._next: asyncio.Handle | None = None
@@ -128,7 +128,7 @@ class HttpConnection(asyncio.Protocol):
         if end >= 0:
             self._answer(self._head[:end])
         elif len(self._head) > HEAD_MAX:
-            self._send(Page(431, "the request is too long\n"))
+            self._send(MonitoringResponse(431, "the request is too long\n"))
 
     def eof_received(self) -> bool:
         return self._pieces is not None or self._transport.is_closing()  # a client may half-close after its request
@@ -154,20 +154,20 @@ class HttpConnection(asyncio.Protocol):
     def _answer(self, head: bytes) -> None:
         request = head.partition(b"\r\n")[0].split(b" ")
         if len(head) > HEAD_MAX or len(request) != 3 or request[2] not in (b"HTTP/1.0", b"HTTP/1.1"):
-            self._send(Page(400, "not an HTTP/1.0 or HTTP/1.1 request\n"))
+            self._send(MonitoringResponse(400, "not an HTTP/1.0 or HTTP/1.1 request\n"))
             return
         method, target, version = request
         if method not in (b"GET", b"HEAD"):
-            self._send(Page(405, "only GET and HEAD are supported\n"))
+            self._send(MonitoringResponse(405, "only GET and HEAD are supported\n"))
             return
         try:
             page = self._server.page(target.partition(b"?")[0].decode("ascii", "replace"))
         except Exception:
             log.exception("an HTTP request failed")
-            page = Page(503, "internal error; see the broker's log\n")
+            page = MonitoringResponse(503, "internal error; see the broker's log\n")
         self._send(page, chunked=version == b"HTTP/1.1", body=method == b"GET")
 
-    def _send(self, page: Page, *, chunked: bool = False, body: bool = True) -> None:
+    def _send(self, page: MonitoringResponse, *, chunked: bool = False, body: bool = True) -> None:
         head = (
             f"HTTP/1.1 {page.status} {_REASONS[page.status]}\r\nContent-Type: {page.content_type}\r\n"
             f"Date: {http_date(time.time())}\r\nCache-Control: no-store\r\nConnection: close\r\n"

@@ -13,8 +13,8 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from moldau.core.base.errors import ConfigError
-from moldau.core.base.text import NotText, decode_text
-from moldau.core.server.tls_config import PREFIX
+from moldau.core.base.text import TextDecodeError, decode_text
+from moldau.core.server.tls_config import LISTENER_PREFIX
 from moldau.security.jaas import parse_jaas, parse_sections
 
 PROPERTY = "-Djava.security.auth.login.config="
@@ -43,7 +43,7 @@ def settings_in(path: str, listeners: str) -> dict[str, str]:
     """
     try:
         sections = parse_sections(decode_text(Path(path).read_bytes(), path))
-    except NotText:
+    except TextDecodeError:
         raise
     except (OSError, ConfigError) as error:
         raise ConfigError(f"{path}: {error.strerror if isinstance(error, OSError) else error}") from None
@@ -52,5 +52,5 @@ def settings_in(path: str, listeners: str) -> dict[str, str]:
         name = listener.partition("://")[0].strip().lower()
         for entry in sections.get(f"{name}.{SECTION}") or sections.get(SECTION, []):
             for mechanism in _MECHANISMS.get(parse_jaas(entry).name, ()) if name else ():
-                found.setdefault(f"{PREFIX}{name}.{mechanism}.sasl.jaas.config", entry)
+                found.setdefault(f"{LISTENER_PREFIX}{name}.{mechanism}.sasl.jaas.config", entry)
     return found

@@ -6,29 +6,29 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from moldau.core.base.errors import ConfigError
-from moldau.core.metadata.features import KRAFT_VERSION, unserved
+from moldau.core.metadata.features import KRAFT_VERSION, unsupported_features
 from moldau.core.server.cluster_config import BOOTSTRAP, VOTERS, parse_address
 from moldau.core.server.config import WILDCARDS
 
-Address = tuple[str, int]
+HostPort = tuple[str, int]
 
 
-class Existing(NamedTuple):
+class ExistingCluster(NamedTuple):
     """A running cluster. `brokers` includes fenced ones; `controllers` are the voters."""
 
     id: str
     levels: Mapping[str, int]
-    brokers: Mapping[int, Address]
-    controllers: Mapping[int, Address]
+    brokers: Mapping[int, HostPort]
+    controllers: Mapping[int, HostPort]
     listener: str  # of the controllers
 
 
-def next_id(cluster: Existing) -> int:
+def next_node_id(cluster: ExistingCluster) -> int:
     """An unused node id."""
     return max((*cluster.brokers, *cluster.controllers), default=0) + 1
 
 
-def vote_problem(levels: Mapping[str, int]) -> str | None:
+def static_quorum_problem(levels: Mapping[str, int]) -> str | None:
     """Why the set of voters cannot change at these feature levels; None if it can."""
     if levels.get(KRAFT_VERSION, 0) > 0:
         return None
@@ -38,7 +38,7 @@ def vote_problem(levels: Mapping[str, int]) -> str | None:
     )
 
 
-def settings_to_join(cluster: Existing, node_id: int, controller: str = "") -> dict[str, str]:
+def settings_to_join(cluster: ExistingCluster, node_id: int, controller: str = "") -> dict[str, str]:
     """The settings of a new node. `controller`: its controller address; empty for a broker-only node.
 
     Raises ConfigError if it cannot join.
@@ -46,8 +46,8 @@ def settings_to_join(cluster: Existing, node_id: int, controller: str = "") -> d
     if node_id in cluster.brokers or node_id in cluster.controllers:
         raise ConfigError(f"the cluster already has a node {node_id}: choose another id, or remove that node first")
     if controller:
-        _check_place(cluster, controller)
-    wanted = unserved(cluster.levels)
+        _check_controller_address(cluster, controller)
+    wanted = unsupported_features(cluster.levels)
     if wanted:
         flags = " ".join(f"--feature {name}={level}" for name, level in wanted.items())
         raise ConfigError(
@@ -60,7 +60,7 @@ def settings_to_join(cluster: Existing, node_id: int, controller: str = "") -> d
             f"node {alone[0]} has no listener for other nodes: restart it with --listener CONTROLLER://HOST:PORT "
             "-X controller.listener.names=CONTROLLER"
         )
-    fixed = vote_problem(cluster.levels)
+    fixed = static_quorum_problem(cluster.levels)
     if controller and fixed:
         raise ConfigError(fixed)
     places = {id: f"{host}:{port}" for id, (host, port) in sorted(cluster.controllers.items())}
@@ -78,7 +78,7 @@ def settings_to_join(cluster: Existing, node_id: int, controller: str = "") -> d
     return {**found, **own}
 
 
-def _check_place(cluster: Existing, controller: str) -> None:
+def _check_controller_address(cluster: ExistingCluster, controller: str) -> None:
     """Raises ConfigError if other nodes could not reach a new controller at this address."""
     try:
         host, port = parse_address(BOOTSTRAP, controller)

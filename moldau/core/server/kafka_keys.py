@@ -173,7 +173,7 @@ PLUGINS = _names(
 )
 
 # Keys removed before 4.3. Existing files still contain them, so they cause a warning, not an error.
-RETIRED = _names(
+REMOVED = _names(
     """
     advertised.host.name advertised.port auto.include.jmx.reporter broker.id.generation.enable
     control.plane.listener.name controlled.shutdown.max.retries controlled.shutdown.retry.backoff.ms
@@ -196,7 +196,7 @@ RETIRED = _names(
 NAMES = PUBLIC | INTERNAL | PLUGINS
 
 # Aliases. Variants with other units (log.retention.hours) are separate options.
-SPELLINGS = {"log.dir": "log.dirs", "broker.id": "node.id"}
+ALIASES = {"log.dir": "log.dirs", "broker.id": "node.id"}
 
 PROVIDERS = "config.providers"
 
@@ -205,14 +205,14 @@ _PREFIXES = (f"{PROVIDERS}.", "rlmm.config.", "rsm.config.", "remote.log.metadat
 _LISTENER_PREFIX = "listener.name."
 
 
-def is_kafkas(key: str) -> bool:
+def is_kafka_setting(key: str) -> bool:
     """Whether `key` is a setting of Kafka 4.3 or older, with or without a `listener.name.` prefix."""
-    if key in NAMES or key in RETIRED or key.startswith(_PREFIXES):
+    if key in NAMES or key in REMOVED or key.startswith(_PREFIXES):
         return True
     return key.startswith(_LISTENER_PREFIX) and listener_key(key) in NAMES
 
 
-def resembled(known: Iterable[str], key: str) -> str | None:
+def closest_setting(known: Iterable[str], key: str) -> str | None:
     """The setting, one of `known` or of Kafka's, that `key` may be a misspelling of."""
     from difflib import get_close_matches
 
@@ -287,9 +287,9 @@ def is_security(key: str) -> bool:
     return key.startswith(("ssl.", "sasl.", "principal.builder.", _LISTENER_PREFIX))
 
 
-def reason(key: str) -> str:
+def no_effect_reason(key: str) -> str:
     """Why a Kafka setting has no effect in Moldau, as a clause."""
     for why, beginnings in _REASONS:
         if key.startswith(beginnings):
             return why
-    return "it was removed from Kafka" if key in RETIRED else "Moldau has no equivalent"
+    return "it was removed from Kafka" if key in REMOVED else "Moldau has no equivalent"

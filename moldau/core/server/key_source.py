@@ -15,11 +15,11 @@ BYTES_MAX = 1 << 20
 OK = 200
 
 
-class NotFetched(Exception):
+class JwksFetchError(Exception):
     """The keys could not be fetched. The message never quotes the server's response."""
 
 
-def fetch(url: str, timeout_ms: int, ca_path: str = "") -> bytes:
+def fetch_jwks(url: str, timeout_ms: int, ca_path: str = "") -> bytes:
     """The content at an https:// or file:// URL. `ca_path`: PEM file of trusted CAs; empty for the system's."""
     parts = urlsplit(url)
     try:
@@ -28,7 +28,7 @@ def fetch(url: str, timeout_ms: int, ca_path: str = "") -> bytes:
                 return _bounded(file.read(BYTES_MAX + 1))
         return _get(url, timeout_ms / 1000, ca_path)
     except OSError as error:  # includes TLS errors
-        raise NotFetched(f"{error.strerror or type(error).__name__}") from None
+        raise JwksFetchError(f"{error.strerror or type(error).__name__}") from None
 
 
 def _get(url: str, timeout_s: float, ca_path: str) -> bytes:
@@ -45,7 +45,7 @@ def _get(url: str, timeout_s: float, ca_path: str) -> bytes:
         connection.close()
         raise
     # A socket timeout applies to each read, so a server that trickles bytes could block forever.
-    guard = threading.Timer(timeout_s, _cut, [connection.sock])
+    guard = threading.Timer(timeout_s, _interrupt, [connection.sock])
     guard.daemon = True
     guard.start()
     try:
@@ -53,19 +53,19 @@ def _get(url: str, timeout_s: float, ca_path: str) -> bytes:
         connection.request("GET", target, headers={"Accept": "application/json", "User-Agent": "moldau"})
         with connection.getresponse() as answer:  # it holds the socket too
             if answer.status != OK:
-                raise NotFetched(f"the server responded with status {answer.status}")
+                raise JwksFetchError(f"the server responded with status {answer.status}")
             data = _bounded(answer.read(BYTES_MAX + 1))
             if answer.length:
-                raise NotFetched("the response was incomplete or timed out")
+                raise JwksFetchError("the response was incomplete or timed out")
             return data
     except HTTPException as error:
-        raise NotFetched(f"invalid or incomplete HTTP response: {type(error).__name__}") from None
+        raise JwksFetchError(f"invalid or incomplete HTTP response: {type(error).__name__}") from None
     finally:
         guard.cancel()
         connection.close()
 
 
-def _cut(connection: socket.socket) -> None:
+def _interrupt(connection: socket.socket) -> None:
     """Shut down a connection that another thread is reading, so that the read returns."""
     try:
         socket.socket.shutdown(connection, socket.SHUT_RDWR)  # SSLSocket.shutdown would discard the TLS state first
@@ -75,5 +75,5 @@ def _cut(connection: socket.socket) -> None:
 
 def _bounded(data: bytes) -> bytes:
     if len(data) > BYTES_MAX:
-        raise NotFetched(f"the key set is larger than {BYTES_MAX} bytes")
+        raise JwksFetchError(f"the key set is larger than {BYTES_MAX} bytes")
     return data

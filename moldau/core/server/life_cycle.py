@@ -17,18 +17,18 @@ from typing import Any
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.net.links import ControllerChannel, LinkFailure
+from moldau.core.net.links import ControllerChannel, RequestFailure
 from moldau.core.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest
 from moldau.core.protocol.messages.broker_registration import BrokerRegistrationRequest
 
 log = logging.getLogger("moldau.server")
 
 CATCH_UP_MS = 10  # heartbeat interval while catching up with the metadata
-RELEASE_MS = 50
-REGISTER_AGAIN_MS = 250  # short, so that a restarted broker registers soon after its old session expires
+CONTROLLED_SHUTDOWN_HEARTBEAT_MS = 50
+RETRY_MS = 250  # short, so that a restarted broker registers soon after its old session expires
 
 
-class State(IntEnum):
+class BrokerLifecycleState(IntEnum):
     """The values are those of Kafka's BrokerState metric."""
 
     STARTING = 1
@@ -38,7 +38,7 @@ class State(IntEnum):
     SHUTTING_DOWN = 7
 
 
-class LifeCycle:
+class BrokerLifecycleManager:
     """`later` schedules a call in ms. `metadata_offset` returns the last offset that this broker has applied.
 
     `alone`: whether this node is the only broker and the only voter, in which case heartbeats are skipped.
@@ -53,9 +53,9 @@ class LifeCycle:
         interval_ms: int,
         alone: Callable[[], bool],
     ) -> None:
-        self.state = State.STARTING
+        self.state = BrokerLifecycleState.STARTING
         self.epoch = -1
-        self.on_epoch: Callable[[int], None] = _nobody  # called after each registration
+        self.on_epoch: Callable[[int], None] = _ignore_epoch  # called after each registration
         self.hint: Callable[[], str] = str  # advice for when this broker lacks a feature of the cluster
         self.replaced: Callable[[], bool] = _never  # an unknown registration has this broker's id
         self.is_unregistered: Callable[[], bool] = _never  # this broker was unregistered
@@ -95,7 +95,7 @@ class LifeCycle:
         self._registration = registration
         self.epoch = epoch
         self._ready = True
-        self.state = State.RUNNING
+        self.state = BrokerLifecycleState.RUNNING
         self.registered.complete(True)
         self.caught_up.complete(True)
         self.unfenced.complete(True)
@@ -108,22 +108,24 @@ class LifeCycle:
 
     def request_fencing(self, aside: bool) -> None:
         """Ask to be fenced while running, or withdraw that request."""
-        aside = aside and self.state is State.RUNNING  # startup waits for unfencing; shutdown has its own handover
+        aside = (
+            aside and self.state is BrokerLifecycleState.RUNNING
+        )  # startup waits for unfencing; shutdown has its own handover
         if aside != self._aside:
             self._aside = aside
             self.run_now()
 
     def begin_controlled_shutdown(self) -> None:
         """Begin a controlled shutdown. `released` completes when the leaderships have moved."""
-        if self.state is State.RUNNING and not self._is_alone():
-            self.state = State.PENDING_CONTROLLED_SHUTDOWN
+        if self.state is BrokerLifecycleState.RUNNING and not self._is_alone():
+            self.state = BrokerLifecycleState.PENDING_CONTROLLED_SHUTDOWN
             self.run_now()
         else:
             self.stop()
 
     def stop(self) -> None:
         """Stop sending heartbeats."""
-        self.state = State.SHUTTING_DOWN
+        self.state = BrokerLifecycleState.SHUTTING_DOWN
         self._turn += 1
         self.released.complete(True)
 
@@ -152,7 +154,7 @@ class LifeCycle:
 
     def _send_next(self) -> None:
         introduced = self.epoch >= 0 or self._registration is not None
-        if self._in_flight or self.state is State.SHUTTING_DOWN or not introduced:
+        if self._in_flight or self.state is BrokerLifecycleState.SHUTTING_DOWN or not introduced:
             return
         if self.epoch >= 0 and self._is_alone():
             self._schedule(self._interval_ms)
@@ -166,7 +168,7 @@ class LifeCycle:
             broker_epoch=self.epoch,
             current_metadata_offset=self._metadata_offset(),
             want_fence=self._aside or not self._ready,
-            want_shut_down=self.state is State.PENDING_CONTROLLED_SHUTDOWN,
+            want_shut_down=self.state is BrokerLifecycleState.PENDING_CONTROLLED_SHUTDOWN,
             offline_log_dirs=list(self.offline),
             cordoned_log_dirs=None if self.cordoned is None else list(self.cordoned),
         )
@@ -177,7 +179,7 @@ class LifeCycle:
         if self._failed("register", outcome):
             self._hurry = False
             if not self._report_predecessor(outcome):
-                self._schedule(min(REGISTER_AGAIN_MS, self._interval_ms))
+                self._schedule(min(RETRY_MS, self._interval_ms))
             return
         self._registers = False
         self.epoch = outcome.broker_epoch
@@ -191,7 +193,7 @@ class LifeCycle:
 
         Apache Kafka's controller would wait for the session timeout, and accepts no new registration until then.
         """
-        if isinstance(outcome, LinkFailure) or outcome.error_code != ErrorCode.DUPLICATE_BROKER_REGISTRATION:
+        if isinstance(outcome, RequestFailure) or outcome.error_code != ErrorCode.DUPLICATE_BROKER_REGISTRATION:
             return False
         epoch = self.predecessor()
         if epoch in (-1, self._reported):
@@ -204,34 +206,36 @@ class LifeCycle:
 
     def _on_predecessor_response(self, _outcome: Any) -> None:
         self._in_flight = False
-        self._schedule(min(REGISTER_AGAIN_MS, self._interval_ms))
+        self._schedule(min(RETRY_MS, self._interval_ms))
 
     def _on_heartbeat_response(self, outcome: Any) -> None:
         self._in_flight = False
         if self._failed("send a heartbeat", outcome):
             self._hurry = False
-            if not isinstance(outcome, LinkFailure) and outcome.error_code == ErrorCode.STALE_BROKER_EPOCH:
+            if not isinstance(outcome, RequestFailure) and outcome.error_code == ErrorCode.STALE_BROKER_EPOCH:
                 self._check_registration()
-            self._schedule(min(REGISTER_AGAIN_MS, self._interval_ms))
+            self._schedule(min(RETRY_MS, self._interval_ms))
             return
-        if self.state is State.STARTING:
+        if self.state is BrokerLifecycleState.STARTING:
             if outcome.is_caught_up:
-                self.state = State.RECOVERY
+                self.state = BrokerLifecycleState.RECOVERY
                 self.caught_up.complete(True)
             self._schedule(CATCH_UP_MS)
-        elif self.state is State.RECOVERY:
+        elif self.state is BrokerLifecycleState.RECOVERY:
             if not outcome.is_fenced:
-                self.state = State.RUNNING
+                self.state = BrokerLifecycleState.RUNNING
                 self.unfenced.complete(True)
-            self._schedule(CATCH_UP_MS if self._ready and self.state is State.RECOVERY else self._interval_ms)
-        elif self.state is State.PENDING_CONTROLLED_SHUTDOWN:
+            self._schedule(
+                CATCH_UP_MS if self._ready and self.state is BrokerLifecycleState.RECOVERY else self._interval_ms
+            )
+        elif self.state is BrokerLifecycleState.PENDING_CONTROLLED_SHUTDOWN:
             if outcome.should_shut_down:
                 self.stop()
             else:
-                self._schedule(RELEASE_MS)
+                self._schedule(CONTROLLED_SHUTDOWN_HEARTBEAT_MS)
         else:
             waits = outcome.is_fenced and not self._aside
-            self._schedule(min(REGISTER_AGAIN_MS, self._interval_ms) if waits else self._interval_ms)
+            self._schedule(min(RETRY_MS, self._interval_ms) if waits else self._interval_ms)
 
     def _check_registration(self) -> None:
         """Register again if this process's registration was replaced, or removed by an operator.
@@ -239,7 +243,7 @@ class LifeCycle:
         It is replaced if a dead incarnation's request arrives late, possibly followed by a retry of ours whose response
         is lost. The controller never replaces a broker that sends heartbeats: that would be two nodes with one id.
         """
-        if self.state is State.PENDING_CONTROLLED_SHUTDOWN and self.is_unregistered():
+        if self.state is BrokerLifecycleState.PENDING_CONTROLLED_SHUTDOWN and self.is_unregistered():
             self.stop()  # it has nothing to hand over
         elif self._registration is None or self._registers:
             return
@@ -252,7 +256,7 @@ class LifeCycle:
 
     def _failed(self, what: str, outcome: Any) -> bool:
         """Whether the request failed. Each cause is logged once, however often it repeats."""
-        if isinstance(outcome, LinkFailure):
+        if isinstance(outcome, RequestFailure):
             problem = f"could not {what}: {outcome.value}"
         elif outcome.error_code:
             problem = f"could not {what}: the controller responded with {ErrorCode(outcome.error_code).name}"
@@ -274,5 +278,5 @@ def _no_epoch() -> int:
     return -1
 
 
-def _nobody(epoch: int) -> None:
+def _ignore_epoch(epoch: int) -> None:
     """The default callback."""

@@ -9,23 +9,23 @@ import logging
 from collections.abc import Sequence
 
 from moldau.core.base.errors import ErrorCode, Refusal
-from moldau.core.metadata.altering import Change, Op
-from moldau.core.server.logs import LEVELS, OURS
+from moldau.core.metadata.altering import AlterConfigOp, ConfigChange
+from moldau.core.server.logs import LEVELS, MOLDAU_LOGGER
 
 ROOT = "root"
-_WORDS = {number: word for word, number in LEVELS.items()}
+_LEVEL_NAMES = {number: word for word, number in LEVELS.items()}
 
 
 def levels() -> dict[str, str]:
     """The effective level of each logger."""
-    found = {ROOT: _word(logging.getLogger())}
+    found = {ROOT: _level_name(logging.getLogger())}
     for name, logger in sorted(logging.Logger.manager.loggerDict.items()):
-        if isinstance(logger, logging.Logger) and (name == OURS or name.startswith(f"{OURS}.")):
-            found[name] = _word(logger)
+        if isinstance(logger, logging.Logger) and (name == MOLDAU_LOGGER or name.startswith(f"{MOLDAU_LOGGER}.")):
+            found[name] = _level_name(logger)
     return found
 
 
-def alter(changes: Sequence[Change], *, validate_only: bool = False) -> Refusal | None:
+def alter(changes: Sequence[ConfigChange], *, validate_only: bool = False) -> Refusal | None:
     """Set levels or reset them to the parent's. Applies all changes or none."""
     known = levels()
     for change in changes:
@@ -35,7 +35,7 @@ def alter(changes: Sequence[Change], *, validate_only: bool = False) -> Refusal 
     if not validate_only:
         for name, op, value in changes:
             logging.getLogger(None if name == ROOT else name).setLevel(
-                LEVELS[value or ""] if op == Op.SET else logging.NOTSET
+                LEVELS[value or ""] if op == AlterConfigOp.SET else logging.NOTSET
             )
     return None
 
@@ -53,27 +53,27 @@ def node_problem(name: str, node_id: int) -> str | None:
     )
 
 
-def _refusal(change: Change, known: dict[str, str]) -> Refusal | None:
+def _refusal(change: ConfigChange, known: dict[str, str]) -> Refusal | None:
     name, op, value = change
-    if op in (Op.APPEND, Op.SUBTRACT):
-        text = f"{Op(op).name} operation is not allowed for the BROKER_LOGGER resource"
+    if op in (AlterConfigOp.APPEND, AlterConfigOp.SUBTRACT):
+        text = f"{AlterConfigOp(op).name} operation is not allowed for the BROKER_LOGGER resource"
         return Refusal(ErrorCode.INVALID_REQUEST, text)
-    if op not in (Op.SET, Op.DELETE):
+    if op not in (AlterConfigOp.SET, AlterConfigOp.DELETE):
         return Refusal(ErrorCode.INVALID_REQUEST, f"Unknown operations type {op}")
     if name not in known:
         return Refusal(ErrorCode.INVALID_CONFIG, f"Logger {name} does not exist!")
-    if op == Op.SET and value not in LEVELS:
+    if op == AlterConfigOp.SET and value not in LEVELS:
         return Refusal(
             ErrorCode.INVALID_CONFIG,
             f"Cannot set the log level of {name} to {value} as it is not a supported log level. "
             f"Valid log levels are {', '.join(sorted(LEVELS))}",
         )
-    if op == Op.DELETE and name == ROOT:
+    if op == AlterConfigOp.DELETE and name == ROOT:
         return Refusal(ErrorCode.INVALID_REQUEST, "Removing the log level of the root logger is not allowed")
     return None
 
 
-def _word(logger: logging.Logger) -> str:
+def _level_name(logger: logging.Logger) -> str:
     level = logger.getEffectiveLevel()
-    known = max((number for number in _WORDS if number <= level), default=LEVELS["TRACE"])
-    return _WORDS[known]
+    known = max((number for number in _LEVEL_NAMES if number <= level), default=LEVELS["TRACE"])
+    return _LEVEL_NAMES[known]

@@ -9,39 +9,39 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from moldau.core.base.clock import Clock
-from moldau.core.base.workers import Worker
-from moldau.core.metadata.controller import Controller
+from moldau.core.base.workers import Executor
+from moldau.core.metadata.controller import QuorumController
 from moldau.core.metadata.creation import RandomBytes
-from moldau.core.server.configs import Configs
-from moldau.core.server.delegation_tokens import DelegationTokens
-from moldau.security.attempts import FailedLogins
+from moldau.core.server.configs import NodeConfig
+from moldau.core.server.delegation_tokens import DelegationTokenManager
+from moldau.security.attempts import FailedLoginLimiter
 
 if TYPE_CHECKING:
-    from moldau.core.server.bearer_checker import BearerChecker
+    from moldau.core.server.bearer_checker import OAuthTokenValidator
 
 
-class Logins:
+class LoginServices:
     """`make_worker` creates a named thread. Raises ConfigError if a needed package is not installed."""
 
     def __init__(
         self,
-        configs: Configs,
-        controller: Controller,
+        configs: NodeConfig,
+        controller: QuorumController,
         clock: Clock,
         random: RandomBytes,
-        make_worker: Callable[[str], Worker],
+        make_worker: Callable[[str], Executor],
     ) -> None:
-        self.failed = FailedLogins(configs.security.failures_per_ip_max)
-        self.tokens: DelegationTokens | None = None
-        self.bearers: dict[str, BearerChecker] = {}  # by the listener's name
+        self.failed = FailedLoginLimiter(configs.security.failures_per_ip_max)
+        self.tokens: DelegationTokenManager | None = None
+        self.bearers: dict[str, OAuthTokenValidator] = {}  # by the listener's name
         if configs.tokens.secret:
-            self.tokens = DelegationTokens(configs.tokens, controller, clock, random, make_worker("delegation"))
+            self.tokens = DelegationTokenManager(configs.tokens, controller, clock, random, make_worker("delegation"))
         asked = {name: each.bearer for name, each in configs.sasl.items() if each.bearer is not None}
         if asked:
-            from moldau.core.server.bearer_checker import BearerChecker  # keeps startup fast without OAuth
+            from moldau.core.server.bearer_checker import OAuthTokenValidator  # keeps startup fast without OAuth
 
             workers = (make_worker("signatures"), make_worker("signature-keys"))
-            self.bearers = {name: BearerChecker(bearer, clock, workers) for name, bearer in asked.items()}
+            self.bearers = {name: OAuthTokenValidator(bearer, clock, workers) for name, bearer in asked.items()}
         self.tick(clock.monotonic_ms())
 
     def tick(self, now_ms: int) -> None:

@@ -18,23 +18,23 @@ LEVELS = {
 }
 _NAMES = {number: name for name, number in LEVELS.items()}
 
-OURS = "moldau"  # the parent of all our loggers
+MOLDAU_LOGGER = "moldau"  # the parent of all our loggers
 
 
 def set_up(form: str, level: str, stream: TextIO, node_id: int | None = None) -> None:
     """Log at `level` and above to `stream`, in the format `console` or `json`. Replaces any earlier setup."""
     handler = logging.StreamHandler(stream)
-    handler.setFormatter(JsonLines(node_id) if form == "json" else ConsoleLines())
+    handler.setFormatter(JsonFormatter(node_id) if form == "json" else ConsoleFormatter())
     logging.basicConfig(level=LEVELS["INFO"], handlers=[handler], force=True)
-    logging.getLogger(OURS).setLevel(LEVELS[level])
+    logging.getLogger(MOLDAU_LOGGER).setLevel(LEVELS[level])
 
 
 def json_line(level: str, message: str, **more: object) -> str:
     """One JSON log line, without the newline."""
-    return json.dumps({"time": _utc(time.time()), "level": level, "logger": OURS, "message": message, **more})
+    return json.dumps({"time": _utc(time.time()), "level": level, "logger": MOLDAU_LOGGER, "message": message, **more})
 
 
-class ConsoleLines(logging.Formatter):
+class ConsoleFormatter(logging.Formatter):
     """`2026-11-24 12:00:00,000 INFO moldau.server: words`."""
 
     def __init__(self) -> None:
@@ -45,7 +45,7 @@ class ConsoleLines(logging.Formatter):
         return super().format(record)
 
 
-class JsonLines(logging.Formatter):
+class JsonFormatter(logging.Formatter):
     """One object per line: time (UTC), level, logger, message, `broker` if known, `error` for a traceback."""
 
     def __init__(self, node_id: int | None = None) -> None:

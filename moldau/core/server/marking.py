@@ -14,18 +14,18 @@ from moldau.core.base.pending import Pending
 from moldau.core.coordinators.coordinator import GroupCoordinator
 from moldau.core.coordinators.group.config import OFFSETS_TOPIC
 from moldau.core.coordinators.transaction.machine import EPOCH_MAX, TV2, TopicPartition
-from moldau.core.coordinators.transaction.markers import Marker
-from moldau.core.coordinators.waiting import when_answered
+from moldau.core.coordinators.transaction.markers import TxnMarker
+from moldau.core.coordinators.waiting import when_complete
 from moldau.core.log.transactions import build_marker
-from moldau.core.metadata.image import NO_LEADER, ClusterImage
-from moldau.core.net.links import LinkFailure
+from moldau.core.metadata.image import NO_LEADER, MetadataImage
+from moldau.core.net.links import RequestFailure
 from moldau.core.protocol.messages.write_txn_markers import (
     WritableTxnMarker,
     WritableTxnMarkerTopic,
     WriteTxnMarkersRequest,
     WriteTxnMarkersResponse,
 )
-from moldau.core.replication.replicas import Replicas
+from moldau.core.replication.replicas import ReplicaManager
 
 PURPOSE = "transaction-markers"  # of the connections
 TIMEOUT_MS = 10_000
@@ -36,35 +36,35 @@ NOT_READY = (
 )
 
 
-class _Sent(NamedTuple):
+class _RemoteMarker(NamedTuple):
     """A marker for a partition that another broker leads."""
 
     where: TopicPartition
-    marker: Marker
+    marker: TxnMarker
     written: Pending[ErrorCode]
 
 
-class MarkerWriter:
+class TxnMarkerWriter:
     """`image` returns the committed metadata."""
 
     __slots__ = ("_clock", "_groups", "_image", "_replicas", "_sending", "_waiting")
 
     def __init__(
-        self, replicas: Replicas, groups: GroupCoordinator, clock: Clock, image: Callable[[], ClusterImage]
+        self, replicas: ReplicaManager, groups: GroupCoordinator, clock: Clock, image: Callable[[], MetadataImage]
     ) -> None:
         self._replicas = replicas
         self._image = image
         self._groups = groups
         self._clock = clock
-        self._waiting: dict[int, list[_Sent]] = {}  # by destination broker
+        self._waiting: dict[int, list[_RemoteMarker]] = {}  # by destination broker
         self._sending: set[int] = set()
 
-    def write(self, where: TopicPartition, marker: Marker) -> Pending[ErrorCode]:
+    def write(self, where: TopicPartition, marker: TxnMarker) -> Pending[ErrorCode]:
         """Write a marker to a partition on any broker. Completes with NONE once it is committed."""
         partition = self._image().partition(*where)
         if self._replicas.peers is None or partition is None or partition.leader in (NO_LEADER, self._replicas.node_id):
             return self.write_local(where, marker)
-        sent = _Sent(where, marker, Pending())
+        sent = _RemoteMarker(where, marker, Pending())
         self._waiting.setdefault(partition.leader, []).append(sent)
         self._send(partition.leader)
         return sent.written
@@ -75,11 +75,11 @@ class MarkerWriter:
             return
         del self._waiting[broker]
         self._sending.add(broker)
-        request = WriteTxnMarkersRequest([_as_sent(each) for each in waiting])
+        request = WriteTxnMarkersRequest([_to_request_marker(each) for each in waiting])
 
-        def answered(outcome: WriteTxnMarkersResponse | LinkFailure) -> None:
+        def answered(outcome: WriteTxnMarkersResponse | RequestFailure) -> None:
             self._sending.discard(broker)
-            errors = {} if isinstance(outcome, LinkFailure) else _errors(outcome)
+            errors = {} if isinstance(outcome, RequestFailure) else _errors(outcome)
             for where, marker, written in waiting:
                 # Without a response the marker is retried. The producer's next transaction waits until then.
                 error = errors.get((marker.producer_id, where), ErrorCode.NOT_LEADER_OR_FOLLOWER)
@@ -90,7 +90,7 @@ class MarkerWriter:
 
         peers.send(broker, PURPOSE, request, answered, TIMEOUT_MS)
 
-    def write_local(self, where: TopicPartition, marker: Marker) -> Pending[ErrorCode]:
+    def write_local(self, where: TopicPartition, marker: TxnMarker) -> Pending[ErrorCode]:
         """Write a marker to a partition that this broker leads."""
         written: Pending[ErrorCode] = Pending()
         topic, index = where
@@ -111,7 +111,7 @@ class MarkerWriter:
         batch = build_marker(producer, marker.coordinator_epoch, self._clock.wall_ms(), commit=marker.commit)
         if topic == OFFSETS_TOPIC:
             answer = self._groups.end_transaction(index, batch)  # the group coordinator must see the outcome
-            when_answered(answer, lambda error: written.complete(_of_partition(error)))
+            when_complete(answer, lambda error: written.complete(_as_partition_error(error)))
             return written
         try:
             partition.append(batch)
@@ -122,12 +122,12 @@ class MarkerWriter:
         return written
 
 
-def _of_partition(error: ErrorCode) -> ErrorCode:
+def _as_partition_error(error: ErrorCode) -> ErrorCode:
     """Map a coordinator error to a partition error: Apache Kafka does not retry markers after coordinator errors."""
     return ErrorCode.NOT_LEADER_OR_FOLLOWER if error in NOT_READY else error
 
 
-def _as_sent(each: _Sent) -> WritableTxnMarker:
+def _to_request_marker(each: _RemoteMarker) -> WritableTxnMarker:
     (topic, index), marker, _ = each
     return WritableTxnMarker(
         marker.producer_id,

@@ -9,43 +9,48 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from moldau.core.base.clock import Clock
-from moldau.core.metadata.controller import Controller
-from moldau.core.metadata.evidence import Evidence
-from moldau.core.metadata.features import METADATA_VERSION, SUPPORTED, hint_to_join, unserved
+from moldau.core.metadata.controller import QuorumController
+from moldau.core.metadata.evidence import LivenessProbe
+from moldau.core.metadata.features import METADATA_VERSION, SUPPORTED, downgrade_hint, unsupported_features
 from moldau.core.metadata.image import EndpointImage
-from moldau.core.metadata.leadership import holds_up_others
-from moldau.core.net.links import Address, Links
+from moldau.core.metadata.leadership import shares_an_isr
+from moldau.core.net.links import NodeAddress, NodeClient
 from moldau.core.protocol.messages.broker_registration import BrokerRegistrationRequest, Feature, Listener
 from moldau.core.protocol.messages.controller_registration import ControllerRegistrationRequest
 from moldau.core.protocol.messages.controller_registration import Feature as ControllerFeature
 from moldau.core.protocol.messages.controller_registration import Listener as ControllerListener
 from moldau.core.protocol.registry import ListenerKind
 from moldau.core.protocol.schema import schema_of
-from moldau.core.server.authorizing.guards import guard
+from moldau.core.server.authorizing.guards import install_guards
 from moldau.core.server.cluster_config import advertised_controllers, controller_listener, inter_broker_listener
-from moldau.core.server.config import BROKER, CONTROLLER, protocol_number
-from moldau.core.server.connections import Connections
-from moldau.core.server.context import Context
-from moldau.core.server.controller_channel import Channel, Controllers, Here
-from moldau.core.server.controller_introduction import ControllerIntroduction
-from moldau.core.server.life_cycle import LifeCycle
-from moldau.core.server.quotas import ClientQuotas
-from moldau.core.server.registry import Table
+from moldau.core.server.config import BROKER, CONTROLLER, security_protocol_id
+from moldau.core.server.connections import ConnectionManager
+from moldau.core.server.context import RequestContext
+from moldau.core.server.controller_channel import ControllerLocator, LocalController, NodeToControllerChannel
+from moldau.core.server.controller_introduction import ControllerRegistrationManager
+from moldau.core.server.life_cycle import BrokerLifecycleManager
+from moldau.core.server.quotas import ClientQuotaManager
+from moldau.core.server.registry import DispatchTable
 
 if TYPE_CHECKING:
-    from moldau.core.base.workers import Worker
-    from moldau.core.metadata.brokers import Registration
-    from moldau.core.server.configs import Configs
-    from moldau.core.server.peer import Services
+    from moldau.core.base.workers import Executor
+    from moldau.core.metadata.brokers import LocalRegistration
+    from moldau.core.server.configs import NodeConfig
+    from moldau.core.server.peer import BrokerServices
 
 log = logging.getLogger("moldau.server")
 
 
-class Member:
+class ClusterMembership:
     """Owns the broker's lifecycle manager and the controller's dispatch table."""
 
     def __init__(
-        self, configs: Configs, clock: Clock, loop: asyncio.AbstractEventLoop, links: Links, controller: Controller
+        self,
+        configs: NodeConfig,
+        clock: Clock,
+        loop: asyncio.AbstractEventLoop,
+        links: NodeClient,
+        controller: QuorumController,
     ) -> None:
         self._configs = configs
         self._clock = clock
@@ -53,10 +58,10 @@ class Member:
         self._links = links
         self._controller = controller
         self._listener = controller_listener(configs.broker)
-        self._ctx: Context | None = None
-        self.table = Table(ListenerKind.CONTROLLER)
-        self.services: Services | None = None  # for the controller listeners
-        self.lifecycle = LifeCycle(
+        self._ctx: RequestContext | None = None
+        self.table = DispatchTable(ListenerKind.CONTROLLER)
+        self.services: BrokerServices | None = None  # for the controller listeners
+        self.lifecycle = BrokerLifecycleManager(
             configs.broker.node_id,
             self.channel("heartbeat"),
             self._later,
@@ -65,7 +70,7 @@ class Member:
             self._is_alone,
         )
         self.lifecycle.on_epoch = self._registered
-        self.lifecycle.hint = lambda: hint_to_join(controller.image)
+        self.lifecycle.hint = lambda: downgrade_hint(controller.image)
         self.lifecycle.replaced = self._is_replaced
         self.lifecycle.is_unregistered = self._is_unregistered
         self.lifecycle.predecessor = self._predecessor
@@ -74,9 +79,11 @@ class Member:
         self._vote_warning_logged = False  # the warning about not becoming a voter was logged
         controller.quorum.may_join = self._may_vote
 
-    def channel(self, purpose: str) -> Channel:
+    def channel(self, purpose: str) -> NodeToControllerChannel:
         """A channel to the active controller. Responses for one purpose arrive in order."""
-        return Channel(Controllers(self._active, self._handle), self._links, self._clock, self._later, purpose)
+        return NodeToControllerChannel(
+            ControllerLocator(self._active, self._handle), self._links, self._clock, self._later, purpose
+        )
 
     def _later(self, ms: int, call: Callable[[], None]) -> None:
         if ms > 0:
@@ -109,14 +116,14 @@ class Member:
         if known is None or known.fenced or known.incarnation_id == self._incarnation_id:
             return -1
         ended = not self._directories.isdisjoint(known.directories)
-        return known.epoch if ended and holds_up_others(image, known.id) else -1
+        return known.epoch if ended and shares_an_isr(image, known.id) else -1
 
     def _may_vote(self) -> bool:
         """Whether this node may become a voter: it supports the cluster's features and its broker is registered."""
         levels = self._controller.image.features
-        if unserved(levels):
+        if unsupported_features(levels):
             if not self._vote_warning_logged:
-                log.warning("this controller cannot become a voter%s", hint_to_join(self._controller.image))
+                log.warning("this controller cannot become a voter%s", downgrade_hint(self._controller.image))
             self._vote_warning_logged = True
             return False
         registered = self.lifecycle.epoch >= 0 or BROKER not in self._configs.broker.process_roles
@@ -133,17 +140,19 @@ class Member:
         return self._active() is not None
 
     @property
-    def other_controller(self) -> Address | None:
+    def other_controller(self) -> NodeAddress | None:
         """Where the active controller is, if it is another node."""
         active = self._active()
-        return active if isinstance(active, Address) else None
+        return active if isinstance(active, NodeAddress) else None
 
-    def _active(self) -> Address | Here | None:
+    def _active(self) -> NodeAddress | LocalController | None:
         if self._controller.writer.active:
-            return None if self._ctx is None else Here.HERE  # it can be active before its handlers exist
+            return None if self._ctx is None else LocalController.HERE  # it can be active before its handlers exist
         found = self._controller.quorum.leadership.at(self._listener)
         return (
-            None if found is None or found[0] == self._configs.broker.node_id else Address(*found[1:], self._listener)
+            None
+            if found is None or found[0] == self._configs.broker.node_id
+            else NodeAddress(*found[1:], self._listener)
         )
 
     def _handle(self, request: Any) -> Any:
@@ -159,7 +168,7 @@ class Member:
         host = next((each.host for each in known if each.name == listener), known[0].host)
         membership.own_id = config.node_id
         membership.defer = self._loop.call_soon
-        membership.liveness_probe = Evidence(self._links, listener, host or "localhost", membership.fence)
+        membership.liveness_probe = LivenessProbe(self._links, listener, host or "localhost", membership.fence)
 
     def register_controller(self, incarnation_id: bytes) -> None:
         """Register this node's controller with the active one, unless it is the only node."""
@@ -170,35 +179,35 @@ class Member:
             config.node_id,
             incarnation_id,
             listeners=[
-                ControllerListener(each.name, each.host, each.port, protocol_number(config.protocol(each.name)))
+                ControllerListener(each.name, each.host, each.port, security_protocol_id(config.protocol(each.name)))
                 for each in advertised_controllers(config)
             ],
             features=[ControllerFeature(name, *levels) for name, levels in SUPPORTED.items()],
         )
-        introduction = ControllerIntroduction(request, self.channel("introduction"), self._later, self._is_alone)
+        introduction = ControllerRegistrationManager(request, self.channel("introduction"), self._later, self._is_alone)
         self._controller.on_image.append(introduction.image_changed)
 
-    def enable_local_requests(self, services: Services) -> None:
+    def enable_local_requests(self, services: BrokerServices) -> None:
         """Start handling this node's requests to its own controller, even without a controller listener.
 
         Client quotas do not apply to nodes.
         """
         if self._configs.broker.authorizer_class_name:
-            guard(self.table)
+            install_guards(self.table)
         self.services = replace(services, apis=self.table.apis, quotas=None, of_clients=services)
-        self._ctx = Context(self.services, self._listener, "localhost", ("localhost", 0))
+        self._ctx = RequestContext(self.services, self._listener, "localhost", ("localhost", 0))
 
     # -- the controllers' listeners
 
-    def serve(self, cold_reads: Worker) -> Connections:
+    def serve(self, cold_reads: Executor) -> ConnectionManager:
         """Create the shared state of the controller listeners."""
         assert self.services is not None
-        return Connections(self.services, self.table, cold_reads, ClientQuotas(self._configs.quotas))
+        return ConnectionManager(self.services, self.table, cold_reads, ClientQuotaManager(self._configs.quotas))
 
     # -- the broker
 
     def registration_request(
-        self, registration: Registration, cluster_id: str, previous_epoch: int
+        self, registration: LocalRegistration, cluster_id: str, previous_epoch: int
     ) -> BrokerRegistrationRequest:
         """Build this broker's registration request. `previous_epoch`: from a clean shutdown, or -1."""
         self._incarnation_id = registration.incarnation_id

@@ -7,19 +7,19 @@ from typing import NamedTuple
 
 from moldau.core.base.clock import Clock
 from moldau.core.base.files import Files
-from moldau.core.base.workers import Worker
+from moldau.core.base.workers import Executor
 from moldau.core.coordinators.group.config import OFFSETS_TOPIC
 from moldau.core.coordinators.transaction.config import TRANSACTIONS_TOPIC
 from moldau.core.log.directory import LogDirectory
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.metadata import storage
 from moldau.core.metadata.config_view import ConfigView
-from moldau.core.metadata.controller import Controller, ControllerSettings
-from moldau.core.metadata.creation import Defaults, NewTopic
+from moldau.core.metadata.controller import ControllerSettings, QuorumController
+from moldau.core.metadata.creation import NewTopic, TopicDefaults
 from moldau.core.metadata.names import CLUSTER_METADATA
-from moldau.core.net.links import Address, Links
+from moldau.core.net.links import NodeAddress, NodeClient
 from moldau.core.quorum.driver import QuorumDriver
-from moldau.core.quorum.host import Host, KnownNodes
+from moldau.core.quorum.host import QuorumEnvironment, QuorumNodes
 from moldau.core.quorum.voters import ReplicaKey, Voter, VoterEndpoint
 from moldau.core.quorum.wire import METADATA_TOPIC_ID
 from moldau.core.server.cluster_config import (
@@ -29,18 +29,18 @@ from moldau.core.server.cluster_config import (
     parse_address,
     parse_voters,
 )
-from moldau.core.server.configs import Configs
+from moldau.core.server.configs import NodeConfig
 
 CHOICE_BYTES = 8  # random bytes for one choice of timeout jitter
 
 
-class Around(NamedTuple):
+class MetadataReplicaDependencies(NamedTuple):
     """What the metadata replica needs from its process. `fail` stops the node with a reason."""
 
     files: Files
     clock: Clock
-    worker: Worker
-    links: Links
+    worker: Executor
+    links: NodeClient
     soon: Callable[[Callable[[], None]], None]
     later: Callable[[int, Callable[[], None]], None]
     random: Callable[[int], bytes]
@@ -48,8 +48,12 @@ class Around(NamedTuple):
 
 
 def make_controller(
-    configs: Configs, view: ConfigView, identity: storage.Identity, home: LogDirectory, around: Around
-) -> Controller:
+    configs: NodeConfig,
+    view: ConfigView,
+    identity: storage.StorageIdentity,
+    home: LogDirectory,
+    around: MetadataReplicaDependencies,
+) -> QuorumController:
     """Create the controller on the metadata log in `home`, without loading it yet."""
     metadata_log = home.logs.get((CLUSTER_METADATA, 0)) or home.create_log(
         CLUSTER_METADATA, 0, METADATA_TOPIC_ID, configs.quorum.log_config()
@@ -58,7 +62,7 @@ def make_controller(
     def renew(offset: int) -> PartitionLog:
         return home.renew_log(home.logs[CLUSTER_METADATA, 0], offset)
 
-    host = Host(
+    host = QuorumEnvironment(
         around.files,
         around.clock,
         around.worker,
@@ -80,7 +84,7 @@ def make_controller(
     config = configs.broker
     settings = ControllerSettings(
         identity.cluster_id,
-        Defaults(config.num_partitions, config.default_replication_factor),
+        TopicDefaults(config.num_partitions, config.default_replication_factor),
         _internal_topics(configs),
         storage.read_bootstrap(around.files, home.path),
         configs.groups.limits(),
@@ -88,26 +92,26 @@ def make_controller(
         view.log_config,
         side_by_side=bool(config.shared_endpoints()),
     )
-    return Controller(quorum, settings, around.clock, around.random)
+    return QuorumController(quorum, settings, around.clock, around.random)
 
 
-def known_nodes(configs: Configs, cluster_id: str) -> KnownNodes:
+def known_nodes(configs: NodeConfig, cluster_id: str) -> QuorumNodes:
     """The metadata quorum according to the settings."""
     config = configs.broker
     listener = controller_listener(config) or "CONTROLLER"
-    return KnownNodes(
+    return QuorumNodes(
         cluster_id,
         tuple(
             Voter(ReplicaKey(id, bytes(16)), (VoterEndpoint(listener, host, port),))
             for id, host, port in parse_voters(config.quorum_voters)
         ),
-        tuple(Address(*parse_address(BOOTSTRAP, text), listener) for text in config.quorum_bootstrap_servers),
+        tuple(NodeAddress(*parse_address(BOOTSTRAP, text), listener) for text in config.quorum_bootstrap_servers),
         tuple(VoterEndpoint(*endpoint) for endpoint in advertised_controllers(config)),
         listener,
     )
 
 
-def _internal_topics(configs: Configs) -> dict[str, NewTopic]:
+def _internal_topics(configs: NodeConfig) -> dict[str, NewTopic]:
     """How to create the coordinators' internal topics."""
     groups, transactions = configs.groups, configs.transactions
     return {

@@ -15,39 +15,39 @@ from typing import TYPE_CHECKING, TypeVar
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.prometheus import Metric
 from moldau.core.metadata.image import NO_LEADER, PartitionImage
-from moldau.core.quorum.raft import Role
+from moldau.core.quorum.raft import RaftRole
 from moldau.core.replication.conditional import ConditionalLog
 from moldau.core.replication.partition import Partition
 from moldau.core.server import metrics_disk, metrics_groups, metrics_process, metrics_quotas
 from moldau.core.server import metrics_names as names
-from moldau.core.server.http import Piece
-from moldau.core.server.metrics_ages import Ages
-from moldau.core.server.metrics_counting import FetchCounts, LoopMeter, TopicFetches, quantiles
-from moldau.core.server.metrics_leaders import Leaders
-from moldau.security.acl import CLUSTER_NAME, Resource
+from moldau.core.server.http import BodyPiece
+from moldau.core.server.metrics_ages import LagSecondsMetrics
+from moldau.core.server.metrics_counting import EventLoopMeter, FetchCounters, TopicFetchCounters, quantiles
+from moldau.core.server.metrics_leaders import LeaderOffsets
+from moldau.security.acl import CLUSTER_NAME, AclResourceType
 
 if TYPE_CHECKING:
-    from moldau.core.server.connections import Connections
-    from moldau.core.server.peer import Services
+    from moldau.core.server.connections import ConnectionManager
+    from moldau.core.server.peer import BrokerServices
 
 # Lines per piece: about a tenth of a millisecond.
-AT_ONCE = 100
+LINES_PER_PIECE = 100
 QUANTILES = (0.5, 0.75, 0.95, 0.98, 0.99, 0.999)  # Kafka's
 RUNNING, STOPPING = 3, 6  # values of Kafka's BrokerState
 
 FETCH, PRODUCE = 1, 0
 
-Led = tuple[Partition, PartitionImage]
-Sees = Callable[[Resource, str], bool]  # whether a resource's name may appear in the metrics
+PartitionWithImage = tuple[Partition, PartitionImage]
+NameFilter = Callable[[AclResourceType, str], bool]  # whether a resource's name may appear in the metrics
 T = TypeVar("T")
 
 
-def _everything(_kind: Resource, _name: str) -> bool:
+def _everything(_kind: AclResourceType, _name: str) -> bool:
     return True
 
 
 @dataclass(slots=True)
-class Gone:
+class DeletedTopicCounts:
     """The counts of deleted topics, so that totals never decrease."""
 
     messages: int = 0
@@ -57,28 +57,28 @@ class Gone:
 
 
 @dataclass(slots=True)
-class Sources:
+class MetricSources:
     """The components that metrics are read from."""
 
-    services: Services
-    connections: Connections
-    disk: metrics_disk.Disk
-    loop: LoopMeter
-    process: metrics_process.Process
+    services: BrokerServices
+    connections: ConnectionManager
+    disk: metrics_disk.DiskMetrics
+    loop: EventLoopMeter
+    process: metrics_process.ProcessMetrics
     stopping: Callable[[], bool]
 
 
-class Exporter:
+class MetricsExporter:
     """`partitions_max` limits the per-partition series; `sees` filters topic and group names."""
 
-    def __init__(self, sources: Sources, partitions_max: int, sees: Sees = _everything) -> None:
+    def __init__(self, sources: MetricSources, partitions_max: int, sees: NameFilter = _everything) -> None:
         self._sources = sources
         self._partitions_max = partitions_max
         self._sees = sees
-        self._gone = Gone()
+        self._gone = DeletedTopicCounts()
         services = sources.services
-        self._leaders = Leaders(services.replicas, services.clock, lambda: services.controller.image)
-        self._ages = Ages(self._leaders)
+        self._leaders = LeaderOffsets(services.replicas, services.clock, lambda: services.controller.image)
+        self._ages = LagSecondsMetrics(self._leaders)
         self.more: Callable[[], Iterator[str]] = lambda: iter(())  # additional metrics
         self._messages_before = sum(part.log.end_offset for part in sources.services.replicas.all())
 
@@ -91,18 +91,18 @@ class Exporter:
         for code, count in partition.failures.items():
             gone.failures[code] = gone.failures.get(code, 0) + count
         fetches = self._sources.connections.table.counts.get(FETCH)
-        if isinstance(fetches, FetchCounts):
+        if isinstance(fetches, FetchCounters):
             fetches.forget(partition.topic)
             fetches.forget(partition.topic_id)
 
-    def pieces(self) -> Iterator[Piece]:
+    def pieces(self) -> Iterator[BodyPiece]:
         yield from self._broker()
         yield from self._requests()
-        led: list[Led] = []
+        led: list[PartitionWithImage] = []
         yield from self._look_up(led)
         hidden: set[str] = set()
         for some in in_parts(list(self._sources.services.replicas.by_name)):
-            hidden.update(name for name in some if not self._sees(Resource.TOPIC, name))
+            hidden.update(name for name in some if not self._sees(AclResourceType.TOPIC, name))
             yield ""
         yield from self._topics([partition for partition, _ in led], hidden)
         led = [each for each in led if each[0].topic not in hidden]
@@ -110,7 +110,7 @@ class Exporter:
         yield from partition_lines(led[: self._partitions_max])
         yield from append_key_lines(led[: self._partitions_max])
         services = self._sources.services
-        groups = metrics_groups.Groups(
+        groups = metrics_groups.GroupMetrics(
             services.groups,
             services.replicas,
             self._leaders,
@@ -120,8 +120,8 @@ class Exporter:
         )
         yield from groups.pieces()
         yield from self._ages.pieces(groups.positions, services.clock.wall_ms())
-        shown = services.quotas if self._sees(Resource.CLUSTER, CLUSTER_NAME) else None
-        clients = metrics_quotas.Clients(shown, self._partitions_max, services.clock.monotonic_ms())
+        shown = services.quotas if self._sees(AclResourceType.CLUSTER, CLUSTER_NAME) else None
+        clients = metrics_quotas.QuotaMetrics(shown, self._partitions_max, services.clock.monotonic_ms())
         yield from clients.pieces()
         yield names.SERIES_LEFT_OUT.alone(left_out + groups.left_out + clients.left_out)
         yield from self._transactions()
@@ -160,12 +160,14 @@ class Exporter:
         yield names.APPLIED.alone(image.offset)
         yield names.COMMITTED.alone(image.offset)
         role = quorum.raft.role
-        state = role.value if quorum.raft.votes or role is not Role.FOLLOWER else "observer"
+        state = role.value if quorum.raft.votes or role is not RaftRole.FOLLOWER else "observer"
         yield names.RAFT_STATE.head() + names.RAFT_STATE.line(1, state)
         yield names.RAFT_VOTERS.alone(len(quorum.voters.voters))
         yield names.RAFT_EPOCH.alone(quorum.epoch)
         yield names.RAFT_LEADER.alone(quorum.leader_id)
-        yield names.RAFT_VOTE.alone(quorum.me.id if quorum.raft.role is Role.LEADER else quorum.raft.election.voted_id)
+        yield names.RAFT_VOTE.alone(
+            quorum.me.id if quorum.raft.role is RaftRole.LEADER else quorum.raft.election.voted_id
+        )
         yield names.RAFT_HIGH_WATERMARK.alone(quorum.high_watermark)
         yield names.RAFT_LOG_END.alone(quorum.end_offset)
         now_ms = self._sources.services.clock.monotonic_ms()
@@ -227,7 +229,7 @@ class Exporter:
 
     # -- topics and partitions
 
-    def _look_up(self, led: list[Led]) -> Iterator[str]:
+    def _look_up(self, led: list[PartitionWithImage]) -> Iterator[str]:
         """Collect the partitions led here into `led`, and yield the partition health gauges."""
         image = self._sources.services.controller.image
         partitions = self._sources.services.replicas.all()
@@ -283,13 +285,13 @@ class Exporter:
 
     def _fetched(self, topics: dict[str, list[Partition]], hidden: Collection[str]) -> Iterator[str]:
         counts = self._sources.connections.table.counts.get(FETCH)
-        if not isinstance(counts, FetchCounts):
+        if not isinstance(counts, FetchCounters):
             return
-        found: list[tuple[str, TopicFetches]] = []
+        found: list[tuple[str, TopicFetchCounters]] = []
         for some in in_parts(list(topics.items())):
             found += [(topic, counts.of(topic, parts[0].topic_id)) for topic, parts in some]
             yield ""
-        readers: tuple[tuple[Metric, Callable[[TopicFetches], int], int], ...] = (
+        readers: tuple[tuple[Metric, Callable[[TopicFetchCounters], int], int], ...] = (
             (names.FETCHES, lambda each: each.answers, 0),
             (names.BYTES_OUT, lambda each: each.sent, 0),
             (names.FAILED_FETCHES, lambda each: each.failed, counts.failed_unknown),
@@ -312,24 +314,24 @@ def _failures(partition: Partition) -> int:
     return sum(partition.failures.values())
 
 
-def under_replicated(each: Led) -> bool:
+def under_replicated(each: PartitionWithImage) -> bool:
     return len(each[1].isr) < len(each[1].replicas)
 
 
-def _min_isr(each: Led) -> int:
+def _min_isr(each: PartitionWithImage) -> int:
     """The effective minimum, capped at the replication factor."""
     return min(each[0].log.config.min_insync_replicas, len(each[1].replicas))
 
 
-def under_min_isr(each: Led) -> bool:
+def under_min_isr(each: PartitionWithImage) -> bool:
     return len(each[1].isr) < _min_isr(each)
 
 
-def at_min_isr(each: Led) -> bool:
+def at_min_isr(each: PartitionWithImage) -> bool:
     return len(each[1].isr) == _min_isr(each)
 
 
-PER_PARTITION: tuple[tuple[Metric, Callable[[Led], int]], ...] = (
+PER_PARTITION: tuple[tuple[Metric, Callable[[PartitionWithImage], int]], ...] = (
     (names.CURRENT_OFFSET, lambda each: each[0].high_watermark),
     (names.OLDEST_OFFSET, lambda each: each[0].log.start_offset),
     (names.LEADER, lambda each: each[1].leader),
@@ -347,7 +349,7 @@ PER_PARTITION: tuple[tuple[Metric, Callable[[Led], int]], ...] = (
 )
 
 
-def append_key_lines(led: list[Led]) -> Iterator[str]:
+def append_key_lines(led: list[PartitionWithImage]) -> Iterator[str]:
     """The number of tracked keys in each partition with conditional appends."""
     yield names.APPEND_KEYS.head()
     for partition, _ in led:
@@ -356,7 +358,7 @@ def append_key_lines(led: list[Led]) -> Iterator[str]:
             yield f"{names.APPEND_KEYS.name}{where} {len(partition.appends.index)}\n"
 
 
-def partition_lines(led: list[Led]) -> Iterator[str]:
+def partition_lines(led: list[PartitionWithImage]) -> Iterator[str]:
     """The per-partition series. Legal topic names need no escaping."""
     for metric, read in PER_PARTITION:
         name = metric.name
@@ -369,4 +371,4 @@ def partition_lines(led: list[Led]) -> Iterator[str]:
 
 def in_parts(items: list[T]) -> Iterator[list[T]]:
     """Split `items` into slices of one piece each."""
-    return (items[start : start + AT_ONCE] for start in range(0, len(items), AT_ONCE))
+    return (items[start : start + LINES_PER_PIECE] for start in range(0, len(items), LINES_PER_PIECE))

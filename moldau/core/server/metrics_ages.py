@@ -12,24 +12,24 @@ from typing import NamedTuple
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.log import times
-from moldau.core.replication.hosted import Replica
+from moldau.core.replication.hosted import LocalReplica
 from moldau.core.server import metrics_names as names
-from moldau.core.server.http import Piece
-from moldau.core.server.metrics_leaders import Leaders, Place
+from moldau.core.server.http import BodyPiece
+from moldau.core.server.metrics_leaders import LeaderOffsets, MetricsPartition
 
-AT_ONCE = 50
+LINES_PER_PIECE = 50
 LOOK_UPS_MAX = 100  # per scrape; each takes well under a millisecond
 
 
-class Position(NamedTuple):
+class GroupOffset(NamedTuple):
     """A group's committed offset in one partition. `labels`: group and topic."""
 
     labels: str
     number: int
     offset: int
     lag: int | None  # None if the high watermark is unknown
-    place: Place | None  # None for a partition that the metadata does not know
-    replica: Replica | None  # the local replica
+    place: MetricsPartition | None  # None for a partition that the metadata does not know
+    replica: LocalReplica | None  # the local replica
 
     @property
     def key(self) -> tuple[str, int, bytes]:
@@ -37,27 +37,27 @@ class Position(NamedTuple):
         return self.labels, self.number, b"" if self.place is None else self.place.topic_id
 
 
-class Redacted(NamedTuple):
+class OffsetTimestamp(NamedTuple):
     """The timestamp of the first record at or after an offset."""
 
     offset: int
     timestamp: int
 
 
-class Ages:
+class LagSecondsMetrics:
     """For all groups; kept between scrapes."""
 
-    def __init__(self, leaders: Leaders) -> None:
+    def __init__(self, leaders: LeaderOffsets) -> None:
         self._leaders = leaders
-        self._seen: dict[tuple[str, int, bytes], Redacted] = {}
+        self._seen: dict[tuple[str, int, bytes], OffsetTimestamp] = {}
         self._turn = 0
 
-    def pieces(self, positions: Sequence[Position], now_ms: int) -> Iterator[Piece]:
+    def pieces(self, positions: Sequence[GroupOffset], now_ms: int) -> Iterator[BodyPiece]:
         """`now_ms` is wall-clock time, like record timestamps."""
-        seen: dict[tuple[str, int, bytes], Redacted] = {}
-        moved: list[Position] = []
-        for start in range(0, len(positions), AT_ONCE):
-            for each in positions[start : start + AT_ONCE]:
+        seen: dict[tuple[str, int, bytes], OffsetTimestamp] = {}
+        moved: list[GroupOffset] = []
+        for start in range(0, len(positions), LINES_PER_PIECE):
+            for each in positions[start : start + LINES_PER_PIECE]:
                 if each.lag:
                     before = self._seen.get(each.key)
                     if before is not None and before.offset <= each.offset:
@@ -65,12 +65,12 @@ class Ages:
                     if before is None or before.offset != each.offset:
                         moved.append(each)
             yield ""
-        elsewhere: list[Position] = []
+        elsewhere: list[GroupOffset] = []
         for each in self._chosen(moved):
-            if not _is_here(each):
+            if not _is_local(each):
                 elsewhere.append(each)
             elif (timestamp := _timestamp(each)) is not None:
-                seen[each.key] = Redacted(each.offset, timestamp)
+                seen[each.key] = OffsetTimestamp(each.offset, timestamp)
             yield ""
         if elsewhere:
             asked = self._leaders.times([(each.place, each.offset) for each in elsewhere if each.place is not None])
@@ -78,18 +78,18 @@ class Ages:
             for each in elsewhere:
                 found = None if each.place is None else (asked.value or {}).get((each.place, each.offset))
                 if found is not None:
-                    seen[each.key] = Redacted(each.offset, found)
+                    seen[each.key] = OffsetTimestamp(each.offset, found)
         self._seen = seen
         name = names.GROUP_LAG_SECONDS.name
         yield names.GROUP_LAG_SECONDS.head()
-        for start in range(0, len(positions), AT_ONCE):
+        for start in range(0, len(positions), LINES_PER_PIECE):
             yield "".join(
                 f'{name}{{{each.labels},partition="{each.number}"}} {age}\n'
-                for each in positions[start : start + AT_ONCE]
+                for each in positions[start : start + LINES_PER_PIECE]
                 if (age := _age(each, seen, now_ms)) is not None
             )
 
-    def _chosen(self, moved: list[Position]) -> list[Position]:
+    def _chosen(self, moved: list[GroupOffset]) -> list[GroupOffset]:
         """The offsets to look up in this scrape."""
         if len(moved) <= LOOK_UPS_MAX:
             return moved
@@ -98,14 +98,14 @@ class Ages:
         return (moved[start:] + moved[:start])[:LOOK_UPS_MAX]
 
 
-def _age(position: Position, seen: dict[tuple[str, int, bytes], Redacted], now_ms: int) -> float | None:
+def _age(position: GroupOffset, seen: dict[tuple[str, int, bytes], OffsetTimestamp], now_ms: int) -> float | None:
     if position.lag == 0:
         return 0
     found = seen.get(position.key)
     return None if found is None else max(0, now_ms - found.timestamp) / 1000
 
 
-def _is_here(position: Position) -> bool:
+def _is_local(position: GroupOffset) -> bool:
     """Whether this broker has the record, as leader or follower."""
     replica = position.replica
     if replica is None or replica.closed or replica.log.offline:
@@ -113,11 +113,11 @@ def _is_here(position: Position) -> bool:
     return position.offset < replica.log.end_offset
 
 
-def _timestamp(position: Position) -> int | None:
+def _timestamp(position: GroupOffset) -> int | None:
     """None if it cannot be read."""
     if position.replica is None:
         return None
     try:
-        return times.timestamp_from(position.replica.log, position.offset)
+        return times.timestamp_at_offset(position.replica.log, position.offset)
     except (OSError, CorruptData):
         return None  # the error is reported to consumers when they fetch

@@ -14,22 +14,22 @@ from typing import Any, NamedTuple, TypeVar
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.prometheus import Histogram
 from moldau.core.protocol.schema import schema_of
-from moldau.core.protocol.single_fetch import SingleFetched
+from moldau.core.protocol.single_fetch import SinglePartitionFetchResponse
 
 E = TypeVar("E")
 
 # Unknown topics are not counted by name: a client could fill the memory with them.
 UNKNOWN_TOPIC = frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID})
-TIMES_MAX = 600  # samples per API: one minute at ten per second
+SAMPLES_MAX = 600  # samples per API: one minute at ten per second
 LAG_BOUNDS_MS = (1, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 2000, 5000)
 IDLE_WINDOW_MS = 10_000
 
 
-class ErrorPlaces(NamedTuple):
+class ErrorFields(NamedTuple):
     """Where a struct has error codes: in its `own` field, and in nested fields (name, is a list, their layout)."""
 
     own: str
-    inside: tuple[tuple[str, bool, ErrorPlaces], ...]
+    inside: tuple[tuple[str, bool, ErrorFields], ...]
 
     def codes(self, item: Any) -> Iterator[int]:
         """Every error code but NONE in `item`."""
@@ -42,19 +42,19 @@ class ErrorPlaces(NamedTuple):
                     yield from places.codes(each)
 
 
-def error_places(message: type[Any]) -> ErrorPlaces | None:
+def error_fields(message: type[Any]) -> ErrorFields | None:
     """Where a message type has error codes; None if it has none."""
     own = ""
-    inside: list[tuple[str, bool, ErrorPlaces]] = []
+    inside: list[tuple[str, bool, ErrorFields]] = []
     for field in schema_of(message).fields:
         if field.name in ("error_code", "partition_error_code"):
             own = field.name
         item = field.item if field.item is not None else field
         if item.struct is not None:
-            places = error_places(item.struct)
+            places = error_fields(item.struct)
             if places is not None:
                 inside.append((field.name, field.item is not None, places))
-    return ErrorPlaces(own, tuple(inside)) if own or inside else None
+    return ErrorFields(own, tuple(inside)) if own or inside else None
 
 
 def timing(encode: Callable[[Any], E], times: deque[int], now_ns: Callable[[], int] = time.perf_counter_ns) -> Any:
@@ -76,21 +76,21 @@ def quantiles(times: Iterable[int], wanted: tuple[float, ...]) -> list[float]:
     return [ordered[min(len(ordered) - 1, int(part * len(ordered)))] / 1e6 for part in wanted]
 
 
-class AnswerCounts:
+class ResponseCounters:
     """Error counts and timings of one API. Used only on the event loop."""
 
     __slots__ = ("errors", "times")
 
     def __init__(self) -> None:
         self.errors: dict[int, int] = {}
-        self.times: deque[int] = deque(maxlen=TIMES_MAX)  # durations of sampled requests, in nanoseconds
+        self.times: deque[int] = deque(maxlen=SAMPLES_MAX)  # durations of sampled requests, in nanoseconds
 
     def error(self, code: int) -> None:
         self.errors[code] = self.errors.get(code, 0) + 1
 
     def counting(self, encode: Callable[[Any], bytes], message: type[Any]) -> Callable[[Any], bytes]:
         """Wrap `encode` to count error codes, if the response type has any."""
-        places = error_places(message)
+        places = error_fields(message)
         if places is None:
             return encode
         find = places.codes
@@ -104,20 +104,20 @@ class AnswerCounts:
 
 
 @dataclass(slots=True)
-class TopicFetches:
+class TopicFetchCounters:
     """Fetch counters of one topic."""
 
     answers: int = 0
     sent: int = 0  # bytes of records
     failed: int = 0  # partitions
 
-    def add(self, other: TopicFetches) -> None:
+    def add(self, other: TopicFetchCounters) -> None:
         self.answers += other.answers
         self.sent += other.sent
         self.failed += other.failed
 
 
-class FetchCounts(AnswerCounts):
+class FetchCounters(ResponseCounters):
     """Fetch counters by topic id, or by name before version 13."""
 
     __slots__ = ("failed_unknown", "gone", "topics")
@@ -125,18 +125,18 @@ class FetchCounts(AnswerCounts):
     def __init__(self) -> None:
         super().__init__()
         self.failed_unknown = 0  # partitions of unknown topics
-        self.topics: dict[bytes | str, TopicFetches] = {}
-        self.gone = TopicFetches()  # deleted topics, so that totals never decrease
+        self.topics: dict[bytes | str, TopicFetchCounters] = {}
+        self.gone = TopicFetchCounters()  # deleted topics, so that totals never decrease
 
     def counting_chunks(self, encode: Callable[[Any], list[Any]], *, by_id: bool) -> Callable[[Any], list[Any]]:
         """Wrap the Fetch encoder to count responses."""
         topics = self.topics
 
         def encode_and_count(answer: Any) -> list[Any]:
-            if type(answer) is SingleFetched:
+            if type(answer) is SinglePartitionFetchResponse:
                 counts = topics.get(answer.topic_id)
                 if counts is None:
-                    counts = topics[answer.topic_id] = TopicFetches()
+                    counts = topics[answer.topic_id] = TopicFetchCounters()
                 counts.answers += 1
                 counts.sent += answer.sent
                 return encode(answer)
@@ -159,7 +159,7 @@ class FetchCounts(AnswerCounts):
                 key = topic.topic_id if by_id else topic.topic
                 counts = topics.get(key)
                 if counts is None:
-                    counts = topics[key] = TopicFetches()
+                    counts = topics[key] = TopicFetchCounters()
                 counts.answers += 1
                 counts.sent += sent
                 counts.failed += failed + unknown
@@ -167,9 +167,9 @@ class FetchCounts(AnswerCounts):
 
         return encode_and_count
 
-    def of(self, name: str, topic_id: bytes) -> TopicFetches:
+    def of(self, name: str, topic_id: bytes) -> TopicFetchCounters:
         """A topic's counters, by name and id together."""
-        total = TopicFetches()
+        total = TopicFetchCounters()
         for key in (name, topic_id):
             if key in self.topics:
                 total.add(self.topics[key])
@@ -182,7 +182,7 @@ class FetchCounts(AnswerCounts):
             self.gone.add(counts)
 
 
-class LoopMeter:
+class EventLoopMeter:
     """Measures the event loop's timer lag and idle ratio."""
 
     __slots__ = ("_busy_before_ns", "_interval_ms", "_last_ms", "_thread_time", "_window_ms", "idle", "lag")

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 SYNC_BOUNDS_MS = (1, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 5000)
 
 
-class Disk:
+class DiskMetrics:
     """All log directories of a broker, and its cleaner. `cleaner`: None before there is one."""
 
     def __init__(self, directories: Callable[[], list[LogDirectory]], clock: Clock) -> None:
@@ -40,12 +40,12 @@ class Disk:
         yield names.WRITES.alone(sum(writer.writes for writer in writers))
         yield names.WRITE_FAILURES.alone(sum(writer.write_failures for writer in writers))
         yield self._syncs.text(names.FSYNC)
-        yield from room([directory.path for directory in directories if not directory.offline])
+        yield from disk_space([directory.path for directory in directories if not directory.offline])
         if self.cleaner is not None:
             yield from compaction(self.cleaner, self._clock.monotonic_ms())
 
 
-def room(paths: list[str]) -> Iterator[str]:
+def disk_space(paths: list[str]) -> Iterator[str]:
     """Total and free space of each directory's file system. Unreadable ones are skipped."""
     sizes: dict[str, tuple[int, int]] = {}
     for path in paths:

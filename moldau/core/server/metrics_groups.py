@@ -10,41 +10,41 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING
 
 from moldau.core.base.prometheus import escaped
-from moldau.core.coordinators.group.states import ConsumerGroupState, GroupState
+from moldau.core.coordinators.group.states import ClassicGroupState, ConsumerGroupState
 from moldau.core.server import metrics_names as names
-from moldau.core.server.http import Piece
-from moldau.core.server.metrics_ages import Position
-from moldau.core.server.metrics_leaders import Leaders, Place
-from moldau.security.acl import Resource
+from moldau.core.server.http import BodyPiece
+from moldau.core.server.metrics_ages import GroupOffset
+from moldau.core.server.metrics_leaders import LeaderOffsets, MetricsPartition
+from moldau.security.acl import AclResourceType
 
 if TYPE_CHECKING:
     from moldau.core.coordinators.coordinator import GroupCoordinator
     from moldau.core.coordinators.group.shard import GroupShard
-    from moldau.core.metadata.image import ClusterImage
-    from moldau.core.replication.replicas import Replicas
+    from moldau.core.metadata.image import MetadataImage
+    from moldau.core.replication.replicas import ReplicaManager
 
-AT_ONCE = 50
+LINES_PER_PIECE = 50
 
 STATES = (
-    (names.GROUPS_EMPTY, GroupState.EMPTY),
-    (names.GROUPS_PREPARING, GroupState.PREPARING_REBALANCE),
-    (names.GROUPS_COMPLETING, GroupState.COMPLETING_REBALANCE),
-    (names.GROUPS_STABLE, GroupState.STABLE),
+    (names.GROUPS_EMPTY, ClassicGroupState.EMPTY),
+    (names.GROUPS_PREPARING, ClassicGroupState.PREPARING_REBALANCE),
+    (names.GROUPS_COMPLETING, ClassicGroupState.COMPLETING_REBALANCE),
+    (names.GROUPS_STABLE, ClassicGroupState.STABLE),
 )
 
 
-class Groups:
+class GroupMetrics:
     """One scrape of the groups that this broker coordinates."""
 
     def __init__(
         self,
         coordinator: GroupCoordinator,
-        replicas: Replicas,
-        leaders: Leaders,
-        image: ClusterImage,
+        replicas: ReplicaManager,
+        leaders: LeaderOffsets,
+        image: MetadataImage,
         *,
         positions_max: int,
-        sees: Callable[[Resource, str], bool],
+        sees: Callable[[AclResourceType, str], bool],
     ) -> None:
         self._shards = coordinator.shards()
         self._replicas = replicas
@@ -53,9 +53,9 @@ class Groups:
         self._positions_max = positions_max
         self._sees = sees
         self.left_out = 0
-        self.positions: list[Position] = []  # the exported offsets, set by `pieces`
+        self.positions: list[GroupOffset] = []  # the exported offsets, set by `pieces`
 
-    def pieces(self) -> Iterator[Piece]:
+    def pieces(self) -> Iterator[BodyPiece]:
         classic = [group for shard in self._shards for group in shard.groups.values()]
         consumers = [group for shard in self._shards for group in shard.consumers.by_id.values()]
         states, newer = Counter(group.state for group in classic), Counter(group.state for group in consumers)
@@ -69,47 +69,49 @@ class Groups:
             (shard, group_id, size)
             for shard in self._shards
             for group_id, size in _sizes(shard)
-            if self._sees(Resource.GROUP, group_id)
+            if self._sees(AclResourceType.GROUP, group_id)
         ]
         metric = names.GROUP_MEMBERS
         yield metric.head()
-        for start in range(0, len(groups), AT_ONCE):
-            yield "".join(metric.line(size, group_id) for _, group_id, size in groups[start : start + AT_ONCE])
-        positions: list[Position] = []
+        for start in range(0, len(groups), LINES_PER_PIECE):
+            yield "".join(metric.line(size, group_id) for _, group_id, size in groups[start : start + LINES_PER_PIECE])
+        positions: list[GroupOffset] = []
         for shard, group_id, _ in groups:
             yield from self._look_up(shard, group_id, positions)
         if elsewhere := {each.place for each in positions if each.place is not None and each.lag is None}:
             asked = self._leaders.ends(elsewhere)
             yield asked
             ends = asked.value or {}
-            for start in range(0, len(positions), AT_ONCE):
-                positions[start : start + AT_ONCE] = [
+            for start in range(0, len(positions), LINES_PER_PIECE):
+                positions[start : start + LINES_PER_PIECE] = [
                     each._replace(lag=max(0, ends[each.place] - each.offset))
                     if each.lag is None and each.place in ends
                     else each
-                    for each in positions[start : start + AT_ONCE]
+                    for each in positions[start : start + LINES_PER_PIECE]
                 ]
                 yield ""
         yield from _lines(positions)
         self.positions = positions
 
-    def _look_up(self, shard: GroupShard, group_id: str, positions: list[Position]) -> Iterator[str]:
-        keys = [key for key in shard.offsets.partitions_of(group_id) if self._sees(Resource.TOPIC, key[0])]
+    def _look_up(self, shard: GroupShard, group_id: str, positions: list[GroupOffset]) -> Iterator[str]:
+        keys = [key for key in shard.offsets.partitions_of(group_id) if self._sees(AclResourceType.TOPIC, key[0])]
         room = self._positions_max - len(positions)
         self.left_out += max(0, len(keys) - room)
         group = escaped(group_id)
         for at, (topic, index) in enumerate(keys[:room]):
-            if at % AT_ONCE == 0:
+            if at % LINES_PER_PIECE == 0:
                 yield ""
             found = shard.offsets.get(group_id, topic, index)
             if found is None:
                 continue  # it was removed since
             there = self._image.topics_by_name.get(topic)
-            place = None if there is None or index >= len(there.partitions) else Place(topic, there.id, index)
+            place = (
+                None if there is None or index >= len(there.partitions) else MetricsPartition(topic, there.id, index)
+            )
             partition = self._replicas.get(topic, index)
             lag = None if partition is None else max(0, partition.high_watermark - found.offset)
             labels = f'consumergroup="{group}",topic="{escaped(topic)}"'
-            positions.append(Position(labels, index, found.offset, lag, place, self._replicas.replica(topic, index)))
+            positions.append(GroupOffset(labels, index, found.offset, lag, place, self._replicas.replica(topic, index)))
 
 
 def _sizes(shard: GroupShard) -> Iterator[tuple[str, int]]:
@@ -118,24 +120,24 @@ def _sizes(shard: GroupShard) -> Iterator[tuple[str, int]]:
     yield from ((group_id, len(group.subscriptions)) for group_id, group in shard.consumers.by_id.items())
 
 
-def _lines(positions: list[Position]) -> Iterator[str]:
+def _lines(positions: list[GroupOffset]) -> Iterator[str]:
     offsets: dict[str, int] = {}
     lags: dict[str, int] = {}
     name = names.GROUP_OFFSET.name
     yield names.GROUP_OFFSET.head()
-    for start in range(0, len(positions), AT_ONCE):
-        some = positions[start : start + AT_ONCE]
+    for start in range(0, len(positions), LINES_PER_PIECE):
+        some = positions[start : start + LINES_PER_PIECE]
         yield "".join(f'{name}{{{each.labels},partition="{each.number}"}} {each.offset}\n' for each in some)
     name = names.GROUP_LAG.name
     yield names.GROUP_LAG.head()
-    for start in range(0, len(positions), AT_ONCE):
-        some = [each for each in positions[start : start + AT_ONCE] if each.lag is not None]
+    for start in range(0, len(positions), LINES_PER_PIECE):
+        some = [each for each in positions[start : start + LINES_PER_PIECE] if each.lag is not None]
         yield "".join(f'{name}{{{each.labels},partition="{each.number}"}} {each.lag}\n' for each in some)
-        for each in positions[start : start + AT_ONCE]:
+        for each in positions[start : start + LINES_PER_PIECE]:
             offsets[each.labels] = offsets.get(each.labels, 0) + each.offset
             lags[each.labels] = lags.get(each.labels, 0) + (each.lag or 0)
     for metric, sums in ((names.GROUP_OFFSET_SUM, offsets), (names.GROUP_LAG_SUM, lags)):
         yield metric.head()
         lines = [f"{metric.name}{{{labels}}} {value}\n" for labels, value in sums.items()]
-        for start in range(0, len(lines), AT_ONCE):
-            yield "".join(lines[start : start + AT_ONCE])
+        for start in range(0, len(lines), LINES_PER_PIECE):
+            yield "".join(lines[start : start + LINES_PER_PIECE])

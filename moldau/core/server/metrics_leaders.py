@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from moldau.core.base.errors import CorruptData, ErrorCode
 from moldau.core.base.pending import Pending
 from moldau.core.metadata.image import NO_LEADER
-from moldau.core.net.links import LinkFailure
+from moldau.core.net.links import RequestFailure
 from moldau.core.protocol.batch import RecordBatch
 from moldau.core.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from moldau.core.protocol.messages.list_offsets import (
@@ -27,8 +27,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from moldau.core.base.clock import Clock
-    from moldau.core.metadata.image import ClusterImage
-    from moldau.core.replication.replicas import Replicas
+    from moldau.core.metadata.image import MetadataImage
+    from moldau.core.replication.replicas import ReplicaManager
 
 log = logging.getLogger("moldau.server")
 
@@ -38,10 +38,10 @@ PARTITIONS_AT_ONCE = 500  # in one request
 BYTES_MAX = 4 << 20  # fetched per scrape for timestamps; each response is a whole batch
 LATEST, CONSUMER = -1, -1
 
-_REFUSED = frozenset({ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.CLUSTER_AUTHORIZATION_FAILED})
+_AUTHORIZATION_ERRORS = frozenset({ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.CLUSTER_AUTHORIZATION_FAILED})
 
 
-class Place(NamedTuple):
+class MetricsPartition(NamedTuple):
     """A partition, with the topic id to detect recreated topics."""
 
     topic: str
@@ -49,22 +49,22 @@ class Place(NamedTuple):
     partition: int
 
 
-class Leaders:
+class LeaderOffsets:
     """Kept between scrapes: the last known high watermark is used when a leader does not respond."""
 
-    def __init__(self, replicas: Replicas, clock: Clock, image: Callable[[], ClusterImage]) -> None:
+    def __init__(self, replicas: ReplicaManager, clock: Clock, image: Callable[[], MetadataImage]) -> None:
         self._replicas = replicas
         self._clock = clock
         self._image = image
-        self._ends: dict[Place, int] = {}
+        self._ends: dict[MetricsPartition, int] = {}
         self._refusal_logged = False
 
-    def ends(self, places: Iterable[Place]) -> Pending[dict[Place, int]]:
+    def ends(self, places: Iterable[MetricsPartition]) -> Pending[dict[MetricsPartition, int]]:
         """The high watermarks, except those that were never known."""
         wanted = set(places)
         self._ends = {place: end for place, end in self._ends.items() if place in wanted}
-        answer: Pending[dict[Place, int]] = Pending()
-        by_leader: dict[int, list[Place]] = {}
+        answer: Pending[dict[MetricsPartition, int]] = Pending()
+        by_leader: dict[int, list[MetricsPartition]] = {}
         for place in wanted:
             leader = self._leader_of(place)
             if leader != NO_LEADER:
@@ -87,17 +87,17 @@ class Leaders:
         done()
         return answer
 
-    def _ask_ends(self, leader: int, places: list[Place], done: Callable[[], None]) -> None:
+    def _ask_ends(self, leader: int, places: list[MetricsPartition], done: Callable[[], None]) -> None:
         topics: dict[str, ListOffsetsTopic] = {}
-        by_name: dict[tuple[str, int], Place] = {}
+        by_name: dict[tuple[str, int], MetricsPartition] = {}
         for place in places:
             topic = topics.setdefault(place.topic, ListOffsetsTopic(place.topic))
             topic.partitions.append(ListOffsetsPartition(place.partition, timestamp=LATEST))
             by_name[place.topic, place.partition] = place
         request = ListOffsetsRequest(CONSUMER, topics=list(topics.values()), timeout_ms=TIMEOUT_MS)
 
-        def answered(outcome: ListOffsetsResponse | LinkFailure) -> None:
-            if not isinstance(outcome, LinkFailure):
+        def answered(outcome: ListOffsetsResponse | RequestFailure) -> None:
+            if not isinstance(outcome, RequestFailure):
                 for topic in outcome.topics:
                     for part in topic.partitions:
                         place = by_name.get((topic.name, part.partition_index))
@@ -109,15 +109,17 @@ class Leaders:
 
         self._send(leader, request, answered, TIMEOUT_MS)
 
-    def times(self, positions: Sequence[tuple[Place, int]]) -> Pending[dict[tuple[Place, int], int]]:
+    def times(
+        self, positions: Sequence[tuple[MetricsPartition, int]]
+    ) -> Pending[dict[tuple[MetricsPartition, int], int]]:
         """The timestamps of the batches at these offsets, as far as the time limit and `BYTES_MAX` allow."""
-        answer: Pending[dict[tuple[Place, int], int]] = Pending()
-        _Times(self, positions, answer, self._clock.monotonic_ms() + TIMEOUT_MS).go_on()
+        answer: Pending[dict[tuple[MetricsPartition, int], int]] = Pending()
+        _TimestampLookup(self, positions, answer, self._clock.monotonic_ms() + TIMEOUT_MS).go_on()
         return answer
 
     # -- shared with the timestamp lookup
 
-    def _leader_of(self, place: Place) -> int:
+    def _leader_of(self, place: MetricsPartition) -> int:
         partition = self._image().partition(place.topic, place.partition)
         leader = NO_LEADER if partition is None else partition.leader
         return NO_LEADER if leader == self._replicas.node_id else leader
@@ -125,13 +127,13 @@ class Leaders:
     def _send(self, leader: int, request: object, then: Callable[..., None], timeout_ms: int) -> None:
         peers = self._replicas.peers
         if peers is None:
-            then(LinkFailure.UNSUPPORTED)
+            then(RequestFailure.UNSUPPORTED)
         else:
             peers.send(leader, PURPOSE, request, then, timeout_ms)
 
     def _failed(self, leader: int, code: int) -> None:
         """Log an authorization failure once. Other errors resolve as metadata propagates."""
-        if code in _REFUSED and not self._refusal_logged:
+        if code in _AUTHORIZATION_ERRORS and not self._refusal_logged:
             self._refusal_logged = True
             log.warning(
                 "consumer lag metrics are missing for partitions led by broker %d, which responded with %s. Add this "
@@ -140,21 +142,21 @@ class Leaders:
             )
 
 
-class _Times:
+class _TimestampLookup:
     """Looks up timestamps one by one, so that at most one batch is in memory."""
 
     def __init__(
         self,
-        leaders: Leaders,
-        positions: Sequence[tuple[Place, int]],
-        answer: Pending[dict[tuple[Place, int], int]],
+        leaders: LeaderOffsets,
+        positions: Sequence[tuple[MetricsPartition, int]],
+        answer: Pending[dict[tuple[MetricsPartition, int], int]],
         deadline_ms: int,
     ) -> None:
         self._leaders = leaders
         self._left = list(reversed(positions))
         self._answer = answer
         self._deadline_ms = deadline_ms
-        self._found: dict[tuple[Place, int], int] = {}
+        self._found: dict[tuple[MetricsPartition, int], int] = {}
         self._silent: set[int] = {NO_LEADER}  # unresponsive leaders are not asked again
         self._bytes = 0
 
@@ -171,7 +173,7 @@ class _Times:
                 topic = FetchTopic(place.topic, place.topic_id, [part])
                 request = FetchRequest(min_bytes=1, max_bytes=1, topics=[topic])
 
-                def answered(outcome: FetchResponse | LinkFailure) -> None:
+                def answered(outcome: FetchResponse | RequestFailure) -> None:
                     self._take(leader, (place, offset), outcome)  # noqa: B023 - the loop ends here
                     self.go_on()
 
@@ -179,8 +181,10 @@ class _Times:
                 return
         self._answer.complete(self._found)
 
-    def _take(self, leader: int, position: tuple[Place, int], outcome: FetchResponse | LinkFailure) -> None:
-        if isinstance(outcome, LinkFailure):
+    def _take(
+        self, leader: int, position: tuple[MetricsPartition, int], outcome: FetchResponse | RequestFailure
+    ) -> None:
+        if isinstance(outcome, RequestFailure):
             self._silent.add(leader)
             return
         for topic in outcome.responses:
@@ -189,12 +193,12 @@ class _Times:
                     self._leaders._failed(leader, part.error_code)
                 elif part.records:
                     self._bytes += len(part.records)
-                    timestamp = _written_at(part.records)
+                    timestamp = _first_timestamp(part.records)
                     if timestamp is not None:
                         self._found[position] = timestamp
 
 
-def _written_at(records: bytes) -> int | None:
+def _first_timestamp(records: bytes) -> int | None:
     """The timestamp of a batch's first record, as for a lookup in the local log."""
     try:
         batch = RecordBatch(records)

@@ -21,7 +21,7 @@ PAUSE_BOUNDS_US = (100, 200, 500, 1000, 2000, 5000, 10_000, 20_000, 50_000, 100_
 _PAGE = os.sysconf("SC_PAGE_SIZE")
 
 
-class Process:
+class ProcessMetrics:
     """Created at startup, which it records. `loop`: the event loop implementation."""
 
     def __init__(self, loop: str) -> None:

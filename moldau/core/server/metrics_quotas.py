@@ -13,13 +13,13 @@ from moldau.core.metadata.quotas import FETCH, PRODUCE, REQUEST
 from moldau.core.server import metrics_names as names
 
 if TYPE_CHECKING:
-    from moldau.core.server.quotas import ClientQuotas
+    from moldau.core.server.quotas import ClientQuotaManager
 
-AT_ONCE = 50
+LINES_PER_PIECE = 50
 RESOURCES = {PRODUCE: "Produce", FETCH: "Fetch", REQUEST: "Request"}
 
 
-class Line(NamedTuple):
+class QuotaSample(NamedTuple):
     """One meter: its labels, bytes per second (for Request, percent of a thread), and throttle time."""
 
     labels: tuple[str, str, str]
@@ -27,20 +27,20 @@ class Line(NamedTuple):
     held_ms: float
 
 
-class Clients:
+class QuotaMetrics:
     """One scrape of the quotas. `quotas` is None if there are none or they are hidden."""
 
-    def __init__(self, quotas: ClientQuotas | None, series_max: int, now_ms: int) -> None:
+    def __init__(self, quotas: ClientQuotaManager | None, series_max: int, now_ms: int) -> None:
         self._quotas = quotas
         self._series_max = series_max
         self._now_ms = now_ms
         self.left_out = 0
 
     def pieces(self) -> Iterator[str]:
-        lines: list[Line] = []
+        lines: list[QuotaSample] = []
         meters = [] if self._quotas is None else self._quotas.meters()
         for at, ((key, user, client_id), meter) in enumerate(meters):
-            if at % AT_ONCE == 0:
+            if at % LINES_PER_PIECE == 0:
                 yield ""
             resource = RESOURCES.get(key)
             if resource is None:
@@ -49,7 +49,7 @@ class Clients:
             if not (rate or held_ms):
                 continue
             if len(lines) < self._series_max:
-                lines.append(Line((resource, user or "", client_id or ""), rate, held_ms))
+                lines.append(QuotaSample((resource, user or "", client_id or ""), rate, held_ms))
             else:
                 self.left_out += 1
         metric = names.QUOTA_RATE
@@ -62,5 +62,5 @@ class Clients:
             yield "".join(metric.line(round(each.held_ms, 3), *each.labels) for each in some)
 
 
-def _in_parts(lines: list[Line]) -> Iterator[list[Line]]:
-    return (lines[start : start + AT_ONCE] for start in range(0, len(lines), AT_ONCE))
+def _in_parts(lines: list[QuotaSample]) -> Iterator[list[QuotaSample]]:
+    return (lines[start : start + LINES_PER_PIECE] for start in range(0, len(lines), LINES_PER_PIECE))

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING
 from moldau.core.server import metrics_names as names
 
 if TYPE_CHECKING:
-    from moldau.core.server.tls import Tls
+    from moldau.core.server.tls import TlsListeners
 
 
-def pieces(tls: Tls) -> Iterator[str]:
+def pieces(tls: TlsListeners) -> Iterator[str]:
     handshakes = tls.handshakes
     yield names.HANDSHAKES.head() + "".join(
         names.HANDSHAKES.line(count, outcome)

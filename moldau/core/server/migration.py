@@ -24,7 +24,7 @@ _DURABILITY = (
 )
 
 
-class Verdict(NamedTuple):
+class MigrationVerdict(NamedTuple):
     """The outcome for one setting of the old file. `why` is empty if it is obvious."""
 
     key: str
@@ -33,32 +33,32 @@ class Verdict(NamedTuple):
     why: str
 
 
-def verdicts(given: Mapping[str, str]) -> list[Verdict]:
+def verdicts(given: Mapping[str, str]) -> list[MigrationVerdict]:
     """One verdict per setting, in file order. Aliases are replaced by the main key."""
     known = options()
-    found: list[Verdict] = []
+    found: list[MigrationVerdict] = []
     for key, value in given.items():
-        own = kafka_keys.SPELLINGS.get(key, key)
+        own = kafka_keys.ALIASES.get(key, key)
         if own != key and own in given:
-            found.append(Verdict(key, value, LEFT_OUT, f"{own} is also set and takes precedence"))
+            found.append(MigrationVerdict(key, value, LEFT_OUT, f"{own} is also set and takes precedence"))
         else:
             found.append(_verdict(known, own, value, "" if own == key else f"was {key}"))
     return found
 
 
-def _verdict(known: Mapping[str, Option], key: str, value: str, note: str) -> Verdict:
+def _verdict(known: Mapping[str, Option], key: str, value: str, note: str) -> MigrationVerdict:
     option = known.get(key)
     if option is None:
-        if not kafka_keys.is_kafkas(key):
-            close = kafka_keys.resembled(known, key)
+        if not kafka_keys.is_kafka_setting(key):
+            close = kafka_keys.closest_setting(known, key)
             why = "neither Kafka nor Moldau has it" + (f"; did you mean {close}?" if close else "")
-            return Verdict(key, value, WRONG if close else LEFT_OUT, why)
+            return MigrationVerdict(key, value, WRONG if close else LEFT_OUT, why)
         shown = HIDDEN if kafka_keys.is_security(key) else value
-        return Verdict(key, shown, LEFT_OUT, kafka_keys.reason(key))
+        return MigrationVerdict(key, shown, LEFT_OUT, kafka_keys.no_effect_reason(key))
     if option.secret:
-        return Verdict(key, HIDDEN, LEFT_OUT, "secrets are not copied: set it in the new file")
+        return MigrationVerdict(key, HIDDEN, LEFT_OUT, "secrets are not copied: set it in the new file")
     if is_reference(value):
-        return Verdict(
+        return MigrationVerdict(
             key,
             value,
             LEFT_OUT,
@@ -67,27 +67,27 @@ def _verdict(known: Mapping[str, Option], key: str, value: str, note: str) -> Ve
     try:
         option.parse(value)
     except ConfigError as error:
-        return Verdict(key, value, WRONG, str(error))
+        return MigrationVerdict(key, value, WRONG, str(error))
     if option.has_no_effect(value):
-        return Verdict(key, value, KEPT, "has no effect in this release")
-    return Verdict(key, value, ACTED_ON, note)
+        return MigrationVerdict(key, value, KEPT, "has no effect in this release")
+    return MigrationVerdict(key, value, ACTED_ON, note)
 
 
-def toml(rows: Sequence[Verdict], source: str) -> str:
+def toml(rows: Sequence[MigrationVerdict], source: str) -> str:
     """The kept settings as TOML."""
     return "\n".join([*_comments(rows, source), *(f"{json.dumps(row.key)} = {_value(row)}" for row in _kept(rows)), ""])
 
 
-def properties(rows: Sequence[Verdict], source: str) -> str:
+def properties(rows: Sequence[MigrationVerdict], source: str) -> str:
     """The kept settings as Java properties."""
     return "\n".join([*_comments(rows, source), *(f"{row.key}={_escaped(row.value)}" for row in _kept(rows)), ""])
 
 
-def _kept(rows: Sequence[Verdict]) -> Iterator[Verdict]:
+def _kept(rows: Sequence[MigrationVerdict]) -> Iterator[MigrationVerdict]:
     return (row for row in rows if row.verdict in (ACTED_ON, KEPT))
 
 
-def _comments(rows: Sequence[Verdict], source: str) -> Iterator[str]:
+def _comments(rows: Sequence[MigrationVerdict], source: str) -> Iterator[str]:
     yield f"# Settings for Moldau, from {_one_line(source)}."
     yield f"# {_DURABILITY}"
     for verdict, title in (
@@ -108,7 +108,7 @@ def _one_line(text: str) -> str:
     return " ".join(text.split())
 
 
-def _value(row: Verdict) -> str:
+def _value(row: MigrationVerdict) -> str:
     option = options()[row.key]
     if option.kind in ("INT", "SHORT", "LONG", "BOOLEAN"):
         return option.text(option.parse(row.value))

@@ -17,44 +17,46 @@ from typing import TYPE_CHECKING
 
 import moldau
 from moldau.core.base.prometheus import CONTENT_TYPE
-from moldau.core.metadata.image import NO_LEADER, ClusterImage
+from moldau.core.metadata.image import NO_LEADER, MetadataImage
 from moldau.core.server import metrics_tls
-from moldau.core.server.authorizing.visibility import Visibility
-from moldau.core.server.http import HttpServer, Page
-from moldau.core.server.metrics import Exporter, Sources
-from moldau.core.server.metrics_counting import LoopMeter
-from moldau.core.server.metrics_disk import Disk
-from moldau.core.server.metrics_process import Process
+from moldau.core.server.authorizing.visibility import NameVisibility
+from moldau.core.server.http import MonitoringHttpServer, MonitoringResponse
+from moldau.core.server.metrics import MetricsExporter, MetricSources
+from moldau.core.server.metrics_counting import EventLoopMeter
+from moldau.core.server.metrics_disk import DiskMetrics
+from moldau.core.server.metrics_process import ProcessMetrics
 from moldau.core.server.ticker import INTERVAL_MS
-from moldau.security.acl import Resource
+from moldau.security.acl import AclResourceType
 
 if TYPE_CHECKING:
     from moldau.core.log.cleaning.manager import CleanerStats
     from moldau.core.log.directory import LogDirectory
     from moldau.core.replication.partition import Partition
-    from moldau.core.server.config import Endpoint
-    from moldau.core.server.connections import Connections
-    from moldau.core.server.peer import Services
-    from moldau.core.server.tls import Tls
+    from moldau.core.server.config import ListenerAddress
+    from moldau.core.server.connections import ConnectionManager
+    from moldau.core.server.peer import BrokerServices
+    from moldau.core.server.tls import TlsListeners
 
 JSON = "application/json"
 
 
-class Monitoring:
+class MonitoringEndpoints:
     """`endpoint` is the address of the HTTP listener; None before `listen`."""
 
     def __init__(
-        self, services: Services, connections: Connections, directories: Callable[[], list[LogDirectory]]
+        self, services: BrokerServices, connections: ConnectionManager, directories: Callable[[], list[LogDirectory]]
     ) -> None:
         self._services = services
         self._connections = connections
-        self._meter = LoopMeter(INTERVAL_MS)
-        self._disk = Disk(directories, services.clock)
+        self._meter = EventLoopMeter(INTERVAL_MS)
+        self._disk = DiskMetrics(directories, services.clock)
         kind = type(services.loop).__module__.partition(".")[0]
-        self._process = Process(kind)
-        sources = Sources(services, connections, self._disk, self._meter, self._process, lambda: connections.quiescing)
-        self._exporter = Exporter(sources, services.config.metrics_partitions_max, self._sees)
-        self._http = HttpServer(
+        self._process = ProcessMetrics(kind)
+        sources = MetricSources(
+            services, connections, self._disk, self._meter, self._process, lambda: connections.quiescing
+        )
+        self._exporter = MetricsExporter(sources, services.config.metrics_partitions_max, self._sees)
+        self._http = MonitoringHttpServer(
             services.loop,
             {
                 "/metrics": self._metrics,
@@ -64,7 +66,7 @@ class Monitoring:
             },
         )
         self._caught_up = False
-        self.endpoint: Endpoint | None = None
+        self.endpoint: ListenerAddress | None = None
         self.lost: Callable[[Partition], None] = self._exporter.lost
 
     def tick(self, now_ms: int) -> None:
@@ -73,7 +75,7 @@ class Monitoring:
             for each in self._connections.table.ready.values():
                 each.sampling = True
 
-    async def listen(self, endpoint: Endpoint) -> None:
+    async def listen(self, endpoint: ListenerAddress) -> None:
         """Open the HTTP listener. Raises OSError."""
         port = await self._http.listen(endpoint.host, endpoint.port)
         self.endpoint = endpoint._replace(port=port)
@@ -83,7 +85,7 @@ class Monitoring:
         """Also export compaction metrics."""
         self._disk.cleaner = stats
 
-    def watch_tls(self, tls: Tls) -> None:
+    def watch_tls(self, tls: TlsListeners) -> None:
         """Also export TLS metrics."""
         self._exporter.more = lambda: metrics_tls.pieces(tls)
 
@@ -107,23 +109,23 @@ class Monitoring:
             reasons.append(f"broker {node_id} is fenced")
         return reasons
 
-    def _sees(self, kind: Resource, name: str) -> bool:
+    def _sees(self, kind: AclResourceType, name: str) -> bool:
         """Whether `moldau.metrics.principal` may see a topic or group name."""
         authorizer = self._services.authorizer
-        return authorizer is None or Visibility(authorizer, self._services.config.metrics_principal, "").sees(
+        return authorizer is None or NameVisibility(authorizer, self._services.config.metrics_principal, "").sees(
             kind, name
         )
 
-    def _metrics(self) -> Page:
-        return Page(200, self._exporter.pieces(), CONTENT_TYPE)
+    def _metrics(self) -> MonitoringResponse:
+        return MonitoringResponse(200, self._exporter.pieces(), CONTENT_TYPE)
 
-    def _livez(self) -> Page:
-        return Page(200, "ok\n")
+    def _livez(self) -> MonitoringResponse:
+        return MonitoringResponse(200, "ok\n")
 
-    def _readyz(self, *, replicas: bool = False) -> Page:
+    def _readyz(self, *, replicas: bool = False) -> MonitoringResponse:
         reasons = self.why_not_ready()
         if replicas and not reasons and not self._caught_up:
-            behind = replica_behind(self._services.controller.image, self._services.config.node_id)
+            behind = out_of_sync_replica(self._services.controller.image, self._services.config.node_id)
             reasons += [f"its replica of {behind} is not in sync yet"] if behind else []
             self._caught_up = not behind
         facts = {
@@ -133,10 +135,10 @@ class Monitoring:
             "cluster_id": self._services.controller.image.cluster_id,
             "version": moldau.__version__,
         }
-        return Page(503 if reasons else 200, json.dumps(facts) + "\n", JSON)
+        return MonitoringResponse(503 if reasons else 200, json.dumps(facts) + "\n", JSON)
 
 
-def replica_behind(image: ClusterImage, node_id: int) -> str:
+def out_of_sync_replica(image: MetadataImage, node_id: int) -> str:
     """A partition whose local replica is not in sync; empty if there is none.
 
     Replicas being added by a reassignment and partitions without a leader are ignored.

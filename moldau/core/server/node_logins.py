@@ -9,16 +9,16 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from moldau.core.base.errors import ConfigError
-from moldau.core.net.node_links import Login
-from moldau.core.server.cluster_config import ClusterConfig, controller_listener, inter_broker_listener, needs_others
+from moldau.core.net.node_links import NodeLogin
+from moldau.core.server.cluster_config import ClusterConfig, controller_listener, inter_broker_listener, is_multi_node
 from moldau.core.server.config import SASL_PLAINTEXT, SASL_SSL, SSL, BrokerConfig
-from moldau.core.server.tls_config import PREFIX, client_tls_settings
+from moldau.core.server.tls_config import LISTENER_PREFIX, client_tls_settings
 from moldau.core.server.tls_context import make_client_context
 from moldau.security.jaas import jaas_options
 from moldau.security.sasl_client import MECHANISMS
 
 
-def login_at(listener: str, given: Mapping[str, str], config: BrokerConfig, cluster: ClusterConfig) -> Login:
+def login_at(listener: str, given: Mapping[str, str], config: BrokerConfig, cluster: ClusterConfig) -> NodeLogin:
     """How to log in at a listener of this name. Raises ConfigError."""
     protocol = config.protocol(listener)
     tls = None
@@ -26,24 +26,24 @@ def login_at(listener: str, given: Mapping[str, str], config: BrokerConfig, clus
         settings = client_tls_settings(given, listener)
         tls = lambda: make_client_context(settings)  # noqa: E731
     if protocol not in (SASL_PLAINTEXT, SASL_SSL):
-        return Login(tls)
+        return NodeLogin(tls)
     to_controllers = listener in {name.upper() for name in config.controller_listener_names}
     mechanism = cluster.controller_mechanism if to_controllers else cluster.inter_broker_mechanism
     key = "sasl.mechanism.controller.protocol" if to_controllers else "sasl.mechanism.inter.broker.protocol"
     if mechanism not in MECHANISMS:
         raise ConfigError(f"{key} is {mechanism}: nodes can log in to each other by {', '.join(MECHANISMS)}")
-    jaas = f"{PREFIX}{listener.lower()}.{mechanism.lower()}.sasl.jaas.config"
+    jaas = f"{LISTENER_PREFIX}{listener.lower()}.{mechanism.lower()}.sasl.jaas.config"
     options = jaas_options(given.get(jaas, ""))
     if not options.get("username") or not options.get("password"):
         raise ConfigError(f"{jaas} needs a username and a password: this node logs in to other nodes with them")
-    return Login(tls, mechanism, options["username"], options["password"])
+    return NodeLogin(tls, mechanism, options["username"], options["password"])
 
 
-def logins_between_nodes(
+def inter_node_logins(
     given: Mapping[str, str], config: BrokerConfig, cluster: ClusterConfig
-) -> Callable[[str], Login]:
+) -> Callable[[str], NodeLogin]:
     """`login_at` bound to this node's settings. Raises ConfigError if required credentials are missing."""
-    if needs_others(config):
+    if is_multi_node(config):
         for name in filter(None, (controller_listener(config), inter_broker_listener(config, cluster))):
             login_at(name, given, config, cluster)
     return lambda listener: login_at(listener.upper(), given, config, cluster)

@@ -20,7 +20,7 @@ ALIVE = "WATCHDOG=1"
 _VARIABLES = ("NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID")
 
 
-class Notifier:
+class SystemdNotifier:
     """A connection to the service manager. `interval_s`: how often to send ALIVE; None for never."""
 
     def __init__(self, address: str = "", interval_s: float | None = None) -> None:
@@ -37,7 +37,7 @@ class Notifier:
         self._timer: asyncio.TimerHandle | None = None
 
     @classmethod
-    def from_environment(cls, environment: MutableMapping[str, str], pid: int) -> Notifier:
+    def from_environment(cls, environment: MutableMapping[str, str], pid: int) -> SystemdNotifier:
         """Create it from systemd's variables, and remove them so that child processes do not inherit them."""
         address, microseconds, meant = (environment.pop(name, "") for name in _VARIABLES)
         wanted = microseconds.isdigit() and int(microseconds) > 0 and meant in ("", str(pid))
@@ -73,6 +73,6 @@ def failed_start(error: BaseException) -> tuple[str, str]:
     return f"ERRNO={number or 0}", f"STATUS={' '.join(str(error).split())}"
 
 
-def notifier() -> Notifier:
+def notifier() -> SystemdNotifier:
     """The notifier of this process."""
-    return Notifier.from_environment(os.environ, os.getpid())
+    return SystemdNotifier.from_environment(os.environ, os.getpid())

@@ -13,49 +13,53 @@ from collections.abc import Callable
 from moldau.core.base.clock import Clock
 from moldau.core.base.errors import StorageError
 from moldau.core.base.files import Files
-from moldau.core.log.directories import LogDirectories
+from moldau.core.log.directories import LogManager
 from moldau.core.log.directory import LogDirectory
 from moldau.core.log.opening import DirectoryInUse
 from moldau.core.metadata import storage
-from moldau.core.metadata.directories import homeless
-from moldau.core.metadata.image import ClusterImage
+from moldau.core.metadata.directories import leaderless_in_offline_dirs
+from moldau.core.metadata.image import MetadataImage
 from moldau.core.quorum.voters import VoterEndpoint
-from moldau.core.server.cluster_config import advertised_controllers, founds_quorum
+from moldau.core.server.cluster_config import advertised_controllers, bootstraps_quorum
 from moldau.core.server.config import BrokerConfig
 
-NAMED = 5
+NAMED_PARTITIONS_MAX = 5
 
 log = logging.getLogger("moldau.server")
 
 
-def paths_of(config: BrokerConfig) -> tuple[list[str], str]:
+def log_dir_paths(config: BrokerConfig) -> tuple[list[str], str]:
     """The log directories and the metadata log directory, which may be one of them."""
     paths = [os.path.abspath(path) for path in config.log_dirs]
     return paths, os.path.abspath(config.metadata_log_dir) if config.metadata_log_dir else paths[0]
 
 
-def formatter_of(config: BrokerConfig, files: Files, clock: Clock, random: Callable[[int], bytes]) -> storage.Formatter:
+def create_formatter(
+    config: BrokerConfig, files: Files, clock: Clock, random: Callable[[int], bytes]
+) -> storage.StorageFormatter:
     """The formatter for this node's new directories."""
-    if not founds_quorum(config):
-        return storage.Formatter(files, clock, random, None)
+    if not bootstraps_quorum(config):
+        return storage.StorageFormatter(files, clock, random, None)
     # A single node may have no controller listener; its voter endpoint is then unused.
     first = next(iter(advertised_controllers(config)), None) or config.endpoints()[0]._replace(name="CONTROLLER")
-    return storage.Formatter(files, clock, random, VoterEndpoint(first.name, first.host or "localhost", first.port))
+    return storage.StorageFormatter(
+        files, clock, random, VoterEndpoint(first.name, first.host or "localhost", first.port)
+    )
 
 
 def open_directories(
-    config: BrokerConfig, formatter: storage.Formatter, make: Callable[[str], LogDirectory]
-) -> tuple[LogDirectories, storage.Identity]:
+    config: BrokerConfig, formatter: storage.StorageFormatter, make: Callable[[str], LogDirectory]
+) -> tuple[LogManager, storage.StorageIdentity]:
     """Open all directories. Closes them again if it raises ConfigError or StorageError."""
-    paths, metadata_path = paths_of(config)
+    paths, metadata_path = log_dir_paths(config)
     formatter = formatter._replace(automatic=True, forbidden=_why_not_format(config, formatter.files))
-    identity = storage.prepare(formatter, paths, config.node_id, config.cluster_id, metadata_path)
+    identity = storage.prepare_directories(formatter, paths, config.node_id, config.cluster_id, metadata_path)
     _write_format_marker(config, formatter.files, identity.cluster_id)
     made = {path: make(path) for path in dict.fromkeys([metadata_path, *paths])}
     for path, directory in made.items():
         directory.siblings = [each for each in paths if each != path]
     problems = dict(zip(paths, identity.problems, strict=True))
-    directories = LogDirectories([made[path] for path in paths], made[metadata_path])
+    directories = LogManager([made[path] for path in paths], made[metadata_path])
     try:
         for path, directory in made.items():
             _open(directory, problems.get(path, ""), needed=path == metadata_path)
@@ -94,11 +98,11 @@ def _write_format_marker(config: BrokerConfig, files: Files, cluster_id: str) ->
         raise StorageError(f"moldau.auto.format.marker.dir: {path} cannot be written: {error}") from error
 
 
-def warn_of_homeless(image: ClusterImage, node_id: int) -> None:
+def warn_about_missing_log_dirs(image: MetadataImage, node_id: int) -> None:
     """Warn about partitions that are offline because their log directory is missing."""
-    missing = homeless(image, node_id)
+    missing = leaderless_in_offline_dirs(image, node_id)
     if missing:
-        named = ", ".join(missing[:NAMED]) + (", ..." if len(missing) > NAMED else "")
+        named = ", ".join(missing[:NAMED_PARTITIONS_MAX]) + (", ..." if len(missing) > NAMED_PARTITIONS_MAX else "")
         log.warning(
             "%d partitions are offline because their log directory is missing: %s. If it is lost for good, `moldau "
             "cluster elect --unclean` elects new leaders; records may be lost",

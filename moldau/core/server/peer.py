@@ -16,61 +16,61 @@ if TYPE_CHECKING:
     from moldau.core.coordinators.coordinator import GroupCoordinator
     from moldau.core.coordinators.transaction.coordinator import TransactionCoordinator
     from moldau.core.metadata.config_view import ConfigView
-    from moldau.core.metadata.controller import Controller
-    from moldau.core.metadata.image import ClusterImage
+    from moldau.core.metadata.controller import QuorumController
+    from moldau.core.metadata.image import MetadataImage
     from moldau.core.net.links import ControllerChannel
-    from moldau.core.protocol.registry import Api
-    from moldau.core.replication.fetch_sessions import FetchSessions
-    from moldau.core.replication.replicas import Replicas
-    from moldau.core.server.admission import Admissions
-    from moldau.core.server.answer_cache import AnswerCache
-    from moldau.core.server.config import BrokerConfig, Endpoint
-    from moldau.core.server.logins import Logins
-    from moldau.core.server.marking import MarkerWriter
-    from moldau.core.server.producer_ids import ProducerIds
-    from moldau.core.server.quotas import ClientQuotas
-    from moldau.core.server.registry import Table
+    from moldau.core.protocol.registry import ApiSpec
+    from moldau.core.replication.fetch_sessions import FetchSessionCache
+    from moldau.core.replication.replicas import ReplicaManager
+    from moldau.core.server.admission import PartitionVerifier
+    from moldau.core.server.answer_cache import ResponseCache
+    from moldau.core.server.config import BrokerConfig, ListenerAddress
+    from moldau.core.server.logins import LoginServices
+    from moldau.core.server.marking import TxnMarkerWriter
+    from moldau.core.server.producer_ids import ProducerIdManager
+    from moldau.core.server.quotas import ClientQuotaManager
+    from moldau.core.server.registry import DispatchTable
     from moldau.security.acl import Authorizer
-    from moldau.security.audit.trail import Trail
+    from moldau.security.audit.trail import AuditEventQueue
 
 ANONYMOUS = "User:ANONYMOUS"  # Kafka's principal for unauthenticated clients
 
 
 @dataclass(slots=True)
-class Services:
+class BrokerServices:
     """The broker's components, as handlers see them."""
 
     config: BrokerConfig
     clock: Clock
     loop: asyncio.AbstractEventLoop
-    controller: Controller
-    replicas: Replicas
+    controller: QuorumController
+    replicas: ReplicaManager
     groups: GroupCoordinator
     transactions: TransactionCoordinator
     config_view: ConfigView
-    apis: dict[int, Api]
-    advertised: dict[str, Endpoint]
-    answer_cache: AnswerCache
-    producer_ids: ProducerIds
-    admissions: Admissions
-    marker_writer: MarkerWriter
-    fetch_sessions: FetchSessions
+    apis: dict[int, ApiSpec]
+    advertised: dict[str, ListenerAddress]
+    answer_cache: ResponseCache
+    producer_ids: ProducerIdManager
+    admissions: PartitionVerifier
+    marker_writer: TxnMarkerWriter
+    fetch_sessions: FetchSessionCache
     authorizer: Authorizer | None = None
-    audit: Trail | None = None
+    audit: AuditEventQueue | None = None
     trial: Callable[[Mapping[str, str]], str | None] | None = None  # checks new settings against the running broker
-    quotas: ClientQuotas | None = None  # None while no client quota is defined
-    logins: Logins | None = None  # for SASL listeners
+    quotas: ClientQuotaManager | None = None  # None while no client quota is defined
+    logins: LoginServices | None = None  # for SASL listeners
     to_controller: ControllerChannel | None = None  # forwards requests to the active controller
-    controller_table: Table | None = None  # the guarded handlers of the controller listeners
-    of_clients: Services | None = None  # on controller listeners: the services for forwarded client requests
+    controller_table: DispatchTable | None = None  # the guarded handlers of the controller listeners
+    of_clients: BrokerServices | None = None  # on controller listeners: the services for forwarded client requests
 
 
-class Peer:
+class ClientIdentity:
     """`client_id` is updated for each request, `principal` by authentication."""
 
     __slots__ = ("client_host", "client_id", "listener_name", "principal", "services")
 
-    def __init__(self, services: Services, listener_name: str, client_host: str) -> None:
+    def __init__(self, services: BrokerServices, listener_name: str, client_host: str) -> None:
         self.services = services
         self.listener_name = listener_name
         self.client_host = client_host
@@ -82,6 +82,6 @@ class Peer:
         return self.services.clock
 
     @property
-    def image(self) -> ClusterImage:
+    def image(self) -> MetadataImage:
         """The committed metadata."""
         return self.services.controller.image

@@ -16,15 +16,15 @@ log = logging.getLogger("moldau.server")
 
 RETRY_MS = 1000
 
-Placed = Mapping[tuple[bytes, int], bytes]  # directories by topic id and partition
+DirectoryAssignments = Mapping[tuple[bytes, int], bytes]  # directories by topic id and partition
 
 
-class Placements:
+class DirectoryAssignmentReporter:
     """`assign` sends the request; `soon` schedules a call for a later loop iteration."""
 
     def __init__(
         self,
-        assign: Callable[[Placed], Pending[Refusal | bool]],
+        assign: Callable[[DirectoryAssignments], Pending[Refusal | bool]],
         soon: Callable[[Callable[[], None]], None],
         now_ms: Callable[[], int],
     ) -> None:
@@ -36,7 +36,7 @@ class Placements:
         self._in_flight = False
         self._retry_at_ms: int | None = None
 
-    def report(self, placed: Placed) -> None:
+    def report(self, placed: DirectoryAssignments) -> None:
         """Queue new or changed assignments."""
         self._unsent.update(placed)
         self._send_soon()

@@ -8,7 +8,7 @@ from moldau.core.base.errors import Refusal
 from moldau.core.base.pending import Pending
 
 
-class ProducerIds:
+class ProducerIdManager:
     """Hands out ids from the current block. When it is used up, callers wait for the next block."""
 
     __slots__ = ("_allocate", "_asked", "_block", "_waiting")

@@ -9,7 +9,7 @@ from collections import deque
 from dataclasses import dataclass
 
 from moldau.core.base.options import INT_MAX, option
-from moldau.core.base.recent import Recent
+from moldau.core.base.recent import WindowedStat
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,7 +55,7 @@ class WindowedRate:
         self._sum = 0.0
         self._window = [0.0, 0.0]  # the newest one
         self._fresh_until_ms = 0.0  # until then no window starts or expires
-        self._held: Recent | None = None  # recent throttle times; None if never throttled
+        self._held: WindowedStat | None = None  # recent throttle times; None if never throttled
 
     def record(self, amount: float, now_ms: int) -> None:
         self._forget(now_ms)
@@ -98,7 +98,7 @@ class WindowedRate:
     def held(self, wait_ms: int, now_ms: int) -> None:
         """Record a throttle time."""
         if self._held is None:
-            self._held = Recent()
+            self._held = WindowedStat()
         self._held.add(wait_ms, now_ms)
 
     def held_ms(self, now_ms: int) -> float:

@@ -15,20 +15,20 @@ from moldau.core.metadata.image import QuotaEntity
 from moldau.core.metadata.quotas import CLIENT_ID, CONNECTION, FETCH, IP, MUTATION, PRODUCE, REQUEST, USER, address_of
 from moldau.core.protocol.messages.fetch import FetchRequest
 from moldau.core.protocol.messages.produce import ProduceRequest
-from moldau.core.protocol.single_batch import SingleBatch
-from moldau.core.protocol.single_fetch import SingleFetch
+from moldau.core.protocol.single_batch import SingleBatchProduce
+from moldau.core.protocol.single_fetch import SinglePartitionFetch
 from moldau.core.server.quota_rates import QuotaConfig, TokenBucket, WindowedRate
 
 METERS_MAX = 10_000  # above this, idle meters are dropped; if most are active, all are
-UNREACHED = float(1 << 62)
+UNLIMITED = float(1 << 62)
 
 K = TypeVar("K")
 M = TypeVar("M")
 
-Who = tuple[str, str]  # the user's name, and the client id
-Metered = tuple[float, WindowedRate]  # a limit, and the meter that counts for it
-Begun = tuple[int, int]  # a request's throttle time so far in ms, and its start time in ns
-Limit = tuple[float, tuple[str, str | None, str | None]]  # the limit, and the key of its meter
+QuotaIdentity = tuple[str, str]  # the user's name, and the client id
+MeteredLimit = tuple[float, WindowedRate]  # a limit, and the meter that counts for it
+RequestStart = tuple[int, int]  # a request's throttle time so far in ms, and its start time in ns
+QuotaLimit = tuple[float, tuple[str, str | None, str | None]]  # the limit, and the key of its meter
 
 EXCEEDED = Refusal(ErrorCode.THROTTLING_QUOTA_EXCEEDED)
 
@@ -63,7 +63,7 @@ class MutationQuota:
         return None
 
 
-class Client:
+class ClientMeters:
     """One client's quota meters, cached across its requests.
 
     Valid while `epoch` matches the quota manager's, and the principal and client id are unchanged.
@@ -71,23 +71,23 @@ class Client:
 
     __slots__ = ("_clock", "_meters", "_quotas", "client_id", "epoch", "principal", "quota_identity")
 
-    def __init__(self, quotas: ClientQuotas, clock: Clock, principal: str, client_id: str | None) -> None:
+    def __init__(self, quotas: ClientQuotaManager, clock: Clock, principal: str, client_id: str | None) -> None:
         self._quotas = quotas
         self._clock = clock
-        self._meters: dict[str, Metered | None] = {}  # by quota key; None if there is no limit
+        self._meters: dict[str, MeteredLimit | None] = {}  # by quota key; None if there is no limit
         self.epoch = quotas.epoch
         self.principal = principal
         self.client_id = client_id
         self.quota_identity = principal.partition(":")[2], client_id or ""
 
-    def begin(self, request: Any, size: int, lately_ms: int) -> Begun | None:
+    def begin(self, request: Any, size: int, lately_ms: int) -> RequestStart | None:
         """Called before handling a request of `size` bytes. Returns None if no further accounting is needed.
 
         Charges a Produce at once, and caps a Fetch at what the client's rate allows. `lately_ms` is the time of the
         last tick, which is accurate enough far below the limit.
         """
         held_ms = 0
-        if type(request) is SingleBatch or type(request) is ProduceRequest:
+        if type(request) is SingleBatchProduce or type(request) is ProduceRequest:
             meters = self._meters
             found = meters[PRODUCE] if PRODUCE in meters else self._find(PRODUCE)
             if found is not None and not found[1].record_if_below(size, found[0], lately_ms):
@@ -97,13 +97,13 @@ class Client:
                     found[1].held(held_ms, now_ms)
             if not held_ms and not self._quotas.timing:
                 return None
-        elif type(request) is FetchRequest or type(request) is SingleFetch:
+        elif type(request) is FetchRequest or type(request) is SinglePartitionFetch:
             readable = self._quotas.max_fetch_bytes(self.quota_identity)
             if readable is not None:
                 request.max_bytes = min(request.max_bytes, readable)
             elif not self._quotas.timing:
                 return None
-            if type(request) is SingleFetch:
+            if type(request) is SinglePartitionFetch:
                 request.metered = True
         return held_ms, perf_counter_ns()
 
@@ -119,13 +119,13 @@ class Client:
             found[1].held(wait_ms, now_ms)
         return max(held_ms, wait_ms)
 
-    def _find(self, key: str) -> Metered | None:
+    def _find(self, key: str) -> MeteredLimit | None:
         if key not in self._meters:
             self._meters[key] = self._quotas.metered(key, self.quota_identity, self._clock.monotonic_ms())
         return self._meters[key]
 
 
-class ClientQuotas:
+class ClientQuotaManager:
     """The configured quotas, and the meters of the clients they apply to."""
 
     __slots__ = (
@@ -145,7 +145,7 @@ class ClientQuotas:
         self.window_ms = config.window_s * 1000
         self._quotas: Mapping[QuotaEntity, Mapping[str, float]] = {}
         self._connection_rates: dict[str | None, float] = {}  # by address; None is the default
-        self._limits: dict[tuple[str, str, str], Limit | None] = {}
+        self._limits: dict[tuple[str, str, str], QuotaLimit | None] = {}
         self._meters: dict[tuple[str, str | None, str | None], WindowedRate] = {}
         self._buckets: dict[tuple[str, str | None, str | None], TokenBucket] = {}
         self.epoch = 0  # incremented to invalidate cached lookups
@@ -165,7 +165,7 @@ class ClientQuotas:
         self.timing = any(REQUEST in each for each in quotas.values())
         return bool(quotas)
 
-    def limit(self, key: str, user: str, client_id: str) -> Limit | None:
+    def limit(self, key: str, user: str, client_id: str) -> QuotaLimit | None:
         """The limit by Kafka's eight precedence levels: user before client id, name before default."""
         asked = (key, user, client_id)
         if asked not in self._limits:
@@ -174,7 +174,7 @@ class ClientQuotas:
             self._limits[asked] = self._look_up(key, user, client_id)
         return self._limits[asked]
 
-    def metered(self, key: str, who: Who, now_ms: int) -> Metered | None:
+    def metered(self, key: str, who: QuotaIdentity, now_ms: int) -> MeteredLimit | None:
         """A client's limit and its meter."""
         limit = self.limit(key, *who)
         return None if limit is None else (limit[0], self._meter(limit[1], now_ms))
@@ -190,7 +190,7 @@ class ClientQuotas:
             return True
         meter = self._meter((CONNECTION, host, None), now_ms)
         meter.record(1, now_ms)
-        if not meter.wait_ms(_countable(limit), now_ms):
+        if not meter.wait_ms(_finite_limit(limit), now_ms):
             return True
         meter.record(-1, now_ms)
         return False
@@ -201,12 +201,12 @@ class ClientQuotas:
         meter.record(1, now_ms)
         return meter.wait_ms(limit, now_ms)
 
-    def max_fetch_bytes(self, who: Who) -> int | None:
+    def max_fetch_bytes(self, who: QuotaIdentity) -> int | None:
         """The size limit of one Fetch: the quota of all windows but one. A larger one would always be throttled."""
         limit = self.limit(FETCH, *who)
         return None if limit is None else int(limit[0] * max(1, self._config.samples - 1) * self._config.window_s)
 
-    def read(self, who: Who, size: int, held_ms: int, now_ms: int) -> int:
+    def read(self, who: QuotaIdentity, size: int, held_ms: int, now_ms: int) -> int:
         """Charge a Fetch response and return the throttle time, given the `held_ms` so far.
 
         If it is not 0, the records are neither sent nor charged. An idle client gets them whatever their size, so that
@@ -225,7 +225,7 @@ class ClientQuotas:
             meter.held(wait_ms, now_ms)
         return wait_ms
 
-    def mutations(self, who: Who, now_ms: int, *, strict: bool) -> MutationQuota:
+    def mutations(self, who: QuotaIdentity, now_ms: int, *, strict: bool) -> MutationQuota:
         """The mutation quota for one request of a client."""
         limit = self.limit(MUTATION, *who)
         if limit is None:
@@ -234,7 +234,7 @@ class ClientQuotas:
         bucket = self._buckets.get(whose)
         if bucket is None:
             if len(self._buckets) >= METERS_MAX:
-                self._buckets = _busy(self._buckets, lambda each: each.overdrawn(rate, now_ms))
+                self._buckets = _active_meters(self._buckets, lambda each: each.overdrawn(rate, now_ms))
             span_s = self._config.mutation_samples * self._config.mutation_window_s
             bucket = self._buckets[whose] = TokenBucket(rate, span_s, now_ms)
         return MutationQuota(bucket, rate, now_ms, strict=strict)
@@ -244,11 +244,11 @@ class ClientQuotas:
         if meter is None:
             if len(self._meters) >= METERS_MAX:
                 self.epoch += 1
-                self._meters = _busy(self._meters, lambda each: not each.idle(now_ms))
+                self._meters = _active_meters(self._meters, lambda each: not each.idle(now_ms))
             meter = self._meters[whose] = WindowedRate(self._config.samples, self.window_ms)
         return meter
 
-    def _look_up(self, key: str, user: str, client_id: str) -> Limit | None:
+    def _look_up(self, key: str, user: str, client_id: str) -> QuotaLimit | None:
         both, one_user, one_client = (user, client_id), (user, None), (None, client_id)
         levels: tuple[tuple[tuple[tuple[str, str | None], ...], tuple[str | None, str | None]], ...] = (
             (((USER, user), (CLIENT_ID, client_id)), both),
@@ -263,16 +263,16 @@ class ClientQuotas:
         for entity, whose in levels:
             limit = self._quotas.get(frozenset(entity), {}).get(key)
             if limit is not None:
-                return _countable(limit), (key, *whose)
+                return _finite_limit(limit), (key, *whose)
         return None
 
 
-def _countable(limit: float) -> float:
+def _finite_limit(limit: float) -> float:
     """A finite limit. Kafka also accepts infinity and NaN, which are never reached."""
-    return limit if limit < UNREACHED else UNREACHED
+    return limit if limit < UNLIMITED else UNLIMITED
 
 
-def _busy(meters: dict[K, M], is_busy: Callable[[M], bool]) -> dict[K, M]:
+def _active_meters(meters: dict[K, M], is_busy: Callable[[M], bool]) -> dict[K, M]:
     """The meters to keep from a full table: at most half, so that eviction is rare."""
     kept = {whose: meter for whose, meter in meters.items() if is_busy(meter)}
     return kept if len(kept) <= METERS_MAX // 2 else {}

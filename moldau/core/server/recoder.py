@@ -18,7 +18,7 @@ from typing import cast
 
 import moldau
 from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
-from moldau.core.log.rule_jobs import Job, Outcome, OutcomeReader, encode_job
+from moldau.core.log.rule_jobs import ValidationJob, ValidationResult, ValidationResultReader, encode_job
 
 log = logging.getLogger("moldau.server")
 
@@ -29,29 +29,29 @@ TRIES = 2
 REAP_S = 0.01  # poll interval while waiting for a killed process
 REAP_TRIES = 500
 
-Done = Callable[[Outcome], None]
+JobCallback = Callable[[ValidationResult], None]
 
 
-class _Work:
+class _QueuedJob:
     """An unfinished job."""
 
     __slots__ = ("done", "frame", "tries")
 
-    def __init__(self, frame: bytes, done: Done) -> None:
+    def __init__(self, frame: bytes, done: JobCallback) -> None:
         self.frame = frame
         self.done = done
         self.tries = 0
 
 
-class Recoder:
+class RecompressionPool:
     """At most `processes_max` processes, each with its own job queue."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, processes_max: int, command: tuple[str, ...] = COMMAND) -> None:
         self.loop = loop
         self.command = command
         self._processes_max = processes_max
-        self._processes: list[_Process] = []
-        self._ending: list[_Process] = []
+        self._processes: list[_PoolProcess] = []
+        self._ending: list[_PoolProcess] = []
         self._closed = False
         self.started = 0  # processes so far
 
@@ -59,8 +59,8 @@ class Recoder:
     def pids(self) -> list[int]:
         return [each.pid for each in self._processes if each.pid is not None]
 
-    def submit(self, job: Job, done: Done) -> None:
-        self._give(_Work(encode_job(job), done))
+    def submit(self, job: ValidationJob, done: JobCallback) -> None:
+        self._give(_QueuedJob(encode_job(job), done))
 
     def close(self) -> None:
         """Kill all processes and drop unfinished jobs."""
@@ -77,17 +77,17 @@ class Recoder:
                 return
             await asyncio.sleep(REAP_S)
 
-    def _give(self, work: _Work) -> None:
+    def _give(self, work: _QueuedJob) -> None:
         if self._closed:
             return
         least = min(self._processes, key=len, default=None)
         if least is None or (len(least) and len(self._processes) < self._processes_max):
-            least = _Process(self)
+            least = _PoolProcess(self)
             self._processes.append(least)
             self.started += 1
         least.give(work)
 
-    def gone(self, process: _Process, why: str) -> None:
+    def gone(self, process: _PoolProcess, why: str) -> None:
         """Reassign the jobs of a process that exited or was killed."""
         if process not in self._processes:
             return
@@ -106,16 +106,16 @@ class Recoder:
                 work.done(Refusal(ErrorCode.UNKNOWN_SERVER_ERROR, text))
 
 
-class _Process(asyncio.SubprocessProtocol):
+class _PoolProcess(asyncio.SubprocessProtocol):
     """One child process. `works` are its jobs, the running one first."""
 
-    def __init__(self, owner: Recoder) -> None:
+    def __init__(self, owner: RecompressionPool) -> None:
         self._owner = owner
-        self._outcomes = OutcomeReader()
+        self._outcomes = ValidationResultReader()
         self._transport: asyncio.SubprocessTransport | None = None
         self._ended = False
         self._timer: asyncio.TimerHandle | None = None
-        self.works: deque[_Work] = deque()
+        self.works: deque[_QueuedJob] = deque()
         self._starting = owner.loop.create_task(self._start())
 
     def __len__(self) -> int:
@@ -130,7 +130,7 @@ class _Process(asyncio.SubprocessProtocol):
         """Whether the process has exited or never started."""
         return self._starting.done() and (self._transport is None or self._transport.get_returncode() is not None)
 
-    def give(self, work: _Work) -> None:
+    def give(self, work: _QueuedJob) -> None:
         self.works.append(work)
         if self._transport is not None:
             self._write(work.frame)

@@ -12,7 +12,7 @@ import signal
 import sys
 from typing import BinaryIO
 
-from moldau.core.log.rule_jobs import encode_outcome, read_job, run
+from moldau.core.log.rule_jobs import encode_result, read_job, run_job
 
 NICENESS = 5
 
@@ -20,7 +20,7 @@ NICENESS = 5
 def serve(jobs: BinaryIO, outcomes: BinaryIO) -> None:
     """Run jobs until the input ends. Raises CorruptData for a malformed job."""
     while (job := read_job(jobs.read)) is not None:
-        outcomes.write(encode_outcome(run(job)))
+        outcomes.write(encode_result(run_job(job)))
         outcomes.flush()
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 
 from moldau.core.base.options import INT_MAX, LONG_MAX, SHORT_MAX, Option
-from moldau.core.log.broker_config import BROKER_KEYS
+from moldau.core.log.broker_config import TOPIC_CONFIG_SYNONYMS
 from moldau.core.metadata.configs import topic_options
 from moldau.core.metadata.resource_configs import client_metrics_options, group_options
 from moldau.core.server import kafka_keys
@@ -60,7 +60,7 @@ def _lines() -> Iterator[str]:
     yield from _table(("key", "type", "default", "valid", ""), map(_row, _shown(client_metrics_options())))
     yield from ("", "## Settings of Kafka without effect", "")
     yield "These settings are accepted in files and variables. A warning names each one with the reason."
-    for why, keys in sorted(_idle().items()):
+    for why, keys in sorted(_keys_without_effect().items()):
         yield from ("", f"**{why[0].upper()}{why[1:]}:** {_listed(keys)}.")
 
 
@@ -80,7 +80,7 @@ def _broker_row(option: Option) -> tuple[str, ...]:
 
 
 def _topic_row(option: Option) -> tuple[str, ...]:
-    names = "<br>".join(f"`{name}`" for name, _ in BROKER_KEYS.get(option.key, ()))
+    names = "<br>".join(f"`{name}`" for name, _ in TOPIC_CONFIG_SYNONYMS.get(option.key, ()))
     return (_key(option), names, option.kind, _default(option), _valid(option), option.doc)
 
 
@@ -110,18 +110,18 @@ def _valid(option: Option) -> str:
     return "" if highest is None else f"up to {highest}"
 
 
-def _idle() -> dict[str, list[str]]:
+def _keys_without_effect() -> dict[str, list[str]]:
     known = options()
     found: dict[str, list[str]] = {}
-    for key in sorted((kafka_keys.PUBLIC | kafka_keys.PLUGINS | kafka_keys.RETIRED) - set(known)):
-        if key not in kafka_keys.SPELLINGS and key != kafka_keys.PROVIDERS:
-            found.setdefault(kafka_keys.reason(key), []).append(key)
+    for key in sorted((kafka_keys.PUBLIC | kafka_keys.PLUGINS | kafka_keys.REMOVED) - set(known)):
+        if key not in kafka_keys.ALIASES and key != kafka_keys.PROVIDERS:
+            found.setdefault(kafka_keys.no_effect_reason(key), []).append(key)
     return found
 
 
 def _listed(keys: list[str]) -> str:
     """List the keys. A large family is shown by its prefix, unless a supported key shares that prefix."""
-    known = [*options(), *kafka_keys.SPELLINGS]
+    known = [*options(), *kafka_keys.ALIASES]
     families: dict[str, list[str]] = {}
     for key in keys:
         families.setdefault(key.partition(".")[0], []).append(key)

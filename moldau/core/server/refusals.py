@@ -10,14 +10,14 @@ from __future__ import annotations
 from typing import Any
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.protocol.registry import Api
-from moldau.core.protocol.schema import Field, schema_of
+from moldau.core.protocol.registry import ApiSpec
+from moldau.core.protocol.schema import FieldSpec, schema_of
 
 FETCH, METADATA = 1, 3
 
 # Their top-level error concerns the fetch session or the cluster; other errors belong on topics and partitions.
 _PER_KEY = frozenset({FETCH, METADATA})
-_OF_THE_SESSION = frozenset(
+_FETCH_SESSION_ERRORS = frozenset(
     {
         ErrorCode.FETCH_SESSION_ID_NOT_FOUND,
         ErrorCode.INVALID_FETCH_SESSION_EPOCH,
@@ -34,7 +34,7 @@ _SYNONYMS = (
     frozenset({"user", "name"}),
 )
 CODES = ("error_code", "partition_error_code")
-WHO = "entity"  # the field that identifies a quota entry
+QUOTA_ENTITY_FIELD = "entity"  # the field that identifies a quota entry
 # Fields that identify an entry, in order of priority.
 _KEYS = (
     *("group_id", "group", "name", "topic", "topic_name", "topic_id"),
@@ -57,16 +57,18 @@ _UNKNOWN = frozenset(
         *("node_id", "port", "producer_id", "producer_epoch", "generation_id", "leader_id", "leader_epoch"),
     }
 )
-_REPEATED = frozenset({*_KEYS, "resource_type", "group_instance_id", "session_id", "user"})
+_ECHOED_FIELDS = frozenset({*_KEYS, "resource_type", "group_instance_id", "session_id", "user"})
 
 
-def refusal(api: Api, request: Any, version: int, code: ErrorCode, message: str | None = None) -> Any:
+def error_response(api: ApiSpec, request: Any, version: int, code: ErrorCode, message: str | None = None) -> Any:
     """A response to `request` that carries only `code`; None if this version has no error field."""
-    answer, placed = _refused(api.response, request, version, _Why(code, message, _skips_outermost(api, request, code)))
+    answer, placed = _error_struct(
+        api.response, request, version, _ErrorSpec(code, message, _skips_outermost(api, request, code))
+    )
     return answer if placed else None
 
 
-class _Why:
+class _ErrorSpec:
     """The error to write. `inside`: skip the outermost error field."""
 
     __slots__ = ("code", "inside", "message")
@@ -77,11 +79,11 @@ class _Why:
         self.inside = inside
 
 
-def _skips_outermost(api: Api, request: Any, code: ErrorCode) -> bool:
-    return api.key in _PER_KEY and code not in _OF_THE_SESSION and bool(request.topics)
+def _skips_outermost(api: ApiSpec, request: Any, code: ErrorCode) -> bool:
+    return api.key in _PER_KEY and code not in _FETCH_SESSION_ERRORS and bool(request.topics)
 
 
-def _refused(cls: type[Any], asked: Any, version: int, why: _Why) -> tuple[Any, bool]:
+def _error_struct(cls: type[Any], asked: Any, version: int, why: _ErrorSpec) -> tuple[Any, bool]:
     """Build a response struct for a part of the request. Also returns whether it carries the error."""
     answer = cls()
     fields = {field.name: field for field in schema_of(cls).fields if field.versions.covers(version)}
@@ -94,9 +96,9 @@ def _refused(cls: type[Any], asked: Any, version: int, why: _Why) -> tuple[Any, 
         for name in fields.keys() & _UNKNOWN:
             if not getattr(answer, name):
                 setattr(answer, name, -1)
-        _nothing_to_read(answer, fields)
+        _set_empty_records(answer, fields)
         return answer, True
-    inner = _Why(why.code, why.message, inside=False)
+    inner = _ErrorSpec(why.code, why.message, inside=False)
     placed = False
     for field in fields.values():
         entries = _entries(field, asked, version, inner)
@@ -106,18 +108,18 @@ def _refused(cls: type[Any], asked: Any, version: int, why: _Why) -> tuple[Any, 
     return answer, placed
 
 
-def _entries(field: Field, asked: Any, version: int, why: _Why) -> list[Any] | None:
+def _entries(field: FieldSpec, asked: Any, version: int, why: _ErrorSpec) -> list[Any] | None:
     """One response list, with an entry for each requested key; None if its entries have no error field."""
     item = field.item
     if item is None or item.struct is None or not _has_error(item.struct, version):
         return None
-    found = _wanted(asked, _kind_of_struct(item.struct, version), version)
+    found = _requested_items(asked, _kind_of_struct(item.struct, version), version)
     if found is None:
-        return [_refused(item.struct, item.struct(), version, why)[0]]  # keys not in the request (log directories)
+        return [_error_struct(item.struct, item.struct(), version, why)[0]]  # keys not in the request (log directories)
     return [_entry(item.struct, each, version, why, is_struct=is_struct) for each, is_struct in found]
 
 
-def _wanted(asked: Any, wanted: str, version: int) -> list[tuple[Any, bool]] | None:
+def _requested_items(asked: Any, wanted: str, version: int) -> list[tuple[Any, bool]] | None:
     """The requested items of one kind, each with whether it is a struct; None if the request has no such list.
 
     Response entries without a key are matched by position, so they answer every list.
@@ -135,27 +137,36 @@ def _wanted(asked: Any, wanted: str, version: int) -> list[tuple[Any, bool]] | N
         elif is_struct:
             inside += given
     if found is None:
-        deeper = [more for each in inside if (more := _wanted(each, wanted, version)) is not None]
+        deeper = [more for each in inside if (more := _requested_items(each, wanted, version)) is not None]
         return [each for some in deeper for each in some] if deeper else None
     return found
 
 
-def _entry(cls: type[Any], asked: Any, version: int, why: _Why, *, is_struct: bool) -> Any:
+def _entry(cls: type[Any], asked: Any, version: int, why: _ErrorSpec, *, is_struct: bool) -> Any:
     if is_struct:
-        return _refused(cls, asked, version, why)[0]
-    answer, _ = _refused(cls, cls(), version, why)
+        return _error_struct(cls, asked, version, why)[0]
+    answer, _ = _error_struct(cls, cls(), version, why)
     setattr(answer, _key_field(cls, version), asked)
     return answer
 
 
-def _copy(answer: Any, fields: dict[str, Field], asked: Any) -> None:
+def _copy(answer: Any, fields: dict[str, FieldSpec], asked: Any) -> None:
     """Copy the fields that the response echoes from the request."""
     given = {field.name for field in schema_of(type(asked)).fields if field.item is None and field.struct is None}
     for name, field in fields.items():
-        if name == WHO and field.item is not None and field.item.struct is not None and hasattr(asked, WHO):
+        if (
+            name == QUOTA_ENTITY_FIELD
+            and field.item is not None
+            and field.item.struct is not None
+            and hasattr(asked, QUOTA_ENTITY_FIELD)
+        ):
             names = [each.name for each in schema_of(field.item.struct).fields]
-            setattr(answer, WHO, [field.item.struct(*(getattr(each, n) for n in names)) for each in asked.entity])
-        if name not in _REPEATED or field.item is not None:
+            setattr(
+                answer,
+                QUOTA_ENTITY_FIELD,
+                [field.item.struct(*(getattr(each, n) for n in names)) for each in asked.entity],
+            )
+        if name not in _ECHOED_FIELDS or field.item is not None:
             continue
         for other in (name, *next((names for names in _SYNONYMS if name in names), ())):
             if other in given:
@@ -163,7 +174,7 @@ def _copy(answer: Any, fields: dict[str, Field], asked: Any) -> None:
                 break
 
 
-def _nothing_to_read(answer: Any, fields: dict[str, Field]) -> None:
+def _set_empty_records(answer: Any, fields: dict[str, FieldSpec]) -> None:
     """Use empty records instead of null, which some clients reject."""
     for field in fields.values():
         if field.type == "records":
@@ -188,7 +199,7 @@ def _kind_of_struct(cls: type[Any], version: int) -> str:
     return _KINDS.get(key, key)
 
 
-def _kind(field: Field) -> str:
+def _kind(field: FieldSpec) -> str:
     """The kind of key in a list of plain values."""
     entity = field.entity or (field.item.entity if field.item is not None else None)
     if entity in _KIND_OF_ENTITY:

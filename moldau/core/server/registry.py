@@ -16,14 +16,14 @@ from weakref import WeakKeyDictionary
 
 from moldau.core.protocol import codec, single_fetch
 from moldau.core.protocol.compile_decoder import Decoder
-from moldau.core.protocol.registry import APIS, Api, ListenerKind
+from moldau.core.protocol.registry import APIS, ApiSpec, ListenerKind
 from moldau.core.protocol.schema import schema_of
 from moldau.core.server import handlers
-from moldau.core.server.metrics_counting import AnswerCounts, FetchCounts, timing
+from moldau.core.server.metrics_counting import FetchCounters, ResponseCounters, timing
 
 Handler = Callable[[Any, Any, int], Any]
-HandlerT = Callable[[Handler], Handler]
-MakeDecoder = Callable[[type[Any], int], Decoder]
+HandlerWrapper = Callable[[Handler], Handler]
+DecoderFactory = Callable[[type[Any], int], Decoder]
 
 PRODUCE = 0
 FETCH = 1
@@ -31,11 +31,11 @@ FETCH_BY_ID_SINCE = 13
 
 _HANDLERS: dict[ListenerKind, dict[int, Handler]] = {kind: {} for kind in ListenerKind}
 # Decoder factories of handlers that decode their requests in a special way.
-_DECODERS: WeakKeyDictionary[Handler, MakeDecoder] = WeakKeyDictionary()
+_DECODERS: WeakKeyDictionary[Handler, DecoderFactory] = WeakKeyDictionary()
 _BY_REQUEST = {api.request: api for api in APIS.values()}
 
 
-class Endpoint:
+class ApiEndpoint:
     """The decoder, handler and encoder of one (API, version)."""
 
     __slots__ = (
@@ -55,7 +55,7 @@ class Endpoint:
         "version",
     )
 
-    def __init__(self, api: Api, version: int, handle: Handler) -> None:
+    def __init__(self, api: ApiSpec, version: int, handle: Handler) -> None:
         self.api = api
         self.version = version
         self.set_handler(handle)
@@ -78,10 +78,10 @@ class Endpoint:
         self.handle = handle
         self.decode = _DECODERS.get(handle, codec.decoder)(self.api.request, self.version)
 
-    def count(self, counts: AnswerCounts) -> None:
+    def count(self, counts: ResponseCounters) -> None:
         """Count responses in `counts` as they are encoded. Produce errors are counted by the partitions."""
         self.times = counts.times
-        if isinstance(counts, FetchCounts):
+        if isinstance(counts, FetchCounters):
             self.encode_chunks = counts.counting_chunks(self.encode_chunks, by_id=self.version >= FETCH_BY_ID_SINCE)
         elif self.encode is not None and self.api.key != PRODUCE:
             self.encode = counts.counting(self.encode, self.api.response)
@@ -104,7 +104,7 @@ class Endpoint:
         answer.throttle_time_ms = wait_ms
         return answer
 
-    def timed(self) -> Endpoint:
+    def timed(self) -> ApiEndpoint:
         """A copy of this endpoint that times one request, from now until its response is encoded."""
         self.sampling = False
         once = copy(self)
@@ -134,7 +134,7 @@ def handles(request: type[Any], only_on: ListenerKind | None = None) -> Callable
     return register
 
 
-def reads(make_decoder: MakeDecoder) -> HandlerT:
+def decodes_with(make_decoder: DecoderFactory) -> HandlerWrapper:
     """Give the decorated handler its own request decoder, created by `make_decoder(message, version)`."""
 
     def register(handler: Handler) -> Handler:
@@ -144,7 +144,7 @@ def reads(make_decoder: MakeDecoder) -> HandlerT:
     return register
 
 
-def load(kind: ListenerKind = ListenerKind.BROKER) -> dict[int, Api]:
+def load(kind: ListenerKind = ListenerKind.BROKER) -> dict[int, ApiSpec]:
     """Import all handler modules and return the APIs of this listener kind, by key."""
     _import_handlers()
     return {key: APIS[key] for key in sorted(_HANDLERS[kind])}
@@ -156,7 +156,7 @@ def _import_handlers() -> None:
         importlib.import_module(f"{handlers.__name__}.{module.name}")
 
 
-class Table:
+class DispatchTable:
     """The endpoints of one listener kind by `api_key << 16 | version`, created on first use."""
 
     __slots__ = ("_handlers", "apis", "counts", "kind", "ready")
@@ -165,15 +165,15 @@ class Table:
         self.kind = kind
         self.apis = load(kind)
         self._handlers = dict(_HANDLERS[kind])
-        self.ready: dict[int, Endpoint] = {}
-        self.counts = {key: FetchCounts() if key == FETCH else AnswerCounts() for key in self.apis}
+        self.ready: dict[int, ApiEndpoint] = {}
+        self.counts = {key: FetchCounters() if key == FETCH else ResponseCounters() for key in self.apis}
 
-    def resolve(self, key: int, version: int) -> Endpoint | None:
+    def resolve(self, key: int, version: int) -> ApiEndpoint | None:
         """The endpoint, or None for an unsupported API or version."""
         api = self.apis.get(key)
         if api is None or not api.supports(version):
             return None
-        endpoint = Endpoint(api, version, self._handlers[key])
+        endpoint = ApiEndpoint(api, version, self._handlers[key])
         endpoint.count(self.counts[key])
         self.ready[key << 16 | version] = endpoint
         return endpoint

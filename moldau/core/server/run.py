@@ -12,23 +12,23 @@ from collections.abc import Callable, Coroutine, Mapping
 from functools import partial
 from typing import Any
 
-from moldau.core.base.descriptors import allow_many_files
+from moldau.core.base.descriptors import raise_open_files_limit
 from moldau.core.base.errors import ConfigError, StorageError
-from moldau.core.base.memory import collect_rarely, keep_freed_memory
+from moldau.core.base.memory import keep_freed_memory, reduce_gc_frequency
 from moldau.core.server import logs
-from moldau.core.server.broker import Broker
+from moldau.core.server.broker import BrokerServer
 from moldau.core.server.config import BrokerConfig
-from moldau.core.server.configs import Configs, configs_from
+from moldau.core.server.configs import NodeConfig, parse_node_config
 from moldau.core.server.console import ConsoleProcess
-from moldau.core.server.control import Control
-from moldau.core.server.first_process import is_first_process, with_init
+from moldau.core.server.control import ControlSocket
+from moldau.core.server.first_process import is_pid_1, with_init
 from moldau.core.server.notify import READY, STOPPING, failed_start, notifier
 
 EXIT_OK = 0
 EXIT_FAILED = 1
 
 
-LOOK_S = 0.1  # poll interval while interrupting a start
+POLL_S = 0.1  # poll interval while interrupting a start
 NOTE_S = 0.5  # how often a supervised broker refreshes its note for the supervisor
 
 log = logging.getLogger("moldau.server")
@@ -41,19 +41,19 @@ def serve(settings: Mapping[str, str], report: Callable[[str], None] | None = No
     StorageError if the broker cannot start; the disk is then unchanged, except that a new directory may have been
     formatted.
     """
-    configs = configs_from(settings)
+    configs = parse_node_config(settings)
     broker = configs.broker
     logs.set_up(broker.log_format, broker.log_level, sys.stderr, broker.node_id)
     if not broker.shared_endpoints():
-        _warn_of_left_out(broker)
-    return with_init(lambda: _run(configs, report)) if is_first_process() else _run(configs, report)
+        _warn_about_omitted_broker(broker)
+    return with_init(lambda: _run(configs, report)) if is_pid_1() else _run(configs, report)
 
 
-def _warn_of_left_out(config: BrokerConfig) -> None:
+def _warn_about_omitted_broker(config: BrokerConfig) -> None:
     """Warn if brokers of an earlier `--brokers N` run still own partitions."""
-    from moldau.core.server.side_by_side import left_out
+    from moldau.core.server.side_by_side import find_omitted_broker
 
-    found = left_out(config, 1)
+    found = find_omitted_broker(config, 1)
     if found is not None:
         log.warning(
             "%s holds %s of broker %d: unless that broker runs separately, start with --brokers %d",
@@ -61,23 +61,26 @@ def _warn_of_left_out(config: BrokerConfig) -> None:
         )
 
 
-def serve_side_by_side(settings: Mapping[str, str], count: int) -> int:
+def serve_multi_broker(settings: Mapping[str, str], count: int) -> int:
     """Run `count` brokers of one cluster as child processes, to use several cores. Raises ConfigError."""
     # Imported here to keep the startup of a single broker fast.
-    from moldau.core.server.ended import tell_of_end
-    from moldau.core.server.side_by_side import check_for_left_out, cluster_id_of, settings_side_by_side
-    from moldau.core.server.supervisor import Supervised, supervise
+    from moldau.core.server.ended import fence_crashed_broker
+    from moldau.core.server.side_by_side import check_no_broker_omitted, cluster_id_of, multi_broker_settings
+    from moldau.core.server.supervisor import SupervisedBroker, supervise
 
-    config = configs_from(settings).broker
+    config = parse_node_config(settings).broker
     logs.set_up(config.log_format, config.log_level, sys.stderr, config.node_id)
-    every = settings_side_by_side(settings, count, cluster_id_of(config))
-    check_for_left_out(config, count)
+    every = multi_broker_settings(settings, count, cluster_id_of(config))
+    check_no_broker_omitted(config, count)
     addresses = ", ".join(map(str, config.endpoints()))
-    brokers = [Supervised(int(each["node.id"]), partial(serve, each), partial(tell_of_end, each)) for each in every]
-    return supervise(brokers, lambda: _say_ready(config, addresses))
+    brokers = [
+        SupervisedBroker(int(each["node.id"]), partial(serve, each), partial(fence_crashed_broker, each))
+        for each in every
+    ]
+    return supervise(brokers, lambda: _print_ready(config, addresses))
 
 
-def _say_ready(config: BrokerConfig, addresses: str) -> None:
+def _print_ready(config: BrokerConfig, addresses: str) -> None:
     """Print the line that scripts wait for, whatever the log level."""
     ready = f"moldau is ready: {addresses}"
     if config.log_format == "json":
@@ -85,8 +88,8 @@ def _say_ready(config: BrokerConfig, addresses: str) -> None:
     print(ready, file=sys.stderr, flush=True)  # noqa: T201 - see above
 
 
-def _run(configs: Configs, report: Callable[[str], None] | None) -> int:
-    allow_many_files()
+def _run(configs: NodeConfig, report: Callable[[str], None] | None) -> int:
+    raise_open_files_limit()
     keep_freed_memory()
     with asyncio.Runner(loop_factory=loop_factory(configs.broker.loop)) as runner:
         return runner.run(_serve(configs, report))
@@ -105,9 +108,9 @@ def loop_factory(name: str) -> Callable[[], asyncio.AbstractEventLoop]:
     return asyncio.new_event_loop
 
 
-async def _serve(configs: Configs, report: Callable[[str], None] | None) -> int:
+async def _serve(configs: NodeConfig, report: Callable[[str], None] | None) -> int:
     tell = notifier()
-    broker = Broker(configs)
+    broker = BrokerServer(configs)
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
@@ -121,15 +124,15 @@ async def _serve(configs: Configs, report: Callable[[str], None] | None) -> int:
     except Exception as error:
         tell.send(*failed_start(error))
         raise
-    collect_rarely()
-    control = Control(lambda: broker.directories.opened, broker.state)
+    reduce_gc_frequency()
+    control = ControlSocket(lambda: broker.directories.opened, broker.state)
     await control.listen(broker.directories.metadata.path)
     addresses = ", ".join(str(endpoint) for endpoint in broker.endpoints)
     if report is None:
-        _say_ready(configs.broker, addresses)
+        _print_ready(configs.broker, addresses)
     else:
         log.info("serving %s", addresses)
-        _keep_note(broker, report, None)
+        _refresh_crash_note(broker, report, None)
     tell.send(READY, f"STATUS=serving {addresses}")
     tell.keep_alive(loop)
     console = ConsoleProcess(configs.broker, broker.endpoints)
@@ -147,17 +150,17 @@ async def _serve(configs: Configs, report: Callable[[str], None] | None) -> int:
     return EXIT_OK if clean and not failed else EXIT_FAILED
 
 
-def _keep_note(broker: Broker, report: Callable[[str], None], last: str | None) -> None:
+def _refresh_crash_note(broker: BrokerServer, report: Callable[[str], None], last: str | None) -> None:
     """Keep the supervisor informed of what it needs to fence this broker after a crash."""
-    from moldau.core.server.ended import note_of
+    from moldau.core.server.ended import crash_note
 
-    note = note_of(broker.member.lifecycle.epoch, broker.member.other_controller)
+    note = crash_note(broker.member.lifecycle.epoch, broker.member.other_controller)
     if note != last:
         report(note)
-    asyncio.get_running_loop().call_later(NOTE_S, _keep_note, broker, report, note)
+    asyncio.get_running_loop().call_later(NOTE_S, _refresh_crash_note, broker, report, note)
 
 
-async def _started(broker: Broker, stop: asyncio.Event) -> bool:
+async def _started(broker: BrokerServer, stop: asyncio.Event) -> bool:
     """Start the broker. Returns False if `stop` is set while it waits for other nodes.
 
     Raises StorageError if the node fails while it waits.
@@ -166,7 +169,7 @@ async def _started(broker: Broker, stop: asyncio.Event) -> bool:
     failed = asyncio.ensure_future(broker.failed.wait())
     await asyncio.wait([starting, stopped, failed], return_when=asyncio.FIRST_COMPLETED)
     while not starting.done() and not broker.joining:
-        await asyncio.wait([starting], timeout=LOOK_S)
+        await asyncio.wait([starting], timeout=POLL_S)
     stopped.cancel()
     failed.cancel()
     if starting.done():

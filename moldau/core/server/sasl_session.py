@@ -14,15 +14,15 @@ from moldau.core.base.options import KIB
 from moldau.core.base.pending import Pending
 from moldau.core.net.receive import SIZE
 from moldau.core.protocol.registry import API_VERSIONS_KEY
-from moldau.core.server.authentication import Authentication, Outcome
-from moldau.core.server.registry import FETCH, Endpoint, Table
+from moldau.core.server.authentication import SaslAuthenticator, SaslOutcome
+from moldau.core.server.registry import FETCH, ApiEndpoint, DispatchTable
 from moldau.core.server.security_config import SaslSettings
-from moldau.core.server.session import CloseConnection, Session
-from moldau.security.errors import AuthenticationFailed, OutOfTurn
-from moldau.security.sasl import State
+from moldau.core.server.session import ClientSession, CloseConnection
+from moldau.security.errors import AuthenticationFailed, IllegalSaslState
+from moldau.security.sasl import SaslState
 
 if TYPE_CHECKING:
-    from moldau.core.server.connections import Connections
+    from moldau.core.server.connections import ConnectionManager
 
 log = logging.getLogger("moldau.server")
 
@@ -32,27 +32,27 @@ SASL_HANDSHAKE_KEY = 17
 SASL_AUTHENTICATE_KEY = 36
 
 
-class Gate(Table):
+class PreAuthDispatchTable(DispatchTable):
     """The dispatch table of a connection that is not authenticated."""
 
     __slots__ = ("_authentication", "_everybody")
 
-    def __init__(self, everybody: Table, authentication: Authentication) -> None:
+    def __init__(self, everybody: DispatchTable, authentication: SaslAuthenticator) -> None:
         self._everybody = everybody
         self._authentication = authentication
         self.apis = everybody.apis
         self.ready = {}  # stays empty, so that every request goes through `resolve`
 
-    def resolve(self, key: int, version: int) -> Endpoint | None:
+    def resolve(self, key: int, version: int) -> ApiEndpoint | None:
         """The endpoint, or None if the request is not allowed in the current SASL state."""
         state = self._authentication.dialogue.state
-        if state is State.FAILED:
+        if state is SaslState.FAILED:
             return None
         if key == API_VERSIONS_KEY:
             if not self.api_versions_allowed or not self.apis[key].supports(version):
                 return None
             self._authentication.api_versions_requested = True
-        elif key != (SASL_AUTHENTICATE_KEY if state is State.TOKENS else SASL_HANDSHAKE_KEY):
+        elif key != (SASL_AUTHENTICATE_KEY if state is SaslState.TOKENS else SASL_HANDSHAKE_KEY):
             return None
         return self._everybody.ready.get(key << 16 | version) or self._everybody.resolve(key, version)
 
@@ -60,26 +60,26 @@ class Gate(Table):
     def api_versions_allowed(self) -> bool:
         """ApiVersions is allowed once, before the handshake."""
         authentication = self._authentication
-        return not authentication.api_versions_requested and authentication.dialogue.state is State.HANDSHAKE
+        return not authentication.api_versions_requested and authentication.dialogue.state is SaslState.HANDSHAKE
 
 
-class SaslSession(Session):
+class SaslSession(ClientSession):
     __slots__ = ("_authentication", "_connected_ms", "_gate", "_settings")
 
-    def __init__(self, connections: Connections, listener_name: str, settings: SaslSettings) -> None:
+    def __init__(self, connections: ConnectionManager, listener_name: str, settings: SaslSettings) -> None:
         super().__init__(connections, listener_name)
         self._settings = settings
         self._connected_ms = connections.services.clock.monotonic_ms()
-        self._authentication: Authentication | None = None
+        self._authentication: SaslAuthenticator | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
         if not self._admitted:
             return
         gates = self._open_gate, self._shut_gate, self._session_expired
-        self._authentication = Authentication(self._ctx, self._settings, *gates)
+        self._authentication = SaslAuthenticator(self._ctx, self._settings, *gates)
         self._ctx.authentication = self._authentication
-        self._gate = Gate(self._connections.table, self._authentication)
+        self._gate = PreAuthDispatchTable(self._connections.table, self._authentication)
         self._shut_gate()
 
     def connection_lost(self, error: Exception | None) -> None:
@@ -150,15 +150,15 @@ class SaslSession(Session):
                 raise CorruptData(f"a request of more than {limit} bytes was sent before authentication")
         super()._reserve_memory()
 
-    def _raw_token(self, authentication: Authentication, token: bytes) -> None:
+    def _raw_token(self, authentication: SaslAuthenticator, token: bytes) -> None:
         """After SaslHandshake v0 there are no headers or error codes: a failure closes the connection after a delay."""
         try:
             outcome = authentication.step(token)
-        except OutOfTurn as error:
+        except IllegalSaslState as error:
             self._log_and_finish(CloseConnection(str(error)))
             return
 
-        def answered(outcome: Outcome) -> None:
+        def answered(outcome: SaslOutcome) -> None:
             if isinstance(outcome, AuthenticationFailed):
                 log.info("%s on %s failed to authenticate: %s", self.peer_host, self.listener_name, outcome)
                 authentication.later(lambda: self._hang_up("authentication failed"))

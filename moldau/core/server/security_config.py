@@ -12,28 +12,28 @@ from dataclasses import dataclass
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import INT_MAX, KIB, Option, option, table
 from moldau.core.server import bearer_config
-from moldau.core.server.bearer_config import BearerSettings
-from moldau.core.server.tls_config import PREFIX, TlsConfig
+from moldau.core.server.bearer_config import OAuthListenerSettings
+from moldau.core.server.tls_config import LISTENER_PREFIX, TlsConfig
 from moldau.security.jaas import plain_users
 from moldau.security.oauthbearer import MECHANISM as OAUTHBEARER
-from moldau.security.scram import Mechanism
+from moldau.security.scram import ScramMechanism
 
 PLAIN = "PLAIN"
-SCRAM = {each.sasl_name: each for each in Mechanism}
+SCRAM = {each.sasl_name: each for each in ScramMechanism}
 MECHANISMS = (PLAIN, *SCRAM, OAUTHBEARER)
 JAAS = "sasl.jaas.config"
 REAUTH = "connections.max.reauth.ms"
-_OF_THE_BROKER = ("connection.failed.authentication.delay.ms", "moldau.sasl.max.failures.per.ip")
+_BROKER_WIDE_KEYS = ("connection.failed.authentication.delay.ms", "moldau.sasl.max.failures.per.ip")
 ENABLED = "sasl.enabled.mechanisms"
 # Suffixes of Kafka's settings of type PASSWORD.
-_SECRETS = (
+_SECRET_SUFFIXES = (
     *(JAAS, ".password", ".passphrase", ".keystore.key", ".certificate.chain", ".truststore.certificates"),
     *(".secret", ".secret.key", ".master.key"),
 )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class SecurityConfig:
+class SaslConfig:
     """Defaults for all SASL listeners."""
 
     mechanisms: tuple[str, ...] = option(
@@ -80,7 +80,7 @@ class SaslSettings:
     reauth_max_ms: Mapping[str, int]
     token_bytes_max: int
     failure_delay_ms: int
-    bearer: BearerSettings | None = None  # where OAUTHBEARER is enabled
+    bearer: OAuthListenerSettings | None = None  # where OAUTHBEARER is enabled
 
     def __repr__(self) -> str:
         return f"SaslSettings(mechanisms={self.mechanisms})"
@@ -97,13 +97,13 @@ def _jaas_problem(text: str) -> str | None:
 def listener_options(keys: Iterable[str]) -> dict[str, Option]:
     """The options for those of `keys` that are supported per-listener TLS or SASL settings."""
     found: dict[str, Option] = {}
-    rows, bearer_rows = {**table(SecurityConfig), **table(TlsConfig)}, bearer_config.rows()
+    rows, bearer_rows = {**table(SaslConfig), **table(TlsConfig)}, bearer_config.rows()
     for key in keys:
-        if not key.startswith(PREFIX):
+        if not key.startswith(LISTENER_PREFIX):
             continue
-        _, _, rest = key.removeprefix(PREFIX).partition(".")
+        _, _, rest = key.removeprefix(LISTENER_PREFIX).partition(".")
         mechanism, _, plain = rest.partition(".")
-        if rest in rows and rest not in _OF_THE_BROKER:
+        if rest in rows and rest not in _BROKER_WIDE_KEYS:
             found[key] = rows[rest]
         elif plain in bearer_rows and mechanism.upper() == OAUTHBEARER:
             found[key] = bearer_rows[plain]
@@ -118,7 +118,7 @@ def listener_options(keys: Iterable[str]) -> dict[str, Option]:
 
 def is_secret(key: str) -> bool:
     """Whether a setting's value must never be shown."""
-    return key.endswith(_SECRETS)
+    return key.endswith(_SECRET_SUFFIXES)
 
 
 def sasl_settings(given: Mapping[str, str], listener: str) -> SaslSettings:
@@ -126,10 +126,10 @@ def sasl_settings(given: Mapping[str, str], listener: str) -> SaslSettings:
     name = listener.lower()
 
     def value(key: str, mechanism: str = "") -> str | None:
-        places = [f"{PREFIX}{name}.{mechanism.lower()}.{key}"] if mechanism else []
-        return next((given[each] for each in (*places, f"{PREFIX}{name}.{key}", key) if each in given), None)
+        places = [f"{LISTENER_PREFIX}{name}.{mechanism.lower()}.{key}"] if mechanism else []
+        return next((given[each] for each in (*places, f"{LISTENER_PREFIX}{name}.{key}", key) if each in given), None)
 
-    rows = table(SecurityConfig)
+    rows = table(SaslConfig)
 
     def parsed(key: str, mechanism: str = "") -> object:
         text = value(key, mechanism)
@@ -146,7 +146,7 @@ def sasl_settings(given: Mapping[str, str], listener: str) -> SaslSettings:
         )
     users: dict[str, str] = {}
     if PLAIN in mechanisms:
-        key = f"{PREFIX}{name}.plain.{JAAS}"
+        key = f"{LISTENER_PREFIX}{name}.plain.{JAAS}"
         if key not in given:
             raise ConfigError(f"listener {listener} has PLAIN in {ENABLED}, but {key} is not set")
         problem = _jaas_problem(given[key])
@@ -155,8 +155,8 @@ def sasl_settings(given: Mapping[str, str], listener: str) -> SaslSettings:
         users = plain_users(given[key])
     bearer = None
     if OAUTHBEARER in mechanisms:
-        jaas = given.get(f"{PREFIX}{name}.{OAUTHBEARER.lower()}.{JAAS}")
-        bearer = bearer_config.bearer_settings(lambda key: value(key, OAUTHBEARER), jaas, listener)
+        jaas = given.get(f"{LISTENER_PREFIX}{name}.{OAUTHBEARER.lower()}.{JAAS}")
+        bearer = bearer_config.oauth_listener_settings(lambda key: value(key, OAUTHBEARER), jaas, listener)
     return SaslSettings(
         mechanisms,
         users,

@@ -17,19 +17,19 @@ from typing import TYPE_CHECKING, Any
 
 from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError, MoldauError
 from moldau.core.base.pending import Pending
-from moldau.core.net.outbox import Outbox
-from moldau.core.net.receive import SIZE, Unfinished, impossible_size
+from moldau.core.net.outbox import SendQueue
+from moldau.core.net.receive import SIZE, PartialFrame, invalid_frame_size
 from moldau.core.protocol.framing import HEAD, HeaderReader, parse_request_header
 from moldau.core.protocol.messages.api_versions import ApiVersion
 from moldau.core.protocol.registry import API_VERSIONS_KEY
-from moldau.core.server.answers import Answers
+from moldau.core.server.answers import ResponseQueue
 from moldau.core.server.auditing import logins
-from moldau.core.server.context import Context
-from moldau.core.server.registry import Endpoint
-from moldau.core.server.throttling import throttled
+from moldau.core.server.context import RequestContext
+from moldau.core.server.registry import ApiEndpoint
+from moldau.core.server.throttling import apply_quotas
 
 if TYPE_CHECKING:
-    from moldau.core.server.connections import Connections
+    from moldau.core.server.connections import ConnectionManager
 
 log = logging.getLogger("moldau.server")
 
@@ -41,7 +41,7 @@ _unpack_head = HEAD.unpack_from
 HEAD_BYTES = HEAD.size
 
 
-class NoAnswer:
+class NoResponse:
     """What a handler returns when the client expects nothing (Produce with acks=0)."""
 
 
@@ -49,10 +49,10 @@ class CloseConnection(MoldauError):
     """Close the connection: Kafka's way to reject a request when no response can carry the error."""
 
 
-NO_ANSWER = NoAnswer()
+NO_RESPONSE = NoResponse()
 
 
-class Session(asyncio.BufferedProtocol):
+class ClientSession(asyncio.BufferedProtocol):
     """The protocol object of one connection."""
 
     __slots__ = (
@@ -77,15 +77,15 @@ class Session(asyncio.BufferedProtocol):
         "peer_host",
     )
 
-    def __init__(self, connections: Connections, listener_name: str) -> None:
+    def __init__(self, connections: ConnectionManager, listener_name: str) -> None:
         self._connections = connections
         self._table = connections.table
         self.listener_name = listener_name
         self._transport: asyncio.Transport
-        self._ctx: Context
-        self._responses: Answers
-        self._outbox: Outbox
-        self._unfinished: Unfinished | None = None
+        self._ctx: RequestContext
+        self._responses: ResponseQueue
+        self._outbox: SendQueue
+        self._unfinished: PartialFrame | None = None
         self._awaits_memory = False  # the unfinished frame waits for room in the budget
         self._backlog = b""  # frames received but not handled when reading paused
         self._headers = HeaderReader()
@@ -114,10 +114,10 @@ class Session(asyncio.BufferedProtocol):
         self._admitted = True
         services = self._connections.services
         self.last_active_ms = self._connections.now_ms
-        self._ctx = Context(services, self.listener_name, self.peer_host, (str(local[0]), int(local[1])))
+        self._ctx = RequestContext(services, self.listener_name, self.peer_host, (str(local[0]), int(local[1])))
         self._ctx.hang_up = self._hang_up
         budget = self._connections.send_budget
-        make_outbox = transport.get_extra_info("outbox") or Outbox  # a connection under TLS brings its own
+        make_outbox = transport.get_extra_info("outbox") or SendQueue  # a connection under TLS brings its own
         self._outbox = make_outbox(
             services.loop,
             descriptor,
@@ -126,7 +126,9 @@ class Session(asyncio.BufferedProtocol):
             self._resume_reading,
             self._abort,
         )
-        self._responses = Answers(self._outbox, budget, self._resume_reading, self._abort, services.loop.call_soon)
+        self._responses = ResponseQueue(
+            self._outbox, budget, self._resume_reading, self._abort, services.loop.call_soon
+        )
         self._mute(self._connections.connection_delay_ms())
 
     def login_succeeded(self, principal: str) -> None:
@@ -184,7 +186,7 @@ class Session(asyncio.BufferedProtocol):
         while end - at >= SIZE_BYTES:
             (size,) = _unpack_size(view, at)
             if not 0 < size <= frame_max:
-                raise impossible_size(size, frame_max)
+                raise invalid_frame_size(size, frame_max)
             start = at + SIZE_BYTES
             at = start + size
             if at > end:
@@ -203,7 +205,7 @@ class Session(asyncio.BufferedProtocol):
                 connections.services.loop.call_soon(self._resume_if_clear)
                 return
         if at < end:
-            self._unfinished = Unfinished(connections.pool, view[at:end])
+            self._unfinished = PartialFrame(connections.pool, view[at:end])
             self._reserve_memory()
 
     def _receive_more(self, size: int) -> None:
@@ -285,8 +287,8 @@ class Session(asyncio.BufferedProtocol):
             log.exception("%s failed", endpoint.api.name)
             answer = self._error_response(endpoint, ErrorCode.UNKNOWN_SERVER_ERROR, None)
         if quotas is not None and begun is not None:
-            answer = throttled(ctx, quotas, endpoint, answer, begun, self._mute)
-        if answer is NO_ANSWER:
+            answer = apply_quotas(ctx, quotas, endpoint, answer, begun, self._mute)
+        if answer is NO_RESPONSE:
             return
         if isinstance(answer, Pending):
             if not answer.done:
@@ -295,11 +297,11 @@ class Session(asyncio.BufferedProtocol):
             answer = answer.value
         self._responses.send(answer, correlation, endpoint)
 
-    def _error_response(self, endpoint: Endpoint, code: ErrorCode, message: str | None) -> Any:
+    def _error_response(self, endpoint: ApiEndpoint, code: ErrorCode, message: str | None) -> Any:
         """An error-only response, if the API has a top-level error code; otherwise closes the connection."""
         if not endpoint.has_error_code:
             self._finish()
-            return NO_ANSWER
+            return NO_RESPONSE
         answer = endpoint.api.response()
         answer.error_code = code
         if message is not None and endpoint.has_error_message:

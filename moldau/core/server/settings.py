@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from moldau.core.base.config_providers import CredentialsAway, Providers
+from moldau.core.base.config_providers import ConfigProviders, CredentialsUnavailable
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import Option
 from moldau.core.base.properties import decode_properties, parse_properties
@@ -26,7 +26,7 @@ from moldau.core.server import jaas_file, kafka_keys, variables
 from moldau.core.server.security_config import listener_options
 
 
-class Given(NamedTuple):
+class RawSetting(NamedTuple):
     """A setting's raw value. `source` names its file, variable or flag, for messages.
 
     `of_kafka`: it comes from a properties file, which may also hold settings of Kafka plugins.
@@ -38,7 +38,7 @@ class Given(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Settings:
+class LoadedSettings:
     """The validated `values` of known settings, the `sources` they came from, and `warnings` for the user."""
 
     values: dict[str, str]
@@ -49,23 +49,24 @@ class Settings:
 def load(
     options: Mapping[str, Option],
     *,
-    flags: Mapping[str, Given],
+    flags: Mapping[str, RawSetting],
     environment: Mapping[str, str],
     files: Sequence[str],
     mode: Mapping[str, str],
     offline: bool = False,
-) -> Settings:
+) -> LoadedSettings:
     """Merge all sources by precedence. Raises ConfigError with one line per problem.
 
     `offline`: no broker is being started, so references to systemd credentials need not resolve.
     """
     warnings: list[str] = []
-    layers: list[Mapping[str, Given]] = [{key: Given(text, "this mode") for key, text in mode.items()}]
+    layers: list[Mapping[str, RawSetting]] = [{key: RawSetting(text, "this mode") for key, text in mode.items()}]
     layers += [
-        {key: Given(text, path, of_kafka=not _is_toml(path)) for key, text in read_file(path).items()} for path in files
+        {key: RawSetting(text, path, of_kafka=not _is_toml(path)) for key, text in read_file(path).items()}
+        for path in files
     ]
     layers.append(_from_kafka_environment(options, environment, warnings))
-    layers.append(_from_our_environment(options, environment))
+    layers.append(_from_moldau_environment(options, environment))
     layers.append(flags)
     layers.insert(0, _from_jaas_file(environment, layers, warnings))
     options = {**options, **listener_options(key for layer in layers for key in layer)}
@@ -75,17 +76,17 @@ def load(
         if key in options and options[key].secret
     ]
 
-    providers = Providers({key: given.text for layer in layers for key, given in layer.items()}, environment)
+    providers = ConfigProviders({key: given.text for layer in layers for key, given in layer.items()}, environment)
     values: dict[str, str] = {}
     sources: dict[str, str] = {}
     problems: list[str] = []
     for layer in layers:
         # Within a layer the main key wins over its aliases; across layers the later layer wins.
-        for key, given in _spelled(options, layer).items():
+        for key, given in _resolve_aliases(options, layer).items():
             try:
                 try:
                     given = given._replace(text=providers.expanded(given.text))
-                except CredentialsAway as error:
+                except CredentialsUnavailable as error:
                     if not offline:
                         raise
                     warnings.append(f"{given.source}: {key} is not checked: {error}")
@@ -97,7 +98,7 @@ def load(
                     values[key], sources[key] = given.text, given.source
     if problems:
         raise ConfigError("\n".join(problems))
-    return Settings(values, warnings, sources)
+    return LoadedSettings(values, warnings, sources)
 
 
 def read_file(path: str) -> dict[str, str]:
@@ -108,7 +109,7 @@ def read_file(path: str) -> dict[str, str]:
         raise ConfigError(f"{path}: {error.strerror}") from None
     try:
         if _is_toml(path):
-            return dict(_flat(tomllib.loads(decode_text(raw, path))))
+            return dict(_flatten(tomllib.loads(decode_text(raw, path))))
         return parse_properties(decode_properties(raw, path))
     except ValueError as error:
         raise ConfigError(f"{path}: {error}") from None
@@ -125,11 +126,11 @@ def kafka_variables(options: Mapping[str, Option], environment: Mapping[str, str
     return {key: given.text for key, given in found.items()}, warnings
 
 
-def _flat(table: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, str]]:
+def _flatten(table: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, str]]:
     for name, value in table.items():
         key = prefix + name
         if isinstance(value, Mapping):
-            yield from _flat(value, f"{key}.")
+            yield from _flatten(value, f"{key}.")
         elif isinstance(value, list):
             yield key, ",".join(_text(key, part) for part in value)
         else:
@@ -146,24 +147,24 @@ def _text(key: str, value: object) -> str:
 
 def _from_kafka_environment(
     options: Mapping[str, Option], environment: Mapping[str, str], warnings: list[str]
-) -> dict[str, Given]:
+) -> dict[str, RawSetting]:
     def known(key: str) -> bool:
-        return key in options or kafka_keys.is_kafkas(key)
+        return key in options or kafka_keys.is_kafka_setting(key)
 
     return _given(variables.from_kafka(known, environment, warnings))
 
 
-def _from_our_environment(options: Mapping[str, Option], environment: Mapping[str, str]) -> dict[str, Given]:
-    return _given(variables.from_ours(options.__contains__, environment))
+def _from_moldau_environment(options: Mapping[str, Option], environment: Mapping[str, str]) -> dict[str, RawSetting]:
+    return _given(variables.from_moldau(options.__contains__, environment))
 
 
-def _given(found: Mapping[str, variables.Variable]) -> dict[str, Given]:
-    return {key: Given(text, f"variable {name}") for key, (text, name) in found.items()}
+def _given(found: Mapping[str, variables.EnvironmentSetting]) -> dict[str, RawSetting]:
+    return {key: RawSetting(text, f"variable {name}") for key, (text, name) in found.items()}
 
 
 def _from_jaas_file(
-    environment: Mapping[str, str], layers: Sequence[Mapping[str, Given]], warnings: list[str]
-) -> dict[str, Given]:
+    environment: Mapping[str, str], layers: Sequence[Mapping[str, RawSetting]], warnings: list[str]
+) -> dict[str, RawSetting]:
     path = jaas_file.path_in(environment)
     # Includes the listeners that this node connects to on other nodes.
     keys = "listeners", "controller.listener.names", "inter.broker.listener.name"
@@ -176,23 +177,23 @@ def _from_jaas_file(
     except ConfigError as error:
         warnings.append(f"variable KAFKA_OPTS: {error}")
         return {}
-    return {key: Given(text, path) for key, text in found.items()}
+    return {key: RawSetting(text, path) for key, text in found.items()}
 
 
-def _spelled(options: Mapping[str, Option], layer: Mapping[str, Given]) -> dict[str, Given]:
+def _resolve_aliases(options: Mapping[str, Option], layer: Mapping[str, RawSetting]) -> dict[str, RawSetting]:
     """The layer with aliases replaced by the main key, which wins if both are set."""
     given = dict(layer)
-    for spelling, key in kafka_keys.SPELLINGS.items():
+    for spelling, key in kafka_keys.ALIASES.items():
         if spelling in given and spelling not in options and key in options:
             given.setdefault(key, given.pop(spelling))
     return given
 
 
-def _check(options: Mapping[str, Option], key: str, given: Given, warnings: list[str]) -> None:
+def _check(options: Mapping[str, Option], key: str, given: RawSetting, warnings: list[str]) -> None:
     """Raises ConfigError for an invalid setting; adds a warning for one without effect."""
     option = options.get(key)
     if option is None:
-        warnings += _idle(options, key, given)
+        warnings += _unknown_key_warnings(options, key, given)
         return
     option.parse(given.text)
     if option.has_no_effect(given.text):
@@ -202,15 +203,17 @@ def _check(options: Mapping[str, Option], key: str, given: Given, warnings: list
         warnings.append(f"{given.source}: {key}: {doubt}")
 
 
-def _idle(options: Mapping[str, Option], key: str, given: Given) -> list[str]:
+def _unknown_key_warnings(options: Mapping[str, Option], key: str, given: RawSetting) -> list[str]:
     """Warnings for a key that has no option. Raises ConfigError if it is probably a mistake."""
     if key == kafka_keys.PROVIDERS or key.startswith(f"{kafka_keys.PROVIDERS}."):
         return []
-    if kafka_keys.is_kafkas(key):
-        return [f"{given.source}: {key} is a Kafka setting that has no effect: {kafka_keys.reason(key)}"]
-    from moldau.core.server.configs import belongs_to  # imports every option table: too slow for `serve --help`
+    if kafka_keys.is_kafka_setting(key):
+        return [f"{given.source}: {key} is a Kafka setting that has no effect: {kafka_keys.no_effect_reason(key)}"]
+    from moldau.core.server.configs import (
+        misplaced_setting_hint,  # imports every option table: too slow for `serve --help`
+    )
 
-    close, home = kafka_keys.resembled(options, key), belongs_to(key)
+    close, home = kafka_keys.closest_setting(options, key), misplaced_setting_hint(key)
     if close is None and given.of_kafka and not key.startswith("moldau."):
         return [f"{given.source}: {key} has no effect: {home or 'neither Kafka nor Moldau has such a setting'}"]
     if home is not None:

@@ -20,10 +20,18 @@ from moldau.core.base.files import OsFiles
 from moldau.core.base.ids import random_uuid, uuid_text
 from moldau.core.log.checkpoints import MetaProperties, decode_meta_properties
 from moldau.core.log.names import META_FILE, partition_directory
-from moldau.core.server.cluster_config import BOOTSTRAP, inter_broker_listener, own_host
-from moldau.core.server.config import BROKER, CONTROLLER, PLAINTEXT, WILDCARDS, BrokerConfig, Endpoint, metrics_endpoint
-from moldau.core.server.configs import configs_from
-from moldau.core.server.open_directories import paths_of
+from moldau.core.server.cluster_config import BOOTSTRAP, default_advertised_host, inter_broker_listener
+from moldau.core.server.config import (
+    BROKER,
+    CONTROLLER,
+    PLAINTEXT,
+    WILDCARDS,
+    BrokerConfig,
+    ListenerAddress,
+    metrics_endpoint,
+)
+from moldau.core.server.configs import parse_node_config
+from moldau.core.server.open_directories import log_dir_paths
 from moldau.core.server.stored_metadata import stored_image
 
 BROKERS_MAX = 256
@@ -32,11 +40,11 @@ CONTROLLERS = "CONTROLLER"
 PROTOCOLS = "listener.security.protocol.map"
 
 
-def settings_side_by_side(settings: Mapping[str, str], count: int, cluster_id: str) -> list[dict[str, str]]:
+def multi_broker_settings(settings: Mapping[str, str], count: int, cluster_id: str) -> list[dict[str, str]]:
     """The settings of each broker, in node id order. Raises ConfigError."""
     if not 1 <= count <= BROKERS_MAX:
         raise ConfigError(f"--brokers is {count}: expected a number from 1 to {BROKERS_MAX}")
-    configs = configs_from(settings)
+    configs = parse_node_config(settings)
     config = configs.broker
     if BROKER not in config.process_roles:
         raise ConfigError("--brokers needs the broker role, but process.roles is controller only")
@@ -51,12 +59,12 @@ def settings_side_by_side(settings: Mapping[str, str], count: int, cluster_id: s
         SHARED: ",".join(map(str, shared)),
     }
     controllers = _controllers(config, shared[0])
-    made = [_one(config, common, controllers, number) for number in range(count)]
+    made = [_broker_settings(config, common, controllers, number) for number in range(count)]
     _check_ports(made, shared)
     return made
 
 
-def _controllers(config: BrokerConfig, first: Endpoint) -> list[Endpoint]:
+def _controllers(config: BrokerConfig, first: ListenerAddress) -> list[ListenerAddress]:
     """This machine's controller listeners; empty if the controllers run elsewhere. Raises ConfigError.
 
     If none is configured, the default one is bound to loopback.
@@ -69,16 +77,18 @@ def _controllers(config: BrokerConfig, first: Endpoint) -> list[Endpoint]:
             "--brokers with TLS or SASL needs a controller listener: add CONTROLLER://HOST:PORT to listeners, "
             "controller.listener.names=CONTROLLER, and its protocol to listener.security.protocol.map"
         )
-    return named or [Endpoint(CONTROLLERS, "127.0.0.1", first.port + 1)]
+    return named or [ListenerAddress(CONTROLLERS, "127.0.0.1", first.port + 1)]
 
 
-def _one(config: BrokerConfig, common: Mapping[str, str], controllers: list[Endpoint], number: int) -> dict[str, str]:
+def _broker_settings(
+    config: BrokerConfig, common: Mapping[str, str], controllers: list[ListenerAddress], number: int
+) -> dict[str, str]:
     """The settings of broker `number`, counted from 0."""
     node_id = config.node_id + number
     own = [endpoint._replace(port=endpoint.port + 2 + number) for endpoint in config.endpoints()]
     advertised = config.advertised()
     places = [
-        Endpoint(each.name, _reachable(config, advertised.get(each.name, each)), port)
+        ListenerAddress(each.name, _reachable(config, advertised.get(each.name, each)), port)
         for each in own
         for port in [advertised[each.name].port + 2 + number if each.name in advertised else each.port]
     ]
@@ -99,15 +109,15 @@ def _one(config: BrokerConfig, common: Mapping[str, str], controllers: list[Endp
         if number and not config.quorum_voters and not config.quorum_bootstrap_servers:
             found[BOOTSTRAP] = str(controllers[0]._replace(host=_reachable(config, controllers[0]))).partition("://")[2]
     if number:
-        found |= _beside(config, common, node_id, number)
+        found |= _unshared_settings(config, common, node_id, number)
     return found
 
 
-def _reachable(config: BrokerConfig, endpoint: Endpoint) -> str:
-    return own_host(config) if endpoint.host in WILDCARDS else endpoint.host
+def _reachable(config: BrokerConfig, endpoint: ListenerAddress) -> str:
+    return default_advertised_host(config) if endpoint.host in WILDCARDS else endpoint.host
 
 
-def _beside(config: BrokerConfig, common: Mapping[str, str], node_id: int, number: int) -> dict[str, str]:
+def _unshared_settings(config: BrokerConfig, common: Mapping[str, str], node_id: int, number: int) -> dict[str, str]:
     """The directories and ports that brokers cannot share. Only the first broker runs the console."""
     found = {
         "moldau.console.listener": "",
@@ -134,7 +144,7 @@ def cluster_id_of(config: BrokerConfig) -> str:
     return uuid_text(random_uuid(os.urandom(16)))
 
 
-class LeftOut(NamedTuple):
+class OmittedBroker(NamedTuple):
     """A broker that would not be started although it owns a partition."""
 
     broker_id: int
@@ -142,7 +152,7 @@ class LeftOut(NamedTuple):
     partition: str
 
 
-def left_out(config: BrokerConfig, count: int) -> LeftOut | None:
+def find_omitted_broker(config: BrokerConfig, count: int) -> OmittedBroker | None:
     """The highest broker beyond the first `count` that still owns partitions. Raises ConfigError.
 
     This reads the metadata, because an empty partition has no directory yet and a moved one may still have one.
@@ -155,7 +165,7 @@ def left_out(config: BrokerConfig, count: int) -> LeftOut | None:
     }
     if not places:
         return None
-    topics = stored_image(OsFiles(), paths_of(config)[1]).topics_by_name.values()
+    topics = stored_image(OsFiles(), log_dir_paths(config)[1]).topics_by_name.values()
     held = {
         replica: partition_directory(topic.name, index)
         for topic in topics
@@ -163,12 +173,12 @@ def left_out(config: BrokerConfig, count: int) -> LeftOut | None:
         for replica in partition.replicas
     }
     last = max(places.keys() & held.keys(), default=None)
-    return None if last is None else LeftOut(last, places[last], held[last])
+    return None if last is None else OmittedBroker(last, places[last], held[last])
 
 
-def check_for_left_out(config: BrokerConfig, count: int) -> None:
+def check_no_broker_omitted(config: BrokerConfig, count: int) -> None:
     """Raises ConfigError if a broker that still owns partitions would not be started."""
-    found = left_out(config, count)
+    found = find_omitted_broker(config, count)
     if found is not None:
         raise ConfigError(
             f"--brokers {count} leaves out broker {found.broker_id}, and {found.path} holds {found.partition}: move "
@@ -187,11 +197,11 @@ def _meta(path: str) -> MetaProperties | None:
         raise ConfigError(f"{path}/{META_FILE}: {error}") from None
 
 
-def _check_ports(made: list[dict[str, str]], shared: list[Endpoint]) -> None:
+def _check_ports(made: list[dict[str, str]], shared: list[ListenerAddress]) -> None:
     """Raises ConfigError where two listeners of the machine would need the same port."""
     ports = [endpoint.port for endpoint in shared]
     for settings in made:
-        config = configs_from(settings).broker
+        config = parse_node_config(settings).broker
         ports += [endpoint.port for endpoint in (*config.endpoints(), *config.controller_endpoints())]
     twice = sorted({port for port in ports if ports.count(port) > 1})
     if twice:

@@ -10,21 +10,21 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 
-from moldau.core.metadata.image import NO_LEADER, ClusterImage, PartitionImage
-from moldau.core.metadata.partition_change import TopicSettings, rules_of
+from moldau.core.metadata.image import NO_LEADER, MetadataImage, PartitionImage
+from moldau.core.metadata.partition_change import TopicConfigLookup, election_rules
 
 log = logging.getLogger("moldau.server")
 
 # Replicas whose disks fill at the same time are fenced one by one, so that each sees whether enough remain.
-APART_MS = 500
+STAGGER_MS = 500
 
 IsFull = Callable[[str, int], bool]  # whether a replica's disk is full, by topic and partition
 
 
-class StandingAside:
+class DiskFullFencing:
     """Call `evaluate` often while a disk is full, and `reset` while none is. `wanted` is the result."""
 
-    def __init__(self, broker_id: int, settings: TopicSettings, is_full: IsFull) -> None:
+    def __init__(self, broker_id: int, settings: TopicConfigLookup, is_full: IsFull) -> None:
         self._me = broker_id
         self._settings = settings
         self._is_full = is_full
@@ -37,7 +37,7 @@ class StandingAside:
             log.info("there is free space again: this broker returns to the cluster")
         self.wanted, self._due_ms, self._seen = False, None, None
 
-    def evaluate(self, image: ClusterImage, full_disks: int, now_ms: int) -> None:
+    def evaluate(self, image: MetadataImage, full_disks: int, now_ms: int) -> None:
         if self._seen != (image.offset, full_disks):
             self._seen = (image.offset, full_disks)
             self._reconsider(image, now_ms)
@@ -47,7 +47,7 @@ class StandingAside:
             )
             self.wanted, self._due_ms = True, None
 
-    def _reconsider(self, image: ClusterImage, now_ms: int) -> None:
+    def _reconsider(self, image: MetadataImage, now_ms: int) -> None:
         if any(self._is_needed(each) for topic in image.topics_by_id.values() for each in topic.partitions):
             if self.wanted:
                 log.warning("the disk is still full, but a partition has no other leader: unfencing this broker")
@@ -57,7 +57,7 @@ class StandingAside:
             if turn is None:
                 self._due_ms = None
             elif self._due_ms is None:
-                self._due_ms = now_ms + turn * APART_MS
+                self._due_ms = now_ms + turn * STAGGER_MS
 
     def _is_needed(self, partition: PartitionImage) -> bool:
         """Whether a partition has other replicas, none of which can lead it now."""
@@ -67,11 +67,11 @@ class StandingAside:
             return self._me in (*partition.isr, *partition.eligible, *partition.last_known_eligible)
         return partition.isr == (self._me,)
 
-    def _turn(self, image: ClusterImage) -> int | None:
+    def _turn(self, image: MetadataImage) -> int | None:
         """How many replicas go before this one. None if fencing helps no partition, or stops a healthy one."""
         turn = None
         for topic in image.topics_by_id.values():
-            least = rules_of(image, topic, self._settings).min_in_sync
+            least = election_rules(image, topic, self._settings).min_in_sync
             for index, partition in enumerate(topic.partitions):
                 if self._me not in partition.isr:
                     continue

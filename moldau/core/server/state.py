@@ -18,23 +18,25 @@ from moldau.core.server.configs import options
 from moldau.core.server.security_config import is_secret, listener_options
 
 if TYPE_CHECKING:
-    from moldau.core.log.directories import LogDirectories
-    from moldau.core.server.configs import Configs
+    from moldau.core.log.directories import LogManager
+    from moldau.core.server.configs import NodeConfig
 
 FRAMES_MAX = 40
 TASKS_MAX = 1000
 
 
-def process_state(configs: Configs, directories: LogDirectories, loop: asyncio.AbstractEventLoop) -> dict[str, object]:
+def process_diagnostics(
+    configs: NodeConfig, directories: LogManager, loop: asyncio.AbstractEventLoop
+) -> dict[str, object]:
     return {
-        "settings": shown_settings(configs.given),
+        "settings": redacted_settings(configs.given),
         "threads": _threads(),
         "tasks": _tasks(loop),
         "directories": [_directory(each) for each in directories.opened],
     }
 
 
-def shown_settings(given: Mapping[str, str]) -> dict[str, str]:
+def redacted_settings(given: Mapping[str, str]) -> dict[str, str]:
     """The settings with secret and unknown values hidden."""
     known = {**options(), **listener_options(given)}
     return {

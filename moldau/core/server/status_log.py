@@ -9,7 +9,7 @@ from typing import NamedTuple
 log = logging.getLogger("moldau.server")
 
 
-class Status(NamedTuple):
+class BrokerStatus(NamedTuple):
     """`appended`: the total number of records, which does not decrease when a log is deleted."""
 
     connections: int
@@ -20,7 +20,7 @@ class Status(NamedTuple):
 class StatusLog:
     """Call `tick` with monotonic time. An interval of 0 disables the line."""
 
-    def __init__(self, interval_ms: int, look: Callable[[], Status]) -> None:
+    def __init__(self, interval_ms: int, look: Callable[[], BrokerStatus]) -> None:
         self._interval_ms = interval_ms
         self._look = look
         self._due_ms: int | None = None

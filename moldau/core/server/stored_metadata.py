@@ -12,17 +12,17 @@ from moldau.core.base.errors import CorruptData
 from moldau.core.base.files import Files
 from moldau.core.log.names import LOG_SUFFIX, partition_directory
 from moldau.core.metadata import records
-from moldau.core.metadata.image import ClusterImage
-from moldau.core.metadata.loader import Loader
+from moldau.core.metadata.image import MetadataImage
+from moldau.core.metadata.loader import MetadataLoader
 from moldau.core.metadata.names import CLUSTER_METADATA
-from moldau.core.quorum.entries import Entry, read_entries
+from moldau.core.quorum.entries import LogEntry, read_entries
 from moldau.core.quorum.snapshot import SnapshotStore
 
 
-def stored_image(files: Files, directory: str) -> ClusterImage:
+def stored_image(files: Files, directory: str) -> MetadataImage:
     """The image of all stored records, committed or not. Empty if `directory` has no metadata log."""
     place = f"{directory}/{partition_directory(CLUSTER_METADATA, 0)}"
-    loader = Loader(ClusterImage())
+    loader = MetadataLoader(MetadataImage())
     with contextlib.suppress(CorruptData):
         for entry in _entries(files, place):
             values = [records.decode(value) for value in entry.values]
@@ -30,7 +30,7 @@ def stored_image(files: Files, directory: str) -> ClusterImage:
     return loader.image()
 
 
-def _entries(files: Files, place: str) -> Iterator[Entry]:
+def _entries(files: Files, place: str) -> Iterator[LogEntry]:
     if not files.is_directory(place):
         return
     snapshots = SnapshotStore(files, place)

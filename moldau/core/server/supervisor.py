@@ -21,16 +21,16 @@ from moldau.core.server.notify import ALIVE, READY, STOPPING, notifier
 
 log = logging.getLogger("moldau.supervisor")
 
-LOOK_S = 0.05
+POLL_S = 0.05
 AGAIN_FIRST_S, AGAIN_MOST_S = 0.2, 10.0
-LAST_S = 10.0  # how long the first broker waits for the others to stop
+STOP_OTHERS_TIMEOUT_S = 10.0  # how long the first broker waits for the others to stop
 STEADY_S = 60.0  # running this long resets the restart backoff
 PR_SET_PDEATHSIG = 1  # Linux: prctl.h
-STOPS = (signal.SIGTERM, signal.SIGINT)
+STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
 READ_BYTES = 65536
 
 
-class Supervised(NamedTuple):
+class SupervisedBroker(NamedTuple):
     """One broker to supervise.
 
     `run` runs it and returns the exit status. It calls its argument with a one-line note once it is ready, and whenever
@@ -42,10 +42,10 @@ class Supervised(NamedTuple):
     died: Callable[[str], None]
 
 
-class _Child:
+class _BrokerProcess:
     """One broker's process: `pid` is 0 while there is none."""
 
-    def __init__(self, broker: Supervised) -> None:
+    def __init__(self, broker: SupervisedBroker) -> None:
         self.broker = broker
         self.pid = 0
         self.ready = False
@@ -109,17 +109,17 @@ class _Child:
         return self._wait_s
 
 
-def supervise(brokers: Sequence[Supervised], say_ready: Callable[[], None]) -> int:
+def supervise(brokers: Sequence[SupervisedBroker], say_ready: Callable[[], None]) -> int:
     """Run all brokers until SIGTERM or SIGINT and return the exit status. No thread may be running.
 
     `say_ready` is called once all are ready. The first broker is stopped last, because the others need its controller.
     Closing the terminal stops them, as it does a single broker.
     """
-    stops = {*STOPS, signal.SIGHUP} if os.isatty(0) else {*STOPS}
-    watched = {*STOPS, signal.SIGHUP, signal.SIGCHLD}
+    stops = {*STOP_SIGNALS, signal.SIGHUP} if os.isatty(0) else {*STOP_SIGNALS}
+    watched = {*STOP_SIGNALS, signal.SIGHUP, signal.SIGCHLD}
     before = signal.pthread_sigmask(signal.SIG_BLOCK, watched)  # signals now stay pending until `sigtimedwait`
     tell = notifier()
-    children = [_Child(broker) for broker in brokers]
+    children = [_BrokerProcess(broker) for broker in brokers]
     stopping = last_told = said = False
     status, alive_due, last_due = 0, 0.0, 0.0
     while not stopping or any(child.pid for child in children):
@@ -139,14 +139,14 @@ def supervise(brokers: Sequence[Supervised], say_ready: Callable[[], None]) -> i
             alive_due = now + tell.interval_s
         if stopping and not last_told and (now >= last_due or not any(child.pid for child in children[1:])):
             last_told = True
-            _pass_on(children[:1], signal.SIGTERM)
-        heard = signal.sigtimedwait(watched, LOOK_S)
+            _send_signal(children[:1], signal.SIGTERM)
+        heard = signal.sigtimedwait(watched, POLL_S)
         if heard is not None and heard.si_signo in stops and not stopping:
-            stopping, last_due = True, now + LAST_S
-            _pass_on(children[1:], signal.SIGTERM)
+            stopping, last_due = True, now + STOP_OTHERS_TIMEOUT_S
+            _send_signal(children[1:], signal.SIGTERM)
             tell.send(STOPPING, "STATUS=stopping")
         elif heard is not None and heard.si_signo == signal.SIGHUP and not stopping:
-            _pass_on(children, signal.SIGHUP)
+            _send_signal(children, signal.SIGHUP)
         exited = reap()
         for child, code in [(child, exited[child.pid]) for child in children if child.pid in exited]:
             wait_s = child.ended()
@@ -154,7 +154,7 @@ def supervise(brokers: Sequence[Supervised], say_ready: Callable[[], None]) -> i
                 status = status or code
             elif not child.was_ready:  # it has printed the cause
                 stopping, last_told, status = True, True, code or 1
-                _pass_on(children, signal.SIGTERM)
+                _send_signal(children, signal.SIGTERM)
             else:
                 log.error("broker %d exited with code %d: restarting it in %.1f s", child.broker.id, code, wait_s)
                 child.report_crash()
@@ -163,7 +163,7 @@ def supervise(brokers: Sequence[Supervised], say_ready: Callable[[], None]) -> i
     return status
 
 
-def _pass_on(children: Sequence[_Child], number: int) -> None:
+def _send_signal(children: Sequence[_BrokerProcess], number: int) -> None:
     for child in children:
         if child.pid:
             with contextlib.suppress(ProcessLookupError):

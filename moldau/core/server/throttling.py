@@ -10,16 +10,21 @@ from time import perf_counter_ns
 from typing import Any
 
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.waiting import mapped
+from moldau.core.coordinators.waiting import map_pending
 from moldau.core.protocol.messages.fetch import FetchResponse
-from moldau.core.replication.fetch_sessions import NO_SESSION, FetchSessions
-from moldau.core.server.context import Context
-from moldau.core.server.quotas import Begun, ClientQuotas
-from moldau.core.server.registry import FETCH, PRODUCE, Endpoint
+from moldau.core.replication.fetch_sessions import NO_SESSION, FetchSessionCache
+from moldau.core.server.context import RequestContext
+from moldau.core.server.quotas import ClientQuotaManager, RequestStart
+from moldau.core.server.registry import FETCH, PRODUCE, ApiEndpoint
 
 
-def throttled(
-    ctx: Context, quotas: ClientQuotas, endpoint: Endpoint, answer: Any, begun: Begun, mute: Callable[[int], None]
+def apply_quotas(
+    ctx: RequestContext,
+    quotas: ClientQuotaManager,
+    endpoint: ApiEndpoint,
+    answer: Any,
+    begun: RequestStart,
+    mute: Callable[[int], None],
 ) -> Any:
     """The response with its throttle time, set now or when a pending response completes.
 
@@ -41,12 +46,12 @@ def throttled(
         if endpoint.api.key == FETCH:
             wait_ms = quotas.read(client.quota_identity, bytes_read(value), wait_ms, clock.monotonic_ms())
             if wait_ms:
-                value = held_back(value, ctx.services.fetch_sessions)
+                value = throttled_fetch_response(value, ctx.services.fetch_sessions)
         if wait_ms > decided_ms:
             mute(wait_ms)
         return endpoint.throttled(value, wait_ms) if wait_ms else value
 
-    made = mapped(answer.value if isinstance(answer, Pending) and answer.done else answer, with_throttle_time)
+    made = map_pending(answer.value if isinstance(answer, Pending) and answer.done else answer, with_throttle_time)
     if isinstance(made, Pending):
         made.weight = answer.weight
     return made
@@ -57,7 +62,7 @@ def bytes_read(answer: FetchResponse) -> int:
     return sum(len(part.records) for topic in answer.responses for part in topic.partitions if part.records)
 
 
-def held_back(answer: FetchResponse, sessions: FetchSessions) -> FetchResponse:
+def throttled_fetch_response(answer: FetchResponse, sessions: FetchSessionCache) -> FetchResponse:
     """The empty response that a throttled consumer gets, as in Kafka.
 
     An existing fetch session will send the dropped partitions again; one that this response would have created is

@@ -19,27 +19,27 @@ from collections.abc import Callable, Mapping
 from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import MS_PER_DAY
-from moldau.core.net.secure_outbox import Scratch
-from moldau.core.net.tls import GONE, Acceptor, SecureTransport
-from moldau.core.server.connections import REFUSAL_LOG_INTERVAL_MS, Connections, SessionMaker
-from moldau.core.server.session import Session
+from moldau.core.net.secure_outbox import TlsBuffers
+from moldau.core.net.tls import CLIENT_DISCONNECTED, TlsAcceptor, TlsTransport
+from moldau.core.server.connections import REJECTION_LOG_INTERVAL_MS, ConnectionManager, SessionFactory
+from moldau.core.server.session import ClientSession
 from moldau.core.server.tls_config import TlsLimits, TlsSettings
 from moldau.core.server.tls_context import files_of, make_context, read
 from moldau.security import x509
-from moldau.security.principal_rules import NoRuleMatches, PrincipalRules
+from moldau.security.principal_rules import NoRuleMatches, SslPrincipalMapper
 
 log = logging.getLogger("moldau.server")
 
 WARN_DAYS = 30  # warn daily from this long before a certificate expires
 
 
-class Handshakes:
+class PendingHandshakes:
     """The connections with an unfinished handshake, oldest first."""
 
     def __init__(self, clock: Clock, limits: TlsLimits) -> None:
         self._clock = clock
         self._limits = limits
-        self._since: dict[SecureTransport, int] = {}
+        self._since: dict[TlsTransport, int] = {}
         self._log_due_ms = 0
         self.done = 0
         self.failed = 0
@@ -47,7 +47,7 @@ class Handshakes:
     def __len__(self) -> int:
         return len(self._since)
 
-    def began(self, transport: SecureTransport) -> None:
+    def began(self, transport: TlsTransport) -> None:
         """Track a new handshake, dropping the oldest if there are too many."""
         self._since[transport] = self._clock.monotonic_ms()
         if len(self._since) > self._limits.handshakes_max:
@@ -55,7 +55,7 @@ class Handshakes:
             del self._since[oldest]  # it closes later, and more connections may arrive before then
             oldest.abort()
 
-    def ended(self, transport: SecureTransport, host: str, problem: str) -> None:
+    def ended(self, transport: TlsTransport, host: str, problem: str) -> None:
         """Record a handshake's outcome. Logging of failures is rate-limited."""
         self._since.pop(transport, None)
         if not problem:
@@ -63,8 +63,8 @@ class Handshakes:
             return
         self.failed += 1
         now_ms = self._clock.monotonic_ms()
-        if problem != GONE and now_ms >= self._log_due_ms:
-            self._log_due_ms = now_ms + REFUSAL_LOG_INTERVAL_MS
+        if problem != CLIENT_DISCONNECTED and now_ms >= self._log_due_ms:
+            self._log_due_ms = now_ms + REJECTION_LOG_INTERVAL_MS
             log.info("TLS handshake with %s failed: %s (%d failures so far)", host, problem, self.failed)
 
     def tick(self, now_ms: int) -> None:
@@ -82,7 +82,7 @@ class TlsListener:
         """Raises ConfigError."""
         self.name = name
         self.settings = settings
-        self._rules = PrincipalRules(settings.principal_rules) if settings.identifies else None
+        self._rules = SslPrincipalMapper(settings.principal_rules) if settings.identifies else None
         self.context: ssl.SSLContext
         self.ends_at = 0
         self._seen: object = None
@@ -90,7 +90,9 @@ class TlsListener:
 
     def load(self, settings: TlsSettings) -> None:
         """Load these keys and certificates. Raises ConfigError and keeps the old ones if they are unusable."""
-        self._seen = _marks(settings)  # before reading, so that a concurrent change is seen at the next check
+        self._seen = _file_fingerprints(
+            settings
+        )  # before reading, so that a concurrent change is seen at the next check
         try:
             own = read(settings.own)
             context = make_context(settings, own, read(settings.trusted))
@@ -101,7 +103,7 @@ class TlsListener:
 
     def reload(self, *, changed_only: bool) -> None:
         """Reload the files of the current settings."""
-        if changed_only and self._seen == _marks(self.settings):
+        if changed_only and self._seen == _file_fingerprints(self.settings):
             return
         try:
             self.load(self.settings)
@@ -129,7 +131,7 @@ class TlsListener:
             raise PermissionError(str(error)) from None
 
 
-class Tls:
+class TlsListeners:
     """The broker's TLS listeners, by name."""
 
     def __init__(
@@ -139,27 +141,27 @@ class Tls:
         self._loop = loop
         self._clock = clock
         self._limits = limits
-        self._scratch = Scratch()
+        self._scratch = TlsBuffers()
         self._look_due_ms = 0
         self._warn_due_ms = 0
-        self.handshakes = Handshakes(clock, limits)
+        self.handshakes = PendingHandshakes(clock, limits)
         self.listeners = {name: TlsListener(name, each) for name, each in settings.items()}
 
     # -- connections
 
-    def secured(self, make_session: Callable[[Connections, str], Session]) -> SessionMaker:
+    def secured(self, make_session: Callable[[ConnectionManager, str], ClientSession]) -> SessionFactory:
         """Wrap a session factory in TLS."""
-        return lambda connections, name: Acceptor(
+        return lambda connections, name: TlsAcceptor(
             lambda accepted: self._accept(accepted, self.listeners[name], make_session(connections, name))
         )
 
-    def _accept(self, accepted: socket.socket, listener: TlsListener, session: Session) -> None:
-        transport = SecureTransport(self._loop, accepted, listener.context, session, self._scratch, session.missing)
+    def _accept(self, accepted: socket.socket, listener: TlsListener, session: ClientSession) -> None:
+        transport = TlsTransport(self._loop, accepted, listener.context, session, self._scratch, session.missing)
 
         def settled(problem: str) -> None:
             self.handshakes.ended(transport, session.peer_host, problem)
             if problem:
-                if listener.identifies and problem != GONE:  # a port probe is not a failed login
+                if listener.identifies and problem != CLIENT_DISCONNECTED:  # a port probe is not a failed login
                     session.login_failed(f"the TLS handshake failed: {problem}")
                 return
             try:
@@ -224,7 +226,7 @@ class Tls:
                 log.warning("the certificate of listener %s expires in %d days", listener.name, days)
 
 
-def _marks(settings: TlsSettings) -> list[object]:
+def _file_fingerprints(settings: TlsSettings) -> list[object]:
     """A fingerprint of each file, to detect changes; None for a missing file."""
     marks: list[object] = []
     for path in (*files_of(settings.own), *files_of(settings.trusted)):

@@ -10,14 +10,14 @@ from dataclasses import dataclass, replace
 
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import PER_BROKER, Option, option, table
-from moldau.security.principal_rules import PrincipalRules
+from moldau.security.principal_rules import SslPrincipalMapper
 
-PREFIX = "listener.name."
+LISTENER_PREFIX = "listener.name."
 PEM = "PEM"
 _PEM_FILES = (".pem", ".crt", ".cer", ".key")  # suffixes that indicate PEM rather than a Java key store
 CLIENT_AUTH = "ssl.client.auth"
 VERSIONS = ("TLSv1.2", "TLSv1.3")
-LIVE = frozenset(
+DYNAMIC_TLS_KEYS = frozenset(
     {
         *("ssl.keystore.type", "ssl.keystore.location", "ssl.truststore.type", "ssl.truststore.location"),
         *("ssl.truststore.certificates", "ssl.enabled.protocols", "ssl.protocol", "ssl.cipher.suites", CLIENT_AUTH),
@@ -27,7 +27,7 @@ LIVE = frozenset(
 
 def _rules_problem(text: str) -> str | None:
     try:
-        PrincipalRules(text)
+        SslPrincipalMapper(text)
     except ValueError as error:
         return str(error)
     return None
@@ -160,18 +160,18 @@ class TlsSettings:
         return f"TlsSettings(versions={self.versions}, client_auth={self.client_auth})"
 
 
-def live_options(listeners: Iterable[str]) -> dict[str, Option]:
+def dynamic_tls_options(listeners: Iterable[str]) -> dict[str, Option]:
     """The TLS options that can change at runtime, each with a listener prefix.
 
     Private keys and passwords are excluded, because the metadata log stores values unencrypted.
     """
     return {
-        f"{PREFIX}{name.lower()}.{key}": replace(
-            row, key=f"{PREFIX}{name.lower()}.{key}", update=PER_BROKER, internal=True
+        f"{LISTENER_PREFIX}{name.lower()}.{key}": replace(
+            row, key=f"{LISTENER_PREFIX}{name.lower()}.{key}", update=PER_BROKER, internal=True
         )
         for name in listeners
         for key, row in table(TlsConfig).items()
-        if key in LIVE
+        if key in DYNAMIC_TLS_KEYS
     }
 
 
@@ -192,7 +192,7 @@ def tls_settings(given: Mapping[str, str], listener: str, *, sasl: bool) -> TlsS
 
 
 def _settings(given: Mapping[str, str], listener: str, *, sasl: bool) -> TlsSettings:
-    own_prefix = f"{PREFIX}{listener.lower()}."
+    own_prefix = f"{LISTENER_PREFIX}{listener.lower()}."
     texts = {key: given[key] for key in table(TlsConfig) if key in given}
     if sasl:
         texts.pop(CLIENT_AUTH, None)  # as in Kafka, on SASL listeners it applies only with the listener prefix

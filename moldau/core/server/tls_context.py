@@ -24,14 +24,14 @@ SUITES_OF_1_3 = ("TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256", "TLS_
 _VERSIONS = {"TLSv1.2": ssl.TLSVersion.TLSv1_2, "TLSv1.3": ssl.TLSVersion.TLSv1_3}
 
 
-def is_text(place: str) -> bool:
+def is_inline_pem(place: str) -> bool:
     """Whether a setting holds PEM itself, not a path."""
     return _BEGIN in place
 
 
 def files_of(place: str) -> list[Path]:
     """The files behind a setting's value."""
-    if not place or is_text(place):
+    if not place or is_inline_pem(place):
         return []
     path = Path(place)
     return [path / _KEY, path / _CERTIFICATE] if path.is_dir() else [path]
@@ -39,7 +39,7 @@ def files_of(place: str) -> list[Path]:
 
 def read(place: str) -> bytes:
     """The PEM text at a path, or the inline text itself; empty for an empty value. Raises ConfigError."""
-    if not place or is_text(place):
+    if not place or is_inline_pem(place):
         return pem_lines(place).encode()
     try:
         path = Path(place)
@@ -66,7 +66,9 @@ def make_context(settings: TlsSettings, own: bytes, trusted: bytes) -> ssl.SSLCo
         with _as_file(own) as path:
             context.load_cert_chain(path, password=lambda: settings.key_password)
     except (OSError, ValueError) as error:
-        raise ConfigError(f"the key and certificate cannot be used: {_missing(own) or _reason(error)}") from None
+        raise ConfigError(
+            f"the key and certificate cannot be used: {_likely_key_problem(own) or _reason(error)}"
+        ) from None
     if settings.client_auth != "none":
         if not trusted:
             raise ConfigError("ssl.client.auth asks for client certificates, but ssl.truststore.location is not set")
@@ -88,7 +90,7 @@ def make_client_context(settings: TlsSettings) -> ssl.SSLContext:
             with _as_file(own) as path:
                 context.load_cert_chain(path, password=lambda: settings.key_password)
     except (OSError, ValueError) as error:
-        why = (own and _missing(own)) or _reason(error)
+        why = (own and _likely_key_problem(own)) or _reason(error)
         raise ConfigError(f"the key or the trusted certificates cannot be used: {why}") from None
     context.minimum_version = _VERSIONS[min(settings.versions)]
     context.maximum_version = _VERSIONS[max(settings.versions)]
@@ -144,7 +146,7 @@ def _as_file(text: bytes) -> Iterator[str]:
             yield file.name
 
 
-def _missing(own: bytes) -> str:
+def _likely_key_problem(own: bytes) -> str:
     """The likely reason why a key and certificate cannot be loaded; empty if none is evident."""
     if b"PRIVATE KEY-----" not in own:
         return "there is no private key in PEM form"

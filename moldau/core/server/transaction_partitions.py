@@ -6,54 +6,58 @@ from collections.abc import Callable
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.runtime import Answer
+from moldau.core.coordinators.runtime import CoordinatorReply
 from moldau.core.coordinators.transaction.config import TRANSACTIONS_TOPIC
 from moldau.core.coordinators.transaction.coordinator import TransactionCoordinator
-from moldau.core.coordinators.transaction.machine import Caller, TopicPartition
-from moldau.core.log.producers import ProducerStates, Transaction
-from moldau.core.metadata.image import ClusterImage
-from moldau.core.net.links import LinkFailure
+from moldau.core.coordinators.transaction.machine import ProducerIdAndEpoch, TopicPartition
+from moldau.core.log.producers import ProducerStateManager, ProducerTxnState
+from moldau.core.metadata.image import MetadataImage
+from moldau.core.net.links import RequestFailure
 from moldau.core.protocol.messages.add_partitions_to_txn import (
     AddPartitionsToTxnRequest,
     AddPartitionsToTxnResponse,
     AddPartitionsToTxnTopic,
     AddPartitionsToTxnTransaction,
 )
-from moldau.core.replication.replicas import Replicas
+from moldau.core.replication.replicas import ReplicaManager
 
 PURPOSE = "transactions"  # of the connections
 TIMEOUT_MS = 10_000
 
-Errors = dict[TopicPartition, ErrorCode]
+PartitionErrors = dict[TopicPartition, ErrorCode]
 
 
-class TransactionPartitions:
+class AddPartitionsToTxnManager:
     """Used in place of the transaction coordinator by Produce and TxnOffsetCommit. `own` is the local one."""
 
     __slots__ = ("_image", "_own", "_replicas")
 
-    def __init__(self, own: TransactionCoordinator, replicas: Replicas, image: Callable[[], ClusterImage]) -> None:
+    def __init__(
+        self, own: TransactionCoordinator, replicas: ReplicaManager, image: Callable[[], MetadataImage]
+    ) -> None:
         self._own = own
         self._replicas = replicas
         self._image = image
 
     def add(
-        self, name: str, caller: Caller, partitions: frozenset[TopicPartition], version: int
-    ) -> Answer[ErrorCode] | Answer[Errors]:
+        self, name: str, caller: ProducerIdAndEpoch, partitions: frozenset[TopicPartition], version: int
+    ) -> CoordinatorReply[ErrorCode] | CoordinatorReply[PartitionErrors]:
         """Add partitions to the transaction. Returns one error for all, or one per partition."""
         broker = self._remote_coordinator(name)
         if broker is None:
             return self._own.add(name, caller, partitions, version)
         return self._ask(broker, name, caller, partitions, verify=False)
 
-    def verify(self, name: str, caller: Caller, partitions: frozenset[TopicPartition]) -> Answer[Errors]:
+    def verify(
+        self, name: str, caller: ProducerIdAndEpoch, partitions: frozenset[TopicPartition]
+    ) -> CoordinatorReply[PartitionErrors]:
         """Whether partitions are in the transaction."""
         broker = self._remote_coordinator(name)
         if broker is None:
             return self._own.verify(name, caller, partitions)
         return self._ask(broker, name, caller, partitions, verify=True)
 
-    def is_open(self, name: str, caller: Caller, partition: TopicPartition) -> bool:
+    def is_open(self, name: str, caller: ProducerIdAndEpoch, partition: TopicPartition) -> bool:
         """Whether the transaction is still open. Always True for a remote coordinator: see `ended_since`."""
         return self._remote_coordinator(name) is not None or self._own.is_open(name, caller, partition)
 
@@ -65,18 +69,18 @@ class TransactionPartitions:
         return None if partition is None or partition.leader == self._replicas.node_id else partition.leader
 
     def _ask(
-        self, broker: int, name: str, caller: Caller, partitions: frozenset[TopicPartition], *, verify: bool
-    ) -> Pending[Errors | ErrorCode]:
+        self, broker: int, name: str, caller: ProducerIdAndEpoch, partitions: frozenset[TopicPartition], *, verify: bool
+    ) -> Pending[PartitionErrors | ErrorCode]:
         topics: dict[str, AddPartitionsToTxnTopic] = {}
         for topic, index in sorted(partitions):
             topics.setdefault(topic, AddPartitionsToTxnTopic(topic)).partitions.append(index)
         transaction = AddPartitionsToTxnTransaction(
             name, caller.producer_id, caller.epoch, verify_only=verify, topics=list(topics.values())
         )
-        result: Pending[Errors | ErrorCode] = Pending()
+        result: Pending[PartitionErrors | ErrorCode] = Pending()
 
-        def answered(outcome: AddPartitionsToTxnResponse | LinkFailure) -> None:
-            if isinstance(outcome, LinkFailure):
+        def answered(outcome: AddPartitionsToTxnResponse | RequestFailure) -> None:
+            if isinstance(outcome, RequestFailure):
                 result.complete(ErrorCode.COORDINATOR_NOT_AVAILABLE)
             elif outcome.error_code:
                 result.complete(ErrorCode(outcome.error_code))
@@ -94,7 +98,7 @@ class TransactionPartitions:
         return result
 
 
-def ended_since(producers: ProducerStates, caller: Caller, known: Transaction | None) -> bool:
+def ended_since(producers: ProducerStateManager, caller: ProducerIdAndEpoch, known: ProducerTxnState | None) -> bool:
     """Whether the partition has received the marker of the caller's transaction since `known` was read.
 
     Needed for producers that keep one epoch across transactions. With KIP-890 the log itself rejects late batches.

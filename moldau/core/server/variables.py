@@ -22,7 +22,7 @@ from typing import NamedTuple
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.properties import parse_properties
 
-KAFKAS, OURS = "KAFKA_", "MOLDAU_"
+KAFKA_PREFIX, MOLDAU_PREFIX = "KAFKA_", "MOLDAU_"
 
 # Read by the command line or by tests; not settings of a broker.
 NOT_SETTINGS = frozenset(
@@ -43,13 +43,13 @@ _JVM_VARIABLES = frozenset(
 )
 
 # The service may have a longer name: `moldau-metrics` has MOLDAU_METRICS_SERVICE_HOST.
-_OF_A_SERVICE = re.compile(
+_SERVICE_VARIABLE = re.compile(
     r"\w+_(?:SERVICE_HOST|SERVICE_PORT(?:_\w+)?|PORT_\d+_(?:TCP|UDP|SCTP)(?:_(?:PROTO|PORT|ADDR))?)", re.ASCII
 )
 _SERVICE_URL = re.compile(r"(?:tcp|udp|sctp)://")
 
 
-class Variable(NamedTuple):
+class EnvironmentSetting(NamedTuple):
     """A setting's text, and the variable that it comes from."""
 
     text: str
@@ -58,15 +58,15 @@ class Variable(NamedTuple):
 
 def from_kafka(
     known: Callable[[str], bool], environment: Mapping[str, str], warnings: list[str]
-) -> dict[str, Variable]:
+) -> dict[str, EnvironmentSetting]:
     """The settings in KAFKA_ variables. `known`: whether a key is a setting. Raises ConfigError."""
-    found: dict[str, Variable] = {}
-    further: dict[str, Variable] = {}
+    found: dict[str, EnvironmentSetting] = {}
+    further: dict[str, EnvironmentSetting] = {}
     problems: list[str] = []
     for name, text in sorted(environment.items()):
-        if not name.startswith(KAFKAS) or name in _JVM_VARIABLES or is_of_a_service(name, text):
+        if not name.startswith(KAFKA_PREFIX) or name in _JVM_VARIABLES or is_service_discovery_variable(name, text):
             continue
-        key = key_of_variable(name, KAFKAS)
+        key = key_of_variable(name, KAFKA_PREFIX)
         if not known(key):
             warnings.append(f"variable {name} ignored: neither Kafka nor Moldau has a setting {key}")
             continue
@@ -78,24 +78,24 @@ def from_kafka(
                 "a properties file"
             )
             continue
-        found[key] = Variable(lines.pop(key), name)
-        further.update({other: Variable(value, name) for other, value in lines.items()})
+        found[key] = EnvironmentSetting(lines.pop(key), name)
+        further.update({other: EnvironmentSetting(value, name) for other, value in lines.items()})
     if problems:
         raise ConfigError("\n".join(problems))
     return further | found
 
 
-def from_ours(known: Callable[[str], bool], environment: Mapping[str, str]) -> dict[str, Variable]:
+def from_moldau(known: Callable[[str], bool], environment: Mapping[str, str]) -> dict[str, EnvironmentSetting]:
     """The settings in MOLDAU_ variables, including unknown keys so that they can be reported."""
-    found: dict[str, Variable] = {}
+    found: dict[str, EnvironmentSetting] = {}
     for name, text in sorted(environment.items()):
-        if not name.startswith(OURS) or name in NOT_SETTINGS:
+        if not name.startswith(MOLDAU_PREFIX) or name in NOT_SETTINGS:
             continue
-        key = key_of_variable(name, OURS)
+        key = key_of_variable(name, MOLDAU_PREFIX)
         if not known(key) and known(f"moldau.{key}"):
             key = f"moldau.{key}"
-        if known(key) or not is_of_a_service(name, text):
-            found[key] = Variable(text, name)
+        if known(key) or not is_service_discovery_variable(name, text):
+            found[key] = EnvironmentSetting(text, name)
     return found
 
 
@@ -105,11 +105,11 @@ def key_of_variable(name: str, prefix: str) -> str:
     return dotted.replace("...", "-").replace("..", "_")
 
 
-def is_of_a_service(name: str, text: str) -> bool:
+def is_service_discovery_variable(name: str, text: str) -> bool:
     """Whether it is a service discovery variable of Kubernetes or of a Docker link."""
     if name.endswith("_PORT") and _SERVICE_URL.match(text):
         return True
-    return _OF_A_SERVICE.fullmatch(name) is not None
+    return _SERVICE_VARIABLE.fullmatch(name) is not None
 
 
 def _lines(known: Callable[[str], bool], key: str, text: str) -> dict[str, str]:

@@ -13,17 +13,17 @@ from moldau.core.base.extras import install_command
 from moldau.registry.formats import limits
 from moldau.registry.formats.errors import SchemaError, excerpt
 
-KINDS = ("AVRO", "JSON", "PROTOBUF")
+SCHEMA_TYPES = ("AVRO", "JSON", "PROTOBUF")
 
 
-class Named(NamedTuple):
+class ReferencedText(NamedTuple):
     """The text of a referenced schema, and the name by which it is referenced."""
 
     name: str
     text: str
 
 
-class Schema(Protocol):
+class ParsedSchema(Protocol):
     """A parsed schema. Its methods raise SchemaError, whose message is for the user."""
 
     @property
@@ -71,7 +71,7 @@ def _extra(what: str) -> Iterator[None]:
         raise SchemaError(f"{what} need {error.name}: {install_command('schema')}") from None
 
 
-def parse(kind: str, text: str, references: Sequence[Named] = (), *, strict: bool = True) -> Schema:
+def parse(kind: str, text: str, references: Sequence[ReferencedText] = (), *, strict: bool = True) -> ParsedSchema:
     """A schema from its text. `references` has the texts it refers to, transitive ones first.
 
     `strict=False` is for stored schemas: it accepts mistakes that are rejected in new ones.
@@ -93,4 +93,4 @@ def parse(kind: str, text: str, references: Sequence[Named] = (), *, strict: boo
                 from moldau.registry.formats.protobuf import ProtobufSchema
 
             return ProtobufSchema(text, references)
-    raise SchemaError(f"unknown schema type {excerpt(kind)}; the types are {', '.join(KINDS)}")
+    raise SchemaError(f"unknown schema type {excerpt(kind)}; the types are {', '.join(SCHEMA_TYPES)}")

@@ -21,7 +21,7 @@ def excerpt(value: Any, length: int = 60) -> str:
     return text if len(text) <= length else text[: length - 3] + "..."
 
 
-def bounded(function: Callable[_P, _R]) -> Callable[_P, _R]:
+def limit_recursion(function: Callable[_P, _R]) -> Callable[_P, _R]:
     """Turn a RecursionError, which a long chain of type references causes, into a SchemaError."""
 
     @wraps(function)

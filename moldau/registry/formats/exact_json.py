@@ -12,7 +12,7 @@ import msgspec
 OPAQUE_BYTES, UNKNOWN_FIELDS = "@bytes", "@unknown_fields"
 
 
-class Number(float):
+class ExactNumber(float):
     """A JSON number that a double cannot hold. It computes as the nearest double and is written with its own digits."""
 
     digits: str
@@ -27,17 +27,17 @@ class Number(float):
 
 
 def number(digits: str) -> float:
-    """A plain float where that is the same number, else a `Number`."""
+    """A plain float where that is the same number, else a `ExactNumber`."""
     nearest = float(digits)
     try:
         is_exact = repr(nearest) == digits or Decimal(repr(nearest)) == Decimal(digits)
     except ArithmeticError:  # an exponent too large for Decimal
         is_exact = False
-    return nearest if is_exact else Number(digits)
+    return nearest if is_exact else ExactNumber(digits)
 
 
 def _digits(value: Any) -> msgspec.Raw:
-    if not isinstance(value, Number):
+    if not isinstance(value, ExactNumber):
         raise TypeError(f"JSON cannot hold a {type(value).__name__}")
     return msgspec.Raw(value.digits)
 
@@ -56,19 +56,19 @@ def dumps(value: Any) -> bytes:
     try:
         return _ENCODER.encode(value)
     except UnicodeEncodeError:  # half of a surrogate pair can only be written as an escape
-        return spaced(value, ensure_ascii=True).encode()
+        return dumps_spaced(value, ensure_ascii=True).encode()
 
 
-def spaced(value: Any, *, ensure_ascii: bool = False) -> str:
+def dumps_spaced(value: Any, *, ensure_ascii: bool = False) -> str:
     """As `json.dumps` writes it. Raises ValueError for NaN and TypeError for what JSON cannot hold."""
-    if isinstance(value, Number):
+    if isinstance(value, ExactNumber):
         return value.digits
     if isinstance(value, dict):
         pairs = (
-            f"{spaced(str(key), ensure_ascii=ensure_ascii)}: {spaced(item, ensure_ascii=ensure_ascii)}"
+            f"{dumps_spaced(str(key), ensure_ascii=ensure_ascii)}: {dumps_spaced(item, ensure_ascii=ensure_ascii)}"
             for key, item in value.items()
         )
         return f"{{{', '.join(pairs)}}}"
     if isinstance(value, list | tuple):
-        return f"[{', '.join(spaced(item, ensure_ascii=ensure_ascii) for item in value)}]"
+        return f"[{', '.join(dumps_spaced(item, ensure_ascii=ensure_ascii) for item in value)}]"
     return json.dumps(value, ensure_ascii=ensure_ascii, allow_nan=False)

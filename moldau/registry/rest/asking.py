@@ -8,29 +8,29 @@ from typing import Any, NamedTuple
 
 from moldau.registry import errors, subjects
 from moldau.registry.access import Caller
-from moldau.registry.client import Reference
-from moldau.registry.deciding import Given
-from moldau.registry.errors import Refusal
-from moldau.registry.state import State, Version
-from moldau.registry.subjects import DEFAULT, Subject
-from moldau.registry.topic import View
-from moldau.security.acl import Operation
-from moldau.worker.http import Refused, Request
+from moldau.registry.client import SchemaReference
+from moldau.registry.deciding import SubmittedSchema
+from moldau.registry.errors import RegistryError
+from moldau.registry.state import RegistryState, SchemaVersion
+from moldau.registry.subjects import DEFAULT_CONTEXT, QualifiedSubject
+from moldau.registry.topic import RegistryView
+from moldau.security.acl import AclOperation
+from moldau.worker.http import RestError, RestRequest
 
-UNKNOWN_FIELDS = "Confluent-Accept-Unknown-Properties"  # a client that sends it accepts newer response fields
-_SUBJECT_RIGHTS = (Operation.READ, Operation.WRITE, Operation.ALTER)
+ACCEPT_UNKNOWN_HEADER = "Confluent-Accept-Unknown-Properties"  # a client that sends it accepts newer response fields
+_SUBJECT_RIGHTS = (AclOperation.READ, AclOperation.WRITE, AclOperation.ALTER)
 
 
-class Asked(NamedTuple):
+class RegistryRequest(NamedTuple):
     """A request, its caller and the current state. `context`: the schema context in the path, or the default one."""
 
-    request: Request
+    request: RestRequest
     caller: Caller
-    view: View
+    view: RegistryView
     context: str
 
     @property
-    def state(self) -> State:
+    def state(self) -> RegistryState:
         return self.view.state
 
     @property
@@ -40,44 +40,44 @@ class Asked(NamedTuple):
         target = self.state.resolve_alias(name)
         if target != name and not any(self.caller.allowed(each, [target]) for each in _SUBJECT_RIGHTS):
             # The usual denial would name the alias's target.
-            raise Refusal(40301, f"You may not use subject '{name}'")
+            raise RegistryError(40301, f"You may not use subject '{name}'")
         return target
 
-    def require_references(self, subject: str, references: Sequence[Reference]) -> None:
+    def require_references(self, subject: str, references: Sequence[SchemaReference]) -> None:
         """A reference reveals a schema, and the schemas that it refers to, so it needs READ on all. Raises Refusal.
 
         It goes level by level: a denial only names a subject that the request or a readable schema names.
         """
         seen: set[tuple[str, int]] = set()
-        level = {(subjects.within(each.subject, subject), each.version) for each in references}
+        level = {(subjects.qualify(each.subject, subject), each.version) for each in references}
         while level:
             names = sorted({name for name, _ in level})
-            allowed = self.caller.allowed(Operation.READ, names)
+            allowed = self.caller.allowed(AclOperation.READ, names)
             for name in names:
                 if name not in allowed:
-                    self.caller.require(Operation.READ, name)
+                    self.caller.require(AclOperation.READ, name)
             seen |= level
             state = self.state
             versions = (state.latest(name) if number == -1 else state.version(name, number) for name, number in level)
             level = {
-                (subjects.within(each.subject, version.subject), each.version)
+                (subjects.qualify(each.subject, version.subject), each.version)
                 for version in versions
                 if version is not None
                 for each in version.references
             } - seen
 
-    def may_read_references(self, versions: Sequence[Version]) -> bool:
+    def may_read_references(self, versions: Sequence[SchemaVersion]) -> bool:
         """Whether the caller may know why a schema is incompatible with these: the reasons quote referenced schemas."""
         try:
             for version in versions:
                 self.require_references(version.subject, version.references)
-        except Refusal:
+        except RegistryError:
             return False
         return True
 
-    def readable_ids(self, versions: Sequence[Version]) -> list[int]:
+    def readable_ids(self, versions: Sequence[SchemaVersion]) -> list[int]:
         """The ids of those that the caller may read."""
-        allowed = self.caller.allowed(Operation.READ, {each.subject for each in versions})
+        allowed = self.caller.allowed(AclOperation.READ, {each.subject for each in versions})
         return sorted({each.id for each in versions if each.subject in allowed})
 
     @property
@@ -85,8 +85,12 @@ class Asked(NamedTuple):
         """Where to look for `subject`: a name without a context may be that of a subject in another one."""
         subject = self.subject
         yield subject
-        if "context" not in self.request.path and subjects.context_of(subject) == DEFAULT:
-            yield from (str(Subject(context, subject)) for context in self.state.contexts() if context != DEFAULT)
+        if "context" not in self.request.path and subjects.context_of(subject) == DEFAULT_CONTEXT:
+            yield from (
+                str(QualifiedSubject(context, subject))
+                for context in self.state.contexts()
+                if context != DEFAULT_CONTEXT
+            )
 
     @property
     def scope(self) -> str | None:
@@ -95,7 +99,7 @@ class Asked(NamedTuple):
 
     def qualified(self, name: str) -> str:
         found = subjects.parse(name)
-        return str(found._replace(context=self.context) if found.context == DEFAULT else found)
+        return str(found._replace(context=self.context) if found.context == DEFAULT_CONTEXT else found)
 
     def text(self, name: str) -> str | None:
         """A parameter of the query. Confluent's Python client writes some of the names with underscores."""
@@ -113,11 +117,11 @@ class Asked(NamedTuple):
         try:
             return int(text)
         except ValueError:
-            raise Refusal(400, f"{name}={text!r} is not a number") from None
+            raise RegistryError(400, f"{name}={text!r} is not a number") from None
 
     @property
     def accepts_unknown_fields(self) -> bool:
-        return self.request.headers.get(UNKNOWN_FIELDS, "").lower() == "true"
+        return self.request.headers.get(ACCEPT_UNKNOWN_HEADER, "").lower() == "true"
 
     def page(self, items: Sequence[Any]) -> list[Any]:
         """The slice that `offset` and `limit` select."""
@@ -125,29 +129,29 @@ class Asked(NamedTuple):
         return list(items[start : start + limit] if limit > 0 else items[start:])
 
 
-Answer = Callable[[Asked], Any]
+RegistryHandler = Callable[[RegistryRequest], Any]
 
 
-def fields_of(request: Request) -> dict[str, Any]:
+def json_body(request: RestRequest) -> dict[str, Any]:
     try:
         body = request.json()
-    except Refused as refused:
-        raise Refusal(refused.status, str(refused)) from None
+    except RestError as refused:
+        raise RegistryError(refused.status, str(refused)) from None
     if not isinstance(body, dict):
-        raise Refusal(400, "the request's body is not a JSON object")
+        raise RegistryError(400, "the request's body is not a JSON object")
     return body
 
 
-def schema_in(asked: Asked) -> Given:
+def submitted_schema(asked: RegistryRequest) -> SubmittedSchema:
     """The schema in a request's body. Raises Refusal."""
-    body = fields_of(asked.request)
+    body = json_body(asked.request)
     text, kind = body.get("schema") or "", body.get("schemaType") or "AVRO"
     numbers = {name: body.get(name) for name in ("id", "version")}
     if not isinstance(text, str) or not isinstance(kind, str):
         raise errors.invalid_schema("`schema` and `schemaType` must be strings")
     if any(each is not None and type(each) is not int for each in numbers.values()):
         raise errors.invalid_schema("`id` and `version` must be integers")
-    return Given(
+    return SubmittedSchema(
         text=text,
         kind=kind.upper(),
         references=_references(body.get("references")),
@@ -166,11 +170,11 @@ def _or_none(body: Mapping[str, Any], name: str) -> Any:
     return found
 
 
-def _references(given: Any) -> tuple[Reference, ...]:
+def _references(given: Any) -> tuple[SchemaReference, ...]:
     if given is None:
         return ()
     try:
-        found = tuple(Reference(each["name"], each["subject"], each["version"]) for each in given)
+        found = tuple(SchemaReference(each["name"], each["subject"], each["version"]) for each in given)
     except (KeyError, TypeError):
         raise errors.invalid_schema("`references` must be a list of objects with name, subject and version") from None
     if any((type(each.name), type(each.subject), type(each.version)) != (str, str, int) for each in found):

@@ -11,144 +11,147 @@ from collections.abc import Callable
 from typing import Any
 
 from moldau.registry import configuring, deciding, errors
-from moldau.registry.deciding import Decision
-from moldau.registry.errors import Refusal
-from moldau.registry.forwarding import FORWARDED, NOT_LEADING, OFFSET, Forwarder
-from moldau.registry.leading import Leadership, NotLeading
+from moldau.registry.deciding import RegistryDecision
+from moldau.registry.errors import RegistryError
+from moldau.registry.forwarding import FORWARDED, NOT_LEADING, OFFSET, LeaderForwarder
+from moldau.registry.leading import LeaderElection, NotRegistryLeader
 from moldau.registry.rest import settings, versions
-from moldau.registry.rest.asking import Asked, fields_of, schema_in
+from moldau.registry.rest.asking import RegistryRequest, json_body, submitted_schema
 from moldau.registry.rest.media import content_type
-from moldau.registry.rest.showing import shown
-from moldau.registry.state import Version
-from moldau.registry.topic import SchemasTopic, View
-from moldau.security.acl import Operation
-from moldau.worker.http import NO_CONTENT, REQUESTS_MAX, Reply
+from moldau.registry.rest.showing import version_json
+from moldau.registry.state import SchemaVersion
+from moldau.registry.topic import RegistryView, SchemasTopic
+from moldau.security.acl import AclOperation
+from moldau.worker.http import NO_CONTENT, REQUESTS_MAX, RestResponse
 
 OK = 200
-LEADER_S = 15.0  # for another registry to lead after a crash
-LOOK_S = 0.1
+LEADER_WAIT_S = 15.0  # for another registry to lead after a crash
+LEADER_POLL_S = 0.1
 WAITING_MAX = REQUESTS_MAX // 2
-FOLLOW_S = 5.0  # for a follower to read what the leader wrote
+CATCH_UP_S = 5.0  # for a follower to read what the leader wrote
 
 
-class Changes:
+class WriteHandlers:
     """Thread-safe. `ca_file`: the CA certificate of other registries that use https."""
 
-    def __init__(self, topic: SchemasTopic, leadership: Leadership, ca_file: str | None = None) -> None:
+    def __init__(self, topic: SchemasTopic, leadership: LeaderElection, ca_file: str | None = None) -> None:
         self._topic = topic
         self._leadership = leadership
-        self._forwarder = Forwarder(ca_file)
+        self._forwarder = LeaderForwarder(ca_file)
         self._waiting = threading.BoundedSemaphore(WAITING_MAX)
 
     def close(self) -> None:
         self._forwarder.close()
 
-    def register(self, asked: Asked) -> Any:
-        subject, given = asked.subject, schema_in(asked)
-        asked.caller.require(Operation.WRITE, subject)
+    def register(self, asked: RegistryRequest) -> Any:
+        subject, given = asked.subject, submitted_schema(asked)
+        asked.caller.require(AclOperation.WRITE, subject)
         asked.require_references(subject, given.references)
 
-        def show(version: Version) -> Any:
+        def show(version: SchemaVersion) -> Any:
             if not asked.accepts_unknown_fields:
                 return {"id": version.id}
             found = {"id": version.id, "version": version.version, "guid": version.guid}
             # Clients keep using the schema that they sent, so return it if metadata or rules may have been added.
-            return {**found, **shown(version, asked)} if version.metadata or version.rule_set else found
+            return {**found, **version_json(version, asked)} if version.metadata or version.rule_set else found
 
         # An existing schema needs no leader, and most requests of serializers are for one.
         try:
             known = deciding.register(*asked.view, subject, given)
-        except Refusal:
+        except RegistryError:
             known = None  # the leader may know more
         if known is not None and not known.records:
             return show(known.answer)
         if given.id is not None:
             # All subjects of a context share its ids: one large id would use them up for everybody.
-            asked.caller.require_cluster(Operation.ALTER)
+            asked.caller.require_cluster(AclOperation.ALTER)
         try:
             return self._write(asked, lambda view: deciding.register(*view, subject, given), show)
-        except Refusal as refusal:
+        except RegistryError as refusal:
             if refusal.code == errors.INCOMPATIBLE and not asked.may_read_references(asked.state.versions(subject)):
                 raise errors.incompatible(subject, [errors.HIDDEN_REASONS]) from None
             raise
 
-    def delete_subject(self, asked: Asked) -> Any:
+    def delete_subject(self, asked: RegistryRequest) -> Any:
         subject, permanent = asked.subject, asked.flag("permanent")
-        asked.caller.require(Operation.ALTER, subject)
+        asked.caller.require(AclOperation.ALTER, subject)
         return self._write(asked, lambda view: deciding.delete_subject(view.state, subject, permanent=permanent))
 
-    def delete_version(self, asked: Asked) -> Any:
+    def delete_version(self, asked: RegistryRequest) -> Any:
         subject, permanent, text = asked.subject, asked.flag("permanent"), asked.request.path["version"]
-        asked.caller.require(Operation.ALTER, subject)
+        asked.caller.require(AclOperation.ALTER, subject)
 
-        def decide(view: View) -> Decision:
-            number = versions.number_of(view.state, subject, text)
+        def decide(view: RegistryView) -> RegistryDecision:
+            number = versions.parse_version(view.state, subject, text)
             return deciding.delete_version(view.state, subject, number, permanent=permanent)
 
         return self._write(asked, decide)
 
-    def set_level(self, asked: Asked) -> Any:
-        scope, body = asked.scope, fields_of(asked.request)
-        settings.require_altering(asked, scope)
+    def set_level(self, asked: RegistryRequest) -> Any:
+        scope, body = asked.scope, json_body(asked.request)
+        settings.require_alter(asked, scope)
         return self._write(asked, lambda view: configuring.set_level(view.state, scope, body))
 
-    def delete_level(self, asked: Asked) -> Any:
+    def delete_level(self, asked: RegistryRequest) -> Any:
         scope = asked.scope
-        settings.require_altering(asked, scope)
+        settings.require_alter(asked, scope)
 
         def show(stored: dict[str, Any]) -> Any:
             return {"compatibilityLevel": "BACKWARD", **stored}
 
         return self._write(asked, lambda view: configuring.delete_level(view.state, scope), show)
 
-    def set_mode(self, asked: Asked) -> Any:
-        scope, mode, force = asked.scope, fields_of(asked.request).get("mode", ""), asked.flag("force")
-        settings.require_altering(asked, scope)
+    def set_mode(self, asked: RegistryRequest) -> Any:
+        scope, mode, force = asked.scope, json_body(asked.request).get("mode", ""), asked.flag("force")
+        settings.require_alter(asked, scope)
         if str(mode).upper() == "IMPORT":
-            asked.caller.require_cluster(Operation.ALTER)
+            asked.caller.require_cluster(AclOperation.ALTER)
         return self._write(asked, lambda view: configuring.set_mode(view.state, scope, mode, force=force))
 
-    def delete_mode(self, asked: Asked) -> Any:
+    def delete_mode(self, asked: RegistryRequest) -> Any:
         scope, recursive = asked.scope, asked.flag("recursive")
-        settings.require_altering(asked, scope)
+        settings.require_alter(asked, scope)
         return self._write(asked, lambda view: configuring.delete_mode(view.state, scope, recursive=recursive))
 
-    def delete_context(self, asked: Asked) -> Any:
-        asked.caller.require_cluster(Operation.ALTER)
+    def delete_context(self, asked: RegistryRequest) -> Any:
+        asked.caller.require_cluster(AclOperation.ALTER)
         reply = self._write(asked, lambda view: configuring.delete_context(view.state, asked.context))
         return reply._replace(status=NO_CONTENT) if reply.status == OK else reply
 
     def _write(
-        self, asked: Asked, decide: Callable[[View], Decision], show: Callable[[Any], Any] | None = None
-    ) -> Reply:
+        self,
+        asked: RegistryRequest,
+        decide: Callable[[RegistryView], RegistryDecision],
+        show: Callable[[Any], Any] | None = None,
+    ) -> RestResponse:
         request = asked.request
-        deadline = time.monotonic() + LEADER_S
+        deadline = time.monotonic() + LEADER_WAIT_S
         while True:
             try:
                 answer = self._leadership.write(decide)
                 break
-            except errors.Referenced as used:
-                readable = asked.caller.allowed(Operation.READ, {name for name, _ in used.users})
-                raise errors.Referenced(used.subject, used.version, used.users, readable) from None
-            except NotLeading as elsewhere:
+            except errors.VersionReferenced as used:
+                readable = asked.caller.allowed(AclOperation.READ, {name for name, _ in used.users})
+                raise errors.VersionReferenced(used.subject, used.version, used.users, readable) from None
+            except NotRegistryLeader as elsewhere:
                 if FORWARDED in request.headers:
                     refusal = {"error_code": errors.NO_LEADER, "message": str(elsewhere)}
-                    return Reply(refusal, 500, content_type(request), {NOT_LEADING: "true"})
+                    return RestResponse(refusal, 500, content_type(request), {NOT_LEADING: "true"})
                 forwarded = elsewhere.address and self._forwarder.forward(elsewhere.address, request)
             if forwarded:
                 reply, offset = forwarded
-                self._topic.wait_until(offset, FOLLOW_S)
+                self._topic.wait_until(offset, CATCH_UP_S)
                 return reply
             self._wait_for_leader(deadline)
         body = answer if show is None else show(answer)
         headers = {OFFSET: str(self._topic.position)} if FORWARDED in request.headers else {}
-        return Reply(body, OK, content_type(request), headers)
+        return RestResponse(body, OK, content_type(request), headers)
 
     def _wait_for_leader(self, deadline: float) -> None:
         """Sleep briefly. Raises Refusal after the deadline, or if so many wait that reads would be starved."""
         if time.monotonic() > deadline or not self._waiting.acquire(blocking=False):
             raise errors.no_leader("There is currently no leader; retry the request")
         try:
-            time.sleep(LOOK_S)
+            time.sleep(LEADER_POLL_S)
         finally:
             self._waiting.release()

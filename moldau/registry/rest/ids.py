@@ -5,17 +5,17 @@ from __future__ import annotations
 from typing import Any
 
 from moldau.registry import deciding, errors
-from moldau.registry.errors import Refusal
-from moldau.registry.rest.asking import Asked
-from moldau.registry.rest.showing import contents_of, raw
-from moldau.registry.state import Version
-from moldau.registry.subjects import Subject, context_of, parse
-from moldau.security.acl import Operation
+from moldau.registry.errors import RegistryError
+from moldau.registry.rest.asking import RegistryRequest
+from moldau.registry.rest.showing import raw_response, schema_fields
+from moldau.registry.state import SchemaVersion
+from moldau.registry.subjects import QualifiedSubject, context_of, parse
+from moldau.security.acl import AclOperation
 
 
-def schema(asked: Asked) -> Any:
+def schema(asked: RegistryRequest) -> Any:
     version = _with_id(asked)[0]
-    found = contents_of(version, asked)
+    found = schema_fields(version, asked)
     if asked.accepts_unknown_fields:
         found |= {"subject": version.subject, "version": version.version}
     if asked.flag("fetchMaxId"):
@@ -23,20 +23,20 @@ def schema(asked: Asked) -> Any:
     return found
 
 
-def text(asked: Asked) -> Any:
-    return raw(_with_id(asked)[0], asked)
+def text(asked: RegistryRequest) -> Any:
+    return raw_response(_with_id(asked)[0], asked)
 
 
-def subjects(asked: Asked) -> Any:
-    return asked.page(list(dict.fromkeys(each.subject for each in _places(asked))))
+def subjects(asked: RegistryRequest) -> Any:
+    return asked.page(list(dict.fromkeys(each.subject for each in _matching_versions(asked))))
 
 
-def versions(asked: Asked) -> Any:
-    return asked.page([{"subject": each.subject, "version": each.version} for each in _places(asked)])
+def versions(asked: RegistryRequest) -> Any:
+    return asked.page([{"subject": each.subject, "version": each.version} for each in _matching_versions(asked)])
 
 
-def _places(asked: Asked) -> list[Version]:
-    wanted = _wanted(asked).name
+def _matching_versions(asked: RegistryRequest) -> list[SchemaVersion]:
+    wanted = _subject_parameter(asked).name
     return [
         each
         for each in _with_id(asked)
@@ -44,18 +44,18 @@ def _places(asked: Asked) -> list[Version]:
     ]
 
 
-def _wanted(asked: Asked) -> Subject:
+def _subject_parameter(asked: RegistryRequest) -> QualifiedSubject:
     """The `subject` parameter, whose context determines what an id means."""
     given = asked.text("subject")
-    return parse(asked.state.resolve_alias(asked.qualified(given))) if given else Subject(asked.context, "")
+    return parse(asked.state.resolve_alias(asked.qualified(given))) if given else QualifiedSubject(asked.context, "")
 
 
-def _with_id(asked: Asked) -> list[Version]:
+def _with_id(asked: RegistryRequest) -> list[SchemaVersion]:
     """The versions with an id that the caller may read. Raises Refusal."""
     text = asked.request.path["id"]
-    if not text.isdecimal() or not text.isascii() or int(text[:11]) > deciding.LARGEST:
-        raise Refusal(404, f"{text!r} is not the id of a schema")
-    wanted = _wanted(asked)
+    if not text.isdecimal() or not text.isascii() or int(text[:11]) > deciding.INT32_MAX:
+        raise RegistryError(404, f"{text!r} is not the id of a schema")
+    wanted = _subject_parameter(asked)
     found = asked.state.with_id(int(text), wanted.context)
     if wanted.name:
         same = [each for each in found if parse(each.subject).name == wanted.name]
@@ -69,17 +69,17 @@ def _with_id(asked: Asked) -> list[Version]:
     return _readable(asked, found, text)
 
 
-def schema_by_guid(asked: Asked) -> Any:
+def schema_by_guid(asked: RegistryRequest) -> Any:
     version = _with_guid(asked)[0]
-    return {**contents_of(version, asked), "guid": version.guid}
+    return {**schema_fields(version, asked), "guid": version.guid}
 
 
-def ids_of_guid(asked: Asked) -> Any:
+def ids_of_guid(asked: RegistryRequest) -> Any:
     places = dict.fromkeys((context_of(each.subject), each.id) for each in _with_guid(asked))
     return [{"context": context, "id": schema_id} for context, schema_id in places]
 
 
-def _with_guid(asked: Asked) -> list[Version]:
+def _with_guid(asked: RegistryRequest) -> list[SchemaVersion]:
     text = asked.request.path["guid"]
     try:
         digest = bytes.fromhex(text.replace("-", ""))
@@ -91,9 +91,9 @@ def _with_guid(asked: Asked) -> list[Version]:
     return _readable(asked, found, text)
 
 
-def _readable(asked: Asked, found: list[Version], schema_id: str) -> list[Version]:
+def _readable(asked: RegistryRequest, found: list[SchemaVersion], schema_id: str) -> list[SchemaVersion]:
     """Raises Refusal if the caller may read none. It names no subject, because anybody can guess ids."""
-    allowed = asked.caller.allowed(Operation.READ, {each.subject for each in found})
+    allowed = asked.caller.allowed(AclOperation.READ, {each.subject for each in found})
     if not allowed:
-        raise Refusal(40301, f"You may not read schema {schema_id}: that needs READ on the topic of its subject")
+        raise RegistryError(40301, f"You may not read schema {schema_id}: that needs READ on the topic of its subject")
     return [each for each in found if each.subject in allowed]

@@ -4,24 +4,24 @@ from __future__ import annotations
 
 from functools import lru_cache
 
-from moldau.registry.errors import Refusal
-from moldau.worker.http import JSON, Request
+from moldau.registry.errors import RegistryError
+from moldau.worker.http import JSON, RestRequest
 
 V1 = "application/vnd.schemaregistry.v1+json"
-ANSWERS = (V1, "application/vnd.schemaregistry+json", JSON)  # among equally acceptable ones, the first wins
+RESPONSE_TYPES = (V1, "application/vnd.schemaregistry+json", JSON)  # among equally acceptable ones, the first wins
 # Java and curl send the last two if the user gives no type.
-BODIES = ("", *ANSWERS, "application/octet-stream", "application/x-www-form-urlencoded")
+REQUEST_TYPES = ("", *RESPONSE_TYPES, "application/octet-stream", "application/x-www-form-urlencoded")
 
 
-def check(request: Request) -> None:
+def check(request: RestRequest) -> None:
     """Raises Refusal if the client does not accept JSON, or sends something else."""
     if not _accepted(request.headers.get("Accept", "")):
-        raise Refusal(406, "HTTP 406 Not Acceptable: responses are JSON")
-    if request.body and _name(request.headers.get("Content-Type", "")) not in BODIES:
-        raise Refusal(415, f"HTTP 415 Unsupported Media Type: send {V1} or {JSON}")
+        raise RegistryError(406, "HTTP 406 Not Acceptable: responses are JSON")
+    if request.body and _name(request.headers.get("Content-Type", "")) not in REQUEST_TYPES:
+        raise RegistryError(415, f"HTTP 415 Unsupported Media Type: send {V1} or {JSON}")
 
 
-def content_type(request: Request) -> str:
+def content_type(request: RestRequest) -> str:
     """The media type of the response."""
     return _accepted(request.headers.get("Accept", "")) or V1
 
@@ -37,7 +37,7 @@ def _accepted(accept: str) -> str:
         kind = name.partition("/")[0]
         return next((weights[each] for each in (name, f"{kind}/*", "*/*", "*") if each in weights), 0.0)
 
-    best = max(ANSWERS, key=liked)
+    best = max(RESPONSE_TYPES, key=liked)
     return best if liked(best) else ""
 
 

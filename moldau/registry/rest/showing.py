@@ -6,21 +6,21 @@ from collections.abc import Iterable
 from typing import Any
 
 from moldau.registry import errors
-from moldau.registry.client import Reference
+from moldau.registry.client import SchemaReference
 from moldau.registry.formats.errors import SchemaError
-from moldau.registry.rest.asking import Asked
+from moldau.registry.rest.asking import RegistryRequest
 from moldau.registry.rest.media import content_type
-from moldau.registry.state import Version
-from moldau.registry.subjects import within
-from moldau.worker.http import Reply
+from moldau.registry.state import SchemaVersion
+from moldau.registry.subjects import qualify
+from moldau.worker.http import RestResponse
 
 
-def raw(version: Version, asked: Asked) -> Reply:
+def raw_response(version: SchemaVersion, asked: RegistryRequest) -> RestResponse:
     """The schema text alone, not wrapped in JSON."""
-    return Reply(text_of(version, asked).encode(), content_type=content_type(asked.request))
+    return RestResponse(text_of(version, asked).encode(), content_type=content_type(asked.request))
 
 
-def text_of(version: Version, asked: Asked) -> str:
+def text_of(version: SchemaVersion, asked: RegistryRequest) -> str:
     """The schema in the form that `format` names."""
     form = asked.request.query.get("format", "")
     if not form:
@@ -33,7 +33,7 @@ def text_of(version: Version, asked: Asked) -> str:
         raise errors.invalid_schema(error) from None
 
 
-def contents_of(version: Version, asked: Asked) -> dict[str, Any]:
+def schema_fields(version: SchemaVersion, asked: RegistryRequest) -> dict[str, Any]:
     """The response fields that belong to a schema id."""
     found: dict[str, Any] = {}
     if version.kind != "AVRO":
@@ -49,12 +49,12 @@ def contents_of(version: Version, asked: Asked) -> dict[str, Any]:
     return {"schema": text_of(version, asked), **found}
 
 
-def _references(version: Version, asked: Asked) -> Iterable[Reference]:
+def _references(version: SchemaVersion, asked: RegistryRequest) -> Iterable[SchemaReference]:
     if (asked.text("referenceFormat") or "").lower() != "qualified":
         return version.references
-    return [each._replace(subject=within(each.subject, version.subject)) for each in version.references]
+    return [each._replace(subject=qualify(each.subject, version.subject)) for each in version.references]
 
 
-def shown(version: Version, asked: Asked) -> dict[str, Any]:
+def version_json(version: SchemaVersion, asked: RegistryRequest) -> dict[str, Any]:
     place = {"subject": version.subject, "version": version.version, "id": version.id}
-    return {**place, **contents_of(version, asked)}
+    return {**place, **schema_fields(version, asked)}

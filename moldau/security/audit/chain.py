@@ -14,13 +14,13 @@ import hashlib
 import re
 from typing import NamedTuple
 
-BEGINNING = "0" * 64  # the hash before the very first line
+GENESIS_HASH = "0" * 64  # the hash before the very first line
 DIGITS = 20
 
 _LINE = re.compile(rb'(?P<said>\{.*,"sequence":"(?P<sequence>[0-9]{20})"),"chain":"(?P<chain>[0-9a-f]{64})"\}')
 
 
-class Link(NamedTuple):
+class AuditLine(NamedTuple):
     """A parsed line. `said` is the part that the hash covers."""
 
     sequence: int
@@ -32,17 +32,17 @@ class Link(NamedTuple):
         return _hash(previous, self.said) == self.chain
 
 
-def sealed(event: bytes, sequence: int, previous: str) -> tuple[bytes, str]:
+def chain_event(event: bytes, sequence: int, previous: str) -> tuple[bytes, str]:
     """The line of an event (a JSON object without these two fields), and its hash."""
     said = b'%b,"sequence":"%0*d"' % (event[:-1], DIGITS, sequence)
     chain = _hash(previous, said)
     return b'%b,"chain":"%b"}\n' % (said, chain.encode()), chain
 
 
-def read(line: bytes) -> Link | None:
+def read(line: bytes) -> AuditLine | None:
     """Parse a line without its newline; None if it is not an audit line."""
     match = _LINE.fullmatch(line)
-    return None if match is None else Link(int(match["sequence"]), match["said"], match["chain"].decode())
+    return None if match is None else AuditLine(int(match["sequence"]), match["said"], match["chain"].decode())
 
 
 def _hash(previous: str, said: bytes) -> str:

@@ -16,7 +16,7 @@ CONTENT_TYPE = "application/cloudevents+json; charset=UTF-8"  # of a whole event
 as_json = msgspec.json.Encoder().encode
 
 
-class Kind(Enum):
+class AuditEventType(Enum):
     """What an event is about; its value is the type's last part."""
 
     AUTHENTICATION = "authentication"
@@ -28,7 +28,7 @@ class Kind(Enum):
     SUPPRESSED = "suppressed"  # denials and failed logins of one address over the rate limit
 
 
-class Maker:
+class AuditEventFactory:
     """Creates the events of one run of a broker. `run` is random, so that ids are unique."""
 
     def __init__(self, cluster_id: str, node_id: int, run: str) -> None:
@@ -36,7 +36,7 @@ class Maker:
         self._run = run
         self._made = 0
 
-    def event(self, kind: Kind, now_ms: int, data: Mapping[str, Any]) -> bytes:
+    def event(self, kind: AuditEventType, now_ms: int, data: Mapping[str, Any]) -> bytes:
         """One event; `now_ms` by the wall clock."""
         self._made += 1
         return as_json(

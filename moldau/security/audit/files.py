@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from moldau.core.base.files import GATHER_MAX, Files
-from moldau.security.audit.journal import LINE_MAX, End, Write, end_of, first_sequence
+from moldau.core.base.files import IOV_MAX, Files
+from moldau.security.audit.journal import LINE_MAX, AuditFileEnd, AuditWrite, end_of, first_sequence
 
 
 class AuditFiles:
@@ -18,7 +18,7 @@ class AuditFiles:
         self._name = ""
         self._handle = -1
 
-    def end(self) -> End:
+    def end(self) -> AuditFileEnd:
         """Create the directory, and return the end of the newest file. Raises OSError."""
         self._files.make_directory(self._directory)
         for name in reversed(self._names()):
@@ -31,17 +31,17 @@ class AuditFiles:
             if b"\n" in tail or size > LINE_MAX:
                 return end_of(name, size, tail)
             # It has no complete line, so its name is reused and its partial first line overwritten.
-        return End()
+        return AuditFileEnd()
 
-    def write(self, writes: Sequence[Write]) -> None:
+    def write(self, writes: Sequence[AuditWrite]) -> None:
         """Write and sync. Raises OSError; the same writes may then be tried again."""
         for each in writes:
             if each.name != self._name:
                 self._open(each.name)
             if self._files.size(self._handle) > each.position:  # what an attempt that failed left behind
                 self._files.truncate(self._handle, each.position)
-            for start in range(0, len(each.lines), GATHER_MAX):
-                self._append(b"".join(each.lines[start : start + GATHER_MAX]))
+            for start in range(0, len(each.lines), IOV_MAX):
+                self._append(b"".join(each.lines[start : start + IOV_MAX]))
             self._files.sync_data(self._handle)
 
     def close(self) -> None:

@@ -13,26 +13,26 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from moldau.security.audit.chain import BEGINNING, DIGITS, read, sealed
-from moldau.security.audit.events import Kind
+from moldau.security.audit.chain import DIGITS, GENESIS_HASH, chain_event, read
+from moldau.security.audit.events import AuditEventType
 
 LINE_MAX = 1 << 20  # no line is longer
 _NAME = re.compile(r"audit-([0-9]{20})\.jsonl")
-CLOSED = f'"type":"moldau.audit.{Kind.CLOSED.value}"'.encode()
+CLOSED = f'"type":"moldau.audit.{AuditEventType.CLOSED.value}"'.encode()
 
 Opening = Callable[[Mapping[str, Any]], bytes]  # creates the first event of a file
 
 
-class End(NamedTuple):
+class AuditFileEnd(NamedTuple):
     """The end of a file. `torn`: bytes after its last complete line; `closed`: the broker shut down cleanly."""
 
     sequence: int = 0
-    chain: str = BEGINNING
+    chain: str = GENESIS_HASH
     torn: int = 0
     closed: bool = True
 
 
-class Write(NamedTuple):
+class AuditWrite(NamedTuple):
     """Lines to write to one file at `position`."""
 
     name: str
@@ -51,20 +51,20 @@ def first_sequence(name: str) -> int | None:
     return None if match is None else int(match[1])
 
 
-def end_of(name: str, size: int, tail: bytes) -> End:
+def end_of(name: str, size: int, tail: bytes) -> AuditFileEnd:
     """How a file ends, from its last bytes (`LINE_MAX` of them, or all)."""
     whole, _, torn = tail.rpartition(b"\n")
     link = read(whole.rpartition(b"\n")[2])
     if link is None:
         # The file was modified, or has no complete line. Continue with sequence numbers that it cannot contain.
-        return End((first_sequence(name) or 1) - 1 + size, BEGINNING, len(torn), False)
-    return End(link.sequence, link.chain, len(torn), CLOSED in link.said)
+        return AuditFileEnd((first_sequence(name) or 1) - 1 + size, GENESIS_HASH, len(torn), False)
+    return AuditFileEnd(link.sequence, link.chain, len(torn), CLOSED in link.said)
 
 
-class Journal:
+class AuditJournal:
     """The lines of one run, after those of the runs before."""
 
-    def __init__(self, before: End, file_bytes_max: int, opening: Opening) -> None:
+    def __init__(self, before: AuditFileEnd, file_bytes_max: int, opening: Opening) -> None:
         self._file_bytes_max = file_bytes_max
         self._opening = opening
         self._name = ""
@@ -73,27 +73,27 @@ class Journal:
         self.sequence = before.sequence
         self.chain = before.chain
 
-    def write(self, events: Sequence[bytes]) -> list[Write]:
+    def write(self, events: Sequence[bytes]) -> list[AuditWrite]:
         """Chain the events, and return the writes for their lines."""
-        writes: list[Write] = []
+        writes: list[AuditWrite] = []
         for event in events:
             if not self._name or self._position >= self._file_bytes_max:
                 self._begin(writes)
             self._add(writes, event)
         return writes
 
-    def _begin(self, writes: list[Write]) -> None:
+    def _begin(self, writes: list[AuditWrite]) -> None:
         """A new file: its first line ties it to the last one."""
-        before = self._before if not self._name else End(self.sequence, self.chain)
+        before = self._before if not self._name else AuditFileEnd(self.sequence, self.chain)
         self._name, self._position = file_name(self.sequence + 1), 0
         fields = {"previous": before.chain, "torn_bytes": before.torn, "closed": before.closed}
-        writes.append(Write(self._name, 0, []))
+        writes.append(AuditWrite(self._name, 0, []))
         self._add(writes, self._opening(fields))
 
-    def _add(self, writes: list[Write], event: bytes) -> None:
+    def _add(self, writes: list[AuditWrite], event: bytes) -> None:
         if not writes:
-            writes.append(Write(self._name, self._position, []))
+            writes.append(AuditWrite(self._name, self._position, []))
         self.sequence += 1
-        line, self.chain = sealed(event, self.sequence, self.chain)
+        line, self.chain = chain_event(event, self.sequence, self.chain)
         writes[-1].lines.append(line)
         self._position += len(line)

@@ -12,7 +12,7 @@ from typing import Any
 
 from moldau.core.base.clock import Clock
 from moldau.security.audit.config import ALL, DENIED, OFF, REFUSE, AuditConfig
-from moldau.security.audit.events import Kind, Maker, as_json
+from moldau.security.audit.events import AuditEventFactory, AuditEventType, as_json
 
 MINUTE_MS = 60_000
 ADDRESSES_MAX = 10_000  # counted separately; further addresses share one counter
@@ -20,10 +20,10 @@ DENIALS_MAX = 2_000  # distinct denials remembered per minute
 OTHERS = "others"
 
 
-class Trail:
+class AuditEventQueue:
     """`wake` is called when there is something to write."""
 
-    def __init__(self, config: AuditConfig, maker: Maker, clock: Clock, wake: Callable[[], None]) -> None:
+    def __init__(self, config: AuditConfig, maker: AuditEventFactory, clock: Clock, wake: Callable[[], None]) -> None:
         self._config = config
         self._maker = maker
         self._clock = clock
@@ -56,9 +56,9 @@ class Trail:
         wanted = self._config.authentication
         if wanted != OFF and (failed or wanted == ALL):
             if failed:
-                self._refused(Kind.AUTHENTICATION, host, data)
+                self._refused(AuditEventType.AUTHENTICATION, host, data)
             else:
-                self._add(Kind.AUTHENTICATION, data)
+                self._add(AuditEventType.AUTHENTICATION, data)
 
     def denied(self, host: str, data: Mapping[str, Any]) -> None:
         """Log an authorization failure."""
@@ -68,17 +68,17 @@ class Trail:
             return
         if len(self._denials) < DENIALS_MAX:
             self._denials.add(said)
-        self._refused(Kind.AUTHORIZATION, host, data)
+        self._refused(AuditEventType.AUTHORIZATION, host, data)
 
     def administered(self, data: Mapping[str, Any]) -> None:
         """Log a completed administrative request."""
-        self._add(Kind.ADMINISTRATION, data)
+        self._add(AuditEventType.ADMINISTRATION, data)
 
     def closed(self) -> None:
         """The last event of this run."""
         self._log_suppressed()
         self._log_lost()
-        self._add(Kind.CLOSED, {})
+        self._add(AuditEventType.CLOSED, {})
 
     def tick(self, now_ms: int) -> None:
         """Once a minute (monotonic), reset the rate limits and log the number of suppressed events."""
@@ -99,7 +99,7 @@ class Trail:
         self.waiting_bytes -= sum(map(len, events))
         self.events += len(events)
 
-    def _refused(self, kind: Kind, host: str, data: Mapping[str, Any]) -> None:
+    def _refused(self, kind: AuditEventType, host: str, data: Mapping[str, Any]) -> None:
         if host not in self._refusals and len(self._refusals) >= ADDRESSES_MAX:
             host = OTHERS
         count = self._refusals[host] = self._refusals.get(host, 0) + 1
@@ -116,9 +116,9 @@ class Trail:
     def _log_suppressed(self) -> None:
         untold, self._suppressed = self._suppressed, {}
         for host, count in untold.items():
-            self._add(Kind.SUPPRESSED, {"host": host, "refusals": count})
+            self._add(AuditEventType.SUPPRESSED, {"host": host, "refusals": count})
 
-    def _add(self, kind: Kind, data: Mapping[str, Any], room: int = 0) -> None:
+    def _add(self, kind: AuditEventType, data: Mapping[str, Any], room: int = 0) -> None:
         event = self._maker.event(kind, self._clock.wall_ms(), data)
         if self.waiting_bytes + len(event) > (room or self._config.queue_bytes_max):
             self._lost += 1
@@ -131,6 +131,6 @@ class Trail:
     def _log_lost(self) -> None:
         lost, self._lost = self._lost, 0
         if lost:
-            event = self._maker.event(Kind.LOST, self._clock.wall_ms(), {"events": lost})
+            event = self._maker.event(AuditEventType.LOST, self._clock.wall_ms(), {"events": lost})
             self._waiting.append(event)  # small, and there is one at most
             self.waiting_bytes += len(event)

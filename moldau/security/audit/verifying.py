@@ -11,14 +11,14 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from moldau.security.audit.chain import BEGINNING, Link, read
-from moldau.security.audit.events import Kind
-from moldau.security.audit.journal import CLOSED, End
+from moldau.security.audit.chain import GENESIS_HASH, AuditLine, read
+from moldau.security.audit.events import AuditEventType
+from moldau.security.audit.journal import CLOSED, AuditFileEnd
 
-OPENED = f'"type":"moldau.audit.{Kind.OPENED.value}"'.encode()
+OPENED = f'"type":"moldau.audit.{AuditEventType.OPENED.value}"'.encode()
 
 
-class Head(NamedTuple):
+class KnownAuditLine(NamedTuple):
     """A line that is known from elsewhere."""
 
     sequence: int
@@ -26,21 +26,21 @@ class Head(NamedTuple):
 
 
 @dataclass(slots=True)
-class Verdict:
+class AuditVerification:
     """`problems` indicate tampering or damage; `remarks` do not."""
 
     lines: int = 0
     first: int = 0
-    last: End = field(default_factory=End)
+    last: AuditFileEnd = field(default_factory=AuditFileEnd)
     problems: list[str] = field(default_factory=list)
     remarks: list[str] = field(default_factory=list)
 
 
-def verify(files: Iterable[tuple[str, Iterable[bytes]]], known: Head | None = None) -> Verdict:
+def verify(files: Iterable[tuple[str, Iterable[bytes]]], known: KnownAuditLine | None = None) -> AuditVerification:
     """Verify files, oldest first, each given as its name and its lines with their newlines."""
-    verdict = Verdict()
+    verdict = AuditVerification()
     found_known = known is None
-    previous: Link | None = None
+    previous: AuditLine | None = None
     torn = 0
     for name, lines in files:
         first = True
@@ -61,7 +61,7 @@ def verify(files: Iterable[tuple[str, Iterable[bytes]]], known: Head | None = No
             found_known = found_known or (link.sequence, link.chain) == known
             previous, torn, first = link, 0, False
     if previous is not None:
-        verdict.last = End(previous.sequence, previous.chain, torn, CLOSED in previous.said)
+        verdict.last = AuditFileEnd(previous.sequence, previous.chain, torn, CLOSED in previous.said)
         if not verdict.last.closed:
             verdict.remarks.append("the log is not closed: its broker is running or was killed, or it was truncated")
     if torn:
@@ -71,7 +71,7 @@ def verify(files: Iterable[tuple[str, Iterable[bytes]]], known: Head | None = No
     return verdict
 
 
-def _problems(link: Link, previous: Link | None, torn: int, first: bool) -> Iterator[str]:
+def _problems(link: AuditLine, previous: AuditLine | None, torn: int, first: bool) -> Iterator[str]:
     """The problems of a line that follows `previous` and `torn` bytes of a partial line."""
     opening = _opening(link) if first else None
     if first and opening is None:
@@ -80,7 +80,7 @@ def _problems(link: Link, previous: Link | None, torn: int, first: bool) -> Iter
         if opening is not None and not link.holds(opening.chain):
             yield "was changed"
         return
-    if opening is not None and opening.chain == BEGINNING:
+    if opening is not None and opening.chain == GENESIS_HASH:
         yield "starts a new chain: its broker could not read the damaged end of the previous file"
     elif link.sequence > previous.sequence + 1:
         yield f"comes after line {previous.sequence}: {link.sequence - previous.sequence - 1} lines are missing"
@@ -92,7 +92,7 @@ def _problems(link: Link, previous: Link | None, torn: int, first: bool) -> Iter
         yield f"says that {opening.torn} bytes of a half written line precede it; there are {torn}"
 
 
-def _remarks(link: Link, previous: Link | None) -> Iterator[str]:
+def _remarks(link: AuditLine, previous: AuditLine | None) -> Iterator[str]:
     opening = _opening(link)
     if opening is None:
         return
@@ -102,9 +102,9 @@ def _remarks(link: Link, previous: Link | None) -> Iterator[str]:
         yield f"follows an unclean shutdown, or lines after {previous.sequence} were truncated"
 
 
-def _opening(link: Link) -> End | None:
+def _opening(link: AuditLine) -> AuditFileEnd | None:
     """What a file's first line says of the file before; None for any other line."""
     if OPENED not in link.said:
         return None
     data = json.loads(link.said + b"}")["data"]
-    return End(0, data["previous"], data["torn_bytes"], data["closed"])
+    return AuditFileEnd(0, data["previous"], data["torn_bytes"], data["closed"])

@@ -8,12 +8,12 @@ import pytest
 
 from moldau.client.config import Connection
 from moldau.core.server.config import STANDARD_AUTHORIZER
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 
 
 @pytest.fixture(scope="package")
 def connection(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Connection]:
     settings = {"authorizer.class.name": STANDARD_AUTHORIZER, "super.users": "User:ANONYMOUS"}
-    with InProcess(tmp_path_factory.mktemp("declared"), settings) as broker:
+    with InProcessBroker(tmp_path_factory.mktemp("declared"), settings) as broker:
         address = f"127.0.0.1:{broker.port}"
         yield Connection(address, {"bootstrap.servers": address, "log_level": "0"}, 30.0)

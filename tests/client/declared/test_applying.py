@@ -9,12 +9,20 @@ from typing import Any
 
 import pytest
 
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.client.config import Connection
 from moldau.client.connect_rest import ConnectorStatus
 from moldau.client.declared.applying import Applier, password
-from moldau.client.declared.existing import existing
-from moldau.client.declared.items import KINDS, BadDeclaration, Differs, Key, PasswordSource, TopicSize, Value
+from moldau.client.declared.existing import current_state
+from moldau.client.declared.items import (
+    KINDS,
+    InvalidDeclaration,
+    ItemKey,
+    ItemValue,
+    PasswordSource,
+    PlanRejected,
+    TopicSize,
+)
 from moldau.client.declared.ledger import Ledger
 from moldau.client.declared.planning import plan
 
@@ -36,21 +44,21 @@ class Connect:
 
 
 def test_a_cluster_becomes_what_is_wanted_and_goes_back(connection: Connection, tmp_path: Path) -> None:
-    cluster, connect = Cluster(connection), Connect()
+    cluster, connect = Admin(connection), Connect()
     worker: Any = connect
     ledger = Ledger(connection, cluster, "applying")
     made = tmp_path / "bob.password"
-    wanted: dict[Key, Value] = {
-        Key("topic", "declared"): TopicSize(2, 1),
-        Key("setting", "declared", "retention.ms"): "1000",
-        Key("user", "bob", "SCRAM-SHA-256"): PasswordSource(made=str(made)),
-        Key("acl", "allow User:bob read on topic declared"): None,
-        Key("quota", "user=bob,client-id=<default>", "producer_byte_rate"): 1000.0,
-        Key("connector", "logs"): {"name": "logs", "topic": "a"},
+    wanted: dict[ItemKey, ItemValue] = {
+        ItemKey("topic", "declared"): TopicSize(2, 1),
+        ItemKey("setting", "declared", "retention.ms"): "1000",
+        ItemKey("user", "bob", "SCRAM-SHA-256"): PasswordSource(made=str(made)),
+        ItemKey("acl", "allow User:bob read on topic declared"): None,
+        ItemKey("quota", "user=bob,client-id=<default>", "producer_byte_rate"): 1000.0,
+        ItemKey("connector", "logs"): {"name": "logs", "topic": "a"},
     }
 
-    def changed(wanted: dict[Key, Value], ours: list[Key]) -> list[str]:
-        current, _ = existing(connection, cluster, KINDS, worker)
+    def changed(wanted: dict[ItemKey, ItemValue], ours: list[ItemKey]) -> list[str]:
+        current, _ = current_state(connection, cluster, KINDS, worker)
         found = plan(wanted, current, ours)
         assert found.problems == []
         applier = Applier(connection, cluster, ledger, worker)
@@ -64,8 +72,8 @@ def test_a_cluster_becomes_what_is_wanted_and_goes_back(connection: Connection, 
     assert stat.S_IMODE(made.stat().st_mode) == 0o600
     ledger.load()
     assert ledger.made.keys() == wanted.keys()
-    wanted[Key("topic", "declared")] = TopicSize(3)
-    del wanted[Key("setting", "declared", "retention.ms")]
+    wanted[ItemKey("topic", "declared")] = TopicSize(3)
+    del wanted[ItemKey("setting", "declared", "retention.ms")]
     assert changed(wanted, list(ledger.made)) == ["~topic", "-setting"]
     assert len(changed({}, list(ledger.made))) == 5
     last = Ledger(connection, cluster, "applying")
@@ -74,23 +82,23 @@ def test_a_cluster_becomes_what_is_wanted_and_goes_back(connection: Connection, 
 
 
 def test_the_broker_is_asked_before_anything_changes(connection: Connection) -> None:
-    cluster = Cluster(connection)
+    cluster = Admin(connection)
     applier = Applier(connection, cluster, Ledger(connection, cluster, "x"), None)
-    wanted: dict[Key, Value] = {
-        Key("topic", "never"): TopicSize(1, 1),
-        Key("topic", "many"): TopicSize(1, 3),
-        Key("setting", "never", "retention.ms"): "soon",
+    wanted: dict[ItemKey, ItemValue] = {
+        ItemKey("topic", "never"): TopicSize(1, 1),
+        ItemKey("topic", "many"): TopicSize(1, 3),
+        ItemKey("setting", "never", "retention.ms"): "soon",
     }
-    with pytest.raises(Differs, match=r"(?s)topic many: .*--replicas-max.*topic never: .*retention\.ms"):
+    with pytest.raises(PlanRejected, match=r"(?s)topic many: .*--replicas-max.*topic never: .*retention\.ms"):
         applier.check(plan(wanted, {}, []).changes)
     assert "never" not in [topic.name for topic in cluster.topics()]
 
 
 def test_acls_without_an_authorizer_are_refused_before_anything_changes(shared_connection: Connection) -> None:
-    cluster = Cluster(shared_connection)
+    cluster = Admin(shared_connection)
     applier = Applier(shared_connection, cluster, Ledger(shared_connection, cluster, "x"), None)
-    wanted: dict[Key, Value] = {Key("acl", "allow User:bob read on topic declared"): None}
-    with pytest.raises(Differs, match=r"no authorizer.*authorizer\.class\.name"):
+    wanted: dict[ItemKey, ItemValue] = {ItemKey("acl", "allow User:bob read on topic declared"): None}
+    with pytest.raises(PlanRejected, match=r"no authorizer.*authorizer\.class\.name"):
         applier.check(plan(wanted, {}, []).changes)
 
 
@@ -110,5 +118,5 @@ def test_where_passwords_come_from(tmp_path: Path, monkeypatch: pytest.MonkeyPat
         (PasswordSource(file=str(file)), "is empty"),
         (PasswordSource(file=str(tmp_path / "none")), "No such file"),
     ):
-        with pytest.raises(BadDeclaration, match=problem):
+        with pytest.raises(InvalidDeclaration, match=problem):
             password(source, dry=True)

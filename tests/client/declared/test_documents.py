@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from moldau.client.declared.documents import Table, documents, text_of, texts
-from moldau.client.declared.items import BadDeclaration
+from moldau.client.declared.documents import DocumentTable, documents, text_of, texts
+from moldau.client.declared.items import InvalidDeclaration
 from moldau.core.base.errors import MoldauError
 
 
@@ -68,33 +68,35 @@ def test_what_is_broken_is_named(name: str, text: str, problem: str) -> None:
 
 def test_without_pyyaml_it_says_what_to_install(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "yaml", None)
-    with pytest.raises(BadDeclaration, match=r"needs PyYAML.* -m pip install .*pyyaml"):
+    with pytest.raises(InvalidDeclaration, match=r"needs PyYAML.* -m pip install .*pyyaml"):
         read("a.yaml", "a: 1")
     assert read("a.toml", "a = 1") == [{"a": 1}]
 
 
 def test_tables_refuse_what_nobody_knows() -> None:
-    table = Table({"a": 1, "b": {"c": "x"}, "n": "3", "rest": 1}, "file")
+    table = DocumentTable({"a": 1, "b": {"c": "x"}, "n": "3", "rest": 1}, "file")
     assert (table.text("a"), table.text("none", "-"), table.positive_int("n"), table.positive_int("none")) == (
         "1",
         "-",
         3,
         None,
     )
-    assert [(name, inner.text("c")) for name, inner in Table({"t": {"x": {"c": "1"}}}, "f").tables("t")] == [("x", "1")]
-    with pytest.raises(BadDeclaration, match="file: b is unknown; valid keys are a, n"):
+    assert [(name, inner.text("c")) for name, inner in DocumentTable({"t": {"x": {"c": "1"}}}, "f").tables("t")] == [
+        ("x", "1")
+    ]
+    with pytest.raises(InvalidDeclaration, match="file: b is unknown; valid keys are a, n"):
         table.end("a, n")
     for value in ("0", "-1", "x", "1.5", "²"):
-        with pytest.raises(BadDeclaration, match="not a positive integer"):
-            Table({"n": value}, "file").positive_int("n")
-    with pytest.raises(BadDeclaration, match="a mapping"):
+        with pytest.raises(InvalidDeclaration, match="not a positive integer"):
+            DocumentTable({"n": value}, "file").positive_int("n")
+    with pytest.raises(InvalidDeclaration, match="a mapping"):
         table.table("rest")
-    with pytest.raises(BadDeclaration, match="must be a list"):
-        Table({"a": 1}, "file").rows("a")
+    with pytest.raises(InvalidDeclaration, match="must be a list"):
+        DocumentTable({"a": 1}, "file").rows("a")
 
 
 def test_settings_are_texts() -> None:
     found = texts({"a": {"b": True, "c": {"d": 1}}, "e": ["x", 2], "f": None}, "")
     assert found == {"a.b": "true", "a.c.d": "1", "e": "x,2"}
-    with pytest.raises(BadDeclaration, match="a string or a number"):
+    with pytest.raises(InvalidDeclaration, match="a string or a number"):
         text_of([{"a": 1}], "file")

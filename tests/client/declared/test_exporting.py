@@ -5,34 +5,34 @@ from __future__ import annotations
 import pytest
 
 from moldau.client.declared.documents import documents
-from moldau.client.declared.exporting import FORMATS, written
-from moldau.client.declared.items import KEPT, Key, PasswordSource, TopicSize, Value, Wanted
+from moldau.client.declared.exporting import FORMATS, render
+from moldau.client.declared.items import HIDDEN, DeclaredState, ItemKey, ItemValue, PasswordSource, TopicSize
 from moldau.client.declared.plain import declare, entity_text
 from moldau.client.declared.planning import plan
 
 ODD = 'a "b" \\ # {x}: é\u2028\x7f'
-ITEMS: dict[Key, Value] = {
-    Key("topic", "orders"): TopicSize(3, 1),
-    Key("topic", "a.b"): TopicSize(1, 1),
-    Key("topic", "1"): TopicSize(1, 1),
-    Key("setting", "a.b", "retention.ms"): "1000",
-    Key("user", ODD, "SCRAM-SHA-512"): PasswordSource(),
-    Key("user", "no", "SCRAM-SHA-256"): PasswordSource(),
-    Key("acl", 'allow "User:a b" read on topic prefixed x'): None,
-    Key("quota", "user=a,client-id=<default>", "request_percentage"): 12.5,
-    Key("quota", "ip=10.0.0.1", "connection_creation_rate"): 1048576.0,
+ITEMS: dict[ItemKey, ItemValue] = {
+    ItemKey("topic", "orders"): TopicSize(3, 1),
+    ItemKey("topic", "a.b"): TopicSize(1, 1),
+    ItemKey("topic", "1"): TopicSize(1, 1),
+    ItemKey("setting", "a.b", "retention.ms"): "1000",
+    ItemKey("user", ODD, "SCRAM-SHA-512"): PasswordSource(),
+    ItemKey("user", "no", "SCRAM-SHA-256"): PasswordSource(),
+    ItemKey("acl", 'allow "User:a b" read on topic prefixed x'): None,
+    ItemKey("quota", "user=a,client-id=<default>", "request_percentage"): 12.5,
+    ItemKey("quota", "ip=10.0.0.1", "connection_creation_rate"): 1048576.0,
     # The user of a client certificate.
-    Key("quota", entity_text({"user": "CN=a,O=b,ip=c", "client-id": 'x, "y"'}), "producer_byte_rate"): 7.0,
-    Key("connector", "logs"): {"name": "logs", "x": ODD, "password": "pencil", "db.password": "${file:/run/s:p}"},
+    ItemKey("quota", entity_text({"user": "CN=a,O=b,ip=c", "client-id": 'x, "y"'}), "producer_byte_rate"): 7.0,
+    ItemKey("connector", "logs"): {"name": "logs", "x": ODD, "password": "pencil", "db.password": "${file:/run/s:p}"},
 }
 
 
 @pytest.mark.parametrize("form", FORMATS)
 def test_it_reads_back_as_the_same_and_holds_no_passwords(form: str) -> None:
-    text = written(ITEMS, form)
+    text = render(ITEMS, form)
     assert "pencil" not in text
-    assert KEPT in text
-    wanted = Wanted()
+    assert HIDDEN in text
+    wanted = DeclaredState()
     for document in documents(f"a.{form}", text.encode()):
         declare(document, "a", wanted)
     assert wanted.items.keys() == ITEMS.keys()
@@ -41,4 +41,4 @@ def test_it_reads_back_as_the_same_and_holds_no_passwords(form: str) -> None:
 
 @pytest.mark.parametrize("form", FORMATS)
 def test_nothing_is_a_file_too(form: str) -> None:
-    assert list(documents(f"a.{form}", written({}, form).encode())) == []
+    assert list(documents(f"a.{form}", render({}, form).encode())) == []

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.client.declared.items import TOPIC, BadDeclaration, Key, PasswordSource, TopicSize, Wanted
+from moldau.client.declared.items import TOPIC, DeclaredState, InvalidDeclaration, ItemKey, PasswordSource, TopicSize
 
 
 def test_two_files_may_say_the_same_but_not_disagree() -> None:
-    wanted = Wanted()
-    wanted.add(Key(TOPIC, "orders"), TopicSize(3), "a.yaml")
-    wanted.add(Key(TOPIC, "orders"), TopicSize(3), "b.yaml")
-    with pytest.raises(BadDeclaration, match=r"b\.yaml: topic orders conflicts with its declaration in a\.yaml"):
-        wanted.add(Key(TOPIC, "orders"), TopicSize(4), "b.yaml")
+    wanted = DeclaredState()
+    wanted.add(ItemKey(TOPIC, "orders"), TopicSize(3), "a.yaml")
+    wanted.add(ItemKey(TOPIC, "orders"), TopicSize(3), "b.yaml")
+    with pytest.raises(InvalidDeclaration, match=r"b\.yaml: topic orders conflicts with its declaration in a\.yaml"):
+        wanted.add(ItemKey(TOPIC, "orders"), TopicSize(4), "b.yaml")
 
 
 def test_a_password_does_not_show() -> None:
@@ -22,10 +22,10 @@ def test_a_password_does_not_show() -> None:
 
 def test_a_smaller_cluster_has_fewer_replicas() -> None:
     def limited(most: int) -> list[object]:
-        wanted = Wanted()
-        wanted.add(Key("topic", "orders"), TopicSize(6, 3), "a")
-        wanted.add(Key("topic", "any"), TopicSize(6), "a")
-        wanted.add(Key("setting", "orders", "min.insync.replicas"), "2", "a")
+        wanted = DeclaredState()
+        wanted.add(ItemKey("topic", "orders"), TopicSize(6, 3), "a")
+        wanted.add(ItemKey("topic", "any"), TopicSize(6), "a")
+        wanted.add(ItemKey("setting", "orders", "min.insync.replicas"), "2", "a")
         wanted.limit_replicas(most)
         return list(wanted.items.values())
 

@@ -2,23 +2,23 @@
 
 from __future__ import annotations
 
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.client.config import Connection
-from moldau.client.declared.items import Key
+from moldau.client.declared.items import ItemKey
 from moldau.client.declared.ledger import Ledger, topic_of
 
-ORDERS, BOB = Key("topic", "orders"), Key("user", "bob", "SCRAM-SHA-512")
+ORDERS, BOB = ItemKey("topic", "orders"), ItemKey("user", "bob", "SCRAM-SHA-512")
 
 
-def made(connection: Connection, name: str) -> dict[Key, str]:
-    ledger = Ledger(connection, Cluster(connection), name)
+def made(connection: Connection, name: str) -> dict[ItemKey, str]:
+    ledger = Ledger(connection, Admin(connection), name)
     ledger.load()
     return ledger.made
 
 
 def test_each_set_finds_its_own(connection: Connection) -> None:
     assert made(connection, "mine") == {}
-    cluster = Cluster(connection)
+    cluster = Admin(connection)
     Ledger(connection, cluster, "mine").record({})
     Ledger(connection, cluster, "mine").record({ORDERS: "id", BOB: ""})
     Ledger(connection, cluster, "theirs").record({ORDERS: "other"})
@@ -28,14 +28,14 @@ def test_each_set_finds_its_own(connection: Connection) -> None:
 
 
 def test_strange_records_are_passed_over(connection: Connection) -> None:
-    ledger = Ledger(connection, Cluster(connection), "mine")
+    ledger = Ledger(connection, Admin(connection), "mine")
     for key, value in ((None, b"x"), (b"x", b"{}"), (b'["mine","topic"]', b"{}"), (b'["mine","a","b","c"]', b"x")):
         ledger._take(key, value)
     assert ledger.made == {}
 
 
 def test_a_new_set_has_its_own_topic_and_an_old_one_stays(connection: Connection) -> None:
-    cluster = Cluster(connection)
+    cluster = Admin(connection)
     Ledger(connection, cluster, "default").prepare()
     producer = connection.producer({})
     producer.produce("_moldau-applied", b'{"id":"V797"}', b'["old","topic","orders",""]')  # as e7dcdba1 writes it

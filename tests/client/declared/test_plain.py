@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
-from moldau.client.declared.items import BadDeclaration, Key, PasswordSource, TopicSize, Wanted
+from moldau.client.declared.items import DeclaredState, InvalidDeclaration, ItemKey, PasswordSource, TopicSize
 from moldau.client.declared.plain import declare
 
 
 def items(**document: Any) -> dict[Any, Any]:
-    wanted = Wanted()
+    wanted = DeclaredState()
     declare(document, "dir/a.toml", wanted)
     return wanted.items
 
@@ -28,16 +28,16 @@ def test_everything() -> None:
         connectors={"logs": {"connector.class": "x", "tasks.max": 1}},
         **{"x-defaults": {"what": "anchors name"}},
     ) == {
-        Key("topic", "orders"): TopicSize(3, None),
-        Key("setting", "orders", "retention.ms"): "1000",
-        Key("setting", "orders", "cleanup.policy"): "compact",
-        Key("topic", "a"): TopicSize(None, None),
-        Key("user", "bob", "SCRAM-SHA-512"): PasswordSource(),
-        Key("user", "eve", "SCRAM-SHA-256"): PasswordSource(made="dir/eve"),
-        Key("acl", "allow User:alice read on topic orders"): None,
-        Key("acl", "allow User:alice write on topic orders"): None,
-        Key("quota", "user=alice,client-id=<default>", "producer_byte_rate"): 1000.0,
-        Key("connector", "logs"): {"name": "logs", "connector.class": "x", "tasks.max": "1"},
+        ItemKey("topic", "orders"): TopicSize(3, None),
+        ItemKey("setting", "orders", "retention.ms"): "1000",
+        ItemKey("setting", "orders", "cleanup.policy"): "compact",
+        ItemKey("topic", "a"): TopicSize(None, None),
+        ItemKey("user", "bob", "SCRAM-SHA-512"): PasswordSource(),
+        ItemKey("user", "eve", "SCRAM-SHA-256"): PasswordSource(made="dir/eve"),
+        ItemKey("acl", "allow User:alice read on topic orders"): None,
+        ItemKey("acl", "allow User:alice write on topic orders"): None,
+        ItemKey("quota", "user=alice,client-id=<default>", "producer_byte_rate"): 1000.0,
+        ItemKey("connector", "logs"): {"name": "logs", "connector.class": "x", "tasks.max": "1"},
     }
 
 
@@ -56,5 +56,5 @@ def test_everything() -> None:
     ],
 )
 def test_what_cannot_be_is_named(document: dict[str, Any], problem: str) -> None:
-    with pytest.raises(BadDeclaration, match=problem):
+    with pytest.raises(InvalidDeclaration, match=problem):
         items(**document)

@@ -7,12 +7,12 @@ from typing import Any
 import pytest
 
 from moldau.client.declared.documents import documents
-from moldau.client.declared.items import BadDeclaration, Key, PasswordSource, TopicSize, Wanted
+from moldau.client.declared.items import DeclaredState, InvalidDeclaration, ItemKey, PasswordSource, TopicSize
 from moldau.client.declared.strimzi import declare, is_resource
 
 
-def wanted(text: str, cluster: str = "") -> Wanted:
-    found = Wanted()
+def wanted(text: str, cluster: str = "") -> DeclaredState:
+    found = DeclaredState()
     declare([("k/a.yaml", document) for document in documents("k/a.yaml", text.encode())], found, cluster)
     return found
 
@@ -27,9 +27,9 @@ def test_topics_of_every_version() -> None:
         for version in ("v1", "v1beta2", "v1beta1", "v1alpha1")
     )
     found = wanted(text + resource("KafkaTopic", "{topicName: My_Topic}", "my-topic")).items
-    assert found[Key("topic", "v1beta1")] == TopicSize(3, 2)
-    assert found[Key("setting", "v1", "retention.ms")] == "1000"
-    assert found[Key("topic", "My_Topic")] == TopicSize()
+    assert found[ItemKey("topic", "v1beta1")] == TopicSize(3, 2)
+    assert found[ItemKey("setting", "v1", "retention.ms")] == "1000"
+    assert found[ItemKey("topic", "My_Topic")] == TopicSize()
 
 
 def test_users_with_their_rights() -> None:
@@ -42,10 +42,10 @@ def test_users_with_their_rights() -> None:
         + resource("KafkaUser", "{authentication: {type: tls}, quotas: {producerByteRate: 5}}", "eve")
     )
     assert found.items == {
-        Key("user", "alice", "SCRAM-SHA-512"): PasswordSource(made="k/alice.password"),
-        Key("acl", "allow User:alice write on transactional-id prefixed a-"): None,
-        Key("acl", "deny User:alice idempotent-write on cluster from 10.0.0.1"): None,
-        Key("quota", "user=CN=eve", "producer_byte_rate"): 5.0,
+        ItemKey("user", "alice", "SCRAM-SHA-512"): PasswordSource(made="k/alice.password"),
+        ItemKey("acl", "allow User:alice write on transactional-id prefixed a-"): None,
+        ItemKey("acl", "deny User:alice idempotent-write on cluster from 10.0.0.1"): None,
+        ItemKey("quota", "user=CN=eve", "producer_byte_rate"): 5.0,
     }
     assert "moldau cert issue eve" in found.notes[0]
 
@@ -57,17 +57,17 @@ def test_only_what_strimzi_itself_would_touch() -> None:
     unmanaged = "unmanaged, annotations: {strimzi.io/managed: 'false'}"
     managed = "managed, annotations: {strimzi.io/managed: 'true'}"
     found = wanted(offsets + "".join(resource("KafkaTopic", "{}", name) for name in (paused, unmanaged, managed)))
-    assert list(found.items) == [Key("topic", "managed")]
+    assert list(found.items) == [ItemKey("topic", "managed")]
     assert len(found.notes) == 3
 
 
 def test_resources_of_several_clusters_are_not_mixed() -> None:
     names = [f"{name}, labels: {{strimzi.io/cluster: {name}}}" for name in ("source", "target")]
     text = "".join(resource("KafkaTopic", "{}", name) for name in [*names, "everywhere"])
-    with pytest.raises(BadDeclaration, match=r"for the clusters source, target.*--strimzi-cluster NAME"):
+    with pytest.raises(InvalidDeclaration, match=r"for the clusters source, target.*--strimzi-cluster NAME"):
         wanted(text)
     assert [key.name for key in wanted(text, "target").items] == ["target", "everywhere"]
-    with pytest.raises(BadDeclaration, match=r"has the label strimzi.io/cluster: other"):
+    with pytest.raises(InvalidDeclaration, match=r"has the label strimzi.io/cluster: other"):
         wanted(text, "other")
 
 
@@ -76,16 +76,18 @@ def test_passwords_of_secrets() -> None:
     secret = "apiVersion: v1\nkind: Secret\nmetadata: {name: s}\n"
     for data in ("data: {p: cGVuY2ls}", "stringData: {p: pencil}"):
         found = wanted(resource("KafkaUser", login) + secret + data).items
-        assert found[Key("user", "alice", "SCRAM-SHA-512")] == PasswordSource(text="pencil")
+        assert found[ItemKey("user", "alice", "SCRAM-SHA-512")] == PasswordSource(text="pencil")
     made = "apiVersion: v1\nkind: Secret\nmetadata: {name: alice}\ndata: {password: cGVuY2ls}\n"
     found = wanted(resource("KafkaUser", "{authentication: {type: scram-sha-512}}") + made).items
-    assert found[Key("user", "alice", "SCRAM-SHA-512")] == PasswordSource(text="pencil"), "the one that Strimzi made"
+    assert found[ItemKey("user", "alice", "SCRAM-SHA-512")] == PasswordSource(text="pencil"), (
+        "the one that Strimzi made"
+    )
     for more, problem in (
         ("", "kubectl get secret s"),
         (secret, "no key p"),
         (secret + "data: {p: '%'}", "not base64"),
     ):
-        with pytest.raises(BadDeclaration, match=problem):
+        with pytest.raises(InvalidDeclaration, match=problem):
             wanted(resource("KafkaUser", login) + more)
 
 
@@ -101,7 +103,7 @@ def test_connectors_lists_and_what_is_not_ours() -> None:
     found = wanted(
         f"apiVersion: v1\nkind: List\nitems:\n- {items.strip()}\n---\napiVersion: apps/v1\nkind: Deployment\n"
     )
-    assert found.items[Key("connector", "logs")] == {
+    assert found.items[ItemKey("connector", "logs")] == {
         "name": "logs",
         "connector.class": "x.Y",
         "tasks.max": "2",
@@ -123,7 +125,7 @@ def test_connectors_lists_and_what_is_not_ours() -> None:
     ],
 )
 def test_what_cannot_be_is_named(kind: str, spec: str, problem: Any) -> None:
-    with pytest.raises(BadDeclaration, match=problem):
+    with pytest.raises(InvalidDeclaration, match=problem):
         wanted(resource(kind, spec))
-    with pytest.raises(BadDeclaration, match=r"no metadata\.name"):
+    with pytest.raises(InvalidDeclaration, match=r"no metadata\.name"):
         wanted(resource(kind, "{}", name="''"))

@@ -7,8 +7,8 @@ import re
 from hypothesis import given
 from hypothesis import strategies as st
 
-from moldau.connect.files.events import Events, lines_of
-from moldau.connect.files.positions import Block
+from moldau.connect.files.events import MultilineAssembler, lines_of
+from moldau.connect.files.positions import LineBlock
 
 EVENTS = st.lists(st.lists(st.sampled_from(["", "more", " x"]), max_size=3), min_size=1, max_size=8)
 
@@ -22,15 +22,15 @@ EVENTS = st.lists(st.lists(st.sampled_from(["", "more", " x"]), max_size=3), min
 def test_events_come_out_whole_and_in_order(events: list[list[str]], cuts: list[int], most: int, encoding: str) -> None:
     texts = ["\n".join([f"E{number}", *more]) for number, more in enumerate(events)]
     lines = ["E0 first", *"\n".join(texts).split("\n")]
-    joiner = Events(re.compile("^E"), 1000)
+    joiner = MultilineAssembler(re.compile("^E"), 1000)
     found: list[str] = []
     start = position = 0
-    blocks: list[Block] = []
+    blocks: list[LineBlock] = []
     while lines:
         cut = cuts.pop() if cuts else len(lines)
         data = "".join(f"{line}\n" for line in lines[:cut]).encode(encoding)
         del lines[:cut]
-        blocks += joiner.whole(Block("a", "g", data, start, encoding), 0)
+        blocks += joiner.whole(LineBlock("a", "g", data, start, encoding), 0)
         start += len(data)
     assert joiner.overdue(999) == []
     blocks += joiner.overdue(1000)
@@ -46,22 +46,22 @@ def test_events_come_out_whole_and_in_order(events: list[list[str]], cuts: list[
 
 
 def test_an_event_that_is_too_long_is_not_held_back() -> None:
-    joiner = Events(re.compile("^E"), 1000)
-    block = Block("a", "g", b"E\n" + b"x" * 99 + b"\n" * (1 << 19), 0)
+    joiner = MultilineAssembler(re.compile("^E"), 1000)
+    block = LineBlock("a", "g", b"E\n" + b"x" * 99 + b"\n" * (1 << 19), 0)
     assert joiner.whole(block, 0) == [block]
     assert not joiner.waiting
 
 
 def test_a_held_event_whose_line_end_was_passed_over_is_not_lost() -> None:
-    joiner = Events(re.compile("^E"), 1000)
-    first, second = Block("a", "g", b"E1", 0), Block("a", "g", b"E2\n", 3)
+    joiner = MultilineAssembler(re.compile("^E"), 1000)
+    first, second = LineBlock("a", "g", b"E1", 0), LineBlock("a", "g", b"E2\n", 3)
     assert joiner.whole(first, 0) == []
     assert joiner.whole(second, 0) == [first]
     assert joiner.overdue(1000) == [second]
 
 
 def test_lines_in_pieces() -> None:
-    block = Block("a", "g", b"one\r\ntwo\n\nfour\n", 10)
+    block = LineBlock("a", "g", b"one\r\ntwo\n\nfour\n", 10)
     assert [(piece.start, piece.data, list(texts)) for piece, texts in lines_of(block, 3)] == [
         (10, b"one\r\ntwo\n\n", ["one", "two", ""]),
         (20, b"four\n", ["four"]),
@@ -77,16 +77,16 @@ def test_each_line_of_a_long_event_is_looked_at_once() -> None:
             return text.startswith("E")
 
     begins, start, found = Counted(), 0, []
-    joiner = Events(begins, 1000)  # type: ignore[arg-type]
+    joiner = MultilineAssembler(begins, 1000)  # type: ignore[arg-type]
     for line in (b"E1\n", *[b" more\n"] * 200, b"E2\n"):
-        found += joiner.whole(Block("a", "g", line, start), 0)
+        found += joiner.whole(LineBlock("a", "g", line, start), 0)
         start += len(line)
     assert [block.data for block in found] == [b"E1\n" + b" more\n" * 200]
     assert begins.looks < 300
 
 
 def test_a_line_that_comes_in_two_pieces_begins_one_event() -> None:
-    joiner = Events(re.compile("^E"), 1000)
-    assert joiner.whole(Block("a", "g", b"E1\n m", 0), 0) == []
-    assert joiner.whole(Block("a", "g", b"Ere\n", 5), 0) == []
-    assert joiner.overdue(1000) == [Block("a", "g", b"E1\n mEre\n", 0)]
+    joiner = MultilineAssembler(re.compile("^E"), 1000)
+    assert joiner.whole(LineBlock("a", "g", b"E1\n m", 0), 0) == []
+    assert joiner.whole(LineBlock("a", "g", b"Ere\n", 5), 0) == []
+    assert joiner.overdue(1000) == [LineBlock("a", "g", b"E1\n mEre\n", 0)]

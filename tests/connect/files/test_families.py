@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.connect.files.families import family_of, oldest_first
+from moldau.connect.files.families import oldest_first, original_path
 
 
 @pytest.mark.parametrize(
@@ -25,7 +25,7 @@ from moldau.connect.files.families import family_of, oldest_first
     ],
 )
 def test_the_family_of_a_name(path: str, family: str) -> None:
-    assert family_of(path) == family
+    assert original_path(path) == family
 
 
 def test_older_names_come_first() -> None:

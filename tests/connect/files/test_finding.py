@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from moldau.connect.files.finding import Finder
+from moldau.connect.files.finding import FileFinder
 from moldau.connect.files.log_files import OsLogFiles
 
 
@@ -21,7 +21,7 @@ def folder(tmp_path: Path) -> Path:
 def found(folder: Path, named: list[str], **where: list[str]) -> tuple[list[str], dict[str, str]]:
     left_out: dict[str, str] = {}
     full = {kind: [f"{folder}/{path}" for path in paths] for kind, paths in {"named": named, **where}.items()}
-    finder = Finder(
+    finder = FileFinder(
         OsLogFiles(),
         full["named"],
         full.get("folders", []),

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from moldau.connect.files.gzipped import Unzipped, glance
+from moldau.connect.files.gzipped import GzipFiles, peek_gzip
 from moldau.connect.files.log_files import OsLogFiles
 
 CONTENT = b"".join(b"line %d of a log\n" % number for number in range(200_000))
@@ -26,7 +26,7 @@ def path(tmp_path_factory: pytest.TempPathFactory) -> str:
 @given(reads=st.lists(st.tuples(st.integers(0, len(CONTENT) + 9), st.integers(1, 1 << 19)), max_size=5))
 @settings(max_examples=30, deadline=None)
 def test_any_piece_can_be_read(path: str, reads: list[tuple[int, int]]) -> None:
-    files = Unzipped(OsLogFiles())
+    files = GzipFiles(OsLogFiles())
     handle = files.open(path)
     assert files.fstat(handle).size == len(CONTENT)
     for position, size in reads:
@@ -36,7 +36,7 @@ def test_any_piece_can_be_read(path: str, reads: list[tuple[int, int]]) -> None:
 
 def test_long_repetitions_come_out_whole(tmp_path: Path) -> None:
     (tmp_path / "a.gz").write_bytes(gzip.compress(b"\n" * 5_000_000))
-    files = Unzipped(OsLogFiles())
+    files = GzipFiles(OsLogFiles())
     handle = files.open(str(tmp_path / "a.gz"))
     assert files.pread(handle, 10, 4_999_995) == b"\n" * 5
     assert files.fstat(handle).size == 5_000_000
@@ -45,13 +45,13 @@ def test_long_repetitions_come_out_whole(tmp_path: Path) -> None:
 
 def test_a_glance(tmp_path: Path) -> None:
     (tmp_path / "a.gz").write_bytes(gzip.compress(CONTENT))
-    found = glance(OsLogFiles(), str(tmp_path / "a.gz"))
+    found = peek_gzip(OsLogFiles(), str(tmp_path / "a.gz"))
     assert (found.head, found.length) == (CONTENT[:4096], len(CONTENT))
 
 
 def test_what_is_not_complete_is_an_error(tmp_path: Path) -> None:
     half = tmp_path / "half.gz"
-    files = Unzipped(OsLogFiles())
+    files = GzipFiles(OsLogFiles())
     for content in (b"", gzip.compress(CONTENT)[:-9], b"no gzip at all, but long enough\n"):
         half.write_bytes(content)
         handle = files.open(str(half))
@@ -59,12 +59,12 @@ def test_what_is_not_complete_is_an_error(tmp_path: Path) -> None:
             files.fstat(handle)
         files.close(handle)
     with pytest.raises(OSError, match="not a complete gzip file"):
-        glance(OsLogFiles(), str(half))
+        peek_gzip(OsLogFiles(), str(half))
 
 
 def test_other_files_are_as_they_are(tmp_path: Path) -> None:
     (tmp_path / "a.log").write_bytes(b"text")
-    files = Unzipped(OsLogFiles())
+    files = GzipFiles(OsLogFiles())
     assert files.list(str(tmp_path)) == ["a.log"]
     handle = files.open(str(tmp_path / "a.log"))
     assert (files.fstat(handle).size, files.pread(handle, 2, 1)) == (4, b"ex")

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from moldau.connect.files.listings import Listings
+from moldau.connect.files.listings import DirectoryListings
 from moldau.connect.files.log_files import OsLogFiles
 
 
 def test_a_name_counts_only_as_a_whole(tmp_path: Path) -> None:
     for name in ("web1.log.1", "web1-2026.log", "web10.log", "cobweb1.log"):
         (tmp_path / name).touch()
-    found = Listings(OsLogFiles(), ()).of(str(tmp_path)).named_after("web1.log")
+    found = DirectoryListings(OsLogFiles(), ()).of(str(tmp_path)).named_after("web1.log")
     assert sorted(Path(path).name for path in found) == ["web1-2026.log", "web1.log.1"]

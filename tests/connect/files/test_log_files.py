@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from moldau.connect.files.log_files import OsLogFiles, unreadable
+from moldau.connect.files.log_files import OsLogFiles, why_not_text
 
 
 def test_kinds_of_files(tmp_path: Path) -> None:
@@ -42,4 +42,4 @@ def test_reading(tmp_path: Path) -> None:
     ],
 )
 def test_what_is_left_out(data: bytes, reason: str | None) -> None:
-    assert unreadable(data) == reason
+    assert why_not_text(data) == reason

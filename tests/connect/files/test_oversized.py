@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from moldau.connect.files.oversized import MOST_BYTES, size_of
+from moldau.connect.files.oversized import MAX_VALUE_BYTES, size_of
 from moldau.connect.files.source import FileSource
 from moldau.connect.testing import MemoryTopics
 
@@ -18,5 +18,5 @@ def test_no_value_is_too_large_and_no_text_is_lost(tmp_path: Path, parser: dict[
     topics = MemoryTopics()
     topics.run(FileSource("c", {"file": f"{tmp_path}/a.log", "topic": "t", **parser}))
     values = [each.value for each in topics.records]
-    assert max(map(size_of, values)) <= MOST_BYTES
+    assert max(map(size_of, values)) <= MAX_VALUE_BYTES
     assert "".join(value["message"] if parser else value for value in values) == f"before{line}after"

@@ -10,15 +10,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from moldau.connect.files.parsed import value_of
-from moldau.connect.files.parsers import NAMES, Parsers
-from moldau.connect.files.times import Times
+from moldau.connect.files.parsers import NAMES, LineParsers
+from moldau.connect.files.times import TimestampParser
 
 NOW = round(datetime(2026, 11, 24, 15, tzinfo=UTC).timestamp() * 1000)
 AT = round(datetime(2026, 11, 24, 14, 49, 1, tzinfo=UTC).timestamp() * 1000)
 
 
 def parsed(name: str, line: str, pattern: str | None = None) -> dict[str, Any] | None:
-    found = Parsers(Times(UTC, lambda: NOW)).get(name, pattern)(line)
+    found = LineParsers(TimestampParser(UTC, lambda: NOW)).get(name, pattern)(line)
     return None if found is None else value_of(found, "/log", NOW)
 
 

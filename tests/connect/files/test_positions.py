@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from moldau.connect.files.positions import CHECKED, Block, position_header, position_of
+from moldau.connect.files.positions import CHECKSUM_BYTES, LineBlock, position_header, position_of
 
 
 @given(st.binary(max_size=50), st.integers(0, 1 << 60), st.booleans())
@@ -27,7 +27,7 @@ def test_foreign_headers_are_no_positions(header: bytes) -> None:
 
 @given(
     st.sampled_from([0, 7]),
-    st.one_of(st.binary(max_size=9), st.integers(CHECKED - 5, CHECKED + 1).map(lambda size: b"x" * size)),
+    st.one_of(st.binary(max_size=9), st.integers(CHECKSUM_BYTES - 5, CHECKSUM_BYTES + 1).map(lambda size: b"x" * size)),
     st.sampled_from([b"", b"\n", b"\r\n"]),
     st.booleans(),
 )
@@ -35,7 +35,7 @@ def test_what_stood_around_a_line_counts_for_its_check(start: int, value: bytes,
     stored = (b"\xef\xbb\xbf" if marked and start == 0 else b"") + value + line_end
     found = position_of("key", value, position_header("g-1", start, start + len(stored)), 5)
     assert found is not None
-    assert found[1].check == zlib.crc32(stored[:CHECKED])
+    assert found[1].check == zlib.crc32(stored[:CHECKSUM_BYTES])
 
 
 @given(
@@ -48,7 +48,7 @@ def test_lines_in_utf8_are_the_same_without_decoding(lines: list[bytes], start: 
     data = b"\n".join(lines) + b"\n" * ended
     if not data:
         return
-    block = Block("a", "g", data, start)
+    block = LineBlock("a", "g", data, start)
     assert block.is_utf8
     pieces = list(block.pieces(most))
     assert [line.decode() for _, some in pieces for line in some] == block.texts()
@@ -60,5 +60,5 @@ def test_lines_in_utf8_are_the_same_without_decoding(lines: list[bytes], start: 
 
 
 def test_what_is_no_text_in_utf8_is_seen() -> None:
-    assert not Block("a", "g", b"\xe4\n", 0).is_utf8
-    assert not Block("a", "g", b"a\n", 0, "iso8859-1").is_utf8
+    assert not LineBlock("a", "g", b"\xe4\n", 0).is_utf8
+    assert not LineBlock("a", "g", b"a\n", 0, "iso8859-1").is_utf8

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from moldau.connect.files.follower import Follower
+from moldau.connect.files.follower import FileFollower
 from moldau.connect.files.log_files import OsLogFiles
-from moldau.connect.files.positions import Position
+from moldau.connect.files.positions import FilePosition
 from tests.support.scale import amount
 
 SCHEMES = (
@@ -26,7 +26,7 @@ SCHEMES = (
 )
 
 
-def drain(follower: Follower, positions: dict[str, Position], now_ms: int) -> list[str]:
+def drain(follower: FileFollower, positions: dict[str, FilePosition], now_ms: int) -> list[str]:
     lines = []
     while blocks := follower.read(now_ms):
         for block in blocks:
@@ -45,7 +45,7 @@ def test_every_line_arrives_once_and_in_order(tmp_path: Path, seed: int) -> None
     (tmp_path / "links/web.log").symlink_to(log)
     pattern = f"{tmp_path}/" + rng.choice(["logs/app.log", "links/*.log", "logs/*.log", "logs/*", "**/*"])
     written: list[str] = []
-    positions: dict[str, Position] = {}
+    positions: dict[str, FilePosition] = {}
 
     def write(now_s: int) -> None:
         lines = [f"line {len(written) + n} of the program that is followed" for n in range(rng.randint(1, 4))]
@@ -56,7 +56,7 @@ def test_every_line_arrives_once_and_in_order(tmp_path: Path, seed: int) -> None
             os.utime(path, (now_s, now_s))
 
     write(1)
-    follower = Follower(OsLogFiles(), [], [], {}, patterns=[pattern], most_files=most_files)
+    follower = FileFollower(OsLogFiles(), [], [], {}, patterns=[pattern], most_files=most_files)
     found = drain(follower, positions, 1500)
     for step in range(1, 16):
         now_s = 100 * step
@@ -75,7 +75,7 @@ def test_every_line_arrives_once_and_in_order(tmp_path: Path, seed: int) -> None
         if rng.random() < 0.3:
             follower.close()
             ran_ms = max(position.seen_ms for position in positions.values())
-            follower = Follower(
+            follower = FileFollower(
                 OsLogFiles(), [], [], positions, patterns=[pattern], most_files=most_files, ran_ms=ran_ms
             )
         if rng.random() < 0.4 or step == 15:
@@ -94,15 +94,15 @@ def test_every_line_arrives_once_and_in_order(tmp_path: Path, seed: int) -> None
     )
 
 
-def run(folder: Path, pattern: str, positions: dict[str, Position]) -> tuple[list[str], dict[str, str]]:
-    follower = Follower(OsLogFiles(), [], [], positions, patterns=[f"{folder}/{pattern}"], once=True)
+def run(folder: Path, pattern: str, positions: dict[str, FilePosition]) -> tuple[list[str], dict[str, str]]:
+    follower = FileFollower(OsLogFiles(), [], [], positions, patterns=[f"{folder}/{pattern}"], once=True)
     lines = drain(follower, positions, 1)
     follower.close()
     return lines, follower.left_out
 
 
 def test_numbered_files_with_equal_lines_are_not_rotations(tmp_path: Path) -> None:
-    positions: dict[str, Position] = {}
+    positions: dict[str, FilePosition] = {}
     for name in ("10.0.0.1", "10.0.0.2", "worker.1", "worker.2"):
         (tmp_path / name).write_text("started\n")
         assert run(tmp_path, "*", positions)[0] == ["started"]
@@ -110,7 +110,7 @@ def test_numbered_files_with_equal_lines_are_not_rotations(tmp_path: Path) -> No
 
 
 def test_content_that_is_gone_is_reported(tmp_path: Path) -> None:
-    positions: dict[str, Position] = {}
+    positions: dict[str, FilePosition] = {}
     (tmp_path / "a.log").write_text("one\n")
     run(tmp_path, "*.log", positions)
     (tmp_path / "a.log").write_text("other\n")
@@ -119,7 +119,7 @@ def test_content_that_is_gone_is_reported(tmp_path: Path) -> None:
 
 
 def test_nuls_after_a_truncation_are_skipped(tmp_path: Path) -> None:
-    positions: dict[str, Position] = {}
+    positions: dict[str, FilePosition] = {}
     with (tmp_path / "a.log").open("wb", buffering=0) as log:
         for text in ("x" * 9000, "a \0 in a line", "third"):
             os.truncate(log.name, 0)

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from moldau.connect.files.severity import (
-    severity_called,
     severity_of,
+    severity_of_level,
     severity_of_priority,
     severity_of_status,
     stated_severity,
@@ -26,7 +26,7 @@ from moldau.connect.files.severity import (
     ],
 )
 def test_levels(level: object, severity: str | None) -> None:
-    assert severity_called(level) == severity
+    assert severity_of_level(level) == severity
 
 
 def test_numbers_of_protocols() -> None:

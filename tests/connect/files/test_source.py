@@ -12,7 +12,7 @@ import pytest
 from moldau.connect import BadSettings, Positions, SourceRecord
 from moldau.connect.files import follower
 from moldau.connect.files import source as file_source
-from moldau.connect.files.log_files import OsLogFiles, Stat
+from moldau.connect.files.log_files import FileStat, OsLogFiles
 from moldau.connect.files.source import FileSource
 from moldau.connect.plugins import find
 from moldau.connect.settings import declared
@@ -121,7 +121,7 @@ def test_a_folder_and_a_file(tmp_path: Path) -> None:
 
 
 def test_positions_that_are_of_no_more_use_leave_the_topic(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(follower, "MOST_GENERATIONS", 2)
+    monkeypatch.setattr(follower, "MAX_GENERATIONS", 2)
     topics = MemoryTopics()
     for number in range(5):
         (tmp_path / "a.log").write_text(f"{number}\n")
@@ -136,7 +136,7 @@ class SlowFiles:
         self.looked_s = self.waited_s = 0.0
         stat = OsLogFiles.stat
 
-        def slow_stat(files: OsLogFiles, path: str) -> Stat:
+        def slow_stat(files: OsLogFiles, path: str) -> FileStat:
             self.looked_s += 0.001
             return stat(files, path)
 

@@ -4,17 +4,19 @@ from __future__ import annotations
 
 from datetime import UTC
 
-from moldau.connect.files.syslog import Syslog
-from moldau.connect.files.times import Times
+from moldau.connect.files.syslog import SyslogParser
+from moldau.connect.files.times import TimestampParser
 
 
 def test_a_line_without_a_program() -> None:
-    found = Syslog(Times(UTC, lambda: 1_800_000_000_000)).parse("Nov 24 14:49:01 mail last message repeated 2 times")
+    found = SyslogParser(TimestampParser(UTC, lambda: 1_800_000_000_000)).parse(
+        "Nov 24 14:49:01 mail last message repeated 2 times"
+    )
     assert found is not None
     assert (found.message, found.fields["app"]) == ("last message repeated 2 times", None)
 
 
 def test_a_line_without_data_or_text() -> None:
-    found = Syslog(Times(UTC, lambda: 0)).parse("<13>1 - - - - - -")
+    found = SyslogParser(TimestampParser(UTC, lambda: 0)).parse("<13>1 - - - - - -")
     assert found is not None
     assert (found.timestamp, found.severity, found.message) == (None, "info", "")

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from moldau.connect.files.times import Times
+from moldau.connect.files.times import TimestampParser
 
 
 def ms(text: str) -> int:
@@ -47,16 +47,16 @@ NOW = ms("2026-11-24T15:00")
     ],
 )
 def test_times(text: str, moment: str | None) -> None:
-    times = Times(UTC, lambda: NOW)
+    times = TimestampParser(UTC, lambda: NOW)
     assert [times.read(text), times.read(text)] == [None if moment is None else ms(moment)] * 2
 
 
 def test_a_leap_day_without_a_year() -> None:
-    assert Times(UTC, lambda: ms("2025-01-05T00:00")).read("Feb 29 12:00:00") == ms("2024-02-29T12:00")
+    assert TimestampParser(UTC, lambda: ms("2025-01-05T00:00")).read("Feb 29 12:00:00") == ms("2024-02-29T12:00")
 
 
 def test_a_time_without_a_zone_is_one_of_the_chosen_zone() -> None:
-    times = Times(ZoneInfo("Europe/Prague"), lambda: NOW)
+    times = TimestampParser(ZoneInfo("Europe/Prague"), lambda: NOW)
     assert times.read("2026-07-01 14:00:00") == ms("2026-07-01T12:00")
     assert times.read("2026-07-01 14:00:00Z") == ms("2026-07-01T14:00")
     assert times.read("Nov 24 14:00:00") == ms("2026-11-24T13:00")
@@ -64,4 +64,4 @@ def test_a_time_without_a_zone_is_one_of_the_chosen_zone() -> None:
 
 @given(st.text("0123456789-/:. T+ZNovTue", max_size=30))
 def test_any_text_is_a_time_or_none(text: str) -> None:
-    assert isinstance(Times(None, lambda: NOW).read(text), int | None)
+    assert isinstance(TimestampParser(None, lambda: NOW).read(text), int | None)

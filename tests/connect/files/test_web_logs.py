@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from datetime import UTC
 
-from moldau.connect.files.times import Times
-from moldau.connect.files.web_logs import WebLogs
+from moldau.connect.files.times import TimestampParser
+from moldau.connect.files.web_logs import WebLogParser
 
 
 def test_a_log_of_the_other_server_is_none() -> None:
-    logs = WebLogs(Times(UTC, lambda: 0))
+    logs = WebLogParser(TimestampParser(UTC, lambda: 0))
     nginx = "2026/11/24 14:49:01 [notice] 1#1: using the epoll event method"
     apache = "[Tue Nov 24 14:49:01 2026] [notice] Apache configured"
     assert logs.nginx(apache) is None

@@ -5,12 +5,12 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from moldau.connect.sql.ahead import Ahead
+from moldau.connect.sql.ahead import ReadAheadBuffer
 
 
 @given(st.lists(st.integers(0, 5), max_size=40).map(sorted), st.integers(1, 7), st.booleans())
 def test_all_rows_come_in_order_and_those_of_one_time_together(times: list[int], batch: int, together: bool) -> None:
-    ahead = Ahead(batch, together=together)
+    ahead = ReadAheadBuffer(batch, together=together)
     rows = [(number, time) for number, time in enumerate(times)]
     ahead.put(rows)
     taken = []
@@ -25,7 +25,7 @@ def test_all_rows_come_in_order_and_those_of_one_time_together(times: list[int],
 
 
 def test_it_asks_for_what_may_be_kept() -> None:
-    small, large = Ahead(10), Ahead(10)
+    small, large = ReadAheadBuffer(10), ReadAheadBuffer(10)
     for _ in range(20):
         small.put([(1, "x")] * 10)
         small.raise_limit()
@@ -36,7 +36,7 @@ def test_it_asks_for_what_may_be_kept() -> None:
 
 
 def test_what_is_forgotten_is_not_taken() -> None:
-    ahead = Ahead(2)
+    ahead = ReadAheadBuffer(2)
     ahead.put([(1,), (2,)])
     ahead.clear()
     assert not ahead

@@ -7,9 +7,9 @@ from pathlib import Path
 import sqlalchemy as sa
 
 from moldau.connect.sql.address import SQLiteAddress
-from moldau.connect.sql.database import Table, TableName
+from moldau.connect.sql.database import SqlTable, TableName
 from moldau.connect.sql.sqlite import SQLite
-from moldau.connect.sql.values import Kind
+from moldau.connect.sql.values import ColumnKind
 
 ODD = 'it\'s "a" %s ? :name; ß'
 
@@ -25,15 +25,15 @@ def test_tables_and_columns_of_any_name(tmp_path: Path) -> None:
             table = database.find(name)
         assert table is not None
         assert table.kinds == {
-            ODD: Kind.TEXT,
-            "select": Kind.INTEGER,
-            ODD + "2": Kind.BOOLEAN,
-            "%(a)s": Kind.TEXT,
+            ODD: ColumnKind.TEXT,
+            "select": ColumnKind.INTEGER,
+            ODD + "2": ColumnKind.BOOLEAN,
+            "%(a)s": ColumnKind.TEXT,
         }
     finally:
         database.close()
 
 
 def test_a_field_finds_its_column_in_another_case() -> None:
-    table = Table(TableName(None, "t"), {"userid": sa.Text(), "Name": sa.Text(), "name": sa.Text()})
+    table = SqlTable(TableName(None, "t"), {"userid": sa.Text(), "Name": sa.Text(), "name": sa.Text()})
     assert [table.column(field) for field in ("userId", "Name", "name", "other")] == ["userid", "Name", "name", None]

@@ -11,7 +11,7 @@ import sqlalchemy as sa
 from sqlalchemy.dialects import postgresql
 
 from moldau.connect import Schema
-from moldau.connect.sql.fields import field, is_read_as_text, loose_field
+from moldau.connect.sql.fields import field, is_read_as_text, sqlite_field
 
 NOON = datetime(2026, 3, 1, 12, tzinfo=UTC)
 
@@ -81,4 +81,4 @@ def test_types_that_are_read_as_text(column: Any, as_text: bool) -> None:
 def test_values_of_sqlite_count_more_than_the_column(
     column: Any, values: list[Any], kind: Any, expected: list[Any]
 ) -> None:
-    assert loose_field(column, values) == (Schema(kind, optional=True), expected)
+    assert sqlite_field(column, values) == (Schema(kind, optional=True), expected)

@@ -6,16 +6,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from moldau.connect.sql.gaps import LOWEST, Gaps, Settling
+from moldau.connect.sql.gaps import LOWEST, SequenceGaps, WriterBarrier
 
 
 @pytest.mark.parametrize("text", ["", "3", "3,7:9", ":4,6", "-5:-3,-1"])
 def test_gaps_are_stored_as_text(text: str) -> None:
-    assert str(Gaps.parse(text)) == text
+    assert str(SequenceGaps.parse(text)) == text
 
 
 def test_what_is_skipped_is_open_until_it_comes_or_is_given_up() -> None:
-    gaps = Gaps()
+    gaps = SequenceGaps()
     gaps.skip(None, [3, 4, 9], settled=None)
     assert gaps.ranges == [(LOWEST, 2), (5, 8)]
     gaps.fill([6, 2, 8])
@@ -27,19 +27,19 @@ def test_what_is_skipped_is_open_until_it_comes_or_is_given_up() -> None:
 
 
 def test_settled_when_the_writers_of_then_are_gone() -> None:
-    settling = Settling(9, {"3/1", "4/1"}, 0.0)
+    settling = WriterBarrier(9, {"3/1", "4/1"}, 0.0)
     assert not settling.is_over({"3/1", "5/1"}, 1.0, 0.0)
     assert settling.is_over({"5/1", "4/1"}, 2.0, 0.0)  # 4/1 was gone once: this is not the same
 
 
 def test_a_prepared_transaction_is_waited_for() -> None:
-    settling = Settling(9, {"3/1"}, 0.0)
+    settling = WriterBarrier(9, {"3/1"}, 0.0)
     assert not settling.is_over({"-1/700"}, 1.0, 0.0)
     assert settling.is_over(set(), 2.0, 0.0)
 
 
 def test_writers_who_take_numbers_in_advance_get_time() -> None:
-    settling = Settling(9, set(), 0.0)
+    settling = WriterBarrier(9, set(), 0.0)
     assert not settling.is_over(set(), 4.9, 5.0)
     assert settling.is_over(set(), 5.0, 5.0)
 
@@ -51,15 +51,15 @@ def test_each_number_is_seen_once(data: st.DataObject) -> None:
     committed: set[int] = set()
     seen: list[int] = []
     taken, last, settled = 0, None, None
-    settling: Settling | None = None
+    settling: WriterBarrier | None = None
     stored = ""
 
     def look() -> None:
         nonlocal last, settled, settling, stored
-        gaps = Gaps.parse(stored)
+        gaps = SequenceGaps.parse(stored)
         writers = set(map(str, running))
         if settling is None and committed:
-            settling = Settling(max(committed), writers, 0.0)
+            settling = WriterBarrier(max(committed), writers, 0.0)
         over = settling is not None and settling.is_over(writers, 0.0, 0.0)
         late = sorted(number for number in committed for low, high in gaps.ranges if low <= number <= high)
         gaps.fill(late)

@@ -9,16 +9,16 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.connect import BadRecords, sink_task, worker
 from moldau.connect.config import WorkerSettings
 from moldau.connect.sql.postgresql import PostgreSQL as Connection
 from moldau.connect.sql.sink import SqlSink
-from moldau.connect.tasks import Task
+from moldau.connect.tasks import WorkerTask
 from tests.connect.sql.conftest import Target
 from tests.connect.sql.test_sink import UPSERT, records, run
 from tests.support.admin import make_topic
-from tests.support.connect_rig import QUICK, Rig, until
+from tests.support.connect_rig import QUICK, ConnectRig, until
 from tests.support.ports import free_port
 from tests.support.postgresql import PostgreSQL
 from tests.support.tools import need
@@ -28,15 +28,15 @@ def _sink(target: Target, **more: str) -> dict[str, str]:
     return {"name": "c", "connector.class": "JdbcSink", "topics": "lines", "connection.url": target.url, **more}
 
 
-def _produce(rig: Rig, *values: bytes) -> None:
+def _produce(rig: ConnectRig, *values: bytes) -> None:
     producer = rig.connection.producer({})
     for value in values:
         producer.produce("lines", b'{"id":%b}' % value)
     producer.flush()
 
 
-def _once(rig: Rig, config: dict[str, str]) -> Task:
-    running = worker.Worker(WorkerSettings(QUICK), rig.connection, once=True)
+def _once(rig: ConnectRig, config: dict[str, str]) -> WorkerTask:
+    running = worker.ConnectWorker(WorkerSettings(QUICK), rig.connection, once=True)
     try:
         (task,) = running.create(config).tasks
         until(lambda: not task.alive)
@@ -46,13 +46,13 @@ def _once(rig: Rig, config: dict[str, str]) -> Task:
 
 
 @pytest.mark.slow
-def test_no_record_is_lost_to_a_missing_table_or_a_recreated_topic(rig: Rig, sqlite: Target) -> None:
+def test_no_record_is_lost_to_a_missing_table_or_a_recreated_topic(rig: ConnectRig, sqlite: Target) -> None:
     config = _sink(sqlite, **{"errors.tolerance": "all"})
     _produce(rig, b"1", b"2")
     assert "the table lines does not exist" in str(_once(rig, config).failure)
     sqlite.sql("CREATE TABLE lines (id int)")
     _once(rig, config)
-    Cluster(rig.connection).delete_topic("lines")
+    Admin(rig.connection).delete_topic("lines")
     assert "lines" in str(_once(rig, config).failure)
     make_topic(rig.connection.bootstrap, "lines", 1)
     _produce(rig, b"3", b"4", b"5")
@@ -61,7 +61,7 @@ def test_no_record_is_lost_to_a_missing_table_or_a_recreated_topic(rig: Rig, sql
 
 
 @pytest.mark.parametrize("bad", [b'"x"', b"no json"])
-def test_the_records_before_a_bad_one_are_written(rig: Rig, sqlite: Target, bad: bytes) -> None:
+def test_the_records_before_a_bad_one_are_written(rig: ConnectRig, sqlite: Target, bad: bytes) -> None:
     sqlite.sql("CREATE TABLE lines (id int)")
     _produce(rig, b"1", bad, b"2")
     assert str(_once(rig, _sink(sqlite)).failure).startswith("lines-0, offset 1: ")
@@ -70,7 +70,7 @@ def test_the_records_before_a_bad_one_are_written(rig: Rig, sqlite: Target, bad:
 
 @pytest.mark.slow
 def test_deleting_a_connector_cancels_its_statement(
-    rig: Rig, postgresql: Target, monkeypatch: pytest.MonkeyPatch
+    rig: ConnectRig, postgresql: Target, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(worker, "_INTERRUPT_AFTER_S", 0.0)
     postgresql.sql("CREATE TABLE lines (id int)")
@@ -86,7 +86,7 @@ def test_deleting_a_connector_cancels_its_statement(
 
 
 @pytest.mark.slow
-def test_a_lost_connection_skips_no_record(rig: Rig, postgresql: Target) -> None:
+def test_a_lost_connection_skips_no_record(rig: ConnectRig, postgresql: Target) -> None:
     postgresql.sql("CREATE TABLE lines (id int)")
     _produce(rig, b"1", b"2", b"3")
     terminate = "SELECT pg_terminate_backend(pid) FROM pg_locks WHERE NOT granted AND mode = 'RowExclusiveLock'"
@@ -99,7 +99,9 @@ def test_a_lost_connection_skips_no_record(rig: Rig, postgresql: Target) -> None
     assert postgresql.sql("SELECT id FROM lines ORDER BY id") == [(1,), (2,), (3,)]
 
 
-def test_once_ends_when_the_records_do_not_come(rig: Rig, sqlite: Target, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_once_ends_when_the_records_do_not_come(
+    rig: ConnectRig, sqlite: Target, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(sink_task, "_ONCE_SILENCE_S", 0.0)
     monkeypatch.setattr(sink_task.SinkTask, "_read", lambda self: [])  # as from a partition without a leader
     _produce(rig, b"1")

@@ -7,7 +7,7 @@ from itertools import cycle, islice
 import pytest
 
 from moldau.connect import SinkRecord
-from moldau.connect.converters import make
+from moldau.connect.converters import create_converter
 from moldau.connect.sql.source import SqlSource
 from moldau.connect.testing import MemoryTopics
 from tests.connect.sql.conftest import Target
@@ -59,7 +59,7 @@ def test_extreme_values(postgresql: Target, schemas: str, decimals: str, batch: 
     settings = {"mode": "bulk", "table.whitelist": "a", "timestamp.granularity": "micros_iso_datetime_string"}
     topics = MemoryTopics()
     topics.run(SqlSource("c", {"connection.url": url, "topic.prefix": "", **settings}))
-    converter = make("JsonConverter", {"schemas.enable": schemas, "decimal.format": decimals})
+    converter = create_converter("JsonConverter", {"schemas.enable": schemas, "decimal.format": decimals})
     converter.exact_numbers = True
     decoded = [converter.decode(converter.encode(each.value, each.value_schema)) for each in topics.records]
     given = [SinkRecord("t", 0, at, None, value, value_schema=schema) for at, (value, schema) in enumerate(decoded)]

@@ -14,10 +14,10 @@ from moldau.connect.sql import postgresql as postgresql_module
 from moldau.connect.sql.address import parse_address
 from moldau.connect.sql.connecting import connect
 from moldau.connect.sql.database import Database, TableName
-from moldau.connect.sql.polling import Asked, TablePoller, poller
+from moldau.connect.sql.polling import PollerSettings, TablePoller, poller
 from tests.connect.sql.conftest import Target
 
-ASKED = Asked("incrementing", None, (), (), rows=4, delay_ms=0, gap_ms=0, gaps=3)
+ASKED = PollerSettings("incrementing", None, (), (), rows=4, delay_ms=0, gap_ms=0, gaps=3)
 
 
 @pytest.fixture
@@ -28,7 +28,7 @@ def database(postgresql: Target) -> Iterator[Database]:
     opened.close()
 
 
-def _poller(database: Database, stored: Position | None = None, asked: Asked = ASKED) -> TablePoller:
+def _poller(database: Database, stored: Position | None = None, asked: PollerSettings = ASKED) -> TablePoller:
     with database.transaction():
         table = database.find(TableName(None, "t"))
         assert table is not None

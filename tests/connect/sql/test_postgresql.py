@@ -9,7 +9,7 @@ import sqlalchemy as sa
 from sqlalchemy.dialects import postgresql as types
 
 from moldau.connect.sql.address import PostgreSQLAddress, parse_address
-from moldau.connect.sql.database import Table, TableName
+from moldau.connect.sql.database import SqlTable, TableName
 from moldau.connect.sql.postgresql import PostgreSQL
 from tests.connect.sql.conftest import Target
 from tests.support.ports import free_port
@@ -23,7 +23,7 @@ def _open(target: Target) -> PostgreSQL:
     return PostgreSQL(address)
 
 
-def _find(database: PostgreSQL) -> Table:
+def _find(database: PostgreSQL) -> SqlTable:
     table = database.find(NAME)
     assert table is not None
     return table

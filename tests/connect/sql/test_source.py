@@ -14,7 +14,7 @@ import pytest
 from sqlalchemy import event
 
 from moldau.connect import BadSettings, Positions, SinkRecord, SourceRecord
-from moldau.connect.converters import make
+from moldau.connect.converters import create_converter
 from moldau.connect.sql.postgresql import PostgreSQL
 from moldau.connect.sql.sink import SqlSink
 from moldau.connect.sql.source import SqlSource
@@ -256,7 +256,7 @@ def test_rows_are_the_same_after_a_topic(postgresql: Target, schemas: str, decim
     settings = SETTINGS | {"mode": "incrementing", "connection.url": postgresql.url, "key.columns": "id"}
     topics = MemoryTopics()
     topics.run(SqlSource("c", settings))
-    converter = make("JsonConverter", {"schemas.enable": schemas, "decimal.format": decimals})
+    converter = create_converter("JsonConverter", {"schemas.enable": schemas, "decimal.format": decimals})
     given = []
     for offset, each in enumerate(topics.records):
         value, value_schema = converter.decode(converter.encode(each.value, each.value_schema))

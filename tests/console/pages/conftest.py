@@ -7,8 +7,8 @@ from typing import NamedTuple
 
 import pytest
 
-from moldau.console.site import Options
-from tests.support.inprocess import InProcess
+from moldau.console.site import ConsoleOptions
+from tests.support.inprocess import InProcessBroker
 from tests.support.surroundings import BROKER, Surroundings, fill, surroundings
 from tests.support.web import Web
 
@@ -24,7 +24,7 @@ class Full(NamedTuple):
 def around(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Surroundings]:
     directory = tmp_path_factory.mktemp("surroundings")
     with (
-        InProcess(directory / "data", dict(BROKER)) as broker,
+        InProcessBroker(directory / "data", dict(BROKER)) as broker,
         surroundings(directory, f"127.0.0.1:{broker.port}") as it,
     ):
         fill(it)
@@ -33,6 +33,6 @@ def around(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Surroundings]:
 
 @pytest.fixture(scope="package")
 def full(around: Surroundings) -> Iterator[Full]:
-    options = Options(registry=around.registry, connect=around.connect)
+    options = ConsoleOptions(registry=around.registry, connect=around.connect)
     with Web({"here": around.bootstrap}, options) as web:
         yield Full(web, around)

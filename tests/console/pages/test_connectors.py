@@ -10,7 +10,7 @@ import pytest
 from moldau.client.connect_rest import ConnectClient
 from moldau.console.masking import read
 from moldau.console.pages.connectors import subscribed
-from moldau.console.site import Options
+from moldau.console.site import ConsoleOptions
 from tests.console.pages.conftest import Full
 from tests.support.connect_rig import until
 from tests.support.web import Web
@@ -79,7 +79,9 @@ def test_an_empty_password_field_keeps_the_password(full: Full) -> None:
 def test_errors_do_not_quote_masked_records(full: Full, tmp_path: Path, masked: str, hidden: bool) -> None:
     rules = tmp_path / "mask.toml"
     rules.write_text(f'[[mask]]\ntopics = ["{masked}"]\nvalue = ["email"]\n')
-    with Web({"here": full.around.bootstrap}, Options(connect=full.around.connect, masking=read(str(rules)))) as web:
+    with Web(
+        {"here": full.around.bootstrap}, ConsoleOptions(connect=full.around.connect, masking=read(str(rules)))
+    ) as web:
         page = web.get("/connectors/show?connector=broken").text
     assert ("cannot connect to PostgreSQL" in page) != hidden
     assert ("ConnectionError: the text is hidden" in page) == hidden

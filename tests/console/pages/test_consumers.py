@@ -6,11 +6,11 @@ from confluent_kafka import TopicPartition
 
 from moldau.client.config import Connection
 from moldau.console.producing import send
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.web import Web
 
 
-def test_groups_with_their_lag_in_this_topic(web: Web, broker: InProcess) -> None:
+def test_groups_with_their_lag_in_this_topic(web: Web, broker: InProcessBroker) -> None:
     connection = Connection.build(f"127.0.0.1:{broker.port}", "")
     for name in ("read", "unread"):
         web.post("/topics", {"name": name, "partitions": "1", "replicas": ""})

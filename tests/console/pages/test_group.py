@@ -9,7 +9,7 @@ import pytest
 
 from moldau.client.config import Connection
 from moldau.client.group_state import commit, one_group
-from moldau.client.wire import Brokers
+from moldau.client.wire import BrokerPool
 from tests.console.pages.conftest import Full
 from tests.support.surroundings import HOSTILE, Surroundings
 
@@ -18,13 +18,13 @@ from tests.support.surroundings import HOSTILE, Surroundings
 def group(around: Surroundings) -> str:
     """One of the test's own, at offset 100 of every partition."""
     name = f"group-{uuid.uuid4().hex[:8]}"
-    with Brokers(Connection.build(around.bootstrap, "")) as brokers:
+    with BrokerPool(Connection.build(around.bootstrap, "")) as brokers:
         commit(brokers, name, {("orders", part): 100 for part in range(3)})
     return name
 
 
 def committed(full: Full, group: str) -> dict[int, int]:
-    with Brokers(Connection.build(full.around.bootstrap, "")) as brokers:
+    with BrokerPool(Connection.build(full.around.bootstrap, "")) as brokers:
         return {part: offset for (_, part), offset in one_group(brokers, group).committed.items()}
 
 
@@ -75,7 +75,7 @@ def test_what_cannot_be_meant(full: Full, group: str, asked: str, why: str) -> N
 
 def test_positions_and_groups_are_deleted(full: Full, group: str) -> None:
     assert "3 committed offsets" in full.web.post("/groups/forget", {"group": group, "topic": "orders"}).text
-    with Brokers(Connection.build(full.around.bootstrap, "")) as brokers:
+    with BrokerPool(Connection.build(full.around.bootstrap, "")) as brokers:
         commit(brokers, group, {("orders", 0): 1})
     assert "was deleted" in full.web.post("/groups/delete", {"group": group}).text
     assert full.web.get(f"/groups/show?group={group}").status == 404

@@ -11,17 +11,17 @@ import pytest
 
 from moldau.client.config import Connection
 from moldau.console import producing
-from moldau.console.masking import Masking, read
+from moldau.console.masking import MaskingRules, read
 from moldau.console.pages.messages import as_cell
-from moldau.console.site import Options
-from tests.support.inprocess import InProcess
+from moldau.console.site import ConsoleOptions
+from tests.support.inprocess import InProcessBroker
 from tests.support.web import Web
 
 EVIL = "<img src=x onerror=alert(1)>"
 
 
 @pytest.fixture(scope="module")
-def filled(broker: InProcess) -> str:
+def filled(broker: InProcessBroker) -> str:
     address = f"127.0.0.1:{broker.port}"
     connection = Connection.build(address, "")
     with Web({"here": address}) as web:
@@ -76,8 +76,8 @@ def test_cells_that_spreadsheets_would_run() -> None:
 def masked(filled: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Web]:
     path = tmp_path_factory.mktemp("mask") / "mask.toml"
     path.write_text('[[mask]]\ntopics = ["filled"]\nvalue = ["email"]\n')
-    masking: Masking = read(str(path))
-    with Web({"here": filled}, Options(masking=masking)) as started:
+    masking: MaskingRules = read(str(path))
+    with Web({"here": filled}, ConsoleOptions(masking=masking)) as started:
         yield started
 
 
@@ -105,7 +105,7 @@ def test_masked_records_cannot_be_sent_again(masked: Web) -> None:
     assert "Send again" not in masked.get("/topics/filled/record?partition=0&offset=0").text
 
 
-def test_csv_and_downloads_hold_the_whole_record(web: Web, broker: InProcess) -> None:
+def test_csv_and_downloads_hold_the_whole_record(web: Web, broker: InProcessBroker) -> None:
     web.post("/topics", {"name": "exact", "partitions": "1"})
     connection, text = Connection.build(f"127.0.0.1:{broker.port}", ""), "a\u00a0b\r\nc\u200b"
     producing.send(connection, "exact", b"=1", text.encode(), [("h", b"1"), ("h", b"\xff"), ("n", None)])
@@ -118,7 +118,7 @@ def test_csv_and_downloads_hold_the_whole_record(web: Web, broker: InProcess) ->
     assert "Truncated: only the first" in page.text
     assert "data-copy" not in page.source
     assert web.get("/topics/exact/download?partition=0&offset=1").source == "x" * 200_000 + "end"
-    with Web({"here": connection.bootstrap}, Options(shown_characters_max=200_003)) as larger:
+    with Web({"here": connection.bootstrap}, ConsoleOptions(shown_characters_max=200_003)) as larger:
         page = larger.get("/topics/exact/record?partition=0&offset=1")
     assert "xend" in page.text
     assert "Truncated" not in page.text

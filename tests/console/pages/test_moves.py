@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.client.reassignments import Reassignment
+from moldau.client.reassignments import PartitionReassignment
 from moldau.console.pages import moves
 from tests.console.pages.conftest import Full
 
@@ -19,7 +19,9 @@ def test_one_broker_has_nothing_to_give_away(full: Full) -> None:
 
 def test_a_plan_begins_with_where_partitions_are_going(full: Full, monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as patch:
-        patch.setattr(moves, "under_way", lambda _: [Reassignment("orders", 0, (7, 8, 1), (7, 8), (1,))])
+        patch.setattr(
+            moves, "list_reassignments", lambda _: [PartitionReassignment("orders", 0, (7, 8, 1), (7, 8), (1,))]
+        )
         full.web.post("/brokers/moves/cancel", {})  # fills the cache anew
         page = full.web.get("/brokers/moves?plan=1&topic=orders").text
     full.web.post("/brokers/moves/cancel", {})

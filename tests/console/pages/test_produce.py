@@ -8,11 +8,11 @@ from moldau.client.config import Connection
 from moldau.console import producing
 from moldau.core.protocol.partitioner import partition_of
 from tests.console.pages.conftest import Full
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.web import Web
 
 
-def test_a_record_is_written_edited_and_sent_again(web: Web, broker: InProcess) -> None:
+def test_a_record_is_written_edited_and_sent_again(web: Web, broker: InProcessBroker) -> None:
     for name in ("written", "copies"):
         web.post("/topics", {"name": name, "partitions": "1", "replicas": ""})
     fields = {

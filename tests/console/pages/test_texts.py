@@ -19,8 +19,8 @@ from moldau.client.quotas import alter_quotas
 from moldau.client.users import delete_user, set_password
 from moldau.console import producing
 from moldau.registry.client import RegistryClient
-from moldau.security.acl import AclBinding, AclFilter, Operation, Pattern, Permission, Resource
-from moldau.security.scram import Mechanism
+from moldau.security.acl import AclBinding, AclFilter, AclOperation, AclPermissionType, AclResourceType, PatternType
+from moldau.security.scram import ScramMechanism
 from tests.console.pages.conftest import Full
 from tests.support.admin import make_topic
 
@@ -40,8 +40,16 @@ def evil(full: Full) -> Iterator[Full]:
     connection = Connection.build(full.around.bootstrap, "")
     make_topic(full.around.bootstrap, "evil", 1)
     producing.send(connection, "evil", EVIL.encode(), EVIL.encode(), [(EVIL, EVIL.encode())])
-    set_password(connection, NAME, "pw", [Mechanism.SCRAM_SHA_512])
-    acl = AclBinding(Resource.GROUP, NAME, Pattern.LITERAL, f"User:{NAME}", "*", Operation.READ, Permission.ALLOW)
+    set_password(connection, NAME, "pw", [ScramMechanism.SCRAM_SHA_512])
+    acl = AclBinding(
+        AclResourceType.GROUP,
+        NAME,
+        PatternType.LITERAL,
+        f"User:{NAME}",
+        "*",
+        AclOperation.READ,
+        AclPermissionType.ALLOW,
+    )
     create_acls(connection, [acl])
     entity = {"user": NAME, "client-id": NAME}
     alter_quotas(connection, entity, {"request_percentage": 10.0})
@@ -54,7 +62,7 @@ def evil(full: Full) -> Iterator[Full]:
     connect.delete("evil")
     alter_quotas(connection, entity, {"request_percentage": None})
     delete_acls(connection, [AclFilter(*acl)])
-    delete_user(connection, NAME, [Mechanism.SCRAM_SHA_512])
+    delete_user(connection, NAME, [ScramMechanism.SCRAM_SHA_512])
 
 
 def test_every_page_that_a_link_leads_to(evil: Full) -> None:

@@ -5,11 +5,11 @@ from __future__ import annotations
 from moldau.client.config import Connection
 from moldau.console import producing
 from tests.support.admin import make_topic
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.web import Web
 
 
-def test_the_oldest_records_or_all_are_deleted(web: Web, broker: InProcess) -> None:
+def test_the_oldest_records_or_all_are_deleted(web: Web, broker: InProcessBroker) -> None:
     web.post("/topics", {"name": "trimmed", "partitions": "2", "replicas": ""})
     connection = Connection.build(f"127.0.0.1:{broker.port}", "")
     for number in range(6):
@@ -36,7 +36,7 @@ def test_what_cannot_be_deleted(web: Web) -> None:
     assert web.post("/topics/bare/trim", {"before": "all"}).status == 400
 
 
-def test_an_event_topic_needs_its_name(web: Web, broker: InProcess) -> None:
+def test_an_event_topic_needs_its_name(web: Web, broker: InProcessBroker) -> None:
     address = f"127.0.0.1:{broker.port}"
     make_topic(address, "history", 1, {"moldau.append.condition": "key-version"})
     producing.send(Connection.build(address, ""), "history", b"k", b"x", [("moldau.version", b"1")])

@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from moldau.core.base.config_providers import Providers, is_reference
+from moldau.core.base.config_providers import ConfigProviders, is_reference
 from moldau.core.base.errors import ConfigError
 
 CLASSES = "org.apache.kafka.common.config.provider."
 
 
-def providers(**parameters: str) -> Providers:
+def providers(**parameters: str) -> ConfigProviders:
     """Providers file, dir, env and odd; `parameters` as file_allowed_paths="/x"."""
     texts = {
         "config.providers": "file, dir,env,odd",
@@ -24,7 +24,7 @@ def providers(**parameters: str) -> Providers:
     for name, value in parameters.items():
         provider, _, key = name.partition("_")
         texts[f"config.providers.{provider}.param.{key.replace('_', '.')}"] = value
-    return Providers(texts, {"PORT": "9092", "HOME": "/root"})
+    return ConfigProviders(texts, {"PORT": "9092", "HOME": "/root"})
 
 
 def test_each_finds_its_own(tmp_path: Path) -> None:
@@ -40,7 +40,7 @@ def test_each_finds_its_own(tmp_path: Path) -> None:
 
 def test_what_is_no_reference_is_text() -> None:
     assert providers().expanded("${nobody:x} $${} ${}") == "${nobody:x} $${} ${}"
-    assert Providers({}, {"PORT": "1"}).expanded("${env:PORT}") == "${env:PORT}"
+    assert ConfigProviders({}, {"PORT": "1"}).expanded("${env:PORT}") == "${env:PORT}"
     assert is_reference("a ${env:PORT}")
     assert not is_reference("$1/L,s/^(.*)$/{$1}/")
 

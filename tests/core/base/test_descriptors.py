@@ -9,13 +9,13 @@ from pathlib import Path
 import pytest
 
 from moldau.core.base import descriptors
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 
 
 @pytest.mark.parametrize("limit", [64, 256, 1024, 4096, 20_000, 1 << 20, sys.maxsize])
 def test_connections_end_before_segments_and_segments_before_the_rest(limit: int) -> None:
-    at_once = descriptors.accepted_at_once(limit)
-    connections, segments = descriptors.connections_below(limit), descriptors.segments_below(limit)
+    at_once = descriptors.accept_batch_size(limit)
+    connections, segments = descriptors.connection_fd_limit(limit), descriptors.segment_fd_limit(limit)
     assert limit // 2 <= connections < segments < limit
     assert segments + at_once < limit, "what was accepted and not refused yet takes nothing from checkpoints"
     assert 1 <= at_once <= 512
@@ -32,30 +32,30 @@ def test_as_many_files_as_the_system_lets_us(monkeypatch: pytest.MonkeyPatch) ->
     limits = {"now": (1024, 4096)}
     monkeypatch.setattr(resource, "getrlimit", lambda _which: limits["now"])
     monkeypatch.setattr(resource, "setrlimit", lambda _which, wanted: asked.append(wanted))
-    descriptors.allow_many_files()
+    descriptors.raise_open_files_limit()
     limits["now"] = (4096, 4096)
-    descriptors.allow_many_files()
+    descriptors.raise_open_files_limit()
     limits["now"] = (1024, resource.RLIM_INFINITY)
-    descriptors.allow_many_files()
+    descriptors.raise_open_files_limit()
     limits["now"] = (resource.RLIM_INFINITY, resource.RLIM_INFINITY)
-    descriptors.allow_many_files()
-    assert asked == [(4096, 4096), (descriptors.FILES_WANTED, resource.RLIM_INFINITY)]
+    descriptors.raise_open_files_limit()
+    assert asked == [(4096, 4096), (descriptors.OPEN_FILES_WANTED, resource.RLIM_INFINITY)]
 
 
 @pytest.mark.parametrize("limit", [256, 1024, 1 << 20])
 def test_segments_cannot_take_the_reserve_of_connections(limit: int) -> None:
-    reserved, segments = descriptors.reserved_for_connections(limit), descriptors.segments_below(limit)
-    for first in (descriptors.connections_below(limit), segments - 1, segments):
+    reserved, segments = descriptors.reserved_for_connections(limit), descriptors.segment_fd_limit(limit)
+    for first in (descriptors.connection_fd_limit(limit), segments - 1, segments):
         assert all(descriptors.admits_connection(limit, first + count, count) for count in range(reserved))
     assert not descriptors.admits_connection(limit, segments - 1, reserved)
     assert not descriptors.admits_connection(limit, segments + reserved, 0)
-    assert segments + reserved + descriptors.accepted_at_once(limit) < limit
+    assert segments + reserved + descriptors.accept_batch_size(limit) < limit
 
 
 @pytest.mark.parametrize(("reserve", "reserved"), [(0, 0), (300, 300), (5000, 512)])
 def test_the_reserve_can_be_set(reserve: int, reserved: int) -> None:
-    segments = descriptors.segments_below(1024, reserve)
-    assert segments == descriptors.segments_below(1024) + 64 - reserved
+    segments = descriptors.segment_fd_limit(1024, reserve)
+    assert segments == descriptors.segment_fd_limit(1024) + 64 - reserved
     assert sum(descriptors.admits_connection(1024, each, 0, reserve) for each in range(segments, 1024)) == reserved
 
 
@@ -66,6 +66,6 @@ def test_the_brokers_setting_reaches_its_files(tmp_path: Path, monkeypatch: pyte
         reserves.append(reserve)
         return limit
 
-    monkeypatch.setattr(descriptors, "segments_below", segments_below)
-    with InProcess(tmp_path, {"moldau.connections.reserved.descriptors": "77"}):
+    monkeypatch.setattr(descriptors, "segment_fd_limit", segments_below)
+    with InProcessBroker(tmp_path, {"moldau.connections.reserved.descriptors": "77"}):
         assert 77 in reserves

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from moldau.core.base.files import GATHER_MAX, Files, OsFiles
+from moldau.core.base.files import IOV_MAX, Files, OsFiles
 from tests.support.memory_files import FaultyFiles, MemoryFiles
 
 
@@ -49,9 +49,9 @@ def test_appends_grow_the_file_and_are_read_at_positions(disk: Disk) -> None:
 def test_a_gather_has_a_bound(disk: Disk) -> None:
     files, root = disk
     handle = files.open_append(f"{root}/log")
-    assert files.writev(handle, [b"x"] * GATHER_MAX) == GATHER_MAX
+    assert files.writev(handle, [b"x"] * IOV_MAX) == IOV_MAX
     with pytest.raises(OSError, match=r".") as caught:
-        files.writev(handle, [b"x"] * (GATHER_MAX + 1))
+        files.writev(handle, [b"x"] * (IOV_MAX + 1))
     assert caught.value.errno == errno.EINVAL
     files.close(handle)
 
@@ -308,7 +308,7 @@ def test_chosen_calls_fail_or_are_watched() -> None:
 
 
 def test_the_last_descriptors_are_not_for_files_that_stay_open(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("moldau.core.base.descriptors.segments_below", lambda _limit: 3)
+    monkeypatch.setattr("moldau.core.base.descriptors.segment_fd_limit", lambda _limit: 3)
     files = OsFiles()
     with pytest.raises(OSError, match="Too many open files") as caught:
         files.open_append(str(tmp_path / "segment"))

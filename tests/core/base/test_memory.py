@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import gc
 
-from moldau.core.base.memory import collect_rarely, keep_freed_memory
+from moldau.core.base.memory import keep_freed_memory, reduce_gc_frequency
 
 
 def test_freed_memory_is_kept_where_the_allocator_can() -> None:
@@ -26,7 +26,7 @@ def test_cycles_are_looked_for_less_often() -> None:
     before = gc.get_threshold()
     try:
         gc.set_threshold(700, 10, 10)  # another test of the same process may have called it already
-        collect_rarely()
+        reduce_gc_frequency()
         assert gc.get_threshold()[0] > 700
         assert gc.get_freeze_count()
     finally:

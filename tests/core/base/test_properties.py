@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from moldau.core.base.properties import decode_properties, parse_properties
-from moldau.core.base.text import NotText
+from moldau.core.base.text import TextDecodeError
 from tests.support.saved_text import saved
 
 
@@ -15,7 +15,7 @@ def test_a_file_is_text_as_people_save_it_or_latin_1_as_java_has_it() -> None:
     for form, content in {"latin-1": "a=é\n".encode("latin-1"), **saved("a=é\n")}.items():
         assert parse_properties(decode_properties(content, "file")) == {"a": "é"}, form
     for broken in (b"\xff\xfea", b"a=\x00\xe9"):
-        with pytest.raises(NotText, match=r"^file, line 1"):
+        with pytest.raises(TextDecodeError, match=r"^file, line 1"):
             decode_properties(broken, "file")
 
 

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.core.base.recent import WINDOW_MS, Recent
+from moldau.core.base.recent import WINDOW_MS, WindowedStat
 
 START = 10 * WINDOW_MS
 
 
 def test_nothing_happened() -> None:
-    recent = Recent()
+    recent = WindowedStat()
     assert recent.average(START) == recent.per_second(START) == 0
 
 
 def test_this_window_and_the_one_before_count() -> None:
-    recent = Recent()
+    recent = WindowedStat()
     recent.add(10, START)
     recent.add(20, START + WINDOW_MS - 1)
     assert recent.average(START + WINDOW_MS - 1) == 15
@@ -26,13 +26,13 @@ def test_this_window_and_the_one_before_count() -> None:
 
 
 def test_a_long_silence_forgets_everything() -> None:
-    recent = Recent()
+    recent = WindowedStat()
     recent.add(10, START)
     assert recent.average(START + 2 * WINDOW_MS) == 0
 
 
 def test_a_steady_stream_has_its_rate_at_any_time() -> None:
-    recent = Recent()
+    recent = WindowedStat()
     for second in range(200):
         now_ms = START + 1000 * second
         recent.add(7, now_ms)

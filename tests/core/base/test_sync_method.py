@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.core.base.sync_method import NEVER, choose
+from moldau.core.base.sync_method import NEVER, choose_sync_method
 
 
 @pytest.mark.parametrize(
@@ -24,7 +24,7 @@ from moldau.core.base.sync_method import NEVER, choose
     ],
 )
 def test_the_choice(file_system: str, kernel_reports: bool, asked: str, files_max: int, overruled: bool) -> None:
-    method = choose(file_system, kernel_reports=kernel_reports, asked=asked, files_max=7)
+    method = choose_sync_method(file_system, kernel_reports=kernel_reports, asked=asked, files_max=7)
     assert (method.files_max, method.overruled) == (files_max, overruled)
 
 
@@ -43,4 +43,4 @@ def test_the_choice(file_system: str, kernel_reports: bool, asked: str, files_ma
     ],
 )
 def test_the_reason(file_system: str, asked: str, files_max: int, text: str) -> None:
-    assert str(choose(file_system, kernel_reports=True, asked=asked, files_max=files_max)) == text
+    assert str(choose_sync_method(file_system, kernel_reports=True, asked=asked, files_max=files_max)) == text

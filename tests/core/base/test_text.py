@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from moldau.core.base.text import NotText, TextLines, decode_text
+from moldau.core.base.text import LineSplitter, TextDecodeError, decode_text
 
 TEXT = "first=1\nžluťoučký=kůň 🐎\n"
 FORMS = [
@@ -24,7 +24,7 @@ FORMS = [
 
 
 def lines_of(*chunks: bytes, longest: int = 100) -> list[bytes]:
-    reader = TextLines("standard input", longest)
+    reader = LineSplitter("standard input", longest)
     lines = [line for chunk in chunks for line in reader.feed(chunk)] + reader.end()
     assert reader.lines == len(lines)
     return lines
@@ -48,7 +48,7 @@ def test_an_empty_file_is_an_empty_text() -> None:
     ],
 )
 def test_what_is_no_text_is_refused_with_its_line(content: bytes, message: str) -> None:
-    with pytest.raises(NotText, match=message):
+    with pytest.raises(TextDecodeError, match=message):
         decode_text(content, "a.txt")
 
 
@@ -80,14 +80,14 @@ def test_line_ends_of_a_stream(content: bytes, lines: list[bytes]) -> None:
 
 
 def test_broken_utf_16_in_a_stream_is_refused_with_its_line() -> None:
-    reader = TextLines("standard input")
+    reader = LineSplitter("standard input")
     assert reader.feed(codecs.BOM_UTF16_LE + "a\nb\n".encode("utf-16-le")) == [b"a", b"b"]
-    with pytest.raises(NotText, match=r"^standard input, line 4: broken UTF-16-LE"):
+    with pytest.raises(TextDecodeError, match=r"^standard input, line 4: broken UTF-16-LE"):
         reader.feed("c\n".encode("utf-16-le") + b"\x00\xdc\x00\xdc")
 
 
 def test_a_line_that_never_ends_is_given_up() -> None:
-    with pytest.raises(NotText, match="line 2: longer than 100 bytes"):
+    with pytest.raises(TextDecodeError, match="line 2: longer than 100 bytes"):
         lines_of(b"a\n", *([b"x" * 10] * 11))
 
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 import threading
 
-from moldau.core.base.workers import InlineWorker, ThreadWorker
+from moldau.core.base.workers import InlineExecutor, ThreadExecutor
 
 
 def test_inline_runs_at_once_and_hands_failures_on() -> None:
     seen: list[object] = []
-    worker = InlineWorker()
+    worker = InlineExecutor()
     worker.submit(lambda: 5, lambda result, error: seen.append((result, error)))
     worker.submit(lambda: 1 / 0, lambda result, error: seen.append(type(error)))
     worker.close()
@@ -20,7 +20,7 @@ def test_inline_runs_at_once_and_hands_failures_on() -> None:
 def test_a_thread_runs_the_work_and_the_loop_runs_done() -> None:
     async def body() -> list[object]:
         loop = asyncio.get_running_loop()
-        worker = ThreadWorker(loop, "test", threads=2)
+        worker = ThreadExecutor(loop, "test", threads=2)
         here = threading.get_ident()
         outcomes: list[object] = []
         finished = asyncio.Event()

@@ -9,11 +9,11 @@ import pytest
 from moldau.core.base.clock import ManualClock
 from moldau.core.base.errors import ErrorCode
 from moldau.core.coordinators.coordinator import GroupCoordinator
-from moldau.core.coordinators.group.asks import ListedGroup
+from moldau.core.coordinators.group.asks import GroupOverview
 from moldau.core.coordinators.group.config import OFFSETS_TOPIC, GroupConfig
-from moldau.core.coordinators.group.states import GroupState
+from moldau.core.coordinators.group.states import ClassicGroupState
 from moldau.core.coordinators.shard import java_hash, partition_of_hash
-from moldau.core.metadata.image import ClusterImage, PartitionImage, TopicImage
+from moldau.core.metadata.image import MetadataImage, PartitionImage, TopicImage
 from tests.support.groups import GROUP, Asked, Groups
 
 
@@ -44,9 +44,9 @@ def topic(name: str, topic_id: bytes, partitions: int = 1) -> TopicImage:
     return TopicImage(name, topic_id, (PartitionImage(1, 0, 0, (1,), (1,)),) * partitions)
 
 
-def image(*topics: TopicImage) -> ClusterImage:
+def image(*topics: TopicImage) -> MetadataImage:
     return replace(
-        ClusterImage(),
+        MetadataImage(),
         topics_by_name={each.name: each for each in topics},
         topics_by_id={each.id: each for each in topics},
     )
@@ -82,7 +82,7 @@ def test_groups_are_spread_and_listed_together() -> None:
         groups.commit(1, group=name)
     assert len({groups.coordinator.partition_for(name) for name in names}) > 1
     listed = Asked(groups.coordinator.list_groups()).answer
-    assert sorted(listed) == [ListedGroup(name, "", GroupState.EMPTY) for name in sorted(names)]
+    assert sorted(listed) == [GroupOverview(name, "", ClassicGroupState.EMPTY) for name in sorted(names)]
 
 
 def unreachable(groups: Groups) -> dict[str, ErrorCode]:
@@ -142,7 +142,7 @@ def test_members_see_only_what_is_committed() -> None:
     assert groups.beat(member, 1) is ErrorCode.NONE
     groups.log.commit()
     assert (mine.sync.assignment, again.sync.assignment) == (b"A", b"A")
-    assert described.answer.state is GroupState.STABLE
+    assert described.answer.state is ClassicGroupState.STABLE
 
 
 def test_an_assignment_that_is_lost_is_refused_and_the_group_starts_over() -> None:
@@ -153,5 +153,5 @@ def test_an_assignment_that_is_lost_is_refused_and_the_group_starts_over() -> No
     groups.log.lose()
     assert waiting.error is ErrorCode.NOT_COORDINATOR
     groups.tick()
-    assert groups.state() is GroupState.EMPTY
+    assert groups.state() is ClassicGroupState.EMPTY
     assert groups.coordinator.next_deadline_ms() is not None

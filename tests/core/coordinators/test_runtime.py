@@ -11,8 +11,14 @@ from moldau.core.base.clock import ManualClock
 from moldau.core.base.errors import ErrorCode, StorageError
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators import batches
-from moldau.core.coordinators.runtime import APPEND_ERRORS, LOAD_RETRY_MS, LOAD_SLICE_BYTES, READ_WAIT_MS, Runtime
-from moldau.core.coordinators.shard import Decision, Moment, StoredRecord
+from moldau.core.coordinators.runtime import (
+    APPEND_ERRORS,
+    LOAD_RETRY_MS,
+    LOAD_SLICE_BYTES,
+    READ_WAIT_MS,
+    CoordinatorRuntime,
+)
+from moldau.core.coordinators.shard import ClockReading, CoordinatorRecord, CoordinatorResult
 from tests.support.memory_shard_log import MemoryShardLog
 
 NONE, LOADING, NOT_HERE = ErrorCode.NONE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.NOT_COORDINATOR
@@ -27,41 +33,41 @@ class Counter:
         self.deadline_ms: int | None = None
         self.waiters: list[Pending[Any]] = []
 
-    def add(self, amount: int, waiter: Pending[Any]) -> Decision:
-        out = Decision([StoredRecord(b"add", str(amount).encode())])
+    def add(self, amount: int, waiter: Pending[Any]) -> CoordinatorResult:
+        out = CoordinatorResult([CoordinatorRecord(b"add", str(amount).encode())])
         out.reply(waiter, self.total + amount)
         return out
 
-    def read(self, waiter: Pending[Any], *, after_commit: bool = True) -> Decision:
-        out = Decision(after_commit=after_commit)
+    def read(self, waiter: Pending[Any], *, after_commit: bool = True) -> CoordinatorResult:
+        out = CoordinatorResult(after_commit=after_commit)
         out.reply(waiter, self.total)
         return out
 
-    def take(self, batch: bytes, waiter: Pending[Any]) -> Decision:
-        out = Decision(batch=batch)
+    def take(self, batch: bytes, waiter: Pending[Any]) -> CoordinatorResult:
+        out = CoordinatorResult(batch=batch)
         out.reply(waiter, "taken")
         return out
 
-    def park(self, waiter: Pending[Any]) -> Decision:
+    def park(self, waiter: Pending[Any]) -> CoordinatorResult:
         self.waiters.append(waiter)
-        return Decision()
+        return CoordinatorResult()
 
     def load(self, batch: bytes) -> int:
         pairs = batches.read(batch).pairs
         for key, value in pairs:
-            self.replay(StoredRecord(key, value))
+            self.replay(CoordinatorRecord(key, value))
         return len(pairs)
 
-    def replay(self, record: StoredRecord) -> None:
+    def replay(self, record: CoordinatorRecord) -> None:
         self.total += int(record.value or b"0")
 
-    def loaded(self, now: Moment) -> Decision:
-        return Decision()
+    def loaded(self, now: ClockReading) -> CoordinatorResult:
+        return CoordinatorResult()
 
     def next_deadline_ms(self) -> int | None:
         return self.deadline_ms
 
-    def expire(self, now: Moment) -> Decision | None:
+    def expire(self, now: ClockReading) -> CoordinatorResult | None:
         if self.deadline_ms is None or self.deadline_ms > now.monotonic_ms:
             return None
         self.deadline_ms = None
@@ -78,7 +84,7 @@ class Bench:
         self.clock = ManualClock()
         self.turns: list[Callable[[], None]] = []
         self.log = MemoryShardLog(commits_by_itself=commits_by_itself)
-        self.runtime = Runtime("counter", Counter, self.clock, self.turns.append, TIMEOUT_MS)
+        self.runtime = CoordinatorRuntime("counter", Counter, self.clock, self.turns.append, TIMEOUT_MS)
 
     def lead(self) -> None:
         self.runtime.lead(0, self.log)
@@ -112,7 +118,7 @@ class Bench:
 
 def test_a_partition_nobody_leads_is_elsewhere() -> None:
     bench = Bench()
-    assert bench.runtime.run(0, lambda shard, _now: Decision()) is NOT_HERE
+    assert bench.runtime.run(0, lambda shard, _now: CoordinatorResult()) is NOT_HERE
     bench.lead()
     assert (bench.runtime.state(0), bench.runtime.indexes()) == (NONE, [0])
     parked = bench.park()
@@ -145,7 +151,7 @@ def test_a_restart_brings_back_what_was_committed() -> None:
 
 def test_a_long_log_is_loaded_in_turns_of_the_loop() -> None:
     bench = Bench()
-    record = StoredRecord(b"x" * LOAD_SLICE_BYTES, b"1")
+    record = CoordinatorRecord(b"x" * LOAD_SLICE_BYTES, b"1")
     for _ in range(3):
         bench.log.append(batches.build([record], 1))
     bench.lead()
@@ -160,7 +166,7 @@ def test_a_long_log_is_loaded_in_turns_of_the_loop() -> None:
 def test_loading_stops_for_others_when_it_takes_long(monkeypatch: pytest.MonkeyPatch) -> None:
     bench = Bench()
     for _ in range(3):
-        bench.log.append(batches.build([StoredRecord(b"key", b"1")], 1))
+        bench.log.append(batches.build([CoordinatorRecord(b"key", b"1")], 1))
     load = Counter.load
 
     def slowly(shard: Counter, batch: bytes) -> int:
@@ -178,7 +184,7 @@ def test_loading_stops_for_others_when_it_takes_long(monkeypatch: pytest.MonkeyP
 def test_partitions_that_are_taken_over_together_share_the_time_of_a_turn() -> None:
     """A broker that fails may have coordinated fifty: each in its turn would be in time, all in one not."""
     bench = Bench()
-    record = StoredRecord(b"x" * (LOAD_SLICE_BYTES // 4), b"1")
+    record = CoordinatorRecord(b"x" * (LOAD_SLICE_BYTES // 4), b"1")
     for index in range(12):
         log = MemoryShardLog()
         log.append(batches.build([record], 1))
@@ -192,7 +198,7 @@ def test_partitions_that_are_taken_over_together_share_the_time_of_a_turn() -> N
 
 def test_a_large_batch_is_replayed_in_several_turns() -> None:
     bench = Bench()
-    bench.log.append(batches.build([StoredRecord(b"x" * 1000, b"1")] * 200, 1))
+    bench.log.append(batches.build([CoordinatorRecord(b"x" * 1000, b"1")] * 200, 1))
     bench.lead()
     turns = 0
     while bench.turns:
@@ -207,7 +213,7 @@ def test_long_logs_of_several_partitions_are_all_loaded() -> None:
     other = MemoryShardLog()
     for log in (bench.log, other):
         for _ in range(3):
-            log.append(batches.build([StoredRecord(b"x" * LOAD_SLICE_BYTES, b"1")], 1))
+            log.append(batches.build([CoordinatorRecord(b"x" * LOAD_SLICE_BYTES, b"1")], 1))
     bench.lead()
     bench.runtime.lead(1, other)
     while bench.turns:
@@ -217,7 +223,7 @@ def test_long_logs_of_several_partitions_are_all_loaded() -> None:
 
 def test_loading_waits_until_all_that_is_stored_is_committed() -> None:
     bench = Bench(commits_by_itself=False)
-    bench.log.append(batches.build([StoredRecord(b"add", b"7")], 1))
+    bench.log.append(batches.build([CoordinatorRecord(b"add", b"7")], 1))
     bench.lead()
     assert bench.runtime.state(0) is LOADING
     bench.log.commit()
@@ -258,9 +264,9 @@ def test_a_shard_that_only_records_change_outlives_a_refusal() -> None:
 
 def test_what_is_committed_is_loaded_once_for_all_that_is_refused() -> None:
     bench = Bench(commits_by_itself=False)
-    bench.log.append(batches.build([StoredRecord(b"key", b"5")], 1))
+    bench.log.append(batches.build([CoordinatorRecord(b"key", b"5")], 1))
     bench.log.commit()
-    bench.log.append(batches.build([StoredRecord(b"key", b"10")], 1))
+    bench.log.append(batches.build([CoordinatorRecord(b"key", b"10")], 1))
     bench.log.stalled = True
     bench.lead()
     loads: list[None] = []
@@ -273,7 +279,7 @@ def test_what_is_committed_is_loaded_once_for_all_that_is_refused() -> None:
     assert (bench.read().value, len(loads)) == (5, 1)
 
 
-def _only_records(decision: Decision) -> Decision:
+def _only_records(decision: CoordinatorResult) -> CoordinatorResult:
     decision.only_records = True
     return decision
 
@@ -358,9 +364,9 @@ def test_a_read_does_not_wait_for_the_next_tick_but_has_one_of_its_own() -> None
 
 def test_a_partition_that_is_taken_over_below_min_insync_replicas_can_be_read() -> None:
     bench = Bench(commits_by_itself=False)
-    bench.log.append(batches.build([StoredRecord(b"key", b"5")], 1))
+    bench.log.append(batches.build([CoordinatorRecord(b"key", b"5")], 1))
     bench.log.commit()
-    bench.log.append(batches.build([StoredRecord(b"key", b"10")], 1))
+    bench.log.append(batches.build([CoordinatorRecord(b"key", b"10")], 1))
     bench.log.stalled = True
     bench.lead()
     assert bench.runtime.state(0) is LOADING
@@ -404,7 +410,7 @@ def test_an_answer_does_not_wait_for_ever() -> None:
 
 def test_a_log_that_cannot_be_read_is_tried_again() -> None:
     bench = Bench()
-    bench.log.append(batches.build([StoredRecord(b"add", b"7")], 1))
+    bench.log.append(batches.build([CoordinatorRecord(b"add", b"7")], 1))
     read = bench.log.batches
 
     def fail() -> Iterator[bytes]:
@@ -423,7 +429,7 @@ def test_a_log_that_cannot_be_read_is_tried_again() -> None:
 
 def test_a_log_that_fails_before_it_is_loaded_is_tried_again() -> None:
     bench = Bench(commits_by_itself=False)
-    bench.log.append(batches.build([StoredRecord(b"add", b"7")], 1))
+    bench.log.append(batches.build([CoordinatorRecord(b"add", b"7")], 1))
     bench.lead()
     bench.log.lose()
     assert bench.runtime.state(0) is NOT_HERE
@@ -435,9 +441,9 @@ def test_what_is_due_is_carried_out() -> None:
     bench = Bench()
     bench.lead()
 
-    def arm(shard: Counter, now: Moment) -> Decision:
+    def arm(shard: Counter, now: ClockReading) -> CoordinatorResult:
         shard.deadline_ms = now.monotonic_ms + 50
-        return Decision()
+        return CoordinatorResult()
 
     bench.runtime.run(0, arm)
     assert bench.runtime.next_deadline_ms() == 50
@@ -462,9 +468,9 @@ def test_a_partition_that_was_lost_and_led_again_is_another() -> None:
 
 def test_a_ready_made_batch_is_replayed_as_at_a_loading() -> None:
     log = MemoryShardLog()
-    runtime = Runtime("counter", Counter, ManualClock(), lambda call: call(), TIMEOUT_MS)
+    runtime = CoordinatorRuntime("counter", Counter, ManualClock(), lambda call: call(), TIMEOUT_MS)
     runtime.lead(0, log)
-    batch = batches.build([StoredRecord(b"add", b"5")], 0)
+    batch = batches.build([CoordinatorRecord(b"add", b"5")], 0)
     assert runtime.ask(0, lambda shard, waiter, _now: shard.take(batch, waiter)) == "taken"
     shard = runtime.look(0)
     assert shard is not None
@@ -483,7 +489,7 @@ def test_a_consequence_waits_for_the_commit_however_long_it_takes_and_is_dropped
     happened: list[int] = []
 
     def add(amount: int, waiter: Pending[Any]) -> None:
-        def decide(shard: Counter, _now: Moment) -> Decision:
+        def decide(shard: Counter, _now: ClockReading) -> CoordinatorResult:
             out = shard.add(amount, waiter)
             out.then.append(lambda: happened.append(amount))
             return out

@@ -7,14 +7,14 @@ import pytest
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators import batches
-from moldau.core.coordinators.shard import Decision, ShardLog, StoredRecord
+from moldau.core.coordinators.shard import CoordinatorRecord, CoordinatorResult, ShardLog
 from tests.support.memory_shard_log import MemoryShardLog
 
-BATCH = batches.build([StoredRecord(b"k", b"v"), StoredRecord(b"k", None)], 1)
+BATCH = batches.build([CoordinatorRecord(b"k", b"v"), CoordinatorRecord(b"k", None)], 1)
 
 
 def test_replies_are_kept_in_order() -> None:
-    out = Decision()
+    out = CoordinatorResult()
     waiters: list[Pending[int | ErrorCode]] = [Pending(), Pending()]
     out.reply(waiters[0], 1)
     out.reply(waiters[1], ErrorCode.NOT_COORDINATOR)

@@ -5,11 +5,11 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from moldau.core.coordinators.timers import Timers
+from moldau.core.coordinators.timers import CoordinatorTimers
 
 
 def test_keys_come_due_in_order() -> None:
-    timers: Timers[str] = Timers()
+    timers: CoordinatorTimers[str] = CoordinatorTimers()
     assert timers.next_deadline_ms() is None
     for key, deadline in (("b", 20), ("a", 10), ("c", 20)):
         timers.set(key, deadline)
@@ -20,7 +20,7 @@ def test_keys_come_due_in_order() -> None:
 
 
 def test_a_deadline_moves_both_ways_and_can_be_cancelled() -> None:
-    timers: Timers[str] = Timers()
+    timers: CoordinatorTimers[str] = CoordinatorTimers()
     timers.set("later", 10)
     timers.set("later", 30)
     timers.set("sooner", 30)
@@ -37,7 +37,7 @@ MOVES = st.lists(st.tuples(st.sampled_from("abc"), st.one_of(st.none(), st.integ
 
 @given(MOVES)
 def test_it_behaves_like_a_dictionary_that_is_searched(moves: list[tuple[str, int | None, int]]) -> None:
-    timers: Timers[str] = Timers()
+    timers: CoordinatorTimers[str] = CoordinatorTimers()
     model: dict[str, int] = {}
     now = 0
     for key, deadline, passed in moves:

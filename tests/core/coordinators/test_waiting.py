@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 from moldau.core.base.pending import WEIGHT, Pending
-from moldau.core.coordinators.waiting import WEIGHT_EACH, gathered, mapped, weighed
+from moldau.core.coordinators.waiting import ENTRY_WEIGHT, gather_pending, map_pending, with_weight
 
 
 def test_what_is_there_is_mapped_at_once() -> None:
-    assert mapped(3, str) == "3"
+    assert map_pending(3, str) == "3"
 
 
 def test_what_comes_later_is_mapped_later() -> None:
     answer: Pending[int] = Pending()
-    result = mapped(answer, str)
+    result = map_pending(answer, str)
     assert isinstance(result, Pending)
     assert not result.done
     answer.complete(3)
@@ -22,7 +22,7 @@ def test_what_comes_later_is_mapped_later() -> None:
 def test_abandoning_goes_through() -> None:
     told: list[str] = []
     answers: list[Pending[int]] = [Pending(lambda: told.append("a")), Pending(lambda: told.append("b"))]
-    for result in (mapped(answers[0], str), gathered([answers[1], 1])):
+    for result in (map_pending(answers[0], str), gather_pending([answers[1], 1])):
         assert isinstance(result, Pending)
         result.abandon()
     assert told == ["a", "b"]
@@ -31,18 +31,18 @@ def test_abandoning_goes_through() -> None:
 def test_gathering_waits_for_the_last_and_keeps_the_order() -> None:
     first: Pending[int] = Pending()
     last: Pending[int] = Pending()
-    result = gathered([first, 2, last])
+    result = gather_pending([first, 2, last])
     assert isinstance(result, Pending)
     last.complete(3)
     assert not result.done
     first.complete(1)
     assert result.value == [1, 2, 3]
-    assert gathered([1, 2]) == [1, 2]
-    assert gathered([]) == []
+    assert gather_pending([1, 2]) == [1, 2]
+    assert gather_pending([]) == []
 
 
 def test_an_answer_that_waits_weighs_by_its_entries() -> None:
-    assert weighed(3, 100) == 3
+    assert with_weight(3, 100) == 3
     answer: Pending[int] = Pending()
-    assert weighed(answer, 100) is answer
-    assert answer.weight == WEIGHT + 100 * WEIGHT_EACH
+    assert with_weight(answer, 100) is answer
+    assert answer.weight == WEIGHT + 100 * ENTRY_WEIGHT

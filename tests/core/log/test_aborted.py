@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.core.log.aborted import ENTRY, AbortedIndex, AbortedTransaction, encode_aborted
+from moldau.core.log.aborted import ENTRY, AbortedTransaction, TransactionIndex, encode_aborted
 from moldau.core.log.index import OffsetIndex
 from tests.support.memory_files import MemoryFiles
 
 ENTRIES = [AbortedTransaction(n, 7, n + 5, n + 6) for n in range(0, 30, 10)]
 
 
-def an_index() -> tuple[MemoryFiles, AbortedIndex]:
+def an_index() -> tuple[MemoryFiles, TransactionIndex]:
     files = MemoryFiles()
     files.make_directory("/d.index")
-    index = AbortedIndex(files, OffsetIndex(files, "/d.index/0.index", 0))
+    index = TransactionIndex(files, OffsetIndex(files, "/d.index/0.index", 0))
     for entry in ENTRIES:
         index.append(entry)
     return files, index
@@ -40,7 +40,7 @@ def test_flush_load_cut() -> None:
     index.truncate(10)
     files.crash()
     assert files.read_file(index.path) == encode_aborted(ENTRIES[:1]), "a power loss brings nothing back"
-    again = AbortedIndex(files, OffsetIndex(files, "/d.index/0.index", 0))
+    again = TransactionIndex(files, OffsetIndex(files, "/d.index/0.index", 0))
     again.load()
     assert (again.entries, again.flushed) == (ENTRIES[:1], 1)
 

@@ -6,7 +6,7 @@ import pytest
 
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import CLUSTER_WIDE, READ_ONLY, parse, table
-from moldau.core.log.broker_config import BROKER_KEYS, CleanerConfig, broker_rows, topic_defaults
+from moldau.core.log.broker_config import TOPIC_CONFIG_SYNONYMS, CleanerConfig, topic_default_options, topic_defaults
 from moldau.core.log.config import LogConfig
 
 
@@ -18,13 +18,13 @@ def test_brokers_name_the_defaults_of_topics() -> None:
         "follower.replication.throttled.replicas",
     }
     unnamed |= {"moldau.append.condition", "moldau.append.keys.max"}  # what a topic is made for, no default
-    assert set(table(LogConfig)) - set(BROKER_KEYS) == unnamed
-    assert [key for key, _ in BROKER_KEYS["retention.ms"]] == [
+    assert set(table(LogConfig)) - set(TOPIC_CONFIG_SYNONYMS) == unnamed
+    assert [key for key, _ in TOPIC_CONFIG_SYNONYMS["retention.ms"]] == [
         "log.retention.ms",
         "log.retention.minutes",
         "log.retention.hours",
     ]
-    convert = dict(BROKER_KEYS["retention.ms"])
+    convert = dict(TOPIC_CONFIG_SYNONYMS["retention.ms"])
     assert convert["log.retention.hours"]("2") == "7200000"
     assert convert["log.retention.minutes"]("2") == "120000"
     assert convert["log.retention.hours"]("-1") == "-1"
@@ -37,14 +37,16 @@ def test_the_first_name_that_is_given_counts() -> None:
 
 
 def test_rows_have_the_types_and_defaults_of_their_units() -> None:
-    rows = broker_rows()
+    rows = topic_default_options()
     kinds = {key: (row.kind, row.text(row.default), row.nullable, row.update) for key, row in rows.items()}
     assert kinds["log.retention.ms"] == ("LONG", "604800000", True, CLUSTER_WIDE)
     assert kinds["log.retention.hours"] == ("INT", "168", False, READ_ONLY)
     assert kinds["log.roll.hours"] == ("INT", "168", False, READ_ONLY)
     assert kinds["log.segment.bytes"] == ("INT", "1073741824", False, CLUSTER_WIDE)
     assert (
-        {row.key for row in rows.values()} == set(rows) == {key for names in BROKER_KEYS.values() for key, _ in names}
+        {row.key for row in rows.values()}
+        == set(rows)
+        == {key for names in TOPIC_CONFIG_SYNONYMS.values() for key, _ in names}
     )
 
 

@@ -15,11 +15,11 @@ from moldau.core.base.errors import Refusal
 from moldau.core.log import rooms
 from moldau.core.log.config import PAGE_CACHE, SYNCED, DirectoryConfig, LogConfig
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.producers import Duplicate
+from moldau.core.log.producers import DuplicateBatch
 from moldau.core.protocol.batch import HEADER, HEADER_SIZE, checksum
-from tests.support.fuse import Fuse, Stop
+from tests.support.fuse import CrashTrigger, Stop
 from tests.support.log_batches import TIMESTAMP, Sender, make_batch
-from tests.support.log_rig import Rig
+from tests.support.log_rig import LogRig
 
 PRODUCER = 7
 
@@ -40,7 +40,7 @@ SMALL = {"segment_bytes": 900, "index_interval_bytes": 300, "segment_index_bytes
 class Life:
     """A directory with a synced and a page-cache topic, and what was promised of each."""
 
-    rig: Rig
+    rig: LogRig
     sent: dict[str, dict[int, bytes]] = field(default_factory=lambda: {"synced": {}, "cached": {}})
     promised: dict[str, int] = field(default_factory=lambda: {"synced": 0, "cached": 0})
     starts: dict[str, int] = field(default_factory=lambda: {"synced": 0, "cached": 0})
@@ -127,18 +127,18 @@ def retried_is_known(life: Life) -> None:
     newest = max(whole)
     verdict = log.append(life.sent["synced"][newest], 9)
     assert not isinstance(verdict, Refusal), verdict
-    assert isinstance(verdict, Duplicate), "appended twice"
+    assert isinstance(verdict, DuplicateBatch), "appended twice"
     assert verdict.base_offset == newest
 
 
 def count_points() -> int:
-    life = Life(Rig(CONFIG))
-    fuse = Fuse(life.rig.files, None)
+    life = Life(LogRig(CONFIG))
+    fuse = CrashTrigger(life.rig.files, None)
     life.live()
     return fuse.count
 
 
-STOPS: dict[str, Callable[[Rig], object]] = {
+STOPS: dict[str, Callable[[LogRig], object]] = {
     "kill": lambda rig: rig.kill(),
     "power": lambda rig: rig.crash(),
     "torn": lambda rig: rig.crash(3),
@@ -151,8 +151,8 @@ def test_a_stop_at_every_point(how: str) -> None:
     points = count_points()
     assert points > 100
     for at in range(points):
-        life = Life(Rig(CONFIG))
-        Fuse(life.rig.files, at, torn=at % 2 == 1)
+        life = Life(LogRig(CONFIG))
+        CrashTrigger(life.rig.files, at, torn=at % 2 == 1)
         try:
             life.live()
         except Stop:
@@ -166,14 +166,14 @@ def test_a_second_stop_while_the_first_is_mended() -> None:
     """A start writes too: it may be stopped at any of its own points, and the next one finds the same."""
     points = count_points()
     for at in range(3, points, 7):
-        life = Life(Rig(CONFIG))
-        Fuse(life.rig.files, at)
+        life = Life(LogRig(CONFIG))
+        CrashTrigger(life.rig.files, at)
         try:
             life.live()
         except Stop:
             life.note()
         for inner in range(200):
-            fuse = Fuse(life.rig.files, inner)
+            fuse = CrashTrigger(life.rig.files, inner)
             try:
                 life.rig.crash(at)
             except Stop:

@@ -3,23 +3,23 @@
 from __future__ import annotations
 
 from moldau.core.log.config import LogConfig
-from moldau.core.log.cut import SLICE, DirectoryCut, Hold, SegmentCut
+from moldau.core.log.cut import SLICE, BackupSnapshot, DirectorySnapshot, SegmentSnapshot
 from tests.support.log_batches import make_batch
-from tests.support.log_rig import ROOT, Rig, append
+from tests.support.log_rig import ROOT, LogRig, append
 
 SIZE = len(make_batch([b"x" * 50]))
 CONFIG = LogConfig(segment_bytes=2 * SIZE, file_delete_delay_ms=10)
 
 
-def filled(count: int = 5) -> Rig:
-    rig = Rig()
+def filled(count: int = 5) -> LogRig:
+    rig = LogRig()
     for _ in range(count):
         append(rig.log(config=CONFIG), [b"x" * 50])
         rig.settle()
     return rig
 
 
-def described(hold: Hold) -> DirectoryCut:
+def described(hold: BackupSnapshot) -> DirectorySnapshot:
     for _ in hold.describe():
         pass
     (cut,) = hold.directories
@@ -29,13 +29,13 @@ def described(hold: Hold) -> DirectoryCut:
 def test_it_says_what_is_written_and_nothing_that_is_still_gathered() -> None:
     rig = filled()
     append(rig.log(), [b"y" * 50])
-    hold = Hold([rig.directory])
+    hold = BackupSnapshot([rig.directory])
     (partition,) = described(hold).partitions
     assert (partition.name, partition.end_offset) == ("orders-0", 5)
     assert partition.segments == [
-        SegmentCut(0, 2 * SIZE, "", True),
-        SegmentCut(2, 2 * SIZE, "", True),
-        SegmentCut(4, SIZE, "", False),
+        SegmentSnapshot(0, 2 * SIZE, "", True),
+        SegmentSnapshot(2, 2 * SIZE, "", True),
+        SegmentSnapshot(4, SIZE, "", False),
     ]
     hold.release()
 
@@ -43,7 +43,7 @@ def test_it_says_what_is_written_and_nothing_that_is_still_gathered() -> None:
 def test_a_closed_segment_that_may_still_be_cut_is_not_settled() -> None:
     rig = filled()
     rig.log().replicated_offset = 3
-    hold = Hold([rig.directory])
+    hold = BackupSnapshot([rig.directory])
     assert [segment.settled for segment in described(hold).partitions[0].segments] == [True, False, False]
 
 
@@ -52,7 +52,7 @@ def test_all_it_says_is_of_the_same_instant() -> None:
     rig.log().advance_start_offset(3)
     rig.settle()
     rig.directory.checkpoints.written_points["orders", 0] = 4
-    hold = Hold([rig.directory])
+    hold = BackupSnapshot([rig.directory])
     append(rig.log(), [b"later"])
     rig.settle()
     (partition,) = described(hold).partitions
@@ -61,18 +61,18 @@ def test_all_it_says_is_of_the_same_instant() -> None:
 
 
 def test_many_logs_are_described_in_pieces() -> None:
-    rig = Rig()
+    rig = LogRig()
     for partition in range(2 * SLICE + 1):
         append(rig.log("many", partition), [b"x"])
     rig.settle()
-    hold = Hold([rig.directory])
+    hold = BackupSnapshot([rig.directory])
     assert len(list(hold.describe())) == 2
     assert len(hold.directories[0].partitions) == 2 * SLICE + 1
 
 
 def test_files_that_have_to_go_stay_until_the_release() -> None:
     rig = filled()
-    hold = Hold([rig.directory])
+    hold = BackupSnapshot([rig.directory])
     rig.log().advance_start_offset(3)
     rig.settle()
 
@@ -94,7 +94,7 @@ def test_partitions_that_change_nevertheless_are_named() -> None:
     other = rig.log("other")
     append(other, [b"x"])
     rig.settle()
-    hold = Hold([rig.directory])
+    hold = BackupSnapshot([rig.directory])
     rig.log().truncate_to(3)
     rig.directory.delete_log("other", 0)
     rig.settle()
@@ -104,6 +104,6 @@ def test_partitions_that_change_nevertheless_are_named() -> None:
 def test_a_directory_whose_disk_failed_is_left_out() -> None:
     rig = filled()
     rig.directory.fail("the disk is gone")
-    hold = Hold([rig.directory])
+    hold = BackupSnapshot([rig.directory])
     list(hold.describe())
     assert hold.directories == []

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from moldau.core.base.files import unlink_all
 from moldau.core.log.config import LogConfig
-from moldau.core.log.cutting import cut_files
+from moldau.core.log.cutting import truncate_files
 from moldau.core.log.names import segment_paths
 from tests.support.log_batches import TIMESTAMP, Sender, make_batch
-from tests.support.log_rig import Rig, append
+from tests.support.log_rig import LogRig, append
 from tests.support.memory_files import MemoryFiles
 
 SIZE = len(make_batch([b"x" * 50]))
 
 
 def test_files_become_shorter_and_fewer() -> None:
-    rig = Rig(defaults=LogConfig(segment_bytes=4 * SIZE, index_interval_bytes=0))
+    rig = LogRig(defaults=LogConfig(segment_bytes=4 * SIZE, index_interval_bytes=0))
     log = rig.log()
     for n in range(10):
         append(log, [b"x" * 50], 1 + n, sender=Sender(7, 0, n))
@@ -22,7 +22,7 @@ def test_files_become_shorter_and_fewer() -> None:
     rig.settle()
     rig.directory.write_checkpoints()
     rig.settle()
-    cut_files(rig.files, log, 6)
+    truncate_files(rig.files, log, 6)
     names = rig.disk.list(log.directory)
     assert [name for name in names if name.endswith(".log")] == ["00000000000000000000.log", "00000000000000000004.log"]
     assert [name for name in names if name.endswith(".snapshot")] == ["00000000000000000004.snapshot"]
@@ -50,7 +50,7 @@ def test_what_is_not_there_need_not_be_removed() -> None:
 
 def test_index_entries_that_a_start_did_not_believe_do_not_come_back() -> None:
     """After a power loss the index has an entry of batches that are gone. It stays there until the file is written."""
-    rig = Rig(defaults=LogConfig(segment_bytes=2 * SIZE, index_interval_bytes=0))
+    rig = LogRig(defaults=LogConfig(segment_bytes=2 * SIZE, index_interval_bytes=0))
     log = rig.log()
     append(log, [b"x" * 50])
     append(log, [b"x" * 50])

@@ -9,17 +9,17 @@ import pytest
 from moldau.core.base.errors import CorruptData
 from moldau.core.base.files import OsFiles, remove_tree, unlink_all
 from moldau.core.log.config import LogConfig
-from moldau.core.log.damage import Kind, load_damage, missing
+from moldau.core.log.damage import DamageKind, load_damage, missing_records
 from moldau.core.log.names import DAMAGE_FILE, segment_file, segment_paths
-from moldau.core.offline.partitions import check, mend
-from tests.support.log_rig import Rig, append, stored
+from moldau.core.offline.partitions import repair_partition, verify_partition
+from tests.support.log_rig import LogRig, append, stored
 
 SMALL = LogConfig(internal_segment_bytes=400)
 
 
-def stopped() -> tuple[Rig, str, list[int]]:
+def stopped() -> tuple[LogRig, str, list[int]]:
     """A log that was shut down: its directory, and the offsets at which its segments begin and it ends."""
-    rig = Rig(defaults=SMALL)
+    rig = LogRig(defaults=SMALL)
     log = rig.log()
     for _ in range(20):
         append(log, [b"x" * 50])
@@ -28,13 +28,13 @@ def stopped() -> tuple[Rig, str, list[int]]:
     return rig, log.directory, [*(segment.base_offset for segment in log.segments), log.end_offset]
 
 
-@pytest.mark.parametrize(("number", "kind"), [(0, Kind.HEAD), (2, Kind.GAP), (-2, Kind.TAIL)])
-def test_a_missing_segment_is_found_and_remembered(number: int, kind: Kind) -> None:
+@pytest.mark.parametrize(("number", "kind"), [(0, DamageKind.HEAD), (2, DamageKind.GAP), (-2, DamageKind.TAIL)])
+def test_a_missing_segment_is_found_and_remembered(number: int, kind: DamageKind) -> None:
     rig, directory, bounds = stopped()
     rig.disk.unlink(segment_paths(directory, bounds[number])[0])
     for _ in range(2):
         rig.open()
-        assert rig.log().damage == missing(kind, bounds[number], bounds[number + 1])
+        assert rig.log().damage == missing_records(kind, bounds[number], bounds[number + 1])
         rig.shut_down()
 
 
@@ -78,10 +78,10 @@ def test_log_repair_accepts_a_gap(tmp_path: Path) -> None:
     for name in rig.disk.list(directory):
         (tmp_path / name).write_bytes(rig.disk.read_file(f"{directory}/{name}"))
     (tmp_path / DAMAGE_FILE).write_text(f"gap {bounds[2]} {bounds[3]} some are missing\n")
-    found = check(str(tmp_path), OsFiles())
+    found = verify_partition(str(tmp_path), OsFiles())
     assert [problem.what for problem in found.problems] == ["some are missing"]
-    mend(found, OsFiles())
-    assert check(str(tmp_path), OsFiles()).problems == []
+    repair_partition(found, OsFiles())
+    assert verify_partition(str(tmp_path), OsFiles()).problems == []
     for suffix in (".log", ".index", ".timeindex"):
         name = segment_file(bounds[2], suffix)
         rig.disk.write_file(f"{directory}/{name}", (tmp_path / name).read_bytes())

@@ -9,11 +9,11 @@ import pytest
 
 from moldau.core.base.clock import ManualClock
 from moldau.core.base.errors import ErrorCode, Refusal, StorageError
-from moldau.core.base.workers import InlineWorker
+from moldau.core.base.workers import InlineExecutor
 from moldau.core.log.checkpoints import MetaProperties
 from moldau.core.log.config import DirectoryConfig, LogConfig
-from moldau.core.log.directories import LogDirectories
-from moldau.core.log.directory import LogDirectory, Workers
+from moldau.core.log.directories import LogManager
+from moldau.core.log.directory import DirectoryExecutors, LogDirectory
 from moldau.core.log.partition_log import PartitionLog
 from tests.support.log_batches import make_batch
 from tests.support.log_rig import TOPIC_ID, append
@@ -29,16 +29,16 @@ class Case:
         self.files = MemoryFiles()
         self.calls: list[Callable[[], None]] = []
         self.made = [self.open(n) for n in (1, 2, 3)]
-        self.directories = LogDirectories(self.made)
+        self.directories = LogManager(self.made)
 
     def open(self, number: int) -> LogDirectory:
-        inline = InlineWorker()
+        inline = InlineExecutor()
         directory = LogDirectory(
             f"/d{number}",
             self.files,
             ManualClock(),
             DirectoryConfig(),
-            workers=Workers(inline, inline, inline, inline),
+            workers=DirectoryExecutors(inline, inline, inline, inline),
             call_soon=self.calls.append,
         )
         directory.open()
@@ -158,7 +158,7 @@ def test_strays_are_set_aside(caplog: pytest.LogCaptureFixture) -> None:
 def test_time_goes_on_in_all_of_them() -> None:
     case = Case()
     own = case.open(4)
-    directories = LogDirectories(case.made, own)
+    directories = LogManager(case.made, own)
     assert directories.opened[0] is own
     calls: list[str] = []
     for directory in directories.opened:

@@ -13,24 +13,24 @@ from moldau.core.base.clock import SystemClock
 from moldau.core.base.errors import ErrorCode, Refusal, StorageError
 from moldau.core.base.files import OsFiles
 from moldau.core.base.ids import ZERO_UUID
-from moldau.core.base.workers import ThreadWorker
+from moldau.core.base.workers import ThreadExecutor
 from moldau.core.log import names
 from moldau.core.log.checkpoints import MetaProperties, decode_offsets
 from moldau.core.log.config import PAGE_CACHE, DirectoryConfig, LogConfig
-from moldau.core.log.directory import LogDirectory, Workers
+from moldau.core.log.directory import DirectoryExecutors, LogDirectory
 from moldau.core.log.partition_log import PartitionLog
 from tests.support.log_batches import TIMESTAMP, Sender, make_batch
-from tests.support.log_rig import ROOT, TOPIC_ID, Heard, Rig, append, stored
+from tests.support.log_rig import ROOT, TOPIC_ID, Heard, LogRig, append, stored
 
 
 def test_a_second_process_is_refused() -> None:
-    rig = Rig()
+    rig = LogRig()
     with pytest.raises(StorageError, match="in use by another process"):
         rig.open()
 
 
 def test_a_directory_that_cannot_be_used() -> None:
-    rig = Rig()
+    rig = LogRig()
     rig.disk.kill()
     rig.files.fail("list", PermissionError(errno.EACCES, "no permission", ROOT))
     with pytest.raises(StorageError, match=r"cannot be used.*no permission"):
@@ -39,7 +39,7 @@ def test_a_directory_that_cannot_be_used() -> None:
 
 
 def test_whose_directory_it_is() -> None:
-    rig = Rig()
+    rig = LogRig()
     assert rig.directory.meta is None
     meta = MetaProperties("cluster", 4, ZERO_UUID)
     rig.directory.write_meta(meta)
@@ -52,7 +52,7 @@ def test_whose_directory_it_is() -> None:
 
 
 def test_a_partition_has_no_directory_before_its_first_append() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     rig.settle()
     assert rig.disk.list(ROOT) == [".lock"]
@@ -62,7 +62,7 @@ def test_a_partition_has_no_directory_before_its_first_append() -> None:
 
 
 def test_names_that_are_no_partitions_are_left_alone(caplog: pytest.LogCaptureFixture) -> None:
-    rig = Rig()
+    rig = LogRig()
     for name in ("orders", "lost+found", "orders-1-stray", "x" * 32 + "-delete"):
         rig.disk.make_directory(f"{ROOT}/{name}")
     with caplog.at_level(logging.WARNING):
@@ -73,7 +73,7 @@ def test_names_that_are_no_partitions_are_left_alone(caplog: pytest.LogCaptureFi
 
 
 def test_a_deleted_partition_goes_at_once_and_its_files_later() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     append(log, [b"v"])
     rig.settle()
@@ -100,7 +100,7 @@ def test_a_deleted_partition_goes_at_once_and_its_files_later() -> None:
 
 
 def test_a_removal_that_a_crash_cut_short_goes_on() -> None:
-    rig = Rig()
+    rig = LogRig()
     append(rig.log(), [b"v"])
     rig.settle()
     rig.directory.delete_log("orders", 0)
@@ -111,14 +111,14 @@ def test_a_removal_that_a_crash_cut_short_goes_on() -> None:
 
 
 def test_a_log_that_never_had_a_batch_can_be_deleted() -> None:
-    rig = Rig()
+    rig = LogRig()
     rig.log()
     rig.directory.delete_log("orders", 0)
     assert rig.directory.logs == {}
 
 
 def test_an_orderly_end_leaves_the_marker_and_everything_on_the_disk() -> None:
-    rig = Rig(defaults=LogConfig(durability=PAGE_CACHE))
+    rig = LogRig(defaults=LogConfig(durability=PAGE_CACHE))
     for n in range(5):
         append(rig.log("orders", n), [b"v"])
     rig.log("silent")
@@ -128,7 +128,7 @@ def test_an_orderly_end_leaves_the_marker_and_everything_on_the_disk() -> None:
     assert pending.value is True
     rig.directory.close()
     assert rig.disk.open_handles() == []
-    assert rig.disk.read_file(f"{ROOT}/{names.CLEAN_FILE}") == b'{"version":0,"brokerEpoch":9}'
+    assert rig.disk.read_file(f"{ROOT}/{names.CLEAN_SHUTDOWN_FILE}") == b'{"version":0,"brokerEpoch":9}'
     points = decode_offsets(rig.disk.read_file(f"{ROOT}/{names.RECOVERY_POINTS_FILE}"))
     assert points == {**{("orders", n): 1 for n in range(5)}, ("silent", 0): 0}
     assert decode_offsets(rig.disk.read_file(f"{ROOT}/{names.HIGH_WATERMARKS_FILE}"))["orders", 3] == 1
@@ -136,22 +136,22 @@ def test_an_orderly_end_leaves_the_marker_and_everything_on_the_disk() -> None:
     assert rig.directory.clean
     assert sorted(rig.directory.logs) == [("orders", n) for n in range(5)]
     assert all(log.end_offset == 1 for log in rig.directory.logs.values())
-    assert not rig.disk.exists(f"{ROOT}/{names.CLEAN_FILE}")
+    assert not rig.disk.exists(f"{ROOT}/{names.CLEAN_SHUTDOWN_FILE}")
 
 
 def test_a_directory_that_is_removed_next_is_not_written_to_any_more() -> None:
-    rig = Rig(defaults=LogConfig(durability=PAGE_CACHE))
+    rig = LogRig(defaults=LogConfig(durability=PAGE_CACHE))
     append(rig.log(), [b"v"])
     pending = rig.directory.shut_down(broker_epoch=None)
     rig.settle()
     assert pending.value is True
     rig.directory.close()
     assert rig.disk.open_handles() == []
-    assert not rig.disk.exists(f"{ROOT}/{names.CLEAN_FILE}")
+    assert not rig.disk.exists(f"{ROOT}/{names.CLEAN_SHUTDOWN_FILE}")
 
 
 def test_the_marker_is_gone_for_good_once_the_directory_was_opened() -> None:
-    rig = Rig()
+    rig = LogRig()
     rig.shut_down()
     rig.open()
     rig.crash()
@@ -159,7 +159,7 @@ def test_the_marker_is_gone_for_good_once_the_directory_was_opened() -> None:
 
 
 def test_a_flush_that_fails_at_the_end_leaves_no_marker() -> None:
-    rig = Rig()
+    rig = LogRig()
     append(rig.log(), [b"v"])
     rig.turn()
     rig.files.fail("sync_data", OSError(errno.EIO, "broken"), times=9)
@@ -173,7 +173,7 @@ def test_a_flush_that_fails_at_the_end_leaves_no_marker() -> None:
 
 
 def test_an_end_waits_for_what_is_under_way() -> None:
-    rig = Rig()
+    rig = LogRig()
     rig.eager = False
     log = rig.log(config=LogConfig(max_message_bytes=1 << 20))
     append(log, [b"x" * 400_000])
@@ -187,21 +187,21 @@ def test_an_end_waits_for_what_is_under_way() -> None:
 
 
 def test_shutting_down_an_offline_directory() -> None:
-    rig = Rig()
+    rig = LogRig()
     rig.directory.fail("broken")
     assert rig.directory.shut_down().value is False
     rig.directory.fail("again")  # said once
 
 
 def test_everybody_hears_when_the_disk_fails() -> None:
-    rig = Rig()
+    rig = LogRig()
     heard = [Heard(rig.log("orders", n)) for n in range(3)]
     rig.directory.fail("broken")
     assert all(one.calls == [("KAFKA_STORAGE_ERROR", 0)] for one in heard)
 
 
 def test_after_a_failure_the_next_start_trusts_only_what_was_synced() -> None:
-    rig = Rig(defaults=LogConfig(durability=PAGE_CACHE))
+    rig = LogRig(defaults=LogConfig(durability=PAGE_CACHE))
     append(rig.log(), [b"v"])
     rig.settle()
     rig.directory.write_checkpoints()
@@ -212,7 +212,7 @@ def test_after_a_failure_the_next_start_trusts_only_what_was_synced() -> None:
 
 
 def test_the_next_log_of_a_name_does_not_begin_where_the_last_one_did() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     for _ in range(5):
         append(log, [b"old"])
@@ -230,7 +230,7 @@ def test_the_next_log_of_a_name_does_not_begin_where_the_last_one_did() -> None:
 
 
 def test_starts_and_watermarks_are_written_now_and_then() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     for _ in range(5):
         append(log, [b"v"])
@@ -244,7 +244,7 @@ def test_starts_and_watermarks_are_written_now_and_then() -> None:
 
 
 def test_broken_checkpoints_are_said_and_passed_over(caplog: pytest.LogCaptureFixture) -> None:
-    rig = Rig()
+    rig = LogRig()
     append(rig.log(), [b"v"])
     rig.settle()
     rig.disk.write_file(f"{ROOT}/{names.START_OFFSETS_FILE}", b"rubbish")
@@ -256,7 +256,7 @@ def test_broken_checkpoints_are_said_and_passed_over(caplog: pytest.LogCaptureFi
 
 
 def test_no_handle_leaks_over_many_lives() -> None:
-    rig = Rig(defaults=LogConfig(segment_bytes=300))
+    rig = LogRig(defaults=LogConfig(segment_bytes=300))
     for _ in range(3):
         for n in range(10):
             append(rig.log("orders", n % 2), [b"x" * 50])
@@ -269,7 +269,7 @@ def test_no_handle_leaks_over_many_lives() -> None:
 
 
 def test_silent_producers_are_forgotten_while_running() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     append(log, [b"v"], sender=Sender(7, 0, 0))
     rig.directory.housekeeping()
@@ -282,7 +282,7 @@ def test_silent_producers_are_forgotten_while_running() -> None:
 
 
 def test_checkpoints_are_written_now_and_then_however_little_there_is() -> None:
-    rig = Rig()
+    rig = LogRig()
     append(rig.log(), [b"v"])
     rig.settle()
     rig.clock.advance(59_999)
@@ -296,7 +296,7 @@ def test_checkpoints_are_written_now_and_then_however_little_there_is() -> None:
 
 
 def test_what_opening_found_is_said(caplog: pytest.LogCaptureFixture) -> None:
-    rig = Rig()
+    rig = LogRig()
     append(rig.log(), [b"v"])
     rig.settle()
     with caplog.at_level(logging.INFO):
@@ -305,7 +305,7 @@ def test_what_opening_found_is_said(caplog: pytest.LogCaptureFixture) -> None:
 
 
 def test_empty_checkpoint_files_say_nothing(caplog: pytest.LogCaptureFixture) -> None:
-    rig = Rig()
+    rig = LogRig()
     rig.disk.write_file(f"{ROOT}/{names.START_OFFSETS_FILE}", b"")
     with caplog.at_level(logging.WARNING):
         rig.kill()
@@ -315,14 +315,14 @@ def test_empty_checkpoint_files_say_nothing(caplog: pytest.LogCaptureFixture) ->
 def test_with_threads_on_a_real_disk(tmp_path: Path) -> None:
     config = LogConfig(segment_bytes=20_000, max_message_bytes=1 << 20)
 
-    def opened(loop: asyncio.AbstractEventLoop) -> tuple[LogDirectory, list[ThreadWorker]]:
-        workers = [ThreadWorker(loop, name) for name in Workers._fields]
+    def opened(loop: asyncio.AbstractEventLoop) -> tuple[LogDirectory, list[ThreadExecutor]]:
+        workers = [ThreadExecutor(loop, name) for name in DirectoryExecutors._fields]
         directory = LogDirectory(
             str(tmp_path),
             OsFiles(),
             SystemClock(),
             DirectoryConfig(checkpoint_bytes=50_000, inline_write_bytes=5_000),
-            workers=Workers(*workers),
+            workers=DirectoryExecutors(*workers),
             call_soon=loop.call_soon,
             defaults=config,
         )
@@ -375,7 +375,7 @@ def test_with_threads_on_a_real_disk(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("seed", [None, 1, 2, 3])
 def test_a_beginning_that_the_disk_knows_outlives_the_power(seed: int | None) -> None:
-    rig = Rig(defaults=LogConfig(segment_bytes=300))
+    rig = LogRig(defaults=LogConfig(segment_bytes=300))
     log = rig.log()
     for _ in range(9):
         append(log, [b"v" * 50])
@@ -391,7 +391,7 @@ def test_a_beginning_that_the_disk_knows_outlives_the_power(seed: int | None) ->
 
 
 def test_who_asks_hears_when_the_disk_knows_where_logs_begin() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     for _ in range(5):
         append(log, [b"v"])
@@ -417,7 +417,7 @@ def test_who_asks_hears_when_the_disk_knows_where_logs_begin() -> None:
 
 def test_an_idle_run_leaves_the_files_of_partitions_alone() -> None:
     """Thousands of partitions that nobody writes to must not cost a start or an end a change of the disk each."""
-    rig = Rig(defaults=LogConfig(internal_segment_bytes=300, index_interval_bytes=60))
+    rig = LogRig(defaults=LogConfig(internal_segment_bytes=300, index_interval_bytes=60))
     for partition in range(3):
         for n in range(3 * partition + 1):
             append(rig.log("orders", partition), [b"x" * 50], sender=Sender(7, 0, n))
@@ -442,7 +442,7 @@ def test_an_idle_run_leaves_the_files_of_partitions_alone() -> None:
 
 
 def test_a_snapshot_that_a_checkpoint_wrote_is_not_replaced_at_the_end() -> None:
-    rig = Rig()
+    rig = LogRig()
     append(rig.log(), [b"v"], sender=Sender(7, 0, 0))
     rig.settle()
     rig.directory.write_checkpoints()
@@ -457,7 +457,7 @@ def test_a_snapshot_that_a_checkpoint_wrote_is_not_replaced_at_the_end() -> None
 
 
 def test_ends_in_order_leave_one_snapshot_of_the_producers() -> None:
-    rig = Rig()
+    rig = LogRig()
     for n in range(4):
         append(rig.log(), [b"v"], sender=Sender(7, 0, n))
         rig.settle()
@@ -473,7 +473,7 @@ def test_a_new_topic_keeps_its_records_whatever_the_disk_says_of_the_deleted_one
     """Killed at any moment after its first answer, it neither begins where the old one did nor is emptied."""
     answers = []
     for works in range(8):
-        rig = Rig()
+        rig = LogRig()
         log = rig.log()
         append(log, [b"old"] * 5)
         rig.settle()
@@ -499,7 +499,7 @@ def test_a_new_topic_keeps_its_records_whatever_the_disk_says_of_the_deleted_one
 
 @pytest.mark.parametrize("crash", [False, True])
 def test_a_log_begins_anew_beside_what_else_is_in_its_directory(crash: bool) -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     append(log, [b"a", b"b"])
     rig.settle()
@@ -517,7 +517,7 @@ def test_a_log_begins_anew_beside_what_else_is_in_its_directory(crash: bool) -> 
 @pytest.mark.parametrize("end", ["shut down", "kill", "crash"])
 def test_an_empty_log_begins_where_it_did_after_a_restart(end: str) -> None:
     """All that its leader had was deleted. From 0 on, offsets would come a second time."""
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     log.begin_at(30)
     log.make_file()
@@ -538,7 +538,7 @@ def test_an_empty_log_begins_where_it_did_after_a_restart(end: str) -> None:
 
 def test_an_orderly_end_brings_files_of_earlier_checkpoints_to_the_disk() -> None:
     """The last recovery point vouches for all indexes, also those that a checkpoint wrote without a sync."""
-    rig = Rig(defaults=LogConfig(index_interval_bytes=0))
+    rig = LogRig(defaults=LogConfig(index_interval_bytes=0))
     log = rig.log()
     for ahead in (5, 0, 0, 1):
         append(log, [b"x"], timestamp=TIMESTAMP + ahead)

@@ -8,13 +8,13 @@ import pytest
 
 from moldau.core.log.checkpoints import decode_epochs
 from moldau.core.log.config import PAGE_CACHE, LogConfig
-from tests.support.log_rig import ROOT, Rig, append
+from tests.support.log_rig import ROOT, LogRig, append
 
 PATH = f"{ROOT}/orders-0/leader-epoch-checkpoint"
 
 
 def test_a_page_cache_log_saves_its_epochs_when_they_begin() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log(config=LogConfig(durability=PAGE_CACHE))
     append(log, [b"v"], 1)
     append(log, [b"v"], 4)
@@ -26,7 +26,7 @@ def test_a_page_cache_log_saves_its_epochs_when_they_begin() -> None:
 
 
 def test_what_could_not_be_saved_is_tried_with_the_next_write(caplog: pytest.LogCaptureFixture) -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log(config=LogConfig(durability=PAGE_CACHE))
     append(log, [b"v"], 1)
     rig.turn()

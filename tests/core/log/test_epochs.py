@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.core.log.epochs import LeaderEpochs
+from moldau.core.log.epochs import LeaderEpochCache
 
 
-def epochs() -> LeaderEpochs:
-    return LeaderEpochs([(2, 10), (4, 20), (7, 35)])
+def epochs() -> LeaderEpochCache:
+    return LeaderEpochCache([(2, 10), (4, 20), (7, 35)])
 
 
 @pytest.mark.parametrize(
@@ -32,8 +32,8 @@ def test_the_leaders_epoch_counts_before_its_first_append() -> None:
     assert epochs().end_offset_for(8, 50, current=9) == (7, 50)
     assert epochs().end_offset_for(9, 50, current=9) == (9, 50)
     assert epochs().end_offset_for(10, 50, current=9) == (-1, -1)
-    assert LeaderEpochs().end_offset_for(0, 0, current=0) == (0, 0)
-    assert LeaderEpochs().end_offset_for(0, 0) == (-1, -1)
+    assert LeaderEpochCache().end_offset_for(0, 0, current=0) == (0, 0)
+    assert LeaderEpochCache().end_offset_for(0, 0) == (-1, -1)
 
 
 def test_the_epoch_of_an_offset() -> None:

@@ -10,7 +10,7 @@ import pytest
 
 from moldau.core.base.errors import StorageError
 from moldau.core.base.files import Files, write_all
-from moldau.core.log.fencing import FencedFiles, FilesGone, disk_is_lost, unless_gone
+from moldau.core.log.fencing import FencedFiles, FilesGone, ignore_files_gone, is_disk_failure
 from tests.support.memory_files import FaultyFiles, MemoryFiles
 
 # Every call of `Files` that names a path, with arguments that work.
@@ -103,14 +103,14 @@ def test_a_directory_that_goes_during_its_sync() -> None:
 
 
 def test_which_errors_mean_that_the_disk_is_lost() -> None:
-    assert disk_is_lost(OSError(errno.EIO, "broken"))
-    assert disk_is_lost(FileNotFoundError(errno.ENOENT, "the whole log directory"))
-    assert disk_is_lost(StorageError("a sync failed"))
-    assert not disk_is_lost(OSError(errno.ENOSPC, "full"))
-    assert not disk_is_lost(FilesGone(errno.ENOENT, "deleted"))
-    with unless_gone:
+    assert is_disk_failure(OSError(errno.EIO, "broken"))
+    assert is_disk_failure(FileNotFoundError(errno.ENOENT, "the whole log directory"))
+    assert is_disk_failure(StorageError("a sync failed"))
+    assert not is_disk_failure(OSError(errno.ENOSPC, "full"))
+    assert not is_disk_failure(FilesGone(errno.ENOENT, "deleted"))
+    with ignore_files_gone:
         raise FilesGone
-    with pytest.raises(FileNotFoundError), unless_gone:
+    with pytest.raises(FileNotFoundError), ignore_files_gone:
         raise FileNotFoundError
 
 

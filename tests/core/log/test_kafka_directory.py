@@ -9,9 +9,9 @@ import pytest
 
 from moldau.core.base.clock import SystemClock
 from moldau.core.base.files import OsFiles
-from moldau.core.base.workers import InlineWorker
+from moldau.core.base.workers import InlineExecutor
 from moldau.core.log.config import DirectoryConfig
-from moldau.core.log.directory import LogDirectory, Workers
+from moldau.core.log.directory import DirectoryExecutors, LogDirectory
 from tests.support import tools
 from tests.support.admin import make_topic
 from tests.support.peer import ApacheKafka
@@ -59,8 +59,8 @@ def committed(bootstrap: str) -> list[int]:
 
 
 def opened(path: Path) -> LogDirectory:
-    worker = InlineWorker()
-    workers = Workers(worker, worker, worker, worker)
+    worker = InlineExecutor()
+    workers = DirectoryExecutors(worker, worker, worker, worker)
     directory = LogDirectory(
         str(path), OsFiles(), SystemClock(), DirectoryConfig(), workers=workers, call_soon=lambda call: call()
     )

@@ -11,7 +11,7 @@ from moldau.core.log import long_cuts, rooms
 from moldau.core.log.config import LogConfig
 from moldau.core.log.partition_log import PartitionLog
 from tests.support.log_batches import Sender
-from tests.support.log_rig import Rig, append, stored
+from tests.support.log_rig import LogRig, append, stored
 
 BATCHES, END = 60, 41
 SLICE = 5
@@ -24,9 +24,9 @@ def _everything_is_long(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(rooms, "APPENDS_FIRST", 1)
 
 
-def filled(*, settled: bool = True) -> Rig:
+def filled(*, settled: bool = True) -> LogRig:
     """Two producers take turns, in segments of some batches and two leader epochs."""
-    rig = Rig(defaults=LogConfig(segment_bytes=1500, index_interval_bytes=100))
+    rig = LogRig(defaults=LogConfig(segment_bytes=1500, index_interval_bytes=100))
     log = rig.log()
     for number in range(BATCHES):
         append(log, [b"%d" % number], epoch=number // 50, sender=Sender(number % 2, 0, number // 2))
@@ -42,7 +42,7 @@ def state(log: PartitionLog) -> tuple[object, ...]:
     return ends, indexes, log.producers.state(0), log.producers.state(1), log.leader_epochs.entries, stored(log)
 
 
-def cut_at_once(rig: Rig) -> tuple[object, ...]:
+def cut_at_once(rig: LogRig) -> tuple[object, ...]:
     rig.log().truncate_to(END)
     return state(rig.log())
 
@@ -79,16 +79,16 @@ def test_no_turn_of_the_loop_looks_at_many_batches() -> None:
     assert turns >= END // SLICE
 
 
-def until_learning(rig: Rig) -> None:
+def until_learning(rig: LogRig) -> None:
     rig.turn()
 
 
-def until_the_snapshot(rig: Rig) -> None:
+def until_the_snapshot(rig: LogRig) -> None:
     while not rig.background.waiting:
         rig.turn()
 
 
-def until_files_are_shorter(rig: Rig) -> None:
+def until_files_are_shorter(rig: LogRig) -> None:
     """The worker has done it, and the loop does not know."""
     until_the_snapshot(rig)
     rig.background.run(1)
@@ -97,7 +97,7 @@ def until_files_are_shorter(rig: Rig) -> None:
     rig.background.waiting.append((lambda: None, done))
 
 
-def until_the_worker_begins(rig: Rig) -> None:
+def until_the_worker_begins(rig: LogRig) -> None:
     until_the_snapshot(rig)
     rig.background.run(1)
 
@@ -106,7 +106,7 @@ MOMENTS = [until_learning, until_the_snapshot, until_the_worker_begins, until_fi
 
 
 @pytest.mark.parametrize("moment", MOMENTS)
-def test_who_takes_the_log_over_finds_it_whole(moment: Callable[[Rig], None]) -> None:
+def test_who_takes_the_log_over_finds_it_whole(moment: Callable[[LogRig], None]) -> None:
     rig = filled()
     log = rig.log()
     log.truncate_async(END)
@@ -126,7 +126,7 @@ def test_who_takes_the_log_over_finds_it_whole(moment: Callable[[Rig], None]) ->
 
 @pytest.mark.parametrize("power", [True, False])
 @pytest.mark.parametrize("moment", MOMENTS)
-def test_a_crash_in_between_leaves_a_log_that_can_be_cut_again(moment: Callable[[Rig], None], power: bool) -> None:
+def test_a_crash_in_between_leaves_a_log_that_can_be_cut_again(moment: Callable[[LogRig], None], power: bool) -> None:
     rig = filled()
     whole = stored(rig.log())
     rig.log().truncate_async(END)

@@ -11,10 +11,10 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from moldau.core.base.errors import Refusal
 from moldau.core.log.config import PAGE_CACHE, SYNCED, DirectoryConfig, LogConfig
-from moldau.core.log.producers import Duplicate
+from moldau.core.log.producers import DuplicateBatch
 from moldau.core.protocol.batch import HEADER
 from tests.support.log_batches import TIMESTAMP, Sender, make_batch
-from tests.support.log_rig import Rig, append
+from tests.support.log_rig import LogRig, append
 
 TOPICS = ("orders", "bills")
 PRODUCER = 7
@@ -44,7 +44,7 @@ class LogLife(RuleBasedStateMachine):
         self.expected: dict[str, dict[int, bytes]] = {topic: {} for topic in TOPICS}
         self.sequences = dict.fromkeys(TOPICS, 0)
         self.epoch = 1
-        self.rig = Rig(config, self.topic_config)
+        self.rig = LogRig(config, self.topic_config)
         self.rig.eager = eager
 
     def log_of(self, topic: str):  # type: ignore[no-untyped-def]
@@ -77,7 +77,7 @@ class LogLife(RuleBasedStateMachine):
         for offset, batch in reversed(self.expected[topic].items()):
             if HEADER.unpack_from(batch)[9] == PRODUCER and offset >= log.start_offset:
                 verdict = log.append(batch, self.epoch)
-                assert isinstance(verdict, Duplicate), verdict
+                assert isinstance(verdict, DuplicateBatch), verdict
                 assert verdict.base_offset == offset
                 return
 

@@ -13,8 +13,8 @@ from moldau.core.log.config import PAGE_CACHE, SYNCED, DirectoryConfig, LogConfi
 from moldau.core.log.names import RECOVERY_POINTS_FILE
 from moldau.core.log.opening import read_offsets
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.producers import Duplicate
-from tests.support.fuse import Fuse, Stop
+from moldau.core.log.producers import DuplicateBatch
+from tests.support.fuse import CrashTrigger, Stop
 from tests.support.log_batches import TIMESTAMP, Sender, make_batch
 from tests.support.log_rig import Heard, append, stored
 from tests.support.two_directories import TwoDirectories
@@ -307,7 +307,7 @@ def test_no_faster_than_allowed() -> None:
     pair.log("other", CONFIG)
     moving_bytes = pair.log().size
     pair.moves.tick(0)
-    move = moving.Move(pair.log(), pair.a, pair.b, pair.moves)
+    move = moving.ReplicaMove(pair.log(), pair.a, pair.b, pair.moves)
     pair.moves.round_done(move, moving_bytes)
     assert pair.moves._due_ms == pair.clock.monotonic_ms() + moving_bytes
 
@@ -374,7 +374,7 @@ class Life:
         assert [batch[61:] for batch in stored(log)] == [batch[61:] for batch in self.sent[: log.end_offset]]
         if log.end_offset:
             again = log.append(self.sent[log.end_offset - 1], 9)
-            assert isinstance(again, Duplicate), again
+            assert isinstance(again, DuplicateBatch), again
         self.pair.settle()
         assert names(self.pair) in ([], [log.directory])
 
@@ -389,12 +389,12 @@ STOPS: dict[str, Callable[[TwoDirectories], None]] = {
 @pytest.mark.parametrize(("how", "durability"), [*((how, SYNCED) for how in STOPS), ("kill", PAGE_CACHE)])
 def test_a_stop_at_every_point(how: str, durability: str) -> None:
     whole = Life(durability)
-    fuse = Fuse(whole.pair.files, None)
+    fuse = CrashTrigger(whole.pair.files, None)
     whole.live()
     assert fuse.count > 150
     for at in range(fuse.count):
         life = Life(durability)
-        Fuse(life.pair.files, at, torn=at % 2 == 1)
+        CrashTrigger(life.pair.files, at, torn=at % 2 == 1)
         try:
             life.live()
         except Stop:

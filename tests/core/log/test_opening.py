@@ -10,11 +10,11 @@ from moldau.core.base.errors import StorageError
 from moldau.core.log.checkpoints import MetaProperties, decode_offsets, encode_meta_properties, encode_offsets
 from moldau.core.log.opening import (
     DirectoryInUse,
-    forget_others,
+    lock_directory,
     partition_directories,
+    prune_checkpoint,
     read_meta,
     read_offsets,
-    take_lock,
 )
 from tests.support.memory_files import FaultyFiles, MemoryFiles
 
@@ -61,11 +61,11 @@ def test_which_partitions_it_has(caplog: pytest.LogCaptureFixture) -> None:
 def test_one_process_at_a_time() -> None:
     files = MemoryFiles()
     files.make_directory("/d")
-    handle = take_lock(files, "/d")
+    handle = lock_directory(files, "/d")
     with pytest.raises(DirectoryInUse, match="/d is in use by another process"):
-        take_lock(files, "/d")
+        lock_directory(files, "/d")
     files.close(handle)
-    files.close(take_lock(files, "/d"))
+    files.close(lock_directory(files, "/d"))
 
 
 def test_a_checkpoint_does_not_speak_for_the_next_partition_of_a_name() -> None:
@@ -73,13 +73,13 @@ def test_a_checkpoint_does_not_speak_for_the_next_partition_of_a_name() -> None:
     here, gone, empty = ("orders", 0), ("orders", 1), ("orders", 2)
     files.write_file("/points", encode_offsets({here: 7, empty: 0}))
     files.fail("write_file", OSError(errno.EIO, "nothing has to be written"))
-    assert forget_others(files, "", "points", {here}) == {here: 7}
+    assert prune_checkpoint(files, "", "points", {here}) == {here: 7}
     files.heal()
     files.write_file("/points", encode_offsets({here: 7, gone: 9}))
     files.fail("write_file", OSError(errno.ENOSPC, "full"))
-    assert forget_others(files, "", "points", {here}) == {here: 7}
+    assert prune_checkpoint(files, "", "points", {here}) == {here: 7}
     assert decode_offsets(files.read_file("/points")) == {here: 7, gone: 9}
-    assert forget_others(files, "", "points", {here}) == {here: 7}
+    assert prune_checkpoint(files, "", "points", {here}) == {here: 7}
     assert decode_offsets(files.read_file("/points")) == {here: 7}
 
 

@@ -11,10 +11,10 @@ from moldau.core.base.errors import ErrorCode, InvariantBroken, Refusal
 from moldau.core.base.options import INT_MAX
 from moldau.core.log.config import PAGE_CACHE, LogConfig
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.producers import Duplicate, ProducerStates
+from moldau.core.log.producers import DuplicateBatch, ProducerStateManager
 from moldau.core.protocol.batch import RecordBatch
 from tests.support.log_batches import TIMESTAMP, Sender, make_batch
-from tests.support.log_rig import Heard, Rig, append, stored
+from tests.support.log_rig import Heard, LogRig, append, stored
 
 SIZE = len(make_batch([b"x" * 50]))
 SMALL = LogConfig(segment_bytes=400, index_interval_bytes=100)
@@ -30,7 +30,7 @@ def bases(log: PartitionLog) -> list[int]:
 
 
 def test_offsets_are_dense_and_batches_keep_their_bytes() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     batches = [make_batch([b"a"]), make_batch([b"b", b"c"]), make_batch([b"d"], attributes=0x80)]
     assert [log.append(memoryview(bytearray(batch)), 5) for batch in batches] == [0, 1, 3]
@@ -44,7 +44,7 @@ def test_offsets_are_dense_and_batches_keep_their_bytes() -> None:
 
 
 def test_the_callers_buffer_may_be_reused() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     buffer = bytearray(make_batch([b"first"]))
     log.append(memoryview(buffer), 0)
@@ -54,7 +54,7 @@ def test_the_callers_buffer_may_be_reused() -> None:
 
 
 def test_refusals_change_nothing() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log(config=LogConfig(max_message_bytes=200))
     append(log, [b"from the third on"])
     append(log, [b"the fast checks are in use"])
@@ -80,7 +80,7 @@ def test_refusals_change_nothing() -> None:
 
 
 def test_few_bytes_behind_a_batch_are_ignored() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     assert log.append(make_batch([b"v"]) + b"12345", 0) == 0
     assert log.append(make_batch([b"w"]), 0) == 1
@@ -89,14 +89,14 @@ def test_few_bytes_behind_a_batch_are_ignored() -> None:
 
 
 def test_our_own_batches_pass_the_clients_rules() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log(config=LogConfig(max_message_bytes=10))
     assert log.append(make_batch(attributes=0x20, timestamp=TIMESTAMP + 10**9), 0, internal=True) == 0
     assert log.append(make_batch(), 0, internal=True) == 1
 
 
 def test_a_timestamp_that_was_too_far_passes_when_its_time_comes() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     batch = make_batch(timestamp=TIMESTAMP + 3_600_001)
     assert code(log.append(batch, 0)) == ErrorCode.INVALID_TIMESTAMP
@@ -105,7 +105,7 @@ def test_a_timestamp_that_was_too_far_passes_when_its_time_comes() -> None:
 
 
 def test_the_brokers_time() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log(config=LogConfig(message_timestamp_type="LogAppendTime"))
     rig.clock.advance(77)
     assert log.append(make_batch([b"a", b"b"], timestamp=5), 0) == 0
@@ -120,7 +120,7 @@ def test_the_brokers_time() -> None:
 
 
 def test_the_brokers_time_and_its_limits_hold_for_times_before_1970_too() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log(config=LogConfig(message_timestamp_type="LogAppendTime"))
     for _ in range(2):
         log.append(make_batch(timestamp=-5), 0)
@@ -130,7 +130,7 @@ def test_the_brokers_time_and_its_limits_hold_for_times_before_1970_too() -> Non
 
 
 def test_a_producers_append_time_bit_is_taken_off() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     log.append(make_batch(attributes=8), 0)
     rig.settle()
@@ -140,19 +140,19 @@ def test_a_producers_append_time_bit_is_taken_off() -> None:
 
 
 def test_duplicates_name_the_first_append() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     batch = make_batch([b"a", b"b"], sender=Sender(7, 0, 0))
     append(log, [b"x"])
     assert log.append(batch, 0) == 1
-    assert log.append(batch, 0) == Duplicate(1, TIMESTAMP, 3)
+    assert log.append(batch, 0) == DuplicateBatch(1, TIMESTAMP, 3)
     assert log.synced_offset == 0  # whoever answers the retry waits for offset 3
     assert code(log.append(make_batch(sender=Sender(7, 0, 3)), 0)) == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
     assert log.end_offset == 3
 
 
 def test_epochs_begin_with_their_first_batch() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     for epoch in (3, 3, 5, 4):
         append(log, [b"v"], epoch)
@@ -162,7 +162,7 @@ def test_epochs_begin_with_their_first_batch() -> None:
 
 
 def test_a_full_segment_is_followed_by_another() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log(config=SMALL)
     for n in range(10):
         append(log, [b"x" * 50], timestamp=TIMESTAMP + n)
@@ -176,7 +176,7 @@ def test_a_full_segment_is_followed_by_another() -> None:
 
 
 def test_segments_roll_within_one_turn() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log(config=SMALL)
     for n in range(10):
         append(log, [b"x" * 50], sender=Sender(7, 0, n))
@@ -187,7 +187,7 @@ def test_segments_roll_within_one_turn() -> None:
 
 
 def test_a_batch_as_large_as_a_segment_does_not_leave_an_empty_one() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log(config=LogConfig(segment_bytes=100))
     assert code(log.append(make_batch([b"x" * 100]), 0)) == ErrorCode.RECORD_LIST_TOO_LARGE
     append(log, [b"x" * 20])
@@ -196,7 +196,7 @@ def test_a_batch_as_large_as_a_segment_does_not_leave_an_empty_one() -> None:
 
 
 def test_old_segments_are_followed_by_another() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log(config=LogConfig(segment_ms=1000))
     for timestamp in (TIMESTAMP, TIMESTAMP + 1000, TIMESTAMP + 1001, TIMESTAMP + 2001):
         append(log, [b"v"], timestamp=timestamp)
@@ -206,7 +206,7 @@ def test_old_segments_are_followed_by_another() -> None:
 
 
 def test_the_age_of_a_segment_survives_a_restart() -> None:
-    rig = Rig()
+    rig = LogRig()
     config = LogConfig(segment_ms=1000)
     append(rig.log(config=config), [b"v"])
     rig.settle()
@@ -218,7 +218,7 @@ def test_the_age_of_a_segment_survives_a_restart() -> None:
 
 
 def test_a_full_index_is_followed_by_another_segment() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log(config=LogConfig(index_interval_bytes=0, segment_index_bytes=24))
     for _ in range(6):
         append(log, [b"v"])
@@ -226,7 +226,7 @@ def test_a_full_index_is_followed_by_another_segment() -> None:
 
 
 def test_offsets_stay_within_reach_of_their_segment() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     huge = make_batch(count=INT_MAX, delta=INT_MAX - 1)
     assert log.append(huge, 0) == 0
@@ -238,7 +238,7 @@ def test_offsets_stay_within_reach_of_their_segment() -> None:
 
 
 def test_sparse_indexes() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log(config=LogConfig(index_interval_bytes=1000))
     size = len(make_batch([b"x" * 100]))
     for n in range(100):
@@ -253,7 +253,7 @@ def test_sparse_indexes() -> None:
 
 
 def test_a_failed_write_takes_everything_back() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log(config=SMALL)
     heard = Heard(log)
     for n in range(2):
@@ -281,7 +281,7 @@ def test_a_failed_write_takes_everything_back() -> None:
 
 
 def test_a_short_write_is_made_whole(monkeypatch: pytest.MonkeyPatch) -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     append(log, [b"first"])
     rig.settle()
@@ -302,12 +302,12 @@ def test_a_short_write_is_made_whole(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_the_snapshot_of_a_roll_is_of_what_came_before_it() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log(config=SMALL)
     for n in range(4):
         append(log, [b"x" * 50], sender=Sender(7, 0, n))
     offset, content = log.snapshots[0]
-    states = ProducerStates()
+    states = ProducerStateManager()
     states.load_snapshot(content)
     state = states.state(7)
     assert offset == 3
@@ -316,7 +316,7 @@ def test_the_snapshot_of_a_roll_is_of_what_came_before_it() -> None:
 
 
 def test_a_write_that_fails_behind_a_roll_leaves_no_file() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log(config=SMALL)
     for _ in range(3):
         append(log, [b"x" * 50])
@@ -337,7 +337,7 @@ def test_a_write_that_fails_behind_a_roll_leaves_no_file() -> None:
 
 
 def test_a_cut_needs_quiet() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     append(log, [b"v"])
     with pytest.raises(InvariantBroken):
@@ -345,7 +345,7 @@ def test_a_cut_needs_quiet() -> None:
 
 
 def test_cutting_the_end_off() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log(config=SMALL)
     for n in range(10):
         append(log, [b"x" * 50], 1 + n // 4, sender=Sender(7, 0, n), timestamp=TIMESTAMP + n)
@@ -374,7 +374,7 @@ def test_cutting_the_end_off() -> None:
 
 
 def test_places_behind_a_cut_are_not_remembered() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     for _ in range(4):
         append(log, [b"x" * 50])
@@ -391,7 +391,7 @@ def test_places_behind_a_cut_are_not_remembered() -> None:
 
 
 def test_beginning_later() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log(config=SMALL)
     for n in range(10):
         append(log, [b"x" * 50], 1 + n // 4)
@@ -416,7 +416,7 @@ def test_beginning_later() -> None:
 
 
 def test_flush_messages_and_flush_ms_ask_for_syncs() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log(config=LogConfig(durability=PAGE_CACHE, flush_messages=3, flush_ms=1000))
     append(log, [b"v"])
     rig.settle()
@@ -440,7 +440,7 @@ def test_flush_messages_and_flush_ms_ask_for_syncs() -> None:
 
 
 def test_what_durable_means() -> None:
-    rig = Rig()
+    rig = LogRig()
     assert rig.log(config=LogConfig()).durable
     assert not rig.log(config=LogConfig(durability=PAGE_CACHE)).durable
     assert rig.log(config=LogConfig(durability=PAGE_CACHE, flush_messages=1)).durable

@@ -12,14 +12,14 @@ from moldau.core.log.config import PAGE_CACHE, SYNCED, DirectoryConfig, LogConfi
 from moldau.core.log.names import RECOVERY_POINTS_FILE, WRITTEN_POINTS_FILE, snapshot_path
 from moldau.core.log.points import encode_written_points, read_written_points
 from tests.support.log_batches import Sender
-from tests.support.log_rig import ROOT, Rig, append, stored
+from tests.support.log_rig import ROOT, LogRig, append, stored
 from tests.support.memory_files import MemoryFiles
 
 OFTEN = DirectoryConfig(checkpoint_bytes=1000, checkpoint_batch_bytes=0, recovery_checkpoint_bytes=1 << 40)
 KEY = ("orders", 0)
 
 
-def fill(rig: Rig, count: int, config: LogConfig | None = None) -> None:
+def fill(rig: LogRig, count: int, config: LogConfig | None = None) -> None:
     log = rig.log(config=config)
     for _ in range(count):
         append(log, [b"x" * 50], sender=Sender(7, 0, log.end_offset))
@@ -28,7 +28,7 @@ def fill(rig: Rig, count: int, config: LogConfig | None = None) -> None:
         rig.background.run()
 
 
-def scanned_after_kill(rig: Rig) -> int:
+def scanned_after_kill(rig: LogRig) -> int:
     """Bytes whose checksums a new process has to check."""
     rig.disk.kill()
     before = rig.disk.read_file(f"{ROOT}/orders-0/00000000000000000000.log")
@@ -39,7 +39,7 @@ def scanned_after_kill(rig: Rig) -> int:
 
 
 def test_a_checkpoint_is_taken_every_so_many_bytes() -> None:
-    rig = Rig(OFTEN)
+    rig = LogRig(OFTEN)
     fill(rig, 5)
     assert rig.directory.checkpoints.taken == 0
     fill(rig, 20)
@@ -49,7 +49,7 @@ def test_a_checkpoint_is_taken_every_so_many_bytes() -> None:
 
 
 def test_batches_count_beyond_their_bytes() -> None:
-    rig = Rig(DirectoryConfig(checkpoint_bytes=100_000, checkpoint_batch_bytes=10_000))
+    rig = LogRig(DirectoryConfig(checkpoint_bytes=100_000, checkpoint_batch_bytes=10_000))
     fill(rig, 12)
     rig.settle()
     assert rig.directory.checkpoints.taken == 1
@@ -57,7 +57,7 @@ def test_batches_count_beyond_their_bytes() -> None:
 
 @pytest.mark.parametrize("durability", [SYNCED, PAGE_CACHE])
 def test_a_start_after_a_kill_scans_little(durability: str) -> None:
-    rig = Rig(OFTEN, LogConfig(index_interval_bytes=200, durability=durability))
+    rig = LogRig(OFTEN, LogConfig(index_interval_bytes=200, durability=durability))
     for _ in range(40):
         fill(rig, 5)
         rig.chores.run()
@@ -69,7 +69,7 @@ def test_a_start_after_a_kill_scans_little(durability: str) -> None:
 
 
 def test_after_a_power_loss_written_points_are_not_believed() -> None:
-    rig = Rig(OFTEN, LogConfig(durability=PAGE_CACHE))
+    rig = LogRig(OFTEN, LogConfig(durability=PAGE_CACHE))
     fill(rig, 50)
     rig.settle()
     assert read_written_points(rig.disk, ROOT) == {KEY: rig.directory.checkpoints.written_points[KEY]}
@@ -98,7 +98,7 @@ def test_broken_written_points(content: bytes) -> None:
 
 
 def test_recovery_points_hold_what_is_synced_and_checkpointed() -> None:
-    rig = Rig(OFTEN, LogConfig(index_interval_bytes=200))
+    rig = LogRig(OFTEN, LogConfig(index_interval_bytes=200))
     fill(rig, 20)
     rig.settle()
     assert not rig.disk.exists(f"{ROOT}/{RECOVERY_POINTS_FILE}")
@@ -115,7 +115,7 @@ def test_recovery_points_hold_what_is_synced_and_checkpointed() -> None:
 
 
 def test_page_cache_logs_get_no_recovery_point_without_a_sync() -> None:
-    rig = Rig(OFTEN, LogConfig(durability=PAGE_CACHE))
+    rig = LogRig(OFTEN, LogConfig(durability=PAGE_CACHE))
     fill(rig, 20)
     rig.settle()
     rig.directory.write_checkpoints()
@@ -124,7 +124,7 @@ def test_page_cache_logs_get_no_recovery_point_without_a_sync() -> None:
 
 
 def test_a_synced_log_waits_for_its_round() -> None:
-    rig = Rig(OFTEN)
+    rig = LogRig(OFTEN)
     log = rig.log()
     append(log, [b"x"])
     rig.settle()
@@ -138,7 +138,7 @@ def test_a_synced_log_waits_for_its_round() -> None:
 
 
 def test_snapshots_nobody_needs_are_removed() -> None:
-    rig = Rig(OFTEN, LogConfig(segment_bytes=5000))
+    rig = LogRig(OFTEN, LogConfig(segment_bytes=5000))
     for _ in range(40):
         fill(rig, 5)
         rig.settle()
@@ -149,7 +149,7 @@ def test_snapshots_nobody_needs_are_removed() -> None:
     assert kept == sorted(log.snapshot_offsets)
 
 
-def checkpoint(rig: Rig) -> int:
+def checkpoint(rig: LogRig) -> int:
     """Take one; the log's written point."""
     rig.settle()
     rig.directory.checkpoints.take()
@@ -158,7 +158,7 @@ def checkpoint(rig: Rig) -> int:
 
 
 def test_a_page_cache_log_keeps_its_files_for_a_few_batches() -> None:
-    rig = Rig(DirectoryConfig(), LogConfig(index_interval_bytes=200, durability=PAGE_CACHE))
+    rig = LogRig(DirectoryConfig(), LogConfig(index_interval_bytes=200, durability=PAGE_CACHE))
     fill(rig, 20)
     assert checkpoint(rig) == 20
     fill(rig, 15)
@@ -185,7 +185,7 @@ def test_a_page_cache_log_keeps_its_files_for_a_few_batches() -> None:
 
 
 def test_what_follows_a_point_is_read_though_the_files_are_older() -> None:
-    rig = Rig(DirectoryConfig(), LogConfig(durability=PAGE_CACHE))
+    rig = LogRig(DirectoryConfig(), LogConfig(durability=PAGE_CACHE))
     fill(rig, 3)
     checkpoint(rig)
     fill(rig, 3)
@@ -206,7 +206,7 @@ def test_what_follows_a_point_is_read_though_the_files_are_older() -> None:
 
 
 def test_a_log_that_was_cut_gets_a_point_again() -> None:
-    rig = Rig(DirectoryConfig(), LogConfig(durability=PAGE_CACHE))
+    rig = LogRig(DirectoryConfig(), LogConfig(durability=PAGE_CACHE))
     fill(rig, 3)
     checkpoint(rig)
     fill(rig, 3)
@@ -217,7 +217,7 @@ def test_a_log_that_was_cut_gets_a_point_again() -> None:
 
 
 def test_an_idle_log_is_looked_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    rig = Rig(DirectoryConfig(), LogConfig(durability=PAGE_CACHE))
+    rig = LogRig(DirectoryConfig(), LogConfig(durability=PAGE_CACHE))
     fill(rig, 3)
     checkpoint(rig)
     fill(rig, 3)
@@ -229,7 +229,7 @@ def test_an_idle_log_is_looked_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_the_snapshot_of_the_recovery_point_is_kept() -> None:
-    rig = Rig(OFTEN)
+    rig = LogRig(OFTEN)
     fill(rig, 10)
     rig.settle()
     rig.directory.write_checkpoints()
@@ -243,7 +243,7 @@ def test_the_snapshot_of_the_recovery_point_is_kept() -> None:
 
 
 def test_what_a_worker_writes_for_a_log_that_was_cut_does_not_stay() -> None:
-    rig = Rig(OFTEN, LogConfig(index_interval_bytes=60))
+    rig = LogRig(OFTEN, LogConfig(index_interval_bytes=60))
     log = rig.log()
     for _ in range(8):
         append(log, [b"x" * 50])
@@ -268,7 +268,7 @@ def test_what_a_worker_writes_for_a_log_that_was_cut_does_not_stay() -> None:
 
 
 def test_epochs_that_could_not_be_saved_keep_a_log_out_of_checkpoints() -> None:
-    rig = Rig(OFTEN, LogConfig(durability=PAGE_CACHE))
+    rig = LogRig(OFTEN, LogConfig(durability=PAGE_CACHE))
     log = rig.log()
     append(log, [b"v"], 5)
     rig.turn()
@@ -287,7 +287,7 @@ def test_epochs_that_could_not_be_saved_keep_a_log_out_of_checkpoints() -> None:
 
 
 def test_a_checkpoint_that_cannot_be_written_is_tried_again() -> None:
-    rig = Rig(OFTEN, LogConfig(index_interval_bytes=200))
+    rig = LogRig(OFTEN, LogConfig(index_interval_bytes=200))
     fill(rig, 10)
     rig.files.fail("pwrite", OSError(errno.ENOSPC, "full"))
     rig.settle()
@@ -300,7 +300,7 @@ def test_a_checkpoint_that_cannot_be_written_is_tried_again() -> None:
 
 
 def test_a_sync_that_fails_in_a_checkpoint_takes_the_directory_offline() -> None:
-    rig = Rig(DirectoryConfig(sync_method="fdatasync"))
+    rig = LogRig(DirectoryConfig(sync_method="fdatasync"))
     fill(rig, 3)
     rig.settle()
     rig.files.fail("sync_data", OSError(errno.EIO, "broken"))
@@ -310,7 +310,7 @@ def test_a_sync_that_fails_in_a_checkpoint_takes_the_directory_offline() -> None
 
 
 def test_a_checkpoint_of_a_deleted_log_does_not_get_into_the_next_of_its_name() -> None:
-    rig = Rig(defaults=LogConfig(index_interval_bytes=60))
+    rig = LogRig(defaults=LogConfig(index_interval_bytes=60))
     fill(rig, 20)
     rig.settle()
     rig.directory.checkpoints.take()  # captured, and the worker is slow
@@ -325,7 +325,7 @@ def test_a_checkpoint_of_a_deleted_log_does_not_get_into_the_next_of_its_name() 
 
 
 def test_a_checkpoint_whose_directory_is_gone_takes_it_offline() -> None:
-    rig = Rig()
+    rig = LogRig()
     fill(rig, 3)
     rig.settle()
     rig.files.fail("rename", FileNotFoundError(errno.ENOENT, "gone"))
@@ -346,7 +346,7 @@ def test_a_checkpoint_whose_directory_is_gone_takes_it_offline() -> None:
 
 
 def test_nothing_of_an_unwritten_batch_gets_into_a_checkpoint() -> None:
-    rig = Rig(OFTEN, LogConfig(index_interval_bytes=60))
+    rig = LogRig(OFTEN, LogConfig(index_interval_bytes=60))
     fill(rig, 3)
     rig.settle()
     log = rig.log()
@@ -367,7 +367,7 @@ def test_nothing_of_an_unwritten_batch_gets_into_a_checkpoint() -> None:
 
 def test_a_segment_that_rolls_right_after_a_checkpoint_gets_its_last_entry() -> None:
     """Else its index stays behind for good, and a compacted log is never cleaned from there on."""
-    rig = Rig(defaults=LogConfig(internal_segment_bytes=200))
+    rig = LogRig(defaults=LogConfig(internal_segment_bytes=200))
     log = rig.log()
     for number in range(6):
         append(log, [b"x" * 50], timestamp=1_700_000_000_000 + number)
@@ -380,7 +380,7 @@ def test_a_segment_that_rolls_right_after_a_checkpoint_gets_its_last_entry() -> 
 
 
 def test_many_logs_are_looked_at_some_at_a_time() -> None:
-    rig = Rig(OFTEN)
+    rig = LogRig(OFTEN)
     for n in range(150):
         append(rig.log("many", n), [b"x"])
     rig.settle()
@@ -392,7 +392,7 @@ def test_many_logs_are_looked_at_some_at_a_time() -> None:
 
 
 def test_a_deleted_log_leaves_no_point() -> None:
-    rig = Rig(OFTEN)
+    rig = LogRig(OFTEN)
     fill(rig, 20)
     rig.settle()
     rig.directory.delete_log("orders", 0)
@@ -403,7 +403,7 @@ def test_a_deleted_log_leaves_no_point() -> None:
 
 
 def test_a_cut_lowers_the_points_first() -> None:
-    rig = Rig(OFTEN)
+    rig = LogRig(OFTEN)
     fill(rig, 20)
     rig.settle()
     rig.directory.write_checkpoints()
@@ -416,7 +416,7 @@ def test_a_cut_lowers_the_points_first() -> None:
 
 
 def test_checkpoints_of_many_logs_are_further_apart() -> None:
-    rig = Rig(DirectoryConfig(checkpoint_bytes=1000, checkpoint_batch_bytes=0), LogConfig(durability=PAGE_CACHE))
+    rig = LogRig(DirectoryConfig(checkpoint_bytes=1000, checkpoint_batch_bytes=0), LogConfig(durability=PAGE_CACHE))
 
     def taken_for(logs: int, batches: int) -> int:
         before = rig.directory.checkpoints.taken
@@ -434,7 +434,9 @@ def test_checkpoints_of_many_logs_are_further_apart() -> None:
 def test_a_checkpoint_knows_nothing_of_what_is_still_to_be_written() -> None:
     """It falls due while the writer hands a batch to the worker: a retry after a crash is no duplicate then."""
     config = LogConfig(durability=PAGE_CACHE, segment_bytes=MIB)
-    rig = Rig(DirectoryConfig(checkpoint_bytes=900_000, checkpoint_batch_bytes=0, inline_write_bytes=2 * MIB), config)
+    rig = LogRig(
+        DirectoryConfig(checkpoint_bytes=900_000, checkpoint_batch_bytes=0, inline_write_bytes=2 * MIB), config
+    )
     orders, others = rig.log(), rig.log("others")
     append(orders, [b"x" * 800_000], sender=Sender(7, 0, 0))
     append(others, [b"first"])
@@ -454,7 +456,7 @@ def test_a_checkpoint_knows_nothing_of_what_is_still_to_be_written() -> None:
 
 
 def test_a_checkpoint_does_not_wait_for_the_sync_of_a_deleted_log() -> None:
-    rig = Rig()
+    rig = LogRig()
     append(rig.log(), [b"v"])
     rig.settle()
     append(rig.log(), [b"v"])

@@ -9,19 +9,19 @@ from hypothesis import strategies as st
 from moldau.core.base.errors import CorruptData
 from moldau.core.log.config import LogConfig
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.proving import RANGES_MAX, Proof, Range
+from moldau.core.log.proving import RANGES_MAX, SegmentVerification, VerifiedRange
 from moldau.core.log.segment import FileSlice
 from tests.support.log_batches import TIMESTAMP, make_batch
-from tests.support.log_rig import Rig, append
+from tests.support.log_rig import LogRig, append
 
 SMALL = LogConfig(segment_bytes=2000, index_interval_bytes=500)
 BATCH = len(make_batch([b"x" * 100] * 2))
 FIRST = "/data/orders-0/00000000000000000000.log"
 
 
-def reopened(*, orderly: bool = True) -> Rig:
+def reopened(*, orderly: bool = True) -> LogRig:
     """A log of several segments, opened by another process."""
-    rig = Rig(defaults=SMALL)
+    rig = LogRig(defaults=SMALL)
     log = rig.log()
     for number in range(20):
         append(log, [b"x" * 100] * 2, timestamp=TIMESTAMP + number)
@@ -49,7 +49,7 @@ def served(log: PartitionLog, offset: int, max_bytes: int = 1 << 20) -> bytes:
     return data
 
 
-def damage(rig: Rig, position: int, bit: int = 0, path: str = FIRST) -> None:
+def damage(rig: LogRig, position: int, bit: int = 0, path: str = FIRST) -> None:
     rig.disk._names[path].content[position] ^= 1 << bit
 
 
@@ -125,14 +125,14 @@ def test_batches_in_the_wrong_order_are_found_by_replays_too() -> None:
 
 
 def test_ranges_grow_together() -> None:
-    proof = Proof(1000)
-    proof.add(Range(0, 100, 5))
-    proof.add(Range(200, 300, 15))
+    proof = SegmentVerification(1000)
+    proof.add(VerifiedRange(0, 100, 5))
+    proof.add(VerifiedRange(200, 300, 15))
     assert (proof.covers(0, 100), proof.covers(50, 250), proof.offset_at(300)) == (True, False, 15)
-    proof.add(Range(100, 200, 10))
+    proof.add(VerifiedRange(100, 200, 10))
     assert proof.covers(0, 300)
-    proof.add(Range(300, 1000, 40))
+    proof.add(VerifiedRange(300, 1000, 40))
     assert proof.covers(0, 5000), "beyond it nothing has to be proven"
     for number in range(200):
-        proof.add(Range(2000 + 10 * number, 2005 + 10 * number, 0))
+        proof.add(VerifiedRange(2000 + 10 * number, 2005 + 10 * number, 0))
     assert len(proof._ranges) <= RANGES_MAX + 1

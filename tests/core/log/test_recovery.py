@@ -13,17 +13,17 @@ from moldau.core.log.checkpoints import encode_offsets
 from moldau.core.log.config import PAGE_CACHE, SYNCED, DirectoryConfig, LogConfig
 from moldau.core.log.names import snapshot_path
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.producers import ProducerStates
+from moldau.core.log.producers import ProducerStateManager
 from moldau.core.protocol.batch import RecordBatch
 from tests.support.log_batches import TIMESTAMP, Sender, make_batch
-from tests.support.log_rig import ROOT, TOPIC_ID, Heard, Rig, append, stored
+from tests.support.log_rig import ROOT, TOPIC_ID, Heard, LogRig, append, stored
 
 SIZE = len(make_batch([b"x" * 50]))
 SMALL = LogConfig(segment_bytes=4 * SIZE, index_interval_bytes=SIZE)
 LOG = f"{ROOT}/orders-0/00000000000000000000.log"
 
 
-def life(rig: Rig, count: int = 10, epochs: int = 1) -> PartitionLog:
+def life(rig: LogRig, count: int = 10, epochs: int = 1) -> PartitionLog:
     """Batches of one producer in segments of four; the epoch rises `epochs` times on the way."""
     log = rig.log()
     for _ in range(count):
@@ -48,14 +48,14 @@ def picture(log: PartitionLog) -> dict[str, object]:
     }
 
 
-def overwrite(rig: Rig, path: str, content: bytes, position: int) -> None:
+def overwrite(rig: LogRig, path: str, content: bytes, position: int) -> None:
     handle = rig.disk.open_write(path)
     rig.disk.pwrite(handle, content, position)
     rig.disk.sync_data(handle)
     rig.disk.close(handle)
 
 
-def cut(rig: Rig, path: str, size: int) -> None:
+def cut(rig: LogRig, path: str, size: int) -> None:
     handle = rig.disk.open_write(path)
     rig.disk.truncate(handle, size)
     rig.disk.sync_data(handle)
@@ -64,7 +64,7 @@ def cut(rig: Rig, path: str, size: int) -> None:
 
 @pytest.mark.parametrize("way", ["orderly", "kill", "power"])
 def test_a_log_is_what_it_was(way: str) -> None:
-    rig = Rig(defaults=SMALL)
+    rig = LogRig(defaults=SMALL)
     before = picture(life(rig, 11, epochs=3))
     if way == "orderly":
         rig.shut_down()
@@ -85,7 +85,7 @@ def test_a_log_is_what_it_was(way: str) -> None:
 
 
 def test_a_torn_tail_is_cut(caplog: pytest.LogCaptureFixture) -> None:
-    rig = Rig()
+    rig = LogRig()
     log = life(rig, 5)
     append(log, [b"y" * 200])
     rig.turn()
@@ -100,7 +100,7 @@ def test_a_torn_tail_is_cut(caplog: pytest.LogCaptureFixture) -> None:
 
 @pytest.mark.parametrize("where", [3 * SIZE + 8, 3 * SIZE + 16, 3 * SIZE + 30, 4 * SIZE - 1])
 def test_a_batch_with_a_flipped_bit_ends_the_log(where: int) -> None:
-    rig = Rig()
+    rig = LogRig()
     life(rig, 6)
     byte = rig.disk.read_file(LOG)[where]
     overwrite(rig, LOG, bytes([byte ^ 0x10]), where)
@@ -112,7 +112,7 @@ def test_a_batch_with_a_flipped_bit_ends_the_log(where: int) -> None:
 
 @pytest.mark.parametrize("durability", [SYNCED, PAGE_CACHE])
 def test_a_bit_flipped_below_the_point_does_not_stop_a_start(durability: str) -> None:
-    rig = Rig(defaults=LogConfig(durability=durability))
+    rig = LogRig(defaults=LogConfig(durability=durability))
     life(rig, 6)
     rig.directory.write_checkpoints()
     rig.settle()
@@ -125,7 +125,7 @@ def test_a_bit_flipped_below_the_point_does_not_stop_a_start(durability: str) ->
 
 
 def test_zeros_at_the_end_are_cut() -> None:
-    rig = Rig()
+    rig = LogRig()
     life(rig, 2)
     overwrite(rig, LOG, bytes(5000), 2 * SIZE)
     rig.kill()
@@ -133,7 +133,7 @@ def test_zeros_at_the_end_are_cut() -> None:
 
 
 def test_segments_behind_a_broken_batch_are_removed() -> None:
-    rig = Rig(defaults=SMALL)
+    rig = LogRig(defaults=SMALL)
     life(rig, 14)
     overwrite(rig, f"{ROOT}/orders-0/00000000000000000004.log", b"\xee", 2 * SIZE - 1)
     rig.kill()
@@ -147,7 +147,7 @@ def test_segments_behind_a_broken_batch_are_removed() -> None:
 
 
 def test_a_segment_that_does_not_follow_is_removed() -> None:
-    rig = Rig(defaults=SMALL)
+    rig = LogRig(defaults=SMALL)
     life(rig, 4)
     rig.disk.write_file(f"{ROOT}/orders-0/00000000000000000099.log", make_batch(base_offset=99))
     rig.kill()
@@ -156,7 +156,7 @@ def test_a_segment_that_does_not_follow_is_removed() -> None:
 
 
 def test_a_clean_marker_that_lies_is_found_out() -> None:
-    rig = Rig()
+    rig = LogRig()
     life(rig, 5)
     rig.shut_down()
     cut(rig, LOG, 5 * SIZE - 10)
@@ -169,7 +169,7 @@ def test_a_clean_marker_that_lies_is_found_out() -> None:
 @pytest.mark.parametrize("suffix", [".index", ".timeindex"])
 @pytest.mark.parametrize("damage", ["missing", "short", "empty", "falling"])
 def test_indexes_are_made_again(suffix: str, damage: str) -> None:
-    rig = Rig(defaults=SMALL)
+    rig = LogRig(defaults=SMALL)
     before = picture(life(rig, 10))
     rig.shut_down()
     for base in (0, 4, 8):
@@ -191,7 +191,7 @@ def test_indexes_are_made_again(suffix: str, damage: str) -> None:
 
 
 def test_indexes_without_their_log_are_removed() -> None:
-    rig = Rig(defaults=SMALL)
+    rig = LogRig(defaults=SMALL)
     life(rig, 10)
     rig.shut_down()
     for suffix in (".index", ".timeindex", ".txnindex"):
@@ -202,7 +202,7 @@ def test_indexes_without_their_log_are_removed() -> None:
 
 
 def test_an_index_that_points_beyond_its_file_is_cut() -> None:
-    rig = Rig(defaults=LogConfig(index_interval_bytes=SIZE))
+    rig = LogRig(defaults=LogConfig(index_interval_bytes=SIZE))
     life(rig, 10)
     rig.directory.write_checkpoints()
     rig.settle()
@@ -214,7 +214,7 @@ def test_an_index_that_points_beyond_its_file_is_cut() -> None:
 
 
 def test_epochs_are_found_in_the_batches_when_their_file_is_gone() -> None:
-    rig = Rig(defaults=SMALL)
+    rig = LogRig(defaults=SMALL)
     before = picture(life(rig, 10, epochs=4))
     rig.shut_down()
     rig.disk.unlink(f"{ROOT}/orders-0/leader-epoch-checkpoint")
@@ -227,7 +227,7 @@ def test_epochs_are_found_in_the_batches_when_their_file_is_gone() -> None:
 
 
 def test_epochs_of_lost_batches_are_forgotten() -> None:
-    rig = Rig()
+    rig = LogRig()
     life(rig, 6, epochs=3)
     cut(rig, LOG, 3 * SIZE)
     rig.kill()
@@ -235,7 +235,7 @@ def test_epochs_of_lost_batches_are_forgotten() -> None:
 
 
 def test_times_of_lost_batches_are_forgotten() -> None:
-    rig = Rig(defaults=LogConfig(index_interval_bytes=SIZE))
+    rig = LogRig(defaults=LogConfig(index_interval_bytes=SIZE))
     life(rig, 10)
     rig.directory.write_checkpoints()
     rig.settle()
@@ -247,7 +247,7 @@ def test_times_of_lost_batches_are_forgotten() -> None:
 
 
 def test_a_broken_snapshot_is_made_up_for_by_the_batches() -> None:
-    rig = Rig(defaults=SMALL)
+    rig = LogRig(defaults=SMALL)
     before = picture(life(rig, 10))
     rig.shut_down()
     for name in rig.disk.list(f"{ROOT}/orders-0"):
@@ -259,9 +259,9 @@ def test_a_broken_snapshot_is_made_up_for_by_the_batches() -> None:
 
 def test_a_snapshot_of_records_that_were_lost_is_not_believed() -> None:
     """It would call the retry of a lost batch a duplicate."""
-    rig = Rig()
+    rig = LogRig()
     log = life(rig, 3)
-    later = ProducerStates()
+    later = ProducerStateManager()
     later.replay(7, 0, 3, 5, 3, TIMESTAMP)
     rig.disk.write_file(snapshot_path(log.directory, 9), later.encode_snapshot())
     rig.crash()
@@ -271,7 +271,7 @@ def test_a_snapshot_of_records_that_were_lost_is_not_believed() -> None:
 
 
 def test_silent_producers_do_not_come_back() -> None:
-    rig = Rig(DirectoryConfig(producer_id_expiration_ms=1000))
+    rig = LogRig(DirectoryConfig(producer_id_expiration_ms=1000))
     life(rig, 1)
     rig.clock.advance(1000)
     rig.kill()
@@ -282,7 +282,7 @@ def test_silent_producers_do_not_come_back() -> None:
 
 
 def test_a_log_that_lost_everything_below_its_start_begins_there() -> None:
-    rig = Rig(defaults=LogConfig(durability=PAGE_CACHE))
+    rig = LogRig(defaults=LogConfig(durability=PAGE_CACHE))
     log = life(rig, 6)
     log.advance_start_offset(4)
     rig.directory.write_checkpoints()
@@ -294,7 +294,7 @@ def test_a_log_that_lost_everything_below_its_start_begins_there() -> None:
 
 
 def test_a_directory_with_nothing_in_it_is_an_empty_log() -> None:
-    rig = Rig()
+    rig = LogRig()
     rig.disk.make_directory(f"{ROOT}/orders-0")
     rig.disk.write_file(f"{ROOT}/orders-0/quorum-state", b"{}")
     rig.disk.write_file(f"{ROOT}/orders-0/leader-epoch-checkpoint.tmp", b"half")
@@ -309,7 +309,7 @@ def test_a_directory_with_nothing_in_it_is_an_empty_log() -> None:
 
 def test_cached_pages_are_dropped_before_a_scan() -> None:
     """After a failed sync the cache holds what the disk does not."""
-    rig = Rig()
+    rig = LogRig()
     life(rig, 2)
     rig.files.calls.clear()
     rig.kill()
@@ -321,7 +321,7 @@ def test_cached_pages_are_dropped_before_a_scan() -> None:
 
 
 def test_a_recovered_tail_is_synced_before_it_counts() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = life(rig, 2)
     append(log, [b"written, not synced"])
     rig.turn()
@@ -336,7 +336,7 @@ def test_a_recovered_tail_is_synced_before_it_counts() -> None:
 
 
 def test_a_page_cache_log_does_not_wait_for_the_disk_at_the_start() -> None:
-    rig = Rig(defaults=LogConfig(durability=PAGE_CACHE))
+    rig = LogRig(defaults=LogConfig(durability=PAGE_CACHE))
     life(rig, 3)
     rig.files.calls.clear()
     rig.kill()
@@ -353,7 +353,7 @@ def test_a_page_cache_log_does_not_wait_for_the_disk_at_the_start() -> None:
 
 
 def test_every_batch_is_where_its_index_entry_says() -> None:
-    rig = Rig(defaults=LogConfig(index_interval_bytes=2 * SIZE))
+    rig = LogRig(defaults=LogConfig(index_interval_bytes=2 * SIZE))
     life(rig, 30)
     rig.kill()
     log = rig.log()
@@ -366,11 +366,11 @@ def test_every_batch_is_where_its_index_entry_says() -> None:
 
 @pytest.mark.parametrize("known", [names.RECOVERY_POINTS_FILE, names.CLEANER_OFFSETS_FILE, None])
 def test_a_gap_between_segments_is_compactions_where_that_may_have_been(known: str | None) -> None:
-    rig = Rig(defaults=SMALL)
+    rig = LogRig(defaults=SMALL)
     life(rig, 11)  # segments at 0, 4, 8
     rig.shut_down()
     cut(rig, LOG, 3 * SIZE)
-    rig.disk.unlink(f"{ROOT}/{names.CLEAN_FILE}")
+    rig.disk.unlink(f"{ROOT}/{names.CLEAN_SHUTDOWN_FILE}")
     rig.disk.unlink(f"{ROOT}/orders-0/{names.EPOCHS_FILE}")  # so that everything is scanned
     rig.disk.unlink(f"{ROOT}/{names.RECOVERY_POINTS_FILE}")
     if known is not None:
@@ -381,7 +381,7 @@ def test_a_gap_between_segments_is_compactions_where_that_may_have_been(known: s
 
 
 def test_the_disk_reads_for_all_logs_before_the_first_is_checked() -> None:
-    rig = Rig()
+    rig = LogRig()
     for partition in range(3):
         append(rig.log("orders", partition), [b"v"])
     rig.settle()
@@ -394,7 +394,7 @@ def test_the_disk_reads_for_all_logs_before_the_first_is_checked() -> None:
 
 
 def test_a_start_that_fails_keeps_no_file_open() -> None:
-    rig = Rig()
+    rig = LogRig()
     for partition in range(3):
         append(rig.log("orders", partition), [b"v"])
     rig.settle()
@@ -407,7 +407,7 @@ def test_a_start_that_fails_keeps_no_file_open() -> None:
 
 @pytest.mark.parametrize("end", ["kill", "crash"])
 def test_a_log_that_is_emptied_by_a_cut_below_its_start_keeps_its_offsets(end: str) -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     append(log, [b"v"] * 3)
     append(log, [b"v"] * 3)
@@ -422,7 +422,7 @@ def test_a_log_that_is_emptied_by_a_cut_below_its_start_keeps_its_offsets(end: s
 @pytest.mark.parametrize("way", ["kill", "cut"])
 def test_a_producer_goes_on_whose_last_records_were_deleted_behind_a_snapshot(way: str) -> None:
     """The snapshot knows an older sequence of it than the records that are deleted, but still in their segment."""
-    rig = Rig()
+    rig = LogRig()
     log = life(rig, 2)
     rig.directory.checkpoints.take()
     rig.settle()

@@ -11,14 +11,14 @@ from moldau.core.base.clock import ManualClock
 from moldau.core.base.files import Files, remove_tree
 from moldau.core.log import names
 from moldau.core.log.fencing import FencedFiles
-from moldau.core.log.removal import Removals, Shortening, shorten
+from moldau.core.log.removal import FileDeleter, LogStartChange, persist_start_offsets
 from tests.support.log_rig import ManualWorker
 from tests.support.memory_files import FaultyFiles, MemoryFiles
 
 
 def test_each_goes_when_its_time_has_come(caplog: pytest.LogCaptureFixture) -> None:
     files, clock, worker = MemoryFiles(), ManualClock(), ManualWorker()
-    removals = Removals(files, clock, worker)
+    removals = FileDeleter(files, clock, worker)
     for name in ("/d/tree/inner", "/d/gone"):
         files.make_directory(name)
     for name in ("/d/now", "/d/a", "/d/b", "/d/tree/inner/c"):
@@ -41,8 +41,8 @@ def test_each_goes_when_its_time_has_come(caplog: pytest.LogCaptureFixture) -> N
     assert "the next start removes them" in caplog.text
 
 
-def shortening(files: Files, **changes: Any) -> Shortening:
-    return Shortening(FencedFiles(files), ["/d/segment", "/d/never"], 5, None, None)._replace(**changes)
+def shortening(files: Files, **changes: Any) -> LogStartChange:
+    return LogStartChange(FencedFiles(files), ["/d/segment", "/d/never"], 5, None, None)._replace(**changes)
 
 
 def test_start_offsets_are_on_the_disk_before_files_go() -> None:
@@ -51,9 +51,9 @@ def test_start_offsets_are_on_the_disk_before_files_go() -> None:
     files.write_file("/d/segment", b"x")
     files.fail("write_file", OSError(errno.EIO, "broken"))
     with pytest.raises(OSError, match="broken"):
-        shorten(files, "/d", b"starts", [shortening(files)])
+        persist_start_offsets(files, "/d", b"starts", [shortening(files)])
     assert files.exists("/d/segment")
-    assert shorten(files, "/d", b"starts", [shortening(files)]) == [(5, ["/d/segment.deleted"])]
+    assert persist_start_offsets(files, "/d", b"starts", [shortening(files)]) == [(5, ["/d/segment.deleted"])]
     assert files.list("/d") == [names.START_OFFSETS_FILE, "segment.deleted"]
 
 
@@ -64,9 +64,11 @@ def test_an_emptied_log_has_the_file_it_goes_on_with_before_the_others_go() -> N
     files.fail("rename", OSError(errno.EIO, "broken"))
     emptied = shortening(files, fresh="/d/fresh", snapshot=("/d/snapshot", b"producers"))
     with pytest.raises(OSError, match="broken"):
-        shorten(files, "/d", b"starts", [emptied])
+        persist_start_offsets(files, "/d", b"starts", [emptied])
     assert "segment" in files.list("/d")
-    assert shorten(files, "/d", b"starts", [emptied, shortening(files, paths=[])]) == [(5, ["/d/segment.deleted"])]
+    assert persist_start_offsets(files, "/d", b"starts", [emptied, shortening(files, paths=[])]) == [
+        (5, ["/d/segment.deleted"])
+    ]
     assert files.read_file("/d/fresh") == b""
     assert files.read_file("/d/snapshot") == b"producers"
 
@@ -78,13 +80,13 @@ def test_a_log_that_was_deleted_meanwhile_is_left_alone() -> None:
     files.write_file("/d/segment", b"another's")
     deleted = shortening(files, fresh="/d/fresh")
     deleted.files.fence()
-    assert shorten(files, "/d", b"starts", [deleted]) == []
+    assert persist_start_offsets(files, "/d", b"starts", [deleted]) == []
     assert files.list("/d") == [names.START_OFFSETS_FILE, "segment"]
-    assert shorten(files, "/d", b"starts", [deleted, shortening(files)]) == [(5, ["/d/segment.deleted"])]
+    assert persist_start_offsets(files, "/d", b"starts", [deleted, shortening(files)]) == [(5, ["/d/segment.deleted"])]
 
     missing = shortening(files, fresh="/gone/fresh")
     with pytest.raises(FileNotFoundError):
-        shorten(files, "/d", b"starts", [missing])
+        persist_start_offsets(files, "/d", b"starts", [missing])
 
 
 def test_a_tree_is_removed() -> None:

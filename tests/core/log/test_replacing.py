@@ -15,10 +15,10 @@ from moldau.core.log.names import (
     segment_file,
     segment_paths,
 )
-from moldau.core.log.segment import Segment
+from moldau.core.log.segment import LogSegment
 from moldau.core.protocol.batch import RecordBatch
 from tests.support.log_batches import TIMESTAMP, make_batch
-from tests.support.log_rig import ROOT, Rig, append, stored
+from tests.support.log_rig import ROOT, LogRig, append, stored
 
 SIZE = len(make_batch([b"x" * 50]))
 CONFIG = LogConfig(segment_bytes=4 * SIZE, index_interval_bytes=SIZE, file_delete_delay_ms=10)
@@ -29,7 +29,7 @@ class Case:
     """A log of three segments whose first two are to be replaced by their last batches, and what came of it."""
 
     def __init__(self) -> None:
-        self.rig = Rig()
+        self.rig = LogRig()
         self.log = self.rig.log(config=CONFIG)
         for n in range(10):
             append(self.log, [b"x" * 50], timestamp=TIMESTAMP + n)
@@ -38,7 +38,7 @@ class Case:
         self.rig.settle()
         self.told: list[Exception | None] = []
 
-    def clean(self) -> list[Segment]:
+    def clean(self) -> list[LogSegment]:
         """The cleaned files of the first two segments: batches 3, 6 and 7."""
         old = self.log.segments[:2]
         batches = stored(self.log)
@@ -52,7 +52,7 @@ class Case:
             self.rig.disk.write_file(f"{DIRECTORY}/{segment_file(0, suffix)}{CLEANED_SUFFIX}", content)
         return old
 
-    def replace(self, old: list[Segment]) -> None:
+    def replace(self, old: list[LogSegment]) -> None:
         self.rig.directory.replace_segments(self.log, old, self.told.append)
 
     def offsets(self) -> list[int]:
@@ -179,5 +179,5 @@ def test_no_file_stays_of_a_segment_that_retention_takes_between_the_renames() -
 
 
 def test_names() -> None:
-    segment = Segment(Rig().disk, DIRECTORY, 4, CLEANED_SUFFIX)
+    segment = LogSegment(LogRig().disk, DIRECTORY, 4, CLEANED_SUFFIX)
     assert segment.path() == segment_paths(DIRECTORY, 4)[0] + CLEANED_SUFFIX

@@ -10,30 +10,30 @@ import pytest
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.log.config import LogConfig
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.producers import Duplicate
+from moldau.core.log.producers import DuplicateBatch
 from moldau.core.log.replicated import append_replicated, first_offsets
 from moldau.core.log.transactions import build_marker
 from moldau.core.protocol.batch import TRANSACTIONAL
 from tests.support.log_batches import Sender, make_batch
-from tests.support.log_rig import Rig, append, stored
+from tests.support.log_rig import LogRig, append, stored
 
 SMALL = LogConfig(segment_bytes=400, index_interval_bytes=100)
 
 
 def leader_with(*batches: bytes, epochs: tuple[int, ...] = ()) -> PartitionLog:
     """A log that a leader has appended these batches to."""
-    rig = Rig(defaults=SMALL)
+    rig = LogRig(defaults=SMALL)
     log = rig.log()
     for number, batch in enumerate(batches):
         outcome = log.append(batch, epochs[number] if epochs else 0, internal=True)
-        assert not isinstance(outcome, Refusal | Duplicate), outcome
+        assert not isinstance(outcome, Refusal | DuplicateBatch), outcome
     rig.settle()
     return log
 
 
 def test_the_same_bytes_epochs_and_offsets() -> None:
     leader = leader_with(*(make_batch([b"x" * 60, b"y"]) for _ in range(9)), epochs=(0, 0, 0, 2, 2, 2, 2, 5, 5))
-    rig = Rig(defaults=SMALL)
+    rig = LogRig(defaults=SMALL)
     log = rig.log()
     assert append_replicated(log, memoryview(b"".join(stored(leader))), 5) is None
     assert (log.end_offset, log.written_offset) == (18, 0)
@@ -47,7 +47,7 @@ def test_the_same_bytes_epochs_and_offsets() -> None:
 
 def test_a_batch_that_is_cut_off_and_those_of_later_epochs_are_left_out() -> None:
     one, two, three = stored(leader_with(make_batch(), make_batch(), make_batch(), epochs=(1, 1, 3)))
-    log = Rig().log()
+    log = LogRig().log()
     assert append_replicated(log, one + two[:-1], 3) is None
     assert log.end_offset == 1
     assert append_replicated(log, two + three, 2) is None
@@ -60,7 +60,7 @@ def test_broken_batches_are_refused_and_those_ahead_stay(at: int) -> None:
     one, two = stored(leader_with(make_batch(), make_batch()))
     broken = bytearray(two)
     broken[at] ^= 0x40
-    log = Rig().log()
+    log = LogRig().log()
     refusal = append_replicated(log, one + bytes(broken), 0)
     assert refusal is not None
     assert refusal.code is ErrorCode.CORRUPT_MESSAGE
@@ -70,7 +70,7 @@ def test_broken_batches_are_refused_and_those_ahead_stay(at: int) -> None:
 
 def test_offsets_that_are_there_already_are_refused_and_gaps_are_not() -> None:
     one, _, three = stored(leader_with(make_batch(), make_batch(), make_batch()))
-    log = Rig().log()
+    log = LogRig().log()
     assert append_replicated(log, one + three, 0) is None  # compaction has taken what was between
     assert log.end_offset == 3
     refusal = append_replicated(log, one, 0)
@@ -80,35 +80,35 @@ def test_offsets_that_are_there_already_are_refused_and_gaps_are_not() -> None:
 
 def test_producers_go_on_where_they_were() -> None:
     batches = [make_batch([b"a", b"b"], sender=Sender(7, 1, 0)), make_batch(sender=Sender(7, 1, 2))]
-    log = Rig().log()
+    log = LogRig().log()
     assert append_replicated(log, b"".join(stored(leader_with(*batches))), 0) is None
-    assert log.append(batches[1], 1) == Duplicate(2, 1_700_000_000_000, 3)
+    assert log.append(batches[1], 1) == DuplicateBatch(2, 1_700_000_000_000, 3)
     assert append(log, [b"next"], sender=Sender(7, 1, 3)) == 3
     outcome = log.append(make_batch(sender=Sender(7, 1, 9)), 1)
     assert isinstance(outcome, Refusal)
     assert outcome.code is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
 
 
-def cut_off_the_last(rig: Rig) -> None:
+def cut_off_the_last(rig: LogRig) -> None:
     rig.log().truncate_to(14)
 
 
 @pytest.mark.parametrize(
     "before",
-    [Rig.settle, lambda rig: (rig.shut_down(), rig.open()), Rig.kill, Rig.crash, cut_off_the_last],
+    [LogRig.settle, lambda rig: (rig.shut_down(), rig.open()), LogRig.kill, LogRig.crash, cut_off_the_last],
     ids=["at once", "an orderly restart", "kill -9", "power loss", "a cut"],
 )
-def test_who_takes_over_knows_the_last_five_batches(before: Callable[[Rig], object]) -> None:
+def test_who_takes_over_knows_the_last_five_batches(before: Callable[[LogRig], object]) -> None:
     """Whoever led before may have stored five whose answers never arrived."""
     sent = [make_batch([b"x" * 60, b"y"], sender=Sender(7, 1, 2 * number)) for number in range(7)]
     later = [] if before is not cut_off_the_last else [make_batch(sender=Sender(7, 2, 0))]  # begun anew at that leader
-    rig = Rig(defaults=SMALL)
+    rig = LogRig(defaults=SMALL)
     for batch in stored(leader_with(*sent, *later)):
         assert append_replicated(rig.log(), batch, 0) is None
         rig.settle()
     before(rig)
     answers = [rig.log().append(batch, 1) for batch in sent]
-    assert answers[2:] == [Duplicate(2 * number, 1_700_000_000_000, 2 * number + 2) for number in range(2, 7)]
+    assert answers[2:] == [DuplicateBatch(2 * number, 1_700_000_000_000, 2 * number + 2) for number in range(2, 7)]
     assert all(isinstance(each, Refusal) for each in answers[:2])
     assert append(rig.log(), [b"next"], sender=Sender(7, 1, 14)) == 14
 
@@ -117,7 +117,7 @@ def test_transactions_are_open_and_end_as_at_the_leader() -> None:
     begun = make_batch(sender=Sender(7, 1, 0), attributes=TRANSACTIONAL)
     ended = build_marker((7, 1), 3, 1_700_000_000_000, commit=False)
     one, two = stored(leader_with(begun, ended))
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     assert append_replicated(log, one, 0) is None
     assert log.producers.in_transaction(7)
@@ -131,7 +131,7 @@ def test_what_could_not_be_written_is_taken_back() -> None:
     begun = make_batch(sender=Sender(7, 1, 0), attributes=TRANSACTIONAL)
     ended = build_marker((7, 1), 3, 1_700_000_000_000, commit=False)
     one, two = stored(leader_with(begun, ended))
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     assert append_replicated(log, one, 0) is None
     rig.settle()
@@ -145,7 +145,7 @@ def test_what_could_not_be_written_is_taken_back() -> None:
 
 def test_a_refusal_of_the_log_is_given_back() -> None:
     (one,) = stored(leader_with(make_batch()))
-    log = Rig().log()
+    log = LogRig().log()
     full = Refusal(ErrorCode.KAFKA_STORAGE_ERROR, "full")
     log.reject_appends(full)
     assert append_replicated(log, one, 0) is full

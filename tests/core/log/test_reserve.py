@@ -12,9 +12,9 @@ from moldau.core.log.config import DirectoryConfig
 from moldau.core.log.directory import RESERVE_MS
 from moldau.core.log.names import METADATA_TOPIC, RESERVE_FILE
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.reserve import SHARE, Reserve
+from moldau.core.log.reserve import SHARE, DiskReserve
 from tests.support.log_batches import make_batch
-from tests.support.log_rig import ROOT, Rig, append
+from tests.support.log_rig import ROOT, LogRig, append
 from tests.support.memory_files import MemoryFiles
 
 SIZE = 10_000
@@ -29,7 +29,7 @@ def filled(disk: MemoryFiles, free: int = 0) -> None:
     disk.allocate(disk.open_write(BALLAST), room - free)
 
 
-def tick(rig: Rig, ms: int = RESERVE_MS) -> None:
+def tick(rig: LogRig, ms: int = RESERVE_MS) -> None:
     rig.clock.advance(ms)
     rig.directory.tick(rig.clock.monotonic_ms())
     rig.settle()
@@ -41,8 +41,8 @@ def refused(log: PartitionLog) -> bool:
 
 
 @pytest.fixture
-def rig() -> Rig:
-    rig = Rig(DirectoryConfig(reserve_bytes=SIZE))
+def rig() -> LogRig:
+    rig = LogRig(DirectoryConfig(reserve_bytes=SIZE))
     rig.disk.capacity = CAPACITY
     append(rig.log(), [b"v"])
     append(rig.log(METADATA_TOPIC), [b"v"])
@@ -52,7 +52,7 @@ def rig() -> Rig:
     return rig
 
 
-def test_a_full_disk_takes_metadata_only(rig: Rig, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_full_disk_takes_metadata_only(rig: LogRig, caplog: pytest.LogCaptureFixture) -> None:
     filled(rig.disk)
     log, metadata = rig.log(), rig.log(METADATA_TOPIC)
     append(log, [b"v" * 500])
@@ -74,7 +74,7 @@ def test_a_full_disk_takes_metadata_only(rig: Rig, caplog: pytest.LogCaptureFixt
 
 
 @pytest.mark.parametrize("eager_file", [True, False])
-def test_metadata_that_finds_no_room_is_written_in_the_reserve(rig: Rig, eager_file: bool) -> None:
+def test_metadata_that_finds_no_room_is_written_in_the_reserve(rig: LogRig, eager_file: bool) -> None:
     filled(rig.disk)
     metadata = rig.log(METADATA_TOPIC)
     if not eager_file:  # a new segment's file is the worker's
@@ -85,7 +85,7 @@ def test_metadata_that_finds_no_room_is_written_in_the_reserve(rig: Rig, eager_f
     assert refused(rig.log())
 
 
-def test_small_files_of_a_sync_find_room(rig: Rig) -> None:
+def test_small_files_of_a_sync_find_room(rig: LogRig) -> None:
     log = rig.log()
     filled(rig.disk, 100)
     append(log, [b""], epoch=5)  # its epoch has to be written too
@@ -95,7 +95,7 @@ def test_small_files_of_a_sync_find_room(rig: Rig) -> None:
 
 
 @pytest.mark.parametrize("end", ["shut_down", "kill"])
-def test_a_start_on_a_full_disk(rig: Rig, end: str) -> None:
+def test_a_start_on_a_full_disk(rig: LogRig, end: str) -> None:
     if end == "shut_down":
         rig.shut_down()
     else:
@@ -114,7 +114,7 @@ def test_a_start_on_a_full_disk(rig: Rig, end: str) -> None:
     append(rig.log(), [b"v"])
 
 
-def test_deleted_files_go_at_once_while_the_disk_is_full(rig: Rig) -> None:
+def test_deleted_files_go_at_once_while_the_disk_is_full(rig: LogRig) -> None:
     filled(rig.disk)
     append(rig.log("other"), [b"v" * 500])
     rig.settle()
@@ -123,7 +123,7 @@ def test_deleted_files_go_at_once_while_the_disk_is_full(rig: Rig) -> None:
     assert not [name for name in rig.disk.list(ROOT) if name.endswith("-delete")]
 
 
-def test_a_write_that_fails_beside_free_space_gives_nothing_up(rig: Rig) -> None:
+def test_a_write_that_fails_beside_free_space_gives_nothing_up(rig: LogRig) -> None:
     rig.files.fail("writev", OSError(errno.ENOSPC, "no inodes"))
     append(rig.log(), [b"v"])
     rig.settle()
@@ -135,13 +135,13 @@ def test_without_a_reserve_a_full_disk_is_nothing_special() -> None:
     files = MemoryFiles()
     files.make_directory(ROOT)
     files.write_file(PATH, b"of an earlier setting")
-    reserve = Reserve(files, ROOT, 0)
+    reserve = DiskReserve(files, ROOT, 0)
     reserve.open()
     assert not files.exists(PATH)
     assert (reserve.release(), reserve.released, reserve.kept) == (False, False, True)
 
 
-def test_a_reserve_that_cannot_be_made_leaves_nothing(rig: Rig) -> None:
+def test_a_reserve_that_cannot_be_made_leaves_nothing(rig: LogRig) -> None:
     rig.directory.reserve.release()
     rig.files.fail("allocate", OSError(errno.EDQUOT, "quota"))
     assert not rig.directory.reserve.take()
@@ -151,7 +151,7 @@ def test_a_reserve_that_cannot_be_made_leaves_nothing(rig: Rig) -> None:
 def test_room_given_up_while_it_is_taken_stays_given_up() -> None:
     disk = MemoryFiles()
     disk.make_directory(ROOT)
-    reserve = Reserve(disk, ROOT, SIZE)
+    reserve = DiskReserve(disk, ROOT, SIZE)
     reserve.release()
     assert reserve.take()  # a worker's success, which the loop has not heard of yet
     reserve.release()

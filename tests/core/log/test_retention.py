@@ -9,11 +9,11 @@ import pytest
 from moldau.core.base.errors import InvariantBroken
 from moldau.core.log.config import PAGE_CACHE, LogConfig
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.retention import FAR_MS, NAMED, SLICE, Retention, retain
+from moldau.core.log.retention import FAR_MS, NAMED, SLICE, RetentionChecker, delete_old_segments
 from moldau.core.protocol.batch import NO_TIMESTAMP
-from tests.support.fuse import Fuse, Stop
+from tests.support.fuse import CrashTrigger, Stop
 from tests.support.log_batches import TIMESTAMP, Sender, make_batch
-from tests.support.log_rig import ROOT, Heard, Rig, append, stored
+from tests.support.log_rig import ROOT, Heard, LogRig, append, stored
 
 SIZE = len(make_batch([b"x" * 50]))
 DAY = 86_400_000
@@ -24,7 +24,7 @@ def config(**changes: object) -> LogConfig:
     return LogConfig(**values)  # type: ignore[arg-type]
 
 
-def filled(rig: Rig, count: int, **changes: object) -> PartitionLog:
+def filled(rig: LogRig, count: int, **changes: object) -> PartitionLog:
     """Batches in segments of four, a second apart."""
     log = rig.log(config=config(**changes))
     for n in range(count):
@@ -37,7 +37,7 @@ def bases(log: PartitionLog) -> list[int]:
     return [segment.base_offset for segment in log.segments]
 
 
-def files_of(rig: Rig) -> list[str]:
+def files_of(rig: LogRig) -> list[str]:
     return [name for name in rig.disk.list(f"{ROOT}/orders-0") if name.endswith((".log", ".log.deleted"))]
 
 
@@ -46,9 +46,9 @@ def files_of(rig: Rig) -> list[str]:
     [(-1, [0, 4, 8]), (11 * SIZE, [0, 4, 8]), (7 * SIZE, [0, 4, 8]), (6 * SIZE, [4, 8]), (2 * SIZE, [8]), (0, [10])],
 )
 def test_by_size(retention_bytes: int, left: list[int]) -> None:
-    rig = Rig()
+    rig = LogRig()
     log = filled(rig, 10, retention_bytes=retention_bytes)
-    retain(log, TIMESTAMP)
+    delete_old_segments(log, TIMESTAMP)
     assert bases(log) == left
     assert log.start_offset == left[0]
     assert log.end_offset == 10
@@ -59,64 +59,64 @@ def test_by_size(retention_bytes: int, left: list[int]) -> None:
     [(-1, 1 << 50, [0, 4, 8]), (1000, 4000, [0, 4, 8]), (1000, 4001, [4, 8]), (0, 7500, [8]), (DAY, 2 * DAY, [10])],
 )
 def test_by_age_of_the_newest_record(retention_ms: int, now: int, left: list[int]) -> None:
-    rig = Rig()
+    rig = LogRig()
     log = filled(rig, 10, retention_ms=retention_ms)
-    retain(log, TIMESTAMP + now)
+    delete_old_segments(log, TIMESTAMP + now)
     assert bases(log) == left
 
 
 def test_size_and_age_together_are_said(caplog: pytest.LogCaptureFixture) -> None:
-    rig = Rig()
+    rig = LogRig()
     log = filled(rig, 10, retention_ms=1000, retention_bytes=6 * SIZE)
     with caplog.at_level(logging.INFO):
-        assert retain(log, TIMESTAMP + 8500) == 2
+        assert delete_old_segments(log, TIMESTAMP + 8500) == 2
     assert "exceed retention.bytes=" in caplog.text
     assert "retention.ms=1000" in caplog.text
     assert "deleting offsets 0 to 7" in caplog.text
 
 
 def test_a_compacted_topic_keeps_everything() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = filled(rig, 10, retention_ms=0, retention_bytes=0, cleanup_policy=("compact",))
-    assert retain(log, TIMESTAMP + DAY) == 0
+    assert delete_old_segments(log, TIMESTAMP + DAY) == 0
     log.reconfigure(config(retention_ms=0, cleanup_policy=("compact", "delete")))
-    assert retain(log, TIMESTAMP + DAY) == 3
+    assert delete_old_segments(log, TIMESTAMP + DAY) == 3
 
 
 def test_what_is_not_committed_stays() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = filled(rig, 8, retention_bytes=0)
     append(log, [b"on its way"])
     rig.turn()
     assert (log.written_offset, log.synced_offset) == (9, 8)
-    retain(log, TIMESTAMP)
+    delete_old_segments(log, TIMESTAMP)
     assert bases(log) == [8]
     rig.settle()
-    retain(log, TIMESTAMP)
+    delete_old_segments(log, TIMESTAMP)
     assert bases(log) == [9]
 
 
 def test_an_empty_log_stays() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log(config=config(retention_ms=0, retention_bytes=0))
-    assert retain(log, TIMESTAMP + DAY) == 0
+    assert delete_old_segments(log, TIMESTAMP + DAY) == 0
     assert not rig.disk.exists(log.directory)
 
 
 def test_records_without_timestamps_are_as_old_as_their_file() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log(config=config(retention_ms=1000))
     append(log, [b"v"], timestamp=NO_TIMESTAMP)
     rig.settle()
-    assert retain(log, rig.disk.now_ms + 1000) == 0
-    assert retain(log, rig.disk.now_ms + 1001) == 1
+    assert delete_old_segments(log, rig.disk.now_ms + 1000) == 0
+    assert delete_old_segments(log, rig.disk.now_ms + 1001) == 1
 
 
 @pytest.mark.parametrize("durability", ["synced", PAGE_CACHE])
 def test_the_active_segment_goes_too_and_an_empty_one_follows(durability: str) -> None:
-    rig = Rig()
+    rig = LogRig()
     log = filled(rig, 6, retention_ms=0, durability=durability)
-    assert retain(log, TIMESTAMP + DAY) == 2
+    assert delete_old_segments(log, TIMESTAMP + DAY) == 2
     rig.settle()
     assert files_of(rig) == [
         "00000000000000000000.log.deleted",
@@ -136,9 +136,9 @@ def test_the_active_segment_goes_too_and_an_empty_one_follows(durability: str) -
 
 @pytest.mark.parametrize("way", ["orderly", "kill", "power"])
 def test_an_emptied_log_does_not_begin_again(way: str) -> None:
-    rig = Rig()
+    rig = LogRig()
     log = filled(rig, 6, retention_ms=0)
-    retain(log, TIMESTAMP + DAY)
+    delete_old_segments(log, TIMESTAMP + DAY)
     rig.settle()
     if way == "orderly":
         rig.shut_down()
@@ -158,11 +158,11 @@ def test_an_emptied_log_does_not_begin_again(way: str) -> None:
 
 
 def test_a_start_that_was_moved_into_the_active_segment_is_no_hindrance() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = filled(rig, 3, retention_ms=0)
     log.advance_start_offset(3)
     assert bases(log) == [0]
-    assert retain(log, TIMESTAMP + DAY) == 1
+    assert delete_old_segments(log, TIMESTAMP + DAY) == 1
     assert bases(log) == [3]
     rig.settle()
     append(log, [b"v"], sender=Sender(7, 0, 3))
@@ -171,10 +171,10 @@ def test_a_start_that_was_moved_into_the_active_segment_is_no_hindrance() -> Non
 
 
 def test_readers_keep_what_they_hold_and_files_go_when_their_time_has_come() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = filled(rig, 6, retention_bytes=2 * SIZE, file_delete_delay_ms=5000)
     piece = log.read(0, 4 * SIZE, upto=6, at_least_one=True)
-    retain(log, TIMESTAMP)
+    delete_old_segments(log, TIMESTAMP)
     rig.settle()
     assert files_of(rig) == ["00000000000000000000.log.deleted", "00000000000000000004.log"]
     rig.clock.advance(4999)
@@ -192,9 +192,9 @@ def test_readers_keep_what_they_hold_and_files_go_when_their_time_has_come() -> 
 
 
 def test_a_start_removes_what_waited() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = filled(rig, 6, retention_bytes=2 * SIZE)
-    retain(log, TIMESTAMP)
+    delete_old_segments(log, TIMESTAMP)
     rig.settle()
     rig.kill()
     assert files_of(rig) == ["00000000000000000004.log"]
@@ -202,7 +202,7 @@ def test_a_start_removes_what_waited() -> None:
 
 
 def test_a_directory_looks_at_the_logs_that_are_led_now_and_then() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = filled(rig, 6, retention_bytes=0)
     rig.clock.advance(rig.config.initial_task_delay_ms)
     rig.directory.tick(rig.clock.monotonic_ms())
@@ -221,7 +221,7 @@ def test_a_directory_looks_at_the_logs_that_are_led_now_and_then() -> None:
 def test_many_logs_are_looked_at_in_turns_and_one_that_fails_does_not_stop_the_others(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    rig = Rig()
+    rig = LogRig()
     logs = []
     for n in range(SLICE + 1):
         log = rig.log(partition=n, config=config(retention_ms=1000))
@@ -230,7 +230,7 @@ def test_many_logs_are_looked_at_in_turns_and_one_that_fails_does_not_stop_the_o
         logs.append(log)
     rig.settle()
     rig.files.fail("modified_ms", OSError("no"))
-    retention = Retention(lambda: logs, rig.calls.append)
+    retention = RetentionChecker(lambda: logs, rig.calls.append)
     retention.begin(rig.disk.now_ms + DAY)
     retention.begin(rig.disk.now_ms + DAY)
     assert sum(log.start_offset for log in logs) == SLICE - 1
@@ -240,12 +240,12 @@ def test_many_logs_are_looked_at_in_turns_and_one_that_fails_does_not_stop_the_o
 
 
 def test_a_log_cannot_begin_behind_its_end() -> None:
-    log = filled(Rig(), 2)
+    log = filled(LogRig(), 2)
     with pytest.raises(InvariantBroken):
         log.advance_start_offset(3)
 
 
-def aged(rig: Rig) -> PartitionLog:
+def aged(rig: LogRig) -> PartitionLog:
     """A log that is emptied by its age, goes on, and whose old files are removed."""
     log = filled(rig, 6, retention_ms=0, file_delete_delay_ms=10)
     rig.directory.checkpoints.take(recovery=True)
@@ -253,8 +253,8 @@ def aged(rig: Rig) -> PartitionLog:
     return log
 
 
-def emptied(rig: Rig, log: PartitionLog) -> None:
-    retain(log, TIMESTAMP + DAY)
+def emptied(rig: LogRig, log: PartitionLog) -> None:
+    delete_old_segments(log, TIMESTAMP + DAY)
     rig.settle()
     rig.clock.advance(10)
     rig.directory.tick(rig.clock.monotonic_ms())
@@ -264,9 +264,9 @@ def emptied(rig: Rig, log: PartitionLog) -> None:
 
 
 def changes_of_retention() -> int:
-    rig = Rig()
+    rig = LogRig()
     log = aged(rig)
-    fuse = Fuse(rig.files, None)
+    fuse = CrashTrigger(rig.files, None)
     emptied(rig, log)
     return fuse.count
 
@@ -275,9 +275,9 @@ def changes_of_retention() -> int:
 def test_whatever_moment_the_machine_stops_at_the_log_goes_on_where_it_was(power: bool) -> None:
     assert changes_of_retention() > 15
     for at in range(changes_of_retention()):
-        rig = Rig()
+        rig = LogRig()
         log = aged(rig)
-        Fuse(rig.files, at)
+        CrashTrigger(rig.files, at)
         with pytest.raises(Stop):
             emptied(rig, log)
         rig.files.heal()
@@ -288,18 +288,18 @@ def test_whatever_moment_the_machine_stops_at_the_log_goes_on_where_it_was(power
         assert append(log, [b"goes on"], sender=Sender(7, 0, 6)) == 6
         rig.settle()
         assert len(stored(log)) == 7 - log.start_offset, at
-        assert retain(log, TIMESTAMP + DAY) >= 1
+        assert delete_old_segments(log, TIMESTAMP + DAY) >= 1
         rig.settle()
         rig.kill()
         assert (rig.log().start_offset, rig.log().end_offset) == (7, 7), at
 
 
-def walks(rig: Rig, caplog: pytest.LogCaptureFixture, count: int = 1) -> list[str]:
+def walks(rig: LogRig, caplog: pytest.LogCaptureFixture, count: int = 1) -> list[str]:
     """What `count` walks over all logs warn about."""
     for log in rig.directory.logs.values():
         log.listener = Heard(log)
     caplog.clear()
-    retention = Retention(lambda: list(rig.directory.logs.values()), rig.calls.append)
+    retention = RetentionChecker(lambda: list(rig.directory.logs.values()), rig.calls.append)
     for _ in range(count):
         retention.begin(TIMESTAMP)
         rig.settle()
@@ -317,7 +317,7 @@ def walks(rig: Rig, caplog: pytest.LogCaptureFixture, count: int = 1) -> list[st
 def test_records_dated_in_the_future_are_named_once(
     timestamp: int, named: str | None, caplog: pytest.LogCaptureFixture
 ) -> None:
-    rig = Rig()
+    rig = LogRig()
     ahead = config(retention_ms=1000, message_timestamp_after_max_ms=1 << 62)
     append(rig.log(config=ahead), [b"v"], timestamp=timestamp)
     append(rig.log("endless", config=config(message_timestamp_after_max_ms=1 << 62)), [b"v"], timestamp=timestamp)
@@ -332,7 +332,7 @@ def test_records_dated_in_the_future_are_named_once(
 
 
 def test_many_partitions_with_future_records_do_not_flood_the_log(caplog: pytest.LogCaptureFixture) -> None:
-    rig = Rig()
+    rig = LogRig()
     ahead = config(retention_ms=1000, message_timestamp_after_max_ms=1 << 62)
     for partition in range(NAMED + 5):
         append(rig.log(partition=partition, config=ahead), [b"v"], timestamp=TIMESTAMP + DAY)

@@ -10,31 +10,31 @@ import pytest
 from moldau.core.base.files import OsFiles
 from moldau.core.log.config import PAGE_CACHE, LogConfig
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.room import ROOM_BYTES, SMALL_BYTES
-from moldau.core.log.rooms import APPENDS_FIRST, LOOK_MS, ROOMS_MAX
+from moldau.core.log.room import PREALLOCATE_BYTES, SMALL_BYTES
+from moldau.core.log.rooms import APPENDS_FIRST, CHECK_INTERVAL_MS, LOGS_MAX
 from moldau.embedded import UnsyncedFiles
 from moldau.testing.full_disk import FullDisk
-from tests.support.log_rig import Rig, append
+from tests.support.log_rig import LogRig, append
 
 
-def busy(rig: Rig, log: PartitionLog, appends: int = APPENDS_FIRST, size: int = 10) -> None:
+def busy(rig: LogRig, log: PartitionLog, appends: int = APPENDS_FIRST, size: int = 10) -> None:
     for _ in range(appends):
         append(log, [b"v" * size])
         rig.settle()
 
 
-def look(rig: Rig) -> None:
-    rig.clock.advance(LOOK_MS)
+def look(rig: LogRig) -> None:
+    rig.clock.advance(CHECK_INTERVAL_MS)
     rig.directory.tick(rig.clock.monotonic_ms())
     rig.settle()
 
 
-def on_disk(rig: Rig, log: PartitionLog, segment: int = -1) -> int:
+def on_disk(rig: LogRig, log: PartitionLog, segment: int = -1) -> int:
     return len(rig.disk.read_file(log.segments[segment].path()))
 
 
 def test_a_busy_log_has_it_until_it_is_idle() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     busy(rig, log, APPENDS_FIRST - 1)
     assert on_disk(rig, log) == log.size
@@ -48,7 +48,7 @@ def test_a_busy_log_has_it_until_it_is_idle() -> None:
 
 
 def test_a_log_that_is_written_to_now_and_then_has_none() -> None:
-    rig = Rig()
+    rig = LogRig()
     for _ in range(2 * APPENDS_FIRST):
         busy(rig, rig.log(), 1)
         look(rig)
@@ -57,13 +57,13 @@ def test_a_log_that_is_written_to_now_and_then_has_none() -> None:
 
 @pytest.mark.parametrize(("durability", "size"), [(PAGE_CACHE, 10), ("synced", SMALL_BYTES)])
 def test_who_does_not_wait_for_small_syncs_has_none(durability: str, size: int) -> None:
-    rig = Rig(defaults=LogConfig(durability=durability))
+    rig = LogRig(defaults=LogConfig(durability=durability))
     busy(rig, rig.log(), 2 * APPENDS_FIRST, size)
     assert on_disk(rig, rig.log()) == rig.log().size
 
 
 def test_segments_that_are_full_end_where_their_batches_end() -> None:
-    rig = Rig(defaults=LogConfig(segment_bytes=1000))
+    rig = LogRig(defaults=LogConfig(segment_bytes=1000))
     log = rig.log()
     busy(rig, log, 10 * APPENDS_FIRST)
     assert len(log.segments) > 3
@@ -73,7 +73,7 @@ def test_segments_that_are_full_end_where_their_batches_end() -> None:
 
 @pytest.mark.parametrize("end", ["kill", "crash", "shut_down"])
 def test_the_next_start_finds_what_was_written(end: str, caplog: pytest.LogCaptureFixture) -> None:
-    rig = Rig()
+    rig = LogRig()
     busy(rig, rig.log(), 2 * APPENDS_FIRST)
     if end == "shut_down":
         rig.directory.shut_down()
@@ -88,7 +88,7 @@ def test_the_next_start_finds_what_was_written(end: str, caplog: pytest.LogCaptu
 
 
 def test_zeros_in_the_place_of_records_are_said(caplog: pytest.LogCaptureFixture) -> None:
-    rig = Rig()
+    rig = LogRig()
     busy(rig, rig.log(), 4)
     rig.directory.write_checkpoints()
     rig.settle()
@@ -101,7 +101,7 @@ def test_zeros_in_the_place_of_records_are_said(caplog: pytest.LogCaptureFixture
 
 
 def test_a_cut_log_gets_it_again() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     busy(rig, log, 2 * APPENDS_FIRST)
     log.truncate_to(3)
@@ -113,7 +113,7 @@ def test_a_cut_log_gets_it_again() -> None:
 
 
 def test_a_held_log_has_none() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     busy(rig, log)
     rig.directory.writer.pause(log)
@@ -127,7 +127,7 @@ def test_a_held_log_has_none() -> None:
 
 
 def test_a_full_disk_takes_nothing_back_of_what_was_there() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     busy(rig, log)
     rig.files.fail("pwrite", OSError(errno.ENOSPC, "full"))
@@ -141,7 +141,7 @@ def test_a_full_disk_takes_nothing_back_of_what_was_there() -> None:
 
 
 def test_a_file_that_cannot_be_cut_to_its_size_takes_the_directory_offline() -> None:
-    rig = Rig()
+    rig = LogRig()
     busy(rig, rig.log())
     rig.files.fail("truncate", OSError(errno.EIO, "broken"))
     look(rig)
@@ -150,15 +150,15 @@ def test_a_file_that_cannot_be_cut_to_its_size_takes_the_directory_offline() -> 
 
 
 def test_no_more_files_are_opened_for_it_than_so_many() -> None:
-    rig = Rig()
-    logs = [rig.log(f"t{number}") for number in range(ROOMS_MAX + 2)]
+    rig = LogRig()
+    logs = [rig.log(f"t{number}") for number in range(LOGS_MAX + 2)]
     for log in logs:
         busy(rig, log)
-    assert sum(on_disk(rig, log) > log.size for log in logs) == ROOMS_MAX
+    assert sum(on_disk(rig, log) > log.size for log in logs) == LOGS_MAX
 
 
 def test_who_has_no_handle_left_does_without() -> None:
-    rig = Rig()
+    rig = LogRig()
     busy(rig, rig.log(), APPENDS_FIRST - 1)
     rig.files.fail("open_write", OSError(errno.EMFILE, "too many"))
     busy(rig, rig.log(), 1)
@@ -170,4 +170,4 @@ def test_disks_of_somebodys_own_see_every_append() -> None:
     assert OsFiles().supports_preallocation
     assert not FullDisk().supports_preallocation
     assert not UnsyncedFiles().supports_preallocation
-    assert ROOM_BYTES > SMALL_BYTES
+    assert PREALLOCATE_BYTES > SMALL_BYTES

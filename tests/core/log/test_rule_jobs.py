@@ -7,17 +7,25 @@ import io
 import pytest
 
 from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
-from moldau.core.log.record_rules import Rules
-from moldau.core.log.rule_jobs import Job, Outcome, OutcomeReader, encode_job, encode_outcome, read_job, run
-from moldau.core.log.versions.claims import Claim, Claimed, claims_of
+from moldau.core.log.record_rules import RecordRules
+from moldau.core.log.rule_jobs import (
+    ValidationJob,
+    ValidationResult,
+    ValidationResultReader,
+    encode_job,
+    encode_result,
+    read_job,
+    run_job,
+)
+from moldau.core.log.versions.claims import BatchWithClaims, VersionClaim, claims_of
 from moldau.core.protocol.batch import Record, RecordBatch, build_batch
 
 BATCH = build_batch([Record(0, 5, b"k", b"v")])
 JOBS = [
-    Job(Rules("zstd", -7, True, 1, 2), BATCH, 99, "t-0"),
-    Job(Rules(), b"", 0, "ä-1"),
+    ValidationJob(RecordRules("zstd", -7, True, 1, 2), BATCH, 99, "t-0"),
+    ValidationJob(RecordRules(), b"", 0, "ä-1"),
 ]
-OUTCOMES: list[Outcome] = [
+OUTCOMES: list[ValidationResult] = [
     b"batch",
     Refusal(ErrorCode.INVALID_RECORD, None, ((3, "why"), (4, "ä"))),
     b"",
@@ -26,8 +34,8 @@ OUTCOMES: list[Outcome] = [
 
 
 def test_claims_come_with_the_batch() -> None:
-    claims = [Claim(b"\xff\x00", 3, b"id"), Claim(b"", 1, b"")]
-    (outcome,) = OutcomeReader().feed(encode_outcome(Claimed.of(BATCH, claims)))
+    claims = [VersionClaim(b"\xff\x00", 3, b"id"), VersionClaim(b"", 1, b"")]
+    (outcome,) = ValidationResultReader().feed(encode_result(BatchWithClaims.of(BATCH, claims)))
     assert (outcome, claims_of(outcome)) == (BATCH, claims)  # type: ignore[arg-type]
 
 
@@ -44,8 +52,8 @@ def test_a_job_that_ends_early(cut: int) -> None:
 
 @pytest.mark.parametrize("step", [1, 7, 1000])
 def test_outcomes_are_cut_from_bytes_as_they_come(step: int) -> None:
-    data = b"".join([encode_outcome(outcome) for outcome in OUTCOMES])
-    reader, found = OutcomeReader(), list[object]()
+    data = b"".join([encode_result(outcome) for outcome in OUTCOMES])
+    reader, found = ValidationResultReader(), list[object]()
     for start in range(0, len(data), step):
         found += reader.feed(data[start : start + step])
     assert found == OUTCOMES
@@ -55,17 +63,17 @@ def test_outcomes_are_cut_from_bytes_as_they_come(step: int) -> None:
 def test_what_is_no_outcome(head: bytes) -> None:
     frame = len(head).to_bytes(4, "big") + bytes(4) + head
     with pytest.raises(CorruptData):
-        OutcomeReader().feed(frame)
+        ValidationResultReader().feed(frame)
 
 
 def test_a_job_is_done() -> None:
-    taken = run(JOBS[0]._replace(now_ms=6))
+    taken = run_job(JOBS[0]._replace(now_ms=6))
     assert isinstance(taken, bytes)
     assert RecordBatch(taken).codec == 4
 
 
 def test_what_unpacks_to_too_much_is_refused() -> None:
     bomb = build_batch([Record(0, 5, b"k", bytes(65 << 20))], compression="zstd")
-    refused = run(Job(Rules(keyed=True), bomb, 6, "t-0"))
+    refused = run_job(ValidationJob(RecordRules(keyed=True), bomb, 6, "t-0"))
     assert isinstance(refused, Refusal)
     assert refused.code == ErrorCode.MESSAGE_TOO_LARGE

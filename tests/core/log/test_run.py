@@ -10,13 +10,15 @@ import pytest
 from moldau.core.base.ids import uuid_text
 from moldau.core.log.config import LogConfig
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.run import JOIN_PIECES, CutFailed, Run, write_run
-from tests.support.log_rig import ROOT, TOPIC_ID, Rig, append
+from moldau.core.log.run import JOIN_PIECES, PendingWrite, WriteRollbackFailed, write_pending
+from tests.support.log_rig import ROOT, TOPIC_ID, LogRig, append
 
 DIRECTORY = f"{ROOT}/orders-0"
 
 
-def gathered(rig: Rig, count: int = 3, size: int = 10, config: LogConfig | None = None) -> tuple[PartitionLog, Run]:
+def gathered(
+    rig: LogRig, count: int = 3, size: int = 10, config: LogConfig | None = None
+) -> tuple[PartitionLog, PendingWrite]:
     log = rig.log(config=config)
     for _ in range(count):
         append(log, [b"x" * size])
@@ -25,15 +27,15 @@ def gathered(rig: Rig, count: int = 3, size: int = 10, config: LogConfig | None 
     return log, run
 
 
-def content(run: Run) -> bytes:
+def content(run: PendingWrite) -> bytes:
     return b"".join(bytes(piece) for part in run.parts for piece in part.pieces)
 
 
 def test_the_first_run_makes_the_directory_with_its_topics_id() -> None:
-    rig = Rig()
+    rig = LogRig()
     _, run = gathered(rig)
     assert run.batches == 3
-    write_run(rig.files, run)
+    write_pending(rig.files, run)
     assert rig.disk.list(DIRECTORY) == ["00000000000000000000.log", "partition.metadata"]
     assert uuid_text(TOPIC_ID).encode() in rig.disk.read_file(f"{DIRECTORY}/partition.metadata")
     assert rig.disk.read_file(f"{DIRECTORY}/00000000000000000000.log") == content(run)
@@ -42,7 +44,7 @@ def test_the_first_run_makes_the_directory_with_its_topics_id() -> None:
 @pytest.mark.parametrize(("count", "size"), [(3, 10), (JOIN_PIECES, 10), (700, 1000)])
 @pytest.mark.parametrize("most", [7, 100_000])
 def test_short_writes_go_on(count: int, size: int, most: int) -> None:
-    rig = Rig()
+    rig = LogRig()
     _, run = gathered(rig, count, size)
 
     class Short:
@@ -57,54 +59,54 @@ def test_short_writes_go_on(count: int, size: int, most: int) -> None:
 
     if count == 700 and most == 7:
         return  # the same code, only slower
-    write_run(Short(), run)  # type: ignore[arg-type]
+    write_pending(Short(), run)  # type: ignore[arg-type]
     assert rig.disk.read_file(f"{DIRECTORY}/00000000000000000000.log") == content(run)
 
 
 def test_a_full_disk_leaves_the_file_as_it_was() -> None:
-    rig = Rig()
+    rig = LogRig()
     log, run = gathered(rig)
-    write_run(rig.files, run)
+    write_pending(rig.files, run)
     log.write_completed(run)
     before = rig.disk.read_file(log.segments[0].path())
     _, second = gathered(rig, 5)
     rig.disk.capacity = sum(len(node.content) for node in rig.disk._names.values()) + 200
     with pytest.raises(OSError, match=r".") as caught:
-        write_run(rig.files, second)
+        write_pending(rig.files, second)
     assert caught.value.errno == errno.ENOSPC
     assert rig.disk.read_file(log.segments[0].path()) == before
 
 
 def test_segments_that_a_failed_run_began_are_removed() -> None:
-    rig = Rig()
+    rig = LogRig()
     _, run = gathered(rig, 10, 50, LogConfig(segment_bytes=300))
     assert len(run.parts) == 5
     rig.files.before("writev", lambda handle, _: rig.files.calls["writev"] == 4 and rig.files.fail("writev", full()))
     with pytest.raises(OSError, match="full"):
-        write_run(rig.files, run)
+        write_pending(rig.files, run)
     assert rig.disk.list(DIRECTORY) == ["00000000000000000000.log", "partition.metadata"]
     assert rig.disk.read_file(f"{DIRECTORY}/00000000000000000000.log") == b""
 
 
 def test_a_segment_that_cannot_be_opened_needs_no_cutting_back() -> None:
     """The process has no descriptor left: only this run fails."""
-    rig = Rig()
+    rig = LogRig()
     log, run = gathered(rig)
     rig.files.fail("open_append", OSError(errno.EMFILE, "too many"))
     with pytest.raises(OSError, match="too many"):
-        write_run(rig.files, run)
-    write_run(rig.files, run)
+        write_pending(rig.files, run)
+    write_pending(rig.files, run)
     log.write_completed(run)
     assert rig.disk.read_file(log.segments[0].path()) == content(run)
 
 
 def test_a_file_that_cannot_be_cut_back() -> None:
-    rig = Rig()
+    rig = LogRig()
     _, run = gathered(rig)
     rig.files.fail("writev", full())
     rig.files.fail("truncate", OSError(errno.EIO, "broken"))
-    with pytest.raises(CutFailed, match="broken"):
-        write_run(rig.files, run)
+    with pytest.raises(WriteRollbackFailed, match="broken"):
+        write_pending(rig.files, run)
 
 
 def full() -> OSError:
@@ -113,7 +115,7 @@ def full() -> OSError:
 
 def test_a_directory_that_is_gone_is_not_made_again() -> None:
     """Its disk may be: what lies under its name then is another one's."""
-    rig = Rig(defaults=LogConfig(segment_bytes=300))
+    rig = LogRig(defaults=LogConfig(segment_bytes=300))
     log = rig.log()
     append(log, [b"x" * 200])
     rig.settle()
@@ -129,12 +131,12 @@ def test_a_directory_that_is_gone_is_not_made_again() -> None:
 
 @pytest.mark.parametrize("gone", [".lock", None])
 def test_a_root_that_is_not_ours_gets_no_directory(gone: str | None) -> None:
-    rig = Rig()
+    rig = LogRig()
     _, run = gathered(rig)
     if gone is not None:
         rig.disk.unlink(f"{ROOT}/{gone}")
         with pytest.raises(FileNotFoundError):
-            write_run(rig.files, run)
+            write_pending(rig.files, run)
     else:
-        write_run(rig.files, run)
+        write_pending(rig.files, run)
     assert rig.disk.exists(DIRECTORY) == (gone is None)

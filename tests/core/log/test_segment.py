@@ -7,14 +7,14 @@ import pytest
 from moldau.core.base.errors import CorruptData
 from moldau.core.base.files import OpenFile
 from moldau.core.log.config import LogConfig
-from moldau.core.log.segment import FileSlice, Segment
+from moldau.core.log.segment import FileSlice, LogSegment
 from tests.support.log_batches import TIMESTAMP, make_batch
 from tests.support.memory_files import MemoryFiles
 
 
-def segment_with(files: MemoryFiles, base: int, count: int, step: int = 1) -> tuple[Segment, list[int]]:
+def segment_with(files: MemoryFiles, base: int, count: int, step: int = 1) -> tuple[LogSegment, list[int]]:
     files.make_directory("/d")
-    segment = Segment(files, "/d", base)
+    segment = LogSegment(files, "/d", base)
     positions = []
     for n in range(count):
         batch = make_batch([b"v"] * step, base_offset=base + n * step, timestamp=TIMESTAMP + n)
@@ -24,7 +24,7 @@ def segment_with(files: MemoryFiles, base: int, count: int, step: int = 1) -> tu
 
 
 def test_names() -> None:
-    segment = Segment(MemoryFiles(), "/d", 42)
+    segment = LogSegment(MemoryFiles(), "/d", 42)
     assert segment.path() == "/d/00000000000000000042.log"
     assert segment.path(".index") == segment.offsets.path
 
@@ -58,7 +58,7 @@ def test_references_are_counted() -> None:
 def test_the_file_is_opened_when_needed() -> None:
     files = MemoryFiles()
     files.make_directory("/d")
-    segment = Segment(files, "/d", 0)
+    segment = LogSegment(files, "/d", 0)
     assert segment.file is None
     assert segment.opened() is segment.opened()
 
@@ -132,14 +132,14 @@ def test_the_first_timestamp() -> None:
 
 def test_when_a_segment_is_too_old_to_be_written_to() -> None:
     files = MemoryFiles()
-    segments = [Segment(files, "/d", base) for base in range(50)]
+    segments = [LogSegment(files, "/d", base) for base in range(50)]
     plain = LogConfig(segment_ms=1000)
     assert {segment.roll_ms(plain) for segment in segments} == {1000}
     jitter = LogConfig(segment_ms=1000, segment_jitter_ms=100)
     times = [segment.roll_ms(jitter) for segment in segments]
     assert all(900 < each <= 1000 for each in times)
     assert len(set(times)) > 10
-    assert times == [Segment(files, "/d", base).roll_ms(jitter) for base in range(50)]
+    assert times == [LogSegment(files, "/d", base).roll_ms(jitter) for base in range(50)]
     more = LogConfig(segment_ms=1000, segment_jitter_ms=1 << 40)
     assert all(0 < segment.roll_ms(more) <= 1000 for segment in segments)
     compacted = LogConfig(segment_ms=1000, max_compaction_lag_ms=400, cleanup_policy=("compact",))

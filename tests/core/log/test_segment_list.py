@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from moldau.core.base.files import unlink_all
-from moldau.core.log.damage import Kind, missing
+from moldau.core.log.damage import DamageKind, missing_records
 from moldau.core.log.names import RECOVERY_POINTS_FILE, SEGMENTS_FILE, segment_paths
 from moldau.core.log.segment_list import encode_segment_list, lost_segments, take_segment_list
 from tests.support.compactor import Compactor
@@ -28,7 +28,7 @@ def test_gaps_from_compaction_are_no_damage_but_a_missing_segment_is() -> None:
     made.rig.shut_down()
     unlink_all(made.rig.disk, segment_paths(log.directory, gone))
     made.rig.open()
-    assert made.log().damage == missing(Kind.GAP, gone, following)
+    assert made.log().damage == missing_records(DamageKind.GAP, gone, following)
 
 
 def test_a_list_of_an_earlier_shutdown_is_ignored() -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.core.log.solitude import QUICK_MS, ROUNDS, Solitude
+from moldau.core.log.solitude import QUICK_MS, ROUNDS, InlineSyncPolicy
 
 
 class Client:
@@ -12,7 +12,7 @@ class Client:
 
     def __init__(self) -> None:
         self.requests = 100
-        self.inline_policy = Solitude(self)
+        self.inline_policy = InlineSyncPolicy(self)
         self.inline_policy.other_nodes = False
 
     def rounds(self, count: int, took_ms: int = 0, requests: int = 1) -> None:

@@ -11,12 +11,12 @@ from moldau.core.log.segment import FileSlice
 from moldau.core.log.stored import POSITIONS_MAX, SEALED_OPEN_MAX
 from moldau.core.protocol.batch import RecordBatch
 from tests.support.log_batches import make_batch
-from tests.support.log_rig import Rig, append, stored
+from tests.support.log_rig import LogRig, append, stored
 
 SIZE = len(make_batch([b"x" * 50]))
 
 
-def filled(rig: Rig, count: int, config: LogConfig | None = None) -> PartitionLog:
+def filled(rig: LogRig, count: int, config: LogConfig | None = None) -> PartitionLog:
     log = rig.log(config=config)
     for _ in range(count):
         append(log, [b"x" * 50])
@@ -31,7 +31,7 @@ def read(log: PartitionLog, offset: int, max_bytes: int = 1 << 20, upto: int | N
 
 
 def test_a_slice_holds_everything_up_to_the_bound() -> None:
-    log = filled(Rig(), 10)
+    log = filled(LogRig(), 10)
     piece = read(log, 4, upto=8)
     assert (piece.position, len(piece)) == (4 * SIZE, 4 * SIZE)
     assert piece.read() == b"".join(stored(log)[4:8])
@@ -39,18 +39,18 @@ def test_a_slice_holds_everything_up_to_the_bound() -> None:
 
 
 def test_ends_of_the_log() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = filled(rig, 3)
     append(log, [b"not written"])
     assert log.read(3, 100, upto=3, at_least_one=True) is None
     assert log.read(4, 100, upto=3, at_least_one=True) is None
     assert log.read(5, 100, upto=3, at_least_one=True) == Refusal(ErrorCode.OFFSET_OUT_OF_RANGE)
     assert log.read(-1, 100, upto=3, at_least_one=True) == Refusal(ErrorCode.OFFSET_OUT_OF_RANGE)
-    assert filled(Rig(), 0).read(0, 100, upto=0, at_least_one=True) is None
+    assert filled(LogRig(), 0).read(0, 100, upto=0, at_least_one=True) is None
 
 
 def test_bytes_end_within_a_batch_but_the_first_is_whole() -> None:
-    log = filled(Rig(), 5)
+    log = filled(LogRig(), 5)
     assert len(read(log, 0, SIZE + 7)) == SIZE + 7
     assert len(read(log, 0, 7)) == SIZE
     assert len(read(log, 0, 0)) == SIZE
@@ -61,7 +61,7 @@ def test_bytes_end_within_a_batch_but_the_first_is_whole() -> None:
 
 
 def test_an_offset_within_a_batch_gives_the_whole_batch() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     append(log, [b"a", b"b", b"c"])
     append(log, [b"d"])
@@ -70,7 +70,7 @@ def test_an_offset_within_a_batch_gives_the_whole_batch() -> None:
 
 
 def test_a_bound_within_a_batch_gives_nothing_of_it() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     append(log, [b"a", b"b", b"c"])
     rig.settle()
@@ -78,7 +78,7 @@ def test_a_bound_within_a_batch_gives_nothing_of_it() -> None:
 
 
 def test_neither_the_beginning_nor_the_end_is_searched_for() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = filled(rig, 10, LogConfig(segment_bytes=4 * SIZE))
     rig.files.calls.clear()
     for offset in (0, 4, 8):
@@ -87,7 +87,7 @@ def test_neither_the_beginning_nor_the_end_is_searched_for() -> None:
 
 
 def test_a_slice_stays_within_its_segment() -> None:
-    log = filled(Rig(), 10, LogConfig(segment_bytes=3 * SIZE))
+    log = filled(LogRig(), 10, LogConfig(segment_bytes=3 * SIZE))
     assert [segment.base_offset for segment in log.segments] == [0, 3, 6, 9]
     assert len(read(log, 1)) == 2 * SIZE
     assert len(read(log, 3)) == 3 * SIZE
@@ -98,7 +98,7 @@ def test_a_slice_stays_within_its_segment() -> None:
 
 
 def test_a_reader_at_the_tail_needs_no_search() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = filled(rig, 5)
     read(log, 0).release()
     rig.files.calls.clear()
@@ -110,7 +110,7 @@ def test_a_reader_at_the_tail_needs_no_search() -> None:
 
 
 def test_who_reads_what_others_read_needs_no_search() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = filled(rig, 20)
     read(log, 7).release()
     rig.files.calls.clear()
@@ -119,7 +119,7 @@ def test_who_reads_what_others_read_needs_no_search() -> None:
 
 
 def test_what_is_remembered_is_bounded() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = filled(rig, POSITIONS_MAX + 20)
     for upto in range(1, POSITIONS_MAX + 20):
         read(log, 0, upto=upto).release()
@@ -127,7 +127,7 @@ def test_what_is_remembered_is_bounded() -> None:
 
 
 def test_few_sealed_segments_stay_open_and_slices_keep_theirs() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = filled(rig, 30, LogConfig(segment_bytes=3 * SIZE))
     pieces = [read(log, 3 * n) for n in range(9)]
     assert sum(segment.file is not None for segment in log.segments) == SEALED_OPEN_MAX + 1
@@ -138,14 +138,14 @@ def test_few_sealed_segments_stay_open_and_slices_keep_theirs() -> None:
 
 
 def test_batches_come_whole_and_in_order() -> None:
-    log = filled(Rig(), 10, LogConfig(segment_bytes=4 * SIZE))
+    log = filled(LogRig(), 10, LogConfig(segment_bytes=4 * SIZE))
     assert [RecordBatch(batch).base_offset for batch in log.batches(0, 10)] == list(range(10))
     assert [RecordBatch(batch).base_offset for batch in log.batches(3, 8)] == [3, 4, 5, 6, 7]
     assert list(log.batches(10, 10)) == []
 
 
 def test_replay_stops_at_a_flipped_bit() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = filled(rig, 3)
     handle = rig.disk.open_write(log.segments[0].path())
     rig.disk.pwrite(handle, b"\xee", 2 * SIZE - 1)
@@ -156,4 +156,4 @@ def test_replay_stops_at_a_flipped_bit() -> None:
 
 
 def test_the_size_of_a_log() -> None:
-    assert filled(Rig(), 10, LogConfig(segment_bytes=4 * SIZE)).size == 10 * SIZE
+    assert filled(LogRig(), 10, LogConfig(segment_bytes=4 * SIZE)).size == 10 * SIZE

@@ -12,17 +12,17 @@ import pytest
 from moldau.core.base.errors import ErrorCode, Refusal, StorageError
 from moldau.core.log.config import PAGE_CACHE, DirectoryConfig, LogConfig
 from moldau.core.log.names import WRITTEN_POINTS_FILE
-from moldau.core.log.solitude import ROUNDS, Solitude
-from moldau.core.log.syncing import GATHER_MAX, GATHER_MS, GATHER_TURNS, SyncPlan, run_plan, sync_method
+from moldau.core.log.solitude import ROUNDS, InlineSyncPolicy
+from moldau.core.log.syncing import LINGER_BYTES_MAX, LINGER_MS, LINGER_TURNS, SyncPlan, run_plan, sync_method
 from tests.support.log_batches import make_batch
-from tests.support.log_rig import ROOT, TOPIC_ID, Heard, ManualWorker, Rig, append, stored
+from tests.support.log_rig import ROOT, TOPIC_ID, Heard, LogRig, ManualWorker, append, stored
 from tests.support.memory_files import FaultyFiles, MemoryFiles
 
 ONE_BY_ONE = DirectoryConfig(sync_method="fdatasync")
 
 
 def test_a_round_covers_what_was_written_before_it_began() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     heard = Heard(log)
     append(log, [b"v"])
@@ -33,7 +33,7 @@ def test_a_round_covers_what_was_written_before_it_began() -> None:
     assert len(rig.sync.waiting) == 1
     rig.sync.run(1)
     assert heard.calls[-1] == ("synced", 1)
-    for _ in range(GATHER_TURNS + 1):
+    for _ in range(LINGER_TURNS + 1):
         rig.turn()
     rig.sync.run(1)
     assert heard.calls[-1] == ("synced", 3)
@@ -42,7 +42,7 @@ def test_a_round_covers_what_was_written_before_it_began() -> None:
 
 
 def test_after_a_small_round_the_next_waits_for_those_who_were_answered() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     append(log, [b"v"])
     rig.turn()
@@ -58,22 +58,22 @@ def test_after_a_small_round_the_next_waits_for_those_who_were_answered() -> Non
 
 
 def test_nobody_waits_for_those_who_do_not_come_back() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     append(log, [b"v"])
     rig.turn()
     append(log, [b"v"])
     rig.turn()
     rig.sync.run(1)
-    rig.clock.advance(GATHER_MS + 1)
+    rig.clock.advance(LINGER_MS + 1)
     rig.turn()
     assert len(rig.sync.waiting) == 1
 
 
 def test_after_a_large_round_the_next_begins_at_once() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
-    append(log, [b"v" * (GATHER_MAX + 1)])
+    append(log, [b"v" * (LINGER_BYTES_MAX + 1)])
     rig.turn()
     append(log, [b"v"])
     rig.turn()
@@ -82,7 +82,7 @@ def test_after_a_large_round_the_next_begins_at_once() -> None:
 
 
 def test_one_round_for_many_partitions() -> None:
-    rig = Rig()
+    rig = LogRig()
     logs = [rig.log("orders", n) for n in range(20)]
     for log in logs:
         append(log, [b"v"])
@@ -98,7 +98,7 @@ def test_one_round_for_many_partitions() -> None:
 
 
 def test_few_files_are_synced_one_by_one() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     append(log, [b"v"])
     rig.settle()
@@ -119,7 +119,7 @@ def test_methods(method: str, reports: bool, many: bool) -> None:
 
 
 def test_syncfs_is_not_used_where_it_may_not_report(caplog: pytest.LogCaptureFixture) -> None:
-    rig = Rig(DirectoryConfig(sync_method="syncfs"))
+    rig = LogRig(DirectoryConfig(sync_method="syncfs"))
     rig.disk.filesystem_type = lambda _path: "overlay"  # type: ignore[method-assign]
     with caplog.at_level(logging.INFO, "moldau.core.log.directory"):
         rig.kill()
@@ -139,7 +139,7 @@ def test_syncfs_is_not_used_where_it_may_not_report(caplog: pytest.LogCaptureFix
 class LostPages:
     """A disk that has lost pages: as the kernel does it, every handle hears of them once, at its next sync."""
 
-    def __init__(self, rig: Rig) -> None:
+    def __init__(self, rig: LogRig) -> None:
         self._told: set[int] = set()
         for call in ("sync_data", "sync_filesystem"):
             rig.files.before(call, self._tell)
@@ -161,7 +161,7 @@ def run_work(worker: ManualWorker) -> Callable[[], None]:
 
 
 def test_no_round_takes_an_error_that_another_heard_for_its_own_success() -> None:
-    rig = Rig(DirectoryConfig(sync_method="syncfs"))
+    rig = LogRig(DirectoryConfig(sync_method="syncfs"))
     durable, cached = rig.log(), rig.log("clicks", config=LogConfig(durability=PAGE_CACHE, flush_messages=2))
     heard = Heard(durable)
     append(cached, [b"v", b"v"])
@@ -176,7 +176,7 @@ def test_no_round_takes_an_error_that_another_heard_for_its_own_success() -> Non
 
 
 def test_a_checkpoint_hears_of_lost_pages_itself() -> None:
-    rig = Rig(DirectoryConfig(sync_method="syncfs"))
+    rig = LogRig(DirectoryConfig(sync_method="syncfs"))
     append(rig.log(), [b"v"])
     rig.settle()
     pages = LostPages(rig)
@@ -190,7 +190,7 @@ def test_a_checkpoint_hears_of_lost_pages_itself() -> None:
 
 
 def test_a_log_that_changes_its_durability_is_in_one_round_at_a_time() -> None:
-    rig = Rig(ONE_BY_ONE)
+    rig = LogRig(ONE_BY_ONE)
     log = rig.log(config=LogConfig(durability=PAGE_CACHE, flush_messages=2))
     append(log, [b"v", b"v"])
     rig.turn()
@@ -206,7 +206,7 @@ def test_a_log_that_changes_its_durability_is_in_one_round_at_a_time() -> None:
 
 
 def test_what_waited_for_the_other_round_is_synced_after_it() -> None:
-    rig = Rig(ONE_BY_ONE)
+    rig = LogRig(ONE_BY_ONE)
     log = rig.log(config=LogConfig(durability=PAGE_CACHE, flush_messages=2))
     append(log, [b"v", b"v"])
     rig.turn()
@@ -223,7 +223,7 @@ def test_what_waited_for_the_other_round_is_synced_after_it() -> None:
 
 
 def test_after_a_start_that_heard_of_lost_pages_the_next_one_scans() -> None:
-    rig = Rig(DirectoryConfig(checkpoint_bytes=1024))
+    rig = LogRig(DirectoryConfig(checkpoint_bytes=1024))
     for _ in range(20):
         append(rig.log(), [b"v" * 100])
         rig.settle()
@@ -240,7 +240,7 @@ def test_after_a_start_that_heard_of_lost_pages_the_next_one_scans() -> None:
 
 
 def test_everything_that_leads_to_a_record_survives_a_power_loss() -> None:
-    rig = Rig(ONE_BY_ONE)
+    rig = LogRig(ONE_BY_ONE)
     log = rig.log(config=LogConfig(segment_bytes=300))
     for n in range(16):
         append(log, [b"x" * 50], 1 + min(n // 5, 2))
@@ -257,7 +257,7 @@ def test_everything_that_leads_to_a_record_survives_a_power_loss() -> None:
 
 @pytest.mark.parametrize("call", ["sync_data", "sync_filesystem"])
 def test_a_failed_sync_takes_the_directory_offline(call: str) -> None:
-    rig = Rig(DirectoryConfig(sync_method="fdatasync" if call == "sync_data" else "syncfs"))
+    rig = LogRig(DirectoryConfig(sync_method="fdatasync" if call == "sync_data" else "syncfs"))
     log = rig.log()
     heard, other = Heard(log), Heard(rig.log("bills"))
     problems: list[str] = []
@@ -280,7 +280,7 @@ def test_a_failed_sync_takes_the_directory_offline(call: str) -> None:
 
 
 def test_reads_go_on_while_the_directory_is_offline() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     append(log, [b"v"])
     rig.settle()
@@ -289,7 +289,7 @@ def test_reads_go_on_while_the_directory_is_offline() -> None:
 
 
 def test_page_cache_logs_are_synced_when_they_roll() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log(config=LogConfig(segment_bytes=300, durability=PAGE_CACHE))
     synced = []
     for _ in range(6):
@@ -301,7 +301,7 @@ def test_page_cache_logs_are_synced_when_they_roll() -> None:
 
 
 def test_a_long_sync_of_page_cache_logs_does_not_hold_up_the_others() -> None:
-    rig = Rig()
+    rig = LogRig()
     lazy = rig.log("lazy", config=LogConfig(durability=PAGE_CACHE, flush_messages=2))
     durable = rig.log("durable")
     append(lazy, [b"v", b"w"])
@@ -314,7 +314,7 @@ def test_a_long_sync_of_page_cache_logs_does_not_hold_up_the_others() -> None:
 
 
 def test_the_age_of_a_round() -> None:
-    rig = Rig()
+    rig = LogRig()
     rounds = rig.directory.writer.durable_rounds
     rig.clock.advance(5)
     assert rounds.age_ms() == 0
@@ -329,7 +329,7 @@ def test_the_age_of_a_round() -> None:
 
 
 def test_a_file_that_cannot_be_opened_now_is_synced_later() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log(config=LogConfig(segment_bytes=200))
     append(log, [b"x" * 50])
     rig.turn()
@@ -349,7 +349,7 @@ def test_a_file_that_cannot_be_opened_now_is_synced_later() -> None:
 
 
 def test_a_log_that_was_cut_meanwhile_is_left_alone() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     for _ in range(3):
         append(log, [b"v"])
@@ -374,7 +374,7 @@ def test_a_plan_brings_its_files_to_the_disk() -> None:
 
 @pytest.mark.parametrize("config", [ONE_BY_ONE, DirectoryConfig()])
 def test_a_log_that_is_deleted_before_its_first_sync(config: DirectoryConfig) -> None:
-    rig = Rig(config)
+    rig = LogRig(config)
     other = rig.log("bills")
     append(rig.log(), [b"v"])
     append(other, [b"v"])
@@ -387,7 +387,7 @@ def test_a_log_that_is_deleted_before_its_first_sync(config: DirectoryConfig) ->
 
 
 def test_a_log_that_is_cut_during_its_sync_is_synced_again() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     for _ in range(3):
         append(log, [b"v"])
@@ -398,7 +398,7 @@ def test_a_log_that_is_cut_during_its_sync_is_synced_again() -> None:
 
 
 def test_a_first_sync_of_the_file_system_writes_no_topic_id_again() -> None:
-    rig = Rig()
+    rig = LogRig()
     for topic in ("orders", "bills"):
         append(rig.log(topic), [b"v"])
     rig.turn()
@@ -413,9 +413,9 @@ def test_a_first_sync_of_the_file_system_writes_no_topic_id_again() -> None:
 
 def test_the_loop_syncs_for_a_client_that_is_alone() -> None:
     """Only more bytes of a file that is there already: all else may take long."""
-    rig = Rig()
+    rig = LogRig()
     clients = SimpleNamespace(requests=0)
-    solitude = rig.directory.writer.durable_rounds.inline_policy = Solitude(clients)
+    solitude = rig.directory.writer.durable_rounds.inline_policy = InlineSyncPolicy(clients)
     solitude.other_nodes = False
     log = rig.log()
     for _ in range(ROUNDS + 1):

@@ -32,7 +32,7 @@ BOUNDED = LogConfig(message_timestamp_before_max_ms=HOUR, message_timestamp_afte
     ],
 )
 def test_what_is_taken(config: LogConfig, attributes: int, base: int, newest: int, taken: bool) -> None:
-    found = timestamps.problem(config, ManualClock(TIMESTAMP), attributes, base, newest, make_batch())
+    found = timestamps.check_timestamps(config, ManualClock(TIMESTAMP), attributes, base, newest, make_batch())
     if taken:
         assert found is None
     else:
@@ -43,7 +43,9 @@ def test_what_is_taken(config: LogConfig, attributes: int, base: int, newest: in
 def test_the_wrong_records_of_a_refused_batch_are_named() -> None:
     clock = ManualClock(TIMESTAMP)
     batch = make_batch([b"a", b"b", b"c"], timestamp=TIMESTAMP - HOUR - 2, step_ms=HOUR + 3)
-    found = timestamps.problem(BOUNDED, clock, 0, TIMESTAMP - HOUR - 2, TIMESTAMP + HOUR + 4, batch + b"behind")
+    found = timestamps.check_timestamps(
+        BOUNDED, clock, 0, TIMESTAMP - HOUR - 2, TIMESTAMP + HOUR + 4, batch + b"behind"
+    )
     assert found is not None
     assert [number for number, _ in found.records] == [0, 2]
     assert found.records[0][1] == (
@@ -56,14 +58,14 @@ def test_the_wrong_records_of_a_refused_batch_are_named() -> None:
 def test_of_a_large_batch_they_are_not(values: list[bytes]) -> None:
     old = TIMESTAMP - 2 * HOUR
     batch = build_batch([Record(n, old, None, value) for n, value in enumerate(values)], compression="zstd")
-    found = timestamps.problem(BOUNDED, ManualClock(TIMESTAMP), 0, old, old, batch)
+    found = timestamps.check_timestamps(BOUNDED, ManualClock(TIMESTAMP), 0, old, old, batch)
     assert found is not None
     assert (found.code, found.records) == (ErrorCode.INVALID_TIMESTAMP, ())
 
 
 def test_a_batch_gets_another_time() -> None:
     batch = make_batch([b"a", b"b"])
-    crc, tail = timestamps.renew(batch[21:], APPEND_TIME, 123)
+    crc, tail = timestamps.rewrite_header(batch[21:], APPEND_TIME, 123)
     renewed = RecordBatch(batch[:17] + crc.to_bytes(4, "big") + bytes(tail))
     assert renewed.is_intact()
     assert renewed.is_append_time

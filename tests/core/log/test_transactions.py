@@ -14,11 +14,11 @@ from moldau.core.log.config import PAGE_CACHE, SYNCED, DirectoryConfig, LogConfi
 from moldau.core.log.names import TRANSACTION_INDEX_SUFFIX, WRITTEN_POINTS_FILE, segment_file
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.segment import FileSlice
-from moldau.core.log.transactions import aborted_in, build_marker
+from moldau.core.log.transactions import build_marker, collect_aborted_transactions
 from moldau.core.protocol.batch import HEADER_SIZE, RecordBatch
-from tests.support.fuse import Fuse, Stop
+from tests.support.fuse import CrashTrigger, Stop
 from tests.support.log_batches import Sender, make_batch
-from tests.support.log_rig import ROOT, Rig
+from tests.support.log_rig import ROOT, LogRig
 
 TRANSACTIONAL = 0x10
 
@@ -61,7 +61,7 @@ def test_a_marker() -> None:
 
 
 def test_aborted_transactions_are_noted() -> None:
-    log = Rig().log()
+    log = LogRig().log()
     a_mixture(log)
     assert aborted(log) == [ABORTED]
     assert log.producers.stable(log.end_offset) == 5
@@ -70,7 +70,7 @@ def test_aborted_transactions_are_noted() -> None:
 
 @pytest.mark.parametrize("way", ["clean", "kill", "checkpoint"])
 def test_they_are_known_after_a_restart(way: str) -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     a_mixture(log)
     rig.settle()
@@ -94,7 +94,7 @@ def test_they_are_known_after_a_restart(way: str) -> None:
 
 
 def test_a_marker_that_begins_a_segment_is_in_its_index() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log(config=LogConfig(segment_bytes=1_048_576))
     write(log, 7, 0)
     log._roll_at = 0
@@ -108,7 +108,7 @@ def test_a_marker_that_begins_a_segment_is_in_its_index() -> None:
 
 
 def test_what_a_reader_has_to_know() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     a_mixture(log)
     rig.settle()
@@ -117,7 +117,7 @@ def test_what_a_reader_has_to_know() -> None:
         piece = log.read(offset, 1 << 20, upto=5, at_least_one=True)
         assert isinstance(piece, FileSlice)
         try:
-            return aborted_in(log, offset, piece, 5)
+            return collect_aborted_transactions(log, offset, piece, 5)
         finally:
             piece.release()
 
@@ -126,12 +126,12 @@ def test_what_a_reader_has_to_know() -> None:
     rig.settle()
     piece = log.read(7, 1 << 20, upto=8, at_least_one=True)
     assert isinstance(piece, FileSlice)
-    assert aborted_in(log, 7, piece, 8) == []
+    assert collect_aborted_transactions(log, 7, piece, 8) == []
     piece.release()
 
 
 def test_a_write_that_failed_leaves_no_trace() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     write(log, 7, 0)
     rig.settle()
@@ -144,7 +144,7 @@ def test_a_write_that_failed_leaves_no_trace() -> None:
 
 
 def test_a_client_cannot_write_into_a_transaction_it_did_not_name() -> None:
-    log = Rig().log()
+    log = LogRig().log()
     refused = log.append(make_batch(sender=Sender(7, 0, 0), attributes=TRANSACTIONAL), 0)
     assert isinstance(refused, Refusal)
     assert refused.code is ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
@@ -160,7 +160,7 @@ CONFIG = DirectoryConfig(checkpoint_bytes=1500, checkpoint_batch_bytes=0, recove
 SMALL = LogConfig(durability=SYNCED, segment_bytes=900, index_interval_bytes=300, segment_index_bytes=64)
 
 
-def live(rig: Rig) -> None:
+def live(rig: LogRig) -> None:
     """Two producers; of their transactions every second is aborted, and the last ones stay open."""
     log = rig.log(config=SMALL)
     for number in range(14):
@@ -190,13 +190,13 @@ def by_the_batches(log: PartitionLog) -> tuple[list[tuple[int, int, int]], dict[
 
 @pytest.mark.parametrize("how", ["kill", "power", "torn", "torn otherwise"])
 def test_who_aborted_is_known_wherever_the_machine_stops(how: str) -> None:
-    whole = Rig(CONFIG)
-    points = Fuse(whole.files, None)
+    whole = LogRig(CONFIG)
+    points = CrashTrigger(whole.files, None)
     live(whole)
     assert points.count > 100
     for at in range(points.count):
-        rig = Rig(CONFIG)
-        Fuse(rig.files, at, torn=at % 2 == 1)
+        rig = LogRig(CONFIG)
+        CrashTrigger(rig.files, at, torn=at % 2 == 1)
         with contextlib.suppress(Stop):
             live(rig)
         rig.files.heal()
@@ -211,7 +211,7 @@ def test_who_aborted_is_known_wherever_the_machine_stops(how: str) -> None:
 
 def test_who_aborted_is_known_after_a_cut_and_a_restart() -> None:
     """A cut has the transactions of closed segments learned again; the restart takes them from their files."""
-    rig = Rig(defaults=LogConfig(segment_bytes=500, index_interval_bytes=0))
+    rig = LogRig(defaults=LogConfig(segment_bytes=500, index_interval_bytes=0))
     log = rig.log()
     a_mixture(log)
     for _ in range(30):
@@ -228,7 +228,7 @@ def test_who_aborted_is_known_after_a_cut_and_a_restart() -> None:
 
 def test_who_aborted_is_known_after_a_cut_in_the_middle_of_a_checkpoint() -> None:
     """A power loss left the snapshot of the producers, but not the index that was to be written before it."""
-    rig = Rig()
+    rig = LogRig()
     a_mixture(rig.log())
     rig.settle()
     rig.directory.checkpoints.take()
@@ -250,7 +250,7 @@ def test_who_aborted_is_known_after_a_cut_in_the_middle_of_a_checkpoint() -> Non
 
 def test_who_aborted_is_known_after_a_kill_an_orderly_end_and_a_power_loss() -> None:
     """The killed process had written the index, and not synced it."""
-    rig = Rig(defaults=LogConfig(durability=PAGE_CACHE))
+    rig = LogRig(defaults=LogConfig(durability=PAGE_CACHE))
     a_mixture(rig.log())
     rig.settle()
     rig.directory.checkpoints.take()
@@ -271,7 +271,7 @@ def random_life(seed: int) -> None:
     dice = random.Random(seed)
     durability, size = dice.choice((SYNCED, PAGE_CACHE)), dice.choice((400, 900, 3000))
     config = LogConfig(durability=durability, segment_bytes=size, index_interval_bytes=dice.choice((0, 300)))
-    rig, newest, sequences = Rig(CONFIG, config), 0, dict[int, int]()
+    rig, newest, sequences = LogRig(CONFIG, config), 0, dict[int, int]()
     for _ in range(40):
         log, step = rig.log(), dice.choice(STEPS)
         before = log.end_offset
@@ -313,7 +313,7 @@ def test_who_aborted_is_known_over_random_lives(first: int) -> None:
 @pytest.mark.parametrize("start", [1, 2])
 def test_a_producer_whose_records_were_all_deleted_goes_on_after_a_crash(start: int) -> None:
     """Only its marker is left in the file, which does not say what sequence comes next."""
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     write(log, 7, 0)
     log.reconfigure(LogConfig(internal_segment_bytes=100))

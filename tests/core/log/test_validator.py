@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 
 from moldau.core.base.errors import ErrorCode, Refusal
-from moldau.core.log.validator import examine
+from moldau.core.log.validator import validate_batch
 from tests.support.log_batches import Sender, make_batch, with_crc
 
 GOOD = make_batch([b"value"])
 
 
 def code(batch: bytes, *, max_bytes: int = 10_000, segment_bytes: int = 10_000, internal: bool = False) -> object:
-    found = examine(memoryview(batch), max_bytes, segment_bytes, internal=internal)
+    found = validate_batch(memoryview(batch), max_bytes, segment_bytes, internal=internal)
     return found.code.name if isinstance(found, Refusal) else found
 
 
@@ -72,9 +72,9 @@ def test_our_own_batches_may_be_control_batches_and_large() -> None:
 
 
 def test_the_texts_name_the_figures() -> None:
-    found = examine(with_length(13), 10, 10, internal=False)
+    found = validate_batch(with_length(13), 10, 10, internal=False)
     assert found == Refusal(ErrorCode.CORRUPT_MESSAGE, "Record size 13 is less than the minimum record overhead (14)")
-    found = examine(make_batch(magic=3), 10, 10, internal=False)
+    found = validate_batch(make_batch(magic=3), 10, 10, internal=False)
     assert found == Refusal(ErrorCode.CORRUPT_MESSAGE, "Invalid magic found in record: 3")
 
 

@@ -13,7 +13,7 @@ from moldau.core.log.config import PAGE_CACHE, DirectoryConfig, LogConfig
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.protocol.batch import RecordBatch
 from tests.support.log_batches import make_batch
-from tests.support.log_rig import Heard, Rig, append, stored
+from tests.support.log_rig import Heard, LogRig, append, stored
 
 LAZY = LogConfig(durability=PAGE_CACHE)
 FULL = OSError(errno.ENOSPC, "full")
@@ -24,7 +24,7 @@ def big(log: PartitionLog, size: int) -> int:
 
 
 def test_one_write_a_turn_and_partition() -> None:
-    rig = Rig()
+    rig = LogRig()
     logs = [rig.log("orders", n, LAZY) for n in range(3)]
     for log in logs:
         for _ in range(5):
@@ -37,7 +37,7 @@ def test_one_write_a_turn_and_partition() -> None:
 
 
 def test_records_that_come_at_once_are_written_at_once() -> None:
-    rig = Rig()
+    rig = LogRig()
     log, other = rig.log("orders", 0, LAZY), rig.log("orders", 1, LAZY)
     for each in (log, other):
         append(each, [b"makes the file"])
@@ -59,7 +59,7 @@ def test_records_that_come_at_once_are_written_at_once() -> None:
 @pytest.mark.parametrize("seed", range(30))
 def test_the_newest_records_are_those_in_the_file(seed: int) -> None:
     dice = random.Random(seed)
-    rig = Rig()
+    rig = LogRig()
     logs = [rig.log("orders", n, LAZY) for n in range(2)]
     known = 0
     for _ in range(200):
@@ -82,7 +82,7 @@ def test_the_newest_records_are_those_in_the_file(seed: int) -> None:
 
 
 def test_listeners_hear_of_writes_and_syncs() -> None:
-    rig = Rig()
+    rig = LogRig()
     heard = Heard(rig.log())
     append(heard.log, [b"v"])
     append(heard.log, [b"v"])
@@ -93,7 +93,7 @@ def test_listeners_hear_of_writes_and_syncs() -> None:
 
 
 def test_much_is_written_by_the_worker_in_order() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log(config=LogConfig(max_message_bytes=MIB))
     append(log, [b"first"])
     rig.turn()
@@ -116,7 +116,7 @@ def test_much_is_written_by_the_worker_in_order() -> None:
 
 
 def test_one_large_write_does_not_take_the_small_ones_along() -> None:
-    rig = Rig()
+    rig = LogRig()
     small, large = rig.log("small", config=LAZY), rig.log("large", config=LAZY)
     append(small, [b"v"])
     append(large, [b"v"])
@@ -129,7 +129,7 @@ def test_one_large_write_does_not_take_the_small_ones_along() -> None:
 
 
 def test_files_are_made_by_the_worker() -> None:
-    rig = Rig()
+    rig = LogRig()
     rig.eager = False
     log = rig.log(config=LogConfig(segment_bytes=300, durability=PAGE_CACHE))
     append(log, [b"makes a directory"])
@@ -149,7 +149,7 @@ def test_files_are_made_by_the_worker() -> None:
 
 
 def test_while_a_sync_is_slow_the_loop_does_not_write() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     append(log, [b"v"])
     rig.turn()
@@ -171,7 +171,7 @@ def test_while_a_sync_is_slow_the_loop_does_not_write() -> None:
 @pytest.mark.parametrize("where", ["loop", "worker"])
 @pytest.mark.parametrize("number", [errno.EIO, errno.EROFS, errno.ENOENT])
 def test_a_write_that_fails_for_good_takes_the_directory_offline(where: str, number: int) -> None:
-    rig = Rig()
+    rig = LogRig()
     log, other = rig.log("orders", config=LAZY), rig.log("bills")
     append(log, [b"answered"])
     append(other, [b"answered"])
@@ -189,7 +189,7 @@ def test_a_write_that_fails_for_good_takes_the_directory_offline(where: str, num
 
 
 def test_a_failed_write_fails_its_own_batches_only() -> None:
-    rig = Rig()
+    rig = LogRig()
     log, other = rig.log("orders"), rig.log("bills")
     heard, untouched = Heard(log), Heard(other)
     append(log, [b"answered"])
@@ -211,7 +211,7 @@ def test_a_failed_write_fails_its_own_batches_only() -> None:
 
 
 def test_what_was_gathered_behind_a_failed_write_fails_too() -> None:
-    rig = Rig()
+    rig = LogRig()
     rig.eager = False
     log = rig.log(config=LogConfig(max_message_bytes=MIB))
     heard = Heard(log)
@@ -231,7 +231,7 @@ def test_what_was_gathered_behind_a_failed_write_fails_too() -> None:
 
 @pytest.mark.parametrize("on_worker", [False, True])
 def test_a_file_that_cannot_be_cut_back_takes_the_directory_offline(on_worker: bool) -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log(config=LogConfig(max_message_bytes=MIB))
     heard, other = Heard(log), Heard(rig.log("bills"))
     big(log, 300_000 if on_worker else 10)
@@ -244,7 +244,7 @@ def test_a_file_that_cannot_be_cut_back_takes_the_directory_offline(on_worker: b
 
 
 def test_a_stalled_disk_is_refused_more() -> None:
-    rig = Rig(DirectoryConfig(pending_bytes_max=2 * MIB))
+    rig = LogRig(DirectoryConfig(pending_bytes_max=2 * MIB))
     rig.eager = False
     log, other = rig.log(config=LogConfig(max_message_bytes=MIB)), rig.log("bills")
     outcomes = []
@@ -262,7 +262,7 @@ def test_a_stalled_disk_is_refused_more() -> None:
 
 
 def test_the_writer_is_behind_long_before_it_refuses() -> None:
-    rig = Rig(DirectoryConfig(pending_bytes_max=4 * MIB))
+    rig = LogRig(DirectoryConfig(pending_bytes_max=4 * MIB))
     rig.eager = False
     writer, told = rig.directory.writer, list[bool]()
     writer.on_backpressure = lambda: told.append(writer.backpressure)
@@ -277,7 +277,7 @@ def test_the_writer_is_behind_long_before_it_refuses() -> None:
 
 
 def test_many_small_batches_behind_a_stalled_write_are_bounded_too() -> None:
-    rig = Rig(DirectoryConfig(pending_bytes_max=MIB, inline_write_bytes=0))
+    rig = LogRig(DirectoryConfig(pending_bytes_max=MIB, inline_write_bytes=0))
     rig.eager = False
     log = rig.log()
     append(log, [b"v"])
@@ -293,7 +293,7 @@ def test_many_small_batches_behind_a_stalled_write_are_bounded_too() -> None:
 
 
 def test_a_saturated_disk_slows_writes_down() -> None:
-    rig = Rig(DirectoryConfig(unsynced_bytes_max=MIB))
+    rig = LogRig(DirectoryConfig(unsynced_bytes_max=MIB))
     log = rig.log(config=LogConfig(max_message_bytes=MIB))
     for _ in range(10):
         big(log, 200_000)
@@ -311,7 +311,7 @@ def test_a_saturated_disk_slows_writes_down() -> None:
 
 
 def test_writes_wait_for_a_checkpoint_before_a_crash_would_cost_too_much() -> None:
-    rig = Rig(DirectoryConfig(checkpoint_bytes=100_000, scan_bytes_max=MIB), LAZY)
+    rig = LogRig(DirectoryConfig(checkpoint_bytes=100_000, scan_bytes_max=MIB), LAZY)
     log = rig.log()
     for _ in range(20):
         big(log, 100_000)
@@ -326,7 +326,7 @@ def test_writes_wait_for_a_checkpoint_before_a_crash_would_cost_too_much() -> No
 
 def test_a_start_that_scanned_more_than_that_can_be_written_to() -> None:
     """As after a power loss: nothing but the writes that wait asks for the checkpoint that they wait for."""
-    rig = Rig(defaults=LAZY)
+    rig = LogRig(defaults=LAZY)
     log = rig.log()
     big(log, 900_000)
     rig.settle()
@@ -343,7 +343,7 @@ def test_a_start_that_scanned_more_than_that_can_be_written_to() -> None:
 
 
 def test_page_cache_logs_are_not_slowed_down_by_others_syncs() -> None:
-    rig = Rig(DirectoryConfig(unsynced_bytes_max=MIB))
+    rig = LogRig(DirectoryConfig(unsynced_bytes_max=MIB))
     durable, lazy = rig.log("durable", config=LogConfig(max_message_bytes=2 * MIB)), rig.log("lazy", config=LAZY)
     big(durable, MIB)
     rig.turn()
@@ -355,7 +355,7 @@ def test_page_cache_logs_are_not_slowed_down_by_others_syncs() -> None:
 
 
 def test_an_offline_writer_drops_what_it_gets() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     append(log, [b"v"])
     rig.directory.fail("the disk is gone")
@@ -365,7 +365,7 @@ def test_an_offline_writer_drops_what_it_gets() -> None:
 
 
 def test_a_log_that_is_deleted_while_the_worker_writes() -> None:
-    rig = Rig()
+    rig = LogRig()
     rig.eager = False
     log = rig.log(config=LogConfig(max_message_bytes=MIB, file_delete_delay_ms=0))
     big(log, 300_000)
@@ -377,7 +377,7 @@ def test_a_log_that_is_deleted_while_the_worker_writes() -> None:
 
 
 def test_a_first_write_does_not_get_into_the_next_log_of_that_name() -> None:
-    rig = Rig()
+    rig = LogRig()
     rig.eager = False
     append(rig.log(), [b"old"] * 3)
     rig.turn()
@@ -392,7 +392,7 @@ def test_a_first_write_does_not_get_into_the_next_log_of_that_name() -> None:
 
 
 def test_a_disk_that_fails_a_deleted_log_is_noticed() -> None:
-    rig = Rig()
+    rig = LogRig()
     rig.eager = False
     log = rig.log(config=LogConfig(max_message_bytes=MIB))
     append(log, [b"v"])
@@ -406,7 +406,7 @@ def test_a_disk_that_fails_a_deleted_log_is_noticed() -> None:
 
 
 def test_a_log_that_is_marked_twice_in_one_turn_is_written_once() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     append(log, [b"v"])
     rig.directory.writer.mark_dirty(log)

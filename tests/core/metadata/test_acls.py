@@ -6,14 +6,16 @@ import pytest
 
 from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
 from moldau.core.metadata import acls
-from moldau.core.metadata.image import ClusterImage
+from moldau.core.metadata.image import MetadataImage
 from moldau.core.protocol.stored.metadata import RemoveAccessControlEntryRecord
-from moldau.security.acl import AclBinding, AclFilter, Operation, Pattern, Permission, Resource
+from moldau.security.acl import AclBinding, AclFilter, AclOperation, AclPermissionType, AclResourceType, PatternType
 from tests.support.images import EMPTY, replayed
 
-READ = AclBinding(Resource.TOPIC, "t", Pattern.LITERAL, "User:alice", "*", Operation.READ, Permission.ALLOW)
-WRITE = READ._replace(operation=Operation.WRITE)
-GROUP = READ._replace(resource=Resource.GROUP, name="g", pattern=Pattern.PREFIXED)
+READ = AclBinding(
+    AclResourceType.TOPIC, "t", PatternType.LITERAL, "User:alice", "*", AclOperation.READ, AclPermissionType.ALLOW
+)
+WRITE = READ._replace(operation=AclOperation.WRITE)
+GROUP = READ._replace(resource=AclResourceType.GROUP, name="g", pattern=PatternType.PREFIXED)
 
 
 class Numbers:
@@ -30,7 +32,7 @@ class Numbers:
 RANDOM = Numbers()
 
 
-def created(image: ClusterImage, *wanted: AclBinding) -> ClusterImage:
+def created(image: MetadataImage, *wanted: AclBinding) -> MetadataImage:
     decision = acls.decide_creation(image, wanted, RANDOM)
     assert decision.answer == [None] * len(wanted)
     return replayed(image, decision.records)
@@ -49,7 +51,7 @@ def test_a_snapshot_gives_them_back() -> None:
 
 def test_deleting_by_filters() -> None:
     image = created(EMPTY, READ, WRITE, GROUP)
-    filters = [AclFilter(resource=Resource.TOPIC), AclFilter(operation=Operation.READ), AclFilter(name="no")]
+    filters = [AclFilter(resource=AclResourceType.TOPIC), AclFilter(operation=AclOperation.READ), AclFilter(name="no")]
     decision = acls.decide_deletion(image, filters)
     assert decision.answer == [[READ, WRITE], [READ, GROUP], []]
     assert replayed(image, decision.records).acls == {}
@@ -59,7 +61,7 @@ def test_deleting_by_filters() -> None:
 @pytest.mark.parametrize(
     ("change", "text"),
     [
-        ({"resource": Resource.CLUSTER}, "The only valid name for the CLUSTER resource is kafka-cluster"),
+        ({"resource": AclResourceType.CLUSTER}, "The only valid name for the CLUSTER resource is kafka-cluster"),
         ({"name": ""}, "Invalid empty resource name"),
         ({"resource": 99}, "Invalid resourceType UNKNOWN"),
         ({"pattern": 99}, "Invalid patternType UNKNOWN"),
@@ -81,10 +83,10 @@ def test_what_cannot_be(change: dict[str, object], text: str) -> None:
 @pytest.mark.parametrize(
     "change",
     [
-        {"resource": Resource.ANY},
-        {"pattern": Pattern.MATCH},
-        {"operation": Operation.ANY},
-        {"permission": Permission.ANY},
+        {"resource": AclResourceType.ANY},
+        {"pattern": PatternType.MATCH},
+        {"operation": AclOperation.ANY},
+        {"permission": AclPermissionType.ANY},
     ],
 )
 def test_what_stands_in_filters_only(change: dict[str, int]) -> None:
@@ -105,7 +107,7 @@ def test_what_stands_in_filters_only(change: dict[str, int]) -> None:
 )
 def test_nothing_is_deleted_by_what_nobody_knows(unknown: AclFilter, text: str) -> None:
     image = created(EMPTY, READ, GROUP)
-    decision = acls.decide_deletion(image, [unknown, AclFilter(resource=Resource.GROUP)])
+    decision = acls.decide_deletion(image, [unknown, AclFilter(resource=AclResourceType.GROUP)])
     assert decision.answer == [Refusal(ErrorCode.INVALID_REQUEST, text), [GROUP]]
     assert len(decision.records) == 1
 

@@ -8,34 +8,44 @@ from hypothesis import strategies as st
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.options import Option
-from moldau.core.log.broker_config import broker_rows
+from moldau.core.log.broker_config import topic_default_options
 from moldau.core.metadata import altering, configs
-from moldau.core.metadata.altering import Alteration, Change, Op, Outcome, altered, decide_alterations, form_problem
+from moldau.core.metadata.altering import (
+    AlterConfigOp,
+    AlterConfigResult,
+    ConfigAlteration,
+    ConfigChange,
+    apply_alteration,
+    decide_alterations,
+    request_problems,
+)
 from moldau.core.metadata.creation import NewTopic
-from moldau.core.metadata.image import ClusterImage
+from moldau.core.metadata.image import MetadataImage
 from tests.support.images import replayed, with_topics
 
 TOPIC, BROKER, METRICS, GROUP = 2, 4, 16, 32
 IMAGE = with_topics(NewTopic("t", 1, configs=[("retention.ms", "5")]), NewTopic("other", 1))
-BROKERS = broker_rows()
+BROKERS = topic_default_options()
 
 
-def topic(*changes: tuple[str, int, str | None], name: str = "t") -> Alteration:
-    return Alteration(TOPIC, name, [Change(*change) for change in changes])
+def topic(*changes: tuple[str, int, str | None], name: str = "t") -> ConfigAlteration:
+    return ConfigAlteration(TOPIC, name, [ConfigChange(*change) for change in changes])
 
 
-def decided(*alterations: Alteration, image: ClusterImage = IMAGE) -> tuple[ClusterImage, list[Outcome]]:
+def decided(
+    *alterations: ConfigAlteration, image: MetadataImage = IMAGE
+) -> tuple[MetadataImage, list[AlterConfigResult]]:
     decision = decide_alterations(image, alterations, BROKERS)
     return replayed(image, decision.records), decision.answer
 
 
-def settings(*changes: tuple[str, int, str | None], image: ClusterImage = IMAGE) -> dict[str, str]:
+def settings(*changes: tuple[str, int, str | None], image: MetadataImage = IMAGE) -> dict[str, str]:
     after, outcomes = decided(topic(*changes), image=image)
     assert outcomes == [None]
     return dict(after.config(TOPIC, "t"))
 
 
-def refusal(alteration: Alteration) -> Refusal:
+def refusal(alteration: ConfigAlteration) -> Refusal:
     after, (outcome,) = decided(alteration)
     assert outcome is not None
     assert after.configs == IMAGE.configs
@@ -43,30 +53,33 @@ def refusal(alteration: Alteration) -> Refusal:
 
 
 def test_set_and_delete() -> None:
-    assert settings(("retention.ms", Op.SET, "7"), ("segment.ms", Op.SET, "1")) == {
+    assert settings(("retention.ms", AlterConfigOp.SET, "7"), ("segment.ms", AlterConfigOp.SET, "1")) == {
         "retention.ms": "7",
         "segment.ms": "1",
     }
-    assert settings(("retention.ms", Op.DELETE, None), ("never.set", Op.DELETE, "x")) == {}
+    assert settings(("retention.ms", AlterConfigOp.DELETE, None), ("never.set", AlterConfigOp.DELETE, "x")) == {}
 
 
 def test_lists_are_appended_to_and_subtracted_from() -> None:
-    assert settings(("cleanup.policy", Op.APPEND, "compact"))["cleanup.policy"] == "delete,compact"
-    both, _ = decided(topic(("cleanup.policy", Op.SET, "delete,compact")))
-    assert settings(("cleanup.policy", Op.APPEND, "compact,delete"), image=both)["cleanup.policy"] == "delete,compact"
-    assert settings(("cleanup.policy", Op.SUBTRACT, "delete"), image=both)["cleanup.policy"] == "compact"
-    assert settings(("cleanup.policy", Op.SUBTRACT, "compact,delete"), image=both)["cleanup.policy"] == ""
+    assert settings(("cleanup.policy", AlterConfigOp.APPEND, "compact"))["cleanup.policy"] == "delete,compact"
+    both, _ = decided(topic(("cleanup.policy", AlterConfigOp.SET, "delete,compact")))
+    assert (
+        settings(("cleanup.policy", AlterConfigOp.APPEND, "compact,delete"), image=both)["cleanup.policy"]
+        == "delete,compact"
+    )
+    assert settings(("cleanup.policy", AlterConfigOp.SUBTRACT, "delete"), image=both)["cleanup.policy"] == "compact"
+    assert settings(("cleanup.policy", AlterConfigOp.SUBTRACT, "compact,delete"), image=both)["cleanup.policy"] == ""
 
 
 def test_what_changes_nothing_writes_nothing_but_for_brokers() -> None:
-    assert decide_alterations(IMAGE, [topic(("retention.ms", Op.SET, "5"))], BROKERS).records == []
-    again = Alteration(BROKER, "1", [Change("log.segment.bytes", Op.DELETE, None)])
+    assert decide_alterations(IMAGE, [topic(("retention.ms", AlterConfigOp.SET, "5"))], BROKERS).records == []
+    again = ConfigAlteration(BROKER, "1", [ConfigChange("log.segment.bytes", AlterConfigOp.DELETE, None)])
     (record,) = decide_alterations(IMAGE, [again], BROKERS).records
     assert (record.resource_type, record.name, record.value) == (BROKER, "log.segment.bytes", None)
 
 
 def test_all_settings_at_once() -> None:
-    whole = topic(("segment.ms", Op.SET, "9"))._replace(whole=True)
+    whole = topic(("segment.ms", AlterConfigOp.SET, "9"))._replace(whole=True)
     after, outcomes = decided(whole)
     assert outcomes == [None]
     assert after.config(TOPIC, "t") == {"segment.ms": "9"}
@@ -75,10 +88,10 @@ def test_all_settings_at_once() -> None:
 
 def test_a_refused_resource_changes_as_little_as_it_stops_others() -> None:
     after, outcomes = decided(
-        topic(("retention.ms", Op.SET, "1"), ("foo", Op.SET, "1")),
-        topic(("retention.ms", Op.SET, "2"), name="other"),
-        Alteration(GROUP, "g", [Change("consumer.session.timeout.ms", Op.SET, "50000")]),
-        Alteration(METRICS, "m", [Change("metrics", Op.SET, "a.,b.")]),
+        topic(("retention.ms", AlterConfigOp.SET, "1"), ("foo", AlterConfigOp.SET, "1")),
+        topic(("retention.ms", AlterConfigOp.SET, "2"), name="other"),
+        ConfigAlteration(GROUP, "g", [ConfigChange("consumer.session.timeout.ms", AlterConfigOp.SET, "50000")]),
+        ConfigAlteration(METRICS, "m", [ConfigChange("metrics", AlterConfigOp.SET, "a.,b.")]),
     )
     assert outcomes == [Refusal(ErrorCode.INVALID_CONFIG, "Unknown topic config name: foo"), None, None, None]
     assert after.config(TOPIC, "t") == {"retention.ms": "5"}
@@ -90,53 +103,72 @@ def test_a_refused_resource_changes_as_little_as_it_stops_others() -> None:
 @pytest.mark.parametrize(
     ("alteration", "code", "text"),
     [
-        (topic(("retention.ms", Op.SET, "x")), 40, "Invalid value x for configuration retention.ms: Not a number of "),
-        (topic(("foo", Op.APPEND, "1")), 40, "Can't APPEND to key foo because its type is not LIST."),
-        (topic(("retention.ms", Op.SUBTRACT, "1")), 40, "Can't SUBTRACT to key retention.ms because its type is not "),
+        (
+            topic(("retention.ms", AlterConfigOp.SET, "x")),
+            40,
+            "Invalid value x for configuration retention.ms: Not a number of ",
+        ),
+        (topic(("foo", AlterConfigOp.APPEND, "1")), 40, "Can't APPEND to key foo because its type is not LIST."),
+        (
+            topic(("retention.ms", AlterConfigOp.SUBTRACT, "1")),
+            40,
+            "Can't SUBTRACT to key retention.ms because its type is not ",
+        ),
         (topic(("retention.ms", 9, "1")), 42, "Unknown operations type 9"),
-        (topic(("retention.ms", Op.SET, "1"), name="nope"), 3, "The topic 'nope' does not exist."),
-        (topic(("foo", Op.SET, "1"), name="nope"), 40, "Unknown topic config name: foo"),
-        (topic(("retention.ms", Op.SET, "1"), name=""), 42, "Default topic resources are not allowed."),
-        (topic(("retention.ms", Op.SET, "1"), name="a b"), 17, "Topic name is invalid: 'a b' contains"),
-        (topic(("remote.storage.enable", Op.SET, "true")), 40, "Tiered Storage functionality is disabled"),
-        (Alteration(METRICS, "m", [Change("metrics", Op.APPEND, "c")]), 40, "Can't APPEND to key metrics because"),
+        (topic(("retention.ms", AlterConfigOp.SET, "1"), name="nope"), 3, "The topic 'nope' does not exist."),
+        (topic(("foo", AlterConfigOp.SET, "1"), name="nope"), 40, "Unknown topic config name: foo"),
+        (topic(("retention.ms", AlterConfigOp.SET, "1"), name=""), 42, "Default topic resources are not allowed."),
+        (topic(("retention.ms", AlterConfigOp.SET, "1"), name="a b"), 17, "Topic name is invalid: 'a b' contains"),
+        (topic(("remote.storage.enable", AlterConfigOp.SET, "true")), 40, "Tiered Storage functionality is disabled"),
+        (
+            ConfigAlteration(METRICS, "m", [ConfigChange("metrics", AlterConfigOp.APPEND, "c")]),
+            40,
+            "Can't APPEND to key metrics because",
+        ),
     ],
 )
-def test_refusals(alteration: Alteration, code: int, text: str) -> None:
+def test_refusals(alteration: ConfigAlteration, code: int, text: str) -> None:
     found = refusal(alteration)
     assert found.code == code
     assert (found.message or "").startswith(text)
 
 
 def test_form() -> None:
-    one, two = topic(("a", Op.SET, "1")), topic(("a", Op.SET, None), ("b", Op.APPEND, None), ("c", Op.DELETE, None))
+    one, two = (
+        topic(("a", AlterConfigOp.SET, "1")),
+        topic(("a", AlterConfigOp.SET, None), ("b", AlterConfigOp.APPEND, None), ("c", AlterConfigOp.DELETE, None)),
+    )
     twice = "Each resource must appear at most once."
-    assert [problem and problem.message for problem in form_problem([one, two, topic(name="u")])] == [
+    assert [problem and problem.message for problem in request_problems([one, two, topic(name="u")])] == [
         twice,
         twice,
         None,
     ]
-    (problem,) = form_problem([two])
+    (problem,) = request_problems([two])
     assert problem == Refusal(ErrorCode.INVALID_REQUEST, "Null value not supported for : a, b")
-    (problem,) = form_problem([topic(("a", Op.SET, "1"), ("a", Op.DELETE, None))])
+    (problem,) = request_problems([topic(("a", AlterConfigOp.SET, "1"), ("a", AlterConfigOp.DELETE, None))])
     assert problem == Refusal(ErrorCode.INVALID_REQUEST, "Error due to duplicate config keys")
 
 
 def test_what_kafka_could_not_read_back_is_refused() -> None:
     long = "x" * 32_768
-    for asked in (topic(("a", Op.SET, long)), topic((long, Op.SET, "1")), Alteration(GROUP, long, [])):
-        (problem,) = form_problem([asked])
+    for asked in (
+        topic(("a", AlterConfigOp.SET, long)),
+        topic((long, AlterConfigOp.SET, "1")),
+        ConfigAlteration(GROUP, long, []),
+    ):
+        (problem,) = request_problems([asked])
         assert problem is not None
         assert problem.message == "Names and values of configs have 32767 bytes at most."
-    assert form_problem([topic(("a", Op.SET, "x" * 32_767))]) == [None]
-    (problem,) = form_problem([topic(("a", Op.SET, "\u00e9" * 16_384))])
+    assert request_problems([topic(("a", AlterConfigOp.SET, "x" * 32_767))]) == [None]
+    (problem,) = request_problems([topic(("a", AlterConfigOp.SET, "\u00e9" * 16_384))])
     assert problem is not None
     assert configs.topic_config_problem({"compression.type": long}) == problem.message
 
 
 def test_a_batch_has_a_bound_in_bytes_too(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(altering, "BATCH_BYTES_MAX", 10)
-    after, (outcome,) = decided(topic(("retention.ms", Op.SET, "1")))
+    after, (outcome,) = decided(topic(("retention.ms", AlterConfigOp.SET, "1")))
     assert outcome is not None
     assert outcome.code == ErrorCode.POLICY_VIOLATION
     assert after.configs == IMAGE.configs
@@ -144,7 +176,7 @@ def test_a_batch_has_a_bound_in_bytes_too(monkeypatch: pytest.MonkeyPatch) -> No
 
 def test_too_much_at_once_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(altering, "OPERATIONS_MAX", 1)
-    after, outcomes = decided(topic(("retention.ms", Op.SET, "1"), ("segment.ms", Op.SET, "1")))
+    after, outcomes = decided(topic(("retention.ms", AlterConfigOp.SET, "1"), ("segment.ms", AlterConfigOp.SET, "1")))
     assert outcomes[0] is not None
     assert outcomes[0].code == ErrorCode.POLICY_VIOLATION
     assert after.configs == IMAGE.configs
@@ -154,20 +186,28 @@ LIST = {"l": Option("l", "", tuple, ("a",), "")}
 PARTS = st.lists(st.sampled_from("abcde"), min_size=1, max_size=5).map(",".join)
 
 
-@given(st.lists(st.tuples(st.sampled_from([Op.SET, Op.APPEND, Op.SUBTRACT, Op.DELETE]), PARTS), max_size=8))
-def test_lists_behave_as_lists(steps: list[tuple[Op, str]]) -> None:
+@given(
+    st.lists(
+        st.tuples(
+            st.sampled_from([AlterConfigOp.SET, AlterConfigOp.APPEND, AlterConfigOp.SUBTRACT, AlterConfigOp.DELETE]),
+            PARTS,
+        ),
+        max_size=8,
+    )
+)
+def test_lists_behave_as_lists(steps: list[tuple[AlterConfigOp, str]]) -> None:
     stored: dict[str, str] = {}
     model: list[str] | None = None
     for op, value in steps:
-        result = altered(stored, Alteration(TOPIC, "t", [Change("l", op, value)]), LIST)
+        result = apply_alteration(stored, ConfigAlteration(TOPIC, "t", [ConfigChange("l", op, value)]), LIST)
         assert isinstance(result, dict)
         stored = result
         current, parts = ["a"] if model is None else model, value.split(",")
-        if op == Op.SET:
+        if op == AlterConfigOp.SET:
             model = parts
-        elif op == Op.DELETE:
+        elif op == AlterConfigOp.DELETE:
             model = None
-        elif op == Op.APPEND:
+        elif op == AlterConfigOp.APPEND:
             model = current + [part for at, part in enumerate(parts) if part not in current + parts[:at]]
         else:
             model = list(current)
@@ -180,13 +220,13 @@ def test_lists_behave_as_lists(steps: list[tuple[Op, str]]) -> None:
 def test_the_condition_of_appends_is_fixed() -> None:
     condition = "moldau.append.condition"
     fixed = Refusal(ErrorCode.INVALID_CONFIG, altering.CONDITION_FIXED)
-    assert refusal(topic((condition, Op.SET, "key-version"))) == fixed
-    assert settings((condition, Op.SET, "none")) == {"retention.ms": "5", condition: "none"}
+    assert refusal(topic((condition, AlterConfigOp.SET, "key-version"))) == fixed
+    assert settings((condition, AlterConfigOp.SET, "none")) == {"retention.ms": "5", condition: "none"}
     image = with_topics(NewTopic("t", 1, configs=[(condition, "key-version")]))
-    for change in (condition, Op.SET, "none"), (condition, Op.DELETE, None):
+    for change in (condition, AlterConfigOp.SET, "none"), (condition, AlterConfigOp.DELETE, None):
         assert decided(topic(change), image=image)[1] == [fixed]
-    assert decided(Alteration(TOPIC, "t", [], whole=True), image=image)[1] == [fixed]
-    assert settings(("retention.ms", Op.SET, "7"), image=image)["retention.ms"] == "7"
+    assert decided(ConfigAlteration(TOPIC, "t", [], whole=True), image=image)[1] == [fixed]
+    assert settings(("retention.ms", AlterConfigOp.SET, "7"), image=image)["retention.ms"] == "7"
 
 
 @pytest.mark.parametrize(
@@ -194,6 +234,6 @@ def test_the_condition_of_appends_is_fixed() -> None:
 )
 def test_a_broker_is_named_by_its_id(name: str) -> None:
     """At a controller's listener nobody else checks that, and Apache Kafka's controllers cannot replay a word."""
-    found = refusal(Alteration(BROKER, name, [Change("log.cleaner.threads", Op.SET, "2")]))
+    found = refusal(ConfigAlteration(BROKER, name, [ConfigChange("log.cleaner.threads", AlterConfigOp.SET, "2")]))
     why = "Invalid negative broker ID." if name == "-1" else "Unable to parse broker name as a base 10 number."
     assert found == Refusal(ErrorCode.INVALID_REQUEST, why)

@@ -7,7 +7,7 @@ import pytest
 from moldau.core.base.errors import CorruptData
 from moldau.core.metadata import brokers, leadership
 from moldau.core.metadata.creation import NewTopic
-from moldau.core.metadata.image import NO_LEADER, ClusterImage
+from moldau.core.metadata.image import NO_LEADER, MetadataImage
 from moldau.core.protocol.stored.metadata import (
     BrokerRegistrationChangeRecord,
     FenceBrokerRecord,
@@ -18,8 +18,8 @@ from moldau.core.protocol.stored.metadata import (
 from tests.support.images import DIRECTORY, EMPTY, registration, replayed, with_brokers, with_topics
 
 
-def claimed(image: ClusterImage, broker_id: int = 1) -> ClusterImage:
-    for decision in brokers.decide_claims(image, broker_id):
+def claimed(image: MetadataImage, broker_id: int = 1) -> MetadataImage:
+    for decision in brokers.decide_startup_leaders(image, broker_id):
         image = replayed(image, decision.records)
     return image
 
@@ -44,7 +44,7 @@ def test_a_broker_that_comes_back_raises_the_epoch_of_all_it_leads() -> None:
 def test_claims_come_in_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(leadership, "CHUNK", 2)
     image = with_topics(NewTopic("a", 5))
-    assert [len(decision.records) for decision in brokers.decide_claims(image, 1)] == [2, 2, 1]
+    assert [len(decision.records) for decision in brokers.decide_startup_leaders(image, 1)] == [2, 2, 1]
 
 
 def test_nothing_of_others_is_claimed() -> None:

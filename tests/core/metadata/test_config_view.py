@@ -5,17 +5,25 @@ from __future__ import annotations
 import pytest
 
 from moldau.core.base.options import Option, table
-from moldau.core.log.broker_config import broker_rows
+from moldau.core.log.broker_config import topic_default_options
 from moldau.core.log.config import LogConfig
 from moldau.core.metadata import config_view
-from moldau.core.metadata.config_view import NOT_ACTED_ON, ConfigView, Row, Source, ValueType, documentation, value_type
+from moldau.core.metadata.config_view import (
+    NOT_ACTED_ON,
+    ConfigEntry,
+    ConfigSource,
+    ConfigType,
+    ConfigView,
+    documentation,
+    value_type,
+)
 from moldau.core.metadata.configs import topic_options
-from moldau.core.metadata.image import ClusterImage, ResourceType
+from moldau.core.metadata.image import MetadataImage, ResourceType
 from moldau.core.protocol.stored.metadata import ConfigRecord
 from tests.support.images import EMPTY, replayed
 
 BROKER_OPTIONS = {
-    **broker_rows(),
+    **topic_default_options(),
     "num.partitions": Option("num.partitions", "", int, 1, "Partitions."),
     "broker.rack": Option("broker.rack", "", str, "", "The rack.", nullable=True),
     "a.password": Option("a.password", "", str, "", "A secret.", nullable=True, secret=True),
@@ -27,7 +35,7 @@ def view(**given: str) -> ConfigView:
     return ConfigView(1, BROKER_OPTIONS, {key.replace("_", "."): value for key, value in given.items()}, {"num.fish"})
 
 
-def image_with(*settings: tuple[int, str, str, str]) -> ClusterImage:
+def image_with(*settings: tuple[int, str, str, str]) -> MetadataImage:
     return replayed(
         EMPTY,
         [
@@ -37,7 +45,7 @@ def image_with(*settings: tuple[int, str, str, str]) -> ClusterImage:
     )
 
 
-def row(view: ConfigView, image: ClusterImage, key: str, topic: str = "t") -> Row:
+def row(view: ConfigView, image: MetadataImage, key: str, topic: str = "t") -> ConfigEntry:
     rows = {row.name: row for row in view.topic_rows(image, image.config(ResourceType.TOPIC, topic))}
     return rows[key]
 
@@ -100,7 +108,7 @@ def test_stored_settings_of_other_releases_are_passed_over() -> None:
 def test_rows_say_where_a_value_comes_from() -> None:
     image = image_with((2, "t", "segment.bytes", "2097152"), (4, "", "log.segment.bytes", "3145728"))
     found = row(view(log_segment_bytes="4194304"), image, "segment.bytes")
-    assert (found.value, found.source, found.type) == ("2097152", Source.TOPIC, ValueType.INT)
+    assert (found.value, found.source, found.type) == ("2097152", ConfigSource.TOPIC, ConfigType.INT)
     assert [tuple(synonym) for synonym in found.synonyms] == [
         ("segment.bytes", "2097152", 1),
         ("log.segment.bytes", "3145728", 3),
@@ -111,11 +119,11 @@ def test_rows_say_where_a_value_comes_from() -> None:
 
 def test_a_value_in_another_unit_alone_is_not_named() -> None:
     found = row(view(), EMPTY, "retention.ms")
-    assert (found.value, found.source, found.synonyms) == ("604800000", Source.DEFAULT, [])
+    assert (found.value, found.source, found.synonyms) == ("604800000", ConfigSource.DEFAULT, [])
     hours = row(view(log_retention_hours="5"), EMPTY, "retention.ms")
-    assert (hours.value, hours.source, hours.synonyms) == ("18000000", Source.DEFAULT, [])
+    assert (hours.value, hours.source, hours.synonyms) == ("18000000", ConfigSource.DEFAULT, [])
     static = row(view(log_retention_ms="7"), EMPTY, "retention.ms")
-    assert (static.value, static.source) == ("7", Source.STATIC)
+    assert (static.value, static.source) == ("7", ConfigSource.STATIC)
     assert [synonym[:2] for synonym in static.synonyms] == [("log.retention.ms", "7"), ("log.retention.hours", "168")]
 
 
@@ -139,15 +147,15 @@ def test_broker_rows() -> None:
     rows = {row.name: row for row in told.broker_rows(image)}
     assert list(rows) == sorted([*BROKER_OPTIONS, "x.y"])
     retention = rows["log.retention.ms"]
-    assert (retention.value, retention.source, retention.read_only) == ("9", Source.DYNAMIC_BROKER, False)
+    assert (retention.value, retention.source, retention.read_only) == ("9", ConfigSource.DYNAMIC_BROKER, False)
     assert retention.synonyms == [("log.retention.ms", "9", 2), ("log.retention.hours", "168", 5)]
     segment = rows["log.segment.bytes"]
-    assert (segment.value, segment.source) == ("1048576", Source.DYNAMIC_DEFAULT)
+    assert (segment.value, segment.source) == ("1048576", ConfigSource.DYNAMIC_DEFAULT)
     assert [synonym.value for synonym in segment.synonyms] == ["1048576", "4194304", "1073741824"]
     assert (rows["broker.rack"].value, rows["broker.rack"].synonyms) == (None, [])
-    assert (rows["log.retention.minutes"].value, rows["log.retention.minutes"].source) == (None, Source.DEFAULT)
+    assert (rows["log.retention.minutes"].value, rows["log.retention.minutes"].source) == (None, ConfigSource.DEFAULT)
     assert rows["num.partitions"].read_only
-    assert (rows["x.y"].value, rows["x.y"].sensitive, rows["x.y"].type) == (None, True, ValueType.UNKNOWN)
+    assert (rows["x.y"].value, rows["x.y"].sensitive, rows["x.y"].type) == (None, True, ConfigType.UNKNOWN)
 
 
 def test_cluster_rows_are_what_was_set() -> None:
@@ -164,12 +172,12 @@ def test_cluster_rows_are_what_was_set() -> None:
 def test_types_and_texts() -> None:
     options = table(LogConfig)
     kinds = {
-        "cleanup.policy": ValueType.LIST,
-        "retention.ms": ValueType.LONG,
-        "max.message.bytes": ValueType.INT,
-        "min.cleanable.dirty.ratio": ValueType.DOUBLE,
-        "preallocate": ValueType.BOOLEAN,
-        "compression.type": ValueType.STRING,
+        "cleanup.policy": ConfigType.LIST,
+        "retention.ms": ConfigType.LONG,
+        "max.message.bytes": ConfigType.INT,
+        "min.cleanable.dirty.ratio": ConfigType.DOUBLE,
+        "preallocate": ConfigType.BOOLEAN,
+        "compression.type": ConfigType.STRING,
     }
     assert {key: value_type(options[key]) for key in kinds} == kinds
     assert documentation(options["preallocate"]).endswith(NOT_ACTED_ON)
@@ -181,6 +189,6 @@ def test_of_a_secret_only_that_it_is_set() -> None:
     told = view(a_password="hunter1")
     rows = [*told.broker_rows(image), *told.cluster_rows(image)]
     found = [each for each in rows if each.name == "a.password"]
-    assert [(each.value, each.sensitive, each.type) for each in found] == [(None, True, ValueType.PASSWORD)] * 2
+    assert [(each.value, each.sensitive, each.type) for each in found] == [(None, True, ConfigType.PASSWORD)] * 2
     assert [synonym.value for each in found for synonym in each.synonyms] == [None] * 3
     assert "hunter" not in repr(rows)

@@ -66,9 +66,9 @@ def test_what_changes_nothing_yet() -> None:
     idle = [key for key in options if not options[key].acted_on]
     assert "preallocate" in idle
     assert "unclean.leader.election.enable" not in idle  # the controller elects by it
-    assert configs.not_acted_on({key: other[options[key].kind] for key in idle}) == idle
-    assert configs.not_acted_on({key: options[key].text(options[key].default) for key in options}) == []
-    assert configs.not_acted_on({"segment.bytes": "1048576", "unknown": "1"}) == []
+    assert configs.ineffective_configs({key: other[options[key].kind] for key in idle}) == idle
+    assert configs.ineffective_configs({key: options[key].text(options[key].default) for key in options}) == []
+    assert configs.ineffective_configs({"segment.bytes": "1048576", "unknown": "1"}) == []
 
 
 def test_settings_are_set_replaced_and_removed() -> None:

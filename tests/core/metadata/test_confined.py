@@ -6,11 +6,11 @@ import pytest
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.metadata import confined
-from moldau.core.metadata.altering import Alteration, Change, Op
-from moldau.core.metadata.creation import Created, NewTopic
-from moldau.core.metadata.growth import Growth
+from moldau.core.metadata.altering import AlterConfigOp, ConfigAlteration, ConfigChange
+from moldau.core.metadata.creation import CreatedTopic, NewTopic
+from moldau.core.metadata.growth import NewPartitions
 from moldau.core.metadata.image import ResourceType
-from moldau.core.metadata.reassigning import Reassignment
+from moldau.core.metadata.reassigning import ReassignmentTarget
 from tests.support.handler_context import answer, started
 from tests.support.manual_log import Node
 from tests.support.member_requests import joined
@@ -23,7 +23,7 @@ def node() -> Node:
     return joined(started(), 2, 3)
 
 
-def create(node: Node, *topics: NewTopic) -> list[Created | Refusal]:
+def create(node: Node, *topics: NewTopic) -> list[CreatedTopic | Refusal]:
     return list(answer(node, node.controller.create_topics(list(topics))).values())
 
 
@@ -34,13 +34,13 @@ def replicas(node: Node, topic: str) -> set[int]:
 
 def test_who_is_who(node: Node) -> None:
     brokers = node.controller.image.brokers
-    assert [id for id, broker in sorted(brokers.items()) if confined.is_ours(broker)] == [1]
+    assert [id for id, broker in sorted(brokers.items()) if confined.is_moldau_broker(broker)] == [1]
 
 
 def test_new_partitions_go_where_the_settings_are_known(node: Node) -> None:
     create(node, NewTopic("ours", 6, 1, configs=[OWN]), NewTopic("any", 6, 1))
     assert (replicas(node, "ours"), replicas(node, "any")) == ({1}, {1, 2, 3})
-    assert answer(node, node.controller.create_partitions([Growth("ours", 12)])) == {"ours": None}
+    assert answer(node, node.controller.create_partitions([NewPartitions("ours", 12)])) == {"ours": None}
     assert replicas(node, "ours") == {1}
 
 
@@ -53,15 +53,18 @@ def test_nobody_puts_them_elsewhere(node: Node) -> None:
     assert isinstance(copied, Refusal)
     assert "Apache Kafka's brokers do not know moldau.durability." in str(copied.message)
     create(node, NewTopic("ours", 1, 1, configs=[OWN]))
-    moves = [Reassignment("ours", 0, [3])]
+    moves = [ReassignmentTarget("ours", 0, [3])]
     assert answer(node, node.controller.reassign(moves, factor_may_change=True)) == [placed]
-    grown = answer(node, node.controller.create_partitions([Growth("ours", 2, [[3]])]))
+    grown = answer(node, node.controller.create_partitions([NewPartitions("ours", 2, [[3]])]))
     assert grown == {"ours": placed}
 
 
 def test_a_topic_elsewhere_gets_no_such_setting(node: Node) -> None:
     create(node, NewTopic("there", assignments=[(0, [3])]), NewTopic("here", assignments=[(0, [1])]))
-    alterations = [Alteration(ResourceType.TOPIC, name, [Change(OWN[0], Op.SET, OWN[1])]) for name in ("there", "here")]
+    alterations = [
+        ConfigAlteration(ResourceType.TOPIC, name, [ConfigChange(OWN[0], AlterConfigOp.SET, OWN[1])])
+        for name in ("there", "here")
+    ]
     there, here = answer(node, node.controller.alter_configs(alterations, {}))
     assert there == Refusal(ErrorCode.INVALID_CONFIG, "Broker 3 is Apache Kafka's, and does not know moldau.durability")
     assert here is None

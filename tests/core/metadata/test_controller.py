@@ -11,12 +11,12 @@ from hypothesis import strategies as st
 from moldau.core.base.errors import ErrorCode, Refusal, StorageError
 from moldau.core.base.pending import Pending
 from moldau.core.metadata import records
-from moldau.core.metadata.creation import Created, NewTopic
-from moldau.core.metadata.features import FINALIZED
-from moldau.core.metadata.growth import Growth
-from moldau.core.metadata.image import ClusterImage
-from moldau.core.metadata.loader import Loader
-from moldau.core.metadata.topics import DoomedTopic
+from moldau.core.metadata.creation import CreatedTopic, NewTopic
+from moldau.core.metadata.features import DEFAULT_LEVELS
+from moldau.core.metadata.growth import NewPartitions
+from moldau.core.metadata.image import MetadataImage
+from moldau.core.metadata.loader import MetadataLoader
+from moldau.core.metadata.topics import TopicToDelete
 from moldau.core.protocol.stored.metadata import (
     BeginTransactionRecord,
     FeatureLevelRecord,
@@ -53,7 +53,7 @@ def test_a_first_start() -> None:
     assert pending.value is True
     image = node.controller.image
     assert image.cluster_id == node.identity.cluster_id
-    assert image.features == FINALIZED
+    assert image.features == DEFAULT_LEVELS
     assert image.brokers[1].live
     assert image.brokers[1].epoch == node.controller.broker_epoch
     assert image.epoch == node.quorum.epoch == 1
@@ -62,13 +62,13 @@ def test_a_first_start() -> None:
 
 def test_a_topic_is_seen_and_answered_when_it_is_committed() -> None:
     node = started()
-    seen: list[tuple[ClusterImage, ClusterImage]] = []
+    seen: list[tuple[MetadataImage, MetadataImage]] = []
     node.controller.on_image.append(lambda new, old: seen.append((new, old)))
     before = node.controller.image
     pending = node.controller.create_topics([NewTopic("orders", 2)])
     assert "orders" not in node.controller.image.topics_by_name
     answers = committed(node, pending)
-    assert isinstance(answers["orders"], Created)
+    assert isinstance(answers["orders"], CreatedTopic)
     assert seen == [(node.controller.image, before)]
     assert len(node.controller.image.topics_by_name["orders"].partitions) == 2
 
@@ -77,10 +77,10 @@ def test_the_next_request_is_decided_over_what_was_appended() -> None:
     node = started()
     first = node.controller.create_topics([NewTopic("orders")])
     second = node.controller.create_topics([NewTopic("orders")])
-    deletion = node.controller.delete_topics([DoomedTopic("orders")])
+    deletion = node.controller.delete_topics([TopicToDelete("orders")])
     assert not second.done
     node.log.sync()
-    assert isinstance(first.value["orders"], Created)  # type: ignore[index]
+    assert isinstance(first.value["orders"], CreatedTopic)  # type: ignore[index]
     assert second.value["orders"].code == ErrorCode.TOPIC_ALREADY_EXISTS  # type: ignore[index,union-attr]
     assert deletion.value[0].refusal is None  # type: ignore[index,union-attr]
     assert node.controller.image.topics_by_name == {}
@@ -103,7 +103,7 @@ def test_validation_makes_nothing() -> None:
     node = started()
     end = node.log.end_offset
     pending = node.controller.create_topics([NewTopic("a")], validate_only=True)
-    assert isinstance(pending.value["a"], Created)  # type: ignore[index]
+    assert isinstance(pending.value["a"], CreatedTopic)  # type: ignore[index]
     assert node.log.end_offset == end
 
 
@@ -111,7 +111,7 @@ def test_no_time_to_wait() -> None:
     node = started()
     late = Refusal(ErrorCode.REQUEST_TIMED_OUT)
     assert node.controller.create_topics([NewTopic("a")], timeout_ms=0).value == late
-    assert node.controller.delete_topics([DoomedTopic("a")], timeout_ms=-1).value == late
+    assert node.controller.delete_topics([TopicToDelete("a")], timeout_ms=-1).value == late
 
 
 def test_a_commit_that_takes_too_long() -> None:
@@ -198,7 +198,7 @@ def test_a_failed_append_is_as_if_it_never_was() -> None:
     again = node.controller.create_topics([NewTopic("lost")])
     node.log.sync()
     assert kept.done
-    assert isinstance(again.value["lost"], Created)  # type: ignore[index]
+    assert isinstance(again.value["lost"], CreatedTopic)  # type: ignore[index]
     assert set(node.controller.image.topics_by_name) == {"kept", "lost"}
 
 
@@ -248,9 +248,9 @@ def test_metadata_of_another_format_stops_the_start() -> None:
         node.again().controller.start(registration())
 
 
-def replay_of(node: Node) -> ClusterImage:
+def replay_of(node: Node) -> MetadataImage:
     """What the log and the newest snapshot say now."""
-    loader = Loader(ClusterImage(cluster_id=node.identity.cluster_id))
+    loader = MetadataLoader(MetadataImage(cluster_id=node.identity.cluster_id))
     for entry in node.again().quorum.recover():
         loader.replay(
             [records.decode(value) for value in entry.values], entry.last_offset, entry.epoch, entry.timestamp_ms
@@ -270,7 +270,7 @@ def test_whatever_happens_the_log_says_what_the_controller_says(data: st.DataObj
             topic = NewTopic(data.draw(names), data.draw(st.integers(1, 3)), configs=[("flush.messages", "1")])
             node.controller.create_topics([topic])
         elif action == "delete":
-            node.controller.delete_topics([DoomedTopic(data.draw(names))])
+            node.controller.delete_topics([TopicToDelete(data.draw(names))])
         elif action == "ids":
             node.controller.allocate_producer_ids()
         elif action == "sync":
@@ -293,12 +293,12 @@ def test_whatever_happens_the_log_says_what_the_controller_says(data: st.DataObj
 def test_partitions_are_added_when_that_is_committed() -> None:
     node = started()
     committed(node, node.controller.create_topics([NewTopic("t", 1)]))
-    assert node.controller.create_partitions([Growth("t", 2)], timeout_ms=0).value == Refusal(
+    assert node.controller.create_partitions([NewPartitions("t", 2)], timeout_ms=0).value == Refusal(
         ErrorCode.REQUEST_TIMED_OUT
     )
-    dry = node.controller.create_partitions([Growth("t", 2), Growth("z", 1)], validate_only=True)
+    dry = node.controller.create_partitions([NewPartitions("t", 2), NewPartitions("z", 1)], validate_only=True)
     assert dry.value == {"t": None, "z": Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)}
-    pending = node.controller.create_partitions([Growth("t", 3)])
+    pending = node.controller.create_partitions([NewPartitions("t", 3)])
     assert len(node.controller.image.topics_by_name["t"].partitions) == 1
     assert committed(node, pending) == {"t": None}
     assert len(node.controller.image.topics_by_name["t"].partitions) == 3

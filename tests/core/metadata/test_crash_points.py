@@ -12,11 +12,11 @@ from pathlib import Path
 import pytest
 
 from moldau.core.base.errors import StorageError
-from moldau.core.metadata.creation import Created, NewTopic
-from moldau.core.metadata.topics import DoomedTopic
+from moldau.core.metadata.creation import CreatedTopic, NewTopic
+from moldau.core.metadata.topics import TopicToDelete
 from moldau.core.quorum.config import QuorumConfig
 from tests.support.disk_node import DiskNode
-from tests.support.fuse import Fuse, Stop
+from tests.support.fuse import CrashTrigger, Stop
 from tests.support.images import Random
 from tests.support.memory_files import FaultyFiles, MemoryFiles
 
@@ -44,7 +44,7 @@ class Life:
                 self.create(node, f"t{round}-{number}")
             doomed = f"t{round}-0"
             self.maybe.add(doomed)
-            node.answer(node.controller.delete_topics([DoomedTopic(doomed)]))
+            node.answer(node.controller.delete_topics([TopicToDelete(doomed)]))
             self.known.discard(doomed)
             self.maybe.discard(doomed)
             block = node.answer(node.controller.allocate_producer_ids())
@@ -54,7 +54,7 @@ class Life:
     def create(self, node: DiskNode, name: str) -> None:
         self.maybe.add(name)
         (answer,) = node.answer(node.controller.create_topics([NewTopic(name, 2)])).values()
-        assert isinstance(answer, Created)
+        assert isinstance(answer, CreatedTopic)
         self.known.add(name)
         self.maybe.discard(name)
 
@@ -79,12 +79,12 @@ STOPS: dict[str, Callable[[MemoryFiles], None]] = {
 @pytest.mark.parametrize("how", STOPS)
 def test_a_stop_at_every_point(how: str) -> None:
     whole = Life()
-    fuse = Fuse(whole.files, None)
+    fuse = CrashTrigger(whole.files, None)
     whole.live()
     assert fuse.count > 60
     for at in range(fuse.count):
         life = Life()
-        Fuse(life.files, at, torn=at % 2 == 1)
+        CrashTrigger(life.files, at, torn=at % 2 == 1)
         with pytest.raises(Stop):
             life.live()
         life.files.heal()

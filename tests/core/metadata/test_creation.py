@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from moldau.core.base.errors import ErrorCode, Refusal
-from moldau.core.metadata.creation import Created, Defaults, NewTopic, decide_creation
+from moldau.core.metadata.creation import CreatedTopic, NewTopic, TopicDefaults, decide_creation
 from moldau.core.metadata.image import UNASSIGNED_DIRECTORY
 from moldau.core.protocol.stored.metadata import FenceBrokerRecord
 from tests.support.images import DIRECTORY, EMPTY, Random, created, registration, replayed, with_brokers, with_topics
@@ -14,7 +14,7 @@ IMAGE = with_topics(NewTopic("old", 1), NewTopic("a.b", 1))
 
 
 def refusal(topic: NewTopic) -> tuple[ErrorCode, str | None]:
-    decision = decide_creation(IMAGE, [topic], Defaults(), Random())
+    decision = decide_creation(IMAGE, [topic], TopicDefaults(), Random())
     assert decision.records == []
     answer = decision.answer[topic.name]
     assert isinstance(answer, Refusal)
@@ -22,9 +22,9 @@ def refusal(topic: NewTopic) -> tuple[ErrorCode, str | None]:
 
 
 def test_a_topic_with_defaults() -> None:
-    image, answers = created(with_brokers(), NewTopic("new"), defaults=Defaults(3, 1))
+    image, answers = created(with_brokers(), NewTopic("new"), defaults=TopicDefaults(3, 1))
     answer = answers["new"]
-    assert isinstance(answer, Created)
+    assert isinstance(answer, CreatedTopic)
     assert (answer.num_partitions, answer.replication_factor, answer.configs) == (3, 1, {})
     topic = image.topics_by_name["new"]
     assert topic.id == answer.id
@@ -46,7 +46,7 @@ def test_settings_are_kept_as_given_and_the_last_of_one_key_counts() -> None:
     )
     assert image.config(2, "t") == {"retention.ms": " 7 ", "flush.messages": "1"}
     answer = answers["t"]
-    assert isinstance(answer, Created)
+    assert isinstance(answer, CreatedTopic)
     assert answer.configs == image.config(2, "t")
 
 
@@ -122,7 +122,7 @@ def test_uneven_and_fenced_assignments() -> None:
     answers = decide_creation(
         image,
         [NewTopic("u", assignments=[(0, [1]), (1, [1, 2])]), NewTopic("f", assignments=[(0, [2])])],
-        Defaults(),
+        TopicDefaults(),
         Random(),
     ).answer
     assert answers["u"] == Refusal(
@@ -143,7 +143,7 @@ def test_uneven_and_fenced_assignments() -> None:
 def test_duplicates_are_answered_once_and_others_go_on() -> None:
     image, answers = created(with_brokers(), NewTopic("d"), NewTopic("ok"), NewTopic("d"))
     assert answers["d"] == Refusal(ErrorCode.INVALID_REQUEST, "Duplicate topic name.")
-    assert isinstance(answers["ok"], Created)
+    assert isinstance(answers["ok"], CreatedTopic)
     assert list(answers) == ["d", "ok"]
     assert list(image.topics_by_name) == ["ok"]
 
@@ -165,11 +165,11 @@ def test_an_impossible_count_makes_no_room_for_others() -> None:
 def test_similar_names_of_one_request_do_not_collide() -> None:
     """As in Apache Kafka, which looks at what exists only."""
     _, answers = created(with_brokers(), NewTopic("q.r"), NewTopic("q_r"))
-    assert all(isinstance(answer, Created) for answer in answers.values())
+    assert all(isinstance(answer, CreatedTopic) for answer in answers.values())
 
 
 def test_without_brokers_nothing_can_be_placed() -> None:
-    answer = decide_creation(EMPTY, [NewTopic("t")], Defaults(), Random()).answer["t"]
+    answer = decide_creation(EMPTY, [NewTopic("t")], TopicDefaults(), Random()).answer["t"]
     assert isinstance(answer, Refusal)
     assert answer.code == ErrorCode.INVALID_REPLICATION_FACTOR
 

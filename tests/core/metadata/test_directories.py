@@ -13,15 +13,15 @@ from moldau.core.metadata.directories import (
     decide_cordon,
     decide_online,
     directory_of,
-    has_online,
-    homeless,
+    is_directory_online,
+    leaderless_in_offline_dirs,
     offline_replicas,
 )
 from moldau.core.metadata.image import (
     MIGRATING_DIRECTORY,
     NO_LEADER,
     UNASSIGNED_DIRECTORY,
-    ClusterImage,
+    MetadataImage,
     PartitionImage,
 )
 from tests.support.images import EMPTY, created, registration, replayed, with_brokers, with_topics
@@ -29,19 +29,19 @@ from tests.support.images import EMPTY, created, registration, replayed, with_br
 ONE, TWO, THREE = (bytes([n] * 16) for n in (1, 2, 3))
 
 
-def registered(*online: bytes, image: ClusterImage = EMPTY) -> ClusterImage:
+def registered(*online: bytes, image: MetadataImage = EMPTY) -> MetadataImage:
     decision = brokers.decide_registration(registration(directories=online), image.offset + 1)
     return replayed(image, decision.records)
 
 
-def assigned(image: ClusterImage, name: str, *wanted: bytes, broker_id: int = 1) -> ClusterImage:
+def assigned(image: MetadataImage, name: str, *wanted: bytes, broker_id: int = 1) -> MetadataImage:
     id = image.topics_by_name[name].id
     for decision in decide_assignment(image, broker_id, {(id, index): each for index, each in enumerate(wanted)}):
         image = replayed(image, decision.records)
     return image
 
 
-def parts(image: ClusterImage, name: str = "a") -> tuple[PartitionImage, ...]:
+def parts(image: MetadataImage, name: str = "a") -> tuple[PartitionImage, ...]:
     return image.topics_by_name[name].partitions
 
 
@@ -72,12 +72,12 @@ def test_reserved_ids_are_those_that_apache_kafka_writes() -> None:
 
 
 def test_what_counts_as_online() -> None:
-    assert has_online((), ONE)
-    assert has_online((ONE,), ONE)
-    assert has_online((ONE,), UNASSIGNED_DIRECTORY)
-    assert has_online((ONE,), MIGRATING_DIRECTORY)
-    assert not has_online((ONE,), TWO)
-    assert not has_online((ONE,), uuid_from_text("AAAAAAAAAAAAAAAAAAAAAg"))  # Kafka's "lost"
+    assert is_directory_online((), ONE)
+    assert is_directory_online((ONE,), ONE)
+    assert is_directory_online((ONE,), UNASSIGNED_DIRECTORY)
+    assert is_directory_online((ONE,), MIGRATING_DIRECTORY)
+    assert not is_directory_online((ONE,), TWO)
+    assert not is_directory_online((ONE,), uuid_from_text("AAAAAAAAAAAAAAAAAAAAAg"))  # Kafka's "lost"
 
 
 def test_what_was_led_in_a_lost_directory_has_no_leader_until_it_is_back() -> None:
@@ -93,12 +93,12 @@ def test_what_was_led_in_a_lost_directory_has_no_leader_until_it_is_back() -> No
     assert list(decide_online(image, 9, (ONE,))) == []
 
     lost = registered(ONE, image=image)
-    for claim in brokers.decide_claims(lost, 1):
+    for claim in brokers.decide_startup_leaders(lost, 1):
         lost = replayed(lost, claim.records)
     assert [each.leader for each in parts(lost)] == [1, NO_LEADER, NO_LEADER]
 
     back = registered(TWO, ONE, image=lost)
-    for claim in brokers.decide_claims(back, 1):
+    for claim in brokers.decide_startup_leaders(back, 1):
         back = replayed(back, claim.records)
     assert [each.leader for each in parts(back)] == [1, 1, 1]
     assert [offline_replicas(back, each) for each in parts(back)] == [[], [], []]
@@ -107,18 +107,18 @@ def test_what_was_led_in_a_lost_directory_has_no_leader_until_it_is_back() -> No
 def test_a_directory_that_is_gone_at_a_start_leads_nothing() -> None:
     image = assigned(with_topics(NewTopic("a", 2), image=registered(ONE, TWO)), "a", ONE, TWO)
     image = registered(ONE, image=image)
-    for claim in brokers.decide_claims(image, 1):
+    for claim in brokers.decide_startup_leaders(image, 1):
         image = replayed(image, claim.records)
     assert [(each.leader, each.leader_epoch) for each in parts(image)] == [(1, 1), (NO_LEADER, 1)]
 
 
 def test_partitions_without_a_directory_are_named() -> None:
     image = assigned(with_topics(NewTopic("a", 2), image=registered(ONE, TWO)), "a", ONE, TWO)
-    assert homeless(image, 1) == []
+    assert leaderless_in_offline_dirs(image, 1) == []
     for decision in decide_online(image, 1, [ONE]):
         image = replayed(image, decision.records)
-    assert homeless(image, 1) == ["a-1"]
-    assert homeless(image, 9) == [], "it was unregistered while it started"
+    assert leaderless_in_offline_dirs(image, 1) == ["a-1"]
+    assert leaderless_in_offline_dirs(image, 9) == [], "it was unregistered while it started"
 
 
 def test_decisions_come_in_chunks(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from moldau.core.base.errors import CorruptData
-from moldau.core.metadata.draft import ImageDraft, Overlay
-from moldau.core.metadata.image import ClusterImage, PartitionImage
+from moldau.core.metadata.draft import CopyOnWriteMap, MetadataDelta
+from moldau.core.metadata.image import MetadataImage, PartitionImage
 
 ID = b"t" * 16
 PARTITION = PartitionImage(1, 0, 0, (1,), (1,))
@@ -14,7 +14,7 @@ PARTITION = PartitionImage(1, 0, 0, (1,), (1,))
 
 def test_an_overlay_that_was_not_written_is_its_base() -> None:
     base = {"a": 1}
-    overlay = Overlay(base)
+    overlay = CopyOnWriteMap(base)
     assert overlay.get("a") == 1
     assert overlay.discard("b") is None
     assert overlay.frozen() is base
@@ -22,7 +22,7 @@ def test_an_overlay_that_was_not_written_is_its_base() -> None:
 
 def test_an_overlay_leaves_its_base_alone() -> None:
     base = {"a": 1, "b": 2}
-    overlay = Overlay(base)
+    overlay = CopyOnWriteMap(base)
     overlay["c"] = 3
     assert overlay.discard("a") == 1
     assert list(overlay.keys()) == ["b", "c"]
@@ -31,8 +31,8 @@ def test_an_overlay_leaves_its_base_alone() -> None:
 
 
 def test_freezing_shares_what_did_not_change() -> None:
-    before = ClusterImage(configs={(2, "a"): {"k": "v"}})
-    draft = ImageDraft(before)
+    before = MetadataImage(configs={(2, "a"): {"k": "v"}})
+    draft = MetadataDelta(before)
     draft.features["metadata.version"] = 30
     after = draft.freeze(7, 2, 99)
     assert (after.offset, after.epoch, after.timestamp_ms) == (7, 2, 99)
@@ -42,12 +42,12 @@ def test_freezing_shares_what_did_not_change() -> None:
 
 
 def test_a_topic_is_added_and_changed() -> None:
-    draft = ImageDraft(ClusterImage())
+    draft = MetadataDelta(MetadataImage())
     draft.add_topic("orders", ID)
     draft.topic(ID).partitions.append(PARTITION)
     image = draft.freeze(0, 1, 0)
     assert image.topics_by_name["orders"] is image.topics_by_id[ID]
-    again = ImageDraft(image)
+    again = MetadataDelta(image)
     again.topic(ID).partitions.append(PARTITION)
     assert again.topic_ids() == [ID]
     assert len(again.freeze(1, 1, 0).topics_by_id[ID].partitions) == 2
@@ -55,10 +55,10 @@ def test_a_topic_is_added_and_changed() -> None:
 
 
 def test_a_topic_made_again_under_its_name_survives_the_removal_of_the_old_one() -> None:
-    draft = ImageDraft(ClusterImage())
+    draft = MetadataDelta(MetadataImage())
     draft.add_topic("orders", ID)
     image = draft.freeze(0, 1, 0)
-    draft = ImageDraft(image)
+    draft = MetadataDelta(image)
     assert draft.remove_topic(ID) == "orders"
     draft.add_topic("orders", b"u" * 16)
     after = draft.freeze(1, 1, 0)
@@ -67,7 +67,7 @@ def test_a_topic_made_again_under_its_name_survives_the_removal_of_the_old_one()
 
 
 def test_broken_histories_are_told() -> None:
-    draft = ImageDraft(ClusterImage())
+    draft = MetadataDelta(MetadataImage())
     draft.add_topic("orders", ID)
     with pytest.raises(CorruptData, match="id that is in use"):
         draft.add_topic("other", ID)

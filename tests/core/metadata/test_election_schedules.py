@@ -39,24 +39,24 @@ def test_schedules_get_somewhere() -> None:
 
 
 def elect_anybody(old: PartitionImage, replicas: tuple[int, ...], _valid: Any, _choice: Any) -> Any:
-    return partition_change._Elected(next((each for each in replicas if each != old.leader), NO_LEADER))
+    return partition_change._ElectedLeader(next((each for each in replicas if each != old.leader), NO_LEADER))
 
 
 def epoch_stays(old: PartitionImage, record: Any) -> PartitionImage:
     return REAL_CHANGED(old, record)._replace(leader_epoch=old.leader_epoch)
 
 
-REAL_CHANGED = topics.changed
+REAL_CHANGED = topics.apply_partition_change
 
 
 @pytest.mark.parametrize(
     ("module", "name", "planted", "found"),
     [
         (partition_change, "_elect", elect_anybody, "not in sync|without acknowledged|is fenced"),
-        (registering, "records_for_broker", lambda *_: iter(()), "without acknowledged|is fenced"),
+        (registering, "restart_partition_changes", lambda *_: iter(()), "without acknowledged|is fenced"),
         (in_sync, "_may_be_in_sync", lambda *_: True, "without acknowledged|is fenced|commits beside"),
-        (leadership, "give_up", lambda *_, **_more: iter(()), "is fenced"),
-        (topics, "changed", epoch_stays, "two leaders"),
+        (leadership, "remove_from_isrs", lambda *_, **_more: iter(()), "is fenced"),
+        (topics, "apply_partition_change", epoch_stays, "two leaders"),
     ],
 )
 def test_each_planted_bug_is_found(

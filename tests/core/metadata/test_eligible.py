@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.metadata import eligible
-from moldau.core.metadata.altering import Alteration, Change, Op
+from moldau.core.metadata.altering import AlterConfigOp, ConfigAlteration, ConfigChange
 from moldau.core.metadata.creation import NewTopic
-from moldau.core.metadata.eligible import MINIMUM
-from moldau.core.metadata.features import ELIGIBLE_REPLICAS_VERSION, FeatureUpdate
-from moldau.core.metadata.features import Change as Direction
+from moldau.core.metadata.eligible import MIN_ISR_CONFIG
+from moldau.core.metadata.features import ELIGIBLE_REPLICAS_VERSION, FeatureUpdate, UpgradeType
 from moldau.core.metadata.image import ResourceType
 from moldau.core.protocol.stored.metadata import ConfigRecord, FeatureLevelRecord, PartitionChangeRecord
 from tests.support.handler_context import answer, started
@@ -20,7 +19,7 @@ BROKER, TOPIC = ResourceType.BROKER, ResourceType.TOPIC
 def keeping_none() -> Node:
     """A cluster as older releases made them."""
     node = started()
-    downgrade = FeatureUpdate(ELIGIBLE_REPLICAS_VERSION, 0, Direction.SAFE_DOWNGRADE)
+    downgrade = FeatureUpdate(ELIGIBLE_REPLICAS_VERSION, 0, UpgradeType.SAFE_DOWNGRADE)
     assert answer(node, node.controller.update_features([downgrade])) is True
     assert altered(node, BROKER, "", None) == 0
     return node
@@ -30,7 +29,7 @@ def keeping() -> Node:
     """A cluster that keeps eligible replicas since it was told to; topic t has one."""
     node = keeping_none()
     answer(node, node.controller.create_topics([NewTopic("t")]))
-    own = ConfigRecord(resource_type=BROKER, resource_name="7", name=MINIMUM, value="3")
+    own = ConfigRecord(resource_type=BROKER, resource_name="7", name=MIN_ISR_CONFIG, value="3")
     assert node.controller.writer.append([own]) is None
     assert answer(node, node.controller.update_features([FeatureUpdate(ELIGIBLE_REPLICAS_VERSION, 1)])) is True
     topic = node.controller.latest.topics_by_name["t"].id
@@ -40,26 +39,26 @@ def keeping() -> Node:
 
 
 def altered(node: Node, kind: int, name: str, value: str | None) -> int:
-    change = Change(MINIMUM, Op.DELETE if value is None else Op.SET, value)
-    (outcome,) = answer(node, node.controller.alter_configs([Alteration(kind, name, [change])], {}))
+    change = ConfigChange(MIN_ISR_CONFIG, AlterConfigOp.DELETE if value is None else AlterConfigOp.SET, value)
+    (outcome,) = answer(node, node.controller.alter_configs([ConfigAlteration(kind, name, [change])], {}))
     return 0 if outcome is None else outcome.code
 
 
 def test_a_new_cluster_has_a_minimum() -> None:
-    assert started().controller.latest.config(BROKER, "") == {MINIMUM: "1"}
+    assert started().controller.latest.config(BROKER, "") == {MIN_ISR_CONFIG: "1"}
     without = [FeatureLevelRecord(name=ELIGIBLE_REPLICAS_VERSION, feature_level=0)]
-    assert eligible.with_minimum(without, 2) == without
+    assert eligible.bootstrap_with_min_isr(without, 2) == without
 
 
 def test_a_broker_that_asks_for_another_minimum_hears_of_it() -> None:
     image = started().controller.latest
-    assert [eligible.overruled(image, given) for given in (None, "1", "2")] == [None, None, "1"]
-    assert eligible.overruled(keeping_none().controller.latest, "2") is None
+    assert [eligible.overriding_min_isr(image, given) for given in (None, "1", "2")] == [None, None, "1"]
+    assert eligible.overriding_min_isr(keeping_none().controller.latest, "2") is None
 
 
 def test_the_feature_gives_the_cluster_one_minimum() -> None:
     node = keeping()
-    assert node.controller.latest.config(BROKER, "") == {MINIMUM: "1"}
+    assert node.controller.latest.config(BROKER, "") == {MIN_ISR_CONFIG: "1"}
     assert node.controller.latest.config(BROKER, "7") == {}
 
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.core.metadata.evidence import TRIES, Evidence
+from moldau.core.metadata.evidence import TRIES, LivenessProbe
 from moldau.core.metadata.image import BrokerImage, EndpointImage
 from moldau.core.metadata.sessions import BrokerEpoch
-from moldau.core.net.links import Address, LinkFailure
+from moldau.core.net.links import NodeAddress, RequestFailure
 from moldau.core.protocol.messages.api_versions import ApiVersionsResponse
 from tests.support.fake_links import FakeLinks
 
@@ -19,19 +19,19 @@ def broker(host: str = "10.0.0.2") -> BrokerImage:
     return BrokerImage(id=2, epoch=20, fenced=False, endpoints=endpoints)
 
 
-def looking(own_host: str = "10.0.0.1") -> tuple[Evidence, FakeLinks, list[BrokerEpoch]]:
+def looking(own_host: str = "10.0.0.1") -> tuple[LivenessProbe, FakeLinks, list[BrokerEpoch]]:
     links, ended = FakeLinks(), list[BrokerEpoch]()
-    return Evidence(links, "BETWEEN", own_host, ended.append), links, ended
+    return LivenessProbe(links, "BETWEEN", own_host, ended.append), links, ended
 
 
 def test_a_refusal_means_that_the_process_has_ended() -> None:
     evidence, links, ended = looking()
     evidence.check_address(broker())
-    assert links.answer(LinkFailure.REFUSED).to == Address("10.0.0.2", 9094, "BETWEEN")
+    assert links.answer(RequestFailure.REFUSED).to == NodeAddress("10.0.0.2", 9094, "BETWEEN")
     assert ended == [TWO]
 
 
-@pytest.mark.parametrize("outcome", [ApiVersionsResponse(), LinkFailure.TIMED_OUT, LinkFailure.LOGIN])
+@pytest.mark.parametrize("outcome", [ApiVersionsResponse(), RequestFailure.TIMED_OUT, RequestFailure.LOGIN])
 def test_anything_else_says_nothing(outcome: object) -> None:
     evidence, links, ended = looking()
     evidence.check_address(broker())
@@ -42,12 +42,12 @@ def test_anything_else_says_nothing(outcome: object) -> None:
 def test_a_process_that_is_just_ending_is_asked_again() -> None:
     evidence, links, ended = looking()
     evidence.check_address(broker())
-    links.answer(LinkFailure.LOST)
-    links.answer(LinkFailure.REFUSED)
+    links.answer(RequestFailure.LOST)
+    links.answer(RequestFailure.REFUSED)
     assert ended == [TWO]
     evidence.check_address(broker())
     for _ in range(TRIES):
-        links.answer(LinkFailure.LOST)
+        links.answer(RequestFailure.LOST)
     assert not links.sent
 
 
@@ -55,10 +55,10 @@ def test_an_address_that_refuses_while_its_broker_lives_counts_no_more() -> None
     evidence, links, _ended = looking()
     assert evidence.heartbeat_proves_alive(TWO)
     evidence.check_address(broker())
-    links.answer(LinkFailure.REFUSED)
+    links.answer(RequestFailure.REFUSED)
     assert not evidence.heartbeat_proves_alive(TWO)  # it may have been on its way when the process ended
     evidence.check_address(broker())
-    links.answer(LinkFailure.TIMED_OUT)
+    links.answer(RequestFailure.TIMED_OUT)
     assert evidence.heartbeat_proves_alive(TWO)
     evidence.check_address(broker())
     assert not links.sent
@@ -77,14 +77,14 @@ def test_another_nodes_localhost_is_not_this_one(own: str, theirs: str, asked: i
 def test_a_broker_that_answers_nothing_hangs() -> None:
     evidence, links, ended = looking()
     hanging: list[BrokerEpoch] = []
-    for outcome in (ApiVersionsResponse(), LinkFailure.TIMED_OUT):
+    for outcome in (ApiVersionsResponse(), RequestFailure.TIMED_OUT):
         evidence.ask(broker(), 700, hanging.append)
         assert links.answer(outcome).timeout_ms == 700
     assert hanging == [TWO]
     evidence.ask(broker(), 700, hanging.append)
-    links.answer(LinkFailure.REFUSED)
+    links.answer(RequestFailure.REFUSED)
     assert (hanging, ended, list(links.sent)) == ([TWO], [TWO], [])
     evidence.ask(broker(), 700, hanging.append)
-    links.answer(LinkFailure.LOST)
-    links.answer(LinkFailure.REFUSED)
+    links.answer(RequestFailure.LOST)
+    links.answer(RequestFailure.REFUSED)
     assert ended == [TWO, TWO]

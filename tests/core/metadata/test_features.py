@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 
 from moldau.core.metadata import features
-from moldau.core.metadata.features import SUPPORTED, Change, FeatureUpdate, decide_update, hint_to_join
-from moldau.core.metadata.image import ClusterImage, FeatureRange
+from moldau.core.metadata.features import SUPPORTED, FeatureUpdate, UpgradeType, decide_update, downgrade_hint
+from moldau.core.metadata.image import FeatureRange, MetadataImage
 from moldau.core.protocol.stored.metadata import ControllerFeature, FeatureLevelRecord, RegisterControllerRecord
 from tests.support.images import EMPTY, replayed, with_brokers
 
@@ -22,14 +22,14 @@ def test_a_new_cluster_gets_the_format_and_what_is_served() -> None:
         "eligible.leader.replicas.version": 1,
     }
     assert features.decide_bootstrap(image).records == []
-    assert features.format_problem(image) is None
+    assert features.metadata_version_problem(image) is None
 
 
 def test_other_formats_are_refused() -> None:
     older = replayed(EMPTY, [FeatureLevelRecord(name="metadata.version", feature_level=25)])
     newer = replayed(EMPTY, [FeatureLevelRecord(name="metadata.version", feature_level=33)])
-    assert "upgrade it" in (features.format_problem(older) or "")
-    assert "newer release" in (features.format_problem(newer) or "")
+    assert "upgrade it" in (features.metadata_version_problem(older) or "")
+    assert "newer release" in (features.metadata_version_problem(newer) or "")
 
 
 def test_level_zero_removes_a_feature() -> None:
@@ -50,11 +50,11 @@ def test_levels_go_up_and_down(monkeypatch: pytest.MonkeyPatch) -> None:
     refused = decide_update(image, [FeatureUpdate("new.version", 1)], 1)
     assert refused.records == []
     assert "without setting the upgrade type" in str(refused.answer)
-    up = decide_update(image, [FeatureUpdate("new.version", 1, Change.SAFE_DOWNGRADE)], 1)
+    up = decide_update(image, [FeatureUpdate("new.version", 1, UpgradeType.SAFE_DOWNGRADE)], 1)
     assert replayed(image, up.records).features["new.version"] == 1
-    gone = decide_update(image, [FeatureUpdate("new.version", 0, Change.UNSAFE_DOWNGRADE)], 1)
+    gone = decide_update(image, [FeatureUpdate("new.version", 0, UpgradeType.UNSAFE_DOWNGRADE)], 1)
     assert "new.version" not in replayed(image, gone.records).features
-    assert decide_update(image, [FeatureUpdate("kraft.version", 0, Change.SAFE_DOWNGRADE)], 1).answer is not None
+    assert decide_update(image, [FeatureUpdate("kraft.version", 0, UpgradeType.SAFE_DOWNGRADE)], 1).answer is not None
 
 
 def test_every_node_has_to_understand_a_level() -> None:
@@ -73,6 +73,6 @@ def test_every_node_has_to_understand_a_level() -> None:
 
 def test_a_cluster_with_other_features_is_told_what_lets_a_broker_in() -> None:
     levels = {"metadata.version": 30, "share.version": 1, "group.version": 1, "streams.version": 1}
-    hint = hint_to_join(ClusterImage(features=levels))
+    hint = downgrade_hint(MetadataImage(features=levels))
     assert "moldau cluster downgrade --feature share.version=0 --feature streams.version=0" in hint
-    assert hint_to_join(ClusterImage(features={"metadata.version": 30})) == ""
+    assert downgrade_hint(MetadataImage(features={"metadata.version": 30})) == ""

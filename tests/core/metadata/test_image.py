@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from moldau.core.metadata.image import BrokerImage, ClusterImage, PartitionImage, TopicImage
+from moldau.core.metadata.image import BrokerImage, MetadataImage, PartitionImage, TopicImage
 
 PARTITION = PartitionImage(1, 0, 0, (1,), (1,))
 TOPIC = TopicImage("orders", b"t" * 16, (PARTITION,))
 
 
 def test_partitions_by_name_and_index() -> None:
-    image = ClusterImage(topics_by_name={"orders": TOPIC}, topics_by_id={TOPIC.id: TOPIC})
+    image = MetadataImage(topics_by_name={"orders": TOPIC}, topics_by_id={TOPIC.id: TOPIC})
     assert image.partition("orders", 0) is PARTITION
     assert image.partition("orders", 1) is None
     assert image.partition("orders", -1) is None
@@ -17,7 +17,7 @@ def test_partitions_by_name_and_index() -> None:
 
 
 def test_settings_of_a_resource_without_any() -> None:
-    assert ClusterImage().config(2, "orders") == {}
+    assert MetadataImage().config(2, "orders") == {}
 
 
 def test_live_brokers_are_neither_fenced_nor_leaving() -> None:
@@ -27,4 +27,4 @@ def test_live_brokers_are_neither_fenced_nor_leaving() -> None:
         2: BrokerImage(id=2, epoch=0),
         4: BrokerImage(id=4, epoch=0, fenced=False, in_controlled_shutdown=True),
     }
-    assert [broker.id for broker in ClusterImage(brokers=brokers).live_brokers()] == [1, 3]
+    assert [broker.id for broker in MetadataImage(brokers=brokers).live_brokers()] == [1, 3]

@@ -8,8 +8,8 @@ import pytest
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.metadata.creation import NewTopic
-from moldau.core.metadata.image import ClusterImage
-from moldau.core.metadata.in_sync import decide_in_sync
+from moldau.core.metadata.image import MetadataImage
+from moldau.core.metadata.in_sync import decide_alter_partition
 from moldau.core.metadata.partition_change import default_settings
 from moldau.core.protocol.messages.alter_partition import (
     AlteredPartition,
@@ -25,19 +25,19 @@ CLUSTER = with_topics(NewTopic("t", assignments=[(0, [1, 2, 3])]), image=with_br
 TOPIC = CLUSTER.topics_by_name["t"].id
 
 
-def states(image: ClusterImage, *ids: int) -> list[BrokerState]:
+def states(image: MetadataImage, *ids: int) -> list[BrokerState]:
     return [BrokerState(id, image.brokers[id].epoch if id in image.brokers else 0) for id in ids]
 
 
 def ask(
-    image: ClusterImage, isr: list[BrokerState], broker_id: int = 1, topic: bytes = TOPIC, **more: Any
-) -> tuple[ClusterImage, PartitionData]:
+    image: MetadataImage, isr: list[BrokerState], broker_id: int = 1, topic: bytes = TOPIC, **more: Any
+) -> tuple[MetadataImage, PartitionData]:
     """A leader's request, the metadata after it, and its answer."""
     wanted = AlteredPartition(0, new_isr_with_epochs=isr, partition_epoch=0)
     for name, value in more.items():
         setattr(wanted, name, value)
     request = AlterPartitionRequest(broker_id, 0, [AlteredTopic(topic, [wanted])])
-    decision = decide_in_sync(image, request, 3, default_settings)
+    decision = decide_alter_partition(image, request, 3, default_settings)
     return replayed(image, decision.records) if decision.records else image, decision.answer[0].partitions[0]
 
 
@@ -102,6 +102,6 @@ def test_a_reassignment_ends_when_the_new_replica_is_in_sync() -> None:
 def test_version_2_names_no_epochs_and_a_partition_counts_once() -> None:
     wanted = AlteredPartition(0, new_isr=[1, 2])
     request = AlterPartitionRequest(1, 0, [AlteredTopic(TOPIC, [wanted, wanted])])
-    decision = decide_in_sync(CLUSTER, request, 2, default_settings)
+    decision = decide_alter_partition(CLUSTER, request, 2, default_settings)
     assert [each.error_code for each in decision.answer[0].partitions] == [ErrorCode.NONE, ErrorCode.INVALID_REQUEST]
     assert len(decision.records) == 1

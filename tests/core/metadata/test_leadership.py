@@ -7,28 +7,28 @@ from collections.abc import Iterable
 from moldau.core.log.config import LogConfig
 from moldau.core.metadata import leadership
 from moldau.core.metadata.creation import NewTopic
-from moldau.core.metadata.decision import Record
-from moldau.core.metadata.image import NO_LEADER, ClusterImage, PartitionImage
+from moldau.core.metadata.decision import MetadataRecord
+from moldau.core.metadata.image import NO_LEADER, MetadataImage, PartitionImage
 from moldau.core.metadata.partition_change import default_settings
 from moldau.core.protocol.stored.metadata import FenceBrokerRecord, PartitionChangeRecord
 from tests.support.images import DIRECTORY, replayed, with_brokers, with_topics
 
 
-def cluster(*assignments: list[int]) -> ClusterImage:
+def cluster(*assignments: list[int]) -> MetadataImage:
     """Brokers 1 to 3, and topic t with these replicas."""
     return with_topics(NewTopic("t", assignments=list(enumerate(assignments))), image=with_brokers((1, 2, 3)))
 
 
-def partition(image: ClusterImage, index: int = 0) -> PartitionImage:
+def partition(image: MetadataImage, index: int = 0) -> PartitionImage:
     return image.topics_by_name["t"].partitions[index]
 
 
-def after(image: ClusterImage, records: Iterable[Record]) -> ClusterImage:
+def after(image: MetadataImage, records: Iterable[MetadataRecord]) -> MetadataImage:
     return replayed(image, list(records))
 
 
-def fenced(image: ClusterImage, broker_id: int) -> ClusterImage:
-    image = after(image, leadership.give_up(image, broker_id, default_settings))
+def fenced(image: MetadataImage, broker_id: int) -> MetadataImage:
+    image = after(image, leadership.remove_from_isrs(image, broker_id, default_settings))
     return replayed(image, [FenceBrokerRecord(id=broker_id, epoch=image.brokers[broker_id].epoch)])
 
 
@@ -39,7 +39,7 @@ def test_others_lead_what_a_broker_gives_up() -> None:
         PartitionChangeRecord(partition_id=3, topic_id=image.topics_by_name["t"].id, isr=[3, 2]),
     ]
     image = replayed(image, alone)
-    new = after(image, leadership.give_up(image, 1, default_settings))
+    new = after(image, leadership.remove_from_isrs(image, 1, default_settings))
     assert [(partition(new, index).leader, partition(new, index).isr) for index in range(4)] == [
         (2, (2, 3)),
         (2, (2, 3)),
@@ -53,22 +53,22 @@ def test_others_lead_what_a_hanging_broker_led_if_they_can() -> None:
     image = cluster([1, 2, 3], [1, 2, 3], [2, 1, 3])
     alone = PartitionChangeRecord(partition_id=1, topic_id=image.topics_by_name["t"].id, isr=[1])
     image = replayed(image, [alone])
-    new = after(image, leadership.relieve(image, 1, default_settings))
+    new = after(image, leadership.move_leadership_away(image, 1, default_settings))
     assert [(partition(new, index).leader, partition(new, index).isr) for index in range(3)] == [
         (2, (2, 3)),
         (1, (1,)),  # nobody else has all of it
         (2, (2, 1, 3)),
     ]
     strict = LogConfig(min_insync_replicas=3)
-    new = after(image, leadership.relieve(image, 1, lambda _image, _topic: strict))
+    new = after(image, leadership.move_leadership_away(image, 1, lambda _image, _topic: strict))
     assert (partition(new).leader, partition(new).isr) == (2, (1, 2, 3))
 
 
 def test_a_broker_takes_up_only_what_it_may() -> None:
     image = fenced(fenced(fenced(cluster([1, 2, 3]), 1), 2), 3)
     assert (partition(image).leader, partition(image).isr) == (NO_LEADER, (3,))
-    assert list(leadership.take_up(image, 1, default_settings)) == []
-    back = after(image, leadership.take_up(image, 3, default_settings))
+    assert list(leadership.elect_for_unfenced(image, 1, default_settings)) == []
+    back = after(image, leadership.elect_for_unfenced(image, 3, default_settings))
     assert (partition(back).leader, partition(back).leader_epoch) == (3, partition(image).leader_epoch + 1)
 
 
@@ -78,7 +78,7 @@ def test_only_a_lost_directory_is_given_up() -> None:
         partition_id=1, topic_id=image.topics_by_name["t"].id, directories=[b"e" * 16, DIRECTORY]
     )
     image = replayed(image, [elsewhere])
-    new = after(image, leadership.give_up(image, 1, default_settings, directories=[b"e" * 16]))
+    new = after(image, leadership.remove_from_isrs(image, 1, default_settings, directories=[b"e" * 16]))
     assert (partition(new, 0).leader, partition(new, 1).leader) == (1, 2)
 
 

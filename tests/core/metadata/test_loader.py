@@ -9,9 +9,9 @@ from hypothesis import strategies as st
 from moldau.core.base.errors import CorruptData
 from moldau.core.metadata import brokers, topics
 from moldau.core.metadata.creation import NewTopic
-from moldau.core.metadata.image import ClusterImage
-from moldau.core.metadata.loader import Loader, dump
-from moldau.core.metadata.topics import DoomedTopic
+from moldau.core.metadata.image import MetadataImage
+from moldau.core.metadata.loader import MetadataLoader, dump
+from moldau.core.metadata.topics import TopicToDelete
 from moldau.core.protocol.stored.metadata import (
     AbortTransactionRecord,
     BeginTransactionRecord,
@@ -23,8 +23,8 @@ from tests.support.images import EMPTY, created, replayed, with_brokers
 LEVEL = FeatureLevelRecord(name="group.version", feature_level=1)
 
 
-def load(*batches: list[object]) -> Loader:
-    loader = Loader(EMPTY)
+def load(*batches: list[object]) -> MetadataLoader:
+    loader = MetadataLoader(EMPTY)
     for offset, batch in enumerate(batches):
         loader.replay(batch, offset, 3, 100 - offset)
     return loader
@@ -53,7 +53,7 @@ def test_something_else_is_corrupt() -> None:
         load([NewTopic("a")])
 
 
-def same(one: ClusterImage, other: ClusterImage) -> bool:
+def same(one: MetadataImage, other: MetadataImage) -> bool:
     areas = ("brokers", "topics_by_id", "topics_by_name", "similar_names", "configs", "features", "next_producer_id")
     return all(getattr(one, area) == getattr(other, area) for area in areas)
 
@@ -75,11 +75,11 @@ def test_topics_come_and_go_as_a_simple_model_says_and_any_dump_makes_the_same(d
                 model[name], epochs[name] = (count, factor), 0
         elif action == "delete":
             name = data.draw(names)
-            image = replayed(image, topics.decide_deletion(image, [DoomedTopic(name)]).records)
+            image = replayed(image, topics.decide_deletion(image, [TopicToDelete(name)]).records)
             model.pop(name, None)
             epochs.pop(name, None)
         else:
-            for claim in brokers.decide_claims(image, 1):
+            for claim in brokers.decide_startup_leaders(image, 1):
                 image = replayed(image, claim.records)
         found = {
             name: (len(topic.partitions), len(topic.partitions[0].replicas))

@@ -8,11 +8,11 @@ import pytest
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.metadata.creation import NewTopic
-from moldau.core.metadata.evidence import TIMEOUT_MS, Evidence
+from moldau.core.metadata.evidence import PROBE_TIMEOUT_MS, LivenessProbe
 from moldau.core.metadata.image import NO_LEADER, PartitionImage
-from moldau.core.metadata.membership import SLICE
+from moldau.core.metadata.membership import CHANGES_PER_SLICE
 from moldau.core.metadata.sessions import BrokerEpoch
-from moldau.core.net.links import LinkFailure
+from moldau.core.net.links import RequestFailure
 from moldau.core.protocol.messages.allocate_producer_ids import AllocateProducerIdsRequest
 from moldau.core.protocol.messages.alter_partition import AlteredPartition, AlteredTopic, AlterPartitionRequest
 from moldau.core.protocol.messages.assign_replicas_to_dirs import AssignReplicasToDirsRequest
@@ -104,7 +104,7 @@ def test_many_partitions_change_in_slices_between_other_requests() -> None:
     node, turns = cluster(), Deferred()
     membership = node.controller.membership
     membership.defer = turns
-    assignments = [(index, [2, 3]) for index in range(2 * SLICE + 1)]
+    assignments = [(index, [2, 3]) for index in range(2 * CHANGES_PER_SLICE + 1)]
     answer(node, node.controller.create_topics([NewTopic("large", assignments=assignments)]))
     two = BrokerEpoch(2, node.controller.image.brokers[2].epoch)
     membership.fence(two)
@@ -122,7 +122,7 @@ def test_two_brokers_never_register_one_directory() -> None:
     node, turns = cluster(), Deferred()
     membership = node.controller.membership
     membership.defer = turns
-    assignments = [(index, [2, 3]) for index in range(2 * SLICE + 1)]
+    assignments = [(index, [2, 3]) for index in range(2 * CHANGES_PER_SLICE + 1)]
     answer(node, node.controller.create_topics([NewTopic("large", assignments=assignments)]))
     late, quick = registration_of(node, 2, process=2), registration_of(node, 4)
     late.log_dirs = quick.log_dirs = [b"d" * 16]
@@ -261,12 +261,12 @@ def test_a_broker_whose_process_has_ended_is_fenced_at_once() -> None:
     node, links = cluster(), FakeLinks()
     membership = node.controller.membership
     membership.own_id = 1
-    membership.liveness_probe = Evidence(links, "PLAINTEXT", "localhost", membership.fence)
+    membership.liveness_probe = LivenessProbe(links, "PLAINTEXT", "localhost", membership.fence)
     two = BrokerEpoch(2, node.controller.image.brokers[2].epoch)
     membership.connection_lost(BrokerEpoch(2, 1))
     assert not links.sent  # an earlier start of it
     membership.connection_lost(two)
-    links.answer(LinkFailure.REFUSED)
+    links.answer(RequestFailure.REFUSED)
     node.log.sync()
     assert partition(node).leader == 3
     node.controller.writer.follow(9, 2)
@@ -282,7 +282,7 @@ def test_the_late_heartbeat_of_an_ended_process_brings_nothing_back() -> None:
     membership = node.controller.membership
     two = BrokerEpoch(2, node.controller.image.brokers[2].epoch)
     membership.connection_lost(two)
-    links.answer(LinkFailure.REFUSED)
+    links.answer(RequestFailure.REFUSED)
     node.log.sync()
     assert beat(node, 2).is_fenced
     assert not node.controller.image.brokers[2].live
@@ -296,7 +296,7 @@ def test_a_broker_whose_address_refuses_returns_with_its_second_heartbeat() -> N
     node, links = watched()
     membership = node.controller.membership
     membership.connection_lost(BrokerEpoch(2, node.controller.image.brokers[2].epoch))
-    links.answer(LinkFailure.REFUSED)
+    links.answer(RequestFailure.REFUSED)
     node.log.sync()
     beat(node, 2)
     assert not beat(node, 2).is_fenced
@@ -309,7 +309,7 @@ def test_who_tells_of_an_end_is_not_taken_for_the_broker() -> None:
     membership = node.controller.membership
     two = BrokerEpoch(2, node.controller.image.brokers[2].epoch)
     membership.connection_lost(two)
-    links.answer(LinkFailure.REFUSED)
+    links.answer(RequestFailure.REFUSED)
     node.log.sync()
     assert answer(node, membership.heartbeat(BrokerHeartbeatRequest(*two, two.epoch, want_fence=True))).is_fenced
     assert beat(node, 2).is_fenced  # was on its way
@@ -319,7 +319,7 @@ def watched() -> tuple[Node, FakeLinks]:
     node, links = cluster(), FakeLinks()
     membership = node.controller.membership
     membership.own_id = 1
-    membership.liveness_probe = Evidence(links, "PLAINTEXT", "localhost", membership.fence)
+    membership.liveness_probe = LivenessProbe(links, "PLAINTEXT", "localhost", membership.fence)
     return node, links
 
 
@@ -329,7 +329,7 @@ def test_a_broker_that_hangs_is_relieved_and_stays() -> None:
     assert not links.sent
     wait(node, 500, 3)
     assert [sent.to.port for sent in links.sent] == [9094]
-    links.answer(LinkFailure.TIMED_OUT)
+    links.answer(RequestFailure.TIMED_OUT)
     node.log.sync()
     assert (partition(node).leader, partition(node).isr) == (3, (3,))
     assert node.controller.image.brokers[2].live
@@ -342,8 +342,8 @@ def test_a_new_controller_gives_brokers_time_to_answer_where_nobody_is_relieved(
     membership._config = replace(membership._config, silence_max_ms=0)
     node.controller.writer.follow(9, 2)
     node.controller.writer.lead(10)
-    assert [sent.timeout_ms for sent in links.sent] == [TIMEOUT_MS] * 2
-    links.answer(LinkFailure.TIMED_OUT)
+    assert [sent.timeout_ms for sent in links.sent] == [PROBE_TIMEOUT_MS] * 2
+    links.answer(RequestFailure.TIMED_OUT)
     node.log.sync()
     assert partition(node).leader == 2
 
@@ -352,7 +352,7 @@ def test_a_late_heartbeat_is_early_enough() -> None:
     node, links = watched()
     wait(node, 2500, 3)
     beat(node, 2)
-    links.answer(LinkFailure.TIMED_OUT)
+    links.answer(RequestFailure.TIMED_OUT)
     node.log.sync()
     assert partition(node).leader == 2
 
@@ -371,7 +371,7 @@ def test_a_new_controller_waits_a_whole_session_before_it_fences() -> None:
 def returning() -> tuple[Node, Deferred]:
     """Broker 2 is back. It is the only one with many partitions, which it takes up in slices; the first has passed."""
     node, turns = cluster(), Deferred()
-    assignments = [(index, [2]) for index in range(2 * SLICE + 1)]
+    assignments = [(index, [2]) for index in range(2 * CHANGES_PER_SLICE + 1)]
     answer(node, node.controller.create_topics([NewTopic("large", assignments=assignments)]))
     wait(node, 10_000, 1, 3)
     assert node.controller.image.brokers[2].fenced

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.core.metadata.names import similar_form, topic_name_problem
+from moldau.core.metadata.names import collision_key, topic_name_problem
 
 
 @pytest.mark.parametrize("name", ["a", "a.b", "a_b-C9", "a" * 249, "...", "__consumer_offsets"])
@@ -44,5 +44,5 @@ def test_a_line_break_at_the_end_is_not_overlooked() -> None:
 
 
 def test_names_that_metrics_would_mix_have_one_form() -> None:
-    assert similar_form("a.b") == similar_form("a_b") == "a_b"
-    assert similar_form("plain") is None
+    assert collision_key("a.b") == collision_key("a_b") == "a_b"
+    assert collision_key("plain") is None

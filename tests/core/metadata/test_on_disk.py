@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from moldau.core.base.errors import ErrorCode, Refusal
-from moldau.core.metadata.creation import Created, NewTopic
-from moldau.core.metadata.image import ClusterImage
-from moldau.core.metadata.topics import DoomedTopic
+from moldau.core.metadata.creation import CreatedTopic, NewTopic
+from moldau.core.metadata.image import MetadataImage
+from moldau.core.metadata.topics import TopicToDelete
 from moldau.core.quorum.config import QuorumConfig
 from tests.support import peer
 from tests.support.disk_node import DiskNode
@@ -21,15 +21,15 @@ from tests.support.tools import need_peer
 AREAS = ("topics_by_name", "topics_by_id", "configs", "features", "next_producer_id", "similar_names")
 
 
-def same(one: ClusterImage, other: ClusterImage) -> bool:
+def same(one: MetadataImage, other: MetadataImage) -> bool:
     return all(getattr(one, area) == getattr(other, area) for area in AREAS)
 
 
 def work(node: DiskNode) -> None:
     topics = [NewTopic("orders", 3, configs=[("flush.messages", "1")]), NewTopic("gone"), NewTopic("a.b")]
     answers = node.answer(node.controller.create_topics(topics))
-    assert all(isinstance(answer, Created) for answer in answers.values())
-    assert node.answer(node.controller.delete_topics([DoomedTopic("gone")]))[0].refusal is None
+    assert all(isinstance(answer, CreatedTopic) for answer in answers.values())
+    assert node.answer(node.controller.delete_topics([TopicToDelete("gone")]))[0].refusal is None
     assert node.answer(node.controller.allocate_producer_ids()) == range(1000)
 
 
@@ -56,7 +56,7 @@ def test_snapshots_keep_the_log_short(tmp_path: Path) -> None:
     node = DiskNode(tmp_path, config=config)
     for _ in range(12):
         node.answer(node.controller.create_topics([NewTopic("big", 2000)]))
-        node.answer(node.controller.delete_topics([DoomedTopic("big")]))
+        node.answer(node.controller.delete_topics([TopicToDelete("big")]))
     work(node)
     image = node.controller.image
     names = os.listdir(node.metadata)
@@ -107,7 +107,7 @@ def test_a_full_disk_refuses_and_goes_on_when_there_is_space_again() -> None:
     assert outcome.code == ErrorCode.KAFKA_STORAGE_ERROR
     assert node.controller.image is before
     files.capacity = None
-    assert isinstance(node.answer(node.controller.create_topics([NewTopic("late")]))["late"], Created)
+    assert isinstance(node.answer(node.controller.create_topics([NewTopic("late")]))["late"], CreatedTopic)
     node.kill()
     again = DiskNode(Path("/d"), files=files, random=node.random)
     assert set(again.controller.image.topics_by_name) == {"late"}
@@ -196,7 +196,7 @@ def test_a_directory_of_apache_kafka_with_static_voters_is_opened_and_given_back
     ours = DiskNode(tmp_path / "data")
     assert ours.controller.image.config(2, "theirs") == {"retention.ms": "5"}
     assert ours.controller.image.partition("theirs", 0).leader == 1  # type: ignore[union-attr]
-    assert isinstance(ours.answer(ours.controller.create_topics([NewTopic("ours")]))["ours"], Created)
+    assert isinstance(ours.answer(ours.controller.create_topics([NewTopic("ours")]))["ours"], CreatedTopic)
     ours.stop()
     with peer.ApacheKafka(tmp_path, port=kafka.port) as kafka:
         text = described(kafka)

@@ -9,25 +9,25 @@ from typing import Any
 import pytest
 
 from moldau.core.log.config import LogConfig
-from moldau.core.metadata.image import NO_LEADER, BrokerImage, ClusterImage, PartitionImage, TopicImage
+from moldau.core.metadata.image import NO_LEADER, BrokerImage, MetadataImage, PartitionImage, TopicImage
 from moldau.core.metadata.partition_change import (
-    Candidates,
-    Choice,
-    Recovery,
-    Rules,
-    Target,
-    change,
+    ElectionRules,
+    ElectionStrategy,
+    LeaderCandidates,
+    LeaderRecoveryState,
+    PartitionTarget,
+    build_partition_change,
     complete_reassignment,
-    rules_of,
+    election_rules,
 )
-from moldau.core.metadata.topics import changed
+from moldau.core.metadata.topics import apply_partition_change
 from moldau.core.protocol.stored.metadata import PartitionChangeRecord
 from tests.support import tools
 from tests.support.peer import run_source
 
 ID = b"t" * 16
-PLAIN = Rules()
-ELIGIBLE = Rules(min_in_sync=2, keeps_eligible=True)
+PLAIN = ElectionRules()
+ELIGIBLE = ElectionRules(min_in_sync=2, keeps_eligible=True)
 
 
 def directory(broker_id: int) -> bytes:
@@ -39,66 +39,81 @@ def partition(isr: tuple[int, ...] = (1, 2, 3), leader: int = 1, **more: Any) ->
     return PartitionImage(leader, 5, 7, replicas, isr, tuple(map(directory, replicas)), **more)
 
 
-def candidates(*live: int, **more: int) -> Candidates:
+def candidates(*live: int, **more: int) -> LeaderCandidates:
     brokers = {id: BrokerImage(id=id, epoch=id, fenced=id not in live, directories=(directory(id),)) for id in range(9)}
-    return Candidates(ClusterImage(brokers=brokers), **more)
+    return LeaderCandidates(MetadataImage(brokers=brokers), **more)
 
 
 def after(
-    old: PartitionImage, target: Target, able: Candidates, rules: Rules = PLAIN, choice: Choice = Choice.ANY
+    old: PartitionImage,
+    target: PartitionTarget,
+    able: LeaderCandidates,
+    rules: ElectionRules = PLAIN,
+    choice: ElectionStrategy = ElectionStrategy.ANY,
 ) -> PartitionImage:
-    record = change((TopicImage("t", ID, (old,)), 0), target, able, rules, choice)
-    return old if record is None else changed(old, record)
+    record = build_partition_change((TopicImage("t", ID, (old,)), 0), target, able, rules, choice)
+    return old if record is None else apply_partition_change(old, record)
 
 
 def test_another_in_sync_replica_leads_when_the_leader_goes() -> None:
-    new = after(partition(), Target(in_sync=[2, 3]), candidates(1, 2, 3, without=1))
+    new = after(partition(), PartitionTarget(in_sync=[2, 3]), candidates(1, 2, 3, without=1))
     assert (new.leader, new.isr, new.leader_epoch, new.partition_epoch) == (2, (2, 3), 6, 8)
 
 
 def test_who_is_not_in_sync_leads_only_where_that_is_allowed() -> None:
     alone = partition(isr=(1,))
-    new = after(alone, Target(in_sync=[]), candidates(1, 2, 3, without=1))
+    new = after(alone, PartitionTarget(in_sync=[]), candidates(1, 2, 3, without=1))
     assert (new.leader, new.isr) == (NO_LEADER, (1,))
-    new = after(alone, Target(in_sync=[]), candidates(1, 2, 3, without=1), choice=Choice.UNCLEAN)
-    assert (new.leader, new.isr, new.recovery_state) == (2, (2,), Recovery.RECOVERING)
+    new = after(alone, PartitionTarget(in_sync=[]), candidates(1, 2, 3, without=1), choice=ElectionStrategy.UNCLEAN)
+    assert (new.leader, new.isr, new.recovery_state) == (2, (2,), LeaderRecoveryState.RECOVERING)
 
 
 def test_a_follower_that_falls_behind_changes_no_leader_epoch() -> None:
-    new = after(partition(), Target(in_sync=[1, 2]), candidates(1, 2, 3))
+    new = after(partition(), PartitionTarget(in_sync=[1, 2]), candidates(1, 2, 3))
     assert (new.leader, new.isr, new.leader_epoch) == (1, (1, 2), 5)
 
 
 def test_the_preferred_replica_takes_over_when_it_is_in_sync() -> None:
-    assert after(partition(leader=2), Target(), candidates(1, 2, 3), choice=Choice.PREFERRED).leader == 1
-    assert after(partition((2, 3), 2), Target(), candidates(1, 2, 3), choice=Choice.PREFERRED).leader == 2
+    assert (
+        after(partition(leader=2), PartitionTarget(), candidates(1, 2, 3), choice=ElectionStrategy.PREFERRED).leader
+        == 1
+    )
+    assert (
+        after(partition((2, 3), 2), PartitionTarget(), candidates(1, 2, 3), choice=ElectionStrategy.PREFERRED).leader
+        == 2
+    )
 
 
 def test_replicas_that_left_below_the_minimum_may_still_lead() -> None:
-    two = after(partition(), Target(in_sync=[2, 3]), candidates(2, 3), ELIGIBLE)
+    two = after(partition(), PartitionTarget(in_sync=[2, 3]), candidates(2, 3), ELIGIBLE)
     assert two.eligible == ()
-    one = after(two, Target(in_sync=[3]), candidates(3), ELIGIBLE)
-    none = after(one, Target(in_sync=[]), candidates(), ELIGIBLE)
+    one = after(two, PartitionTarget(in_sync=[3]), candidates(3), ELIGIBLE)
+    none = after(one, PartitionTarget(in_sync=[]), candidates(), ELIGIBLE)
     assert (one.eligible, none.eligible, none.isr) == ((2,), (2, 3), ())
     assert (none.leader, none.last_known_eligible) == (NO_LEADER, (3,))
-    back = after(none, Target(), candidates(2), ELIGIBLE)
+    back = after(none, PartitionTarget(), candidates(2), ELIGIBLE)
     assert (back.leader, back.isr, back.eligible, back.last_known_eligible) == (2, (2,), (3,), ())
 
 
 def test_the_last_leader_returns_when_all_replicas_lost_records() -> None:
     gone = partition((), NO_LEADER, last_known_eligible=(3,))
-    assert after(gone, Target(), candidates(1, 2), ELIGIBLE).leader == NO_LEADER
-    new = after(gone, Target(), candidates(1, 2, 3), ELIGIBLE)
-    assert (new.leader, new.isr, new.recovery_state) == (3, (3,), Recovery.RECOVERING)
+    assert after(gone, PartitionTarget(), candidates(1, 2), ELIGIBLE).leader == NO_LEADER
+    new = after(gone, PartitionTarget(), candidates(1, 2, 3), ELIGIBLE)
+    assert (new.leader, new.isr, new.recovery_state) == (3, (3,), LeaderRecoveryState.RECOVERING)
 
 
 def test_a_replica_whose_directory_failed_does_not_lead() -> None:
     lost = partition()._replace(directories=(b"x" * 16, directory(2), directory(3)))
-    assert after(lost, Target(), candidates(1, 2, 3)).leader == 2
+    assert after(lost, PartitionTarget(), candidates(1, 2, 3)).leader == 2
 
 
 def test_nothing_changes_without_a_reason() -> None:
-    assert change((TopicImage("t", ID, (partition(),)), 0), Target(), candidates(1, 2, 3), Rules()) is None
+    assert (
+        build_partition_change(
+            (TopicImage("t", ID, (partition(),)), 0), PartitionTarget(), candidates(1, 2, 3), ElectionRules()
+        )
+        is None
+    )
 
 
 @pytest.mark.parametrize(
@@ -122,14 +137,20 @@ def test_a_reassignment_is_complete_when_the_new_replicas_are_in_sync(
 def test_rules_come_from_settings_and_features() -> None:
     config = LogConfig(min_insync_replicas=5, unclean_leader_election_enable=True)
     topic = TopicImage("t", ID, (partition(),))
-    image = ClusterImage(features={"eligible.leader.replicas.version": 1})
-    assert rules_of(image, topic, lambda _image, _topic: config) == Rules(3, unclean=True, keeps_eligible=True)
-    assert rules_of(ClusterImage(), topic, lambda _image, _topic: LogConfig()) == Rules(1)
+    image = MetadataImage(features={"eligible.leader.replicas.version": 1})
+    assert election_rules(image, topic, lambda _image, _topic: config) == ElectionRules(
+        3, unclean=True, keeps_eligible=True
+    )
+    assert election_rules(MetadataImage(), topic, lambda _image, _topic: LogConfig()) == ElectionRules(1)
 
 
 # --- beside Apache Kafka's controller ---------------------------------------------------------------------------------
 
-ELECTIONS = {Choice.ANY: "ONLINE", Choice.PREFERRED: "PREFERRED", Choice.UNCLEAN: "UNCLEAN"}
+ELECTIONS = {
+    ElectionStrategy.ANY: "ONLINE",
+    ElectionStrategy.PREFERRED: "PREFERRED",
+    ElectionStrategy.UNCLEAN: "UNCLEAN",
+}
 FIELDS = ("isr", "leader", "replicas", "adding_replicas", "removing_replicas", "leader_recovery_state")
 ALL_FIELDS = (*FIELDS, "last_known_elr", "eligible_leader_replicas")
 
@@ -185,11 +206,11 @@ def ours(given: dict[str, Any]) -> PartitionChangeRecord | None:
     old = partition(
         leader=given["leader"], recovery_state=given["recovery_state"], **{k: tuple(given[k]) for k in state}
     )
-    return change(
+    return build_partition_change(
         (TopicImage("t", ID, (old,)), 0),
-        Target(**given["target"]),
+        PartitionTarget(**given["target"]),
         candidates(*given["live"]),
-        Rules(given["min_in_sync"], keeps_eligible=given["keeps_eligible"]),
+        ElectionRules(given["min_in_sync"], keeps_eligible=given["keeps_eligible"]),
         next(choice for choice, name in ELECTIONS.items() if name == given["election"]),
     )
 

@@ -7,7 +7,7 @@ import math
 import pytest
 
 from moldau.core.base.errors import ErrorCode, Refusal
-from moldau.core.metadata.image import ClusterImage, QuotaEntity
+from moldau.core.metadata.image import MetadataImage, QuotaEntity
 from moldau.core.metadata.quotas import (
     CONNECTION,
     DEFAULT,
@@ -28,7 +28,7 @@ from tests.support.images import EMPTY, replayed
 ALICE: list[tuple[str, str | None]] = [("user", "alice")]
 
 
-def altered(image: ClusterImage, *alterations: QuotaAlteration) -> ClusterImage:
+def altered(image: MetadataImage, *alterations: QuotaAlteration) -> MetadataImage:
     decision = decide_quotas(image, alterations)
     assert decision.answer == [None] * len(alterations)
     return replayed(image, decision.records)

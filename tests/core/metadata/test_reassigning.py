@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from moldau.core.metadata.creation import NewTopic
-from moldau.core.metadata.image import ClusterImage, PartitionImage
+from moldau.core.metadata.image import MetadataImage, PartitionImage
 from moldau.core.metadata.reassigning import (
-    NOTHING_GOES_ON,
-    Reassignment,
+    NO_REASSIGNMENT,
+    ReassignmentTarget,
     decide_reassignments,
     decide_unregistration,
 )
@@ -16,7 +16,7 @@ from moldau.core.protocol.stored.metadata import PartitionChangeRecord
 from tests.support.images import created, replayed, with_brokers
 
 
-def cluster(**change: object) -> ClusterImage:
+def cluster(**change: object) -> MetadataImage:
     """Three brokers, and a partition on all of them that 2 leads; `change` is a later record about it."""
     image, _ = created(with_brokers((1, 2, 3)), NewTopic("t", assignments=[(0, [2, 1, 3])]))
     if change:
@@ -25,12 +25,12 @@ def cluster(**change: object) -> ClusterImage:
     return image
 
 
-def partition(image: ClusterImage) -> PartitionImage:
+def partition(image: MetadataImage) -> PartitionImage:
     return image.topics_by_name["t"].partitions[0]
 
 
-def reassigned(image: ClusterImage, replicas: list[int] | None) -> PartitionImage:
-    decision = decide_reassignments(image, [Reassignment("t", 0, replicas)])
+def reassigned(image: MetadataImage, replicas: list[int] | None) -> PartitionImage:
+    decision = decide_reassignments(image, [ReassignmentTarget("t", 0, replicas)])
     assert decision.answer == [None]
     return partition(replayed(image, decision.records))
 
@@ -41,7 +41,7 @@ def test_what_needs_no_copy_is_complete_at_once() -> None:
     assert (one.replicas, one.isr, one.leader, len(one.directories)) == ((1,), (1,), 1, 1)
     turned = reassigned(image, [3, 2, 1])
     assert (turned.replicas, set(turned.isr), turned.leader) == ((3, 2, 1), {1, 2, 3}, 2)
-    assert decide_reassignments(image, [Reassignment("t", 0, [2, 1, 3])]).records == []
+    assert decide_reassignments(image, [ReassignmentTarget("t", 0, [2, 1, 3])]).records == []
 
 
 def test_a_new_broker_copies_the_partition_first() -> None:
@@ -65,11 +65,11 @@ def test_a_cancelled_one_leaves_the_replicas_as_they_were() -> None:
     image = after(with_brokers((4,), cluster()), [4, 1, 3])
     state = reassigned(image, None)
     assert (set(state.replicas), state.isr, state.adding, state.removing) == ({1, 2, 3}, (2, 1, 3), (), ())
-    assert decide_reassignments(cluster(), [Reassignment("t", 0, None)]).answer == [NOTHING_GOES_ON]
+    assert decide_reassignments(cluster(), [ReassignmentTarget("t", 0, None)]).answer == [NO_REASSIGNMENT]
 
 
-def after(image: ClusterImage, replicas: list[int]) -> ClusterImage:
-    return replayed(image, decide_reassignments(image, [Reassignment("t", 0, replicas)]).records)
+def after(image: MetadataImage, replicas: list[int]) -> MetadataImage:
+    return replayed(image, decide_reassignments(image, [ReassignmentTarget("t", 0, replicas)]).records)
 
 
 @pytest.mark.parametrize(
@@ -80,8 +80,8 @@ def after(image: ClusterImage, replicas: list[int]) -> ClusterImage:
         (cluster(adding_replicas=[3], isr=[3], leader=3), None, 39, "it would require an unclean leader election"),
     ],
 )
-def test_what_is_refused(image: ClusterImage, replicas: list[int] | None, code: int, text: str) -> None:
-    decision = decide_reassignments(image, [Reassignment("t", 0, replicas)])
+def test_what_is_refused(image: MetadataImage, replicas: list[int] | None, code: int, text: str) -> None:
+    decision = decide_reassignments(image, [ReassignmentTarget("t", 0, replicas)])
     (refusal,) = decision.answer
     assert refusal is not None
     assert (refusal.code, decision.records) == (code, [])
@@ -89,7 +89,7 @@ def test_what_is_refused(image: ClusterImage, replicas: list[int] | None, code: 
 
 
 def test_the_replication_factor_may_be_held() -> None:
-    decision = decide_reassignments(cluster(), [Reassignment("t", 0, [1])], factor_may_change=False)
+    decision = decide_reassignments(cluster(), [ReassignmentTarget("t", 0, [1])], factor_may_change=False)
     assert [refusal and refusal.code for refusal in decision.answer] == [38]
 
 

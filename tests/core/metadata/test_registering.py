@@ -12,7 +12,7 @@ from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.log.config import LogConfig
 from moldau.core.metadata import registering
 from moldau.core.metadata.creation import NewTopic
-from moldau.core.metadata.image import NO_LEADER, ClusterImage, FeatureRange
+from moldau.core.metadata.image import NO_LEADER, FeatureRange, MetadataImage
 from moldau.core.metadata.partition_change import DEFAULT_SETTINGS
 from moldau.core.protocol.messages import controller_registration
 from moldau.core.protocol.messages.broker_registration import BrokerRegistrationRequest, Feature, Listener
@@ -38,18 +38,18 @@ def request(broker_id: int = 1, **more: Any) -> BrokerRegistrationRequest:
     return made
 
 
-def refused(image: ClusterImage, asked: BrokerRegistrationRequest, *, heard: bool = False) -> ErrorCode | None:
+def refused(image: MetadataImage, asked: BrokerRegistrationRequest, *, heard: bool = False) -> ErrorCode | None:
     problem = registering.registration_problem(image, asked, heard=heard)
     return None if problem is None else problem.code
 
 
 def after(
-    image: ClusterImage,
+    image: MetadataImage,
     asked: BrokerRegistrationRequest,
     config: LogConfig = DEFAULT_SETTINGS,
-    takeover: registering.Takeover | None = None,
-) -> ClusterImage:
-    given_up = list(registering.records_for_broker(image, asked, lambda *_: config, takeover))
+    takeover: registering.ControllerTakeover | None = None,
+) -> MetadataImage:
+    given_up = list(registering.restart_partition_changes(image, asked, lambda *_: config, takeover))
     image = replayed(image, given_up) if given_up else image
     return replayed(image, [registering.registration_record(image, asked, image.offset + 1)])
 
@@ -123,12 +123,12 @@ def test_after_an_unclean_end_a_page_cache_replica_is_not_eligible() -> None:
     assert (unclean.isr, unclean.eligible, unclean.last_known_eligible) == ((), (), (1,))
 
 
-def replicated(*replicas: int) -> ClusterImage:
+def replicated(*replicas: int) -> MetadataImage:
     image = replayed(EMPTY, [FeatureLevelRecord(name="eligible.leader.replicas.version", feature_level=1)])
     return with_topics(NewTopic("t", assignments=[(0, list(replicas))]), image=with_brokers(replicas, image))
 
 
-def eligible(image: ClusterImage) -> tuple[int, ...]:
+def eligible(image: MetadataImage) -> tuple[int, ...]:
     return image.topics_by_name["t"].partitions[0].eligible
 
 
@@ -143,7 +143,7 @@ def test_a_synced_replica_stays_eligible_only_with_its_directory_and_on_our_brok
 @pytest.mark.parametrize("minimum", [1, 2, 3])
 def test_after_a_power_cut_a_full_copy_is_eligible_whichever_disk_is_lost_and_in_any_order(minimum: int) -> None:
     before = replicated(1, 2, 3)
-    config, takeover = LogConfig(min_insync_replicas=minimum), registering.Takeover(before, ())
+    config, takeover = LogConfig(min_insync_replicas=minimum), registering.ControllerTakeover(before, ())
     for lost in (1, 2, 3):
         for order in permutations((1, 2, 3)):
             image = before
@@ -155,19 +155,21 @@ def test_after_a_power_cut_a_full_copy_is_eligible_whichever_disk_is_lost_and_in
 
 def test_replicas_that_a_running_leader_left_behind_do_not_become_eligible_when_its_disk_is_lost() -> None:
     before = replicated(1, 2)
-    takeover = registering.Takeover(before, {(1, before.brokers[1].epoch)})
+    takeover = registering.ControllerTakeover(before, {(1, before.brokers[1].epoch)})
     image = after(before, request(2), takeover=takeover)
     assert eligible(after(image, request(1, log_dirs=[OTHER]), takeover=takeover)) == ()
 
 
 def test_a_controller_is_kept_for_snapshots() -> None:
-    decision = registering.decide_controller(ControllerRegistrationRequest(5, b"c" * 16))
+    decision = registering.decide_controller_registration(ControllerRegistrationRequest(5, b"c" * 16))
     image = replayed(EMPTY, decision.records)
     assert image.kept["controller", 5].incarnation_id == b"c" * 16
 
 
 def test_a_controller_with_an_unknown_security_protocol_is_not_registered() -> None:
     listeners = [controller_registration.Listener("CONTROLLER", "localhost", 9093, -1)]
-    decision = registering.decide_controller(ControllerRegistrationRequest(5, b"c" * 16, listeners=listeners))
+    decision = registering.decide_controller_registration(
+        ControllerRegistrationRequest(5, b"c" * 16, listeners=listeners)
+    )
     assert decision.records == []
     assert decision.answer == Refusal(ErrorCode.INVALID_REGISTRATION, "Unknown security protocol -1")

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from moldau.core.base.errors import ErrorCode, Refusal
-from moldau.core.metadata.creation import Created, NewTopic
-from moldau.core.net.links import LinkFailure
+from moldau.core.metadata.creation import CreatedTopic, NewTopic
+from moldau.core.net.links import RequestFailure
 from moldau.core.protocol.messages.create_topics import CreatableTopicResult, CreateTopicsResponse
 from tests.support.direct_channel import DirectChannel
 from tests.support.handler_context import answer, context, started
@@ -36,7 +36,7 @@ def test_topics_are_made_there() -> None:
     assert other.controller.ensure_topic("t").value is True  # it exists
     made = other.controller.ensure_topics(["__consumer_offsets", "bad name"]).value
     assert isinstance(made, dict)
-    assert isinstance(made["__consumer_offsets"], Created)
+    assert isinstance(made["__consumer_offsets"], CreatedTopic)
     assert isinstance(made["bad name"], Refusal)
     assert set(active.controller.image.topics_by_name) == {"t", "__consumer_offsets"}
 
@@ -63,7 +63,7 @@ def test_directories_are_assigned_there() -> None:
 
 def test_a_controller_that_cannot_be_reached_is_a_refusal() -> None:
     _active, other, channel = cluster()
-    channel.failure = LinkFailure.TIMED_OUT
+    channel.failure = RequestFailure.TIMED_OUT
     refused = other.controller.allocate_producer_ids().value
     assert isinstance(refused, Refusal)
     assert refused.code == ErrorCode.REQUEST_TIMED_OUT

@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.metadata import scram
-from moldau.core.metadata.scram import Deletion, Upsertion
-from moldau.security.scram import Mechanism, salted_password
+from moldau.core.metadata.scram import ScramDeletion, ScramUpsertion
+from moldau.security.scram import ScramMechanism, salted_password
 from tests.support.images import EMPTY, replayed
 
-SHA256 = Mechanism.SCRAM_SHA_256
+SHA256 = ScramMechanism.SCRAM_SHA_256
 SALTED = salted_password(SHA256, "secret", b"salt", 4096)
 
 
-def upsertion(name: str = "alice", mechanism: int = 1, iterations: int = 4096) -> Upsertion:
-    return Upsertion(name, mechanism, iterations, b"salt", SALTED)
+def upsertion(name: str = "alice", mechanism: int = 1, iterations: int = 4096) -> ScramUpsertion:
+    return ScramUpsertion(name, mechanism, iterations, b"salt", SALTED)
 
 
-def codes(deletions: list[Deletion], upsertions: list[Upsertion]) -> dict[str, int]:
+def codes(deletions: list[ScramDeletion], upsertions: list[ScramUpsertion]) -> dict[str, int]:
     outcomes = scram.decide_alteration(EMPTY, deletions, upsertions).answer
     return {name: refusal.code if refusal else 0 for name, refusal in outcomes.items()}
 
@@ -29,14 +29,14 @@ def test_set_found_and_removed() -> None:
     assert found is not None
     assert (found.salt, found.iterations) == (b"salt", 4096)
     assert SALTED not in (found.stored_key, found.server_key)
-    assert scram.find(image, "alice", Mechanism.SCRAM_SHA_512) is None
+    assert scram.find(image, "alice", ScramMechanism.SCRAM_SHA_512) is None
     assert scram.users(image) == {"alice": [(1, 4096)], "bob": [(2, 8192)]}
-    gone = scram.decide_alteration(image, [Deletion("alice", 1)], [])
+    gone = scram.decide_alteration(image, [ScramDeletion("alice", 1)], [])
     assert scram.users(replayed(image, gone.records)) == {"bob": [(2, 8192)]}
 
 
 def test_refusals() -> None:
-    assert codes([Deletion("alice", 1)], []) == {"alice": ErrorCode.RESOURCE_NOT_FOUND}
+    assert codes([ScramDeletion("alice", 1)], []) == {"alice": ErrorCode.RESOURCE_NOT_FOUND}
     assert codes([], [upsertion("")]) == {"": ErrorCode.UNACCEPTABLE_CREDENTIAL}
     assert codes([], [upsertion(mechanism=0)]) == {"alice": ErrorCode.UNSUPPORTED_SASL_MECHANISM}
     assert codes([], [upsertion(iterations=4095)]) == {"alice": ErrorCode.UNACCEPTABLE_CREDENTIAL}

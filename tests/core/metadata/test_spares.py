@@ -6,12 +6,12 @@ from collections.abc import Mapping
 
 from moldau.core.base.ids import uuid_text
 from moldau.core.metadata import spares
-from moldau.core.metadata.altering import Alteration, Change, Op
+from moldau.core.metadata.altering import AlterConfigOp, ConfigAlteration, ConfigChange
 from moldau.core.metadata.configs import CONDITION
 from moldau.core.metadata.creation import NewTopic
-from moldau.core.metadata.image import ClusterImage, ResourceType
+from moldau.core.metadata.image import MetadataImage, ResourceType
 from moldau.core.metadata.loader import dump
-from moldau.core.metadata.topics import DoomedTopic
+from moldau.core.metadata.topics import TopicToDelete
 from moldau.core.protocol.stored.metadata import ConfigRecord, RemoveTopicRecord
 from tests.core.metadata.test_controller import committed, started
 from tests.support.images import EMPTY, replayed, with_topics
@@ -21,7 +21,7 @@ SETTINGS = {CONDITION: "key-version", DURABILITY: "page-cache", "retention.ms": 
 EVENTS = NewTopic("events", configs=list(SETTINGS.items()))
 
 
-def by_kafka(image: ClusterImage) -> ClusterImage:
+def by_kafka(image: MetadataImage) -> MetadataImage:
     """What a node has that begins with Apache Kafka's snapshot of an image."""
     known = [
         each
@@ -31,7 +31,7 @@ def by_kafka(image: ClusterImage) -> ClusterImage:
     return replayed(EMPTY, known)
 
 
-def settings(image: ClusterImage) -> Mapping[str, str]:
+def settings(image: MetadataImage) -> Mapping[str, str]:
     return by_kafka(image).config(TOPIC, "events")
 
 
@@ -41,11 +41,21 @@ def test_settings_as_they_were_made_changed_and_removed() -> None:
     committed(node, controller.create_topics([EVENTS]))
     assert settings(controller.image) == settings(by_kafka(controller.image)) == SETTINGS
     assert by_kafka(controller.image).configs == controller.image.configs
-    committed(node, controller.alter_configs([Alteration(TOPIC, "events", [Change(DURABILITY, Op.SET, "synced")])], {}))
+    committed(
+        node,
+        controller.alter_configs(
+            [ConfigAlteration(TOPIC, "events", [ConfigChange(DURABILITY, AlterConfigOp.SET, "synced")])], {}
+        ),
+    )
     assert settings(controller.image) == SETTINGS | {DURABILITY: "synced"}
-    committed(node, controller.alter_configs([Alteration(TOPIC, "events", [Change(DURABILITY, Op.DELETE, None)])], {}))
+    committed(
+        node,
+        controller.alter_configs(
+            [ConfigAlteration(TOPIC, "events", [ConfigChange(DURABILITY, AlterConfigOp.DELETE, None)])], {}
+        ),
+    )
     assert DURABILITY not in settings(controller.image)
-    assert spares.amends(controller.image) == []
+    assert spares.repair_records(controller.image) == []
 
 
 def test_the_form_that_data_directories_have() -> None:
@@ -58,17 +68,17 @@ def test_the_form_that_data_directories_have() -> None:
 def test_copies_go_with_their_topic() -> None:
     node = started()
     committed(node, node.controller.create_topics([EVENTS]))
-    committed(node, node.controller.delete_topics([DoomedTopic("events")]))
+    committed(node, node.controller.delete_topics([TopicToDelete("events")]))
     assert not [key for key in node.controller.image.kept if key[0] == spares.KIND]
 
 
 def test_a_topic_does_not_inherit_from_one_that_apache_kafka_deleted() -> None:
     image = with_topics(EVENTS)
-    image = replayed(image, spares.amends(image))
+    image = replayed(image, spares.repair_records(image))
     image = replayed(image, [RemoveTopicRecord(topic_id=image.topics_by_name["events"].id)])
     image = by_kafka(with_topics(NewTopic("events"), image=image))
     assert image.config(TOPIC, "events") == {}
-    assert [each.value for each in spares.amends(image)] == [None, None]
+    assert [each.value for each in spares.repair_records(image)] == [None, None]
 
 
 def test_a_new_controller_copies_what_an_earlier_release_did_not() -> None:

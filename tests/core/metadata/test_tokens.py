@@ -7,16 +7,16 @@ import pytest
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.options import LONG_MAX
 from moldau.core.metadata import tokens
-from moldau.core.metadata.image import ClusterImage
-from moldau.core.metadata.tokens import NewToken, Terms, Token, secret_of
+from moldau.core.metadata.image import MetadataImage
+from moldau.core.metadata.tokens import DelegationTokenConfig, NewToken, Token, token_hmac
 from moldau.core.protocol.stored.metadata import RemoveDelegationTokenRecord
 from tests.support.images import EMPTY, Random, replayed
 
-TERMS = Terms("master", lifetime_max_ms=1000, renewal_ms=300)
+TERMS = DelegationTokenConfig("master", lifetime_max_ms=1000, renewal_ms=300)
 ALICE, BOB, CAROL = "User:alice", "User:bob", "User:carol"
 
 
-def made(lifetime_ms: int = -1, renewers: tuple[str, ...] = (BOB,), now_ms: int = 0) -> tuple[ClusterImage, Token]:
+def made(lifetime_ms: int = -1, renewers: tuple[str, ...] = (BOB,), now_ms: int = 0) -> tuple[MetadataImage, Token]:
     decision = tokens.decide_creation(NewToken(ALICE, CAROL, renewers, lifetime_ms), TERMS, now_ms, Random())
     assert isinstance(decision.answer, Token)
     return replayed(EMPTY, decision.records), decision.answer
@@ -33,7 +33,7 @@ def test_how_long_it_lasts(asked: int, longest: int, first: int) -> None:
 
 
 def test_tokens_that_last_as_long_as_numbers_go() -> None:
-    terms = Terms("master", lifetime_max_ms=LONG_MAX, renewal_ms=LONG_MAX)
+    terms = DelegationTokenConfig("master", lifetime_max_ms=LONG_MAX, renewal_ms=LONG_MAX)
     decision = tokens.decide_creation(NewToken(ALICE, ALICE, [], -1), terms, 50, Random())
     assert isinstance(decision.answer, Token)
     assert (decision.answer.max_timestamp, decision.answer.expiration_timestamp) == (LONG_MAX, LONG_MAX)
@@ -41,7 +41,7 @@ def test_tokens_that_last_as_long_as_numbers_go() -> None:
 
 def test_no_record_has_the_secret() -> None:
     image, token = made()
-    secret = secret_of("master", token.token_id)
+    secret = token_hmac("master", token.token_id)
     assert len(secret) == 64
     assert secret not in repr(image).encode()
     assert "master" not in repr(TERMS)
@@ -54,7 +54,7 @@ def test_renewers_are_users() -> None:
 
 def test_renewed_and_ended_by_who_may() -> None:
     image, token = made()
-    secret = secret_of("master", token.token_id)
+    secret = token_hmac("master", token.token_id)
     for who in (ALICE, BOB):
         renewal = tokens.decide_renewal(image, secret, who, -1, TERMS, 200)
         assert renewal.answer == 500
@@ -71,7 +71,7 @@ def test_renewed_and_ended_by_who_may() -> None:
 @pytest.mark.parametrize("decide", [tokens.decide_renewal, tokens.decide_expiry])
 def test_refusals(decide: object) -> None:
     image, token = made()
-    secret = secret_of("master", token.token_id)
+    secret = token_hmac("master", token.token_id)
 
     def code(secret: bytes, who: str, now_ms: int) -> int:
         decision = decide(image, secret, who, 10, TERMS, now_ms)  # type: ignore[operator]
@@ -79,7 +79,7 @@ def test_refusals(decide: object) -> None:
         return int(decision.answer.code)
 
     assert code(b"", ALICE, 0) == ErrorCode.DELEGATION_TOKEN_NOT_FOUND
-    assert code(secret_of("other", token.token_id), ALICE, 0) == ErrorCode.DELEGATION_TOKEN_NOT_FOUND
+    assert code(token_hmac("other", token.token_id), ALICE, 0) == ErrorCode.DELEGATION_TOKEN_NOT_FOUND
     assert code(secret, CAROL, 0) == ErrorCode.DELEGATION_TOKEN_OWNER_MISMATCH
     assert code(secret, ALICE, 301) == ErrorCode.DELEGATION_TOKEN_EXPIRED
 
@@ -87,7 +87,7 @@ def test_refusals(decide: object) -> None:
 def test_an_expired_token_can_be_removed_at_once() -> None:
     """As with Apache Kafka, by who may end it."""
     image, token = made()
-    secret = secret_of("master", token.token_id)
+    secret = token_hmac("master", token.token_id)
     removal = tokens.decide_expiry(image, secret, ALICE, -1, TERMS, 301)
     assert (removal.answer, removal.records) == (301, [RemoveDelegationTokenRecord(token_id=token.token_id)])
     assert tokens.decide_expiry(image, secret, CAROL, -1, TERMS, 301).answer == Refusal(

@@ -8,7 +8,7 @@ from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
 from moldau.core.metadata import topics
 from moldau.core.metadata.creation import NewTopic
 from moldau.core.metadata.image import MIGRATING_DIRECTORY, ResourceType
-from moldau.core.metadata.topics import Deletion, DoomedTopic
+from moldau.core.metadata.topics import TopicDeletionResult, TopicToDelete
 from moldau.core.protocol.stored.metadata import (
     ClearElrRecord,
     PartitionChangeRecord,
@@ -24,13 +24,13 @@ NOBODY = b"n" * 16
 INVALID = ErrorCode.INVALID_REQUEST
 
 
-def deletions(*doomed: DoomedTopic) -> dict[tuple[str | None, bytes], Refusal | None]:
+def deletions(*doomed: TopicToDelete) -> dict[tuple[str | None, bytes], Refusal | None]:
     decision = topics.decide_deletion(IMAGE, doomed)
     return {(answer.name, answer.id): answer.refusal for answer in decision.answer}
 
 
 def test_by_name_and_by_id() -> None:
-    decision = topics.decide_deletion(IMAGE, [DoomedTopic("a"), DoomedTopic(None, IMAGE.topics_by_name["x.y"].id)])
+    decision = topics.decide_deletion(IMAGE, [TopicToDelete("a"), TopicToDelete(None, IMAGE.topics_by_name["x.y"].id)])
     assert {(answer.name, answer.refusal) for answer in decision.answer} == {("a", None), ("x.y", None)}
     after = replayed(IMAGE, decision.records)
     assert list(after.topics_by_name) == ["x-z"]
@@ -39,7 +39,7 @@ def test_by_name_and_by_id() -> None:
 
 
 def test_unknown_names_and_ids() -> None:
-    assert deletions(DoomedTopic("b"), DoomedTopic(None, NOBODY)) == {
+    assert deletions(TopicToDelete("b"), TopicToDelete(None, NOBODY)) == {
         ("b", bytes(16)): Refusal(
             ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "This server does not host this topic-partition."
         ),
@@ -49,24 +49,24 @@ def test_unknown_names_and_ids() -> None:
 
 def test_duplicates_are_answered_once_and_deleted_never() -> None:
     decision = topics.decide_deletion(
-        IMAGE, [DoomedTopic("a"), DoomedTopic("a"), DoomedTopic(None, NOBODY), DoomedTopic(None, NOBODY)]
+        IMAGE, [TopicToDelete("a"), TopicToDelete("a"), TopicToDelete(None, NOBODY), TopicToDelete(None, NOBODY)]
     )
     assert decision.records == []
     assert decision.answer == [
-        Deletion("a", bytes(16), Refusal(INVALID, "Duplicate topic name.")),
-        Deletion(None, NOBODY, Refusal(INVALID, "Duplicate topic id.")),
+        TopicDeletionResult("a", bytes(16), Refusal(INVALID, "Duplicate topic name.")),
+        TopicDeletionResult(None, NOBODY, Refusal(INVALID, "Duplicate topic id.")),
     ]
 
 
 def test_a_name_and_its_id_in_one_request() -> None:
-    decision = topics.decide_deletion(IMAGE, [DoomedTopic("a"), DoomedTopic(None, A)])
+    decision = topics.decide_deletion(IMAGE, [TopicToDelete("a"), TopicToDelete(None, A)])
     assert decision.records == []
     text = "The provided topic name maps to an ID that was already supplied."
-    assert decision.answer == [Deletion("a", A, Refusal(INVALID, text))]
+    assert decision.answer == [TopicDeletionResult("a", A, Refusal(INVALID, text))]
 
 
 def test_neither_and_both() -> None:
-    assert deletions(DoomedTopic(None), DoomedTopic("a", A)) == {
+    assert deletions(TopicToDelete(None), TopicToDelete("a", A)) == {
         (None, bytes(16)): Refusal(INVALID, "Neither topic name nor id were specified."),
         ("a", A): Refusal(INVALID, "You may not specify both topic name and topic id."),
     }

@@ -9,7 +9,7 @@ import pytest
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.metadata import records
 from moldau.core.metadata.creation import NewTopic
-from moldau.core.metadata.features import FINALIZED, KRAFT_VERSION, FeatureUpdate
+from moldau.core.metadata.features import DEFAULT_LEVELS, KRAFT_VERSION, FeatureUpdate
 from moldau.core.metadata.writer import RETRY_MS
 from moldau.core.protocol.stored.metadata import (
     AbortTransactionRecord,
@@ -18,9 +18,9 @@ from moldau.core.protocol.stored.metadata import (
     FeatureLevelRecord,
 )
 from moldau.core.quorum.config import QuorumConfig
-from moldau.core.quorum.entries import ControlType, Entry, read_entries
+from moldau.core.quorum.entries import ControlType, LogEntry, read_entries
 from moldau.core.quorum.snapshot import SnapshotId
-from moldau.core.quorum.voters import LOGGED_VOTERS, STATIC_VOTERS, ReplicaKey, Voter, VoterHistory, VoterSet
+from moldau.core.quorum.voters import DYNAMIC_VOTERS, STATIC_VOTERS, ReplicaKey, Voter, VoterHistory, VoterSet
 from tests.core.metadata.test_controller import committed, started
 from tests.support.manual_log import Node
 
@@ -112,7 +112,7 @@ def test_a_new_cluster_begins_once_the_disk_takes_its_first_records(written: int
         node.clock.advance(RETRY_MS)
         node.controller.tick()
     node.log.sync()
-    assert node.controller.image.features == FINALIZED
+    assert node.controller.image.features == DEFAULT_LEVELS
     opening, *others = [entry for batch in node.log.batches(0, 99) for entry in read_entries(batch)]
     assert [opening.has(ControlType.LEADER_CHANGE), *(bool(each.control) for each in others)] == [True, False]
 
@@ -137,7 +137,7 @@ def test_no_snapshot_ends_within_a_transaction() -> None:
 def test_logged_voters_are_answered_when_that_is_committed() -> None:
     node = started()
     node.quorum.history = VoterHistory(VoterSet((Voter(node.me),), STATIC_VOTERS))
-    upgrade = [FeatureUpdate(KRAFT_VERSION, LOGGED_VOTERS)]
+    upgrade = [FeatureUpdate(KRAFT_VERSION, DYNAMIC_VOTERS)]
     assert committed(node, node.controller.update_features(upgrade)) is True
     node.quorum.history = VoterHistory(VoterSet((Voter(node.me),), STATIC_VOTERS))
     lost = node.controller.update_features(upgrade)
@@ -150,5 +150,5 @@ def _written_since(node: Node, offset: int) -> list[type]:
     return [type(records.decode(value)) for batch in batches for each in read_entries(batch) for value in each.values]
 
 
-def _entry(last_offset: int, *written: Any) -> Entry:
-    return Entry(last_offset, 2, 0, [records.encode(record) for record in written], ())
+def _entry(last_offset: int, *written: Any) -> LogEntry:
+    return LogEntry(last_offset, 2, 0, [records.encode(record) for record in written], ())

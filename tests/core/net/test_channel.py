@@ -9,8 +9,8 @@ from typing import Any, cast
 import pytest
 import uvloop
 
-from moldau.core.net.channel import SHARED_BYTES, Channel
-from moldau.core.net.links import LinkFailure, Outcome
+from moldau.core.net.channel import SHARED_BYTES, NodeConnection
+from moldau.core.net.links import RequestFailure, RequestOutcome
 from moldau.core.protocol.codec import encoder
 from moldau.core.protocol.framing import response_frame
 from moldau.core.protocol.messages.sasl_authenticate import SaslAuthenticateRequest, SaslAuthenticateResponse
@@ -42,14 +42,14 @@ class Rig:
     def __init__(self) -> None:
         self.loop = asyncio.new_event_loop()
         self.closed = 0
-        self.channel = Channel(self.loop, "test", self._closed)
+        self.channel = NodeConnection(self.loop, "test", self._closed)
         self.transport = Transport()
         self.channel.connection_made(cast(asyncio.BaseTransport, self.transport))
 
     def _closed(self) -> None:
         self.closed += 1
 
-    def ask(self, then: Callable[[Outcome], None], deadline: float = FAR) -> None:
+    def ask(self, then: Callable[[RequestOutcome], None], deadline: float = FAR) -> None:
         self.channel.send_version(SaslAuthenticateRequest(b"x"), VERSION, then, deadline)
 
     def feed(self, data: bytes, piece: int) -> None:
@@ -92,39 +92,39 @@ def test_responses_come_out_whole_and_in_order(rig: Rig, piece: int) -> None:
 
 @pytest.mark.parametrize("wrong", [b"\xff\xff\xff\xff", b"HTTP/1.1 400", response(99, 1)])
 def test_what_is_no_response_ends_the_connection(rig: Rig, wrong: bytes) -> None:
-    heard: list[Outcome] = []
+    heard: list[RequestOutcome] = []
     rig.ask(heard.append)
     rig.ask(heard.append)
     rig.feed(wrong, 100)
     rig.turn()
-    assert heard == [LinkFailure.LOST, LinkFailure.LOST]
+    assert heard == [RequestFailure.LOST, RequestFailure.LOST]
     assert rig.transport.aborted
     assert rig.closed == 1
 
 
 def test_a_late_response_ends_the_connection(rig: Rig) -> None:
-    heard: list[Outcome] = []
+    heard: list[RequestOutcome] = []
     rig.ask(heard.append, deadline=0)
     rig.ask(heard.append)
     rig.turn()
     rig.turn()
-    assert heard == [LinkFailure.TIMED_OUT, LinkFailure.LOST]
+    assert heard == [RequestFailure.TIMED_OUT, RequestFailure.LOST]
     assert rig.transport.aborted
 
 
 def test_an_api_that_the_other_node_does_not_serve(rig: Rig) -> None:
-    heard: list[Outcome] = []
+    heard: list[RequestOutcome] = []
     rig.channel.send(SaslAuthenticateRequest(b"x"), heard.append, FAR)
     assert heard == []
     rig.turn()
-    assert heard == [LinkFailure.UNSUPPORTED]
+    assert heard == [RequestFailure.UNSUPPORTED]
     assert not rig.channel.closed
 
 
 def test_an_error_of_who_asked_does_not_end_the_connection(rig: Rig) -> None:
-    heard: list[Outcome] = []
+    heard: list[RequestOutcome] = []
 
-    def fail(_outcome: Outcome) -> None:
+    def fail(_outcome: RequestOutcome) -> None:
         raise ValueError
 
     rig.ask(fail)
@@ -151,7 +151,7 @@ def test_requests_leave_whole_and_in_order_where_the_other_node_reads_late(rig: 
             writer.close()
 
         server = await asyncio.start_server(serve, "127.0.0.1", 0)
-        channel = Channel(loop, "test", lambda: None)
+        channel = NodeConnection(loop, "test", lambda: None)
         await loop.create_connection(lambda: channel, *server.sockets[0].getsockname())
         for size in sizes:
             channel.send_version(SaslAuthenticateRequest(b"x" * size), VERSION, print, loop.time() + 60)
@@ -170,13 +170,13 @@ def test_requests_leave_whole_and_in_order_where_the_other_node_reads_late(rig: 
 
 
 def test_requests_whose_deadline_has_passed_time_out_on_uvloop() -> None:
-    async def run() -> list[Outcome]:
+    async def run() -> list[RequestOutcome]:
         loop = asyncio.get_running_loop()
-        outcomes: asyncio.Queue[Outcome] = asyncio.Queue()
-        channel = Channel(loop, "test", lambda: None)
+        outcomes: asyncio.Queue[RequestOutcome] = asyncio.Queue()
+        channel = NodeConnection(loop, "test", lambda: None)
         channel.connection_made(cast(asyncio.BaseTransport, Transport()))
         for _ in range(2):
             channel.send_version(SaslAuthenticateRequest(b"x"), VERSION, outcomes.put_nowait, loop.time() - 1)
         return [await outcomes.get() for _ in range(2)]
 
-    assert uvloop.run(run()) == [LinkFailure.TIMED_OUT] * 2
+    assert uvloop.run(run()) == [RequestFailure.TIMED_OUT] * 2

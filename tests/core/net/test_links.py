@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from moldau.core.net.links import Address, Backoff, LinkFailure, Links, Outcome
+from moldau.core.net.links import NodeAddress, NodeClient, ReconnectBackoff, RequestFailure, RequestOutcome
 from tests.support.fake_links import FakeLinks
 
 
 def test_each_failure_in_a_row_doubles_the_wait_up_to_a_limit() -> None:
-    backoff = Backoff()
+    backoff = ReconnectBackoff()
     waits = []
     for _ in range(6):
         backoff.failed(1000)
@@ -16,7 +16,7 @@ def test_each_failure_in_a_row_doubles_the_wait_up_to_a_limit() -> None:
 
 
 def test_a_success_ends_the_wait() -> None:
-    backoff = Backoff()
+    backoff = ReconnectBackoff()
     backoff.failed(1000)
     backoff.failed(1000)
     backoff.succeeded()
@@ -27,11 +27,11 @@ def test_a_success_ends_the_wait() -> None:
 
 def test_fake_links_hold_requests_until_the_test_answers() -> None:
     fake = FakeLinks()
-    links: Links = fake
-    heard: list[Outcome] = []
-    links.send(Address("a", 1, "CONTROLLER"), "first", heard.append, 100)
-    links.send(Address("a", 1, "CONTROLLER"), "second", heard.append, 100)
+    links: NodeClient = fake
+    heard: list[RequestOutcome] = []
+    links.send(NodeAddress("a", 1, "CONTROLLER"), "first", heard.append, 100)
+    links.send(NodeAddress("a", 1, "CONTROLLER"), "second", heard.append, 100)
     assert heard == []
-    assert fake.answer(LinkFailure.REFUSED).request == "first"
+    assert fake.answer(RequestFailure.REFUSED).request == "first"
     fake.answer("fine")
-    assert heard == [LinkFailure.REFUSED, "fine"]
+    assert heard == [RequestFailure.REFUSED, "fine"]

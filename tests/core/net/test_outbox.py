@@ -12,10 +12,10 @@ from typing import Any
 import pytest
 
 from moldau.core.base.errors import CorruptData
-from moldau.core.base.workers import Done, Work
+from moldau.core.base.workers import DoneCallback, Work
 from moldau.core.net import outbox as module
-from moldau.core.net.outbox import COPY_MAX, Outbox
-from moldau.core.net.receive import Budget
+from moldau.core.net.outbox import COPY_MAX, SendQueue
+from moldau.core.net.receive import MemoryBudget
 
 
 class Piece:
@@ -53,9 +53,9 @@ class Held:
     """A worker that does nothing until told."""
 
     def __init__(self) -> None:
-        self.works: list[tuple[Work, Done]] = []
+        self.works: list[tuple[Work, DoneCallback]] = []
 
-    def submit(self, work: Work, done: Done) -> None:
+    def submit(self, work: Work, done: DoneCallback) -> None:
         self.works.append((work, done))
 
     def run(self) -> None:
@@ -80,9 +80,9 @@ class Ends:
         self.cold = Held()
         self.near.setblocking(False)
         self.far.setblocking(False)
-        self.budget = Budget(1 << 20)
+        self.budget = MemoryBudget(1 << 20)
         self.events: list[str] = []
-        self.outbox = Outbox(
+        self.outbox = SendQueue(
             asyncio.get_running_loop(),
             self.near.fileno(),
             self.cold,
@@ -210,7 +210,7 @@ def test_a_cold_slice_is_read_elsewhere_first_and_stays_open_meanwhile(
 ) -> None:
     handle, data = content
     warm = False
-    monkeypatch.setattr(module, "is_warm", lambda *_: warm)
+    monkeypatch.setattr(module, "is_cached", lambda *_: warm)
     monkeypatch.setattr(module, "_read_warm", lambda _: None)
     piece, lost = Piece(handle, 0, 1000), Piece(handle, 0, 1000)
 

@@ -16,9 +16,9 @@ from moldau.core.net.receive import (
     POOLED_BYTES,
     SCARCE_BYTES,
     SIZE,
-    Budget,
+    MemoryBudget,
+    PartialFrame,
     ReceivePool,
-    Unfinished,
     frame_size,
 )
 
@@ -26,10 +26,10 @@ FRAME_MAX = 100 << 20
 
 
 def pool_of(budget: int = 64 << 20) -> ReceivePool:
-    return ReceivePool(Budget(budget), FRAME_MAX)
+    return ReceivePool(MemoryBudget(budget), FRAME_MAX)
 
 
-def feed(unfinished: Unfinished, data: bytes, steps: list[int]) -> None:
+def feed(unfinished: PartialFrame, data: bytes, steps: list[int]) -> None:
     """Hand `data` over in pieces of the given sizes, as a socket would."""
     at = 0
     while at < len(data):
@@ -47,7 +47,7 @@ def test_a_frame_comes_out_whole_however_it_is_cut(content: bytes, head: int, st
     frame = SIZE.pack(len(content)) + content
     head = min(head, len(frame) - 1)
     pool = pool_of()
-    unfinished = Unfinished(pool, memoryview(frame)[:head])
+    unfinished = PartialFrame(pool, memoryview(frame)[:head])
     assert not unfinished.complete
     feed(unfinished, frame[head:], steps)
     assert unfinished.complete
@@ -61,7 +61,7 @@ def test_a_frame_comes_out_whole_however_it_is_cut(content: bytes, head: int, st
 
 def test_a_declared_length_reserves_nothing() -> None:
     pool = pool_of()
-    unfinished = Unfinished(pool, memoryview(SIZE.pack(FRAME_MAX)))
+    unfinished = PartialFrame(pool, memoryview(SIZE.pack(FRAME_MAX)))
     assert unfinished.reserve()
     assert pool.budget.used <= FIRST_BYTES
 
@@ -72,7 +72,7 @@ def test_a_large_buffer_goes_back_and_serves_the_next_frame() -> None:
     frame = SIZE.pack(len(content)) + content
     buffers: list[int] = []
     for _ in range(2):
-        unfinished = Unfinished(pool, memoryview(frame)[:10])
+        unfinished = PartialFrame(pool, memoryview(frame)[:10])
         feed(unfinished, frame[10:], [65_536])
         buffers.append(id(unfinished._buffer))
         unfinished.close()
@@ -86,12 +86,12 @@ def test_an_impossible_size_is_corrupt(size: int) -> None:
 
 
 def small_pool(limit: int, frame_max: int) -> ReceivePool:
-    return ReceivePool(Budget(limit), frame_max)
+    return ReceivePool(MemoryBudget(limit), frame_max)
 
 
-def begin(pool: ReceivePool, size: int, come: int) -> Unfinished:
+def begin(pool: ReceivePool, size: int, come: int) -> PartialFrame:
     """A frame of `size` bytes of which `come` came, in one piece."""
-    return Unfinished(pool, memoryview(SIZE.pack(size) + bytes(come)))
+    return PartialFrame(pool, memoryview(SIZE.pack(size) + bytes(come)))
 
 
 def test_bytes_that_came_are_counted_even_beyond_the_budget() -> None:
@@ -133,7 +133,7 @@ def test_one_frame_at_a_time_may_use_what_is_kept_back() -> None:
 def test_a_frame_larger_than_the_budget_comes_through_by_itself() -> None:
     pool = small_pool(64 * KIB, MIB)
     content = bytes(MIB)
-    frame = Unfinished(pool, memoryview(SIZE.pack(MIB)))
+    frame = PartialFrame(pool, memoryview(SIZE.pack(MIB)))
     feed(frame, content, [65_536])
     assert frame.complete
     frame.close()
@@ -151,7 +151,7 @@ def test_a_pooled_buffer_is_counted_as_what_it_is() -> None:
 
 
 def test_those_who_wait_are_served_in_their_order() -> None:
-    budget = Budget(100)
+    budget = MemoryBudget(100)
     budget.charge(100)
     calls: list[str] = []
     needs = {"a": 50, "b": 10}
@@ -175,7 +175,7 @@ def test_those_who_wait_are_served_in_their_order() -> None:
 
 
 def test_who_leaves_the_line_is_not_called() -> None:
-    budget = Budget(100)
+    budget = MemoryBudget(100)
     calls: list[str] = []
 
     def retry() -> bool:
@@ -189,7 +189,7 @@ def test_who_leaves_the_line_is_not_called() -> None:
 
 
 def test_a_budget_tells_when_it_is_exceeded() -> None:
-    budget = Budget(100)
+    budget = MemoryBudget(100)
     told: list[int] = []
     budget.on_exceeded = lambda: told.append(budget.used)
     budget.charge(100)

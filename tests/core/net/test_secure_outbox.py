@@ -13,9 +13,9 @@ from typing import Any
 
 import pytest
 
-from moldau.core.net.receive import Budget
-from moldau.core.net.secure_outbox import PIECE_BYTES, Scratch, SecureOutbox
-from moldau.core.net.tls import SecureTransport
+from moldau.core.net.receive import MemoryBudget
+from moldau.core.net.secure_outbox import PIECE_BYTES, TlsBuffers, TlsSendQueue
+from moldau.core.net.tls import TlsTransport
 from tests.core.net.test_outbox import Held, Piece
 from tests.support.tls import client_context, server_context
 
@@ -35,11 +35,11 @@ class Ends:
         for end in (near, far):
             end.setblocking(False)
         self.far = client_context().wrap_socket(far, do_handshake_on_connect=False)
-        self.transport = SecureTransport(asyncio.get_running_loop(), near, server_context(), Deaf(), Scratch())
+        self.transport = TlsTransport(asyncio.get_running_loop(), near, server_context(), Deaf(), TlsBuffers())
         self.cold = Held()
-        self.budget = Budget(1 << 20)
+        self.budget = MemoryBudget(1 << 20)
         self.events: list[str] = []
-        self.outbox = SecureOutbox(
+        self.outbox = TlsSendQueue(
             self.transport,
             asyncio.get_running_loop(),
             near.fileno(),

@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 import uvloop
 
-from moldau.core.net.secure_outbox import Scratch
-from moldau.core.net.tls import BULK_BYTES, GONE, RECEIVE_THRESHOLD_BYTES, Acceptor, SecureTransport
+from moldau.core.net.secure_outbox import TlsBuffers
+from moldau.core.net.tls import BULK_BYTES, CLIENT_DISCONNECTED, RECEIVE_THRESHOLD_BYTES, TlsAcceptor, TlsTransport
 from tests.support.tls import client_context, server_context
 
 ROOM = 40_000
@@ -26,7 +26,7 @@ class Ear(asyncio.BufferedProtocol):
         self.room = bytearray(ROOM)
         self.heard = bytearray()
         self.events: list[str] = []
-        self.transport: SecureTransport
+        self.transport: TlsTransport
         self.pause_at = -1
         self.owed = 0
 
@@ -53,12 +53,12 @@ def run(loop: str, body: Callable[[Ear, socket.socket], Coroutine[Any, Any, None
         ear = Ear()
 
         def take(accepted: socket.socket) -> None:
-            ear.transport = SecureTransport(
-                asyncio.get_running_loop(), accepted, server_context(), ear, Scratch(), ear.missing
+            ear.transport = TlsTransport(
+                asyncio.get_running_loop(), accepted, server_context(), ear, TlsBuffers(), ear.missing
             )
             ear.transport.begin(lambda problem: ear.events.append(problem or "secured"))
 
-        server = await asyncio.get_running_loop().create_server(lambda: Acceptor(take), "127.0.0.1", 0)
+        server = await asyncio.get_running_loop().create_server(lambda: TlsAcceptor(take), "127.0.0.1", 0)
         far = socket.create_connection(server.sockets[0].getsockname())
         try:
             await asyncio.wait_for(body(ear, far), 60)
@@ -163,7 +163,7 @@ def test_who_does_not_speak_tls_is_not_heard(loop: str, noise: bytes) -> None:
         far.sendall(noise)
         far.shutdown(socket.SHUT_WR)
         await until(lambda: "lost" in ear.events)
-        assert ear.events in (["the client does not use TLS", "lost"], [GONE, "lost"])
+        assert ear.events in (["the client does not use TLS", "lost"], [CLIENT_DISCONNECTED, "lost"])
         assert not ear.heard
 
     run(loop, body)
@@ -195,11 +195,11 @@ def test_who_has_to_wait_shakes_no_hands_yet(loop: str) -> None:
         ear = Ear()
 
         def take(accepted: socket.socket) -> None:
-            ear.transport = SecureTransport(asyncio.get_running_loop(), accepted, server_context(), ear, Scratch())
+            ear.transport = TlsTransport(asyncio.get_running_loop(), accepted, server_context(), ear, TlsBuffers())
             ear.transport.pause_reading()
             ear.transport.begin(lambda problem: ear.events.append(problem or "secured"))
 
-        server = await asyncio.get_running_loop().create_server(lambda: Acceptor(take), "127.0.0.1", 0)
+        server = await asyncio.get_running_loop().create_server(lambda: TlsAcceptor(take), "127.0.0.1", 0)
         with socket.create_connection(server.sockets[0].getsockname()) as far:
             client = asyncio.ensure_future(secured(far))
             await until(lambda: hasattr(ear, "transport"))
@@ -244,10 +244,10 @@ def test_who_cannot_be_settled_is_not_heard(loop: str) -> None:
             raise RuntimeError("who is it?")
 
         def take(accepted: socket.socket) -> None:
-            ear.transport = SecureTransport(asyncio.get_running_loop(), accepted, server_context(), ear, Scratch())
+            ear.transport = TlsTransport(asyncio.get_running_loop(), accepted, server_context(), ear, TlsBuffers())
             ear.transport.begin(fail)
 
-        server = await asyncio.get_running_loop().create_server(lambda: Acceptor(take), "127.0.0.1", 0)
+        server = await asyncio.get_running_loop().create_server(lambda: TlsAcceptor(take), "127.0.0.1", 0)
         asyncio.get_running_loop().set_exception_handler(lambda _loop, _context: None)
         with socket.create_connection(server.sockets[0].getsockname()) as far:
             client = await secured(far)

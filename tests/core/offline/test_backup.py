@@ -13,12 +13,12 @@ from moldau.core.base.files import OsFiles
 from moldau.core.log.names import CONTROL_FILE, LOCK_FILE
 from moldau.core.offline import backup as module
 from moldau.core.offline.backup import back_up
-from moldau.core.offline.running import RunningBroker
-from moldau.core.offline.staging import Piece
+from moldau.core.offline.running import BrokerControlClient
+from moldau.core.offline.staging import BackupFile
 from moldau.core.offline.targets import FolderTarget
 from tests.support.admin import make_topic
 from tests.support.controlled import controlled
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 
 
 def names(root: Path) -> set[str]:
@@ -43,7 +43,7 @@ def test_all_directories_of_a_running_broker_are_taken(tmp_path: Path) -> None:
 
 
 def test_a_stopped_broker_is_copied_as_it_is(tmp_path: Path) -> None:
-    with InProcess(tmp_path / "data"):
+    with InProcessBroker(tmp_path / "data"):
         pass
     manifest = back_up([f"{tmp_path}/data"], FolderTarget(f"{tmp_path}/backup"))
     assert not manifest.running
@@ -52,13 +52,13 @@ def test_a_stopped_broker_is_copied_as_it_is(tmp_path: Path) -> None:
         "moldau-reserve",
         "moldau-written-point-checkpoint",
     }
-    with InProcess(tmp_path / "backup") as restored:
+    with InProcessBroker(tmp_path / "backup") as restored:
         assert restored.broker.directories.metadata.clean
 
 
 def test_only_what_nobody_will_cut_is_shared(tmp_path: Path) -> None:
     data = tmp_path / "data"
-    with InProcess(data):
+    with InProcessBroker(data):
         pass
     (data / "orders-0").mkdir()
     for base in (0, 10, 20, 30):
@@ -88,7 +88,7 @@ def test_a_broker_that_is_started_again_meanwhile_is_named(tmp_path: Path) -> No
     class Restarting(FolderTarget):
         """A start removes what looks like deleted partitions."""
 
-        def add(self, piece: Piece) -> int:
+        def add(self, piece: BackupFile) -> int:
             for path in (tmp_path / "data").glob("moldau-backup-*-delete"):
                 shutil.rmtree(path)
             return super().add(piece)
@@ -102,13 +102,13 @@ def test_a_broker_that_is_started_again_meanwhile_is_named(tmp_path: Path) -> No
 
 def test_partitions_that_change_all_the_time_end_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "PAUSE_S", 0)
-    ask = RunningBroker.ask
+    ask = BrokerControlClient.ask
 
-    def changing(self: RunningBroker, request: str, kind: Any = Any) -> Any:
+    def changing(self: BrokerControlClient, request: str, kind: Any = Any) -> Any:
         return ["orders-0"] if request == "changed" else ask(self, request, kind)
 
     with controlled(tmp_path / "data") as (running, _):
-        monkeypatch.setattr(RunningBroker, "ask", changing)
+        monkeypatch.setattr(BrokerControlClient, "ask", changing)
         with pytest.raises(StorageError, match=r"backup attempts \(orders-0\)"):
             back_up([f"{tmp_path}/data"], FolderTarget(f"{tmp_path}/backup"))
         assert running.broker.directories.metadata.deleter.holds == 0

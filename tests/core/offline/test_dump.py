@@ -7,14 +7,14 @@ from pathlib import Path
 import pytest
 
 from moldau.core.base.errors import CorruptData, StorageError
-from moldau.core.offline.dump import dumped
+from moldau.core.offline.dump import dump_file
 from moldau.core.protocol.batch import Record, build_batch
 
 
 def test_what_is_no_file_of_a_log_directory(tmp_path: Path) -> None:
     (tmp_path / "notes.txt").write_text("x")
     with pytest.raises(StorageError, match="is not a segment"):
-        dumped(str(tmp_path / "notes.txt"), records=False, complain=print)
+        dump_file(str(tmp_path / "notes.txt"), records=False, complain=print)
 
 
 def test_broken_batches_are_said_and_passed_over(tmp_path: Path) -> None:
@@ -22,9 +22,9 @@ def test_broken_batches_are_said_and_passed_over(tmp_path: Path) -> None:
     path = tmp_path / f"{0:020d}.log"
     path.write_bytes(batches[0][:-1] + b"?" + batches[1])
     said: list[str] = []
-    rows = list(dumped(str(path), records=True, complain=said.append).rows)
+    rows = list(dump_file(str(path), records=True, complain=said.append).rows)
     assert [row["offset"] for row in rows] == [1]
     assert ["offset 0" in line for line in said] == [True]
     path.write_bytes(batches[0][:30])
     with pytest.raises(CorruptData):
-        list(dumped(str(path), records=False, complain=said.append).rows)
+        list(dump_file(str(path), records=False, complain=said.append).rows)

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from moldau.core.coordinators.group.records import Offset, OffsetKey, offset_key, offset_value
-from moldau.core.coordinators.transaction.machine import Transaction
+from moldau.core.coordinators.group.records import OffsetAndMetadata, OffsetKey, offset_key, offset_value
+from moldau.core.coordinators.transaction.machine import TransactionMetadata
 from moldau.core.coordinators.transaction.records import record
 from moldau.core.metadata import records
 from moldau.core.offline.internal_records import decoder_for
@@ -35,7 +35,7 @@ def test_metadata() -> None:
 def test_groups() -> None:
     path = "/d/__consumer_offsets-3/0.log"
     key = offset_key(OffsetKey("g", "t", 1))
-    offset = Offset(7, -1, "", 5, -1)
+    offset = OffsetAndMetadata(7, -1, "", 5, -1)
     shown_key, shown = decoded(path, key, offset_value(offset))
     assert shown_key == {"group_id": "g", "topic": "t", "partition": 1}
     assert isinstance(shown, dict)
@@ -46,7 +46,7 @@ def test_groups() -> None:
 
 def test_transactions() -> None:
     path = "/d/__transaction_state-3/0.log"
-    key, value = record("pay", Transaction(producer_id=7, epoch=1, partitions=frozenset({("t", 0)})))
+    key, value = record("pay", TransactionMetadata(producer_id=7, epoch=1, partitions=frozenset({("t", 0)})))
     name, shown = decoded(path, key, value)
     assert name == "pay"
     assert isinstance(shown, dict)

@@ -8,14 +8,14 @@ import pytest
 
 from moldau.core.base.errors import CorruptData, StorageError
 from moldau.core.base.files import OsFiles
-from moldau.core.log.room import ROOM_BYTES
+from moldau.core.log.room import PREALLOCATE_BYTES
 from moldau.core.offline.partitions import (
     batches_of,
-    check,
-    held_by_nobody,
     index_entries,
-    mend,
+    lock_log_directory,
     partitions_below,
+    repair_partition,
+    verify_partition,
 )
 from moldau.core.protocol.batch import Record, build_batch
 
@@ -35,16 +35,16 @@ def partition(tmp_path: Path, *, segments: int = 3) -> Path:
     for number in range(segments):
         base = number * 8
         (path / f"{base:020d}.log").write_bytes(b"".join(batch(base + 2 * n) for n in range(4)))
-    found = check(str(path), FILES)
+    found = verify_partition(str(path), FILES)
     assert {problem.mend for problem in found.problems} <= {"rebuilt"}
-    mend(found, FILES)
+    repair_partition(found, FILES)
     (path / f"{8 * (segments - 1):020d}.index").unlink(missing_ok=True)
     return path
 
 
 def test_a_sound_partition(tmp_path: Path) -> None:
     path = partition(tmp_path)
-    found = check(str(path), FILES)
+    found = verify_partition(str(path), FILES)
     assert (found.problems, found.cut) == ([], None)
     assert (found.segments, found.batches, found.records, found.start, found.end) == ([0, 8, 16], 12, 24, 0, 24)
     entries = index_entries(str(path / f"{8:020d}.index"))
@@ -69,12 +69,12 @@ def test_a_break_in_a_closed_segment_cuts_the_log_there(tmp_path: Path, damage: 
     content = bytearray(middle.read_bytes())
     at = len(batch(8)) + 100
     middle.write_bytes(bytes(content[:at]) + damage + (bytes(content[at + 1 :]) if damage else b""))
-    found = check(str(path), FILES)
+    found = verify_partition(str(path), FILES)
     assert found.cut == (8, len(batch(8)))
     assert found.problems[0].path == str(middle)
     assert "later segments renamed" in found.problems[0].mend
-    mend(found, FILES)
-    again = check(str(path), FILES)
+    repair_partition(found, FILES)
+    again = verify_partition(str(path), FILES)
     assert (again.problems, again.segments, again.end) == ([], [0, 8], 10)
     assert (path / f"{16:020d}.log.damaged").exists()
 
@@ -83,10 +83,10 @@ def test_a_torn_end_is_cut(tmp_path: Path) -> None:
     path = partition(tmp_path)
     last = path / f"{16:020d}.log"
     last.write_bytes(last.read_bytes() + batch(24)[:50])
-    found = check(str(path), FILES)
+    found = verify_partition(str(path), FILES)
     assert [problem.mend for problem in found.problems] == ["truncated there"]
-    mend(found, FILES)
-    again = check(str(path), FILES)
+    repair_partition(found, FILES)
+    again = verify_partition(str(path), FILES)
     assert (again.problems, again.end) == ([], 24)
 
 
@@ -100,16 +100,16 @@ def test_a_broken_index_is_made_anew(tmp_path: Path, suffix: str, damage: str) -
         index.unlink()
     else:
         index.write_bytes(before[:-1] if damage == "short" else bytes(len(before) - 1) + b"\1")
-    found = check(str(path), FILES)
+    found = verify_partition(str(path), FILES)
     assert [(problem.path, problem.mend) for problem in found.problems] == [(str(index), "rebuilt")]
-    mend(found, FILES)
+    repair_partition(found, FILES)
     assert index.read_bytes() == before
 
 
 def test_segments_that_overlap_are_said_and_left_alone(tmp_path: Path) -> None:
     path = partition(tmp_path, segments=1)
     (path / f"{6:020d}.log").write_bytes(batch(8))
-    found = check(str(path), FILES)
+    found = verify_partition(str(path), FILES)
     assert [problem.mend for problem in found.problems if "below offset 8" in problem.what] == [""]
 
 
@@ -126,28 +126,28 @@ def test_batches_of_a_file(tmp_path: Path) -> None:
 
 def test_a_directory_that_a_broker_holds_is_not_mended(tmp_path: Path) -> None:
     path = partition(tmp_path)
-    held_by_nobody(str(path), FILES)
+    lock_log_directory(str(path), FILES)
     (tmp_path / "meta.properties").write_text("")
     handle = FILES.lock(str(tmp_path / ".lock"))
     try:
         with pytest.raises(StorageError, match="stop it first"):
-            held_by_nobody(str(path), FILES)
+            lock_log_directory(str(path), FILES)
     finally:
         FILES.close(handle)
     (tmp_path / ".lock").unlink()
     (tmp_path / ".lock").mkdir()
     with pytest.raises(StorageError, match="cannot be locked: Is a directory"):
-        held_by_nobody(str(path), FILES)
+        lock_log_directory(str(path), FILES)
 
 
 def test_room_for_more_is_no_damage(tmp_path: Path) -> None:
     path = partition(tmp_path)
     newest = path / f"{16:020d}.log"
     content = newest.read_bytes()
-    newest.write_bytes(content + bytes(ROOM_BYTES))
-    assert check(str(path), FILES).problems == []
+    newest.write_bytes(content + bytes(PREALLOCATE_BYTES))
+    assert verify_partition(str(path), FILES).problems == []
     assert len(list(batches_of(str(newest)))) == 4
     newest.write_bytes(content + bytes(100) + b"x")
-    assert len(check(str(path), FILES).problems) == 1
+    assert len(verify_partition(str(path), FILES).problems) == 1
     with pytest.raises(CorruptData):
         list(batches_of(str(newest)))

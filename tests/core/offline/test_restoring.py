@@ -14,14 +14,14 @@ from moldau.core.offline import restoring
 from moldau.core.offline.backup import back_up
 from moldau.core.offline.restoring import restore_folder, restore_stream
 from moldau.core.offline.targets import MANIFEST, FolderTarget, TarTarget
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 
 
 @pytest.fixture
 def data(tmp_path: Path) -> list[str]:
     """Two log directories of a stopped broker."""
     found = [f"{tmp_path}/a", f"{tmp_path}/b"]
-    with InProcess(tmp_path, settings(found[::-1])):
+    with InProcessBroker(tmp_path, settings(found[::-1])):
         pass
     return found
 
@@ -106,13 +106,13 @@ def test_a_killed_restore_is_nobodys_data_and_is_repeated(
         try:
             killed_at(step)
         except Killed:
-            with pytest.raises(StorageError, match=r"no meta.properties"), InProcess(tmp_path, settings(targets)):
+            with pytest.raises(StorageError, match=r"no meta.properties"), InProcessBroker(tmp_path, settings(targets)):
                 pass
         else:
             break
     assert step > 5
     assert [contents(target) for target in targets] == whole
-    with InProcess(tmp_path, settings(targets)):
+    with InProcessBroker(tmp_path, settings(targets)):
         pass
 
 

@@ -6,13 +6,13 @@ import socket
 from pathlib import Path
 
 from moldau.core.log.names import CONTROL_FILE
-from moldau.core.offline.running import running_broker
+from moldau.core.offline.running import connect_to_broker
 from tests.support.controlled import controlled
 
 
 def test_the_one_that_answers_is_found(tmp_path: Path) -> None:
     with controlled(tmp_path / "data"):
-        found = running_broker([str(tmp_path), str(tmp_path / "data")])
+        found = connect_to_broker([str(tmp_path), str(tmp_path / "data")])
         assert found is not None
         assert found.ask("state")["directories"][0]["path"] == str(tmp_path / "data")
         found.close()
@@ -21,4 +21,4 @@ def test_the_one_that_answers_is_found(tmp_path: Path) -> None:
 def test_the_socket_of_a_killed_one_is_nobody(tmp_path: Path) -> None:
     with socket.socket(socket.AF_UNIX) as listening:
         listening.bind(str(tmp_path / CONTROL_FILE))
-    assert running_broker([str(tmp_path)]) is None
+    assert connect_to_broker([str(tmp_path)]) is None

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from moldau.core.base.errors import StorageError
-from moldau.core.offline.series import Series
+from moldau.core.offline.series import BackupSeries
 from moldau.core.offline.targets import MANIFEST
 
 DAY_S = 86400.0
@@ -16,7 +16,7 @@ DAY_S = 86400.0
 
 def test_the_last_ones_stay_and_nothing_else_goes(tmp_path: Path) -> None:
     (tmp_path / "notes").mkdir()
-    with Series(f"{tmp_path}/backups") as series:
+    with BackupSeries(f"{tmp_path}/backups") as series:
         assert series.newest() is None
         for day in range(4):
             os.makedirs(series.next(day * DAY_S))
@@ -32,6 +32,6 @@ def test_the_last_ones_stay_and_nothing_else_goes(tmp_path: Path) -> None:
 
 
 def test_two_do_not_work_in_one_folder(tmp_path: Path) -> None:
-    with Series(str(tmp_path)), pytest.raises(StorageError, match="another backup is running"):
-        Series(str(tmp_path))
-    Series(str(tmp_path)).close()
+    with BackupSeries(str(tmp_path)), pytest.raises(StorageError, match="another backup is running"):
+        BackupSeries(str(tmp_path))
+    BackupSeries(str(tmp_path)).close()

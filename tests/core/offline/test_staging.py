@@ -5,15 +5,15 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from moldau.core.log.cut import DirectoryCut, PartitionCut, SegmentCut
+from moldau.core.log.cut import DirectorySnapshot, LogSnapshot, SegmentSnapshot
 from moldau.core.log.names import is_deleted_directory
-from moldau.core.offline.staging import Staging, sweep
+from moldau.core.offline.staging import StagingArea, remove_stale_staging
 
 FIRST, SECOND, THIRD = (f"{base:020d}" for base in (0, 10, 20))
 
 
-def cut(root: Path, *segments: SegmentCut, end: int = 25, name: str = "orders") -> DirectoryCut:
-    return DirectoryCut(str(root), [PartitionCut(name, 0, 0, end, end, 0, list(segments))])
+def cut(root: Path, *segments: SegmentSnapshot, end: int = 25, name: str = "orders") -> DirectorySnapshot:
+    return DirectorySnapshot(str(root), [LogSnapshot(name, 0, 0, end, end, 0, list(segments))])
 
 
 def partition(root: Path, *names: str) -> None:
@@ -22,7 +22,7 @@ def partition(root: Path, *names: str) -> None:
         (root / "orders-0" / name).write_bytes(b"12345678")
 
 
-def taken(staging: Staging) -> dict[str, int | None]:
+def taken(staging: StagingArea) -> dict[str, int | None]:
     return {piece.name.removeprefix("orders-0/"): piece.size for piece in staging.pieces}
 
 
@@ -37,8 +37,8 @@ def test_files_are_found_under_the_names_they_have_by_now(tmp_path: Path) -> Non
         f"{26:020d}.snapshot",
         "leader-epoch-checkpoint",
     )
-    staging = Staging(str(tmp_path))
-    wanted = [SegmentCut(0, 8, "", True), SegmentCut(10, 8, ".swap", True), SegmentCut(20, 5, "", False)]
+    staging = StagingArea(str(tmp_path))
+    wanted = [SegmentSnapshot(0, 8, "", True), SegmentSnapshot(10, 8, ".swap", True), SegmentSnapshot(20, 5, "", False)]
     assert staging.take(cut(tmp_path, *wanted)) == []
     assert taken(staging) == {
         f"{FIRST}.log": 8,
@@ -56,8 +56,8 @@ def test_files_are_found_under_the_names_they_have_by_now(tmp_path: Path) -> Non
 
 def test_what_is_missing_is_named(tmp_path: Path) -> None:
     partition(tmp_path)
-    staging = Staging(str(tmp_path))
-    empty, full = SegmentCut(10, 0, "", False), SegmentCut(0, 8, "", True)
+    staging = StagingArea(str(tmp_path))
+    empty, full = SegmentSnapshot(10, 0, "", False), SegmentSnapshot(0, 8, "", True)
     assert staging.take(cut(tmp_path, full, empty)) == [f"{tmp_path}/orders-0/{FIRST}.log"]
     assert staging.take(cut(tmp_path, full, name="gone")) == [f"{tmp_path}/gone-0"]
     assert staging.take(cut(tmp_path, empty, name="never-written")) == []
@@ -68,8 +68,8 @@ def test_indexes_do_not_speak_of_what_came_later(tmp_path: Path) -> None:
     partition(tmp_path, f"{FIRST}.log")
     offsets = b"".join(number.to_bytes(4, "big") for number in (4, 100, 9, 200, 14, 300))
     (tmp_path / "orders-0" / f"{FIRST}.index").write_bytes(offsets)
-    staging = Staging(str(tmp_path))
-    staging.take(cut(tmp_path, SegmentCut(0, 8, "", False), end=10))
+    staging = StagingArea(str(tmp_path))
+    staging.take(cut(tmp_path, SegmentSnapshot(0, 8, "", False), end=10))
     assert taken(staging)[f"{FIRST}.index"] == 16
     staging.close()
 
@@ -79,20 +79,20 @@ def test_snapshots_of_the_metadata_that_are_newer_are_left_out(tmp_path: Path) -
     directory.mkdir()
     for offset in (5, 10, 11):
         (directory / f"{offset:020d}-0000000001.checkpoint").write_bytes(b"x")
-    staging = Staging(str(tmp_path))
+    staging = StagingArea(str(tmp_path))
     staging.take_metadata_snapshots()
     (directory / f"{5:020d}-0000000001.checkpoint").unlink()
-    staging.take(cut(tmp_path, SegmentCut(0, 0, "", False), end=10, name="__cluster_metadata"))
+    staging.take(cut(tmp_path, SegmentSnapshot(0, 0, "", False), end=10, name="__cluster_metadata"))
     assert [int(piece.name.partition("/")[2][:20]) for piece in staging.pieces] == [5, 10]
     staging.close()
 
 
 def test_what_a_killed_backup_left_goes_with_the_next(tmp_path: Path) -> None:
-    staging = Staging(str(tmp_path))
+    staging = StagingArea(str(tmp_path))
     left = tmp_path / staging.path.rpartition("/")[2].replace("-0.", "-0.", 1)
     assert is_deleted_directory(left.name)
-    sweep(str(tmp_path))
+    remove_stale_staging(str(tmp_path))
     assert left.exists()  # its owner lives
     os.close(staging._lock)
-    sweep(str(tmp_path))
+    remove_stale_staging(str(tmp_path))
     assert not left.exists()

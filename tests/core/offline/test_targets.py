@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from moldau.core.base.errors import StorageError
-from moldau.core.offline.staging import Piece
+from moldau.core.offline.staging import BackupFile
 from moldau.core.offline.targets import MANIFEST, FolderTarget, TarTarget, copy_file, tar_files
 
 
@@ -18,8 +18,8 @@ def test_a_folder_shares_what_never_changes_and_copies_the_rest(tmp_path: Path) 
     (tmp_path / "closed").write_bytes(b"closed")
     (tmp_path / "open").write_bytes(b"open and more")
     target = FolderTarget(str(tmp_path / "backup"))
-    assert target.add(Piece("orders-0/a.log", str(tmp_path / "closed"), 6, settled=True)) == 6
-    assert target.add(Piece("orders-0/b.log", str(tmp_path / "open"), 4)) == 4
+    assert target.add(BackupFile("orders-0/a.log", str(tmp_path / "closed"), 6, settled=True)) == 6
+    assert target.add(BackupFile("orders-0/b.log", str(tmp_path / "open"), 4)) == 4
     target.write("meta.properties", b"version=1\n")
     target.finish(b"{}")
     made = tmp_path / "backup"
@@ -32,7 +32,7 @@ def test_a_folder_shares_what_never_changes_and_copies_the_rest(tmp_path: Path) 
 def test_closed_segments_come_from_an_earlier_backup(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     source = tmp_path / "closed"
     source.write_bytes(b"closed")
-    piece = Piece("orders-0/a.log", str(source), 6, settled=True)
+    piece = BackupFile("orders-0/a.log", str(source), 6, settled=True)
     link = os.link
 
     def elsewhere(origin: str, target: str) -> None:
@@ -73,7 +73,7 @@ def test_an_archive_holds_plain_files(tmp_path: Path) -> None:
     stream = io.BytesIO()
     target = TarTarget(stream)
     for name in ("a.log", "b.log"):
-        target.add(Piece(f"orders-0/{name}", str(tmp_path / "file"), 4))
+        target.add(BackupFile(f"orders-0/{name}", str(tmp_path / "file"), 4))
     target.finish(b"{}")
     stream.seek(0)
     found = {name: file.read() for name, file in tar_files(stream)}

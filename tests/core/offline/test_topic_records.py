@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Producer
 
-from moldau.client.admin import Cluster
+from moldau.client.admin import Admin
 from moldau.client.config import Connection
 from moldau.core.base.errors import StorageError
 from moldau.core.offline.topic_records import topic_records
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 
 
 def write(bootstrap: str, *values: str, transaction: str = "", commit: bool = True) -> Producer:
@@ -36,9 +36,9 @@ def values(found: list[str], *directories: Path) -> list[str]:
 
 
 def test_only_what_a_consumer_would_get(tmp_path: Path) -> None:
-    with InProcess(tmp_path / "data") as broker:
+    with InProcessBroker(tmp_path / "data") as broker:
         bootstrap = f"127.0.0.1:{broker.port}"
-        cluster = Cluster(Connection.build(bootstrap, ""))
+        cluster = Admin(Connection.build(bootstrap, ""))
         cluster.create_topic("orders", 2, 1, {"segment.bytes": "1048576"})
         write(bootstrap, "deleted", "kept")
         cluster.delete_records({("orders", 0): 1})

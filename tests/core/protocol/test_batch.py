@@ -18,7 +18,7 @@ from moldau.core.protocol.batch import (
     CRC_FROM,
     HEADER,
     HEADER_SIZE,
-    Producer,
+    ProducerSequence,
     Record,
     RecordBatch,
     build_batch,
@@ -80,7 +80,7 @@ def test_the_header_is_laid_out_as_kafka_lays_it_out() -> None:
         [Record(7, 1000, b"k", b"v")],
         base_offset=7,
         leader_epoch=3,
-        producer=Producer(11, 12, 13),
+        producer=ProducerSequence(11, 12, 13),
         transactional=True,
         control=True,
     )

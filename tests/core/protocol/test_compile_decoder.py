@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.protocol import codec
-from moldau.core.protocol.compile_decoder import LARGE, array_depth, holds_records, smallest
+from moldau.core.protocol.compile_decoder import LARGE, array_depth, holds_records, min_size
 from moldau.core.protocol.messages.fetch import FetchRequest, FetchResponse
 from moldau.core.protocol.messages.metadata import (
     MetadataRequest,
@@ -227,7 +227,7 @@ def test_tag_sections_that_lie_are_corrupt(tags: bytes, why: str) -> None:
 
 def test_the_least_size_of_a_struct_counts_what_the_version_has() -> None:
     fields = schema_of(Item).fields
-    assert [smallest(fields, 0, False), smallest(fields, 1, False), smallest(fields, 2, True)] == [2, 4, 3]
+    assert [min_size(fields, 0, False), min_size(fields, 1, False), min_size(fields, 2, True)] == [2, 4, 3]
 
 
 def test_levels_of_arrays_are_counted() -> None:

@@ -12,7 +12,15 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from moldau.core.base.errors import CorruptData, InvariantBroken
-from moldau.core.protocol.compression import CODECS, Codec, TooLarge, by_name, compress, compress_at, decompress
+from moldau.core.protocol.compression import (
+    CODECS,
+    CompressionCodec,
+    DecompressedSizeExceeded,
+    by_name,
+    compress,
+    compress_at,
+    decompress,
+)
 
 PACKED = [codec for codec in CODECS if codec.number]
 TEXT = b"the same words again and again, " * 4000
@@ -26,7 +34,7 @@ def test_numbers_and_names_are_kafkas() -> None:
 
 @pytest.mark.parametrize("codec", CODECS, ids=lambda codec: codec.name)
 @pytest.mark.parametrize("data", [b"", b"x", TEXT], ids=["empty", "byte", "text"])
-def test_round_trip(codec: Codec, data: bytes) -> None:
+def test_round_trip(codec: CompressionCodec, data: bytes) -> None:
     packed = compress(codec.name, data)
     assert decompress(codec.number, packed) == data
     assert decompress(codec.number, memoryview(bytearray(packed))) == data
@@ -35,12 +43,12 @@ def test_round_trip(codec: Codec, data: bytes) -> None:
 @pytest.mark.parametrize("codec", PACKED, ids=lambda codec: codec.name)
 @settings(max_examples=20, deadline=None)
 @given(data=st.binary(max_size=300), more=st.integers(1, 300))
-def test_round_trip_of_any_bytes(codec: Codec, data: bytes, more: int) -> None:
+def test_round_trip_of_any_bytes(codec: CompressionCodec, data: bytes, more: int) -> None:
     assert decompress(codec.number, compress(codec.name, data * more)) == data * more
 
 
 @pytest.mark.parametrize("codec", CODECS, ids=lambda codec: codec.name)
-def test_the_bound_is_exact(codec: Codec) -> None:
+def test_the_bound_is_exact(codec: CompressionCodec) -> None:
     packed = compress(codec.name, TEXT)
     assert decompress(codec.number, packed, len(TEXT)) == TEXT
     with pytest.raises(CorruptData, match="more than"):
@@ -48,7 +56,7 @@ def test_the_bound_is_exact(codec: Codec) -> None:
 
 
 @pytest.mark.parametrize("codec", PACKED, ids=lambda codec: codec.name)
-def test_a_bomb_costs_no_more_than_its_bound(codec: Codec) -> None:
+def test_a_bomb_costs_no_more_than_its_bound(codec: CompressionCodec) -> None:
     bomb = compress(codec.name, bytes(20 << 20))
     tracemalloc.start()
     try:
@@ -62,7 +70,7 @@ def test_a_bomb_costs_no_more_than_its_bound(codec: Codec) -> None:
 @pytest.mark.parametrize("codec", PACKED, ids=lambda codec: codec.name)
 @settings(max_examples=40, deadline=None)
 @given(data=st.binary(max_size=80))
-def test_any_bytes_unpack_or_are_corrupt(codec: Codec, data: bytes) -> None:
+def test_any_bytes_unpack_or_are_corrupt(codec: CompressionCodec, data: bytes) -> None:
     whole = compress(codec.name, b"some records" * 5)
     for broken in (data, whole[: len(data)], whole[: len(data)] + data, whole + data):
         try:
@@ -72,7 +80,7 @@ def test_any_bytes_unpack_or_are_corrupt(codec: Codec, data: bytes) -> None:
 
 
 @pytest.mark.parametrize("codec", PACKED, ids=lambda codec: codec.name)
-def test_data_that_ends_early_is_corrupt(codec: Codec) -> None:
+def test_data_that_ends_early_is_corrupt(codec: CompressionCodec) -> None:
     packed = compress(codec.name, TEXT)
     for size in (len(packed) - 5, len(packed) // 2, 17):
         with pytest.raises(CorruptData):
@@ -80,7 +88,7 @@ def test_data_that_ends_early_is_corrupt(codec: Codec) -> None:
 
 
 @pytest.mark.parametrize("codec", [codec for codec in PACKED if codec.name != "snappy"], ids=lambda codec: codec.name)
-def test_nothing_is_not_a_stream(codec: Codec) -> None:
+def test_nothing_is_not_a_stream(codec: CompressionCodec) -> None:
     with pytest.raises(CorruptData):
         decompress(codec.number, b"")
 
@@ -137,7 +145,7 @@ def test_codecs_without_levels(name: str) -> None:
 
 
 def test_what_is_too_large_is_told_from_what_is_broken() -> None:
-    with pytest.raises(TooLarge):
+    with pytest.raises(DecompressedSizeExceeded):
         decompress(4, compress("zstd", bytes(1000)), 999)
 
 

@@ -17,7 +17,7 @@ from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol import codec
 from moldau.core.protocol.messages.consumer_protocol import ConsumerProtocolAssignment, ConsumerProtocolSubscription
 from moldau.core.protocol.registry import APIS
-from moldau.core.protocol.schema import Field, schema_of
+from moldau.core.protocol.schema import FieldSpec, schema_of
 from moldau.core.protocol.stored.raft import (
     KRaftVersionRecord,
     LeaderChangeMessage,
@@ -47,7 +47,7 @@ DATA = [
 class KioValues(messages.Values):
     """kio makes enums of error codes and dates or durations of milliseconds: numbers within what those can hold."""
 
-    def number(self, field: Field) -> int:
+    def number(self, field: FieldSpec) -> int:
         if field.name.endswith("error_code"):
             return self.random.choice(list(KioErrorCode)).value
         if field.name.endswith("_ms") or "timestamp" in field.name:

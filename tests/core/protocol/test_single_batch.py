@@ -19,7 +19,7 @@ from moldau.core.protocol.messages.produce import (
     TopicProduceData,
     TopicProduceResponse,
 )
-from moldau.core.protocol.single_batch import IDS_SINCE, SINCE, SingleBatch, appended
+from moldau.core.protocol.single_batch import IDS_SINCE, SINCE, SingleBatchProduce, encode_response
 from tests.support import messages
 
 VERSIONS = range(3, 14)
@@ -40,7 +40,7 @@ def read(decode: Any, data: bytes, start: int = 0) -> Any:
         made, stop = decode(buffer, start, len(buffer))
     except CorruptData:
         return CorruptData
-    return (made.whole() if isinstance(made, SingleBatch) else made), stop
+    return (made.whole() if isinstance(made, SingleBatchProduce) else made), stop
 
 
 def same(version: int, data: bytes, start: int = 0) -> bool:
@@ -61,7 +61,9 @@ def test_one_batch_is_read_as_the_codec_reads_it(version: int, name: str, size: 
     data = codec.encoder(ProduceRequest, version)(request)
     assert same(version, data, start=7)
     made, _ = single_batch.decoder(ProduceRequest, version)(memoryview(data), 0, len(data))
-    assert isinstance(made, SingleBatch) == (0 <= size <= 16_382 and (version >= IDS_SINCE or len(name.encode()) < 63))
+    assert isinstance(made, SingleBatchProduce) == (
+        0 <= size <= 16_382 and (version >= IDS_SINCE or len(name.encode()) < 63)
+    )
 
 
 @pytest.mark.parametrize("version", FLEXIBLE)
@@ -98,9 +100,9 @@ def test_any_other_request_is_the_codecs(version: int) -> None:
 def test_its_answer_is_the_codecs(version: int, name: str) -> None:
     data = codec.encoder(ProduceRequest, version)(request_of(version, name, b"abc", index=7))
     made, _ = single_batch.decoder(ProduceRequest, version)(memoryview(data), 0, len(data))
-    assert isinstance(made, SingleBatch)
+    assert isinstance(made, SingleBatchProduce)
     part = PartitionProduceResponse(7, 0, 1 << 40, 1_700_000_000_000, 12)
     by_id = version >= IDS_SINCE
     topic = TopicProduceResponse("" if by_id else name, ID if by_id else bytes(16), [part])
     encoded = codec.encoder(ProduceResponse, version)(ProduceResponse([topic]))
-    assert appended(made, 1 << 40, 1_700_000_000_000, 12) == encoded
+    assert encode_response(made, 1 << 40, 1_700_000_000_000, 12) == encoded

@@ -21,7 +21,7 @@ from moldau.core.protocol.messages.fetch import (
     PartitionData,
     ReplicaState,
 )
-from moldau.core.protocol.single_fetch import SINCE, SingleFetch, fetched
+from moldau.core.protocol.single_fetch import SINCE, SinglePartitionFetch, encode_response
 from tests.support import messages
 
 VERSIONS = range(4, 19)
@@ -41,7 +41,7 @@ def read(decode: Any, data: bytes, start: int = 0) -> Any:
         made, stop = decode(buffer, start, len(buffer))
     except CorruptData:
         return CorruptData
-    return (made.whole() if isinstance(made, SingleFetch) else made), stop
+    return (made.whole() if isinstance(made, SinglePartitionFetch) else made), stop
 
 
 def same(version: int, data: bytes, start: int = 0) -> bool:
@@ -61,7 +61,9 @@ def test_one_partition_is_read_and_written_as_the_codec_does_it(
     data = codec.encoder(FetchRequest, version)(request)
     assert single_fetch.encoder(version)(request) == data
     assert same(version, data, start=7)
-    assert isinstance(single_fetch.decoder(FetchRequest, version)(memoryview(data), 0, len(data))[0], SingleFetch)
+    assert isinstance(
+        single_fetch.decoder(FetchRequest, version)(memoryview(data), 0, len(data))[0], SinglePartitionFetch
+    )
 
 
 @pytest.mark.parametrize("version", range(SINCE, 19))
@@ -110,6 +112,6 @@ def test_its_answer_is_the_codecs(version: int, size: int) -> None:
     part = PartitionData(3, 0, 1 << 40, 1 << 39, 17, aborted_transactions=None, records=records)
     response = FetchResponse(session_id=99, responses=[FetchableTopicResponse(topic_id=ID, partitions=[part])])
     encode = single_fetch.chunk_encoder(version)
-    answer = fetched(99, ID, 3, (1 << 40, 1 << 39, 17), [records[:5], records[5:]])
+    answer = encode_response(99, ID, 3, (1 << 40, 1 << 39, 17), [records[:5], records[5:]])
     assert answer.sent == size
     assert b"".join(encode(answer)) == b"".join(encode(response)) == codec.encoder(FetchResponse, version)(response)

@@ -20,8 +20,8 @@ from moldau.core.protocol.messages.fetch_snapshot import (
 )
 from moldau.core.protocol.schema import schema_of
 from moldau.core.quorum import election, wire
-from moldau.core.quorum.answering import READER_MS
-from moldau.core.quorum.raft import Ask, LogEnd, Sending
+from moldau.core.quorum.answering import SNAPSHOT_READER_TIMEOUT_MS
+from moldau.core.quorum.raft import LogEnd, RaftRequest, RaftRequestType
 from moldau.core.quorum.voters import ReplicaKey, Voter
 from tests.core.quorum.test_following import cluster, leader_of
 from tests.support import messages
@@ -36,8 +36,8 @@ def follower(world: World) -> Node:
 
 def vote(node: Node, epoch: int, cluster_id: str = CLUSTER) -> tuple[int, int, bool]:
     """Error, epoch and verdict of a node that is asked for its vote."""
-    asked = Sending(Ask.VOTE, Voter(node.key), epoch)
-    request = wire.question(asked, cluster_id, STRANGER, LogEnd(epoch - 1, 1 << 20), ())
+    asked = RaftRequest(RaftRequestType.VOTE, Voter(node.key), epoch)
+    request = wire.election_request(asked, cluster_id, STRANGER, LogEnd(epoch - 1, 1 << 20), ())
     answer = node.quorum.handle(request, 2)
     if answer.error_code:
         return answer.error_code, -1, False
@@ -76,8 +76,8 @@ def test_old_epochs_and_other_clusters_are_refused() -> None:
 
 def test_a_vote_that_was_meant_for_another_directory_is_not_given() -> None:
     node = follower(cluster())
-    asked = Sending(Ask.VOTE, Voter(ReplicaKey(node.id, b"x" * 16)), 50)
-    answer = node.quorum.handle(wire.question(asked, CLUSTER, STRANGER, LogEnd(9, 9), ()), 2)
+    asked = RaftRequest(RaftRequestType.VOTE, Voter(ReplicaKey(node.id, b"x" * 16)), 50)
+    answer = node.quorum.handle(wire.election_request(asked, CLUSTER, STRANGER, LogEnd(9, 9), ()), 2)
     (partition,) = answer.topics[0].partitions
     assert (partition.error_code, partition.vote_granted) == (ErrorCode.INVALID_VOTER_KEY, False)
 
@@ -86,8 +86,8 @@ def test_nobody_hears_that_it_leads_when_it_does_not_know() -> None:
     """A voter whose disk was replaced has forgotten its epoch."""
     world = cluster()
     leader = leader_of(world)
-    asked = Sending(Ask.PRE_VOTE, Voter(follower(world).key), 0)
-    request = wire.question(asked, CLUSTER, leader.key, LogEnd(0, 0), ())
+    asked = RaftRequest(RaftRequestType.PRE_VOTE, Voter(follower(world).key), 0)
+    request = wire.election_request(asked, CLUSTER, leader.key, LogEnd(0, 0), ())
     answer = wire.leadership_of(follower(world).quorum.handle(request, 2), "CONTROLLER")
     assert answer == (leader.quorum.epoch, -1, ())
 
@@ -98,11 +98,11 @@ def test_nobody_hears_that_it_leads_the_epoch_that_it_has_just_heard_of() -> Non
     leader, other = leader_of(world), follower(world)
     epoch = leader.quorum.epoch
     limits = {"max_wait_ms": 0, "max_bytes": 1}
-    asked = Sending(Ask.PRE_VOTE, Voter(other.key), epoch)
+    asked = RaftRequest(RaftRequestType.PRE_VOTE, Voter(other.key), epoch)
     for request, version in (
-        (wire.question(asked, CLUSTER, leader.key, LogEnd(0, 0), ()), 2),
-        (wire.fetching(CLUSTER, leader.key, epoch, LogEnd(0, 0), 0, 0, **limits), 18),
-        (wire.fetching_snapshot(CLUSTER, leader.key, epoch, FIRST, 0, 1), 1),
+        (wire.election_request(asked, CLUSTER, leader.key, LogEnd(0, 0), ()), 2),
+        (wire.fetch_request(CLUSTER, leader.key, epoch, LogEnd(0, 0), 0, 0, **limits), 18),
+        (wire.fetch_snapshot_request(CLUSTER, leader.key, epoch, FIRST, 0, 1), 1),
     ):
         assert wire.leadership_of(other.quorum.handle(request, version), "CONTROLLER") == (epoch, -1, ())
 
@@ -115,7 +115,7 @@ def test_nobody_hears_of_a_leader_without_where_it_is() -> None:
     leader.stop(power=False)
     leader.start()
     answer = leader.quorum.handle(
-        wire.fetching(CLUSTER, STRANGER, epoch, LogEnd(0, 0), 0, 0, max_wait_ms=0, max_bytes=1), 18
+        wire.fetch_request(CLUSTER, STRANGER, epoch, LogEnd(0, 0), 0, 0, max_wait_ms=0, max_bytes=1), 18
     )
     assert leader.quorum.raft.leader_id == leader.id
     assert wire.leadership_of(answer, "CONTROLLER") == (epoch, -1, ())
@@ -124,7 +124,7 @@ def test_nobody_hears_of_a_leader_without_where_it_is() -> None:
 def fetch(node: Node, offset: int, epoch: int, wait_ms: int = 0) -> FetchResponse | Pending[FetchResponse]:
     end = LogEnd(epoch, offset)
     limits = {"max_wait_ms": wait_ms, "max_bytes": 1 << 20}
-    request = wire.fetching(CLUSTER, STRANGER, node.quorum.epoch, end, 0, node.quorum.high_watermark, **limits)
+    request = wire.fetch_request(CLUSTER, STRANGER, node.quorum.epoch, end, 0, node.quorum.high_watermark, **limits)
     answer: FetchResponse | Pending[FetchResponse] = node.quorum.handle(request, 18)
     return answer
 
@@ -159,7 +159,7 @@ def test_what_a_fetch_commits_is_committed_at_once() -> None:
     assert quorum.high_watermark < quorum.end_offset
     end = LogEnd(quorum.epoch, quorum.end_offset)
     limits = {"max_wait_ms": 500, "max_bytes": 1 << 20}
-    quorum.handle(wire.fetching(CLUSTER, other.key, quorum.epoch, end, 0, quorum.high_watermark, **limits), 18)
+    quorum.handle(wire.fetch_request(CLUSTER, other.key, quorum.epoch, end, 0, quorum.high_watermark, **limits), 18)
     assert leader.machine.offset == quorum.end_offset
 
 
@@ -292,7 +292,7 @@ def test_a_snapshot_that_nobody_reads_any_more_goes() -> None:
         assert leader.quorum.snapshot is not None
         assert leader.quorum.snapshots.ids() == [leader.quorum.snapshot]
         fetch_piece(leader, leader.quorum.snapshot, 0, 10)
-        world.run(READER_MS)
+        world.run(SNAPSHOT_READER_TIMEOUT_MS)
 
 
 APIS = ("Vote", "BeginQuorumEpoch", "EndQuorumEpoch", "Fetch", "FetchSnapshot")

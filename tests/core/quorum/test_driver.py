@@ -8,14 +8,14 @@ from typing import Any, cast
 import pytest
 
 from moldau.core.base.errors import ErrorCode, InvariantBroken, Refusal, StorageError
-from moldau.core.base.workers import Done, Work
+from moldau.core.base.workers import DoneCallback, Work
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.protocol.stored.raft import VotersRecord
 from moldau.core.quorum import election, snapshot
 from moldau.core.quorum.config import QuorumConfig
 from moldau.core.quorum.driver import QuorumDriver
 from moldau.core.quorum.election import ElectionState
-from moldau.core.quorum.entries import ControlType, Entry, control_batch, read_entries
+from moldau.core.quorum.entries import ControlType, LogEntry, control_batch, read_entries
 from moldau.core.quorum.snapshot import SnapshotId
 from moldau.core.quorum.voters import ReplicaKey, Voter, VoterSet, to_record
 from tests.support.manual_log import DIRECTORY, Node
@@ -30,11 +30,11 @@ class Machine:
         self.replayed: list[bytes] = []
         self.led: list[int] = []
 
-    def restore(self, entries: Iterator[Entry]) -> None:
+    def restore(self, entries: Iterator[LogEntry]) -> None:
         self.replayed = []
         self.replay(entries)
 
-    def replay(self, entries: Iterable[Entry]) -> None:
+    def replay(self, entries: Iterable[LogEntry]) -> None:
         self.replayed += [value for entry in entries for value in entry.values]
 
     def lead(self, epoch: int) -> None:
@@ -54,9 +54,9 @@ class LateWorker:
     """Runs work when told."""
 
     def __init__(self) -> None:
-        self.queue: list[tuple[Work, Done]] = []
+        self.queue: list[tuple[Work, DoneCallback]] = []
 
-    def submit(self, work: Work, done: Done) -> None:
+    def submit(self, work: Work, done: DoneCallback) -> None:
         self.queue.append((work, done))
 
     def close(self) -> None:

@@ -7,13 +7,13 @@ import pytest
 from moldau.core.base.errors import CorruptData
 from moldau.core.protocol.batch import Record, build_batch
 from moldau.core.protocol.stored.raft import KRaftVersionRecord, LeaderChangeMessage
-from moldau.core.quorum.entries import ControlType, Entry, control_batch, data_batch, read_entries
+from moldau.core.quorum.entries import ControlType, LogEntry, control_batch, data_batch, read_entries
 from moldau.core.quorum.voters import leader_change_voters
 
 
 def test_values_come_back_with_where_they_stand() -> None:
     batch = data_batch([b"a", b"bc"], 10, 3, 1234)
-    assert list(read_entries(batch)) == [Entry(11, 3, 1234, [b"a", b"bc"], ())]
+    assert list(read_entries(batch)) == [LogEntry(11, 3, 1234, [b"a", b"bc"], ())]
 
 
 def test_control_records_come_back_as_messages() -> None:

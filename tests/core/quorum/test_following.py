@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from moldau.core.base.errors import CorruptData
-from moldau.core.quorum.raft import Role
+from moldau.core.quorum.raft import RaftRole
 from moldau.core.quorum.snapshot import SnapshotId, encode
 from tests.support.quorum_simulation import DIRECTORY, Broken, Node, World
 
@@ -52,7 +52,7 @@ def test_a_leader_that_is_about_to_stop_is_replaced_at_once() -> None:
     world.run(50)
     assert leader_of(world) is not first
     world.run(10_000)
-    assert first.quorum.raft.role is not Role.LEADER  # it does not stand again, however long its end takes
+    assert first.quorum.raft.role is not RaftRole.LEADER  # it does not stand again, however long its end takes
 
 
 def test_what_a_leader_alone_had_is_cut_off() -> None:
@@ -66,7 +66,7 @@ def test_what_a_leader_alone_had_is_cut_off() -> None:
     leader_of(world).machine.append(b"this is kept")
     world.heal()
     world.run(3000)
-    assert first.quorum.raft.role is Role.FOLLOWER
+    assert first.quorum.raft.role is RaftRole.FOLLOWER
     assert len({node.machine.state for node in world.nodes.values()}) == 1
 
 

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from moldau.core.quorum.progress import OBSERVER_SESSION_MS, Progress
+from moldau.core.quorum.progress import OBSERVER_SESSION_MS, LeaderState
 from moldau.core.quorum.voters import ReplicaKey, Voter, VoterSet
 
 KEYS = {id: ReplicaKey(id, bytes([id]) * 16) for id in range(1, 6)}
 VOTERS = VoterSet(tuple(Voter(KEYS[id]) for id in (1, 2, 3)))
 
 
-def progress(epoch_start: int = 10) -> Progress:
-    return Progress(KEYS[1], epoch_start, 0)
+def progress(epoch_start: int = 10) -> LeaderState:
+    return LeaderState(KEYS[1], epoch_start, 0)
 
 
 def test_a_majority_commits_and_only_in_the_leaders_epoch() -> None:

@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from moldau.core.quorum.election import ElectionState
-from moldau.core.quorum.raft import SUCCESSION_MS, Ask, LogEnd, Raft, Ready, Role, Timing
+from moldau.core.quorum.raft import SUCCESSION_MS, LogEnd, Raft, RaftActions, RaftRequestType, RaftRole, RaftTimeouts
 from moldau.core.quorum.voters import ReplicaKey, Voter, VoterEndpoint, VoterSet
 
 KEYS = {id: ReplicaKey(id, bytes([id]) * 16) for id in range(1, 6)}
 HERE = (VoterEndpoint("CONTROLLER", "here", 1),)
-TIMING = Timing()
+TIMING = RaftTimeouts()
 
 
 def replica(voters: int = 3, election: ElectionState | None = None, end: LogEnd | None = None, me: int = 1) -> Raft:
@@ -37,7 +37,7 @@ def leader() -> Raft:
     return raft
 
 
-def asks(ready: Ready) -> list[tuple[Ask, int]]:
+def asks(ready: RaftActions) -> list[tuple[RaftRequestType, int]]:
     return [(sending.ask, sending.to.key.id) for sending in ready.sending]
 
 
@@ -50,19 +50,19 @@ def test_an_election_asks_first_whether_it_can_be_won() -> None:
     raft = replica()
     assert raft.deadline_ms == TIMING.election_timeout_ms
     raft.tick(raft.deadline_ms - 1)
-    assert raft.role is Role.UNATTACHED
+    assert raft.role is RaftRole.UNATTACHED
     raft.tick(raft.deadline_ms)
     ready = raft.take()
-    assert asks(ready) == [(Ask.PRE_VOTE, 2), (Ask.PRE_VOTE, 3)]
+    assert asks(ready) == [(RaftRequestType.PRE_VOTE, 2), (RaftRequestType.PRE_VOTE, 3)]
     assert (raft.epoch, ready.election) == (0, None)  # nobody is disturbed by it
     raft.on_vote_response(ready.sending[0], 1000, granted=True)
     ready = raft.take()
-    assert asks(ready) == [(Ask.VOTE, 2), (Ask.VOTE, 3)]
+    assert asks(ready) == [(RaftRequestType.VOTE, 2), (RaftRequestType.VOTE, 3)]
     assert ready.election == ElectionState(1, -1, 1, KEYS[1].directory_id)  # kept before it is sent
     raft.on_vote_response(ready.sending[1], 1000, granted=True)
     ready = raft.take()
     assert (ready.election, ready.opening) == (ElectionState(1, 1), (1, 3))
-    assert asks(ready) == [(Ask.BEGIN_EPOCH, 2), (Ask.BEGIN_EPOCH, 3)]
+    assert asks(ready) == [(RaftRequestType.BEGIN_EPOCH, 2), (RaftRequestType.BEGIN_EPOCH, 3)]
 
 
 def test_an_answer_to_an_older_question_counts_for_nothing() -> None:
@@ -71,7 +71,7 @@ def test_an_answer_to_an_older_question_counts_for_nothing() -> None:
     (old, _) = raft.take().sending
     raft.observe_leader(5, -1, (), 1000)
     raft.on_vote_response(old, 1000, granted=True)
-    assert (raft.role, raft.epoch) == (Role.UNATTACHED, 5)
+    assert (raft.role, raft.epoch) == (RaftRole.UNATTACHED, 5)
 
 
 def test_a_request_that_failed_is_sent_again() -> None:
@@ -81,14 +81,14 @@ def test_a_request_that_failed_is_sent_again() -> None:
     raft.on_request_failed(first, 1000)
     assert raft.deadline_ms == 1000 + TIMING.retry_backoff_ms
     raft.tick(raft.deadline_ms)
-    assert asks(raft.take()) == [(Ask.PRE_VOTE, 2)]
+    assert asks(raft.take()) == [(RaftRequestType.PRE_VOTE, 2)]
 
 
 def test_a_voter_that_knows_no_pre_votes_is_asked_for_a_vote() -> None:
     raft = replica()
     raft.tick(1000)
     raft.on_request_failed(raft.take().sending[0], 1000, knows=False)
-    assert (raft.role, raft.epoch) == (Role.CANDIDATE, 1)
+    assert (raft.role, raft.epoch) == (RaftRole.CANDIDATE, 1)
 
 
 def test_one_vote_an_epoch() -> None:
@@ -126,10 +126,10 @@ def test_a_leader_that_is_silent_is_replaced() -> None:
     raft.fetched(100)
     assert raft.deadline_ms == 100 + TIMING.fetch_timeout_ms
     raft.tick(raft.deadline_ms)
-    assert raft.role is Role.PROSPECTIVE
+    assert raft.role is RaftRole.PROSPECTIVE
     for sending in raft.take().sending:
         raft.on_vote_response(sending, 3000, granted=False)
-    assert (raft.role, raft.leader_id) == (Role.FOLLOWER, 3)  # the others still hear it
+    assert (raft.role, raft.leader_id) == (RaftRole.FOLLOWER, 3)  # the others still hear it
 
 
 def test_a_leader_whose_process_is_gone_is_replaced_without_a_pre_vote() -> None:
@@ -142,7 +142,7 @@ def test_a_leader_whose_process_is_gone_is_replaced_without_a_pre_vote() -> None
         raft.take()
     assert (second.deadline_ms, third.deadline_ms) == (50, 50 + SUCCESSION_MS)
     second.tick(50)
-    assert (second.role, second.epoch) == (Role.CANDIDATE, 3)
+    assert (second.role, second.epoch) == (RaftRole.CANDIDATE, 3)
     assert third.vote(KEYS[2], 3, LogEnd(0, 0), 60, pre_vote=False)
 
 
@@ -151,13 +151,13 @@ def test_a_leader_that_was_never_reached_is_not_taken_for_gone() -> None:
     raft.observe_leader(2, 3, HERE, 0)
     raft.on_leader_exited(50)
     raft.tick(1000)
-    assert raft.role is Role.FOLLOWER
+    assert raft.role is RaftRole.FOLLOWER
 
 
 def test_a_candidate_does_not_go_on_after_a_restart() -> None:
     """It was voted for with a log that may be shorter now."""
     raft = replica(election=ElectionState(4, -1, 1, KEYS[1].directory_id))
-    assert (raft.role, raft.take().sending) == (Role.UNATTACHED, [])
+    assert (raft.role, raft.take().sending) == (RaftRole.UNATTACHED, [])
     assert not raft.vote(KEYS[2], 4, LogEnd(9, 9), 0, pre_vote=False)
 
 
@@ -165,11 +165,11 @@ def test_who_led_an_epoch_never_leads_it_again() -> None:
     """Records may be lost that were given out with this epoch."""
     raft = replica(election=ElectionState(4, 1))
     ready = raft.take()
-    assert raft.role is Role.RESIGNED
-    assert asks(ready) == [(Ask.END_EPOCH, 2), (Ask.END_EPOCH, 3)]
+    assert raft.role is RaftRole.RESIGNED
+    assert asks(ready) == [(RaftRequestType.END_EPOCH, 2), (RaftRequestType.END_EPOCH, 3)]
     assert not raft.vote(KEYS[2], 4, LogEnd(0, 0), 0, pre_vote=False)
     raft.tick(raft.deadline_ms)
-    assert (raft.role, raft.epoch, raft.take().election) == (Role.UNATTACHED, 5, ElectionState(5))
+    assert (raft.role, raft.epoch, raft.take().election) == (RaftRole.UNATTACHED, 5, ElectionState(5))
 
 
 def test_a_vote_survives_a_restart() -> None:
@@ -186,7 +186,7 @@ def test_a_leader_without_a_majority_resigns() -> None:
         raft.tick(now_ms)
     assert raft.take().election is None
     raft.tick(8000 + 3 * TIMING.fetch_timeout_ms // 2)
-    assert raft.role is Role.RESIGNED
+    assert raft.role is RaftRole.RESIGNED
     (to_second, _) = raft.take().sending
     assert to_second.successors == (KEYS[2], KEYS[3])
 
@@ -199,7 +199,7 @@ def test_successors_stand_in_their_order() -> None:
     raft.on_end_epoch(3, [KEYS[1]], 10)
     assert raft.deadline_ms == 10
     raft.tick(10)
-    assert raft.role is Role.CANDIDATE  # nobody is disturbed: the others may not have heard of it yet
+    assert raft.role is RaftRole.CANDIDATE  # nobody is disturbed: the others may not have heard of it yet
 
 
 def test_a_lost_election_is_tried_again_after_a_while_that_grows() -> None:
@@ -210,7 +210,7 @@ def test_a_lost_election_is_tried_again_after_a_while_that_grows() -> None:
             raft.on_vote_response(sending, 1000, granted=False)
         waits.append(raft.deadline_ms - 1000)
         raft.tick(raft.deadline_ms)
-        assert raft.role is Role.PROSPECTIVE
+        assert raft.role is RaftRole.PROSPECTIVE
         raft.on_vote_response(raft.take().sending[0], 1000, granted=True)
     assert all(wait_ms < TIMING.election_timeout_ms for wait_ms in waits)
 
@@ -227,7 +227,7 @@ def test_observers_follow_and_never_stand() -> None:
     raft.observe_leader(2, 3, HERE, 0)
     raft.on_leader_exited(0)
     raft.tick(1 << 40)
-    assert (raft.role, raft.epoch) == (Role.FOLLOWER, 2)
+    assert (raft.role, raft.epoch) == (RaftRole.FOLLOWER, 2)
 
 
 def test_an_observer_that_becomes_a_voter_late_stands_all_the_same() -> None:

@@ -8,7 +8,7 @@ import pytest
 
 from moldau.core.base.errors import ErrorCode, StorageError
 from moldau.core.quorum import self_formatted, wire
-from moldau.core.quorum.raft import Ask, LogEnd, Sending
+from moldau.core.quorum.raft import LogEnd, RaftRequest, RaftRequestType
 from moldau.core.quorum.voters import ReplicaKey, Voter
 from tests.core.quorum.test_committed import stopped_cluster, wipe
 from tests.support.quorum_simulation import CLUSTER, DIRECTORY, Broken, Node, World
@@ -64,17 +64,24 @@ def founder(*, by_itself: bool = True) -> Node:
     return node
 
 
-def asking(ask: Ask, cluster_id: str, to: int = 1) -> Any:
-    return wire.question(Sending(ask, Voter(ReplicaKey(to, b"d" * 16)), 5), cluster_id, STRANGER, LogEnd(4, 9), ())
+def asking(ask: RaftRequestType, cluster_id: str, to: int = 1) -> Any:
+    return wire.election_request(
+        RaftRequest(ask, Voter(ReplicaKey(to, b"d" * 16)), 5), cluster_id, STRANGER, LogEnd(4, 9), ()
+    )
 
 
 def fetching(cluster_id: str, offset: int) -> Any:
-    return wire.fetching(cluster_id, STRANGER, 1, LogEnd(1, offset), 0, 0, max_wait_ms=0, max_bytes=100)
+    return wire.fetch_request(cluster_id, STRANGER, 1, LogEnd(1, offset), 0, 0, max_wait_ms=0, max_bytes=100)
 
 
 @pytest.mark.parametrize(
     "claim",
-    [asking(Ask.BEGIN_EPOCH, "old"), asking(Ask.PRE_VOTE, "old"), asking(Ask.BEGIN_EPOCH, CLUSTER), fetching("old", 9)],
+    [
+        asking(RaftRequestType.BEGIN_EPOCH, "old"),
+        asking(RaftRequestType.PRE_VOTE, "old"),
+        asking(RaftRequestType.BEGIN_EPOCH, CLUSTER),
+        fetching("old", 9),
+    ],
 )
 def test_a_claimed_node_stops_and_does_not_start_again(claim: Any) -> None:
     node = founder()
@@ -89,8 +96,8 @@ def test_other_requests_of_a_foreign_cluster_are_only_rejected() -> None:
     joined = founder()
     joined.quorum.handle(fetching(CLUSTER, 0), 18)
     for node, request in [
-        (founder(by_itself=False), asking(Ask.BEGIN_EPOCH, "old")),
-        (founder(), asking(Ask.BEGIN_EPOCH, "old", to=7)),
+        (founder(by_itself=False), asking(RaftRequestType.BEGIN_EPOCH, "old")),
+        (founder(), asking(RaftRequestType.BEGIN_EPOCH, "old", to=7)),
         (founder(), fetching("old", 0)),
         (joined, fetching("old", 9)),
     ]:

@@ -11,7 +11,7 @@ import pytest
 
 from moldau.core.quorum import election
 from moldau.core.quorum.driver import QuorumDriver
-from moldau.core.quorum.progress import Progress
+from moldau.core.quorum.progress import LeaderState
 from moldau.core.quorum.raft import Raft
 from moldau.core.quorum.voters import VoterSet
 from tests.conftest import Result
@@ -76,23 +76,23 @@ def _vote_for_shorter_logs(patch: pytest.MonkeyPatch) -> None:
 
 def _commit_for_predecessors(patch: pytest.MonkeyPatch) -> None:
     """A leader counts who has the records of earlier epochs, and commits them by that."""
-    begin: Any = Progress.__init__
+    begin: Any = LeaderState.__init__
 
-    def early(progress: Progress, me: Any, _epoch_start: int, now_ms: int) -> None:
+    def early(progress: LeaderState, me: Any, _epoch_start: int, now_ms: int) -> None:
         begin(progress, me, -1, now_ms)
 
-    patch.setattr(Progress, "__init__", early)
+    patch.setattr(LeaderState, "__init__", early)
 
 
 def _let_the_watermark_go_back(patch: pytest.MonkeyPatch) -> None:
-    def agree(progress: Progress, voters: VoterSet) -> bool:
+    def agree(progress: LeaderState, voters: VoterSet) -> bool:
         agreed = voters.majority_offset({each.key.id: progress.voter(each.key).end_offset for each in voters.voters})
         moved = agreed > progress.epoch_start and agreed != progress.high_watermark
         if moved:
             progress.high_watermark = agreed
         return moved
 
-    patch.setattr(Progress, "update_high_watermark", agree)
+    patch.setattr(LeaderState, "update_high_watermark", agree)
 
 
 @pytest.mark.parametrize(

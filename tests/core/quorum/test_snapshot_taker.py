@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from moldau.core.base.clock import ManualClock
-from moldau.core.base.workers import InlineWorker
+from moldau.core.base.workers import InlineExecutor
 from moldau.core.quorum import snapshot_taker
-from moldau.core.quorum.host import Host
+from moldau.core.quorum.host import QuorumEnvironment
 from moldau.core.quorum.snapshot import SnapshotId, SnapshotStore
-from moldau.core.quorum.snapshot_taker import SnapshotTaker
+from moldau.core.quorum.snapshot_taker import SnapshotGenerator
 from moldau.core.quorum.voters import VoterSet
 from tests.support.manual_log import Deferred
 from tests.support.memory_files import MemoryFiles
@@ -17,10 +17,10 @@ from tests.support.memory_files import MemoryFiles
 ID = SnapshotId(5, 1)
 
 
-def taker(files: MemoryFiles, deferred: Deferred, taken: list[SnapshotId]) -> SnapshotTaker:
+def taker(files: MemoryFiles, deferred: Deferred, taken: list[SnapshotId]) -> SnapshotGenerator:
     files.make_directory("/d")
-    host = Host(files, ManualClock(), InlineWorker(), deferred)
-    return SnapshotTaker(SnapshotStore(files, "/d"), host, 100, taken.append)
+    host = QuorumEnvironment(files, ManualClock(), InlineExecutor(), deferred)
+    return SnapshotGenerator(SnapshotStore(files, "/d"), host, 100, taken.append)
 
 
 def test_one_is_due_after_enough_bytes_and_not_while_another_is_written() -> None:

@@ -12,9 +12,9 @@ from moldau.core.protocol.messages.fetch import PartitionData
 from moldau.core.protocol.messages.fetch_snapshot import PartitionSnapshot
 from moldau.core.quorum import wire
 from moldau.core.quorum.voters import VoterEndpoint
-from moldau.core.quorum.wire import Leadership
+from moldau.core.quorum.wire import QuorumLeadership
 
-LEADER = Leadership(7, 3, (VoterEndpoint("OTHER", "o", 1), VoterEndpoint("CONTROLLER", "here", 9093)))
+LEADER = QuorumLeadership(7, 3, (VoterEndpoint("OTHER", "o", 1), VoterEndpoint("CONTROLLER", "here", 9093)))
 
 
 def sent(message: Any, version: int) -> Any:
@@ -26,12 +26,12 @@ def sent(message: Any, version: int) -> Any:
 @pytest.mark.parametrize(
     ("answer", "versions", "names_leader_since"),
     [
-        (lambda version: wire.voted(ErrorCode.NONE, LEADER, "CONTROLLER", version, granted=True), range(3), 1),
-        (lambda version: wire.begun(ErrorCode.NONE, LEADER, "CONTROLLER", version), range(2), 1),
-        (lambda version: wire.ended(ErrorCode.NONE, LEADER, "CONTROLLER", version), range(2), 1),
-        (lambda version: wire.fetched(PartitionData(0), LEADER, "CONTROLLER", version), range(12, 19), 17),
+        (lambda version: wire.vote_response(ErrorCode.NONE, LEADER, "CONTROLLER", version, granted=True), range(3), 1),
+        (lambda version: wire.begin_epoch_response(ErrorCode.NONE, LEADER, "CONTROLLER", version), range(2), 1),
+        (lambda version: wire.end_epoch_response(ErrorCode.NONE, LEADER, "CONTROLLER", version), range(2), 1),
+        (lambda version: wire.fetch_response(PartitionData(0), LEADER, "CONTROLLER", version), range(12, 19), 17),
         (
-            lambda version: wire.snapshot_fetched(
+            lambda version: wire.fetch_snapshot_response(
                 PartitionSnapshot(0, unaligned_records=b""), LEADER, "CONTROLLER", version
             ),
             range(2),
@@ -43,11 +43,11 @@ def test_answers_name_the_leader(answer: Any, versions: range, names_leader_sinc
     for version in versions:
         leads = wire.leadership_of(sent(answer(version), version), "CONTROLLER")
         where = LEADER.endpoints[1:] if version >= names_leader_since else ()
-        assert leads == Leadership(7, 3, where)
+        assert leads == QuorumLeadership(7, 3, where)
 
 
 def test_what_is_about_another_topic_is_nothing_to_a_replica() -> None:
-    answer = wire.begun(ErrorCode.NONE, LEADER, "CONTROLLER", 1)
+    answer = wire.begin_epoch_response(ErrorCode.NONE, LEADER, "CONTROLLER", 1)
     answer.topics[0].topic_name = "t"
     assert wire.partition_of(answer) is None
     answer.topics = []

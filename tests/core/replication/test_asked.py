@@ -8,8 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from moldau.core.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse
-from moldau.core.replication.asked import AskedSession, Key
-from moldau.core.replication.fetch_sessions import FetchSession, FetchSessions
+from moldau.core.replication.asked import FetchSessionClient, Key
+from moldau.core.replication.fetch_sessions import FetchSession, FetchSessionCache
 
 ORDERS, PAYMENTS = b"o" * 16, b"p" * 16
 
@@ -18,7 +18,7 @@ def part(key: Key) -> FetchPartition:
     return FetchPartition(key[1], fetch_offset=5)
 
 
-def named(asked: AskedSession) -> tuple[int, int, list[Key], list[Key]]:
+def named(asked: FetchSessionClient) -> tuple[int, int, list[Key], list[Key]]:
     """The next request: session id, epoch, partitions, forgotten ones."""
     request = FetchRequest()
     asked.fill_request(request, part)
@@ -28,7 +28,7 @@ def named(asked: AskedSession) -> tuple[int, int, list[Key], list[Key]]:
 
 
 def test_only_news_are_named() -> None:
-    asked = AskedSession()
+    asked = FetchSessionClient()
     asked.want((ORDERS, 0))
     asked.want((PAYMENTS, 3))
     assert named(asked) == (0, 0, [(ORDERS, 0), (PAYMENTS, 3)], [])
@@ -42,7 +42,7 @@ def test_only_news_are_named() -> None:
 
 
 def test_after_a_failure_everything_is_named_again_and_the_old_session_ends() -> None:
-    asked = AskedSession()
+    asked = FetchSessionClient()
     asked.want((ORDERS, 0))
     named(asked)
     asked.answered(FetchResponse(session_id=77))
@@ -53,7 +53,7 @@ def test_after_a_failure_everything_is_named_again_and_the_old_session_ends() ->
 
 
 def test_a_leader_without_room_for_a_session_is_told_everything_each_time() -> None:
-    asked = AskedSession()
+    asked = FetchSessionClient()
     asked.want((ORDERS, 0))
     for _ in range(3):
         assert named(asked) == (0, 0, [(ORDERS, 0)], [])
@@ -66,8 +66,8 @@ KEYS = [(ORDERS, 0), (ORDERS, 1), (PAYMENTS, 0)]
 @given(st.lists(st.tuples(st.sampled_from(["want", "forget", "ask", "fail"]), st.sampled_from(KEYS)), max_size=40))
 def test_the_leader_always_knows_what_is_wanted(steps: list[tuple[str, Key]]) -> None:
     numbers = iter(range(1, 1000))
-    sessions = FetchSessions(100, 1 << 20, lambda size: next(numbers).to_bytes(size, "big"))
-    asked, wanted = AskedSession(), set[Key]()
+    sessions = FetchSessionCache(100, 1 << 20, lambda size: next(numbers).to_bytes(size, "big"))
+    asked, wanted = FetchSessionClient(), set[Key]()
     actions: dict[str, Callable[[Key], object]] = {"want": asked.want, "forget": asked.forget}
     for action, key in [*steps, ("ask", KEYS[0])]:
         if action in actions:
@@ -84,7 +84,7 @@ def test_the_leader_always_knows_what_is_wanted(steps: list[tuple[str, Key]]) ->
             assert bool(asked) == bool(wanted)
 
 
-def serve(sessions: FetchSessions, request: FetchRequest) -> FetchSession:
+def serve(sessions: FetchSessionCache, request: FetchRequest) -> FetchSession:
     """What a leader remembers after `request`."""
     if request.session_epoch == 0:
         sessions.remove(request.session_id)

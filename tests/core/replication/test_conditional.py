@@ -6,12 +6,12 @@ import pytest
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.log.config import KEY_VERSION, LogConfig
-from moldau.core.log.producers import Duplicate
+from moldau.core.log.producers import DuplicateBatch
 from moldau.core.log.versions import keeping
 from moldau.core.log.versions.index import VersionIndex
 from moldau.core.replication.conditional import ConditionalLog
 from tests.support.conditional_life import WRONG, Caught, Life
-from tests.support.log_rig import Rig
+from tests.support.log_rig import LogRig
 from tests.support.versioned import versioned_batch
 
 LIVES = 40
@@ -27,7 +27,7 @@ def _saved_often(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_a_partition_that_is_taken_over_is_loaded_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(keeping, "SLICE_BYTES", 1)
-    rig = Rig(defaults=LogConfig(append_condition=KEY_VERSION))
+    rig = LogRig(defaults=LogConfig(append_condition=KEY_VERSION))
     before = ConditionalLog(rig.log(), 1, rig.chores.submit)
     for version in (1, 2, 3):
         before.append(versioned_batch([("a", version)]), 1)
@@ -41,7 +41,7 @@ def test_a_partition_that_is_taken_over_is_loaded_in_slices(monkeypatch: pytest.
         rig.chores.run(1)
     rig.settle()
     assert appends.append(follows, 2) == 3
-    assert isinstance(appends.append(follows, 2), Duplicate | Refusal)
+    assert isinstance(appends.append(follows, 2), DuplicateBatch | Refusal)
 
 
 def test_the_index_is_a_function_of_the_log_after_every_step() -> None:

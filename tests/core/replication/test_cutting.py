@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from moldau.core.log.epochs import LeaderEpochs
-from moldau.core.replication.cutting import Step, Way, after_out_of_range, where_to_cut
+from moldau.core.log.epochs import LeaderEpochCache
+from moldau.core.replication.cutting import OutOfRangeAction, OutOfRangeStep, after_out_of_range, truncation_offset
 
 
 @pytest.mark.parametrize(
@@ -21,11 +21,11 @@ from moldau.core.replication.cutting import Step, Way, after_out_of_range, where
     ],
 )
 def test_where_to_cut(entries: list[tuple[int, int]], end: int, leader: tuple[int, int], cut: int) -> None:
-    assert where_to_cut(LeaderEpochs(entries), end, *leader) == cut
+    assert truncation_offset(LeaderEpochCache(entries), end, *leader) == cut
 
 
-def epochs_of(log: list[int]) -> LeaderEpochs:
-    found = LeaderEpochs()
+def epochs_of(log: list[int]) -> LeaderEpochCache:
+    found = LeaderEpochCache()
     for offset, epoch in enumerate(log):
         found.assign(epoch, offset)
     return found
@@ -48,7 +48,7 @@ def test_logs_are_cut_to_just_what_they_have_in_common(common: list[int], mine: 
         known, end = leader_epochs.end_offset_for(epochs.latest, len(leader), 10)
         if known == epochs.latest and end >= len(follower):
             break  # the leader sends what follows
-        cut = where_to_cut(epochs, len(follower), known, end)
+        cut = truncation_offset(epochs, len(follower), known, end)
         assert cut < len(follower), "nothing was cut, and the leader would say the same again"
         del follower[cut:]
     assert follower == sorted(common)
@@ -57,11 +57,11 @@ def test_logs_are_cut_to_just_what_they_have_in_common(common: list[int], mine: 
 @pytest.mark.parametrize(
     ("end", "leader_start", "leader_end", "step"),
     [
-        (10, 0, 7, Step(Way.CUT, 7)),
-        (10, 12, 30, Step(Way.ANEW, 12)),
-        (10, 5, 30, Step(Way.GO_ON, 10)),
-        (10, 10, 10, Step(Way.GO_ON, 10)),
+        (10, 0, 7, OutOfRangeStep(OutOfRangeAction.CUT, 7)),
+        (10, 12, 30, OutOfRangeStep(OutOfRangeAction.ANEW, 12)),
+        (10, 5, 30, OutOfRangeStep(OutOfRangeAction.GO_ON, 10)),
+        (10, 10, 10, OutOfRangeStep(OutOfRangeAction.GO_ON, 10)),
     ],
 )
-def test_after_out_of_range(end: int, leader_start: int, leader_end: int, step: Step) -> None:
+def test_after_out_of_range(end: int, leader_start: int, leader_end: int, step: OutOfRangeStep) -> None:
     assert after_out_of_range(end, leader_start, leader_end) == step

@@ -24,8 +24,8 @@ from moldau.core.replication.fetch_sessions import (
     PARTITION_BYTES,
     SESSION_BYTES,
     FetchSession,
-    FetchSessions,
-    Place,
+    FetchSessionCache,
+    RequestedPartition,
     SessionPartition,
     next_epoch,
 )
@@ -99,8 +99,8 @@ class Sessions(RuleBasedStateMachine):
     @initialize()
     def begin(self) -> None:
         self.hosted = {key: Hosted() for key in KEYS}
-        self.sessions = FetchSessions(10, 1 << 20, lambda size: bytes([1] * size))
-        places: list[Place] = [("orders", bytes(16), FetchPartition(0))]
+        self.sessions = FetchSessionCache(10, 1 << 20, lambda size: bytes([1] * size))
+        places: list[RequestedPartition] = [("orders", bytes(16), FetchPartition(0))]
         session = self.sessions.create(places, 0, by_id=False)
         assert session is not None
         self.session = session
@@ -170,7 +170,7 @@ TestSessions = Sessions.TestCase
 TestSessions.settings = settings(max_examples=60, stateful_step_count=25, deadline=None)
 
 
-def made(sessions: FetchSessions, size: int, now_ms: int) -> FetchSession | None:
+def made(sessions: FetchSessionCache, size: int, now_ms: int) -> FetchSession | None:
     return sessions.create([("t", bytes(16), FetchPartition(index)) for index in range(size)], now_ms, by_id=False)
 
 
@@ -203,7 +203,7 @@ def victim(kept: list[Kept], size: int, now_ms: int) -> int | None:
 @given(st.lists(st.tuples(st.sampled_from("cccuur"), st.integers(0, 4), st.integers(0, 70_000)), max_size=40))
 def test_who_has_to_go(steps: list[tuple[str, int, int]]) -> None:
     slots = 3
-    sessions, kept, now_ms = FetchSessions(slots, 1 << 20, numbered()), dict[int, Kept](), 0
+    sessions, kept, now_ms = FetchSessionCache(slots, 1 << 20, numbered()), dict[int, Kept](), 0
     for what, number, later_ms in steps:
         now_ms += 1 + later_ms
         if what == "c":
@@ -233,7 +233,7 @@ def test_who_has_to_go(steps: list[tuple[str, int, int]]) -> None:
 
 
 def test_a_request_goes_on_only_with_the_right_session_epoch_and_kind_of_topics() -> None:
-    sessions = FetchSessions(1, 1 << 20, numbered())
+    sessions = FetchSessionCache(1, 1 << 20, numbered())
     session = made(sessions, 1, 0)
     assert session is not None
     assert sessions.resume(session.id, 1, by_id=False) is session
@@ -251,16 +251,16 @@ def test_epochs_begin_again_at_1() -> None:
 
 def test_ids_are_positive_and_taken_once() -> None:
     numbers = iter([bytes(4), b"\xff" * 4, b"\x7f\xff\xff\xff", bytes([0, 0, 0, 7])])
-    sessions = FetchSessions(3, 1 << 20, lambda _size: next(numbers))
+    sessions = FetchSessionCache(3, 1 << 20, lambda _size: next(numbers))
     assert [session.id for session in (made(sessions, 1, 0), made(sessions, 1, 0)) if session] == [EPOCH_MAX, 7]
 
 
 def test_no_slot_no_session() -> None:
-    assert made(FetchSessions(0, 1 << 20, numbered()), 5, 0) is None
+    assert made(FetchSessionCache(0, 1 << 20, numbered()), 5, 0) is None
 
 
 def test_memory_is_bounded_whoever_asks() -> None:
-    sessions = FetchSessions(100, 100_000, numbered())
+    sessions = FetchSessionCache(100, 100_000, numbered())
     first = made(sessions, 50, 0)
     assert first is not None
     assert made(sessions, 100, 0) is None, "too large from the beginning"
@@ -271,7 +271,7 @@ def test_memory_is_bounded_whoever_asks() -> None:
 
 
 def test_stale_sessions_make_room() -> None:
-    sessions, later_ms = FetchSessions(100, 100_000, numbered()), EVICTION_MS + 1
+    sessions, later_ms = FetchSessionCache(100, 100_000, numbered()), EVICTION_MS + 1
     stale, other = made(sessions, 50, 0), made(sessions, 50, 1)
     assert stale is not None
     assert other is not None
@@ -284,7 +284,7 @@ def test_stale_sessions_make_room() -> None:
 
 
 def test_an_emptied_session_ends() -> None:
-    sessions = FetchSessions(1, 1 << 20, numbered())
+    sessions = FetchSessionCache(1, 1 << 20, numbered())
     session = made(sessions, 2, 0)
     assert session is not None
     assert sessions.update(session, [], [ForgottenTopic("t", partitions=[0, 0, 9])], 0)
@@ -293,7 +293,7 @@ def test_an_emptied_session_ends() -> None:
 
 
 def test_a_follower_is_told_a_watermark_that_moved_after_its_last_answer() -> None:
-    session = made(FetchSessions(1, 1 << 20, numbered()), 1, 0)
+    session = made(FetchSessionCache(1, 1 << 20, numbered()), 1, 0)
     assert session is not None
     (part,) = session.due_in_order()
     part.partition = hosted = Hosted()
@@ -306,7 +306,7 @@ def test_a_follower_is_told_a_watermark_that_moved_after_its_last_answer() -> No
 
 
 def test_ending_a_session_answers_who_waits_and_lets_go_of_the_partitions() -> None:
-    sessions, heard = FetchSessions(1, 1 << 20, numbered()), list[str]()
+    sessions, heard = FetchSessionCache(1, 1 << 20, numbered()), list[str]()
     session = made(sessions, 1, 0)
     assert session is not None
     (part,) = session.partitions.values()
@@ -335,7 +335,7 @@ def test_ending_a_session_answers_who_waits_and_lets_go_of_the_partitions() -> N
 
 @pytest.mark.parametrize("diverging", [False, True])
 def test_a_reader_of_another_log_is_told_so_each_time(diverging: bool) -> None:
-    sessions = FetchSessions(1, 1 << 20, numbered())
+    sessions = FetchSessionCache(1, 1 << 20, numbered())
     session = made(sessions, 1, 0)
     assert session is not None
     (part,) = session.partitions.values()

@@ -8,14 +8,14 @@ from moldau.core.log.partition_log import PartitionLog
 from moldau.core.protocol.messages.fetch import EpochEndOffset, PartitionData
 from moldau.core.replication.follower import Follower
 from tests.support.log_batches import make_batch
-from tests.support.log_rig import TOPIC_ID, Rig, append, stored
+from tests.support.log_rig import TOPIC_ID, LogRig, append, stored
 
 
 class Copy:
     """A follower over a log in memory."""
 
     def __init__(self, config: LogConfig | None = None) -> None:
-        self.rig = Rig()
+        self.rig = LogRig()
         self.settled = 0
         self.follower = Follower(self.rig.log(config=config), 2, 5, internal=False, committed=0, renew=self.renew)
         self.follower.on_settled = self.heard
@@ -33,7 +33,7 @@ class Copy:
 
 def batches(count: int, epoch: int = 5) -> list[bytes]:
     """What a leader has."""
-    rig = Rig()
+    rig = LogRig()
     for _ in range(count):
         append(rig.log(), [b"a", b"b"], epoch)
     rig.settle()

@@ -10,13 +10,13 @@ from hypothesis import strategies as st
 from moldau.core.base.clock import ManualClock
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.log.config import LogConfig
-from moldau.core.log.record_rules import VERSIONS, Rules
-from moldau.core.log.rule_jobs import Job, Outcome, run
-from moldau.core.log.versions.claims import Claim
-from moldau.core.protocol.batch import Producer, Record, RecordBatch, build_batch
-from moldau.core.replication.gate import FULL, Gate, Gates, Then
+from moldau.core.log.record_rules import VERSIONS_ONLY, RecordRules
+from moldau.core.log.rule_jobs import ValidationJob, ValidationResult, run_job
+from moldau.core.log.versions.claims import VersionClaim
+from moldau.core.protocol.batch import ProducerSequence, Record, RecordBatch, build_batch
+from moldau.core.replication.gate import QUEUE_FULL, OutcomeCallback, ValidationQueue, ValidationQueues
 from moldau.core.replication.partition import Partition
-from tests.support.log_rig import Rig
+from tests.support.log_rig import LogRig
 from tests.support.versioned import versioned_batch
 
 NOW = 1_700_000_000_000
@@ -26,21 +26,21 @@ class Recoder:
     """Does its jobs when the test says so, in any order."""
 
     def __init__(self) -> None:
-        self.jobs: list[tuple[Job, Then]] = []
+        self.jobs: list[tuple[ValidationJob, OutcomeCallback]] = []
 
-    def submit(self, job: Job, done: Then) -> None:
+    def submit(self, job: ValidationJob, done: OutcomeCallback) -> None:
         self.jobs.append((job, done))
 
     def work(self, number: int = 0) -> None:
         job, done = self.jobs.pop(number)
-        done(run(job))
+        done(run_job(job))
 
 
 class Case:
-    def __init__(self, rules: Rules | None = Rules("gzip"), bytes_max: int = 1 << 20) -> None:  # noqa: B008 - frozen
+    def __init__(self, rules: RecordRules | None = RecordRules("gzip"), bytes_max: int = 1 << 20) -> None:  # noqa: B008 - frozen
         self.recoder = Recoder()
-        self.validation_queues = Gates(self.recoder, ManualClock(NOW), bytes_max)
-        self.gate = Gate(self.validation_queues, "t-0", LogConfig(), rules)
+        self.validation_queues = ValidationQueues(self.recoder, ManualClock(NOW), bytes_max)
+        self.gate = ValidationQueue(self.validation_queues, "t-0", LogConfig(), rules)
         self.passed: list[Any] = []
 
     def take(self, number: int, *, large: bool = False, key: bytes | None = b"k", deadline_ms: int = 1000) -> Any:
@@ -51,7 +51,7 @@ class Case:
             self._note(taken)
         return taken
 
-    def _note(self, outcome: Outcome) -> None:
+    def _note(self, outcome: ValidationResult) -> None:
         if isinstance(outcome, Refusal):
             self.passed.append(outcome.code)
         else:
@@ -74,7 +74,7 @@ def test_what_is_small_only_when_packed_goes_elsewhere() -> None:
     assert case.gate.take(batch, case._note, 1000) is None
     many = build_batch([Record(n, NOW, b"k", b"") for n in range(100)])
     assert case.gate.take(many, case._note, 1000) is None
-    slow = Case(Rules("zstd", 22))
+    slow = Case(RecordRules("zstd", 22))
     assert slow.take(1) is None
 
 
@@ -103,7 +103,7 @@ def test_the_order_is_kept(steps: list[str], random: Any) -> None:
 
 
 def test_what_is_refused_holds_up_nobody() -> None:
-    case = Case(Rules("gzip", keyed=True))
+    case = Case(RecordRules("gzip", keyed=True))
     assert case.take(1, large=True, key=None) is None
     assert case.take(2) is None
     case.recoder.work(1)
@@ -117,7 +117,7 @@ def test_what_is_refused_holds_up_nobody() -> None:
 def test_too_much_is_not_held_back() -> None:
     case = Case(bytes_max=6000)
     assert case.take(1, large=True) is None
-    assert case.take(2, large=True) is FULL
+    assert case.take(2, large=True) is QUEUE_FULL
     case.recoder.work()
     assert case.take(3, large=True) is None
 
@@ -156,7 +156,7 @@ def test_without_rules_the_last_batches_still_pass_in_order() -> None:
 def test_one_that_fails_does_not_hold_up_the_others() -> None:
     case = Case()
 
-    def broken(_outcome: Outcome) -> None:
+    def broken(_outcome: ValidationResult) -> None:
         raise ValueError("a bug")
 
     batch = build_batch([Record(0, NOW, b"k", bytes(5000))])
@@ -174,8 +174,8 @@ PACKED = LogConfig(compression_type="zstd")
 
 def partition_of(config: LogConfig, *, internal: bool = False) -> tuple[Partition, Recoder]:
     recoder = Recoder()
-    log = Rig().log(config=config)
-    return Partition(log, 1, internal=internal, gates=Gates(recoder, ManualClock(NOW), 1 << 20)), recoder
+    log = LogRig().log(config=config)
+    return Partition(log, 1, internal=internal, gates=ValidationQueues(recoder, ManualClock(NOW), 1 << 20)), recoder
 
 
 def test_only_topics_that_look_at_records_have_a_gate() -> None:
@@ -188,7 +188,7 @@ def test_only_topics_that_look_at_records_have_a_gate() -> None:
 def test_settings_that_change_change_the_gate_and_overtake_nobody() -> None:
     partition, recoder = partition_of(LogConfig())
     partition.reconfigure(PACKED)
-    gate, passed = partition.gate, list[Outcome]()
+    gate, passed = partition.gate, list[ValidationResult]()
     assert gate is not None
     large, small = (build_batch([Record(0, NOW, b"k", bytes(size))]) for size in (5000, 1))
     assert gate.take(large, passed.append, 1000) is None
@@ -203,7 +203,7 @@ def test_settings_that_change_change_the_gate_and_overtake_nobody() -> None:
 
 def test_a_partition_waits_for_its_gate_and_ends_it() -> None:
     partition, _ = partition_of(PACKED)
-    gate, passed = partition.gate, list[Outcome]()
+    gate, passed = partition.gate, list[ValidationResult]()
     assert gate is not None
     large = build_batch([Record(0, NOW, b"k", bytes(5000))])
     for deadline_ms in (10, 100):
@@ -217,17 +217,17 @@ def test_a_partition_waits_for_its_gate_and_ends_it() -> None:
 
 
 def test_plain_batches_with_versions_pass_at_a_glance() -> None:
-    case = Case(VERSIONS)
+    case = Case(VERSIONS_ONLY)
     batch = versioned_batch([("a", 1)], "x")
     claimed = case.gate.peek(batch)
-    assert (claimed, claimed and claimed.claims) == (batch, [Claim(b"a", 1, b"x")])
+    assert (claimed, claimed and claimed.claims) == (batch, [VersionClaim(b"a", 1, b"x")])
     broken = bytearray(batch)
     broken[-1] ^= 1
     others = [
         bytes(broken),
         batch[:40],
         versioned_batch([("a", 1)], compression="zstd"),
-        versioned_batch([("a", 1)], transactional=True, producer=Producer(1, 0, 0)),
+        versioned_batch([("a", 1)], transactional=True, producer=ProducerSequence(1, 0, 0)),
         versioned_batch([("a", n) for n in range(1, 40)]),
         build_batch([Record(0, NOW, b"k", b"")]),
     ]

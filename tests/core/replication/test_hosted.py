@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from moldau.core.log.config import PAGE_CACHE, LogConfig
-from moldau.core.replication.hosted import Replica
-from tests.support.log_rig import Rig, append
+from moldau.core.replication.hosted import LocalReplica
+from tests.support.log_rig import LogRig, append
 
 
 class Waiter:
@@ -21,9 +21,9 @@ class Waiter:
 
 
 def test_it_counts_with_what_its_durability_asks_for() -> None:
-    rig = Rig()
+    rig = LogRig()
     logs = rig.log(), rig.log("cached", config=LogConfig(durability=PAGE_CACHE))
-    replicas = [Replica(log, 3, internal=False) for log in logs]
+    replicas = [LocalReplica(log, 3, internal=False) for log in logs]
     for log in logs:
         append(log, [b"value"])
     rig.turn()
@@ -33,10 +33,10 @@ def test_it_counts_with_what_its_durability_asks_for() -> None:
 
 
 def test_readers_of_committed_records_stop_at_the_first_open_transaction() -> None:
-    rig = Rig()
+    rig = LogRig()
     log = rig.log()
     append(log, [b"plain"])
-    replica = Replica(log, 0, internal=False)
+    replica = LocalReplica(log, 0, internal=False)
     replica.high_watermark = 1
     assert replica.last_stable_offset == 1
     log.producers.replay_txn_begin(7, 0, 0, 0)
@@ -44,7 +44,7 @@ def test_readers_of_committed_records_stop_at_the_first_open_transaction() -> No
 
 
 def test_one_broken_waiter_keeps_no_other_from_hearing() -> None:
-    replica = Replica(Rig().log(), 0, internal=False)
+    replica = LocalReplica(LogRig().log(), 0, internal=False)
     waiters = [Waiter(fails=True), Waiter()]
     for waiter in waiters:
         replica.waiters_of(-1)[waiter] = None

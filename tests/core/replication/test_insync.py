@@ -8,10 +8,10 @@ from hypothesis import strategies as st
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.metadata.image import PartitionImage
-from moldau.core.replication.insync import Change, InSync, Patience, Verdict
+from moldau.core.replication.insync import IsrChange, IsrChangeRetry, IsrState, IsrTimeouts
 
 LAG_MS = 1000
-PATIENCE = Patience(LAG_MS, 400)
+PATIENCE = IsrTimeouts(LAG_MS, 400)
 STATE = PartitionImage(1, 5, 7, (1, 2, 3), (1, 2, 3))
 
 
@@ -25,11 +25,11 @@ class Brokers:
         return id not in self.away and epoch in (-1, 10 * id)
 
 
-def in_sync(state: PartitionImage = STATE, epoch_start: int = 0, eligible: Brokers | None = None) -> InSync:
-    return InSync(1, state, epoch_start, 0, eligible or Brokers())
+def in_sync(state: PartitionImage = STATE, epoch_start: int = 0, eligible: Brokers | None = None) -> IsrState:
+    return IsrState(1, state, epoch_start, 0, eligible or Brokers())
 
 
-def fetched(of: InSync, id: int, offset: int, leader_end: int, now_ms: int = 0) -> None:
+def fetched(of: IsrState, id: int, offset: int, leader_end: int, now_ms: int = 0) -> None:
     of.followers[id].broker_epoch = 10 * id
     of.followers[id].fetched(offset, leader_end, now_ms)
 
@@ -64,7 +64,7 @@ def test_a_follower_joins_when_it_has_what_is_committed_and_what_was_there_when_
     assert replicas.expansion(6) is None
     brokers.away = set()
     change = replicas.expansion(6)
-    assert change == Change((1, 2, 3), 5, 7)
+    assert change == IsrChange((1, 2, 3), 5, 7)
     assert replicas.maximal == {1, 2, 3}
     assert replicas.isr == (1, 2)
     assert replicas.expansion(6) is None, "one change at a time"
@@ -78,7 +78,7 @@ def test_laggards_go_after_a_while_and_count_until_the_controller_agrees() -> No
     replicas.wrote(12, 150)
     assert replicas.shrink_lagging(12, 1000, LAG_MS) is None
     change = replicas.shrink_lagging(12, 1050, LAG_MS)
-    assert change == Change((1, 2), 5, 7)
+    assert change == IsrChange((1, 2), 5, 7)
     assert replicas.committed(12, 1050, PATIENCE) == 4
     replicas.agreed(change, (1, 2), 5, 8)
     assert replicas.committed(12, 2050, PATIENCE) == 9
@@ -94,7 +94,7 @@ def test_who_does_not_fetch_while_others_wait_goes_soon_if_enough_are_left() -> 
     fetched(replicas, 2, 10, 12, 500)  # slow, but there
     assert replicas.without_silent(12, 550, 400, 2) is None
     assert replicas.without_silent(12, 551, 400, 3) is None
-    assert replicas.without_silent(12, 551, 400, 2) == Change((1, 2), 5, 7)
+    assert replicas.without_silent(12, 551, 400, 2) == IsrChange((1, 2), 5, 7)
     assert replicas.without_silent(12, 551, 400, 2) is None, "one change at a time"
 
 
@@ -106,7 +106,7 @@ def test_who_has_everything_stays_however_long_nothing_is_written() -> None:
     assert replicas.shrink_lagging(9, 1_000_000, LAG_MS) is None
     replicas.wrote(10, 1_000_000)  # who had everything until now has as long as ever
     assert replicas.shrink_lagging(10, 1_000_900, LAG_MS) is None
-    assert replicas.shrink_lagging(10, 1_001_100, LAG_MS) == Change((1,), 5, 7)
+    assert replicas.shrink_lagging(10, 1_001_100, LAG_MS) == IsrChange((1,), 5, 7)
 
 
 def test_a_follower_that_is_always_a_little_behind_is_in_sync() -> None:
@@ -120,13 +120,13 @@ def test_a_follower_that_is_always_a_little_behind_is_in_sync() -> None:
 @pytest.mark.parametrize(
     ("code", "verdict", "pending"),
     [
-        (ErrorCode.INELIGIBLE_REPLICA, Verdict.DONE, False),
-        (ErrorCode.INVALID_UPDATE_VERSION, Verdict.DONE, True),  # newer metadata is on its way
-        (ErrorCode.UNKNOWN_SERVER_ERROR, Verdict.AGAIN, True),
-        (-1, Verdict.AGAIN, True),
+        (ErrorCode.INELIGIBLE_REPLICA, IsrChangeRetry.DONE, False),
+        (ErrorCode.INVALID_UPDATE_VERSION, IsrChangeRetry.DONE, True),  # newer metadata is on its way
+        (ErrorCode.UNKNOWN_SERVER_ERROR, IsrChangeRetry.AGAIN, True),
+        (-1, IsrChangeRetry.AGAIN, True),
     ],
 )
-def test_refused_changes(code: int, verdict: Verdict, pending: bool) -> None:
+def test_refused_changes(code: int, verdict: IsrChangeRetry, pending: bool) -> None:
     replicas = in_sync(STATE._replace(isr=(1, 2)))
     fetched(replicas, 3, 9, 9)
     change = replicas.expansion(0)
@@ -147,7 +147,7 @@ def test_newer_metadata_settles_everything_and_older_nothing() -> None:
     assert (replicas.isr, replicas.pending is None, set(replicas.followers)) == ((1, 3), True, {3, 4})
     assert replicas.followers[3].end_offset == 9
     replicas.agreed(change, (1, 2, 3), 5, 8)
-    assert replicas.refused(change, -1) is Verdict.DONE
+    assert replicas.refused(change, -1) is IsrChangeRetry.DONE
     assert replicas.isr == (1, 3)
     assert (replicas.broker_epoch(3), replicas.broker_epoch(9)) == (30, -1)
 

@@ -8,36 +8,36 @@ from typing import Any
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.metadata.image import PartitionImage
-from moldau.core.net.links import LinkFailure
+from moldau.core.net.links import RequestFailure
 from moldau.core.protocol.messages.alter_partition import (
     AlterPartitionRequest,
     AlterPartitionResponse,
     PartitionData,
     TopicData,
 )
-from moldau.core.replication.insync import Change, InSync, Patience
-from moldau.core.replication.isr_changes import IsrChanges
+from moldau.core.replication.insync import IsrChange, IsrState, IsrTimeouts
+from moldau.core.replication.isr_changes import AlterPartitionManager
 from moldau.core.replication.partition import Partition
-from tests.support.log_rig import TOPIC_ID, Rig, append
+from tests.support.log_rig import TOPIC_ID, LogRig, append
 
 
 class World:
     """Two partitions with a follower that may join, and a controller that is the test."""
 
     now_ms = 0
-    isr_timeouts = Patience(1000, 1000)
+    isr_timeouts = IsrTimeouts(1000, 1000)
 
     def __init__(self) -> None:
-        self.rig = Rig()
+        self.rig = LogRig()
         self.sent: deque[tuple[AlterPartitionRequest, Callable[[Any], None]]] = deque()
-        self.changes = IsrChanges(1, self, lambda: 11)
+        self.changes = AlterPartitionManager(1, self, lambda: 11)
         self.partitions = [self.lead(index) for index in range(2)]
 
     def ask(self, request: Any, then: Callable[[Any], None], timeout_ms: int) -> None:
         assert timeout_ms > 0
         self.sent.append((request, then))
 
-    def propose(self, partition: Partition, change: Change) -> None:
+    def propose(self, partition: Partition, change: IsrChange) -> None:
         self.changes.propose(partition, change)
 
     def lead(self, index: int) -> Partition:
@@ -46,7 +46,7 @@ class World:
         self.rig.settle()
         partition = Partition(log, 4, internal=False)
         state = PartitionImage(1, 4, 9, (1, 2), (1,))
-        partition.start_replication(InSync(1, state, 1, 0, lambda _id, _epoch: True), self, 0)
+        partition.start_replication(IsrState(1, state, 1, 0, lambda _id, _epoch: True), self, 0)
         return partition
 
     def join(self, index: int) -> None:
@@ -112,7 +112,7 @@ def test_what_comes_meanwhile_waits_for_the_next_request() -> None:
 def test_a_request_that_fails_is_sent_again() -> None:
     world = World()
     world.join(0)
-    for failure in (LinkFailure.LOST, AlterPartitionResponse(error_code=ErrorCode.STALE_BROKER_EPOCH)):
+    for failure in (RequestFailure.LOST, AlterPartitionResponse(error_code=ErrorCode.STALE_BROKER_EPOCH)):
         world.sent.popleft()[1](failure)
         assert not world.sent
         world.changes.send()

@@ -10,11 +10,11 @@ import pytest
 from moldau.core.base.errors import ErrorCode, KafkaError, Refusal
 from moldau.core.log.config import LogConfig
 from moldau.core.metadata.image import PartitionImage
-from moldau.core.replication.insync import Change, InSync, Patience
+from moldau.core.replication.insync import IsrChange, IsrState, IsrTimeouts
 from moldau.core.replication.partition import Partition
-from moldau.core.replication.refused import RefusedBatches
+from moldau.core.replication.refused import RejectedBatches
 from tests.support.log_batches import Sender, make_batch
-from tests.support.log_rig import Rig, append
+from tests.support.log_rig import LogRig, append
 
 
 class Log:
@@ -299,24 +299,24 @@ class Overseer:
     """A broker whose followers are patient."""
 
     now_ms = 0
-    isr_timeouts = Patience(1000, 1000)
+    isr_timeouts = IsrTimeouts(1000, 1000)
 
     def __init__(self) -> None:
-        self.proposed: list[Change] = []
+        self.proposed: list[IsrChange] = []
 
-    def propose(self, _partition: Partition, change: Change) -> None:
+    def propose(self, _partition: Partition, change: IsrChange) -> None:
         self.proposed.append(change)
 
 
 def led_with_followers(state: PartitionImage, committed: int, *, min_isr: int = 1) -> tuple[Partition, Overseer]:
     """A partition with three records that this broker leads from now on."""
-    rig = Rig()
+    rig = LogRig()
     log = rig.log("orders", 0, LogConfig(min_insync_replicas=min_isr))
     for value in (b"a", b"b", b"c"):
         append(log, [value], 3)
     rig.settle()
     partition, overseer = Partition(log, 4, internal=True), Overseer()
-    partition.start_replication(InSync(1, state, log.end_offset, 0, lambda _id, _epoch: True), overseer, committed)
+    partition.start_replication(IsrState(1, state, log.end_offset, 0, lambda _id, _epoch: True), overseer, committed)
     return partition, overseer
 
 
@@ -338,7 +338,7 @@ def test_what_an_ended_process_of_a_follower_asked_for_does_not_count() -> None:
 
 @pytest.mark.parametrize("known", [0, 1], ids=["a new producer", "a known one"])
 def test_what_follows_batches_that_could_not_be_written_waits_for_them(known: int) -> None:
-    rig, refused = Rig(), RefusedBatches()
+    rig, refused = LogRig(), RejectedBatches()
     log = rig.log()
     partition = Partition(log, 0, internal=False, refused=refused)
     append(log, [b"x"], sender=Sender(7 if known else 8, 0, 0))

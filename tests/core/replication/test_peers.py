@@ -16,7 +16,7 @@ from moldau.core.protocol.batch import RecordBatch, read_batches
 from moldau.core.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from moldau.core.replication.config import RACK_AWARE
 from moldau.core.replication.follower import Follower
-from moldau.core.replication.insync import Change, InSync, Patience
+from moldau.core.replication.insync import IsrChange, IsrState, IsrTimeouts
 from moldau.core.replication.partition import Partition
 from tests.support.replica_simulation import Simulation
 
@@ -138,15 +138,15 @@ def test_consumers_read_all_that_is_committed_and_nothing_else_in_their_rack() -
     assert follower_reads, "every read went to the leader"
 
 
-def commit_alone(_self: InSync, own_end: int, _now_ms: int, _patience: Patience) -> int:
+def commit_alone(_self: IsrState, own_end: int, _now_ms: int, _patience: IsrTimeouts) -> int:
     """The leader does not wait for its followers."""
     return own_end
 
 
-def remove_at_once(self: InSync, isr: tuple[int, ...]) -> Change:
+def remove_at_once(self: IsrState, isr: tuple[int, ...]) -> IsrChange:
     """A follower stops to count before the controller has agreed."""
     self.maximal = frozenset(isr)
-    self.pending = Change(isr, self.leader_epoch, self.partition_epoch)
+    self.pending = IsrChange(isr, self.leader_epoch, self.partition_epoch)
     return self.pending
 
 
@@ -188,8 +188,8 @@ def test_records_are_on_the_disks_of_all_replicas_in_sync(monkeypatch: pytest.Mo
 @pytest.mark.parametrize(
     ("where", "name", "bug", "found"),
     [
-        (InSync, "committed", commit_alone, LOSS),
-        (InSync, "_propose", remove_at_once, LOSS),
+        (IsrState, "committed", commit_alone, LOSS),
+        (IsrState, "_propose", remove_at_once, LOSS),
         (Follower, "ask", ask_without_epoch, f"the replicas|{LOSS}"),
         (Partition, "_advance", move_back, "the high watermark moved back"),
     ],

@@ -5,38 +5,38 @@ from __future__ import annotations
 import pytest
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.log.producers import SEQUENCE_MASK, ProducerStates
-from moldau.core.protocol.batch import Producer, Record, build_batch
-from moldau.core.replication.refused import KEPT_MAX, KEPT_MS, RefusedBatches
+from moldau.core.log.producers import SEQUENCE_MASK, ProducerStateManager
+from moldau.core.protocol.batch import ProducerSequence, Record, build_batch
+from moldau.core.replication.refused import ENTRIES_MAX, RETENTION_MS, RejectedBatches
 
 NONE, REFUSED = None, ErrorCode.NOT_ENOUGH_REPLICAS
 
 
 def batch(sequence: int, producer_id: int = 7, epoch: int = 0) -> bytes:
-    return build_batch([Record(0, 0, None, b"v")], producer=Producer(producer_id, epoch, sequence))
+    return build_batch([Record(0, 0, None, b"v")], producer=ProducerSequence(producer_id, epoch, sequence))
 
 
 def refused(
-    *sequences: int, code: ErrorCode = ErrorCode.NOT_ENOUGH_REPLICAS, known: ProducerStates | None = None
-) -> RefusedBatches:
-    batches = RefusedBatches()
+    *sequences: int, code: ErrorCode = ErrorCode.NOT_ENOUGH_REPLICAS, known: ProducerStateManager | None = None
+) -> RejectedBatches:
+    batches = RejectedBatches()
     for sequence in sequences:
         batches.note("t", 0, batch(sequence), code, known)
     return batches
 
 
-def verdict(batches: RefusedBatches, records: bytes, known: ProducerStates | None = None) -> ErrorCode | None:
-    problem = batches.problem("t", 0, records, ProducerStates() if known is None else known)
+def verdict(batches: RejectedBatches, records: bytes, known: ProducerStateManager | None = None) -> ErrorCode | None:
+    problem = batches.problem("t", 0, records, ProducerStateManager() if known is None else known)
     return None if problem is None else problem.code
 
 
-def cause(batches: RefusedBatches, records: bytes, known: ProducerStates) -> ErrorCode | None:
+def cause(batches: RejectedBatches, records: bytes, known: ProducerStateManager) -> ErrorCode | None:
     found = batches.cause(records, known)
     return None if found is None else found.code
 
 
-def known_at(sequence: int) -> ProducerStates:
-    states = ProducerStates()
+def known_at(sequence: int) -> ProducerStateManager:
+    states = ProducerStateManager()
     states.replay(7, 0, sequence, 0, 0, 0)
     return states
 
@@ -76,7 +76,7 @@ def test_what_the_log_finds_out_of_order_gets_the_error_of_the_batch_that_is_mis
 
 def test_the_first_batch_of_a_new_epoch_may_be_missing_too() -> None:
     known = known_at(5)
-    batches = RefusedBatches()
+    batches = RejectedBatches()
     batches.note("t", 0, batch(0, epoch=1), ErrorCode.NOT_LEADER_OR_FOLLOWER, known)
     assert cause(batches, batch(1, epoch=1), known) == ErrorCode.NOT_LEADER_OR_FOLLOWER
     assert cause(batches, batch(7), known) is NONE
@@ -90,31 +90,31 @@ def test_another_cause_is_none() -> None:
     assert cause(batches, batch(7), known_at(5)) is NONE, "another partition"
     assert cause(refused(8, known=known), batch(9), known) is NONE, "something else is missing too"
     assert cause(refused(6, 8, known=known_at(5)), batch(9), known) is NONE
-    batches.forget(KEPT_MS)
+    batches.forget(RETENTION_MS)
     assert cause(batches, batch(7), known) is NONE
 
 
 def test_only_what_comes_again_is_waited_for() -> None:
     assert not refused(0, code=ErrorCode.INVALID_RECORD)
-    batches = RefusedBatches()
+    batches = RejectedBatches()
     batches.note("t", 0, build_batch([Record(0, 0, None, b"v")]), ErrorCode.NOT_LEADER_OR_FOLLOWER, None)
     batches.note("t", 0, None, ErrorCode.NOT_LEADER_OR_FOLLOWER, None)
     assert not batches
 
 
 def test_a_topic_whose_records_name_their_versions_may_have_gaps() -> None:
-    states = ProducerStates()
+    states = ProducerStateManager()
     states.gaps = True
     assert not refused(0, known=states)
 
 
 def test_it_is_forgotten_in_time_and_takes_little_room() -> None:
     batches = refused(0)
-    batches.forget(KEPT_MS - 1)
+    batches.forget(RETENTION_MS - 1)
     assert verdict(batches, batch(1)) == REFUSED
-    batches.forget(KEPT_MS)
+    batches.forget(RETENTION_MS)
     assert verdict(batches, batch(1)) is NONE
-    for producer_id in range(KEPT_MAX + 5):
+    for producer_id in range(ENTRIES_MAX + 5):
         batches.note("t", 0, batch(0, producer_id), REFUSED, None)
-    assert len(batches) == KEPT_MAX
-    assert verdict(batches, batch(1, KEPT_MAX)) == REFUSED
+    assert len(batches) == ENTRIES_MAX
+    assert verdict(batches, batch(1, ENTRIES_MAX)) == REFUSED

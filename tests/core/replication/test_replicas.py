@@ -12,21 +12,21 @@ import pytest
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.log.config import KEY_VERSION, PAGE_CACHE, LogConfig
-from moldau.core.log.directories import LogDirectories
+from moldau.core.log.directories import LogManager
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.metadata import topics
 from moldau.core.metadata.creation import NewTopic
-from moldau.core.metadata.image import ClusterImage, PartitionImage, ResourceType, TopicImage
-from moldau.core.metadata.topics import DoomedTopic
-from moldau.core.net.links import Address
+from moldau.core.metadata.image import MetadataImage, PartitionImage, ResourceType, TopicImage
+from moldau.core.metadata.topics import TopicToDelete
+from moldau.core.net.links import NodeAddress
 from moldau.core.protocol.stored.metadata import ConfigRecord
 from moldau.core.replication.follower import Follower
 from moldau.core.replication.partition import Partition
 from moldau.core.replication.peers import PAGE_CACHE as PAGE_CACHE_PURPOSE
-from moldau.core.replication.replicas import DEPARTED_MS, Replicas
-from moldau.core.replication.turns import Turns
+from moldau.core.replication.replicas import REMOVED_REPLICA_RETENTION_MS, ReplicaManager
+from moldau.core.replication.turns import LoopTimeBudget
 from tests.support.images import created, replayed, with_brokers, with_topics
-from tests.support.log_rig import ROOT, Rig, append
+from tests.support.log_rig import ROOT, LogRig, append
 from tests.support.replica_simulation import TOPIC, Simulation, Wire
 from tests.support.versioned import versioned_batch
 
@@ -37,21 +37,21 @@ class Node:
     """Replicas over a log directory in memory, and what they told."""
 
     def __init__(self) -> None:
-        self.rig = Rig()
+        self.rig = LogRig()
         self.configs: dict[str, LogConfig] = {}
-        self.image: ClusterImage | None = None
+        self.image: MetadataImage | None = None
         self.start()
 
     def start(self) -> None:
         self.led: list[tuple[str, int]] = []
         self.lost: list[tuple[str, int]] = []
-        self.replicas = Replicas(
-            NODE, LogDirectories([self.rig.directory]), lambda _image, topic: self.configs.get(topic, LogConfig())
+        self.replicas = ReplicaManager(
+            NODE, LogManager([self.rig.directory]), lambda _image, topic: self.configs.get(topic, LogConfig())
         )
         self.replicas.on_became_leader = lambda partition: self.led.append((partition.topic, partition.index))
         self.replicas.on_lost_leadership = lambda partition: self.lost.append((partition.topic, partition.index))
 
-    def apply(self, image: ClusterImage) -> None:
+    def apply(self, image: MetadataImage) -> None:
         self.replicas.apply(image, self.image)
         self.image = image
 
@@ -76,15 +76,15 @@ def node() -> Node:
     return Node()
 
 
-def without(image: ClusterImage, name: str) -> ClusterImage:
-    return replayed(image, topics.decide_deletion(image, [DoomedTopic(name, bytes(16))]).records)
+def without(image: MetadataImage, name: str) -> MetadataImage:
+    return replayed(image, topics.decide_deletion(image, [TopicToDelete(name, bytes(16))]).records)
 
 
-def changed(image: ClusterImage, name: str, *partitions: PartitionImage) -> ClusterImage:
+def changed(image: MetadataImage, name: str, *partitions: PartitionImage) -> MetadataImage:
     """The image with other partitions of a topic."""
     old = image.topics_by_name[name]
     topic = TopicImage(name, old.id, partitions)
-    return ClusterImage(
+    return MetadataImage(
         cluster_id=image.cluster_id,
         offset=image.offset + 1,
         brokers=image.brokers,
@@ -344,7 +344,7 @@ def test_what_moved_away_before_a_crash_is_deleted_after_it(node: Node) -> None:
     node.replicas.peers = MagicMock()
     node.apply(image)
     assert node.replicas.belongs(image, log)
-    node.replicas.tick(DEPARTED_MS)
+    node.replicas.tick(REMOVED_REPLICA_RETENTION_MS)
     assert node.replicas.directories.get("orders", 0) is None
 
 
@@ -435,7 +435,7 @@ def test_partitions_with_versions_share_the_time_of_a_turn(node: Node) -> None:
 
     def take_over() -> None:
         due.clear()
-        node.replicas.turns = Turns(itertools.count(0, 2).__next__, due.append)
+        node.replicas.turns = LoopTimeBudget(itertools.count(0, 2).__next__, due.append)
         node.apply(with_brokers())
         node.apply(image)
 
@@ -465,7 +465,7 @@ def test_a_follower_changes_its_stream_with_the_durability_of_its_topic(monkeypa
     purposes: list[str] = []
     send = Wire.send
 
-    def sent(wire: Wire, to: Address, request: Any, then: Any, timeout_ms: int, purpose: str = "") -> None:
+    def sent(wire: Wire, to: NodeAddress, request: Any, then: Any, timeout_ms: int, purpose: str = "") -> None:
         purposes.append(purpose)
         send(wire, to, request, then, timeout_ms, purpose)
 

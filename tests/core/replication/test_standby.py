@@ -14,8 +14,8 @@ from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.versions import keeping
 from moldau.core.log.versions.index import VersionIndex
 from moldau.core.replication.conditional import ConditionalLog
-from moldau.core.replication.standby import Standby
-from tests.support.log_rig import Rig
+from moldau.core.replication.standby import StandbyVersions
+from tests.support.log_rig import LogRig
 from tests.support.replica_simulation import Sender, Simulation
 from tests.support.versioned import versioned_batch
 
@@ -26,12 +26,12 @@ class Copied:
     """A log with a key at version 9, and what a follower knows of it."""
 
     def __init__(self) -> None:
-        self.rig = Rig(defaults=CONFIG)
+        self.rig = LogRig(defaults=CONFIG)
         before = ConditionalLog(self.rig.log(), 1, self.rig.chores.submit)
         for version in range(1, 10):
             assert before.append(versioned_batch([("a", version)]), 1) == version - 1
         self.rig.settle()
-        self.standby = Standby(self.rig.log(), 1, self.rig.chores.submit)
+        self.standby = StandbyVersions(self.rig.log(), 1, self.rig.chores.submit)
 
     def follow(self, committed: int) -> None:
         self.standby.follow(committed)
@@ -94,7 +94,7 @@ def test_a_restart_does_not_read_all_of_it_again(monkeypatch: pytest.MonkeyPatch
     for committed in (0, 9):
         copied.follow(committed)
     copied.rig.kill()
-    keeper = keeping.VersionKeeper(copied.rig.log(), VersionIndex(), copied.rig.chores.submit)
+    keeper = keeping.VersionIndexStore(copied.rig.log(), VersionIndex(), copied.rig.chores.submit)
     assert keeper.load() == 0
 
 
@@ -119,7 +119,7 @@ def entries(log: PartitionLog) -> dict[bytes, tuple[int, int]]:
     """By the log alone."""
     index = VersionIndex()
     for batch in log.batches(log.start_offset, log.written_offset):
-        keeping.learn(index, batch)
+        keeping.apply_batch(index, batch)
     return index.entries()
 
 

@@ -12,7 +12,7 @@ import pytest
 from moldau.core.base.errors import ErrorCode
 from moldau.core.log import long_cuts
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.net.links import LinkFailure
+from moldau.core.net.links import RequestFailure
 from moldau.core.protocol.messages.fetch import (
     EpochEndOffset,
     FetchableTopicResponse,
@@ -28,9 +28,9 @@ from moldau.core.protocol.messages.list_offsets import (
 )
 from moldau.core.replication.config import ReplicationConfig
 from moldau.core.replication.follower import Follower
-from moldau.core.replication.stream import LeaderStream, Reader
-from moldau.core.replication.throttle import Throttle
-from tests.support.log_rig import TOPIC_ID, Rig, append, stored
+from moldau.core.replication.stream import FetchingBroker, ReplicaFetcher
+from moldau.core.replication.throttle import ReplicationThrottle
+from tests.support.log_rig import TOPIC_ID, LogRig, append, stored
 
 SESSION = 77
 
@@ -39,11 +39,11 @@ class Copies:
     """A stream of partitions whose leader is the test."""
 
     def __init__(self) -> None:
-        self.rig = Rig()
-        self.throttle = Throttle()
+        self.rig = LogRig()
+        self.throttle = ReplicationThrottle()
         self.sent: deque[tuple[Any, Callable[[Any], None]]] = deque()
-        reader = Reader(3, lambda: 42, self.rig.clock.monotonic_ms)
-        self.stream = LeaderStream(
+        reader = FetchingBroker(3, lambda: 42, self.rig.clock.monotonic_ms)
+        self.stream = ReplicaFetcher(
             2,
             lambda request, then, _timeout: self.sent.append((request, then)),
             reader,
@@ -89,7 +89,7 @@ class Copies:
 
 
 def batch() -> bytes:
-    rig = Rig()
+    rig = LogRig()
     append(rig.log(), [b"value"], 5)
     rig.settle()
     return stored(rig.log())[0]
@@ -97,7 +97,7 @@ def batch() -> bytes:
 
 def later_batch() -> bytes:
     """The one behind `batch`."""
-    rig = Rig()
+    rig = LogRig()
     for _ in range(2):
         append(rig.log(), [b"value"], 5)
     rig.settle()
@@ -160,8 +160,8 @@ def test_a_new_partition_does_not_wait_for_the_request_that_is_out() -> None:
     assert len(copies.sent) == 2
     epochs = [request.session_epoch for request, _ in copies.sent]
     assert epochs == [2, 3]
-    copies.sent.popleft()[1](LinkFailure.LOST)
-    copies.sent.popleft()[1](LinkFailure.LOST)
+    copies.sent.popleft()[1](RequestFailure.LOST)
+    copies.sent.popleft()[1](RequestFailure.LOST)
     copies.wait(60)
     assert copies.asked() == {0: 0, 1: 0, 2: 0, 3: 0}
 
@@ -205,13 +205,13 @@ def test_the_answer_to_an_older_position_is_dropped() -> None:
     assert copies.asked() == {0: 1}
 
 
-@pytest.mark.parametrize("failure", [LinkFailure.REFUSED, LinkFailure.TIMED_OUT, ErrorCode.UNKNOWN_SERVER_ERROR])
-def test_after_a_failure_it_waits_and_names_everything(failure: LinkFailure | ErrorCode) -> None:
+@pytest.mark.parametrize("failure", [RequestFailure.REFUSED, RequestFailure.TIMED_OUT, ErrorCode.UNKNOWN_SERVER_ERROR])
+def test_after_a_failure_it_waits_and_names_everything(failure: RequestFailure | ErrorCode) -> None:
     copies = Copies()
     copies.follow()
     copies.answer(data())
     assert copies.asked() == {}
-    if isinstance(failure, LinkFailure):
+    if isinstance(failure, RequestFailure):
         copies.sent.popleft()[1](failure)
     else:
         copies.answer(code=failure)
@@ -337,7 +337,7 @@ def test_who_leads_after_a_long_cut_began_leads_a_whole_log(monkeypatch: pytest.
     assert (copies.rig.log().end_offset, follower.truncating) == (1, False)
 
 
-@pytest.mark.parametrize("outcome", [LinkFailure.LOST, offsets(-1), offsets(5, ErrorCode.FENCED_LEADER_EPOCH)])
+@pytest.mark.parametrize("outcome", [RequestFailure.LOST, offsets(-1), offsets(5, ErrorCode.FENCED_LEADER_EPOCH)])
 def test_where_the_leaders_log_is_may_be_asked_again(outcome: Any) -> None:
     copies = Copies()
     copies.follow()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from moldau.core.base.options import LONG_MAX
-from moldau.core.replication.throttle import Throttle, is_throttled, parse_rate
+from moldau.core.replication.throttle import ReplicationThrottle, is_throttled, parse_rate
 
 
 @pytest.mark.parametrize(
@@ -22,7 +22,7 @@ def test_which_replicas_are_throttled(listed: tuple[str, ...], index: int, broke
 
 
 def test_what_was_copied_is_waited_for() -> None:
-    throttle = Throttle()
+    throttle = ReplicationThrottle()
     throttle.record(1 << 40, 0)
     assert not throttle.exceeded(0), "without a rate there is no limit"
     throttle.rate = 1000
@@ -41,7 +41,7 @@ def test_rates_of_the_metadata(text: str | None, rate: int) -> None:
 
 
 def test_a_new_rate_applies_at_once() -> None:
-    throttle = Throttle()
+    throttle = ReplicationThrottle()
     throttle.rate = 10
     throttle.record(1_000_000, 5000)
     throttle.rate = 10  # every metadata change sets it again

@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 
-from moldau.core.replication.turns import Turns
+from moldau.core.replication.turns import LoopTimeBudget
 
 
 class Loop:
@@ -17,7 +17,7 @@ class Loop:
         self.now_ms = 0
         self.due: list[Callable[[], None]] = []
         self.done: list[int] = []
-        self.turns = Turns(lambda: self.now_ms, self.due.append)
+        self.turns = LoopTimeBudget(lambda: self.now_ms, self.due.append)
 
     def slice(self, number: int) -> None:
         self.now_ms += 2

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.produce import PartitionProduceResponse, ProduceResponse
-from moldau.core.replication.waiters import Callback, ProducePending
+from moldau.core.replication.waiters import CallbackWaiter, DelayedProduce
 
 
 def test_a_produce_answer_leaves_when_its_last_partition_is_settled() -> None:
     response = ProduceResponse()
-    pending = ProducePending(response, deadline_ms=0)
+    pending = DelayedProduce(response, deadline_ms=0)
     heard: list[ProduceResponse] = []
     pending.then(heard.append)
     parts = [PartitionProduceResponse(0, base_offset=5), PartitionProduceResponse(1, base_offset=9)]
@@ -23,7 +23,7 @@ def test_a_produce_answer_leaves_when_its_last_partition_is_settled() -> None:
 
 
 def test_a_late_answer_keeps_its_offset_because_the_batch_is_in_the_log() -> None:
-    pending = ProducePending(ProduceResponse(), deadline_ms=0)
+    pending = DelayedProduce(ProduceResponse(), deadline_ms=0)
     pending.remaining = 1
     part = PartitionProduceResponse(0, base_offset=5)
     pending.settled(part, ErrorCode.REQUEST_TIMED_OUT)
@@ -32,5 +32,5 @@ def test_a_late_answer_keeps_its_offset_because_the_batch_is_in_the_log() -> Non
 
 def test_a_callback_is_told_the_outcome() -> None:
     told: list[ErrorCode] = []
-    Callback(told.append, deadline_ms=0).settled(None, ErrorCode.NOT_LEADER_OR_FOLLOWER)
+    CallbackWaiter(told.append, deadline_ms=0).settled(None, ErrorCode.NOT_LEADER_OR_FOLLOWER)
     assert told == [ErrorCode.NOT_LEADER_OR_FOLLOWER]

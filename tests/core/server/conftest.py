@@ -7,23 +7,23 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.sessions import LOOPS, Server, server_on
+from tests.support.sessions import LOOPS, SessionServer, server_on
 
 
 @pytest.fixture(scope="module", params=LOOPS)
-def shared_server(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
+def shared_server(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[SessionServer]:
     yield from server_on(tmp_path_factory.mktemp("broker"), request.param)
 
 
 @pytest.fixture
-def server(shared_server: Server) -> Iterator[Server]:
+def server(shared_server: SessionServer) -> Iterator[SessionServer]:
     """The shared broker, checked for what a test left behind."""
     yield shared_server
     shared_server.end()
 
 
 @pytest.fixture
-def tight(tmp_path: Path) -> Iterator[Server]:
+def tight(tmp_path: Path) -> Iterator[SessionServer]:
     """A broker whose bounds are as narrow as they may be."""
     yield from server_on(
         tmp_path,

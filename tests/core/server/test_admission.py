@@ -16,12 +16,12 @@ from moldau.core.protocol.messages.produce import (
     TopicProduceData,
 )
 from moldau.core.replication.partition import Partition
-from moldau.core.replication.refused import RefusedBatches
-from moldau.core.server.admission import Admission, Admissions
+from moldau.core.replication.refused import RejectedBatches
+from moldau.core.server.admission import PartitionVerifier, TransactionalAppend
 from tests.support.asks import new_name, new_topic
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.log_batches import Sender, make_batch
-from tests.support.log_rig import Rig
+from tests.support.log_rig import LogRig
 from tests.support.transactional import Producer
 from tests.support.transactions import Transactions
 from tests.support.wire import Wire
@@ -29,7 +29,7 @@ from tests.support.wire import Wire
 
 @pytest.fixture(scope="module")
 def wire(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Wire]:
-    with InProcess(tmp_path_factory.mktemp("broker")) as broker, broker.connect() as connection:
+    with InProcessBroker(tmp_path_factory.mktemp("broker")) as broker, broker.connect() as connection:
         yield connection
         assert broker.errors == []
 
@@ -56,14 +56,14 @@ def test_another_producer_than_the_coordinator_knows(wire: Wire) -> None:
 @pytest.mark.parametrize(("version", "error"), [(11, ErrorCode.NOT_ENOUGH_REPLICAS), (12, 51)])
 def test_a_batch_that_comes_before_the_markers_of_the_last_transaction(version: int, error: int) -> None:
     rig = Transactions(holds_markers=True)
-    admission = Admission(Admissions(rig.coordinator, lambda: True), "pay", version)
+    admission = TransactionalAppend(PartitionVerifier(rig.coordinator, lambda: True), "pay", version)
     refusal = admission.refusal(ErrorCode.CONCURRENT_TRANSACTIONS)
     assert refusal.code == error, "clients try again after it"
 
 
 @pytest.mark.parametrize("version", [11, 12])
 def test_a_batch_beside_one_for_a_topic_that_the_coordinator_does_not_know_yet(version: int) -> None:
-    admission = Admission(Admissions(Transactions().coordinator, lambda: True), "pay", version)
+    admission = TransactionalAppend(PartitionVerifier(Transactions().coordinator, lambda: True), "pay", version)
     refusal = admission.refusal(ErrorCode.OPERATION_NOT_ATTEMPTED)
     assert refusal.code is ErrorCode.NOT_ENOUGH_REPLICAS, "clients try again after it, and give up after the other"
 
@@ -94,8 +94,8 @@ class Willing:
 
 @pytest.mark.parametrize("closed", [True, False])
 def test_a_batch_that_was_held_is_not_appended_to_the_log_of_another_leader(*, closed: bool) -> None:
-    partition = Partition(Rig().log(), 0, internal=False)
-    admission = Admission(Admissions(cast(Any, Willing()), lambda: True), "pay", 12)
+    partition = Partition(LogRig().log(), 0, internal=False)
+    admission = TransactionalAppend(PartitionVerifier(cast(Any, Willing()), lambda: True), "pay", 12)
     batch = make_batch([b"x"], sender=Sender(1, 0, 0), attributes=TRANSACTIONAL)
     outcomes: list[Any] = []
     assert admission.append(partition, batch, lambda outcome, _: outcomes.append(outcome)) is None
@@ -118,12 +118,12 @@ class Loading(Willing):
 
 def test_a_batch_behind_one_that_the_coordinator_refused_for_now_waits_for_it() -> None:
     """Else the refused one could never follow, and the transaction would be committed without it."""
-    partition = Partition(Rig().log(), 0, internal=False, refused=RefusedBatches())
-    admissions = Admissions(cast(Any, Loading()), lambda: True)
+    partition = Partition(LogRig().log(), 0, internal=False, refused=RejectedBatches())
+    admissions = PartitionVerifier(cast(Any, Loading()), lambda: True)
 
     def sent(sequence: int) -> Any:
         outcomes: list[Any] = []
-        admission = Admission(admissions, "pay", 11)
+        admission = TransactionalAppend(admissions, "pay", 11)
         batch = make_batch([b"x"], sender=Sender(1, 0, sequence), attributes=TRANSACTIONAL)
         outcome = admission.append(partition, batch, lambda outcome, _: outcomes.append(outcome))
         admission.ask()
@@ -136,9 +136,9 @@ def test_a_batch_behind_one_that_the_coordinator_refused_for_now_waits_for_it() 
 
 
 def test_a_refusal_is_remembered_where_the_log_knows_the_producer() -> None:
-    partition = Partition(Rig().log(), 0, internal=False, refused=RefusedBatches())
+    partition = Partition(LogRig().log(), 0, internal=False, refused=RejectedBatches())
     partition.log.append(make_batch([b"x"], sender=Sender(1, 0, 0)), 0)
-    admission = Admission(Admissions(cast(Any, Loading()), lambda: True), "pay", 11)
+    admission = TransactionalAppend(PartitionVerifier(cast(Any, Loading()), lambda: True), "pay", 11)
     second, third = (make_batch(sender=Sender(1, 0, number), attributes=TRANSACTIONAL) for number in (1, 2))
     admission.append(partition, second, lambda *_: None)
     admission.ask()

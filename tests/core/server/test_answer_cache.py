@@ -8,14 +8,14 @@ import pytest
 
 from moldau.core.metadata.creation import NewTopic
 from moldau.core.server import answer_cache
-from moldau.core.server.answer_cache import AnswerCache
+from moldau.core.server.answer_cache import ResponseCache
 from tests.support.images import created, with_topics
 
 IMAGE = with_topics(NewTopic("t"))
 
 
 def test_an_answer_holds_while_topics_and_brokers_do() -> None:
-    cache = AnswerCache()
+    cache = ResponseCache()
     assert cache.get(IMAGE, None, "q") is None
     cache.put("q", b"answer", popular=False)
     assert cache.get(IMAGE, None, "q") == b"answer"
@@ -30,7 +30,7 @@ def test_an_answer_holds_while_topics_and_brokers_do() -> None:
 
 
 def test_strangers_do_not_fill_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    cache = AnswerCache()
+    cache = ResponseCache()
     cache.get(IMAGE, None, 0)
     monkeypatch.setattr(answer_cache, "ENTRIES_MAX", 3)
     for number in range(3):
@@ -50,7 +50,7 @@ def test_strangers_do_not_fill_it(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_other_rights_other_answers() -> None:
-    cache, before, after = AnswerCache(), object(), object()
+    cache, before, after = ResponseCache(), object(), object()
     assert cache.get(IMAGE, before, "q") is None
     cache.put("q", b"answer", popular=True)
     cache.share("mine", b"answer")

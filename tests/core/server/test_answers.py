@@ -7,8 +7,8 @@ from types import SimpleNamespace
 from typing import Any
 
 from moldau.core.base.pending import WEIGHT, Pending
-from moldau.core.net.receive import Budget
-from moldau.core.server.answers import HEAVY, Answers
+from moldau.core.net.receive import MemoryBudget
+from moldau.core.server.answers import LARGE_RESPONSE_BYTES, ResponseQueue
 
 
 class Sink:
@@ -53,10 +53,10 @@ FETCH: Any = SimpleNamespace(
 class Rig:
     def __init__(self) -> None:
         self.sink = Sink()
-        self.budget = Budget(1 << 20)
+        self.budget = MemoryBudget(1 << 20)
         self.events: list[str] = []
         self.calls: list[Callable[[], None]] = []
-        self.answers = Answers(
+        self.answers = ResponseQueue(
             self.sink,  # type: ignore[arg-type]
             self.budget,
             lambda: self.events.append("less"),
@@ -199,7 +199,7 @@ def test_a_heavy_one_counts_at_once() -> None:
     told: list[int] = []
     rig.budget.on_exceeded = lambda: told.append(rig.budget.used)
     heavy: Pending[Any] = Pending()
-    heavy.weight = (1 << 20) + HEAVY
+    heavy.weight = (1 << 20) + LARGE_RESPONSE_BYTES
     rig.answers.wait(heavy, 1, PLAIN)
     assert told == [heavy.weight]
     heavy.complete(b"")

@@ -8,12 +8,12 @@ from typing import Any, cast
 import pytest
 
 from moldau.core.base.pending import Pending
-from moldau.core.server.authentication import REAUTH_LEAST_MS, Authentication
+from moldau.core.server.authentication import REAUTH_INTERVAL_MIN_MS, SaslAuthenticator
 from moldau.core.server.peer import ANONYMOUS
 from moldau.core.server.security_config import SaslSettings
-from moldau.security.attempts import FailedLogins
-from moldau.security.errors import AuthenticationFailed, OutOfTurn, TokenRefused
-from moldau.security.oauthbearer import Bearer
+from moldau.security.attempts import FailedLoginLimiter
+from moldau.security.errors import AuthenticationFailed, IllegalSaslState, InvalidToken
+from moldau.security.oauthbearer import ValidatedToken
 
 NOW_MS = 1_800_000_000_000
 
@@ -27,9 +27,9 @@ class Rig:
         self.cancelled = 0
         self.gate: list[str] = []
         loop = SimpleNamespace(call_later=self._call_later)
-        self.tokens: dict[str, Pending[Bearer | TokenRefused]] = {}
+        self.tokens: dict[str, Pending[ValidatedToken | InvalidToken]] = {}
         logins = SimpleNamespace(
-            failed=FailedLogins(failures_max),
+            failed=FailedLoginLimiter(failures_max),
             bearers={"L": SimpleNamespace(check=self.tokens.__getitem__)},
             tokens=None,
         )
@@ -44,7 +44,7 @@ class Rig:
             ("PLAIN", "OAUTHBEARER"), {"alice": "secret"}, {"PLAIN": reauth_ms, "OAUTHBEARER": reauth_ms}, 1000, 250
         )
         gates = [lambda each=each: self.gate.append(each) for each in ("open", "shut", "over")]
-        self.one = Authentication(cast(Any, self.ctx), settings, *gates)
+        self.one = SaslAuthenticator(cast(Any, self.ctx), settings, *gates)
 
     def _call_later(self, delay_s: float, call: Any) -> Any:
         self.timers.append((delay_s, call))
@@ -93,7 +93,7 @@ def test_a_session_ends_and_is_renewed() -> None:
     assert delay_s == 5.0
     expire()
     assert rig.gate == ["open", "over"]
-    rig.now_ms = REAUTH_LEAST_MS
+    rig.now_ms = REAUTH_INTERVAL_MIN_MS
     rig.prove()
     assert rig.gate == ["open", "over", "shut", "open"]
     assert rig.cancelled == 1
@@ -104,7 +104,7 @@ def test_a_session_ends_and_is_renewed() -> None:
 def test_a_session_without_an_end_is_not_renewed_at_once() -> None:
     rig = Rig()
     rig.prove()
-    with pytest.raises(OutOfTurn):
+    with pytest.raises(IllegalSaslState):
         rig.one.handshake("PLAIN", 1)
 
 
@@ -112,10 +112,10 @@ def test_again_too_soon_or_in_the_old_way() -> None:
     rig = Rig(reauth_ms=5000)
     rig.prove()
     rig.prove()  # the first renewal may come at any time
-    with pytest.raises(OutOfTurn):
+    with pytest.raises(IllegalSaslState):
         rig.one.handshake("PLAIN", 1)
-    rig.now_ms = REAUTH_LEAST_MS
-    with pytest.raises(OutOfTurn):
+    rig.now_ms = REAUTH_INTERVAL_MIN_MS
+    with pytest.raises(IllegalSaslState):
         rig.one.handshake("PLAIN", 0)
     assert rig.gate == ["open", "shut", "open"]
 
@@ -131,7 +131,7 @@ def test_a_session_is_over_with_its_token() -> None:
         rig = Rig(reauth_ms=reauth_ms)
         outcome = rig.offer_token()
         assert rig.gate == []
-        rig.tokens["a.b.c"].complete(Bearer("bob", NOW_MS + 4000))
+        rig.tokens["a.b.c"].complete(ValidatedToken("bob", NOW_MS + 4000))
         assert outcome.value == (b"", lifetime_ms)
         assert (rig.gate, rig.ctx.principal, rig.timers[0][0]) == (["open"], "User:bob", lifetime_ms / 1000)
 
@@ -141,7 +141,7 @@ def test_a_token_that_ends_while_its_client_is_let_in_makes_no_session_without_a
     outcome = rig.offer_token()
     told = iter([NOW_MS + 3999, NOW_MS + 4000])
     rig.ctx.clock.wall_ms = lambda: next(told)
-    rig.tokens["a.b.c"].complete(Bearer("bob", NOW_MS + 4000))
+    rig.tokens["a.b.c"].complete(ValidatedToken("bob", NOW_MS + 4000))
     assert outcome.value == (b"", 1)
     assert rig.timers[0][0] == 0.001
 
@@ -149,14 +149,14 @@ def test_a_token_that_ends_while_its_client_is_let_in_makes_no_session_without_a
 def test_too_many_failures_from_an_address() -> None:
     rig = Rig(failures_max=2)
     for _ in range(2):
-        one = Authentication(cast(Any, rig.ctx), rig.one._settings, *[rig.gate.clear] * 3)
+        one = SaslAuthenticator(cast(Any, rig.ctx), rig.one._settings, *[rig.gate.clear] * 3)
         one.handshake("PLAIN", 1)
         assert isinstance(one.step(b"\0alice\0wrong"), AuthenticationFailed)
     rig.one.handshake("PLAIN", 1)
     outcome = rig.one.step(b"\0alice\0secret")  # not even looked at
     assert isinstance(outcome, AuthenticationFailed)
     assert "too many" in str(outcome)
-    with pytest.raises(OutOfTurn):
+    with pytest.raises(IllegalSaslState):
         rig.one.handshake("PLAIN", 1)
 
 
@@ -166,7 +166,7 @@ def test_who_was_refused_is_not_looked_at_again() -> None:
     rig.one._logins.failed.failed("10.0.0.1", 0)
     rig.one.handshake("PLAIN", 0)
     assert isinstance(rig.one.step(b"\0alice\0secret"), AuthenticationFailed)
-    with pytest.raises(OutOfTurn):
+    with pytest.raises(IllegalSaslState):
         rig.one.step(b"\0alice\0secret")
 
 
@@ -174,7 +174,7 @@ def test_a_proof_that_ended_while_it_was_checked_proves_nothing() -> None:
     rig = Rig()
     outcome = rig.offer_token()
     rig.now_ms = 5000
-    rig.tokens["a.b.c"].complete(Bearer("bob", NOW_MS + 4000))
+    rig.tokens["a.b.c"].complete(ValidatedToken("bob", NOW_MS + 4000))
     assert isinstance(outcome.value, AuthenticationFailed)
     assert (rig.gate, rig.ctx.principal) == ([], ANONYMOUS)
 
@@ -186,5 +186,5 @@ def test_who_left_while_it_was_checked_begins_no_session() -> None:
     rig.one.step(b"n,,\x01auth=Bearer a.b.c\x01\x01")
     rig.one.close()
     assert rig.tokens["a.b.c"].done
-    rig.tokens["a.b.c"].complete(Bearer("bob", NOW_MS + 4000))
+    rig.tokens["a.b.c"].complete(ValidatedToken("bob", NOW_MS + 4000))
     assert (rig.gate, rig.timers) == ([], [])

@@ -10,23 +10,28 @@ import pytest
 
 from moldau.core.base.clock import ManualClock
 from moldau.core.base.errors import ConfigError
-from moldau.core.base.workers import Done, InlineWorker, Work
+from moldau.core.base.workers import DoneCallback, InlineExecutor, Work
 from moldau.core.server import bearer_checker
-from moldau.core.server.bearer_checker import BearerChecker
-from moldau.core.server.bearer_config import HANDLER, UNSIGNED_HANDLER, URL, bearer_settings
-from moldau.security.errors import TokenRefused
+from moldau.core.server.bearer_checker import OAuthTokenValidator
+from moldau.core.server.bearer_config import (
+    CALLBACK_HANDLER_KEY,
+    JWKS_URL_KEY,
+    UNSIGNED_HANDLER,
+    oauth_listener_settings,
+)
+from moldau.security.errors import InvalidToken
 from moldau.security.key_times import UNKNOWN_KEY_MS
-from moldau.security.oauthbearer import Bearer
+from moldau.security.oauthbearer import ValidatedToken
 from tests.support.issuer import AUDIENCE, claims, key_set, rs256, rsa_entry, rsa_key, token
 
 
-class HeldWorker(InlineWorker):
+class HeldWorker(InlineExecutor):
     """Works when told."""
 
     def __init__(self) -> None:
-        self.held: list[tuple[Work, Done]] = []
+        self.held: list[tuple[Work, DoneCallback]] = []
 
-    def submit(self, work: Work, done: Done) -> None:
+    def submit(self, work: Work, done: DoneCallback) -> None:
         self.held.append((work, done))
 
     def run(self) -> None:
@@ -43,8 +48,10 @@ class Rig:
         self.file.write_bytes(key_set())
         self.clock = ManualClock()
         self.fetches = HeldWorker()
-        texts = {URL: self.file.as_uri(), "sasl.oauthbearer.expected.audience": AUDIENCE, **given}
-        self.one = BearerChecker(bearer_settings(texts.get, None, "L"), self.clock, (InlineWorker(), self.fetches))
+        texts = {JWKS_URL_KEY: self.file.as_uri(), "sasl.oauthbearer.expected.audience": AUDIENCE, **given}
+        self.one = OAuthTokenValidator(
+            oauth_listener_settings(texts.get, None, "L"), self.clock, (InlineExecutor(), self.fetches)
+        )
 
     def check(self, **header: Any) -> Any:
         return self.one.check(token(claims(self.clock.wall_ms() // 1000), header))
@@ -56,8 +63,8 @@ def test_who_comes_before_the_keys_waits_for_them(tmp_path: Path) -> None:
     early = rig.check()
     assert not early.done
     rig.fetches.run()
-    assert isinstance(early.value, Bearer)
-    assert isinstance(rig.check().value, Bearer)
+    assert isinstance(early.value, ValidatedToken)
+    assert isinstance(rig.check().value, ValidatedToken)
     assert rig.fetches.held == []
 
 
@@ -70,7 +77,7 @@ def test_keys_that_came_while_a_token_was_checked_are_tried(tmp_path: Path) -> N
     rig.fetches.run()
     checks.run()
     checks.run()
-    assert isinstance(early.value, Bearer)
+    assert isinstance(early.value, ValidatedToken)
     assert rig.fetches.held == []
 
 
@@ -83,14 +90,14 @@ def test_a_new_key_is_fetched_and_a_made_up_one_not_again_and_again(tmp_path: Pa
     waiting = rig.one.check(token(claims(now_s), {"kid": "new"}, lambda data: rs256(data, rsa_key("enc"))))
     assert not waiting.done
     rig.fetches.run()
-    assert isinstance(waiting.value, Bearer)
-    assert isinstance(rig.check(kid="made up").value, TokenRefused)
+    assert isinstance(waiting.value, ValidatedToken)
+    assert isinstance(rig.check(kid="made up").value, InvalidToken)
     assert rig.fetches.held == []
     rig.clock.advance(UNKNOWN_KEY_MS)
     again = rig.check(kid="made up")
     assert len(rig.fetches.held) == 1
     rig.fetches.run()
-    assert isinstance(again.value, TokenRefused)
+    assert isinstance(again.value, InvalidToken)
 
 
 def test_old_keys_go_on_when_there_are_no_new_ones(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
@@ -102,7 +109,7 @@ def test_old_keys_go_on_when_there_are_no_new_ones(tmp_path: Path, caplog: pytes
     rig.one.tick(0)
     rig.fetches.run()
     assert "the key set is not JSON; still using the previous keys" in caplog.text
-    assert isinstance(rig.check().value, Bearer)
+    assert isinstance(rig.check().value, ValidatedToken)
 
 
 def test_no_more_at_once_than_allowed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -110,10 +117,10 @@ def test_no_more_at_once_than_allowed(tmp_path: Path, monkeypatch: pytest.Monkey
     rig = Rig(tmp_path)
     rig.one.tick(0)
     waiting = [rig.check(), rig.check()]
-    assert isinstance(rig.check().value, TokenRefused)
+    assert isinstance(rig.check().value, InvalidToken)
     rig.fetches.run()
-    assert all(isinstance(each.value, Bearer) for each in waiting)
-    assert isinstance(rig.check().value, Bearer)
+    assert all(isinstance(each.value, ValidatedToken) for each in waiting)
+    assert isinstance(rig.check().value, ValidatedToken)
 
 
 def test_made_up_keys_keep_nobody_out_whose_key_we_have(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -124,20 +131,20 @@ def test_made_up_keys_keep_nobody_out_whose_key_we_have(tmp_path: Path, monkeypa
     rig.fetches.run()
     waiting = [rig.check(kid=f"made up {number}") for number in range(3)]
     assert [each.done for each in waiting] == [False, False, True]
-    assert isinstance(rig.check().value, Bearer)
+    assert isinstance(rig.check().value, ValidatedToken)
     rig.fetches.run()
-    assert all(isinstance(each.value, TokenRefused) for each in waiting)
-    assert isinstance(rig.check().value, Bearer)
+    assert all(isinstance(each.value, InvalidToken) for each in waiting)
+    assert isinstance(rig.check().value, ValidatedToken)
 
 
 def test_without_signatures(tmp_path: Path) -> None:
-    rig = Rig(tmp_path, **{HANDLER: UNSIGNED_HANDLER})
+    rig = Rig(tmp_path, **{CALLBACK_HANDLER_KEY: UNSIGNED_HANDLER})
     rig.one.tick(0)
     assert rig.fetches.held == []
     now_s = rig.clock.wall_ms() // 1000
     plain = rig.one.check(token(claims(now_s), {"alg": "none"}, lambda _: b""))
-    assert isinstance(plain.value, Bearer)
-    assert isinstance(rig.check().value, TokenRefused)
+    assert isinstance(plain.value, ValidatedToken)
+    assert isinstance(rig.check().value, InvalidToken)
 
 
 def test_the_library_is_missing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from moldau.core.base.errors import ConfigError
-from moldau.core.server.bearer_config import HANDLER, SIGNED_HANDLERS, UNSIGNED_HANDLER, URL, rows
+from moldau.core.server.bearer_config import CALLBACK_HANDLER_KEY, JWKS_URL_KEY, SIGNED_HANDLERS, UNSIGNED_HANDLER, rows
 from moldau.core.server.security_config import listener_options, sasl_settings
 
-BASE = {"sasl.enabled.mechanisms": "OAUTHBEARER", URL: "https://login.example.org/keys"}
+BASE = {"sasl.enabled.mechanisms": "OAUTHBEARER", JWKS_URL_KEY: "https://login.example.org/keys"}
 MODULE = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required"
 JAAS = "listener.name.inside.oauthbearer.sasl.jaas.config"
 
@@ -29,19 +29,19 @@ def test_the_most_particular_one_counts() -> None:
     assert outside is not None
     assert inside.wanted == ("j", ("a", "b"), "name", 30_000)
     assert (inside.config.keys_url, inside.ca_path, inside.unsigned) == ("file:///keys", "/ca.pem", False)
-    assert (outside.wanted.issuer, outside.config.keys_url, outside.ca_path) == ("i", BASE[URL], "")
+    assert (outside.wanted.issuer, outside.config.keys_url, outside.ca_path) == ("i", BASE[JWKS_URL_KEY], "")
 
 
 @pytest.mark.parametrize(
     ("changed", "words"),
     [
-        ({URL: ""}, "sasl.oauthbearer.jwks.endpoint.url is not set"),
-        ({URL: "", HANDLER: SIGNED_HANDLERS[0]}, "is not set"),
-        ({URL: "http://login.example.org/keys"}, "must be https"),
-        ({URL: "ftp://login.example.org/keys"}, "must be https"),
-        ({URL: "https://me:hidden@login.example.org/keys"}, "must be https"),
-        ({URL: "file://elsewhere/keys"}, "must be https"),
-        ({HANDLER: "com.example.Mine"}, "must be one of"),
+        ({JWKS_URL_KEY: ""}, "sasl.oauthbearer.jwks.endpoint.url is not set"),
+        ({JWKS_URL_KEY: "", CALLBACK_HANDLER_KEY: SIGNED_HANDLERS[0]}, "is not set"),
+        ({JWKS_URL_KEY: "http://login.example.org/keys"}, "must be https"),
+        ({JWKS_URL_KEY: "ftp://login.example.org/keys"}, "must be https"),
+        ({JWKS_URL_KEY: "https://me:hidden@login.example.org/keys"}, "must be https"),
+        ({JWKS_URL_KEY: "file://elsewhere/keys"}, "must be https"),
+        ({CALLBACK_HANDLER_KEY: "com.example.Mine"}, "must be one of"),
         ({JAAS: "PlainLoginModule required;"}, "names PlainLoginModule"),
         ({JAAS: f'{MODULE} ssl.truststore.location="/ca.jks";'}, "must be a PEM file"),
     ],
@@ -53,8 +53,8 @@ def test_what_cannot_be(changed: dict[str, str], words: str) -> None:
 
 
 def test_tokens_without_a_signature_only_by_the_name_of_their_class() -> None:
-    settings = sasl_settings({**BASE, URL: "", HANDLER: UNSIGNED_HANDLER}, "INSIDE")
+    settings = sasl_settings({**BASE, JWKS_URL_KEY: "", CALLBACK_HANDLER_KEY: UNSIGNED_HANDLER}, "INSIDE")
     assert settings.bearer is not None
     assert settings.bearer.unsigned
     assert "Unsecured" in UNSIGNED_HANDLER
-    assert HANDLER in rows()
+    assert CALLBACK_HANDLER_KEY in rows()

@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 
 from moldau.client.config import Connection
-from moldau.client.wire import Brokers
+from moldau.client.wire import BrokerPool
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataResponse
-from moldau.core.server.bearer_config import HANDLER, UNSIGNED_HANDLER, URL
-from tests.support.inprocess import InProcess
+from moldau.core.server.bearer_config import CALLBACK_HANDLER_KEY, JWKS_URL_KEY, UNSIGNED_HANDLER
+from tests.support.inprocess import InProcessBroker
 from tests.support.issuer import (
     AUDIENCE,
     ISSUER,
@@ -35,16 +35,16 @@ SETTINGS = {
     "sasl.enabled.mechanisms": "OAUTHBEARER",
     "sasl.oauthbearer.expected.audience": AUDIENCE,
     "sasl.oauthbearer.expected.issuer": ISSUER,
-    f"listener.name.plain.oauthbearer.{HANDLER}": UNSIGNED_HANDLER,
+    f"listener.name.plain.oauthbearer.{CALLBACK_HANDLER_KEY}": UNSIGNED_HANDLER,
     "connection.failed.authentication.delay.ms": "10",
 }
 
 
 @pytest.fixture(scope="module")
-def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcess]:
+def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcessBroker]:
     directory = tmp_path_factory.mktemp("bearer")
     (directory / "keys.json").write_bytes(key_set())
-    with InProcess(directory / "data", {**SETTINGS, URL: (directory / "keys.json").as_uri()}) as started:
+    with InProcessBroker(directory / "data", {**SETTINGS, JWKS_URL_KEY: (directory / "keys.json").as_uri()}) as started:
         yield started
         assert started.errors == []
 
@@ -53,18 +53,18 @@ def now_s() -> int:
     return int(time.time())
 
 
-def test_our_own_clients_log_in_with_a_token(broker: InProcess) -> None:
+def test_our_own_clients_log_in_with_a_token(broker: InProcessBroker) -> None:
     settings = {"security.protocol": "sasl_plaintext", "sasl.mechanism": "OAUTHBEARER"}
     server = f"127.0.0.1:{broker.port}"
     good = Connection.build(server, "", "", {**settings, "sasl.password": token(claims(now_s()))})
-    with Brokers(good) as brokers:
+    with BrokerPool(good) as brokers:
         assert list(brokers.nodes()) == [1]
     assert good.admin().list_topics(timeout=10).cluster_id  # librdkafka's login
     with pytest.raises(KafkaError):
         Connection.build(server, "", "", {**settings, "sasl.password": "no.to.ken"}).check()
 
 
-def test_a_good_token_lets_in_for_as_long_as_it_lasts(broker: InProcess) -> None:
+def test_a_good_token_lets_in_for_as_long_as_it_lasts(broker: InProcessBroker) -> None:
     for signed in (token(claims(now_s())), token(claims(now_s()), {"alg": "ES256", "kid": "ec"}, es256)):
         with broker.connect() as wire:
             answer = by_bearer(wire, signed)
@@ -74,7 +74,7 @@ def test_a_good_token_lets_in_for_as_long_as_it_lasts(broker: InProcess) -> None
 
 
 @pytest.mark.parametrize("what", REFUSED)
-def test_refused(broker: InProcess, what: str, caplog: pytest.LogCaptureFixture) -> None:
+def test_refused(broker: InProcessBroker, what: str, caplog: pytest.LogCaptureFixture) -> None:
     made = REFUSED[what](now_s())
     with broker.connect() as wire:
         answer = by_bearer(wire, made)
@@ -86,14 +86,14 @@ def test_refused(broker: InProcess, what: str, caplog: pytest.LogCaptureFixture)
     assert made.split(".")[1] not in caplog.text
 
 
-def test_a_refused_token_opens_nothing(broker: InProcess) -> None:
+def test_a_refused_token_opens_nothing(broker: InProcessBroker) -> None:
     with broker.connect() as wire:
         by_bearer(wire, REFUSED["over"](now_s()))
         wire.send(MetadataRequest(topics=[]), 9)
         assert wire.closed_by_broker()
 
 
-def test_a_session_ends_with_its_token(broker: InProcess) -> None:
+def test_a_session_ends_with_its_token(broker: InProcessBroker) -> None:
     for lasts_s in (0.3, 3.0, 20.0):  # where the machine stalls, the shortest may be over before it comes
         with broker.connect() as wire:
             answer = by_bearer(wire, token(claims(now_s(), exp=time.time() + lasts_s)))
@@ -108,7 +108,7 @@ def test_a_session_ends_with_its_token(broker: InProcess) -> None:
     pytest.fail("no token got in")
 
 
-def test_without_signatures_only_at_the_listener_that_says_so(broker: InProcess) -> None:
+def test_without_signatures_only_at_the_listener_that_says_so(broker: InProcessBroker) -> None:
     plain = token(claims(now_s()), {"alg": "none", "kid": None}, lambda _: b"")
     broker_port, broker.port = broker.port, broker.broker.endpoints[1].port
     try:
@@ -123,8 +123,8 @@ def test_keys_come_from_a_server_and_may_change(tmp_path: Path) -> None:
     with KeyServer(tmp_path, key_set()) as server:
         trust = f'required ssl.truststore.location="{server.ca_path}" ssl.truststore.type="PEM";'
         jaas = f"org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule {trust}"
-        asked = {URL: server.url, "listener.name.sasl_plaintext.oauthbearer.sasl.jaas.config": jaas}
-        with InProcess(tmp_path / "data", {**SETTINGS, **asked}) as broker:
+        asked = {JWKS_URL_KEY: server.url, "listener.name.sasl_plaintext.oauthbearer.sasl.jaas.config": jaas}
+        with InProcessBroker(tmp_path / "data", {**SETTINGS, **asked}) as broker:
             with broker.connect() as wire:
                 assert by_bearer(wire, token(claims(now_s()))).auth_bytes == b""
             server.keys = key_set(rsa_entry("new", rsa_key("enc")))

@@ -15,8 +15,8 @@ import pytest
 from moldau.core.base.errors import ConfigError, ErrorCode, StorageError
 from moldau.core.base.files import OsFiles
 from moldau.core.base.pending import Pending
-from moldau.core.metadata.altering import Alteration, Change, Op
-from moldau.core.metadata.controller import Controller
+from moldau.core.metadata.altering import AlterConfigOp, ConfigAlteration, ConfigChange
+from moldau.core.metadata.controller import QuorumController
 from moldau.core.metadata.image import ResourceType
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from moldau.core.protocol.messages.fetch import FetchResponse
@@ -28,11 +28,11 @@ from moldau.core.protocol.messages.incremental_alter_configs import (
 )
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from moldau.core.protocol.messages.produce import ProduceResponse
-from moldau.core.server.broker import settled
+from moldau.core.server.broker import wait_for_pending
 from moldau.core.server.config import STANDARD_AUTHORIZER
-from moldau.security.acl import CLUSTER_NAME, AclBinding, Operation, Pattern, Permission, Resource
+from moldau.security.acl import CLUSTER_NAME, AclBinding, AclOperation, AclPermissionType, AclResourceType, PatternType
 from tests.support.asks import fetch_one, fetch_request, new_topic, produce, produce_request
-from tests.support.inprocess import HeldFiles, InProcess
+from tests.support.inprocess import HeldFiles, InProcessBroker
 from tests.support.log_batches import make_batch
 from tests.support.members import wait_until
 from tests.support.ports import free_port
@@ -68,8 +68,10 @@ def controller_only() -> dict[str, str]:
 
 
 def test_a_controller_without_a_broker_takes_dynamic_settings(tmp_path: Path) -> None:
-    alteration = Alteration(ResourceType.BROKER, "", (Change("compression.gzip.level", Op.SET, "3"),))
-    with InProcess(tmp_path, controller_only()) as running:
+    alteration = ConfigAlteration(
+        ResourceType.BROKER, "", (ConfigChange("compression.gzip.level", AlterConfigOp.SET, "3"),)
+    )
+    with InProcessBroker(tmp_path, controller_only()) as running:
         node = running.broker
         wait_until("it leads", lambda: node.controller.writer.active)
         running.on_loop(lambda: node.controller.alter_configs([alteration], node.view.options))
@@ -82,11 +84,17 @@ def test_a_controller_without_a_broker_goes_by_new_rights(tmp_path: Path) -> Non
         "authorizer.class.name": STANDARD_AUTHORIZER,
         "super.users": "User:admin",
     }
-    alice = ("User:alice", "127.0.0.1", Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
+    alice = ("User:alice", "127.0.0.1", AclOperation.ALTER, AclResourceType.CLUSTER, CLUSTER_NAME)
     right = AclBinding(
-        Resource.CLUSTER, CLUSTER_NAME, Pattern.LITERAL, "User:alice", "*", Operation.ALTER, Permission.ALLOW
+        AclResourceType.CLUSTER,
+        CLUSTER_NAME,
+        PatternType.LITERAL,
+        "User:alice",
+        "*",
+        AclOperation.ALTER,
+        AclPermissionType.ALLOW,
     )
-    with InProcess(tmp_path, settings) as running:
+    with InProcessBroker(tmp_path, settings) as running:
         services = running.broker.member.services
         assert services is not None
         wait_until("it leads", lambda: running.broker.controller.writer.active)
@@ -102,12 +110,18 @@ def test_a_controller_goes_by_stored_rights_until_it_finds_the_others(tmp_path: 
         "authorizer.class.name": STANDARD_AUTHORIZER,
         "allow.everyone.if.no.acl.found": "true",
     }
-    mallory = ("User:mallory", "127.0.0.1", Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
+    mallory = ("User:mallory", "127.0.0.1", AclOperation.ALTER, AclResourceType.CLUSTER, CLUSTER_NAME)
     right = AclBinding(
-        Resource.CLUSTER, CLUSTER_NAME, Pattern.LITERAL, "User:alice", "*", Operation.ALTER, Permission.ALLOW
+        AclResourceType.CLUSTER,
+        CLUSTER_NAME,
+        PatternType.LITERAL,
+        "User:alice",
+        "*",
+        AclOperation.ALTER,
+        AclPermissionType.ALLOW,
     )
     for start in range(2):
-        with InProcess(tmp_path, settings) as running:
+        with InProcessBroker(tmp_path, settings) as running:
             services = running.broker.member.services
             assert services is not None
             assert services.authorizer is not None
@@ -122,7 +136,7 @@ def test_a_controller_goes_by_stored_rights_until_it_finds_the_others(tmp_path: 
 def test_a_broker_keeps_its_identity_and_its_records(tmp_path: Path) -> None:
     identities = []
     for run in range(2):
-        with InProcess(tmp_path) as broker, broker.connect() as wire:
+        with InProcessBroker(tmp_path) as broker, broker.connect() as wire:
             identities.append(broker.broker.controller.image.cluster_id)
             if run == 0:
                 topic = new_topic(wire)
@@ -132,10 +146,10 @@ def test_a_broker_keeps_its_identity_and_its_records(tmp_path: Path) -> None:
 
 
 def test_a_second_start_on_the_same_directory_is_refused_with_a_reason(tmp_path: Path) -> None:
-    with InProcess(tmp_path) as broker, broker.connect() as wire:
+    with InProcessBroker(tmp_path) as broker, broker.connect() as wire:
         topic = new_topic(wire)
         with pytest.raises(StorageError, match=f"{tmp_path} is in use by another process"):
-            InProcess(tmp_path).start()
+            InProcessBroker(tmp_path).start()
         assert produce(wire, topic, BATCH).error_code == 0, "the first one does not mind"
 
 
@@ -144,13 +158,13 @@ def test_a_start_that_fails_gives_everything_back(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
         protocols = {"listener.security.protocol.map": "ONE:PLAINTEXT,TWO:PLAINTEXT"}
-        broker = InProcess(tmp_path, {"listeners": f"ONE://127.0.0.1:0,TWO://127.0.0.1:{port}", **protocols})
+        broker = InProcessBroker(tmp_path, {"listeners": f"ONE://127.0.0.1:0,TWO://127.0.0.1:{port}", **protocols})
         with pytest.raises(StorageError, match="cannot listen"):
             broker.start()
         with pytest.raises(ConnectionRefusedError):
             Wire("127.0.0.1", broker.broker.endpoints[0].port)
     assert threads() <= before
-    with InProcess(tmp_path) as again, again.connect() as wire:
+    with InProcessBroker(tmp_path) as again, again.connect() as wire:
         new_topic(wire)
 
 
@@ -158,23 +172,23 @@ def test_a_directory_that_cannot_be(tmp_path: Path) -> None:
     path = tmp_path / "file"
     path.write_text("not a directory")
     with pytest.raises(StorageError, match=str(path)):
-        InProcess(path).start()
+        InProcessBroker(path).start()
 
 
 def test_settings_that_cannot_be(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"num\.partitions"):
-        InProcess(tmp_path, {"num.partitions": "none"}).start()
+        InProcessBroker(tmp_path, {"num.partitions": "none"}).start()
     with pytest.raises(ConfigError, match=r"no\.such\.key"):
-        InProcess(tmp_path, {"no.such.key": "1"}).start()
+        InProcessBroker(tmp_path, {"no.such.key": "1"}).start()
     assert list(tmp_path.iterdir()) == []
 
 
 def test_metadata_that_cannot_be_written(tmp_path: Path, files: HeldFiles) -> None:
-    with InProcess(tmp_path):
+    with InProcessBroker(tmp_path):
         pass
     files.break_syncs(OSError(5, "EIO"))
     with pytest.raises(StorageError):
-        InProcess(tmp_path, files=files).start()
+        InProcessBroker(tmp_path, files=files).start()
 
 
 # -- time
@@ -183,7 +197,7 @@ def test_metadata_that_cannot_be_written(tmp_path: Path, files: HeldFiles) -> No
 def test_time_goes_on_for_the_others_when_one_tick_fails(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """Answers expire by the ticks of the replicas, though that of the connections fails."""
     files = HeldFiles()
-    with InProcess(tmp_path, files=files) as broker, broker.connect() as wire:
+    with InProcessBroker(tmp_path, files=files) as broker, broker.connect() as wire:
         topic = new_topic(wire)
         broker.on_loop(lambda: setattr(broker.broker._connections, "_unchecked", 5))
         files.hold()
@@ -210,7 +224,7 @@ class NotedFiles(OsFiles):
 
 def test_the_loop_syncs_for_a_lone_producer_of_a_lone_node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     files = NotedFiles()
-    with InProcess(tmp_path, files=files) as broker, broker.connect() as wire, broker.connect() as other:
+    with InProcessBroker(tmp_path, files=files) as broker, broker.connect() as wire, broker.connect() as other:
         place = new_topic(wire)
 
         def synced_by_loop() -> bool:
@@ -223,12 +237,12 @@ def test_the_loop_syncs_for_a_lone_producer_of_a_lone_node(tmp_path: Path, monke
         assert any(synced_by_loop() for _ in range(MANY))
         image = broker.broker.controller.image
         cluster = replace(image, brokers={**image.brokers, 2: replace(image.brokers[1], id=2)})
-        monkeypatch.setattr(Controller, "image", cluster)
+        monkeypatch.setattr(QuorumController, "image", cluster)
         wait_until("the thread syncs again", lambda: not synced_by_loop())
 
 
 def test_housekeeping_is_done_now_and_then(tmp_path: Path) -> None:
-    with InProcess(tmp_path) as broker:
+    with InProcessBroker(tmp_path) as broker:
         calls: list[int] = []
 
         def count() -> None:
@@ -245,7 +259,7 @@ def test_housekeeping_is_done_now_and_then(tmp_path: Path) -> None:
 
 
 def test_dynamic_settings_reach_who_goes_by_them(tmp_path: Path) -> None:
-    with InProcess(tmp_path) as broker, broker.connect() as wire:
+    with InProcessBroker(tmp_path) as broker, broker.connect() as wire:
 
         def alter(key: str, op: int, value: str | None) -> None:
             changes = [AlterableConfig(key, op, value)]
@@ -266,7 +280,7 @@ def test_dynamic_settings_reach_who_goes_by_them(tmp_path: Path) -> None:
 
 
 def test_clients_are_told_where_a_broker_stands(tmp_path: Path) -> None:
-    with InProcess(tmp_path, {"broker.rack": "north"}) as broker, broker.connect() as wire:
+    with InProcessBroker(tmp_path, {"broker.rack": "north"}) as broker, broker.connect() as wire:
         answer = wire.call(MetadataRequest([]), MetadataResponse, 12)
         assert [each.rack for each in answer.brokers] == ["north"]
         (registered,) = broker.broker.controller.image.brokers.values()
@@ -277,7 +291,7 @@ def test_clients_are_told_where_a_broker_stands(tmp_path: Path) -> None:
 
 
 def test_a_stop_answers_what_was_asked_and_leaves_a_clean_marker(tmp_path: Path, files: HeldFiles) -> None:
-    broker = InProcess(tmp_path, files=files)
+    broker = InProcessBroker(tmp_path, files=files)
     broker.start()
     with broker.connect() as wire, broker.connect() as late:
         topic = new_topic(wire)
@@ -301,13 +315,13 @@ def test_a_stop_answers_what_was_asked_and_leaves_a_clean_marker(tmp_path: Path,
         stopping.join()
     assert broker.clean
     assert (tmp_path / CLEAN).exists()
-    with InProcess(tmp_path) as again, again.connect() as wire:
+    with InProcessBroker(tmp_path) as again, again.connect() as wire:
         assert not (tmp_path / CLEAN).exists()
         assert fetch_one(wire, topic).high_watermark == 1
 
 
 def test_a_long_poll_does_not_hold_up_the_stop(tmp_path: Path) -> None:
-    broker = InProcess(tmp_path)
+    broker = InProcessBroker(tmp_path)
     broker.start()
     with broker.connect() as wire:
         topic = new_topic(wire)
@@ -325,7 +339,7 @@ def test_a_long_poll_does_not_hold_up_the_stop(tmp_path: Path) -> None:
 def test_who_does_not_take_its_answers_costs_the_stop_half_its_time(tmp_path: Path) -> None:
     def clean(allowed_ms: int) -> bool:
         directory = tmp_path / str(allowed_ms)
-        broker = InProcess(directory, {"moldau.shutdown.timeout.ms": str(allowed_ms)})
+        broker = InProcessBroker(directory, {"moldau.shutdown.timeout.ms": str(allowed_ms)})
         broker.start()
         with broker.connect() as wire, broker.connect() as other:
             topic = new_topic(other, 2000)
@@ -340,7 +354,7 @@ def test_who_does_not_take_its_answers_costs_the_stop_half_its_time(tmp_path: Pa
 
 
 def test_a_disk_that_hangs_ends_the_stop_without_a_clean_marker(tmp_path: Path, files: HeldFiles) -> None:
-    broker = InProcess(tmp_path, {"moldau.shutdown.timeout.ms": "100"}, files=files)
+    broker = InProcessBroker(tmp_path, {"moldau.shutdown.timeout.ms": "100"}, files=files)
     broker.start()
     with broker.connect() as wire:
         topic = new_topic(wire)
@@ -354,7 +368,7 @@ def test_a_disk_that_hangs_ends_the_stop_without_a_clean_marker(tmp_path: Path, 
 
 
 def test_a_disk_that_fails_says_so_and_the_stop_is_not_clean(tmp_path: Path, files: HeldFiles) -> None:
-    broker = InProcess(tmp_path, files=files)
+    broker = InProcessBroker(tmp_path, files=files)
     broker.start()
     with broker.connect() as wire:
         topic = new_topic(wire)
@@ -368,11 +382,11 @@ def test_a_disk_that_fails_says_so_and_the_stop_is_not_clean(tmp_path: Path, fil
 
 def test_a_stop_leaves_no_thread_and_no_lock(tmp_path: Path) -> None:
     before = threads()
-    broker = InProcess(tmp_path)
+    broker = InProcessBroker(tmp_path)
     broker.start()
     assert broker.stop()
     assert threads() <= before
-    with InProcess(tmp_path):
+    with InProcessBroker(tmp_path):
         pass
 
 
@@ -385,7 +399,7 @@ def test_a_pending_answer_can_be_awaited() -> None:
         done.complete(1)
         later: Pending[int] = Pending()
         asyncio.get_running_loop().call_soon(later.complete, 2)
-        return [await settled(done), await settled(later)]
+        return [await wait_for_pending(done), await wait_for_pending(later)]
 
     assert asyncio.run(main()) == [1, 2]
 
@@ -395,7 +409,7 @@ def test_who_no_longer_waits_is_not_told() -> None:
 
     async def main() -> None:
         pending: Pending[int] = Pending()
-        waiting = asyncio.ensure_future(settled(pending))
+        waiting = asyncio.ensure_future(wait_for_pending(pending))
         await asyncio.sleep(0)
         waiting.cancel()
         with contextlib.suppress(asyncio.CancelledError):

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from moldau.core.base.files import OsFiles
-from moldau.core.log.cleaning.job import Failed, GroupDone, Report, RoundDone, decode_report, encode_job
+from moldau.core.log.cleaning.job import CleanerReport, GroupDone, RoundDone, RoundFailed, decode_report, encode_job
 from moldau.core.log.names import LOG_SUFFIX
 from moldau.core.server import cleaner_child
 from moldau.core.server.cleaner_process import COMMAND
@@ -23,7 +23,7 @@ def rig_of(path: Path) -> CleaningRig:
     return CleaningRig(OsFiles(), [batches], str(path / "orders-0"))
 
 
-def answers(jobs: bytes, parent: int | None = None) -> list[Report]:
+def answers(jobs: bytes, parent: int | None = None) -> list[CleanerReport]:
     out = io.BytesIO()
     cleaner_child.serve(io.BytesIO(jobs), out, os.getppid() if parent is None else parent)
     return [decode_report(line) for line in out.getvalue().splitlines()]
@@ -47,8 +47,8 @@ def test_what_goes_wrong_is_said_and_the_next_job_is_done(tmp_path: Path) -> Non
     rig.write(1000, LOG_SUFFIX, bytes(content))
     broken, gone = rig.job(upto=2000), rig.job(directory="/nowhere")
     reports = answers(b"no job\n" + encode_job(broken) + encode_job(gone) + good)
-    assert [type(report) for report in reports] == [Failed, Failed, Failed, GroupDone, RoundDone]
-    assert [report.corrupt for report in reports if isinstance(report, Failed)] == [True, True, False]
+    assert [type(report) for report in reports] == [RoundFailed, RoundFailed, RoundFailed, GroupDone, RoundDone]
+    assert [report.corrupt for report in reports if isinstance(report, RoundFailed)] == [True, True, False]
 
 
 def test_it_does_not_go_on_without_its_broker(tmp_path: Path) -> None:

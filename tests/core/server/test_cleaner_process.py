@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from moldau.core.base.files import OsFiles
-from moldau.core.log.cleaning.job import Failed, GroupDone, Report, RoundDone
+from moldau.core.log.cleaning.job import CleanerReport, GroupDone, RoundDone, RoundFailed
 from moldau.core.server.cleaner_process import CleanerProcess
 from moldau.core.server.run import loop_factory
 from tests.support.cleaning_rig import CleaningRig, batch_of
@@ -58,7 +58,7 @@ def test_one_process_does_job_after_job(kind: str, tmp_path: Path) -> None:
 
     async def main() -> None:
         process = CleanerProcess(asyncio.get_running_loop())
-        heard: list[Report] = []
+        heard: list[CleanerReport] = []
         for count in (2, 4):
             process.clean(rig.job(), heard.append)
             await until(lambda: len(heard) == count)  # noqa: B023 - it is awaited here
@@ -79,13 +79,13 @@ def test_the_end_of_the_process_is_heard_and_the_next_job_has_another(kind: str,
     async def main() -> None:
         process = CleanerProcess(asyncio.get_running_loop(), SLEEPER)
         for started in (1, 2):
-            heard: list[Report] = []
+            heard: list[CleanerReport] = []
             process.clean(rig.job(), heard.append)
             await until(lambda: process.pid is not None)
             assert process.started == started
             os.kill(process.pid or 0, signal.SIGKILL)
             await until(lambda: bool(heard))  # noqa: B023 - it is awaited here
-            assert isinstance(heard[0], Failed)
+            assert isinstance(heard[0], RoundFailed)
             assert not heard[0].corrupt
             assert "-9" in heard[0].reason
         process.stop()
@@ -99,7 +99,7 @@ def test_who_was_stopped_hears_nothing_more(kind: str, tmp_path: Path) -> None:
 
     async def main() -> None:
         process = CleanerProcess(asyncio.get_running_loop(), SLEEPER)
-        heard: list[Report] = []
+        heard: list[CleanerReport] = []
         process.clean(rig.job(), heard.append)
         process.stop()  # before it has begun
         await until(lambda: process.started == 1)
@@ -122,10 +122,10 @@ def test_a_process_that_cannot_be_had_or_understood(kind: str, command: tuple[st
 
     async def main() -> None:
         process = CleanerProcess(asyncio.get_running_loop(), command)
-        heard: list[Report] = []
+        heard: list[CleanerReport] = []
         process.clean(rig.job(), heard.append)
         await until(lambda: bool(heard))
-        assert isinstance(heard[0], Failed)
+        assert isinstance(heard[0], RoundFailed)
         process.stop()
         await process.wait_ended()
 
@@ -135,7 +135,7 @@ def test_a_process_that_cannot_be_had_or_understood(kind: str, command: tuple[st
 def test_in_a_thread_of_its_own(kind: str, tmp_path: Path) -> None:
     """As in a program that has a broker in a thread."""
     rig = rig_of(tmp_path)
-    heard: list[Report] = []
+    heard: list[CleanerReport] = []
 
     async def main() -> None:
         process = CleanerProcess(asyncio.get_running_loop())

@@ -11,14 +11,14 @@ from moldau.core.base.options import parse, table
 from moldau.core.server import cluster_config
 from moldau.core.server.cluster_config import (
     ClusterConfig,
-    Voter,
+    ConfiguredVoter,
     advertised_controllers,
     controller_listener,
     inter_broker_listener,
-    needs_others,
+    is_multi_node,
     parse_voters,
 )
-from moldau.core.server.config import BrokerConfig, Endpoint
+from moldau.core.server.config import BrokerConfig, ListenerAddress
 from tests.support import kafka_files
 
 THREE = {
@@ -41,7 +41,7 @@ def configs(given: dict[str, str]) -> tuple[BrokerConfig, ClusterConfig]:
 
 
 def test_voters() -> None:
-    assert parse_voters(["1@a:9093", "2@[::1]:1"]) == (Voter(1, "a", 9093), Voter(2, "::1", 1))
+    assert parse_voters(["1@a:9093", "2@[::1]:1"]) == (ConfiguredVoter(1, "a", 9093), ConfiguredVoter(2, "::1", 1))
 
 
 @pytest.mark.parametrize("text", ["a:9093", "x@a:1", "1@a", "1@a:b", "1@a:70000", "1@", "-1@a:1"])
@@ -53,7 +53,7 @@ def test_what_names_no_voter(text: str) -> None:
 def test_a_node_of_three() -> None:
     config, cluster = configs(THREE)
     cluster_config.check(config, cluster)
-    assert needs_others(config)
+    assert is_multi_node(config)
     assert inter_broker_listener(config, cluster) == "PLAINTEXT"
     assert controller_listener(config) == "CONTROLLER"
 
@@ -61,7 +61,7 @@ def test_a_node_of_three() -> None:
 def test_a_node_on_its_own_needs_no_settings() -> None:
     config, cluster = configs({"listeners": "INSIDE://:1", "listener.security.protocol.map": "INSIDE:PLAINTEXT"})
     cluster_config.check(config, cluster)
-    assert not needs_others(config)
+    assert not is_multi_node(config)
     assert inter_broker_listener(config, cluster) == "INSIDE"
 
 
@@ -73,14 +73,14 @@ def test_files_of_apache_kafka(file: dict[str, str]) -> None:
 @pytest.mark.parametrize(
     ("more", "where"),
     [
-        ({}, Endpoint("CONTROLLER", "b", 9193)),
-        ({"controller.quorum.voters": ""}, Endpoint("CONTROLLER", "localhost", 9093)),
-        ({"controller.quorum.voters": "", **NAMED}, Endpoint("CONTROLLER", socket.getfqdn(), 9093)),
-        ({"advertised.listeners": "CONTROLLER://x:5"}, Endpoint("CONTROLLER", "x", 5)),
-        ({"listeners": "PLAINTEXT://:1,CONTROLLER://10.0.0.2:7"}, Endpoint("CONTROLLER", "10.0.0.2", 7)),
+        ({}, ListenerAddress("CONTROLLER", "b", 9193)),
+        ({"controller.quorum.voters": ""}, ListenerAddress("CONTROLLER", "localhost", 9093)),
+        ({"controller.quorum.voters": "", **NAMED}, ListenerAddress("CONTROLLER", socket.getfqdn(), 9093)),
+        ({"advertised.listeners": "CONTROLLER://x:5"}, ListenerAddress("CONTROLLER", "x", 5)),
+        ({"listeners": "PLAINTEXT://:1,CONTROLLER://10.0.0.2:7"}, ListenerAddress("CONTROLLER", "10.0.0.2", 7)),
     ],
 )
-def test_where_a_controller_is_reached(more: dict[str, str], where: Endpoint) -> None:
+def test_where_a_controller_is_reached(more: dict[str, str], where: ListenerAddress) -> None:
     assert advertised_controllers(configs({**THREE, **more})[0]) == [where]
 
 
@@ -129,4 +129,4 @@ def test_a_controller_begins_a_quorum_unless_another_one_is_named(server: str, f
         "controller.listener.names": "CONTROLLER",
         "controller.quorum.bootstrap.servers": server,
     }
-    assert cluster_config.founds_quorum(parse(BrokerConfig, settings)) == founds
+    assert cluster_config.bootstraps_quorum(parse(BrokerConfig, settings)) == founds

@@ -11,13 +11,13 @@ from typing import Any
 import pytest
 
 from moldau.core.base.errors import ConfigError, ErrorCode
-from moldau.core.coordinators.group.offsets import Offsets
+from moldau.core.coordinators.group.offsets import OffsetStore
 from moldau.core.coordinators.group.shard import GroupShard
-from moldau.core.log.producers import Duplicate, ProducerStates
+from moldau.core.log.producers import DuplicateBatch, ProducerStateManager
 from moldau.core.metadata import topics
-from moldau.core.metadata.loader import Loader
+from moldau.core.metadata.loader import MetadataLoader
 from moldau.core.metadata.writer import MetadataWriter
-from moldau.core.replication.insync import InSync
+from moldau.core.replication.insync import IsrState
 from moldau.core.replication.partition import Partition
 from tests.conftest import Result
 from tests.support.cluster_simulation import run
@@ -61,13 +61,17 @@ def test_a_seed_gives_the_same_schedule_again() -> None:
 
 def _keep_the_epoch(patch: pytest.MonkeyPatch) -> None:
     """A new leader of a partition leads in the epoch of the last one."""
-    changed = topics.changed
-    patch.setattr(topics, "changed", lambda old, record: changed(old, record)._replace(leader_epoch=old.leader_epoch))
+    changed = topics.apply_partition_change
+    patch.setattr(
+        topics,
+        "apply_partition_change",
+        lambda old, record: changed(old, record)._replace(leader_epoch=old.leader_epoch),
+    )
 
 
 def _commit_alone(patch: pytest.MonkeyPatch) -> None:
     """A leader does not wait for its followers."""
-    patch.setattr(InSync, "committed", lambda _self, own_end, _now_ms, _patience: own_end)
+    patch.setattr(IsrState, "committed", lambda _self, own_end, _now_ms, _patience: own_end)
 
 
 def _move_the_watermark_back(patch: pytest.MonkeyPatch) -> None:
@@ -77,16 +81,16 @@ def _move_the_watermark_back(patch: pytest.MonkeyPatch) -> None:
 
 def _append_duplicates(patch: pytest.MonkeyPatch) -> None:
     """A batch that is sent again is appended again."""
-    admit = ProducerStates.admit
+    admit = ProducerStateManager.admit
 
-    def forgetful(self: ProducerStates, *batch: Any) -> Any:
+    def forgetful(self: ProducerStateManager, *batch: Any) -> Any:
         decided = admit(self, *batch)
-        if isinstance(decided, Duplicate):
+        if isinstance(decided, DuplicateBatch):
             self.undo.append((batch[0], self.state(batch[0]), False))
             return None
         return decided
 
-    patch.setattr(ProducerStates, "admit", forgetful)
+    patch.setattr(ProducerStateManager, "admit", forgetful)
 
 
 def _keep_what_was_not_committed(patch: pytest.MonkeyPatch) -> None:
@@ -97,14 +101,14 @@ def _keep_what_was_not_committed(patch: pytest.MonkeyPatch) -> None:
         latest, was_active = self.latest, self.active
         follow(self, epoch, leader_id)
         if was_active:
-            self._loader = Loader(latest)
+            self._loader = MetadataLoader(latest)
 
     patch.setattr(MetadataWriter, "follow", stubborn)
 
 
 def _commit_positions_of_aborted_transactions(patch: pytest.MonkeyPatch) -> None:
-    release = Offsets.release
-    patch.setattr(Offsets, "release", lambda self, producer_id, **_outcome: release(self, producer_id))
+    release = OffsetStore.release
+    patch.setattr(OffsetStore, "release", lambda self, producer_id, **_outcome: release(self, producer_id))
 
 
 def _let_anybody_commit(patch: pytest.MonkeyPatch) -> None:

@@ -8,7 +8,7 @@ import pytest
 
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import parse, table
-from moldau.core.server.config import STANDARD_AUTHORIZER, BrokerConfig, Endpoint
+from moldau.core.server.config import STANDARD_AUTHORIZER, BrokerConfig, ListenerAddress
 from tests.support.kafka_files import BROKER, CONTROLLER, SERVER
 
 
@@ -22,9 +22,9 @@ def test_listeners_become_endpoints() -> None:
         listener_security_protocol_map="local:PLAINTEXT,ALL:plaintext",
     )
     assert config.endpoints() == [
-        Endpoint("PLAINTEXT", "127.0.0.1", 9092),
-        Endpoint("LOCAL", "::1", 0),
-        Endpoint("ALL", "", 9094),
+        ListenerAddress("PLAINTEXT", "127.0.0.1", 9092),
+        ListenerAddress("LOCAL", "::1", 0),
+        ListenerAddress("ALL", "", 9094),
     ]
     assert str(config.endpoints()[1]) == "LOCAL://[::1]:0"
 
@@ -43,7 +43,7 @@ def test_nothing_advertised_means_each_client_is_told_the_address_it_came_by() -
 
 def test_an_advertised_address_belongs_to_a_listener_and_can_be_connected_to() -> None:
     advertised = broker(advertised_listeners="PLAINTEXT://kafka.example:19092").advertised()
-    assert advertised == {"PLAINTEXT": Endpoint("PLAINTEXT", "kafka.example", 19092)}
+    assert advertised == {"PLAINTEXT": ListenerAddress("PLAINTEXT", "kafka.example", 19092)}
     with pytest.raises(ConfigError, match="not among listeners"):
         broker(advertised_listeners="OTHER://h:1").advertised()
     with pytest.raises(ConfigError, match="wildcard"):
@@ -57,18 +57,18 @@ def kafkas(settings: dict[str, str]) -> BrokerConfig:
 
 def test_a_controllers_listener_is_not_for_clients() -> None:
     config = kafkas(SERVER)
-    assert config.endpoints() == [Endpoint("PLAINTEXT", "", 9092)]
-    assert config.advertised() == {"PLAINTEXT": Endpoint("PLAINTEXT", "localhost", 9092)}
-    assert config.controller_endpoints() == [Endpoint("CONTROLLER", "", 9093)]
+    assert config.endpoints() == [ListenerAddress("PLAINTEXT", "", 9092)]
+    assert config.advertised() == {"PLAINTEXT": ListenerAddress("PLAINTEXT", "localhost", 9092)}
+    assert config.controller_endpoints() == [ListenerAddress("CONTROLLER", "", 9093)]
     config.check()
 
 
 def test_a_role_has_its_listeners_only() -> None:
-    assert kafkas(BROKER).endpoints() == [Endpoint("PLAINTEXT", "localhost", 9092)]
+    assert kafkas(BROKER).endpoints() == [ListenerAddress("PLAINTEXT", "localhost", 9092)]
     assert kafkas(BROKER).controller_endpoints() == []
     controller = kafkas(CONTROLLER)
     assert controller.endpoints() == []
-    assert controller.controller_endpoints() == [Endpoint("CONTROLLER", "", 9093)]
+    assert controller.controller_endpoints() == [ListenerAddress("CONTROLLER", "", 9093)]
     assert controller.advertised() == {}
     controller.check()
 

@@ -5,24 +5,24 @@ from __future__ import annotations
 import pytest
 
 from moldau.core.base.errors import ConfigError
-from moldau.core.server.bearer_config import HANDLER, UNSIGNED_HANDLER
-from moldau.core.server.configs import belongs_to, configs_from, options, remarks
+from moldau.core.server.bearer_config import CALLBACK_HANDLER_KEY, UNSIGNED_HANDLER
+from moldau.core.server.configs import config_warnings, misplaced_setting_hint, options, parse_node_config
 from tests.support.kafka_files import BROKER, CONTROLLER, SERVER
 
 
 def test_topic_defaults_come_under_their_brokers_names() -> None:
-    configs = configs_from({"log.dirs": "/data", "log.retention.hours": "5", "message.max.bytes": "1000"})
+    configs = parse_node_config({"log.dirs": "/data", "log.retention.hours": "5", "message.max.bytes": "1000"})
     assert (configs.topics.retention_ms, configs.topics.max_message_bytes) == (5 * 3_600_000, 1000)
     assert configs.given["log.retention.hours"] == "5"
 
 
 def test_the_finer_unit_wins() -> None:
-    configs = configs_from({"log.dirs": "/data", "log.retention.hours": "5", "log.retention.ms": "7"})
+    configs = parse_node_config({"log.dirs": "/data", "log.retention.hours": "5", "log.retention.ms": "7"})
     assert configs.topics.retention_ms == 7
 
 
 def test_no_limit_stays_no_limit_in_every_unit() -> None:
-    assert configs_from({"log.dirs": "/data", "log.retention.minutes": "-1"}).topics.retention_ms == -1
+    assert parse_node_config({"log.dirs": "/data", "log.retention.minutes": "-1"}).topics.retention_ms == -1
 
 
 @pytest.mark.parametrize(
@@ -36,7 +36,7 @@ def test_no_limit_stays_no_limit_in_every_unit() -> None:
 )
 def test_what_cannot_be_stops_the_start(settings: dict[str, str], says: str) -> None:
     with pytest.raises(ConfigError, match=says):
-        configs_from(settings)
+        parse_node_config(settings)
 
 
 def test_every_key_stands_under_its_own_name() -> None:
@@ -46,16 +46,16 @@ def test_every_key_stands_under_its_own_name() -> None:
 
 @pytest.mark.parametrize("file", [SERVER, BROKER, CONTROLLER])
 def test_the_files_of_apache_kafka_mean_what_they_say(file: dict[str, str]) -> None:
-    assert remarks(configs_from({key: text for key, text in file.items() if key in options()})) == []
+    assert config_warnings(parse_node_config({key: text for key, text in file.items() if key in options()})) == []
 
 
 def test_tokens_without_a_signature_are_remarked_on() -> None:
     asked = {
         "listeners": "SASL_PLAINTEXT://:1",
         "sasl.enabled.mechanisms": "OAUTHBEARER",
-        HANDLER: UNSIGNED_HANDLER,
+        CALLBACK_HANDLER_KEY: UNSIGNED_HANDLER,
     }
-    assert "for development only" in "".join(remarks(configs_from({"log.dirs": "/x", **asked})))
+    assert "for development only" in "".join(config_warnings(parse_node_config({"log.dirs": "/x", **asked})))
 
 
 @pytest.mark.parametrize(
@@ -69,4 +69,4 @@ def test_tokens_without_a_signature_are_remarked_on() -> None:
     ],
 )
 def test_a_setting_of_another_resource_gets_a_hint(key: str, home: str | None) -> None:
-    assert belongs_to(key) == home
+    assert misplaced_setting_hint(key) == home

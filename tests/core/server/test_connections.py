@@ -11,29 +11,34 @@ from typing import Any, cast
 import pytest
 
 from moldau.core.base.clock import ManualClock
-from moldau.core.base.descriptors import connections_below, reserved_for_connections
+from moldau.core.base.descriptors import connection_fd_limit, reserved_for_connections
 from moldau.core.base.errors import StorageError
-from moldau.core.base.workers import InlineWorker
+from moldau.core.base.workers import InlineExecutor
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from moldau.core.server.config import BrokerConfig
-from moldau.core.server.connections import CHECKED_PER_TICK_MIN, REFUSAL_LOG_INTERVAL_MS, TICKS_PER_SWEEP, Connections
+from moldau.core.server.connections import (
+    CHECKED_PER_TICK_MIN,
+    REJECTION_LOG_INTERVAL_MS,
+    TICKS_PER_SWEEP,
+    ConnectionManager,
+)
 from moldau.core.server.quota_rates import QuotaConfig
-from moldau.core.server.quotas import ClientQuotas
-from tests.support.inprocess import InProcess
+from moldau.core.server.quotas import ClientQuotaManager
+from tests.support.inprocess import InProcessBroker
 from tests.support.wire import Wire
 
 # -- over sockets
 
 
-def start(directory: Path, loop: str, **settings: str) -> InProcess:
-    return InProcess(directory, {key.replace("_", "."): text for key, text in settings.items()}, loop=loop)
+def start(directory: Path, loop: str, **settings: str) -> InProcessBroker:
+    return InProcessBroker(directory, {key.replace("_", "."): text for key, text in settings.items()}, loop=loop)
 
 
 @pytest.fixture
 def open_wires() -> Iterator[Callable[..., Wire]]:
     wires: list[Wire] = []
 
-    def connect(broker: InProcess, source: str = "127.0.0.1") -> Wire:
+    def connect(broker: InProcessBroker, source: str = "127.0.0.1") -> Wire:
         wire = Wire(broker.host, broker.port, source=source)
         wires.append(wire)
         return wire
@@ -133,7 +138,7 @@ class Member:
         self.why = why
         self.calls: list[str] = []
         self.has_unsent_responses = False
-        self.connections: Connections
+        self.connections: ConnectionManager
 
     def timeout_reason(self, now_ms: int) -> str:
         self.calls.append(f"asked at {now_ms}")
@@ -166,10 +171,12 @@ class Soon:
             call()
 
 
-def connections_of(*members: Member, **config: Any) -> tuple[Connections, Soon]:
+def connections_of(*members: Member, **config: Any) -> tuple[ConnectionManager, Soon]:
     loop = Soon()
     services = SimpleNamespace(config=BrokerConfig(**config), clock=ManualClock(), loop=loop, quotas=None)
-    connections = Connections(cast(Any, services), cast(Any, None), InlineWorker(), ClientQuotas(QuotaConfig()))
+    connections = ConnectionManager(
+        cast(Any, services), cast(Any, None), InlineExecutor(), ClientQuotaManager(QuotaConfig())
+    )
     for member in members:
         member.connections = connections
         assert connections.admit(cast(Any, member))
@@ -190,7 +197,7 @@ def test_refusals_are_logged_now_and_then(caplog: pytest.LogCaptureFixture) -> N
     for _ in range(3):
         assert not connections.admit(cast(Any, Member()))
     assert len(caplog.records) == 1
-    connections.tick(REFUSAL_LOG_INTERVAL_MS)
+    connections.tick(REJECTION_LOG_INTERVAL_MS)
     assert not connections.admit(cast(Any, Member()))
     assert len(caplog.records) == 2
 
@@ -198,7 +205,7 @@ def test_refusals_are_logged_now_and_then(caplog: pytest.LogCaptureFixture) -> N
 def test_the_last_descriptors_are_not_for_connections(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("moldau.core.base.descriptors.soft_limit", lambda: 256)
     connections, _ = connections_of()
-    last = connections_below(256) - 1
+    last = connection_fd_limit(256) - 1
     reserved = reserved_for_connections(256)
     assert all(connections.admit(cast(Any, Member()), last + 1) for _ in range(reserved))
     assert connections.admit(cast(Any, Member()), last)

@@ -8,13 +8,15 @@ import logging
 import pytest
 
 from moldau.core.server import console as module
-from moldau.core.server.configs import configs_from
+from moldau.core.server.configs import parse_node_config
 from moldau.core.server.console import ConsoleProcess, command
 
 
 def line(listeners: str, **more: str) -> str:
     given = {key.replace("_", "."): text for key, text in more.items()}
-    config = configs_from({"log.dirs": "/x", "listeners": listeners, "moldau.console.listener": "127.0.0.1:1", **given})
+    config = parse_node_config(
+        {"log.dirs": "/x", "listeners": listeners, "moldau.console.listener": "127.0.0.1:1", **given}
+    )
     return " ".join(command(config.broker, config.broker.endpoints()))
 
 
@@ -28,7 +30,7 @@ def test_it_uses_the_listener_where_people_log_in() -> None:
 
 @pytest.mark.parametrize(("listener", "starts"), [("", 0), ("127.0.0.1:1", 1)])
 def test_it_is_started_only_with_a_listener(monkeypatch: pytest.MonkeyPatch, listener: str, starts: int) -> None:
-    config = configs_from({"log.dirs": "/x", "moldau.console.listener": listener}).broker
+    config = parse_node_config({"log.dirs": "/x", "moldau.console.listener": listener}).broker
     started: list[tuple[str, ...]] = []
 
     async def spawn(*arguments: str, **_options: object) -> None:
@@ -51,7 +53,7 @@ def test_it_is_started_only_with_a_listener(monkeypatch: pytest.MonkeyPatch, lis
 def test_one_that_dies_is_started_again(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, status: int, starts: int
 ) -> None:
-    config = configs_from({"log.dirs": "/x", "moldau.console.listener": "127.0.0.1:1"}).broker
+    config = parse_node_config({"log.dirs": "/x", "moldau.console.listener": "127.0.0.1:1"}).broker
     monkeypatch.setattr(module, "AGAIN_FIRST_S", 0.0)
     ended = [f"the console exited with code {status}"]
 

@@ -9,23 +9,23 @@ import pytest
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.metadata.creation import NewTopic
-from moldau.core.metadata.image import ClusterImage
-from moldau.core.server.config import Endpoint
-from moldau.core.server.context import Context
+from moldau.core.metadata.image import MetadataImage
+from moldau.core.server.config import ListenerAddress
+from moldau.core.server.context import RequestContext
 from tests.support.images import with_brokers, with_topics
 
 IMAGE = with_topics(NewTopic("orders", 2))
 ORDERS = IMAGE.topics_by_name["orders"]
 
 
-def context(**services: Any) -> Context:
+def context(**services: Any) -> RequestContext:
     known = {
         "controller": SimpleNamespace(image=IMAGE),
         "replicas": SimpleNamespace(by_name={"orders": [object(), None]}),
-        "advertised": {"OUTSIDE": Endpoint("OUTSIDE", "broker.example", 19092)},
+        "advertised": {"OUTSIDE": ListenerAddress("OUTSIDE", "broker.example", 19092)},
     }
     found = SimpleNamespace(**{**known, **services})
-    return Context(cast(Any, found), "INSIDE", "10.0.0.7", ("10.0.0.1", 9092))
+    return RequestContext(cast(Any, found), "INSIDE", "10.0.0.7", ("10.0.0.1", 9092))
 
 
 def test_quotas_remember_names_of_a_bounded_length() -> None:
@@ -81,5 +81,7 @@ def test_where_brokers_are_to_be_found() -> None:
 
 
 def test_a_broker_that_is_not_registered_names_itself() -> None:
-    ctx = context(config=SimpleNamespace(node_id=3, broker_rack="r1"), controller=SimpleNamespace(image=ClusterImage()))
+    ctx = context(
+        config=SimpleNamespace(node_id=3, broker_rack="r1"), controller=SimpleNamespace(image=MetadataImage())
+    )
     assert ctx.live_nodes() == [(3, "10.0.0.1", 9092, "r1")]

@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 
 from moldau.core.base.errors import StorageError
-from moldau.core.log.cut import DirectoryCut
+from moldau.core.log.cut import DirectorySnapshot
 from moldau.core.log.names import CONTROL_FILE
-from moldau.core.offline.running import RunningBroker
-from moldau.core.server.control import CONNECTIONS_MAX, LINE_MAX, address_of
+from moldau.core.offline.running import BrokerControlClient
+from moldau.core.server.control import CONNECTIONS_MAX, LINE_MAX, socket_address
 from tests.support.controlled import controlled
 from tests.support.members import wait_until
 
@@ -24,8 +24,8 @@ def test_a_cut_holds_files_until_it_is_released_or_its_owner_went(tmp_path: Path
         removals = running.broker.directories.metadata.deleter
         mode = os.stat(tmp_path / "data" / CONTROL_FILE).st_mode
         assert (stat.S_ISSOCK(mode), stat.S_IMODE(mode)) == (True, 0o600)
-        with RunningBroker(str(tmp_path / "data")) as asking:
-            cut = asking.ask("cut", list[DirectoryCut])
+        with BrokerControlClient(str(tmp_path / "data")) as asking:
+            cut = asking.ask("cut", list[DirectorySnapshot])
             assert [each.path for each in cut] == [str(tmp_path / "data")]
             assert cut[0].partitions[0].name == "__cluster_metadata-0"
             assert (removals.holds, asking.ask("changed")) == (1, [])
@@ -37,7 +37,7 @@ def test_a_cut_holds_files_until_it_is_released_or_its_owner_went(tmp_path: Path
 
 
 def test_who_asks_for_something_else_is_told(tmp_path: Path) -> None:
-    with controlled(tmp_path) as (_, control), RunningBroker(str(tmp_path)) as asking:
+    with controlled(tmp_path) as (_, control), BrokerControlClient(str(tmp_path)) as asking:
         for request in ("release", "changed", "rm -rf", "\x00\xff"):
             with pytest.raises(StorageError, match="unexpected request"):
                 asking.ask(request)
@@ -49,10 +49,10 @@ def test_who_asks_for_something_else_is_told(tmp_path: Path) -> None:
 
 def test_there_is_room_for_a_few(tmp_path: Path) -> None:
     with controlled(tmp_path):
-        talking = [RunningBroker(str(tmp_path)) for _ in range(CONNECTIONS_MAX)]
+        talking = [BrokerControlClient(str(tmp_path)) for _ in range(CONNECTIONS_MAX)]
         for each in talking:
             each.ask("state")
-        with RunningBroker(str(tmp_path)) as late, pytest.raises(StorageError, match="try again later"):
+        with BrokerControlClient(str(tmp_path)) as late, pytest.raises(StorageError, match="try again later"):
             late.ask("state")
         for each in talking:
             each.close()
@@ -62,7 +62,7 @@ def test_a_hold_ends_by_itself(tmp_path: Path) -> None:
     with controlled(tmp_path) as (running, control):
         control.hold_s = 0.05
         removals = running.broker.directories.metadata.deleter
-        with RunningBroker(str(tmp_path)) as asking:
+        with BrokerControlClient(str(tmp_path)) as asking:
             with suppress(StorageError, OSError):
                 asking.ask("cut")
             wait_until("it is let go", lambda: removals.holds == 0, 30)
@@ -74,6 +74,6 @@ def test_a_hold_ends_by_itself(tmp_path: Path) -> None:
 def test_long_paths_are_reached(tmp_path: Path) -> None:
     deep = tmp_path / ("d" * 100) / ("e" * 100)
     deep.mkdir(parents=True)
-    with socket.socket(socket.AF_UNIX) as listening, address_of(f"{deep}/{CONTROL_FILE}") as address:
+    with socket.socket(socket.AF_UNIX) as listening, socket_address(f"{deep}/{CONTROL_FILE}") as address:
         listening.bind(address)
     assert (deep / CONTROL_FILE).is_socket()

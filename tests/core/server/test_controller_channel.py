@@ -8,13 +8,13 @@ import pytest
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.net.links import Address, LinkFailure, Outcome
+from moldau.core.net.links import NodeAddress, RequestFailure, RequestOutcome
 from moldau.core.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest, BrokerHeartbeatResponse
-from moldau.core.server.controller_channel import Channel, Controllers, Here
+from moldau.core.server.controller_channel import ControllerLocator, LocalController, NodeToControllerChannel
 from tests.support.fake_links import FakeLinks
 from tests.support.schedule import Schedule
 
-FIRST, SECOND = Address("a", 1, "CONTROLLER"), Address("b", 1, "CONTROLLER")
+FIRST, SECOND = NodeAddress("a", 1, "CONTROLLER"), NodeAddress("b", 1, "CONTROLLER")
 REQUEST = BrokerHeartbeatRequest(broker_id=1)
 FINE = BrokerHeartbeatResponse()
 ELSEWHERE = BrokerHeartbeatResponse(error_code=ErrorCode.NOT_CONTROLLER)
@@ -26,11 +26,13 @@ class Rig:
     def __init__(self) -> None:
         self.schedule = Schedule()
         self.links = FakeLinks()
-        self.active: Address | Here | None = FIRST
+        self.active: NodeAddress | LocalController | None = FIRST
         self.here: list[Any] = []  # answers of this node's own handler
-        self.heard: list[Outcome] = []
-        controllers = Controllers(lambda: self.active, lambda _request: self.here.pop(0))
-        self.channel = Channel(controllers, self.links, self.schedule.clock, self.schedule.later, "test")
+        self.heard: list[RequestOutcome] = []
+        controllers = ControllerLocator(lambda: self.active, lambda _request: self.here.pop(0))
+        self.channel = NodeToControllerChannel(
+            controllers, self.links, self.schedule.clock, self.schedule.later, "test"
+        )
 
     def ask(self, timeout_ms: int = 1000) -> None:
         self.channel.ask(REQUEST, self.heard.append, timeout_ms)
@@ -44,8 +46,8 @@ def test_another_node_is_asked_by_a_link() -> None:
     assert rig.heard == [FINE]
 
 
-@pytest.mark.parametrize("problem", [ELSEWHERE, LinkFailure.REFUSED, LinkFailure.LOST])
-def test_the_next_controller_is_found(problem: Outcome) -> None:
+@pytest.mark.parametrize("problem", [ELSEWHERE, RequestFailure.REFUSED, RequestFailure.LOST])
+def test_the_next_controller_is_found(problem: RequestOutcome) -> None:
     rig = Rig()
     rig.ask()
     rig.links.answer(problem)
@@ -59,8 +61,8 @@ def test_the_next_controller_is_found(problem: Outcome) -> None:
     assert rig.heard == [FINE]
 
 
-@pytest.mark.parametrize("problem", [LinkFailure.TIMED_OUT, LinkFailure.LOGIN, LinkFailure.UNSUPPORTED])
-def test_some_failures_are_final(problem: LinkFailure) -> None:
+@pytest.mark.parametrize("problem", [RequestFailure.TIMED_OUT, RequestFailure.LOGIN, RequestFailure.UNSUPPORTED])
+def test_some_failures_are_final(problem: RequestFailure) -> None:
     rig = Rig()
     rig.ask()
     rig.links.answer(problem)
@@ -74,12 +76,12 @@ def test_nobody_leads_until_the_time_is_up() -> None:
     rig.schedule.run(119)
     assert rig.heard == []
     rig.schedule.run(1)
-    assert rig.heard == [LinkFailure.TIMED_OUT]
+    assert rig.heard == [RequestFailure.TIMED_OUT]
 
 
 def test_this_node_is_asked_without_a_link() -> None:
     rig = Rig()
-    rig.active = Here.HERE
+    rig.active = LocalController.HERE
     waiting: Pending[Any] = Pending()
     rig.here = [FINE, waiting, ELSEWHERE, FINE]
     rig.ask()

@@ -4,23 +4,23 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from moldau.core.metadata.image import ClusterImage
-from moldau.core.net.links import LinkFailure
+from moldau.core.metadata.image import MetadataImage
+from moldau.core.net.links import RequestFailure
 from moldau.core.protocol.messages.controller_registration import (
     ControllerRegistrationRequest,
     ControllerRegistrationResponse,
 )
 from moldau.core.protocol.stored.metadata import RegisterControllerRecord
-from moldau.core.server.controller_introduction import ControllerIntroduction
+from moldau.core.server.controller_introduction import ControllerRegistrationManager
 from tests.support.fake_links import FakeLinks
 
 ME = ControllerRegistrationRequest(3, b"this process 000")
-EMPTY = ClusterImage()
+EMPTY = MetadataImage()
 
 
-def saying(incarnation_id: bytes) -> ClusterImage:
+def saying(incarnation_id: bytes) -> MetadataImage:
     record = RegisterControllerRecord(controller_id=3, incarnation_id=incarnation_id)
-    return ClusterImage(kept={("controller", 3): record})
+    return MetadataImage(kept={("controller", 3): record})
 
 
 class Channel(FakeLinks):
@@ -30,9 +30,13 @@ class Channel(FakeLinks):
         self.send(None, request, then, timeout_ms)  # type: ignore[arg-type]
 
 
-def introduction(*, alone: bool = False) -> tuple[ControllerIntroduction, Channel, list[Callable[[], None]]]:
+def introduction(*, alone: bool = False) -> tuple[ControllerRegistrationManager, Channel, list[Callable[[], None]]]:
     channel, waiting = Channel(), list[Callable[[], None]]()
-    return ControllerIntroduction(ME, channel, lambda _ms, call: waiting.append(call), lambda: alone), channel, waiting
+    return (
+        ControllerRegistrationManager(ME, channel, lambda _ms, call: waiting.append(call), lambda: alone),
+        channel,
+        waiting,
+    )
 
 
 def test_until_the_metadata_has_this_process() -> None:
@@ -40,7 +44,7 @@ def test_until_the_metadata_has_this_process() -> None:
     one.image_changed(saying(b"an earlier start"), EMPTY)
     one.image_changed(EMPTY, EMPTY)
     assert [sent.request for sent in channel.sent] == [ME]
-    channel.answer(LinkFailure.TIMED_OUT)
+    channel.answer(RequestFailure.TIMED_OUT)
     waiting.pop()()
     channel.answer(ControllerRegistrationResponse())
     one.image_changed(saying(ME.incarnation_id), EMPTY)

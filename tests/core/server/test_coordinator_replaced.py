@@ -12,7 +12,7 @@ from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.transaction.config import TRANSACTIONS_TOPIC
 from moldau.core.coordinators.transaction.machine import TopicPartition
-from moldau.core.coordinators.transaction.markers import Marker
+from moldau.core.coordinators.transaction.markers import TxnMarker
 from moldau.core.protocol.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
     ReassignablePartition,
@@ -94,7 +94,7 @@ def test_a_coordinator_that_was_replaced_for_a_moment_ends_its_transaction() -> 
     markers = cluster.broker(first).transactions._markers
     write = markers._write
 
-    def hold(_where: TopicPartition, _marker: Marker) -> Pending[ErrorCode]:
+    def hold(_where: TopicPartition, _marker: TxnMarker) -> Pending[ErrorCode]:
         held.append(Pending())
         return held[-1]
 

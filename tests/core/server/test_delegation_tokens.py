@@ -13,18 +13,18 @@ from moldau.core.protocol.messages.expire_delegation_token import (
     ExpireDelegationTokenRequest,
     ExpireDelegationTokenResponse,
 )
-from moldau.security.scram import Mechanism
-from tests.support.inprocess import InProcess
+from moldau.security.scram import ScramMechanism
+from tests.support.inprocess import InProcessBroker
 from tests.support.logins import SETTINGS, by_password, by_token, new_token
 from tests.support.members import wait_until
 
 
-@pytest.mark.parametrize("mechanism", list(Mechanism))
-def test_it_proves_its_owner(tmp_path: Path, mechanism: Mechanism) -> None:
-    with InProcess(tmp_path, SETTINGS) as broker, broker.connect() as wire:
+@pytest.mark.parametrize("mechanism", list(ScramMechanism))
+def test_it_proves_its_owner(tmp_path: Path, mechanism: ScramMechanism) -> None:
+    with InProcessBroker(tmp_path, SETTINGS) as broker, broker.connect() as wire:
         by_password(wire, "alice", "secret")
         made = new_token(wire)
-    with InProcess(tmp_path, SETTINGS) as broker:
+    with InProcessBroker(tmp_path, SETTINGS) as broker:
         for _ in range(2):  # the second time its salted form is known
             with broker.connect() as wire:
                 answer = by_token(wire, made.token_id, bytes(made.hmac), mechanism)
@@ -45,7 +45,7 @@ def test_it_proves_its_owner(tmp_path: Path, mechanism: Mechanism) -> None:
 
 def test_what_is_over_lets_nobody_in_and_is_removed(tmp_path: Path) -> None:
     clock = ManualClock()
-    with InProcess(tmp_path, SETTINGS, clock=clock) as broker:
+    with InProcessBroker(tmp_path, SETTINGS, clock=clock) as broker:
         with broker.connect() as wire:
             by_password(wire, "alice", "secret")
             made = new_token(wire)
@@ -58,7 +58,7 @@ def test_what_is_over_lets_nobody_in_and_is_removed(tmp_path: Path) -> None:
 
 def test_it_speaks_for_no_user_of_the_same_name(tmp_path: Path) -> None:
     """Who may make tokens for a group called alice may not come as the user alice."""
-    with InProcess(tmp_path, SETTINGS) as broker:
+    with InProcessBroker(tmp_path, SETTINGS) as broker:
         with broker.connect() as wire:
             by_password(wire, "bob", "b")
             made = new_token(wire, owner_principal_type="Group", owner_principal_name="alice")

@@ -5,22 +5,22 @@ from __future__ import annotations
 import pytest
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.metadata.altering import Alteration, Change, Op
+from moldau.core.metadata.altering import AlterConfigOp, ConfigAlteration, ConfigChange
 from moldau.core.metadata.config_view import ConfigView
-from moldau.core.metadata.image import ClusterImage
+from moldau.core.metadata.image import MetadataImage
 from moldau.core.protocol.stored.metadata import ConfigRecord
-from moldau.core.server.configs import Configs, configs_from, options
-from moldau.core.server.dynamic import LiveConfigs, alteration_problem, ignored, node_problem
+from moldau.core.server.configs import NodeConfig, options, parse_node_config
+from moldau.core.server.dynamic import DynamicBrokerConfig, alteration_problem, no_effect_warnings, node_problem
 from tests.support.images import EMPTY, replayed
 
 OPTIONS = options()
 
 
-def alteration(*changes: tuple[str, int, str | None], name: str = "1") -> Alteration:
-    return Alteration(4, name, [Change(*change) for change in changes])
+def alteration(*changes: tuple[str, int, str | None], name: str = "1") -> ConfigAlteration:
+    return ConfigAlteration(4, name, [ConfigChange(*change) for change in changes])
 
 
-def with_settings(*settings: tuple[str, str, str | None]) -> ClusterImage:
+def with_settings(*settings: tuple[str, str, str | None]) -> MetadataImage:
     return replayed(
         EMPTY,
         [ConfigRecord(resource_type=4, resource_name=name, name=key, value=value) for name, key, value in settings],
@@ -30,40 +30,44 @@ def with_settings(*settings: tuple[str, str, str | None]) -> ClusterImage:
 @pytest.mark.parametrize(
     "asked",
     [
-        alteration(("max.connections", Op.SET, "5"), ("log.retention.ms", Op.SET, "6000")),
-        alteration(("log.retention.ms", Op.SET, "6000"), name=""),
-        alteration(("log.cleanup.policy", Op.APPEND, "compact")),
-        alteration(("num.io.threads", Op.SET, "9")),
-        alteration(("nobody.knows", Op.SET, "2")),
-        alteration(("num.partitions", Op.DELETE, None)),
+        alteration(("max.connections", AlterConfigOp.SET, "5"), ("log.retention.ms", AlterConfigOp.SET, "6000")),
+        alteration(("log.retention.ms", AlterConfigOp.SET, "6000"), name=""),
+        alteration(("log.cleanup.policy", AlterConfigOp.APPEND, "compact")),
+        alteration(("num.io.threads", AlterConfigOp.SET, "9")),
+        alteration(("nobody.knows", AlterConfigOp.SET, "2")),
+        alteration(("num.partitions", AlterConfigOp.DELETE, None)),
         alteration(),
     ],
 )
-def test_what_may_be_altered(asked: Alteration) -> None:
+def test_what_may_be_altered(asked: ConfigAlteration) -> None:
     assert alteration_problem(EMPTY, asked, OPTIONS, 1) is None
 
 
 @pytest.mark.parametrize(
     ("asked", "code", "text"),
     [
-        (alteration(("num.partitions", Op.SET, "2")), 42, "Cannot update these configs dynamically: [num.partitions]"),
         (
-            alteration(("num.partitions", Op.SET, "2"), ("group.max.size", Op.SET, "x")),
+            alteration(("num.partitions", AlterConfigOp.SET, "2")),
+            42,
+            "Cannot update these configs dynamically: [num.partitions]",
+        ),
+        (
+            alteration(("num.partitions", AlterConfigOp.SET, "2"), ("group.max.size", AlterConfigOp.SET, "x")),
             42,
             "Cannot update these configs dynamically: [num.partitions, group.max.size]",
         ),
         (
-            alteration(("log.retention.hours", Op.SET, "6"), name=""),
+            alteration(("log.retention.hours", AlterConfigOp.SET, "6"), name=""),
             42,
             "Cannot update these configs dynamically: [log.retention.hours]",
         ),
         (
-            alteration(("max.connections", Op.SET, "x")),
+            alteration(("max.connections", AlterConfigOp.SET, "x")),
             42,
             "Invalid value x for configuration max.connections: Not a number of type INT",
         ),
         (
-            alteration(("message.max.bytes", Op.SET, "-5")),
+            alteration(("message.max.bytes", AlterConfigOp.SET, "-5")),
             42,
             "Invalid value -5 for configuration message.max.bytes: Value must be at least 0",
         ),
@@ -71,25 +75,25 @@ def test_what_may_be_altered(asked: Alteration) -> None:
         (alteration(name="x"), 42, "Node id must be an integer, but it is: x"),
         (alteration(("max.connections", 9, "2")), 42, "Unknown operations type 9"),
         (
-            alteration(("max.connections", Op.APPEND, "2")),
+            alteration(("max.connections", AlterConfigOp.APPEND, "2")),
             40,
             "Config value append is not allowed for config key: max.connections",
         ),
-        (alteration(("nobody.knows", Op.APPEND, "2")), 40, "Unknown config name: nobody.knows"),
+        (alteration(("nobody.knows", AlterConfigOp.APPEND, "2")), 40, "Unknown config name: nobody.knows"),
         (
-            alteration(("ssl.keystore.location", Op.SET, "/x")),
+            alteration(("ssl.keystore.location", AlterConfigOp.SET, "/x")),
             42,
             "These security configs can be dynamically updated only per-listener using the listener prefix: "
             "[ssl.keystore.location]",
         ),
         (
-            alteration(("listener.name.a.ssl.key.password", Op.SET, "x")),
+            alteration(("listener.name.a.ssl.key.password", AlterConfigOp.SET, "x")),
             42,
             "this security setting is not supported, or is read only at startup: [listener.name.a.ssl.key.password]",
         ),
     ],
 )
-def test_what_may_not(asked: Alteration, code: int, text: str) -> None:
+def test_what_may_not(asked: ConfigAlteration, code: int, text: str) -> None:
     found = alteration_problem(EMPTY, asked, OPTIONS, 1)
     assert found is not None
     assert (found.code, found.message) == (code, text)
@@ -97,25 +101,30 @@ def test_what_may_not(asked: Alteration, code: int, text: str) -> None:
 
 def test_what_is_stored_and_no_longer_allowed_stops_nothing() -> None:
     image = with_settings(("1", "num.partitions", "2"))
-    assert alteration_problem(image, alteration(("max.connections", Op.SET, "5")), OPTIONS, 1) is None
+    assert alteration_problem(image, alteration(("max.connections", AlterConfigOp.SET, "5")), OPTIONS, 1) is None
 
 
 def test_what_is_kept_without_an_effect_is_said() -> None:
     asked = alteration(
-        ("max.connections", Op.SET, "5"),
-        ("num.io.threads", Op.SET, "5"),
-        ("nobody\nknows", Op.SET, "5"),
-        ("num.recovery.threads.per.data.dir", Op.SET, "5"),
-        ("background.threads", Op.DELETE, None),
+        ("max.connections", AlterConfigOp.SET, "5"),
+        ("num.io.threads", AlterConfigOp.SET, "5"),
+        ("nobody\nknows", AlterConfigOp.SET, "5"),
+        ("num.recovery.threads.per.data.dir", AlterConfigOp.SET, "5"),
+        ("background.threads", AlterConfigOp.DELETE, None),
     )
     assert (
-        ignored(alteration(("log.preallocate", Op.SET, " False"), ("log.preallocate", Op.DELETE, "true")), OPTIONS)
+        no_effect_warnings(
+            alteration(
+                ("log.preallocate", AlterConfigOp.SET, " False"), ("log.preallocate", AlterConfigOp.DELETE, "true")
+            ),
+            OPTIONS,
+        )
         == []
     )
-    assert ignored(alteration(("retention.ms", Op.SET, "5")), OPTIONS) == [
+    assert no_effect_warnings(alteration(("retention.ms", AlterConfigOp.SET, "5")), OPTIONS) == [
         "retention.ms: a topic setting (its broker default is log.retention.ms)"
     ]
-    assert [sentence.partition(":")[0] for sentence in ignored(asked, OPTIONS)] == [
+    assert [sentence.partition(":")[0] for sentence in no_effect_warnings(asked, OPTIONS)] == [
         "num.io.threads",
         "nobody\\nknows",
         "num.recovery.threads.per.data.dir",
@@ -129,9 +138,9 @@ def test_node_names() -> None:
 
 
 def test_listeners_hear_of_changes_once() -> None:
-    static = configs_from({"log.dirs": "/data", "max.connections": "7"})
-    live = LiveConfigs(static, ConfigView(1, OPTIONS, static.given))
-    told: list[Configs] = []
+    static = parse_node_config({"log.dirs": "/data", "max.connections": "7"})
+    live = DynamicBrokerConfig(static, ConfigView(1, OPTIONS, static.given))
+    told: list[NodeConfig] = []
     live.on_change.append(told.append)
     live.image_changed(EMPTY)
     assert told == []
@@ -145,8 +154,8 @@ def test_listeners_hear_of_changes_once() -> None:
 
 
 def test_settings_that_cannot_be_together_are_not_taken_over(monkeypatch: pytest.MonkeyPatch) -> None:
-    static = configs_from({"log.dirs": "/data"})
-    live = LiveConfigs(static, ConfigView(1, OPTIONS, {}))  # a view that has lost log.dirs
+    static = parse_node_config({"log.dirs": "/data"})
+    live = DynamicBrokerConfig(static, ConfigView(1, OPTIONS, {}))  # a view that has lost log.dirs
     live.image_changed(with_settings(("1", "max.connections", "8")))
     assert live.current is static
 
@@ -157,7 +166,7 @@ def test_codes_are_those_of_kafka() -> None:
 
 def test_only_log_dirs_can_be_cordoned() -> None:
     def problem(text: str, name: str = "1") -> str | None:
-        asked = alteration(("cordoned.log.dirs", Op.SET, text), name=name)
+        asked = alteration(("cordoned.log.dirs", AlterConfigOp.SET, text), name=name)
         found = alteration_problem(EMPTY, asked, OPTIONS, 1, ("/a", "/b"))
         return None if found is None else found.message
 

@@ -9,7 +9,7 @@ import textwrap
 
 import pytest
 
-from moldau.core.server.first_process import is_first_process
+from moldau.core.server.first_process import is_pid_1
 
 # Becomes what process 1 is, the one that inherits orphans; then runs the body below it.
 PROGRAM = """
@@ -69,6 +69,6 @@ def test_a_child_that_a_signal_ends() -> None:
 
 def test_only_number_one_is_first(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("os.getpid", lambda: 1)
-    assert is_first_process()
+    assert is_pid_1()
     monkeypatch.setattr("os.getpid", lambda: 2)
-    assert not is_first_process()
+    assert not is_pid_1()

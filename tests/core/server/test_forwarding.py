@@ -9,7 +9,7 @@ import pytest
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.net.links import LinkFailure
+from moldau.core.net.links import RequestFailure
 from moldau.core.protocol import codec
 from moldau.core.protocol.framing import request_frame
 from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest, CreateTopicsResponse
@@ -17,14 +17,21 @@ from moldau.core.protocol.messages.envelope import EnvelopeRequest, EnvelopeResp
 from moldau.core.protocol.messages.heartbeat import HeartbeatRequest
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from moldau.core.protocol.registry import APIS, ListenerKind
-from moldau.core.server.answer_cache import AnswerCache
-from moldau.core.server.authorizing.guards import guard
-from moldau.core.server.context import Context
-from moldau.core.server.forwarding import PARTLY_HERE, forward, has_error, open_envelope, pack_address, pack_principal
+from moldau.core.server.answer_cache import ResponseCache
+from moldau.core.server.authorizing.guards import install_guards
+from moldau.core.server.context import RequestContext
+from moldau.core.server.forwarding import (
+    PARTLY_FORWARDED,
+    handle_envelope,
+    has_error,
+    install_forwarding,
+    pack_address,
+    pack_principal,
+)
 from moldau.core.server.handlers.metadata import metadata
 from moldau.core.server.quota_rates import QuotaConfig
-from moldau.core.server.quotas import ClientQuotas
-from moldau.core.server.registry import Table
+from moldau.core.server.quotas import ClientQuotaManager
+from moldau.core.server.registry import DispatchTable
 from moldau.security.acl import Authorizer
 from tests.support.direct_channel import DirectChannel
 from tests.support.handler_context import context, started
@@ -34,7 +41,7 @@ CREATE_TOPICS = 19
 ALICE = b"\0\0\x05User\x06alice\0\0"  # version 0; compact texts; no token; no tags
 
 
-def cluster() -> tuple[Node, Context, DirectChannel]:
+def cluster() -> tuple[Node, RequestContext, DirectChannel]:
     """The active controller, what a client of another broker is there, and the way between them."""
     active, other = started(), started()
     other.controller.writer.follow(5, 1)
@@ -45,10 +52,10 @@ def cluster() -> tuple[Node, Context, DirectChannel]:
     return active, client, channel
 
 
-def create(client: Context, name: str = "t", version: int = 7) -> CreateTopicsResponse:
+def create(client: RequestContext, name: str = "t", version: int = 7) -> CreateTopicsResponse:
     """CreateTopics by the forwarding table of a broker."""
-    table = Table()
-    forward(table)
+    table = DispatchTable()
+    install_forwarding(table)
     answer = table.handler(CREATE_TOPICS)(client, CreateTopicsRequest([CreatableTopic(name, 1, 1)]), version)
     value = answer.value if isinstance(answer, Pending) else answer
     if isinstance(value, bytes):
@@ -71,8 +78,8 @@ def test_the_active_controller_hands_nothing_on() -> None:
     active, _client, channel = cluster()
     own = context(active)
     own.services.to_controller = channel
-    table = Table()
-    forward(table)
+    table = DispatchTable()
+    install_forwarding(table)
     pending = table.handler(CREATE_TOPICS)(own, CreateTopicsRequest([CreatableTopic("t", 1, 1)]), 7)
     active.log.sync()
     assert pending.value.topics[0].error_code == 0
@@ -80,10 +87,10 @@ def test_the_active_controller_hands_nothing_on() -> None:
 
 
 def test_other_requests_stay_where_they_came() -> None:
-    plain, table = Table(), Table()
-    forward(table)
+    plain, table = DispatchTable(), DispatchTable()
+    install_forwarding(table)
     changed = {key for key in table.apis if table.handler(key) is not plain.handler(key)}
-    assert changed == {key for key, api in APIS.items() if api.forwarded and key in table.apis} - PARTLY_HERE
+    assert changed == {key for key, api in APIS.items() if api.forwarded and key in table.apis} - PARTLY_FORWARDED
 
 
 def test_who_asked_first_needs_the_right() -> None:
@@ -91,11 +98,11 @@ def test_who_asked_first_needs_the_right() -> None:
     there = context(active)
     there.services.authorizer = Authorizer([], super_users=frozenset({"User:alice"}))
     assert there.services.controller_table is not None
-    guard(there.services.controller_table)
+    install_guards(there.services.controller_table)
     there.principal = "User:broker"
-    told = opened(open_envelope(there, envelope("User:mallory"), there.services.controller_table), active)
+    told = opened(handle_envelope(there, envelope("User:mallory"), there.services.controller_table), active)
     assert told.topics[0].error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
-    told = opened(open_envelope(there, envelope("User:alice"), there.services.controller_table), active)
+    told = opened(handle_envelope(there, envelope("User:alice"), there.services.controller_table), active)
     assert told.topics[0].error_code == 0
 
 
@@ -124,7 +131,7 @@ def test_the_quotas_of_clients_count_behind_a_broker() -> None:
     active = started()
     there, clients = context(active), context(active)
     limits = {frozenset({("user", "alice")}): {"controller_mutation_rate": 0.0001}}
-    quotas = ClientQuotas(QuotaConfig())
+    quotas = ClientQuotaManager(QuotaConfig())
     quotas.update(limits)
     clients.services.quotas = quotas
     there.services.of_clients = clients.services
@@ -132,14 +139,14 @@ def test_the_quotas_of_clients_count_behind_a_broker() -> None:
     codes = []
     for name in ("a", "b"):
         request = envelope("User:alice", CreateTopicsRequest([CreatableTopic(name, 50, 1)]))
-        told = opened(open_envelope(there, request, there.services.controller_table), active)
+        told = opened(handle_envelope(there, request, there.services.controller_table), active)
         codes.append(told.topics[0].error_code)
     assert codes == [0, ErrorCode.THROTTLING_QUOTA_EXCEEDED]
 
 
 def test_topics_are_made_automatically_in_the_name_of_the_client() -> None:
     active, client, channel = cluster()
-    client.services.answer_cache, client.services.advertised = AnswerCache(), {}
+    client.services.answer_cache, client.services.advertised = ResponseCache(), {}
     request = MetadataRequest([MetadataRequestTopic(name="t")], allow_auto_topic_creation=True)
     assert isinstance(metadata(client, request, 12), Pending)
     assert "t" in active.controller.image.topics_by_name
@@ -149,7 +156,7 @@ def test_topics_are_made_automatically_in_the_name_of_the_client() -> None:
 
 def test_envelopes_that_cannot_be_opened() -> None:
     there = context(started())
-    table = Table(ListenerKind.CONTROLLER)
+    table = DispatchTable(ListenerKind.CONTROLLER)
     good = envelope("User:alice")
     cases = {
         ErrorCode.PRINCIPAL_DESERIALIZATION_FAILURE: [
@@ -164,18 +171,18 @@ def test_envelopes_that_cannot_be_opened() -> None:
         ],
     }
     for code, envelopes in cases.items():
-        assert [open_envelope(there, each, table) for each in envelopes] == [EnvelopeResponse(error_code=code)] * len(
+        assert [handle_envelope(there, each, table) for each in envelopes] == [EnvelopeResponse(error_code=code)] * len(
             envelopes
         )
     unmarked = EnvelopeRequest(struct.pack(">hhih", 18, 0, 1, -1), good.request_principal, bytes(4))
-    assert open_envelope(there, unmarked, table) == EnvelopeResponse(error_code=ErrorCode.INVALID_REQUEST)
+    assert handle_envelope(there, unmarked, table) == EnvelopeResponse(error_code=ErrorCode.INVALID_REQUEST)
 
 
 def test_a_controller_that_lost_its_office_leaves_the_request_to_the_next() -> None:
     node = started()
     there = context(node)
     assert there.services.controller_table is not None
-    waiting = open_envelope(there, envelope("User:alice"), there.services.controller_table)
+    waiting = handle_envelope(there, envelope("User:alice"), there.services.controller_table)
     assert isinstance(waiting, Pending)
     node.controller.writer.follow(5, 2)
     assert waiting.value == EnvelopeResponse(error_code=ErrorCode.NOT_CONTROLLER)
@@ -183,7 +190,7 @@ def test_a_controller_that_lost_its_office_leaves_the_request_to_the_next() -> N
 
 def test_a_client_hears_of_a_controller_that_cannot_be_reached() -> None:
     _active, client, channel = cluster()
-    channel.failure = LinkFailure.TIMED_OUT
+    channel.failure = RequestFailure.TIMED_OUT
     told = create(client)
     assert [(each.name, each.error_code) for each in told.topics] == [("t", ErrorCode.REQUEST_TIMED_OUT)]
 

@@ -13,23 +13,23 @@ from hypothesis import strategies as st
 
 from moldau.core.base.pending import Pending
 from moldau.core.server import http
-from moldau.core.server.http import HttpServer, Page, http_date
+from moldau.core.server.http import MonitoringHttpServer, MonitoringResponse, http_date
 from moldau.core.server.run import loop_factory
 from tests.support.scrape import ask, parse, talk
 
 LINES = 50_000
 
 
-def long_page() -> Page:
-    return Page(200, (f"line {number}\n" for number in range(LINES)))
+def long_page() -> MonitoringResponse:
+    return MonitoringResponse(200, (f"line {number}\n" for number in range(LINES)))
 
 
-def endless_page() -> Page:
+def endless_page() -> MonitoringResponse:
     """More than any socket buffer takes."""
-    return Page(200, ("x" * 10_000 for _ in range(1_000_000)))
+    return MonitoringResponse(200, ("x" * 10_000 for _ in range(1_000_000)))
 
 
-def waiting_page() -> Page:
+def waiting_page() -> MonitoringResponse:
     """Two answers that come later, one that is there already."""
 
     def pieces() -> Iterator[str | Pending[str]]:
@@ -44,28 +44,28 @@ def waiting_page() -> Page:
             yield answer
             yield answer.value or "too early\n"
 
-    return Page(200, pieces())
+    return MonitoringResponse(200, pieces())
 
 
-def silent_page() -> Page:
+def silent_page() -> MonitoringResponse:
     """Waits for what never comes."""
-    return Page(200, iter(["begun\n", Pending()]))
+    return MonitoringResponse(200, iter(["begun\n", Pending()]))
 
 
-def failing_page() -> Page:
+def failing_page() -> MonitoringResponse:
     def pieces() -> Iterator[str]:
         yield "begun"
         raise RuntimeError("half way")
 
-    return Page(200, pieces())
+    return MonitoringResponse(200, pieces())
 
 
-def broken_route() -> Page:
+def broken_route() -> MonitoringResponse:
     raise RuntimeError("no page")
 
 
 ROUTES = {
-    "/short": lambda: Page(200, "short\n"),
+    "/short": lambda: MonitoringResponse(200, "short\n"),
     "/long": long_page,
     "/endless": endless_page,
     "/waiting": waiting_page,
@@ -80,7 +80,7 @@ class Running:
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.loop = loop
-        self.server = HttpServer(loop, ROUTES)
+        self.server = MonitoringHttpServer(loop, ROUTES)
         self.port = 0
 
     def open(self) -> None:
@@ -198,7 +198,7 @@ def test_no_more_than_so_many_connections_and_long_pages(running: Running) -> No
     until_free(running)
     # Readers that take nothing hold their page's place.
     slow = []
-    for _ in range(http.LONG_PAGES_MAX):
+    for _ in range(http.STREAMED_RESPONSES_MAX):
         connection = socket.socket()
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
         connection.connect(("127.0.0.1", running.port))

@@ -7,15 +7,15 @@ from typing import Any
 import pytest
 
 from moldau.core.base.errors import ConfigError
-from moldau.core.server.joining import Existing, next_id, settings_to_join
+from moldau.core.server.joining import ExistingCluster, next_node_id, settings_to_join
 
-CLUSTER = Existing(
+CLUSTER = ExistingCluster(
     "its-id", {"metadata.version": 30, "kraft.version": 1}, {1: ("a", 9092), 4: ("b", 9092)}, {1: ("a", 9093)}, "C"
 )
 
 
 def test_a_broker_finds_the_controllers() -> None:
-    assert next_id(CLUSTER) == 5
+    assert next_node_id(CLUSTER) == 5
     assert settings_to_join(CLUSTER, 5) == {
         "moldau.cluster.id": "its-id",
         "node.id": "5",

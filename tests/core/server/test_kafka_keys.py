@@ -12,7 +12,7 @@ from tests.support import peer
 
 
 def test_names_stand_in_one_set_only() -> None:
-    sets = (kafka_keys.PUBLIC, kafka_keys.INTERNAL, kafka_keys.PLUGINS, kafka_keys.RETIRED)
+    sets = (kafka_keys.PUBLIC, kafka_keys.INTERNAL, kafka_keys.PLUGINS, kafka_keys.REMOVED)
     assert sum(map(len, sets)) == len(frozenset().union(*sets))
 
 
@@ -30,7 +30,7 @@ def test_names_stand_in_one_set_only() -> None:
     ],
 )
 def test_known(key: str, known: bool) -> None:
-    assert kafka_keys.is_kafkas(key) is known
+    assert kafka_keys.is_kafka_setting(key) is known
 
 
 @pytest.mark.parametrize(
@@ -48,7 +48,7 @@ def test_known(key: str, known: bool) -> None:
     ],
 )
 def test_why_nothing_acts_on_a_key(key: str, why: str) -> None:
-    assert kafka_keys.reason(key).startswith(why) or why in kafka_keys.reason(key)
+    assert kafka_keys.no_effect_reason(key).startswith(why) or why in kafka_keys.no_effect_reason(key)
 
 
 def test_what_may_change_while_a_broker_runs_is_known_or_dynamic_only() -> None:

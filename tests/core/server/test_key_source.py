@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from moldau.core.server import key_source
-from moldau.core.server.key_source import NotFetched, fetch
+from moldau.core.server.key_source import JwksFetchError, fetch_jwks
 from tests.support.certificates import bare_authority
 from tests.support.key_server import KeyServer
 from tests.support.tls import strict_context
@@ -16,29 +16,29 @@ from tests.support.tls import strict_context
 
 def test_a_file(tmp_path: Path) -> None:
     (tmp_path / "my keys").write_bytes(b"{}")
-    assert fetch(f"file://{tmp_path}/my%20keys", 1000) == b"{}"
-    with pytest.raises(NotFetched, match="No such file"):
-        fetch(f"file://{tmp_path}/other", 1000)
+    assert fetch_jwks(f"file://{tmp_path}/my%20keys", 1000) == b"{}"
+    with pytest.raises(JwksFetchError, match="No such file"):
+        fetch_jwks(f"file://{tmp_path}/other", 1000)
 
 
 def test_over_tls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with KeyServer(tmp_path, b'{"keys": []}') as server:
-        assert fetch(server.url, 60_000, server.ca_path) == b'{"keys": []}'
-        with pytest.raises(NotFetched, match=r"(?i)cert"):
-            fetch(server.url, 60_000)  # the system does not know its authority
-        with pytest.raises(NotFetched, match="responded with status 302"):
-            fetch(server.url + "/moved", 60_000, server.ca_path)
+        assert fetch_jwks(server.url, 60_000, server.ca_path) == b'{"keys": []}'
+        with pytest.raises(JwksFetchError, match=r"(?i)cert"):
+            fetch_jwks(server.url, 60_000)  # the system does not know its authority
+        with pytest.raises(JwksFetchError, match="responded with status 302"):
+            fetch_jwks(server.url + "/moved", 60_000, server.ca_path)
         monkeypatch.setattr(key_source, "BYTES_MAX", 5)
-        with pytest.raises(NotFetched, match="larger than 5 bytes"):
-            fetch(server.url, 60_000, server.ca_path)
+        with pytest.raises(JwksFetchError, match="larger than 5 bytes"):
+            fetch_jwks(server.url, 60_000, server.ca_path)
 
 
 def test_a_server_that_never_ends_is_left(tmp_path: Path) -> None:
     with KeyServer(tmp_path, b"") as server:
 
         def left_after(timeout_ms: int) -> str:
-            with pytest.raises(NotFetched) as left:
-                fetch(server.url + "/slow", timeout_ms, server.ca_path)
+            with pytest.raises(JwksFetchError) as left:
+                fetch_jwks(server.url + "/slow", timeout_ms, server.ca_path)
             return str(left.value)
 
         # Where the machine stalls, the shortest time may be over before the server has begun.
@@ -49,4 +49,4 @@ def test_an_authority_without_key_usage(tmp_path: Path, monkeypatch: pytest.Monk
     """Python 3.13 refuses it by default."""
     monkeypatch.setattr(ssl, "create_default_context", strict_context)
     with KeyServer(tmp_path, b"{}", bare_authority()) as server:
-        assert fetch(server.url, 60_000, server.ca_path) == b"{}"
+        assert fetch_jwks(server.url, 60_000, server.ca_path) == b"{}"

@@ -6,10 +6,10 @@ from collections.abc import Callable
 from typing import Any
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.net.links import LinkFailure, Outcome
+from moldau.core.net.links import RequestFailure, RequestOutcome
 from moldau.core.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest, BrokerHeartbeatResponse
 from moldau.core.protocol.messages.broker_registration import BrokerRegistrationRequest, BrokerRegistrationResponse
-from moldau.core.server.life_cycle import LifeCycle, State
+from moldau.core.server.life_cycle import BrokerLifecycleManager, BrokerLifecycleState
 from tests.support.schedule import Schedule
 
 INTERVAL_MS = 2000
@@ -21,15 +21,17 @@ class Rig:
 
     def __init__(self) -> None:
         self.schedule = Schedule()
-        self.asked: list[tuple[Any, Callable[[Outcome], None]]] = []
+        self.asked: list[tuple[Any, Callable[[RequestOutcome], None]]] = []
         self.offset = 17
         self.alone = False
-        self.lifecycle = LifeCycle(3, self, self.schedule.later, lambda: self.offset, INTERVAL_MS, lambda: self.alone)
+        self.lifecycle = BrokerLifecycleManager(
+            3, self, self.schedule.later, lambda: self.offset, INTERVAL_MS, lambda: self.alone
+        )
 
-    def ask(self, request: Any, then: Callable[[Outcome], None], _timeout_ms: int) -> None:
+    def ask(self, request: Any, then: Callable[[RequestOutcome], None], _timeout_ms: int) -> None:
         self.asked.append((request, then))
 
-    def answer(self, outcome: Outcome, run_ms: int = 0) -> Any:
+    def answer(self, outcome: RequestOutcome, run_ms: int = 0) -> Any:
         """Answer the one request that is under way; returns it."""
         ((request, then),) = self.asked
         self.asked.clear()
@@ -64,7 +66,7 @@ def test_from_registration_to_serving() -> None:
     assert not rig.answer(heartbeat(is_caught_up=True, is_fenced=True), 10).want_fence
     assert not rig.lifecycle.unfenced.done
     rig.answer(heartbeat(is_caught_up=True, is_fenced=False))
-    assert (rig.lifecycle.unfenced.done, rig.lifecycle.state) == (True, State.RUNNING)
+    assert (rig.lifecycle.unfenced.done, rig.lifecycle.state) == (True, BrokerLifecycleState.RUNNING)
     rig.schedule.run(INTERVAL_MS - 1)
     assert not rig.asked
     rig.schedule.run(1)
@@ -75,7 +77,7 @@ def test_a_registration_that_is_refused_is_tried_again() -> None:
     rig = Rig()
     rig.lifecycle.register(REGISTRATION)
     rig.answer(BrokerRegistrationResponse(error_code=ErrorCode.DUPLICATE_BROKER_REGISTRATION), 250)
-    rig.answer(LinkFailure.TIMED_OUT, 250)
+    rig.answer(RequestFailure.TIMED_OUT, 250)
     assert rig.answer(BrokerRegistrationResponse(broker_epoch=1)) is REGISTRATION
     assert rig.lifecycle.epoch == 1
 
@@ -146,7 +148,7 @@ def test_news_do_not_wait_for_the_next_heartbeat() -> None:
 def test_a_lost_heartbeat_is_soon_followed_by_another() -> None:
     rig = running()
     rig.schedule.run(INTERVAL_MS)
-    assert isinstance(rig.answer(LinkFailure.LOST, 250), BrokerHeartbeatRequest)
+    assert isinstance(rig.answer(RequestFailure.LOST, 250), BrokerHeartbeatRequest)
     assert len(rig.asked) == 1
 
 

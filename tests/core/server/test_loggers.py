@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from moldau.core.base.errors import Refusal
-from moldau.core.metadata.altering import Change, Op
+from moldau.core.metadata.altering import AlterConfigOp, ConfigChange
 from moldau.core.server import loggers
 
 NAME = "moldau.test.loggers"
@@ -33,15 +33,20 @@ def test_ours_and_the_root_are_listed(logger: logging.Logger) -> None:
 
 
 def test_levels_are_set_and_taken_back(logger: logging.Logger) -> None:
-    assert loggers.alter([Change(NAME, Op.SET, "FATAL")]) is None
+    assert loggers.alter([ConfigChange(NAME, AlterConfigOp.SET, "FATAL")]) is None
     assert logger.level == logging.CRITICAL
-    assert loggers.alter([Change(NAME, Op.DELETE, None)]) is None
+    assert loggers.alter([ConfigChange(NAME, AlterConfigOp.DELETE, None)]) is None
     assert logger.level == logging.NOTSET
 
 
 def test_one_that_cannot_be_stops_all_and_validation_changes_nothing(logger: logging.Logger) -> None:
-    assert loggers.alter([Change(NAME, Op.SET, "DEBUG"), Change("no.such", Op.SET, "DEBUG")]) is not None
-    assert loggers.alter([Change(NAME, Op.SET, "DEBUG")], validate_only=True) is None
+    assert (
+        loggers.alter(
+            [ConfigChange(NAME, AlterConfigOp.SET, "DEBUG"), ConfigChange("no.such", AlterConfigOp.SET, "DEBUG")]
+        )
+        is not None
+    )
+    assert loggers.alter([ConfigChange(NAME, AlterConfigOp.SET, "DEBUG")], validate_only=True) is None
     assert logger.level == logging.NOTSET
 
 
@@ -49,18 +54,26 @@ def test_one_that_cannot_be_stops_all_and_validation_changes_nothing(logger: log
     ("change", "code", "text"),
     [
         (
-            Change("root", Op.SET, "debug"),
+            ConfigChange("root", AlterConfigOp.SET, "debug"),
             40,
             "Cannot set the log level of root to debug as it is not a supported log level. Valid log levels are "
             "DEBUG, ERROR, FATAL, INFO, TRACE, WARN",
         ),
-        (Change("no.such", Op.SET, "INFO"), 40, "Logger no.such does not exist!"),
-        (Change("root", Op.DELETE, None), 42, "Removing the log level of the root logger is not allowed"),
-        (Change("root", Op.APPEND, "INFO"), 42, "APPEND operation is not allowed for the BROKER_LOGGER resource"),
-        (Change("root", 9, "INFO"), 42, "Unknown operations type 9"),
+        (ConfigChange("no.such", AlterConfigOp.SET, "INFO"), 40, "Logger no.such does not exist!"),
+        (
+            ConfigChange("root", AlterConfigOp.DELETE, None),
+            42,
+            "Removing the log level of the root logger is not allowed",
+        ),
+        (
+            ConfigChange("root", AlterConfigOp.APPEND, "INFO"),
+            42,
+            "APPEND operation is not allowed for the BROKER_LOGGER resource",
+        ),
+        (ConfigChange("root", 9, "INFO"), 42, "Unknown operations type 9"),
     ],
 )
-def test_refusals(change: Change, code: int, text: str) -> None:
+def test_refusals(change: ConfigChange, code: int, text: str) -> None:
     found = loggers.alter([change])
     assert isinstance(found, Refusal)
     assert (found.code, found.message) == (code, text)

@@ -8,20 +8,20 @@ from typing import Any, cast
 import pytest
 
 from moldau.core.base.clock import ManualClock
-from moldau.core.base.workers import InlineWorker
-from moldau.core.server.bearer_config import URL
-from moldau.core.server.configs import configs_from
-from moldau.core.server.logins import Logins
+from moldau.core.base.workers import InlineExecutor
+from moldau.core.server.bearer_config import JWKS_URL_KEY
+from moldau.core.server.configs import parse_node_config
+from moldau.core.server.logins import LoginServices
 from tests.support.issuer import key_set
 
 
-def logins(threads: list[str], **more: str) -> Logins:
-    def worker(name: str) -> InlineWorker:
+def logins(threads: list[str], **more: str) -> LoginServices:
+    def worker(name: str) -> InlineExecutor:
         threads.append(name)
-        return InlineWorker()
+        return InlineExecutor()
 
-    configs = configs_from({"log.dirs": "/x", **more})
-    return Logins(configs, cast(Any, None), ManualClock(), bytes, worker)
+    configs = parse_node_config({"log.dirs": "/x", **more})
+    return LoginServices(configs, cast(Any, None), ManualClock(), bytes, worker)
 
 
 def test_nothing() -> None:
@@ -35,7 +35,7 @@ def test_tokens_of_a_listener(tmp_path: Path) -> None:
     asked = {
         "listeners": "SASL_PLAINTEXT://:1,PLAINTEXT://:2",
         "sasl.enabled.mechanisms": "OAUTHBEARER",
-        URL: (tmp_path / "keys").as_uri(),
+        JWKS_URL_KEY: (tmp_path / "keys").as_uri(),
     }
     threads: list[str] = []
     one = logins(threads, **asked)
@@ -43,7 +43,7 @@ def test_tokens_of_a_listener(tmp_path: Path) -> None:
 
 
 def test_a_secret_key_makes_tokens(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("moldau.core.server.delegation_tokens.DelegationTokens.tick", lambda *_: None)
+    monkeypatch.setattr("moldau.core.server.delegation_tokens.DelegationTokenManager.tick", lambda *_: None)
     threads: list[str] = []
     one = logins(threads, **{"delegation.token.secret.key": "marked"})
     assert one.tokens is not None

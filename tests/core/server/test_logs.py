@@ -15,7 +15,7 @@ from moldau.core.server import logs
 @pytest.fixture(autouse=True)
 def _undone() -> Iterator[None]:
     """Other tests look at records by handlers of their own."""
-    root, ours = logging.getLogger(), logging.getLogger(logs.OURS)
+    root, ours = logging.getLogger(), logging.getLogger(logs.MOLDAU_LOGGER)
     handlers, levels = root.handlers[:], (root.level, ours.level)
     root.handlers[:] = []
     yield

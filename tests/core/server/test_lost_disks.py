@@ -12,8 +12,8 @@ from moldau.core.base.clock import SystemClock
 from moldau.core.base.errors import StorageError
 from moldau.core.base.files import OsFiles
 from moldau.core.metadata.creation import NewTopic
-from moldau.core.server.configs import configs_from
-from moldau.core.server.open_directories import formatter_of, open_directories
+from moldau.core.server.configs import parse_node_config
+from moldau.core.server.open_directories import create_formatter, open_directories
 from tests.support.cluster_simulation import World
 from tests.support.memory_files import MemoryFiles
 
@@ -51,8 +51,8 @@ def start(settings: dict[str, str]) -> None:
     def make(_path: str) -> None:
         raise Formatted
 
-    config = configs_from(settings).broker
-    open_directories(config, formatter_of(config, OsFiles(), SystemClock(), os.urandom), make)  # type: ignore[arg-type]
+    config = parse_node_config(settings).broker
+    open_directories(config, create_formatter(config, OsFiles(), SystemClock(), os.urandom), make)  # type: ignore[arg-type]
 
 
 def test_with_a_marker_a_node_formats_once(tmp_path: Path) -> None:

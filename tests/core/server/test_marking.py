@@ -9,9 +9,9 @@ from typing import Any, cast
 from moldau.core.base.clock import ManualClock
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.transaction.markers import Marker
-from moldau.core.metadata.image import ClusterImage, PartitionImage, TopicImage
-from moldau.core.net.links import LinkFailure
+from moldau.core.coordinators.transaction.markers import TxnMarker
+from moldau.core.metadata.image import MetadataImage, PartitionImage, TopicImage
+from moldau.core.net.links import RequestFailure
 from moldau.core.protocol.messages.write_txn_markers import (
     WritableTxnMarkerPartitionResult,
     WritableTxnMarkerResult,
@@ -19,16 +19,16 @@ from moldau.core.protocol.messages.write_txn_markers import (
     WriteTxnMarkersRequest,
     WriteTxnMarkersResponse,
 )
-from moldau.core.server.marking import MarkerWriter
+from moldau.core.server.marking import TxnMarkerWriter
 from tests.support.asks import fetch_one, new_topic
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.transactional import Producer
 
-MARKER = Marker(7, 0, True, 3)
+MARKER = TxnMarker(7, 0, True, 3)
 
 
 def test_a_marker_is_committed_or_refused(tmp_path: Path) -> None:
-    with InProcess(tmp_path) as broker, broker.connect() as wire:
+    with InProcessBroker(tmp_path) as broker, broker.connect() as wire:
         topic = new_topic(wire)
         write = broker.broker._marker_writer.write
 
@@ -46,7 +46,7 @@ def test_a_marker_is_committed_or_refused(tmp_path: Path) -> None:
 
 
 def test_what_was_decided_before_a_stop_is_marked_after_it(tmp_path: Path) -> None:
-    with InProcess(tmp_path) as broker, broker.connect() as wire:
+    with InProcessBroker(tmp_path) as broker, broker.connect() as wire:
         topic, me = new_topic(wire), Producer(wire.call, "pay")
         me.begin()
         other = new_topic(wire)  # it is led behind the coordinator's topic
@@ -57,7 +57,7 @@ def test_what_was_decided_before_a_stop_is_marked_after_it(tmp_path: Path) -> No
             assert me.produce(each, b"a", version=12).error_code == 0
         assert me.end(version=5).error_code == 0
         assert me.describe().transaction_state == "PrepareCommit"
-    with InProcess(tmp_path) as broker, broker.connect() as wire:
+    with InProcessBroker(tmp_path) as broker, broker.connect() as wire:
         me.call = me._quiet = wire.call
         me.at_rest()
         assert [fetch_one(wire, each).last_stable_offset for each in (topic, other)] == [2, 2]
@@ -65,7 +65,7 @@ def test_what_was_decided_before_a_stop_is_marked_after_it(tmp_path: Path) -> No
 
 
 def test_what_has_ended_is_forgotten_where_nobody_reads(tmp_path: Path) -> None:
-    with InProcess(tmp_path) as broker, broker.connect() as wire:
+    with InProcessBroker(tmp_path) as broker, broker.connect() as wire:
         broker.on_loop(lambda: setattr(broker.broker, "_housekeeping_due_ms", 1 << 62))  # only the test runs it
         topic, me = new_topic(wire), Producer(wire.call, "pay")
         me.begin()
@@ -81,7 +81,7 @@ def test_what_has_ended_is_forgotten_where_nobody_reads(tmp_path: Path) -> None:
 
 def test_a_group_coordinator_that_is_not_ready_answers_as_a_partition_does(tmp_path: Path) -> None:
     """Apache Kafka's coordinators never send a marker again that was refused with a coordinator's error."""
-    with InProcess(tmp_path) as broker, broker.connect() as wire:
+    with InProcessBroker(tmp_path) as broker, broker.connect() as wire:
         Producer(wire.call, "pay").group_ready("group")
         groups = broker.broker.groups
         index = groups.partition_for("group")
@@ -99,8 +99,8 @@ class Brokers:
     def __init__(self) -> None:
         self.sent: list[tuple[int, WriteTxnMarkersRequest, Callable[[Any], None]]] = []
         partitions = tuple(PartitionImage(leader, 0, 0, (1, 2), (1, 2)) for leader in (2, 2, 1, -1))
-        image = ClusterImage(topics_by_name={"orders": TopicImage("orders", bytes(16), partitions)})
-        self.writer = MarkerWriter(cast(Any, self), cast(Any, None), ManualClock(), lambda: image)
+        image = MetadataImage(topics_by_name={"orders": TopicImage("orders", bytes(16), partitions)})
+        self.writer = TxnMarkerWriter(cast(Any, self), cast(Any, None), ManualClock(), lambda: image)
 
     @property
     def peers(self) -> Brokers:
@@ -125,7 +125,7 @@ def test_markers_for_partitions_of_another_broker_are_sent_there_one_request_at_
     assert written[0].value is ErrorCode.NONE
     _, request, then = brokers.sent.pop()
     assert [marker.topics[0].partition_indexes for marker in request.markers] == [[1], [0]]
-    then(LinkFailure.LOST)
+    then(RequestFailure.LOST)
     assert [each.value for each in written[1:]] == [ErrorCode.NOT_LEADER_OR_FOLLOWER] * 2, "they are tried again"
 
 

@@ -9,16 +9,16 @@ from typing import Any
 import pytest
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.metadata.brokers import Registration
+from moldau.core.metadata.brokers import LocalRegistration
 from moldau.core.protocol.messages.allocate_producer_ids import AllocateProducerIdsRequest, AllocateProducerIdsResponse
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from moldau.core.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest, BrokerHeartbeatResponse
 from moldau.core.protocol.messages.broker_registration import BrokerRegistrationRequest, Feature
 from moldau.core.protocol.messages.broker_registration import Listener as BrokerListener
 from moldau.core.protocol.stored.metadata import FeatureLevelRecord, PartitionRecord, TopicRecord
-from moldau.core.server.life_cycle import State
+from moldau.core.server.life_cycle import BrokerLifecycleState
 from tests.support.cluster_simulation import World
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.member_requests import FEATURES
 from tests.support.members import wait_until
 from tests.support.ports import free_port
@@ -31,15 +31,15 @@ def controller_port() -> int:
 
 
 @pytest.fixture(scope="module")
-def broker(controller_port: int, tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcess]:
+def broker(controller_port: int, tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcessBroker]:
     listeners = f"PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:{controller_port}"
     settings = {"listeners": listeners, "controller.listener.names": "CONTROLLER"}
-    with InProcess(tmp_path_factory.mktemp("member"), settings) as started:
+    with InProcessBroker(tmp_path_factory.mktemp("member"), settings) as started:
         yield started
         assert started.errors == []
 
 
-def test_this_node_asks_itself(broker: InProcess) -> None:
+def test_this_node_asks_itself(broker: InProcessBroker) -> None:
     answers: list[Any] = []
     member = broker.broker.member
     request = AllocateProducerIdsRequest(1, member.lifecycle.epoch)
@@ -48,13 +48,13 @@ def test_this_node_asks_itself(broker: InProcess) -> None:
     assert (answers[0].error_code, answers[0].producer_id_len) == (ErrorCode.NONE, 1000)
 
 
-def test_its_broker_is_registered_and_needs_no_heartbeats(broker: InProcess) -> None:
+def test_its_broker_is_registered_and_needs_no_heartbeats(broker: InProcessBroker) -> None:
     life = broker.broker.member.lifecycle
-    assert life.state is State.RUNNING
+    assert life.state is BrokerLifecycleState.RUNNING
     assert life.epoch == broker.broker.controller.image.brokers[1].epoch
 
 
-def test_other_nodes_reach_the_controller(broker: InProcess, controller_port: int) -> None:
+def test_other_nodes_reach_the_controller(broker: InProcessBroker, controller_port: int) -> None:
     with Wire("127.0.0.1", controller_port) as wire:
         keys = {each.api_key for each in wire.call(ApiVersionsRequest(), ApiVersionsResponse, 0).api_keys}
         assert {52, 62, 63} <= keys
@@ -68,7 +68,7 @@ def test_other_nodes_reach_the_controller(broker: InProcess, controller_port: in
 
 def test_a_controller_that_nobody_else_reaches_answers_its_own_broker(tmp_path: Path) -> None:
     """Once there was another broker. Now the node starts without a listener for controllers, as if always alone."""
-    with InProcess(tmp_path) as before:
+    with InProcessBroker(tmp_path) as before:
         controller = before.broker.controller
         request = BrokerRegistrationRequest(
             broker_id=2,
@@ -80,7 +80,7 @@ def test_a_controller_that_nobody_else_reaches_answers_its_own_broker(tmp_path: 
         )
         before.on_loop(lambda: controller.membership.register_broker(request))
         wait_until("it is registered", lambda: 2 in controller.image.brokers)
-    with InProcess(tmp_path) as started:
+    with InProcessBroker(tmp_path) as started:
         image = started.broker.controller.image
         wait_until("its controller has registered", lambda: ("controller", 1) in started.broker.controller.image.kept)
         answers: list[Any] = []
@@ -95,7 +95,7 @@ def test_a_node_takes_no_vote_in_a_cluster_whose_features_it_does_not_serve(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     """Its broker is refused, so somebody would stop it: the cluster may not lose a vote by that."""
-    with InProcess(tmp_path) as broker:
+    with InProcessBroker(tmp_path) as broker:
         controller = broker.broker.controller
         assert controller.quorum.may_join()
         broker.on_loop(lambda: controller.writer.append([FeatureLevelRecord(name="share.version", feature_level=1)]))
@@ -105,14 +105,14 @@ def test_a_node_takes_no_vote_in_a_cluster_whose_features_it_does_not_serve(
 
 
 def test_an_ended_process_is_known_by_its_directory(tmp_path: Path) -> None:
-    with InProcess(tmp_path) as broker:
+    with InProcessBroker(tmp_path) as broker:
         member, controller = broker.broker.member, broker.broker.controller
         image = controller.image
         assert member.lifecycle.predecessor() == -1  # it is this process that is registered
 
         def introduce(directory: bytes) -> None:
             member.registration_request(
-                Registration(1, b"another process!", (), {}, (directory,)), image.cluster_id, -1
+                LocalRegistration(1, b"another process!", (), {}, (directory,)), image.cluster_id, -1
             )
 
         (own,) = image.brokers[1].directories

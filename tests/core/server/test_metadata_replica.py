@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from moldau.core.net.links import Address
-from moldau.core.quorum.host import KnownNodes
+from moldau.core.net.links import NodeAddress
+from moldau.core.quorum.host import QuorumNodes
 from moldau.core.quorum.voters import VoterEndpoint
-from moldau.core.server.configs import configs_from
+from moldau.core.server.configs import parse_node_config
 from moldau.core.server.metadata_replica import known_nodes
 
 LISTENERS = {
@@ -17,7 +17,7 @@ LISTENERS = {
 
 
 def test_voters_that_are_fixed() -> None:
-    nodes = known_nodes(configs_from({**LISTENERS, "controller.quorum.voters": "1@a:9093,2@b:9093"}), "the id")
+    nodes = known_nodes(parse_node_config({**LISTENERS, "controller.quorum.voters": "1@a:9093,2@b:9093"}), "the id")
     assert [(voter.key.id, voter.endpoints) for voter in nodes.voters] == [
         (1, (VoterEndpoint("INSIDE", "a", 9093),)),
         (2, (VoterEndpoint("INSIDE", "b", 9093),)),
@@ -27,9 +27,9 @@ def test_voters_that_are_fixed() -> None:
 
 
 def test_addresses_to_find_them() -> None:
-    nodes = known_nodes(configs_from({**LISTENERS, "controller.quorum.bootstrap.servers": "a:1,[::1]:2"}), "")
-    assert nodes.bootstrap == (Address("a", 1, "INSIDE"), Address("::1", 2, "INSIDE"))
+    nodes = known_nodes(parse_node_config({**LISTENERS, "controller.quorum.bootstrap.servers": "a:1,[::1]:2"}), "")
+    assert nodes.bootstrap == (NodeAddress("a", 1, "INSIDE"), NodeAddress("::1", 2, "INSIDE"))
 
 
 def test_a_node_on_its_own_knows_nobody() -> None:
-    assert known_nodes(configs_from({"log.dirs": "/x"}), "the id") == KnownNodes("the id")
+    assert known_nodes(parse_node_config({"log.dirs": "/x"}), "the id") == QuorumNodes("the id")

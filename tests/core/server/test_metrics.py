@@ -17,7 +17,7 @@ from moldau.core.protocol.messages.heartbeat import HeartbeatRequest, HeartbeatR
 from moldau.core.server import metrics, metrics_names
 from moldau.core.server.metrics import at_min_isr, under_min_isr
 from tests.support.asks import Topic, fetch_one, new_topic, produce
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.log_batches import make_batch
 from tests.support.scrape import Samples, samples
 from tests.support.versioned import versioned_batch
@@ -27,13 +27,13 @@ BATCH = make_batch()
 
 
 @pytest.fixture
-def broker(tmp_path: Path) -> Iterator[InProcess]:
-    with InProcess(tmp_path) as running:
+def broker(tmp_path: Path) -> Iterator[InProcessBroker]:
+    with InProcessBroker(tmp_path) as running:
         yield running
         assert running.errors == []
 
 
-def test_every_family_of_the_table_is_there_and_no_other(broker: InProcess) -> None:
+def test_every_family_of_the_table_is_there_and_no_other(broker: InProcessBroker) -> None:
     page = samples(broker)
     assert page.kinds == {metric.name: metric.kind for metric in metrics_names.ALL}
     for metric in metrics_names.ALL:
@@ -54,7 +54,7 @@ def topic_numbers(page: Samples, name: str) -> dict[str, tuple[float, float]]:
     return {each: (page.get(f"{TOPIC}{each}_total", topic=name), page.get(f"{TOPIC}{each}_total")) for each in counted}
 
 
-def test_what_is_appended_and_read_is_counted(broker: InProcess) -> None:
+def test_what_is_appended_and_read_is_counted(broker: InProcessBroker) -> None:
     with broker.connect() as wire:
         topic = new_topic(wire)
         for _ in range(3):
@@ -94,12 +94,12 @@ def test_what_is_appended_and_read_is_counted(broker: InProcess) -> None:
 
 
 def test_a_listener_without_connections_counts_none(tmp_path: Path) -> None:
-    with InProcess(tmp_path) as broker:
+    with InProcessBroker(tmp_path) as broker:
         assert samples(broker).get("kafka_server_socket_server_metrics_connection_count", listener="PLAINTEXT") == 0
 
 
 def test_requests_are_timed_now_and_then_while_somebody_listens(tmp_path: Path) -> None:
-    with InProcess(tmp_path, {"moldau.metrics.listener": "127.0.0.1:0"}) as broker, broker.connect() as wire:
+    with InProcessBroker(tmp_path, {"moldau.metrics.listener": "127.0.0.1:0"}) as broker, broker.connect() as wire:
         topic = new_topic(wire)
         table = broker.broker.table
         for _ in range(3):
@@ -118,7 +118,7 @@ def test_requests_are_timed_now_and_then_while_somebody_listens(tmp_path: Path) 
         assert broker.errors == []
 
 
-def test_nothing_is_timed_where_nobody_listens(broker: InProcess) -> None:
+def test_nothing_is_timed_where_nobody_listens(broker: InProcessBroker) -> None:
     with broker.connect() as wire:
         topic = new_topic(wire)
         broker.on_loop(lambda: broker.broker.monitoring.tick(0))
@@ -126,7 +126,7 @@ def test_nothing_is_timed_where_nobody_listens(broker: InProcess) -> None:
     assert not any(counts.times for counts in broker.broker.table.counts.values())
 
 
-def test_totals_stay_when_a_topic_goes(broker: InProcess) -> None:
+def test_totals_stay_when_a_topic_goes(broker: InProcessBroker) -> None:
     with broker.connect() as wire:
         topic = new_topic(wire)
         produce(wire, topic, BATCH)
@@ -150,27 +150,27 @@ def test_totals_stay_when_a_topic_goes(broker: InProcess) -> None:
 
 
 def test_a_restart_counts_from_zero_but_keeps_offsets(tmp_path: Path) -> None:
-    with InProcess(tmp_path) as first, first.connect() as wire:
+    with InProcessBroker(tmp_path) as first, first.connect() as wire:
         topic = new_topic(wire)
         produce(wire, topic, BATCH)
-    with InProcess(tmp_path) as again:
+    with InProcessBroker(tmp_path) as again:
         page = samples(again)
     assert page.get(f"{TOPIC}messagesin_total") == 0
     assert page.get("kafka_log_log_logendoffset", topic=topic.name, partition="0") == 1
 
 
 def test_many_partitions_come_in_small_pieces_up_to_the_limit(tmp_path: Path) -> None:
-    with InProcess(tmp_path, {"moldau.metrics.partitions.max": "250"}) as broker, broker.connect() as wire:
+    with InProcessBroker(tmp_path, {"moldau.metrics.partitions.max": "250"}) as broker, broker.connect() as wire:
         new_topic(wire, partitions=300)
         pieces = broker.on_loop(lambda: list(broker.broker.monitoring._exporter.pieces()))
-    assert max(piece.count("\n") for piece in pieces) <= metrics.AT_ONCE
+    assert max(piece.count("\n") for piece in pieces) <= metrics.LINES_PER_PIECE
     page = Samples("".join(pieces))
     assert len(page.labels_of("kafka_log_log_size")) == 250
     assert page.get("moldau_metrics_left_out") == 50
     assert page.get("kafka_server_replicamanager_partitioncount") == 300
 
 
-def test_keys_with_versions_are_counted(broker: InProcess) -> None:
+def test_keys_with_versions_are_counted(broker: InProcessBroker) -> None:
     with broker.connect() as wire:
         topic = new_topic(wire, moldau_append_condition="key-version")
         assert produce(wire, topic, versioned_batch([("a", 1), ("b", 1), ("a", 2)])).error_code == 0

@@ -10,11 +10,11 @@ import pytest
 
 from moldau.core.base.pending import Pending
 from moldau.core.server import metrics_ages
-from moldau.core.server.metrics_ages import LOOK_UPS_MAX, Ages, Position
-from moldau.core.server.metrics_leaders import Place
+from moldau.core.server.metrics_ages import LOOK_UPS_MAX, GroupOffset, LagSecondsMetrics
+from moldau.core.server.metrics_leaders import MetricsPartition
 from tests.core.server.test_metrics_groups import GROUP, SETTINGS, commit, coordinator
 from tests.support.asks import new_topic, produce
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.log_batches import make_batch
 from tests.support.scrape import Samples, samples
 
@@ -29,7 +29,7 @@ class Lookups:
         self.asked: list[int] = []
         monkeypatch.setattr(metrics_ages, "_timestamp", self._timestamp)
 
-    def _timestamp(self, position: Position) -> int | None:
+    def _timestamp(self, position: GroupOffset) -> int | None:
         self.asked.append(position.number)
         return position.offset * 1000 if position.offset else None
 
@@ -40,18 +40,20 @@ class NoLeaders:
     times = None
 
 
-def position(index: int, offset: int, lag: int | None, topic_id: bytes = b"t") -> Position:
+def position(index: int, offset: int, lag: int | None, topic_id: bytes = b"t") -> GroupOffset:
     replica = cast(Any, SimpleNamespace(closed=False, log=SimpleNamespace(offline=False, end_offset=1000)))
-    return Position('consumergroup="g",topic="t"', index, offset, lag, Place("t", topic_id, index), replica)
+    return GroupOffset(
+        'consumergroup="g",topic="t"', index, offset, lag, MetricsPartition("t", topic_id, index), replica
+    )
 
 
-def ages_of(ages: Ages, positions: list[Position]) -> dict[int, float]:
+def ages_of(ages: LagSecondsMetrics, positions: list[GroupOffset]) -> dict[int, float]:
     page = Samples("".join(ages.pieces(positions, NOW_MS)))
     return {int(dict(labels)["partition"]): value for (_, labels), value in page.values.items()}
 
 
 def test_who_stands_still_is_looked_up_once_and_who_has_caught_up_never(monkeypatch: pytest.MonkeyPatch) -> None:
-    lookups, ages = Lookups(monkeypatch), Ages(NoLeaders())
+    lookups, ages = Lookups(monkeypatch), LagSecondsMetrics(NoLeaders())
     positions = [position(0, 5, 1), position(1, 7, 0), position(2, 7, None), position(3, 0, 1)]
     assert ages_of(ages, positions) == {0: 9995, 1: 0}
     assert ages_of(ages, positions[:2]) == {0: 9995, 1: 0}
@@ -62,7 +64,7 @@ def test_who_stands_still_is_looked_up_once_and_who_has_caught_up_never(monkeypa
 
 
 def test_of_many_that_move_some_are_looked_up_and_all_have_their_turn(monkeypatch: pytest.MonkeyPatch) -> None:
-    lookups, ages = Lookups(monkeypatch), Ages(NoLeaders())
+    lookups, ages = Lookups(monkeypatch), LagSecondsMetrics(NoLeaders())
     count = 3 * LOOK_UPS_MAX - 10
     for page in range(1, 4):
         found = ages_of(ages, [position(index, page, 1) for index in range(count)])
@@ -75,7 +77,7 @@ def test_of_many_that_move_some_are_looked_up_and_all_have_their_turn(monkeypatc
 
 def test_a_group_that_goes_back_does_not_keep_its_younger_record(monkeypatch: pytest.MonkeyPatch) -> None:
     Lookups(monkeypatch)
-    ages = Ages(NoLeaders())
+    ages = LagSecondsMetrics(NoLeaders())
     assert ages_of(ages, [position(0, 9, 1)]) == {0: 9991}
     monkeypatch.setattr(metrics_ages, "_timestamp", lambda _position: None)
     assert ages_of(ages, [position(0, 3, 7)]) == {}
@@ -90,7 +92,7 @@ def test_what_is_not_here_is_asked_of_its_leader() -> None:
         return answer
 
     behind, elsewhere = position(0, 1000, 5), position(1, 4, 1)._replace(replica=None)
-    pieces = Ages(SimpleNamespace(times=times)).pieces([behind, elsewhere], NOW_MS)
+    pieces = LagSecondsMetrics(SimpleNamespace(times=times)).pieces([behind, elsewhere], NOW_MS)
     text = []
     for piece in pieces:
         if isinstance(piece, Pending):
@@ -103,7 +105,7 @@ def test_what_is_not_here_is_asked_of_its_leader() -> None:
 
 
 def test_a_broker_reads_its_log(tmp_path: Path) -> None:
-    with InProcess(tmp_path, SETTINGS) as broker, broker.connect() as wire:
+    with InProcessBroker(tmp_path, SETTINGS) as broker, broker.connect() as wire:
         topic = new_topic(wire, partitions=3)
         now_ms = broker.on_loop(broker.broker.monitoring._services.clock.wall_ms)
         for age_s in (5000, 4000, 3000):

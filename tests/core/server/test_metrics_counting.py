@@ -15,11 +15,11 @@ from moldau.core.protocol.messages.offset_commit import (
 )
 from moldau.core.server.metrics_counting import (
     IDLE_WINDOW_MS,
-    AnswerCounts,
-    FetchCounts,
-    LoopMeter,
-    TopicFetches,
-    error_places,
+    EventLoopMeter,
+    FetchCounters,
+    ResponseCounters,
+    TopicFetchCounters,
+    error_fields,
     quantiles,
     timing,
 )
@@ -32,7 +32,7 @@ def encode(_answer: object) -> bytes:
 
 
 def test_codes_at_the_top_and_deep_inside() -> None:
-    counts = AnswerCounts()
+    counts = ResponseCounters()
     top = counts.counting(encode, HeartbeatResponse)
     assert top(HeartbeatResponse(error_code=ErrorCode.UNKNOWN_MEMBER_ID)) == b"encoded"
     top(HeartbeatResponse())
@@ -44,8 +44,8 @@ def test_codes_at_the_top_and_deep_inside() -> None:
 
 
 def test_a_message_without_codes_is_not_looked_at() -> None:
-    assert error_places(HeartbeatRequest) is None
-    assert AnswerCounts().counting(encode, HeartbeatRequest) is encode
+    assert error_fields(HeartbeatRequest) is None
+    assert ResponseCounters().counting(encode, HeartbeatRequest) is encode
 
 
 def answer(topic: str, *parts: PartitionData) -> FetchResponse:
@@ -53,27 +53,27 @@ def answer(topic: str, *parts: PartitionData) -> FetchResponse:
 
 
 def test_fetches_count_bytes_and_failures_by_topic() -> None:
-    counts = FetchCounts()
+    counts = FetchCounters()
     by_name = counts.counting_chunks(lambda _answer: [], by_id=False)
     by_id = counts.counting_chunks(lambda _answer: [], by_id=True)
     by_name(answer("t", PartitionData(0, records=b"12345"), PartitionData(1, records=b"")))
     by_name(answer("t", PartitionData(0, ErrorCode.OFFSET_OUT_OF_RANGE, records=b"")))
     by_id(answer("", PartitionData(0, records=b"123")))
     by_name(FetchResponse(error_code=ErrorCode.FETCH_SESSION_ID_NOT_FOUND))
-    assert counts.topics == {"t": TopicFetches(2, 5, 1), b"i" * 16: TopicFetches(1, 3, 0)}
-    assert counts.of("t", b"i" * 16) == TopicFetches(3, 8, 1)
+    assert counts.topics == {"t": TopicFetchCounters(2, 5, 1), b"i" * 16: TopicFetchCounters(1, 3, 0)}
+    assert counts.of("t", b"i" * 16) == TopicFetchCounters(3, 8, 1)
     assert counts.errors == {1: 1, 70: 1}
     counts.forget("t")
     counts.forget("never there")
-    assert counts.of("t", b"i" * 16) == TopicFetches(1, 3, 0)
-    assert counts.gone == TopicFetches(2, 5, 1)
+    assert counts.of("t", b"i" * 16) == TopicFetchCounters(1, 3, 0)
+    assert counts.gone == TopicFetchCounters(2, 5, 1)
 
 
 def test_a_partition_that_is_not_there_of_a_topic_that_is() -> None:
-    counts = FetchCounts()
+    counts = FetchCounters()
     unknown = PartitionData(7, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, records=b"")
     counts.counting_chunks(lambda _answer: [], by_id=False)(answer("t", PartitionData(0, records=b"12"), unknown))
-    assert counts.topics == {"t": TopicFetches(1, 2, 1)}
+    assert counts.topics == {"t": TopicFetchCounters(1, 2, 1)}
     assert counts.failed_unknown == 0
 
 
@@ -87,7 +87,7 @@ def test_a_timed_answer() -> None:
 
 
 def test_topics_that_are_not_there_take_no_room() -> None:
-    counts = FetchCounts()
+    counts = FetchCounters()
     count = counts.counting_chunks(lambda _answer: [], by_id=False)
     for index in range(100):
         count(answer(f"made-up-{index}", PartitionData(0, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, records=b"")))
@@ -98,7 +98,7 @@ def test_topics_that_are_not_there_take_no_room() -> None:
 
 def test_the_loops_lag_and_idleness() -> None:
     busy_ns = 0
-    meter = LoopMeter(100, lambda: busy_ns)
+    meter = EventLoopMeter(100, lambda: busy_ns)
     for tick in range(IDLE_WINDOW_MS // 100 + 1):
         meter.tick(tick * 100)
         busy_ns += 25_000_000

@@ -5,12 +5,12 @@ from __future__ import annotations
 from pathlib import Path
 
 from moldau.core.log.cleaning.manager import CleanerStats
-from moldau.core.server.metrics_disk import compaction, percent, room
+from moldau.core.server.metrics_disk import compaction, disk_space, percent
 from tests.support.scrape import Samples
 
 
 def test_room_of_each_directory(tmp_path: Path) -> None:
-    page = Samples("".join(room([str(tmp_path), "/no/such/directory"])))
+    page = Samples("".join(disk_space([str(tmp_path), "/no/such/directory"])))
     assert page.labels_of("moldau_log_directory_free_bytes") == [{"directory": str(tmp_path)}]
     size = page.get("moldau_log_directory_size_bytes", directory=str(tmp_path))
     assert 0 < page.get("moldau_log_directory_free_bytes", directory=str(tmp_path)) <= size

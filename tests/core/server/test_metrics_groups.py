@@ -12,7 +12,7 @@ from moldau.core.protocol.messages.offset_commit import (
 )
 from moldau.core.server import metrics_groups
 from tests.support.asks import new_topic, produce
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.log_batches import make_batch
 from tests.support.scrape import Samples, samples
 from tests.support.wire import Wire
@@ -36,7 +36,7 @@ def coordinator(wire: Wire) -> None:
 
 
 def test_positions_and_lag(tmp_path: Path) -> None:
-    with InProcess(tmp_path, SETTINGS) as broker, broker.connect() as wire:
+    with InProcessBroker(tmp_path, SETTINGS) as broker, broker.connect() as wire:
         topic = new_topic(wire, partitions=2)
         for _ in range(5):
             produce(wire, topic, make_batch())
@@ -56,7 +56,7 @@ def test_positions_and_lag(tmp_path: Path) -> None:
 
 def test_positions_beyond_the_limit_are_left_out(tmp_path: Path) -> None:
     settings = {**SETTINGS, "moldau.metrics.partitions.max": "120"}
-    with InProcess(tmp_path, settings) as broker, broker.connect() as wire:
+    with InProcessBroker(tmp_path, settings) as broker, broker.connect() as wire:
         topic = new_topic(wire, partitions=150)
         coordinator(wire)
         commit(wire, "one", topic.name, *([0] * 100))
@@ -65,4 +65,4 @@ def test_positions_beyond_the_limit_are_left_out(tmp_path: Path) -> None:
     page = Samples("".join(pieces))
     assert len(page.labels_of("kafka_consumergroup_lag")) == 120
     assert page.get("moldau_metrics_left_out") == 80 + 31  # and one partition is that of the offsets
-    assert metrics_groups.AT_ONCE < 120
+    assert metrics_groups.LINES_PER_PIECE < 120

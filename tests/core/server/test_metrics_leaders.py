@@ -10,7 +10,7 @@ import pytest
 
 from moldau.core.base.clock import ManualClock
 from moldau.core.base.errors import ErrorCode
-from moldau.core.net.links import LinkFailure
+from moldau.core.net.links import RequestFailure
 from moldau.core.protocol.messages.fetch import FetchableTopicResponse, FetchResponse, PartitionData
 from moldau.core.protocol.messages.list_offsets import (
     ListOffsetsPartitionResponse,
@@ -18,7 +18,7 @@ from moldau.core.protocol.messages.list_offsets import (
     ListOffsetsTopicResponse,
 )
 from moldau.core.server import metrics_leaders
-from moldau.core.server.metrics_leaders import TIMEOUT_MS, Leaders, Place
+from moldau.core.server.metrics_leaders import TIMEOUT_MS, LeaderOffsets, MetricsPartition
 from tests.support.log_batches import make_batch
 
 ID = b"t" * 16
@@ -32,7 +32,7 @@ class Cluster:
         self.clock = ManualClock()
         peers = SimpleNamespace(send=lambda broker, _purpose, *rest: self.sent.append((broker, *rest)))
         image = SimpleNamespace(partition=lambda topic, index: SimpleNamespace(leader=index) if topic == "t" else None)
-        self.leaders = Leaders(SimpleNamespace(node_id=0, peers=peers), self.clock, lambda: image)
+        self.leaders = LeaderOffsets(SimpleNamespace(node_id=0, peers=peers), self.clock, lambda: image)
 
     def answer(self, outcome: object) -> tuple[int, object]:
         broker, request, then, _timeout = self.sent.popleft()
@@ -40,8 +40,8 @@ class Cluster:
         return broker, request
 
 
-def place(index: int) -> Place:
-    return Place("t", ID, index)
+def place(index: int) -> MetricsPartition:
+    return MetricsPartition("t", ID, index)
 
 
 def ends(*parts: tuple[int, int, int]) -> ListOffsetsResponse:
@@ -55,7 +55,7 @@ def records(index: int, data: bytes, error: int = 0) -> FetchResponse:
 
 def test_each_leader_is_asked_once_and_a_silent_one_keeps_what_it_said() -> None:
     cluster = Cluster()
-    wanted = [place(1), place(2), place(2), Place("gone", ID, 1)]
+    wanted = [place(1), place(2), place(2), MetricsPartition("gone", ID, 1)]
     asked = cluster.leaders.ends(wanted)
     assert len(cluster.sent) == 2
     assert not asked.done
@@ -65,7 +65,7 @@ def test_each_leader_is_asked_once_and_a_silent_one_keeps_what_it_said() -> None
     assert asked.value == {place(1): 11, place(2): 22}
 
     again = cluster.leaders.ends(wanted)
-    answers = {1: ends((1, 0, 12)), 2: LinkFailure.TIMED_OUT}
+    answers = {1: ends((1, 0, 12)), 2: RequestFailure.TIMED_OUT}
     while cluster.sent:
         cluster.answer(answers[cluster.sent[0][0]])
     assert again.value == {place(1): 12, place(2): 22}
@@ -76,11 +76,11 @@ def test_each_leader_is_asked_once_and_a_silent_one_keeps_what_it_said() -> None
 def test_a_request_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(metrics_leaders, "PARTITIONS_AT_ONCE", 2)
     cluster = Cluster()
-    asked = cluster.leaders.ends([Place("t", bytes([number]) * 16, 1) for number in range(5)])
+    asked = cluster.leaders.ends([MetricsPartition("t", bytes([number]) * 16, 1) for number in range(5)])
     counts = []
     while cluster.sent:
         assert not asked.done
-        _, request = cluster.answer(LinkFailure.LOST)
+        _, request = cluster.answer(RequestFailure.LOST)
         counts.append(sum(len(topic.partitions) for topic in request.topics))
     assert sorted(counts) == [1, 2, 2]
     assert asked.value == {}
@@ -113,7 +113,7 @@ def test_times_come_one_after_the_other() -> None:
 def test_who_does_not_answer_is_not_asked_again_and_time_and_bytes_end(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = Cluster()
     asked = cluster.leaders.times([(place(1), 5), (place(1), 6), (place(2), 7), (place(3), 8)])
-    cluster.answer(LinkFailure.LOST)
+    cluster.answer(RequestFailure.LOST)
     assert [each[0] for each in cluster.sent] == [2]
     cluster.clock.advance(TIMEOUT_MS)
     cluster.answer(records(2, bytes(make_batch(timestamp=7))))

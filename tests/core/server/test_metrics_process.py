@@ -7,12 +7,12 @@ import os
 import time
 
 from moldau import __version__
-from moldau.core.server.metrics_process import Process, open_files
+from moldau.core.server.metrics_process import ProcessMetrics, open_files
 from tests.support.scrape import Samples
 
 
 def test_the_process_says_what_it_is_and_uses() -> None:
-    page = Samples("".join(Process("uvloop").pieces()))
+    page = Samples("".join(ProcessMetrics("uvloop").pieces()))
     (build,) = page.labels_of("moldau_build_info")
     assert (build["version"], build["loop"]) == (__version__, "uvloop")
     assert abs(page.get("process_start_time_seconds") - time.time()) < 60
@@ -22,7 +22,7 @@ def test_the_process_says_what_it_is_and_uses() -> None:
 
 
 def test_pauses_of_the_garbage_collector_are_timed_while_somebody_watches() -> None:
-    process, before = Process("uvloop"), list(gc.callbacks)
+    process, before = ProcessMetrics("uvloop"), list(gc.callbacks)
 
     def pauses() -> float:
         return Samples("".join(process.pieces())).get("moldau_gc_pause_seconds_count")

@@ -16,11 +16,11 @@ from moldau.core.protocol.messages.alter_client_quotas import (
     AlterEntryData,
     OpData,
 )
-from moldau.core.server.metrics_quotas import Clients
-from moldau.core.server.quotas import ClientQuotas
+from moldau.core.server.metrics_quotas import QuotaMetrics
+from moldau.core.server.quotas import ClientQuotaManager
 from tests.core.server.test_quotas import client, held_ms, with_quotas
 from tests.support.asks import new_topic, produce
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.log_batches import make_batch
 from tests.support.scrape import Samples, samples
 
@@ -28,8 +28,8 @@ RATE, THROTTLE = "kafka_server_quota_byte_rate", "kafka_server_quota_throttle_ti
 ALICE = {"resource": "Produce", "user": "alice", "clientId": ""}
 
 
-def page_of(quotas: ClientQuotas | None, now_ms: int, series_max: int = 100) -> tuple[Samples, int]:
-    clients = Clients(quotas, series_max, now_ms)
+def page_of(quotas: ClientQuotaManager | None, now_ms: int, series_max: int = 100) -> tuple[Samples, int]:
+    clients = QuotaMetrics(quotas, series_max, now_ms)
     return Samples("".join(clients.pieces())), clients.left_out
 
 
@@ -77,13 +77,13 @@ def test_more_than_the_page_has_room_for_are_left_out() -> None:
 
 
 @pytest.fixture
-def broker(tmp_path: Path) -> Iterator[InProcess]:
-    with InProcess(tmp_path) as running:
+def broker(tmp_path: Path) -> Iterator[InProcessBroker]:
+    with InProcessBroker(tmp_path) as running:
         yield running
         assert running.errors == []
 
 
-def test_a_brokers_page_has_them(broker: InProcess) -> None:
+def test_a_brokers_page_has_them(broker: InProcessBroker) -> None:
     with broker.connect() as wire:
         entry = AlterEntryData([AlterEntityData("user", "ANONYMOUS")], [OpData(PRODUCE, 1e6, False)])
         (altered,) = wire.call(AlterClientQuotasRequest([entry], False), AlterClientQuotasResponse, 1).entries

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from moldau.security import x509
 from tests.support.certificates import Site
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.members import wait_until
 from tests.support.scrape import samples
 from tests.support.tls import client_context
@@ -14,7 +14,7 @@ from tests.support.tls import client_context
 
 def test_what_is_counted(tmp_path: Path) -> None:
     site = Site(tmp_path)
-    with InProcess(tmp_path / "data", site.settings()) as broker:
+    with InProcessBroker(tmp_path / "data", site.settings()) as broker:
         client_context().wrap_socket(broker.connect().socket).close()
         broker.connect().socket.close()
         ends_at = x509.in_pem(Path(site.broker).read_bytes())[0].ends_at

@@ -6,12 +6,12 @@ import tomllib
 from pathlib import Path
 
 from moldau.core.server import migration
-from moldau.core.server.migration import ACTED_ON, KEPT, LEFT_OUT, WRONG, Verdict
+from moldau.core.server.migration import ACTED_ON, KEPT, LEFT_OUT, WRONG, MigrationVerdict
 from moldau.core.server.settings import read_file
 from tests.support.kafka_files import SERVER
 
 
-def by_key(*rows: Verdict) -> dict[str, Verdict]:
+def by_key(*rows: MigrationVerdict) -> dict[str, MigrationVerdict]:
     return {row.key: row for row in rows}
 
 

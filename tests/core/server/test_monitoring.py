@@ -13,14 +13,14 @@ from confluent_kafka import Producer
 
 from moldau.core.base.errors import ConfigError, StorageError
 from moldau.core.base.prometheus import CONTENT_TYPE
-from moldau.core.metadata.image import NO_LEADER, ClusterImage, PartitionImage, TopicImage
+from moldau.core.metadata.image import NO_LEADER, MetadataImage, PartitionImage, TopicImage
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from moldau.core.server import metrics_names
-from moldau.core.server.monitoring import replica_behind
+from moldau.core.server.monitoring import out_of_sync_replica
 from tests.support.admin import make_topic
 from tests.support.asks import new_topic, produce
 from tests.support.cluster import Cluster
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.log_batches import make_batch
 from tests.support.members import wait_until
 from tests.support.ports import free_port
@@ -37,7 +37,7 @@ def topic(*partitions: PartitionImage) -> TopicImage:
     return TopicImage("orders", bytes(16), partitions)
 
 
-def get(broker: InProcess, path: str) -> Answer:
+def get(broker: InProcessBroker, path: str) -> Answer:
     endpoint = broker.broker.monitoring.endpoint
     assert endpoint is not None
     return ask(endpoint.host, endpoint.port, path)
@@ -45,7 +45,7 @@ def get(broker: InProcess, path: str) -> Answer:
 
 @pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
 def test_the_three_pages(tmp_path: Path, loop: str) -> None:
-    with InProcess(tmp_path, LISTENER, loop=loop) as broker, broker.connect() as wire:
+    with InProcessBroker(tmp_path, LISTENER, loop=loop) as broker, broker.connect() as wire:
         new_topic(wire)
         page = get(broker, "/metrics")
         assert (page.status, page.headers["content-type"]) == (200, CONTENT_TYPE)
@@ -62,7 +62,7 @@ def test_the_three_pages(tmp_path: Path, loop: str) -> None:
 
 
 def test_who_cannot_serve_says_why(tmp_path: Path) -> None:
-    with InProcess(tmp_path, LISTENER) as broker:
+    with InProcessBroker(tmp_path, LISTENER) as broker:
         broker.on_loop(lambda: broker.broker.directories.metadata.fail("a test"))
         ready = get(broker, "/readyz")
         assert ready.status == 503
@@ -74,7 +74,7 @@ def test_who_cannot_serve_says_why(tmp_path: Path) -> None:
 
 
 def test_who_is_behind_is_not_ready_for_the_next_restart(tmp_path: Path) -> None:
-    with InProcess(tmp_path, LISTENER) as broker, broker.connect() as wire:
+    with InProcessBroker(tmp_path, LISTENER) as broker, broker.connect() as wire:
         new_topic(wire)
         writer = broker.broker._services.controller.writer
         in_sync = writer.image
@@ -99,7 +99,7 @@ def test_who_is_behind_is_not_ready_for_the_next_restart(tmp_path: Path) -> None
     ],
 )
 def test_which_replicas_count(partition: PartitionImage, behind: str) -> None:
-    assert replica_behind(ClusterImage(topics_by_name={"orders": topic(partition)}), 1) == behind
+    assert out_of_sync_replica(MetadataImage(topics_by_name={"orders": topic(partition)}), 1) == behind
 
 
 @pytest.mark.slow
@@ -133,7 +133,7 @@ def test_a_broker_that_was_away_first_catches_up(tmp_path: Path) -> None:
 
 def test_one_log_directory_of_several_does_not_take_the_broker_away(tmp_path: Path) -> None:
     two = {**LISTENER, "log.dirs": f"{tmp_path}/a,{tmp_path}/b"}
-    with InProcess(tmp_path, two) as broker:
+    with InProcessBroker(tmp_path, two) as broker:
         broker.on_loop(lambda: broker.broker.directories.all[1].fail("a test"))
         assert get(broker, "/readyz").status == 200
         assert Samples(get(broker, "/metrics").body).get("kafka_log_logmanager_offlinelogdirectorycount") == 1
@@ -141,7 +141,7 @@ def test_one_log_directory_of_several_does_not_take_the_broker_away(tmp_path: Pa
 
 @pytest.mark.slow
 def test_the_broker_works_on_while_ten_thousand_partitions_are_written_down(tmp_path: Path) -> None:
-    with InProcess(tmp_path, LISTENER) as broker, broker.connect() as wire:
+    with InProcessBroker(tmp_path, LISTENER) as broker, broker.connect() as wire:
         topics = [new_topic(wire, partitions=1000) for _ in range(10)]
 
         def answered_meanwhile() -> int:
@@ -163,15 +163,15 @@ def test_the_broker_works_on_while_ten_thousand_partitions_are_written_down(tmp_
 
 
 def test_it_is_off_unless_asked_for(tmp_path: Path) -> None:
-    with InProcess(tmp_path) as broker:
+    with InProcessBroker(tmp_path) as broker:
         assert broker.broker.monitoring.endpoint is None
 
 
 def test_a_listener_that_cannot_be(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"moldau\.metrics\.listener"):
-        InProcess(tmp_path, {"moldau.metrics.listener": "9644"}).start()
+        InProcessBroker(tmp_path, {"moldau.metrics.listener": "9644"}).start()
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
-        broker = InProcess(tmp_path, {"moldau.metrics.listener": f"127.0.0.1:{port}"})
+        broker = InProcessBroker(tmp_path, {"moldau.metrics.listener": f"127.0.0.1:{port}"})
         with pytest.raises(StorageError, match=f"cannot listen on HTTP://127.0.0.1:{port}"):
             broker.start()

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from moldau.core.base.errors import ConfigError
-from moldau.core.net.node_links import Login
-from moldau.core.server.configs import Configs, configs_from
-from moldau.core.server.node_logins import login_at, logins_between_nodes
+from moldau.core.net.node_links import NodeLogin
+from moldau.core.server.configs import NodeConfig, parse_node_config
+from moldau.core.server.node_logins import inter_node_logins, login_at
 from tests.support.certificates import Site
 
 MODULE = "org.apache.kafka.common.security.plain.PlainLoginModule required"
@@ -26,14 +26,14 @@ THREE = {
 }
 
 
-def login(configs: Configs, listener: str) -> Login:
+def login(configs: NodeConfig, listener: str) -> NodeLogin:
     return login_at(listener, configs.given, configs.broker, configs.cluster)
 
 
 def test_each_listener_has_its_own_login() -> None:
-    configs = configs_from(THREE)
-    assert login(configs, "CONTROLLER") == Login()
-    assert login(configs, "INSIDE") == Login(None, "PLAIN", "node", "secret")
+    configs = parse_node_config(THREE)
+    assert login(configs, "CONTROLLER") == NodeLogin()
+    assert login(configs, "INSIDE") == NodeLogin(None, "PLAIN", "node", "secret")
 
 
 @pytest.mark.parametrize(
@@ -44,15 +44,15 @@ def test_each_listener_has_its_own_login() -> None:
     ],
 )
 def test_a_login_that_is_missing_stops_the_start(changed: dict[str, str], says: str) -> None:
-    configs = configs_from({**THREE, **changed})
+    configs = parse_node_config({**THREE, **changed})
     with pytest.raises(ConfigError, match=says):
-        logins_between_nodes(configs.given, configs.broker, configs.cluster)
+        inter_node_logins(configs.given, configs.broker, configs.cluster)
 
 
 def test_tls_trusts_and_shows_what_the_listener_does(tmp_path: Path) -> None:
     site = Site(tmp_path)
     protocols = {"listener.security.protocol.map": "INSIDE:SSL,CONTROLLER:PLAINTEXT"}
-    configs = configs_from({**THREE, **protocols, **site.keys()})
+    configs = parse_node_config({**THREE, **protocols, **site.keys()})
     made = login(configs, "INSIDE").tls
     assert made is not None
     context = made()

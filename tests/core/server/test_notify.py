@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from moldau.core.base.errors import StorageError
-from moldau.core.server.notify import ALIVE, READY, Notifier, failed_start
+from moldau.core.server.notify import ALIVE, READY, SystemdNotifier, failed_start
 
 
 @pytest.fixture
@@ -26,7 +26,7 @@ def manager(tmp_path: Path) -> Iterator[socket.socket]:
 
 def test_what_is_told(manager: socket.socket) -> None:
     environment = {"NOTIFY_SOCKET": manager.getsockname(), "WATCHDOG_USEC": "4000000", "HOME": "/"}
-    notifier = Notifier.from_environment(environment, 17)
+    notifier = SystemdNotifier.from_environment(environment, 17)
     assert environment == {"HOME": "/"}, "no child speaks in our name"
     assert notifier.interval_s == 2.0
     notifier.send(READY, "STATUS=serving")
@@ -39,7 +39,7 @@ def test_an_abstract_socket() -> None:
     name = f"moldau-test-{os.getpid()}"
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listener:
         listener.bind(f"\0{name}")
-        notifier = Notifier(f"@{name}")
+        notifier = SystemdNotifier(f"@{name}")
         notifier.send(READY)
         assert listener.recv(100) == b"READY=1"
         notifier.close()
@@ -47,7 +47,7 @@ def test_an_abstract_socket() -> None:
 
 def test_the_watchdog_hears_of_it_as_long_as_the_loop_turns(manager: socket.socket) -> None:
     async def main() -> list[bytes]:
-        notifier = Notifier(manager.getsockname(), 0.001)
+        notifier = SystemdNotifier(manager.getsockname(), 0.001)
         notifier.keep_alive(asyncio.get_running_loop())
         heard = [await asyncio.to_thread(manager.recv, 100) for _ in range(3)]
         notifier.close()
@@ -66,7 +66,7 @@ def test_the_watchdog_hears_of_it_as_long_as_the_loop_turns(manager: socket.sock
     ],
 )
 def test_nobody_to_tell(environment: dict[str, str]) -> None:
-    notifier = Notifier.from_environment(environment, 17)
+    notifier = SystemdNotifier.from_environment(environment, 17)
     assert notifier.interval_s is None
     notifier.send(READY)
     notifier.close()
@@ -81,12 +81,12 @@ def test_why_a_start_failed() -> None:
 
 def test_a_manager_that_is_gone(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO, "moldau.server")
-    notifier = Notifier(str(tmp_path / "nobody"))
+    notifier = SystemdNotifier(str(tmp_path / "nobody"))
     notifier.send(READY)
     assert "cannot connect to the service manager" in caplog.text
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listener:
         listener.bind(str(tmp_path / "somebody"))
-        notifier = Notifier(str(tmp_path / "somebody"))
+        notifier = SystemdNotifier(str(tmp_path / "somebody"))
     notifier.send(READY)
     assert "cannot send READY=1" in caplog.text
     notifier.close()

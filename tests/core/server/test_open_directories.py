@@ -23,10 +23,10 @@ from moldau.core.protocol.messages.metadata import (
     MetadataResponse,
     MetadataResponsePartition,
 )
-from moldau.core.server.configs import configs_from
-from moldau.core.server.open_directories import paths_of
+from moldau.core.server.configs import parse_node_config
+from moldau.core.server.open_directories import log_dir_paths
 from tests.support.asks import Place, Topic, fetch, fetch_partition, new_topic, produce
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.log_batches import make_batch
 from tests.support.wire import Wire
 
@@ -62,15 +62,15 @@ def settings(tmp_path: Path, names: str = "abc", **more: str) -> dict[str, str]:
     return {"log.dirs": ",".join(str(tmp_path / name) for name in names), **more}
 
 
-def run(tmp_path: Path, names: str = "abc", files: OsFiles | None = None, **more: str) -> InProcess:
-    return InProcess(tmp_path, {**settings(tmp_path, names), **more}, files=files)
+def run(tmp_path: Path, names: str = "abc", files: OsFiles | None = None, **more: str) -> InProcessBroker:
+    return InProcessBroker(tmp_path, {**settings(tmp_path, names), **more}, files=files)
 
 
-def partitions(broker: InProcess, topic: Topic) -> list[PartitionImage]:
+def partitions(broker: InProcessBroker, topic: Topic) -> list[PartitionImage]:
     return list(broker.broker.controller.image.topics_by_name[topic.name].partitions)
 
 
-def homes(broker: InProcess, topic: Topic, count: int) -> list[str]:
+def homes(broker: InProcessBroker, topic: Topic, count: int) -> list[str]:
     found = [broker.broker.directories.directory_of(topic.name, index) for index in range(count)]
     return [Path(home.path).name for home in found if home is not None]
 
@@ -80,7 +80,7 @@ def described(wire: Wire, topic: Topic) -> list[MetadataResponsePartition]:
     return sorted(answer.partitions, key=lambda part: part.partition_index)
 
 
-def settle(broker: InProcess, done: Callable[[], bool]) -> None:
+def settle(broker: InProcessBroker, done: Callable[[], bool]) -> None:
     deadline = time.monotonic() + 30
     while not broker.on_loop(done):
         assert time.monotonic() < deadline
@@ -275,7 +275,7 @@ def test_starts_that_cannot_be(tmp_path: Path) -> None:
 
 def test_where_the_directories_are(tmp_path: Path) -> None:
     def paths(**more: Any) -> tuple[list[str], str]:
-        return paths_of(configs_from({**settings(tmp_path, "ab"), **more}).broker)
+        return log_dir_paths(parse_node_config({**settings(tmp_path, "ab"), **more}).broker)
 
     assert paths() == ([str(tmp_path / "a"), str(tmp_path / "b")], str(tmp_path / "a"))
     assert paths(**{"metadata.log.dir": "/m"})[1] == "/m"

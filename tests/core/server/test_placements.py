@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
-from moldau.core.server.placements import RETRY_MS, Placed, Placements
+from moldau.core.server.placements import RETRY_MS, DirectoryAssignmentReporter, DirectoryAssignments
 
 ONE, TWO = (b"t" * 16, 0), (b"t" * 16, 1)
 HERE, THERE = b"h" * 16, b"e" * 16
@@ -16,15 +16,15 @@ class Told:
 
     def __init__(self) -> None:
         self.now_ms = 0
-        self.asked: list[tuple[Placed, Pending[Refusal | bool]]] = []
-        self.placements = Placements(self._assign, lambda call: call(), lambda: self.now_ms)
+        self.asked: list[tuple[DirectoryAssignments, Pending[Refusal | bool]]] = []
+        self.placements = DirectoryAssignmentReporter(self._assign, lambda call: call(), lambda: self.now_ms)
 
-    def _assign(self, placed: Placed) -> Pending[Refusal | bool]:
+    def _assign(self, placed: DirectoryAssignments) -> Pending[Refusal | bool]:
         answer: Pending[Refusal | bool] = Pending()
         self.asked.append((placed, answer))
         return answer
 
-    def answer(self, outcome: Refusal | bool) -> Placed:
+    def answer(self, outcome: Refusal | bool) -> DirectoryAssignments:
         placed, answer = self.asked.pop(0)
         answer.complete(outcome)
         return placed

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
-from moldau.core.server.producer_ids import ProducerIds
+from moldau.core.server.producer_ids import ProducerIdManager
 
 
 class Blocks:
@@ -27,7 +27,7 @@ class Blocks:
 
 def test_everyone_waits_for_one_block_and_gets_an_id_of_its_own() -> None:
     blocks = Blocks(size=2)
-    ids = ProducerIds(blocks.allocate)
+    ids = ProducerIdManager(blocks.allocate)
     waiting = [ids.next() for _ in range(3)]
     assert len(blocks.asked) == 1
     blocks.give()
@@ -41,7 +41,7 @@ def test_everyone_waits_for_one_block_and_gets_an_id_of_its_own() -> None:
 
 def test_a_refused_block_refuses_those_who_wait_and_the_next_asks_again() -> None:
     blocks = Blocks(size=2)
-    ids = ProducerIds(blocks.allocate)
+    ids = ProducerIdManager(blocks.allocate)
     waiting = ids.next()
     refusal = Refusal(ErrorCode.KAFKA_STORAGE_ERROR)
     blocks.asked.pop().complete(refusal)

@@ -13,7 +13,7 @@ from moldau.core.protocol.messages.fetch import FetchRequest
 from moldau.core.protocol.messages.metadata import MetadataRequest
 from moldau.core.protocol.messages.produce import ProduceRequest
 from moldau.core.server.quota_rates import QuotaConfig
-from moldau.core.server.quotas import EXCEEDED, METERS_MAX, Client, ClientQuotas
+from moldau.core.server.quotas import EXCEEDED, METERS_MAX, ClientMeters, ClientQuotaManager
 
 WHO = ("alice", "app")
 
@@ -30,17 +30,17 @@ LEVELS: list[QuotaEntity] = [
 ]
 
 
-def with_quotas(quotas: dict[QuotaEntity, dict[str, float]], **config: int) -> ClientQuotas:
-    made = ClientQuotas(QuotaConfig(**config))
+def with_quotas(quotas: dict[QuotaEntity, dict[str, float]], **config: int) -> ClientQuotaManager:
+    made = ClientQuotaManager(QuotaConfig(**config))
     assert made.update(quotas)
     return made
 
 
-def client(quotas: ClientQuotas, user: str, client_id: str, clock: ManualClock | None = None) -> Client:
-    return Client(quotas, clock or ManualClock(), f"User:{user}", client_id)
+def client(quotas: ClientQuotaManager, user: str, client_id: str, clock: ManualClock | None = None) -> ClientMeters:
+    return ClientMeters(quotas, clock or ManualClock(), f"User:{user}", client_id)
 
 
-def held_ms(client: Client, size: int, lately_ms: int = 0) -> int:
+def held_ms(client: ClientMeters, size: int, lately_ms: int = 0) -> int:
     """For how long a Produce of so many bytes holds its client back."""
     begun = client.begin(ProduceRequest(), size, lately_ms)
     return 0 if begun is None else begun[0]

@@ -14,13 +14,13 @@ import pytest
 import uvloop
 
 from moldau.core.base.errors import ErrorCode, Refusal
-from moldau.core.log.record_rules import Rules
-from moldau.core.log.rule_jobs import Job, Outcome, run
+from moldau.core.log.record_rules import RecordRules
+from moldau.core.log.rule_jobs import ValidationJob, ValidationResult, run_job
 from moldau.core.protocol.batch import Record, build_batch
 from moldau.core.server import recoder
-from moldau.core.server.recoder import COMMAND, Recoder
+from moldau.core.server.recoder import COMMAND, RecompressionPool
 
-JOB = Job(Rules("zstd"), build_batch([Record(0, 1, b"k", bytes(10_000))]), 2, "t-0")
+JOB = ValidationJob(RecordRules("zstd"), build_batch([Record(0, 1, b"k", bytes(10_000))]), 2, "t-0")
 DIES = (sys.executable, "-c", "import sys; sys.stdin.buffer.read(20)")
 BABBLES = (sys.executable, "-c", "import sys; sys.stdin.buffer.read(20); print('[' * 100, flush=True)")
 HANGS = (sys.executable, "-c", "import time; time.sleep(100)")
@@ -43,14 +43,14 @@ def on_loop(test: Callable[[], Awaitable[None]]) -> None:
     asyncio.run(bounded())
 
 
-def asked(pool: Recoder, job: Job = JOB) -> asyncio.Future[Outcome]:
-    answer: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
+def asked(pool: RecompressionPool, job: ValidationJob = JOB) -> asyncio.Future[ValidationResult]:
+    answer: asyncio.Future[ValidationResult] = asyncio.get_running_loop().create_future()
     pool.submit(job, answer.set_result)
     return answer
 
 
-def made(processes_max: int = 2, command: tuple[str, ...] = COMMAND) -> Recoder:
-    return Recoder(asyncio.get_running_loop(), processes_max, command)
+def made(processes_max: int = 2, command: tuple[str, ...] = COMMAND) -> RecompressionPool:
+    return RecompressionPool(asyncio.get_running_loop(), processes_max, command)
 
 
 async def until(true: Callable[[], Any]) -> None:
@@ -63,9 +63,9 @@ def test_jobs_are_done_elsewhere_and_no_process_lives_before_there_are_any() -> 
         pool = made()
         assert pool.started == 0
         answers = [asked(pool) for _ in range(5)]
-        assert [await answer for answer in answers] == [run(JOB)] * 5
+        assert [await answer for answer in answers] == [run_job(JOB)] * 5
         assert pool.started == 2
-        assert await asked(pool) == run(JOB)
+        assert await asked(pool) == run_job(JOB)
         assert (pool.started, len(pool.pids), os.getpid() in pool.pids) == (2, 2, False)
         pool.close()
         assert pool.pids == []
@@ -80,7 +80,7 @@ def test_what_a_dead_process_had_is_done_by_another() -> None:
         answers = [asked(pool) for _ in range(3)]
         os.kill(pool.pids[0], signal.SIGKILL)
         answers.append(asked(pool))
-        assert [await answer for answer in answers] == [run(JOB)] * 4
+        assert [await answer for answer in answers] == [run_job(JOB)] * 4
         assert pool.started == 2
         pool.close()
 
@@ -120,7 +120,7 @@ def test_an_idle_process_is_ended(monkeypatch: pytest.MonkeyPatch) -> None:
         pool = made()
         await asked(pool)
         await until(lambda: not pool.pids)
-        assert await asked(pool) == run(JOB)
+        assert await asked(pool) == run_job(JOB)
         assert pool.started == 2
         pool.close()
 

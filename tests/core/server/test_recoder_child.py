@@ -7,17 +7,20 @@ import io
 import pytest
 
 from moldau.core.base.errors import CorruptData
-from moldau.core.log.record_rules import Rules
-from moldau.core.log.rule_jobs import Job, OutcomeReader, encode_job, run
+from moldau.core.log.record_rules import RecordRules
+from moldau.core.log.rule_jobs import ValidationJob, ValidationResultReader, encode_job, run_job
 from moldau.core.protocol.batch import Record, build_batch
 from moldau.core.server.recoder_child import serve
 
 
 def test_jobs_are_done_in_order_until_the_input_ends() -> None:
-    jobs = [Job(Rules(codec), build_batch([Record(0, 1, b"k", b"v")]), 2, "t-0") for codec in ("gzip", "zstd", "none")]
+    jobs = [
+        ValidationJob(RecordRules(codec), build_batch([Record(0, 1, b"k", b"v")]), 2, "t-0")
+        for codec in ("gzip", "zstd", "none")
+    ]
     outcomes = io.BytesIO()
     serve(io.BytesIO(b"".join(map(encode_job, jobs))), outcomes)
-    assert OutcomeReader().feed(outcomes.getvalue()) == [run(job) for job in jobs]
+    assert ValidationResultReader().feed(outcomes.getvalue()) == [run_job(job) for job in jobs]
 
 
 def test_what_is_no_job_ends_it() -> None:

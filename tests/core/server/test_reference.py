@@ -30,5 +30,5 @@ def test_families_never_name_a_key_that_does_something() -> None:
     beginnings = [part[:-1] for part in page.split("`") if part.endswith(".*")]
     assert "remote." in beginnings
     assert [key for key in options() if key.startswith(tuple(beginnings))] == []
-    idle = kafka_keys.PUBLIC - set(options()) - set(kafka_keys.SPELLINGS) - {kafka_keys.PROVIDERS}
+    idle = kafka_keys.PUBLIC - set(options()) - set(kafka_keys.ALIASES) - {kafka_keys.PROVIDERS}
     assert [key for key in idle if f"`{key}`" not in page and not key.startswith(tuple(beginnings))] == []

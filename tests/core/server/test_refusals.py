@@ -25,9 +25,9 @@ from moldau.core.protocol.messages.join_group import JoinGroupRequest
 from moldau.core.protocol.messages.metadata import MetadataRequest
 from moldau.core.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
 from moldau.core.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from moldau.core.protocol.registry import APIS, Api
-from moldau.core.protocol.schema import Field, schema_of
-from moldau.core.server.refusals import CODES, refusal
+from moldau.core.protocol.registry import APIS, ApiSpec
+from moldau.core.protocol.schema import FieldSpec, schema_of
+from moldau.core.server.refusals import CODES, error_response
 
 CODE = ErrorCode.NOT_LEADER_OR_FOLLOWER
 
@@ -46,7 +46,7 @@ class Filler:
                 setattr(made, field.name, self.value(field))
         return made
 
-    def value(self, field: Field) -> Any:
+    def value(self, field: FieldSpec) -> Any:
         number = next(self.numbers)
         if field.item is not None:
             item = field.item
@@ -70,7 +70,7 @@ def structs(message: Any, version: int) -> Iterator[tuple[Any, set[str]]]:
                 yield from structs(each, version)
 
 
-def decoded(api: Api, answer: Any, version: int) -> Any:
+def decoded(api: ApiSpec, answer: Any, version: int) -> Any:
     data = b"".join(bytes(chunk) for chunk in chunk_encoder(api.response, version)(answer))
     message, end = decoder(api.response, version)(data, 0, len(data))
     assert end == len(data)
@@ -78,10 +78,10 @@ def decoded(api: Api, answer: Any, version: int) -> Any:
 
 
 @pytest.mark.parametrize("api", APIS.values(), ids=lambda api: api.name)
-def test_every_version_of_every_api_can_be_refused(api: Api) -> None:
+def test_every_version_of_every_api_can_be_refused(api: ApiSpec) -> None:
     for version in range(api.min_version, api.max_version + 1):
         asked = Filler(version).struct(api.request)
-        answer = refusal(api, asked, version, CODE, "why")
+        answer = error_response(api, asked, version, CODE, "why")
         assert answer is not None, version
         told = decoded(api, answer, version)
         codes = [getattr(each, name) for each, fields in structs(told, version) for name in CODES if name in fields]
@@ -95,7 +95,7 @@ def test_every_version_of_every_api_can_be_refused(api: Api) -> None:
 
 def test_each_partition_of_a_produce_is_refused() -> None:
     topics = [TopicProduceData(name, bytes(16), [PartitionProduceData(at, b"") for at in (0, 3)]) for name in "ab"]
-    answer = refusal(APIS[0], ProduceRequest(None, -1, 1000, topics), 9, CODE, "why")
+    answer = error_response(APIS[0], ProduceRequest(None, -1, 1000, topics), 9, CODE, "why")
     told = [
         (topic.name, part.index, part.error_code, part.base_offset, part.error_message)
         for topic in answer.responses
@@ -106,7 +106,7 @@ def test_each_partition_of_a_produce_is_refused() -> None:
 
 def test_topics_by_id_are_told_by_id() -> None:
     by_id = TopicProduceData("", b"i" * 16, [PartitionProduceData(0, b"")])
-    (topic,) = refusal(APIS[0], ProduceRequest(None, -1, 1000, [by_id]), 13, CODE).responses
+    (topic,) = error_response(APIS[0], ProduceRequest(None, -1, 1000, [by_id]), 13, CODE).responses
     assert topic.topic_id == b"i" * 16
 
 
@@ -116,7 +116,7 @@ def fetch(session_id: int = 0) -> FetchRequest:
 
 
 def test_a_fetch_fails_by_partition_and_its_session_as_a_whole() -> None:
-    answer = refusal(APIS[1], fetch(session_id=7), 12, CODE)
+    answer = error_response(APIS[1], fetch(session_id=7), 12, CODE)
     assert (answer.error_code, answer.session_id) == (0, 7)
     (topic,) = answer.responses
     assert [(part.partition_index, part.error_code, part.high_watermark) for part in topic.partitions] == [
@@ -124,31 +124,31 @@ def test_a_fetch_fails_by_partition_and_its_session_as_a_whole() -> None:
         (2, CODE, -1),
     ]
     assert [part.records for part in topic.partitions] == [b"", b""]
-    lost = refusal(APIS[1], fetch(session_id=7), 12, ErrorCode.FETCH_SESSION_ID_NOT_FOUND)
+    lost = error_response(APIS[1], fetch(session_id=7), 12, ErrorCode.FETCH_SESSION_ID_NOT_FOUND)
     assert (lost.error_code, lost.responses) == (ErrorCode.FETCH_SESSION_ID_NOT_FOUND, [])
-    nothing_new = refusal(APIS[1], FetchRequest(session_id=7, session_epoch=3), 12, CODE)
+    nothing_new = error_response(APIS[1], FetchRequest(session_id=7, session_epoch=3), 12, CODE)
     assert nothing_new.error_code == CODE
 
 
 def test_groups_fail_as_a_whole() -> None:
     groups = [OffsetFetchRequestGroup(name, None, -1, None) for name in "ab"]
-    answer = refusal(APIS[9], OffsetFetchRequest(groups=groups), 8, ErrorCode.NOT_COORDINATOR)
+    answer = error_response(APIS[9], OffsetFetchRequest(groups=groups), 8, ErrorCode.NOT_COORDINATOR)
     assert [(group.group_id, group.error_code, group.topics) for group in answer.groups] == [
         ("a", ErrorCode.NOT_COORDINATOR, []),
         ("b", ErrorCode.NOT_COORDINATOR, []),
     ]
-    join = refusal(APIS[11], JoinGroupRequest("g", member_id="m"), 5, ErrorCode.UNKNOWN_MEMBER_ID)
+    join = error_response(APIS[11], JoinGroupRequest("g", member_id="m"), 5, ErrorCode.UNKNOWN_MEMBER_ID)
     assert (join.error_code, join.member_id, join.generation_id) == (ErrorCode.UNKNOWN_MEMBER_ID, "m", -1)
 
 
 def test_entries_say_whom_they_are_about() -> None:
     users = AlterUserScramCredentialsRequest([ScramCredentialDeletion("a")], [ScramCredentialUpsertion("b")])
-    assert [row.user for row in refusal(APIS[51], users, 0, CODE).results] == ["a", "b"]
+    assert [row.user for row in error_response(APIS[51], users, 0, CODE).results] == ["a", "b"]
     quotas = AlterClientQuotasRequest([AlterEntryData([AlterEntityData("user", "a")])])
-    (entry,) = refusal(APIS[49], quotas, 1, CODE).entries
+    (entry,) = error_response(APIS[49], quotas, 1, CODE).entries
     assert [(each.entity_type, each.entity_name) for each in entry.entity] == [("user", "a")]
 
 
 def test_no_place_for_an_error() -> None:
-    assert refusal(APIS[3], MetadataRequest(None), 12, CODE) is None
-    assert refusal(APIS[0], ProduceRequest(None, -1, 1000, []), 9, CODE) is None
+    assert error_response(APIS[3], MetadataRequest(None), 12, CODE) is None
+    assert error_response(APIS[0], ProduceRequest(None, -1, 1000, []), 9, CODE) is None

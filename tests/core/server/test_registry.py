@@ -9,21 +9,21 @@ from moldau.core.protocol.messages.heartbeat import HeartbeatRequest
 from moldau.core.protocol.messages.produce import ProduceResponse
 from moldau.core.protocol.registry import APIS, ListenerKind
 from moldau.core.protocol.schema import schema_of
-from moldau.core.server.registry import PRODUCE, Table, handles, reads
+from moldau.core.server.registry import PRODUCE, DispatchTable, decodes_with, handles
 
 
 def test_every_api_of_this_release_has_its_handler() -> None:
-    assert set(Table().apis) == {key for key, api in APIS.items() if ListenerKind.BROKER in api.listeners}
+    assert set(DispatchTable().apis) == {key for key, api in APIS.items() if ListenerKind.BROKER in api.listeners}
 
 
 def test_controllers_serve_other_apis_than_brokers() -> None:
-    assert set(Table(ListenerKind.CONTROLLER).apis) <= {
+    assert set(DispatchTable(ListenerKind.CONTROLLER).apis) <= {
         key for key, api in APIS.items() if ListenerKind.CONTROLLER in api.listeners
     }
 
 
 def test_every_served_version_resolves_and_no_other_does() -> None:
-    table = Table()
+    table = DispatchTable()
     for key, api in table.apis.items():
         for version in range(api.min_version, api.max_version + 1):
             endpoint = table.resolve(key, version)
@@ -35,20 +35,20 @@ def test_every_served_version_resolves_and_no_other_does() -> None:
 
 
 def test_a_second_handler_of_an_api_is_a_bug() -> None:
-    Table()
+    DispatchTable()
     with pytest.raises(ValueError, match="two handlers"):
         handles(HeartbeatRequest)(lambda _ctx, _request, _version: None)
 
 
 def test_only_api_versions_answers_with_the_oldest_header() -> None:
-    table = Table()
+    table = DispatchTable()
     newest = [table.resolve(key, api.max_version) for key, api in table.apis.items()]
     odd = [each.api.key for each in newest if each and each.request_flexible and not each.response_flexible]
     assert odd == [18]
 
 
 def test_a_handler_can_be_exchanged_for_one_table_alone() -> None:
-    table, other = Table(), Table()
+    table, other = DispatchTable(), DispatchTable()
     heartbeat = schema_of(HeartbeatRequest).key
     seen = table.resolve(heartbeat, 0)
     assert seen is not None
@@ -73,11 +73,11 @@ def test_a_handler_may_read_its_requests_in_its_own_way() -> None:
     def decoder(_cls: type[object], version: int) -> Decoder:
         return lambda _buffer, _start, end: (version, end)
 
-    @reads(decoder)
+    @decodes_with(decoder)
     def own(_ctx: object, request: object, _version: int) -> object:
         return request
 
-    table = Table()
+    table = DispatchTable()
     key = schema_of(HeartbeatRequest).key
     endpoint, usual = table.resolve(key, 4), table.handler(key)
     assert endpoint is not None
@@ -90,7 +90,7 @@ def test_a_handler_may_read_its_requests_in_its_own_way() -> None:
 
 
 def test_how_long_a_client_is_held_back_is_told_in_encoded_answers_too() -> None:
-    endpoint = Table().resolve(PRODUCE, 9)
+    endpoint = DispatchTable().resolve(PRODUCE, 9)
     assert endpoint is not None
     assert endpoint.encode is not None
     answer = ProduceResponse()

@@ -27,9 +27,9 @@ from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataResp
 from moldau.core.protocol.messages.sasl_authenticate import SaslAuthenticateRequest, SaslAuthenticateResponse
 from moldau.core.protocol.messages.sasl_handshake import SaslHandshakeRequest, SaslHandshakeResponse
 from moldau.core.protocol.registry import APIS
-from moldau.security.scram import Mechanism, salted_password
+from moldau.security.scram import ScramMechanism, salted_password
 from tests.support.asks import fetch_request, new_topic
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.logins import by_scram
 from tests.support.members import wait_until
 from tests.support.wire import Closed, Wire, frame
@@ -47,8 +47,8 @@ ALICE, WRONG = b"\0alice\0secret", b"\0alice\0wrong"
 
 
 @pytest.fixture(scope="module")
-def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcess]:
-    with InProcess(tmp_path_factory.mktemp("sasl"), SETTINGS) as broker:
+def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcessBroker]:
+    with InProcessBroker(tmp_path_factory.mktemp("sasl"), SETTINGS) as broker:
         yield broker
         assert broker.errors == []
 
@@ -69,7 +69,7 @@ def served(wire: Wire) -> bool:
     return wire.call(MetadataRequest(topics=[]), MetadataResponse, 9).controller_id == 1
 
 
-def set_user(broker: InProcess, name: str, mechanism: Mechanism, password: str) -> None:
+def set_user(broker: InProcessBroker, name: str, mechanism: ScramMechanism, password: str) -> None:
     with broker.connect() as wire:
         handshake(wire)
         token(wire, ALICE)
@@ -81,7 +81,7 @@ def set_user(broker: InProcess, name: str, mechanism: Mechanism, password: str) 
 
 
 @pytest.mark.parametrize("version", [0, 1, 2])
-def test_plain(broker: InProcess, version: int) -> None:
+def test_plain(broker: InProcessBroker, version: int) -> None:
     with broker.connect() as wire:
         assert versions(wire).error_code == 0
         assert handshake(wire).error_code == 0
@@ -91,7 +91,7 @@ def test_plain(broker: InProcess, version: int) -> None:
         assert versions(wire).error_code == 0
 
 
-def test_raw_tokens_after_the_first_handshake_version(broker: InProcess) -> None:
+def test_raw_tokens_after_the_first_handshake_version(broker: InProcessBroker) -> None:
     with broker.connect() as wire:
         assert handshake(wire, version=0).error_code == 0
         wire.send_frame(ALICE)
@@ -103,8 +103,8 @@ def test_raw_tokens_after_the_first_handshake_version(broker: InProcess) -> None
         assert wire.closed_by_broker()
 
 
-@pytest.mark.parametrize("mechanism", list(Mechanism))
-def test_scram(broker: InProcess, mechanism: Mechanism) -> None:
+@pytest.mark.parametrize("mechanism", list(ScramMechanism))
+def test_scram(broker: InProcessBroker, mechanism: ScramMechanism) -> None:
     set_user(broker, "carol", mechanism, "pencil")
     with broker.connect() as wire:
         assert bytes(by_scram(wire, "carol", "pencil", mechanism).auth_bytes).startswith(b"v=")
@@ -117,7 +117,7 @@ def test_scram(broker: InProcess, mechanism: Mechanism) -> None:
 
 
 @pytest.mark.parametrize("prelude", ["nothing", "versions", "handshake", "expired", "expired, then handshake"])
-def test_nothing_is_served_while_it_is_not_known_who_asks(broker: InProcess, prelude: str) -> None:
+def test_nothing_is_served_while_it_is_not_known_who_asks(broker: InProcessBroker, prelude: str) -> None:
     """Every API there is: but for SASL, and ApiVersions once, it ends the connection."""
     for key, api in APIS.items():
         if key in (17, 36) or (key == 18 and prelude == "nothing"):
@@ -137,7 +137,7 @@ def test_nothing_is_served_while_it_is_not_known_who_asks(broker: InProcess, pre
             assert wire.closed_by_broker(), api.name
 
 
-def test_the_log_says_that_a_login_is_missing(broker: InProcess, caplog: pytest.LogCaptureFixture) -> None:
+def test_the_log_says_that_a_login_is_missing(broker: InProcessBroker, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO, "moldau.server")
     for expired, version, words in (
         (False, 9, "Metadata was sent before SASL authentication, which listener SASL_PLAINTEXT requires"),
@@ -155,7 +155,7 @@ def test_the_log_says_that_a_login_is_missing(broker: InProcess, caplog: pytest.
         assert words in caplog.text
 
 
-def test_what_comes_behind_a_failure_is_not_looked_at(broker: InProcess) -> None:
+def test_what_comes_behind_a_failure_is_not_looked_at(broker: InProcessBroker) -> None:
     with broker.connect() as wire:
         handshake(wire)
         failed = wire.send(SaslAuthenticateRequest(WRONG), 2)
@@ -167,7 +167,7 @@ def test_what_comes_behind_a_failure_is_not_looked_at(broker: InProcess) -> None
         assert wire.closed_by_broker()
 
 
-def test_the_list_of_mechanisms_comes_with_a_refusal_too(broker: InProcess) -> None:
+def test_the_list_of_mechanisms_comes_with_a_refusal_too(broker: InProcessBroker) -> None:
     with broker.connect() as wire:
         answer = handshake(wire, "GSSAPI")
         assert answer.error_code == ErrorCode.UNSUPPORTED_SASL_MECHANISM
@@ -175,7 +175,7 @@ def test_the_list_of_mechanisms_comes_with_a_refusal_too(broker: InProcess) -> N
         assert wire.closed_by_broker()
 
 
-def test_api_versions_that_is_not_served_does_not_count(broker: InProcess) -> None:
+def test_api_versions_that_is_not_served_does_not_count(broker: InProcessBroker) -> None:
     with broker.connect() as wire:
         wire.send_frame(struct.pack(">hhihb", 18, 99, 1, -1, 0))
         assert struct.unpack_from(">ih", wire.receive_frame()) == (1, ErrorCode.UNSUPPORTED_VERSION)
@@ -184,20 +184,20 @@ def test_api_versions_that_is_not_served_does_not_count(broker: InProcess) -> No
         assert wire.closed_by_broker()
 
 
-def test_too_much_before_it_is_known_who_asks(broker: InProcess) -> None:
+def test_too_much_before_it_is_known_who_asks(broker: InProcessBroker) -> None:
     with broker.connect() as wire:
         with suppress(Closed):  # the broker need not take it all
             wire.send_bytes(struct.pack(">i", 50 << 20) + bytes(1 << 20))
         assert wire.closed_by_broker()
 
 
-def test_a_session_that_is_over_serves_sasl_only(broker: InProcess) -> None:
-    set_user(broker, "dave", Mechanism.SCRAM_SHA_512, "pencil")
+def test_a_session_that_is_over_serves_sasl_only(broker: InProcessBroker) -> None:
+    set_user(broker, "dave", ScramMechanism.SCRAM_SHA_512, "pencil")
     with broker.connect() as wire, broker.connect() as other:
         for each in (wire, other):
-            assert by_scram(each, "dave", "pencil", Mechanism.SCRAM_SHA_512).session_lifetime_ms == SESSION_MS
+            assert by_scram(each, "dave", "pencil", ScramMechanism.SCRAM_SHA_512).session_lifetime_ms == SESSION_MS
         broker.on_loop(lambda: [session._shut_gate() for session in broker.broker._connections._sessions])  # type: ignore[attr-defined]
-        assert by_scram(wire, "dave", "pencil", Mechanism.SCRAM_SHA_512).error_code == 0
+        assert by_scram(wire, "dave", "pencil", ScramMechanism.SCRAM_SHA_512).error_code == 0
         assert served(wire)
         other.send(MetadataRequest(topics=[]), 9)
         assert other.closed_by_broker()
@@ -206,7 +206,7 @@ def test_a_session_that_is_over_serves_sasl_only(broker: InProcess) -> None:
 def test_a_session_is_renewed_once_a_second_at_most(tmp_path: Path) -> None:
     """The first renewal may come at any time: what proves the user may have been about to expire."""
     settings = {**SETTINGS, "connections.max.reauth.ms": str(SESSION_MS)}
-    with InProcess(tmp_path, settings, clock=ManualClock()) as broker, broker.connect() as wire:
+    with InProcessBroker(tmp_path, settings, clock=ManualClock()) as broker, broker.connect() as wire:
         for _ in range(2):
             assert handshake(wire).error_code == 0
             assert token(wire, ALICE).error_code == 0
@@ -214,7 +214,7 @@ def test_a_session_is_renewed_once_a_second_at_most(tmp_path: Path) -> None:
         assert served(wire)
 
 
-def test_a_session_is_renewed_behind_a_join_that_outlasts_it(broker: InProcess) -> None:
+def test_a_session_is_renewed_behind_a_join_that_outlasts_it(broker: InProcessBroker) -> None:
     """The answer to the client's SaslHandshake comes behind that to its JoinGroup, however long that one waits."""
     join = JoinGroupRequest(
         "outlasts", 30_000, 60_000, protocol_type="consumer", protocols=[JoinGroupRequestProtocol("range", b"")]
@@ -239,7 +239,7 @@ def test_a_session_is_renewed_behind_a_join_that_outlasts_it(broker: InProcess) 
         assert served(wire)
 
 
-def test_a_fetch_does_not_outlast_the_session(broker: InProcess) -> None:
+def test_a_fetch_does_not_outlast_the_session(broker: InProcessBroker) -> None:
     """A Fetch may be asked to wait for days: it must not go on reading for somebody whose right has ended."""
     with broker.connect() as wire, broker.connect() as writer:
         for each in (wire, writer):
@@ -254,13 +254,13 @@ def test_a_fetch_does_not_outlast_the_session(broker: InProcess) -> None:
         handshake(writer)  # who waits for nothing may still renew it
 
 
-def test_a_fetch_that_waits_leaves_time_to_renew_the_session(broker: InProcess) -> None:
-    set_user(broker, "erin", Mechanism.SCRAM_SHA_512, "pencil")
+def test_a_fetch_that_waits_leaves_time_to_renew_the_session(broker: InProcessBroker) -> None:
+    set_user(broker, "erin", ScramMechanism.SCRAM_SHA_512, "pencil")
     with broker.connect() as wire, broker.connect() as alice:
         handshake(alice)
         token(alice, ALICE)
         topic = new_topic(alice)
-        assert by_scram(wire, "erin", "pencil", Mechanism.SCRAM_SHA_512).session_lifetime_ms == SESSION_MS
+        assert by_scram(wire, "erin", "pencil", ScramMechanism.SCRAM_SHA_512).session_lifetime_ms == SESSION_MS
         # Two seconds are left of it by the clock that bounds the wait; the connection itself stays open.
         broker.on_loop(lambda: [_ago(session, SESSION_MS - 2000) for session in broker.broker._connections._sessions])
         asked = wire.send(fetch_request(topic, max_wait_ms=60_000), 12)
@@ -270,7 +270,11 @@ def test_a_fetch_that_waits_leaves_time_to_renew_the_session(broker: InProcess) 
 
 def test_who_does_not_log_in_has_to_go(tmp_path: Path) -> None:
     clock = ManualClock()
-    with InProcess(tmp_path, SETTINGS, clock=clock) as broker, broker.connect() as alice, broker.connect() as nobody:
+    with (
+        InProcessBroker(tmp_path, SETTINGS, clock=clock) as broker,
+        broker.connect() as alice,
+        broker.connect() as nobody,
+    ):
         handshake(alice)
         token(alice, ALICE)
         versions(nobody)
@@ -281,7 +285,7 @@ def test_who_does_not_log_in_has_to_go(tmp_path: Path) -> None:
         assert served(alice)
 
 
-def test_another_user_cannot_take_a_session_over(broker: InProcess) -> None:
+def test_another_user_cannot_take_a_session_over(broker: InProcessBroker) -> None:
     with broker.connect() as wire:
         handshake(wire)
         token(wire, ALICE)
@@ -292,7 +296,7 @@ def test_another_user_cannot_take_a_session_over(broker: InProcess) -> None:
 
 
 def test_a_listener_that_asks_nobody(tmp_path: Path) -> None:
-    with InProcess(tmp_path) as broker, broker.connect() as wire:
+    with InProcessBroker(tmp_path) as broker, broker.connect() as wire:
         assert handshake(wire).error_code == ErrorCode.ILLEGAL_SASL_STATE
         assert token(wire, ALICE).error_code == ErrorCode.ILLEGAL_SASL_STATE
         assert served(wire)
@@ -304,7 +308,7 @@ def test_the_authorizer_knows_who_asks(tmp_path: Path) -> None:
         "super.users": "User:alice",
     }
     outcomes: list[int] = []
-    with InProcess(tmp_path, {**SETTINGS, **asked}) as broker:
+    with InProcessBroker(tmp_path, {**SETTINGS, **asked}) as broker:
         for proof in (b"\0bob\0b", ALICE):
             with broker.connect() as wire:
                 handshake(wire)

@@ -30,10 +30,10 @@ from moldau.core.protocol.messages.incremental_alter_configs import (
     IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
 )
-from moldau.core.server.bearer_config import HANDLER, UNSIGNED_HANDLER
+from moldau.core.server.bearer_config import CALLBACK_HANDLER_KEY, UNSIGNED_HANDLER
 from moldau.core.server.configs import options
 from moldau.core.server.security_config import is_secret, listener_options
-from moldau.security.scram import Mechanism, salted_password
+from moldau.security.scram import ScramMechanism, salted_password
 from tests.support.certificates import Site
 from tests.support.issuer import claims, token
 from tests.support.logins import by_bearer, by_password, by_scram, new_token
@@ -57,7 +57,7 @@ def settings(directory: Path, port: int, metrics_port: int) -> dict[str, str]:
         "listener.security.protocol.map": "INSIDE:SASL_PLAINTEXT,TLS:SSL",
         "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-256,OAUTHBEARER",
         f"{LISTENER}.plain.sasl.jaas.config": f'{PLAIN} user_alice="{MARK}-alice" user_bob="{MARK}-bob";',
-        f"{LISTENER}.oauthbearer.{HANDLER}": UNSIGNED_HANDLER,
+        f"{LISTENER}.oauthbearer.{CALLBACK_HANDLER_KEY}": UNSIGNED_HANDLER,
         "ssl.keystore.type": "PEM",
         "ssl.keystore.location": site.broker,
         "moldau.metrics.listener": f"127.0.0.1:{metrics_port}",
@@ -78,7 +78,7 @@ def misuse(port: int) -> Iterator[str]:
         yield repr(by_bearer(wire, token(claims(0), {"alg": "none", "sub": MARK}, lambda _: b"")))
     with Wire("127.0.0.1", port) as wire:
         yield repr(by_password(wire, "alice", f"{MARK}-alice"))
-        salted = salted_password(Mechanism.SCRAM_SHA_256, f"{MARK}-carol", b"salt", 4096)
+        salted = salted_password(ScramMechanism.SCRAM_SHA_256, f"{MARK}-carol", b"salt", 4096)
         wanted = ScramCredentialUpsertion("carol", 1, 4096, b"salt", salted)
         request = AlterUserScramCredentialsRequest(upsertions=[wanted])
         yield repr(wire.call(request, AlterUserScramCredentialsResponse, 0))

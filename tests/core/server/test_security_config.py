@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from moldau.core.base.errors import ConfigError
-from moldau.core.server.configs import configs_from
+from moldau.core.server.configs import parse_node_config
 from moldau.core.server.security_config import is_secret, listener_options, sasl_settings
 
 JAAS = 'org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="hidden";'
@@ -59,9 +59,9 @@ def test_a_start_checks_the_listeners_that_ask() -> None:
         "listeners": "A://:1,INSIDE://:2",
         "listener.security.protocol.map": "INSIDE:SASL_PLAINTEXT,A:PLAINTEXT",
     }
-    assert list(configs_from({**GIVEN, **texts}).sasl) == ["INSIDE"]
+    assert list(parse_node_config({**GIVEN, **texts}).sasl) == ["INSIDE"]
     with pytest.raises(ConfigError, match="GSSAPI"):
-        configs_from(texts)
+        parse_node_config(texts)
 
 
 def test_secrets() -> None:

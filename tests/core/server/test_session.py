@@ -18,7 +18,7 @@ from moldau.core.protocol.messages.produce import ProduceResponse
 from moldau.core.server import session as module
 from tests.support.asks import Topic, fetch_one, fetch_request, new_topic, produce, produce_request
 from tests.support.log_batches import make_batch
-from tests.support.sessions import STALL_MS, Server, answers, api_versions
+from tests.support.sessions import STALL_MS, SessionServer, answers, api_versions
 from tests.support.wire import frame
 
 BATCH = make_batch()
@@ -40,7 +40,7 @@ SMALL = struct.pack(">hhih", 18, 0, 0, -1)  # ApiVersions v0, correlation id 0
         bytes.fromhex("16030100c8010000c40303"),  # TLS
     ],
 )
-def test_what_is_no_frame_closes(server: Server, start: bytes) -> None:
+def test_what_is_no_frame_closes(server: SessionServer, start: bytes) -> None:
     wire = server.connect()
     wire.send_bytes(start)
     assert wire.closed_by_broker()
@@ -65,7 +65,7 @@ def test_what_is_no_frame_closes(server: Server, start: bytes) -> None:
     ],
     ids=lambda content: content.hex(),
 )
-def test_what_cannot_be_read_or_is_not_served_closes(server: Server, frame_content: bytes) -> None:
+def test_what_cannot_be_read_or_is_not_served_closes(server: SessionServer, frame_content: bytes) -> None:
     wire, other = server.connect(), server.connect()
     # Behind a good request: its answer still comes.
     wire.send_bytes(struct.pack(">i", len(SMALL)) + SMALL + struct.pack(">i", len(frame_content)) + frame_content)
@@ -75,7 +75,7 @@ def test_what_cannot_be_read_or_is_not_served_closes(server: Server, frame_conte
 
 
 @pytest.mark.parametrize("filler", [b"\0", b"a", b"\xff"])
-def test_nothing_is_read_of_what_lies_behind_a_frame(server: Server, filler: bytes) -> None:
+def test_nothing_is_read_of_what_lies_behind_a_frame(server: SessionServer, filler: bytes) -> None:
     """The shared buffer holds what others sent before."""
     wire, other = server.connect(), server.connect()
     other.send_frame(SMALL + filler * 500)
@@ -84,20 +84,20 @@ def test_nothing_is_read_of_what_lies_behind_a_frame(server: Server, filler: byt
     assert wire.closed_by_broker()
 
 
-def test_bytes_behind_a_request_are_ignored(server: Server) -> None:
+def test_bytes_behind_a_request_are_ignored(server: SessionServer) -> None:
     wire = server.connect()
     wire.send_frame(frame(MetadataRequest([]), 1, 7) + b"whatever")
     assert answers(wire, 1) == [7]
 
 
-def test_a_client_id_that_is_no_text(server: Server) -> None:
+def test_a_client_id_that_is_no_text(server: SessionServer) -> None:
     wire = server.connect()
     wire.send_frame(struct.pack(">hhih", 18, 0, 7, 2) + b"\xff\xfe")
     assert answers(wire, 1) == [7]
     assert server.session_of(wire)._ctx.client_id == "\ufffd\ufffd"
 
 
-def test_a_request_that_comes_byte_by_byte(server: Server) -> None:
+def test_a_request_that_comes_byte_by_byte(server: SessionServer) -> None:
     wire = server.connect()
     content = frame(MetadataRequest([]), 1, 7)
     for byte in struct.pack(">i", len(content)) + content:
@@ -107,7 +107,7 @@ def test_a_request_that_comes_byte_by_byte(server: Server) -> None:
 
 
 @pytest.mark.parametrize("size", [SHARED_BYTES - 200, SHARED_BYTES, SHARED_BYTES + 1, 1 << 20, 5 << 20])
-def test_requests_of_any_size_and_what_follows_them_at_once(server: Server, size: int) -> None:
+def test_requests_of_any_size_and_what_follows_them_at_once(server: SessionServer, size: int) -> None:
     wire = server.connect()
     topic = new_topic(wire, max_message_bytes=str(16 << 20))
     batch = make_batch([b"x" * size])
@@ -120,7 +120,7 @@ def test_requests_of_any_size_and_what_follows_them_at_once(server: Server, size
     assert len(fetch_one(wire, topic, max_bytes=1).records) == len(batch)
 
 
-def test_many_requests_at_once_are_answered_in_order(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_many_requests_at_once_are_answered_in_order(server: SessionServer, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "TURN_MAX", 7)
     wire = server.connect()
     stream = b"".join(
@@ -131,7 +131,7 @@ def test_many_requests_at_once_are_answered_in_order(server: Server, monkeypatch
 
 
 def test_others_have_their_turn_while_many_requests_of_one_wait(
-    server: Server, monkeypatch: pytest.MonkeyPatch
+    server: SessionServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(module, "TURN_MAX", 2)
     wire = server.connect()
@@ -149,7 +149,7 @@ def test_others_have_their_turn_while_many_requests_of_one_wait(
 # -- order
 
 
-def test_answers_behind_one_that_waits_come_after_it(server: Server) -> None:
+def test_answers_behind_one_that_waits_come_after_it(server: SessionServer) -> None:
     wire, writer = server.connect(), server.connect()
     topic = new_topic(writer)
     waits = wire.send(fetch_request(topic, max_wait_ms=20_000), 12)
@@ -162,7 +162,7 @@ def test_answers_behind_one_that_waits_come_after_it(server: Server) -> None:
     assert (session._responses.held_bytes, len(session._responses.queue)) == (0, 0)
 
 
-def test_two_that_wait_are_answered_in_order_whichever_comes_first(server: Server) -> None:
+def test_two_that_wait_are_answered_in_order_whichever_comes_first(server: SessionServer) -> None:
     wire, writer = server.connect(), server.connect()
     first_topic, second_topic = new_topic(writer), new_topic(writer)
     first = wire.send(fetch_request(first_topic, max_wait_ms=20_000), 12)
@@ -179,7 +179,7 @@ def test_two_that_wait_are_answered_in_order_whichever_comes_first(server: Serve
     assert answers(wire, 1) == [third]
 
 
-def test_reading_pauses_when_too_many_answers_are_held(tight: Server) -> None:
+def test_reading_pauses_when_too_many_answers_are_held(tight: SessionServer) -> None:
     wire, writer = tight.connect(), tight.connect()
     topic = new_topic(writer)
     waits = wire.send(fetch_request(topic, max_wait_ms=20_000), 12)
@@ -191,7 +191,7 @@ def test_reading_pauses_when_too_many_answers_are_held(tight: Server) -> None:
     assert answers(wire, 41) == [waits, *behind]
 
 
-def test_reading_pauses_when_held_answers_are_too_large(tight: Server) -> None:
+def test_reading_pauses_when_held_answers_are_too_large(tight: SessionServer) -> None:
     wire, writer = tight.connect(), tight.connect()
     topic, wide = new_topic(writer), new_topic(writer, 50)
     waits = wire.send(fetch_request(topic, max_wait_ms=20_000), 12)
@@ -208,12 +208,12 @@ def test_reading_pauses_when_held_answers_are_too_large(tight: Server) -> None:
 
 
 @pytest.fixture
-def held(server: Server) -> Iterator[Server]:
+def held(server: SessionServer) -> Iterator[SessionServer]:
     yield server
     server.files.release()
 
 
-def test_what_was_asked_before_is_answered_before_the_connection_closes(held: Server) -> None:
+def test_what_was_asked_before_is_answered_before_the_connection_closes(held: SessionServer) -> None:
     wire = held.connect()
     topic = new_topic(wire)
     held.files.hold()
@@ -232,7 +232,7 @@ def test_what_was_asked_before_is_answered_before_the_connection_closes(held: Se
         assert fetch_one(after, topic).high_watermark == 1
 
 
-def test_acks_0_that_fails_behind_one_that_waits(held: Server) -> None:
+def test_acks_0_that_fails_behind_one_that_waits(held: SessionServer) -> None:
     wire = held.connect()
     topic = new_topic(wire)
     held.files.hold()
@@ -245,7 +245,7 @@ def test_acks_0_that_fails_behind_one_that_waits(held: Server) -> None:
     assert wire.closed_by_broker()
 
 
-def test_a_connection_that_only_waits_for_its_end_does_not_wait_for_ever(server: Server) -> None:
+def test_a_connection_that_only_waits_for_its_end_does_not_wait_for_ever(server: SessionServer) -> None:
     wire, other = server.connect(), server.connect()
     topic = new_topic(other)
     wire.send(fetch_request(topic, max_wait_ms=1 << 30), 12)
@@ -256,13 +256,13 @@ def test_a_connection_that_only_waits_for_its_end_does_not_wait_for_ever(server:
     assert wire.closed_by_broker()
 
 
-def test_a_client_that_says_it_is_done_is_closed(server: Server) -> None:
+def test_a_client_that_says_it_is_done_is_closed(server: SessionServer) -> None:
     wire = server.connect()
     wire.socket.shutdown(socket.SHUT_WR)
     assert wire.closed_by_broker()
 
 
-def test_acks_0_before_the_end_is_taken(server: Server) -> None:
+def test_acks_0_before_the_end_is_taken(server: SessionServer) -> None:
     wire, other = server.connect(), server.connect()
     topic = new_topic(other)
     wire.send(produce_request(topic, BATCH, acks=0), 9)
@@ -275,7 +275,7 @@ def test_acks_0_before_the_end_is_taken(server: Server) -> None:
 
 
 @pytest.fixture
-def broken(server: Server) -> Iterator[Callable[[int, int, str, Any], None]]:
+def broken(server: SessionServer) -> Iterator[Callable[[int, int, str, Any], None]]:
     """Replaces a part of an endpoint (`handle`, `encode`, `decode`) until the test is over."""
     changed: list[tuple[Any, str, Any]] = []
 
@@ -297,7 +297,7 @@ def failing(error: Exception) -> Callable[..., Any]:
     return call
 
 
-def test_an_error_with_a_code_is_answered_where_there_is_a_place(server: Server, broken: Any) -> None:
+def test_an_error_with_a_code_is_answered_where_there_is_a_place(server: SessionServer, broken: Any) -> None:
     wire = server.connect()
     broken(18, 3, "handle", failing(KafkaError(ErrorCode.NOT_CONTROLLER, "elsewhere")))
     answer = wire.call(ApiVersionsRequest("test", "1"), ApiVersionsResponse, 3)
@@ -309,7 +309,9 @@ def test_an_error_with_a_code_is_answered_where_there_is_a_place(server: Server,
     assert wire.closed_by_broker()
 
 
-def test_a_bug_in_a_handler_ends_one_request(server: Server, broken: Any, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_bug_in_a_handler_ends_one_request(
+    server: SessionServer, broken: Any, caplog: pytest.LogCaptureFixture
+) -> None:
     wire = server.connect()
     broken(18, 3, "handle", failing(RuntimeError("bug")))
     answer = wire.call(ApiVersionsRequest("test", "1"), ApiVersionsResponse, 3)
@@ -320,7 +322,7 @@ def test_a_bug_in_a_handler_ends_one_request(server: Server, broken: Any, caplog
 
 @pytest.mark.parametrize("part", ["encode", "decode"])
 def test_a_bug_in_a_codec_ends_one_connection(
-    server: Server, broken: Any, part: str, caplog: pytest.LogCaptureFixture
+    server: SessionServer, broken: Any, part: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     wire, other = server.connect(), server.connect()
     broken(18, 3, part, failing(RuntimeError("bug")))
@@ -330,7 +332,7 @@ def test_a_bug_in_a_codec_ends_one_connection(
     other.call(MetadataRequest([]), MetadataResponse, 1)
 
 
-def test_a_bug_in_the_codec_of_a_waiting_answer_does_not_stop_the_log(held: Server, broken: Any) -> None:
+def test_a_bug_in_the_codec_of_a_waiting_answer_does_not_stop_the_log(held: SessionServer, broken: Any) -> None:
     wire, other = held.connect(), held.connect()
     topic = new_topic(other, 2)
     broken(0, 8, "encode", failing(RuntimeError("bug")))

@@ -15,10 +15,10 @@ from moldau.core.protocol.messages.fetch import FetchRequest
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from moldau.core.protocol.messages.produce import ProduceResponse
 from moldau.core.protocol.primitives import MAX_ITEMS
-from moldau.core.server.session import Session
+from moldau.core.server.session import ClientSession
 from tests.support.asks import Topic, fetch_request, new_topic, produce, produce_request
 from tests.support.log_batches import make_batch
-from tests.support.sessions import IDLE_MS, STALL_MS, Server, answers, api_versions, server_on
+from tests.support.sessions import IDLE_MS, STALL_MS, SessionServer, answers, api_versions, server_on
 from tests.support.wire import Closed, Wire, frame
 
 BATCH = make_batch()
@@ -29,7 +29,7 @@ SMALL = struct.pack(">hhih", 18, 0, 0, -1)  # ApiVersions v0, correlation id 0
 # -- slow readers
 
 
-def ask_without_reading(server: Server, wire: Wire, wide: Topic) -> int:
+def ask_without_reading(server: SessionServer, wire: Wire, wide: Topic) -> int:
     """Ask for large answers until the broker stops reading; how many were asked for."""
     asked = MetadataRequest([MetadataRequestTopic(name=wide.name)])
     session = server.session_of(wire)
@@ -40,7 +40,7 @@ def ask_without_reading(server: Server, wire: Wire, wide: Topic) -> int:
     raise AssertionError("it never paused")
 
 
-def test_who_takes_no_answers_is_asked_for_no_requests(server: Server) -> None:
+def test_who_takes_no_answers_is_asked_for_no_requests(server: SessionServer) -> None:
     wire, other = server.connect(), server.connect()
     count = ask_without_reading(server, wire, new_topic(other, 2000))
     session = server.session_of(wire)
@@ -52,7 +52,7 @@ def test_who_takes_no_answers_is_asked_for_no_requests(server: Server) -> None:
     server.until(lambda: not session._paused)
 
 
-def test_who_is_gone_with_answers_untaken(server: Server) -> None:
+def test_who_is_gone_with_answers_untaken(server: SessionServer) -> None:
     wire, other = server.connect(), server.connect()
     ask_without_reading(server, wire, new_topic(other, 2000))
     wire.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
@@ -60,7 +60,7 @@ def test_who_is_gone_with_answers_untaken(server: Server) -> None:
     server.until(lambda: server.connections.count == 1)
 
 
-def test_a_slice_of_a_file_is_let_go_with_the_connection(server: Server) -> None:
+def test_a_slice_of_a_file_is_let_go_with_the_connection(server: SessionServer) -> None:
     wire, writer = server.connect(), server.connect()
     topic = new_topic(writer, max_message_bytes=str(16 << 20))
     for _ in range(3):
@@ -77,7 +77,7 @@ def test_a_slice_of_a_file_is_let_go_with_the_connection(server: Server) -> None
     server.until(lambda: file.references == 1)
 
 
-def test_too_many_untaken_bytes_end_the_one_that_holds_the_most(tight: Server) -> None:
+def test_too_many_untaken_bytes_end_the_one_that_holds_the_most(tight: SessionServer) -> None:
     small, large = tight.connect(), tight.connect()
     wide = new_topic(small, 1000)
     one = tight.session_of(small)
@@ -96,7 +96,7 @@ def test_too_many_untaken_bytes_end_the_one_that_holds_the_most(tight: Server) -
 # -- memory for requests
 
 
-def test_frames_wait_for_room_and_go_on_when_there_is_some(tight: Server) -> None:
+def test_frames_wait_for_room_and_go_on_when_there_is_some(tight: SessionServer) -> None:
     """The budget is 1 MiB, half of it kept back for one frame at a time."""
     wires = [tight.connect() for _ in range(4)]
     topic = new_topic(wires[0])
@@ -115,15 +115,15 @@ def test_frames_wait_for_room_and_go_on_when_there_is_some(tight: Server) -> Non
     assert tight.connections.pool.budget.used == 0
 
 
-def has_read(session: Session, size: int) -> bool:
+def has_read(session: ClientSession, size: int) -> bool:
     """Whether so many bytes of its first request came."""
     return session._unfinished is not None and session._unfinished.filled == size
 
 
-def test_who_waits_for_room_is_not_stalled_and_leaves_the_line_with_the_connection(tight: Server) -> None:
+def test_who_waits_for_room_is_not_stalled_and_leaves_the_line_with_the_connection(tight: SessionServer) -> None:
     wires = [tight.connect() for _ in range(4)]
     content = struct.pack(">i", 700_000) + bytes(600_000)
-    sent: list[tuple[Session, int]] = []
+    sent: list[tuple[ClientSession, int]] = []
     for wire in wires:
         wire.socket.setblocking(False)
         sent.append((tight.session_of(wire), wire.socket.send(content)))
@@ -145,7 +145,7 @@ def test_who_waits_for_room_is_not_stalled_and_leaves_the_line_with_the_connecti
 
 
 @pytest.mark.parametrize("part", [1, 4, 12])
-def test_a_request_that_stalls_is_cut(server: Server, part: int) -> None:
+def test_a_request_that_stalls_is_cut(server: SessionServer, part: int) -> None:
     wire = server.connect()
     content = frame(MetadataRequest([]), 1, 7)
     wire.send_bytes((struct.pack(">i", len(content)) + content)[:part])
@@ -158,7 +158,7 @@ def test_a_request_that_stalls_is_cut(server: Server, part: int) -> None:
     assert wire.closed_by_broker()
 
 
-def test_a_silent_connection_is_closed(server: Server) -> None:
+def test_a_silent_connection_is_closed(server: SessionServer) -> None:
     wire = server.connect()
     wire.call(ApiVersionsRequest("test", "1"), ApiVersionsResponse, 3)
     session = server.session_of(wire)
@@ -177,7 +177,7 @@ def test_a_silent_connection_stays_where_the_operator_wants_it_so(tmp_path: Path
         wire.call(ApiVersionsRequest("test", "1"), ApiVersionsResponse, 3)
 
 
-def test_taking_answers_is_no_silence(server: Server) -> None:
+def test_taking_answers_is_no_silence(server: SessionServer) -> None:
     wire, other = server.connect(), server.connect()
     ask_without_reading(server, wire, new_topic(other, 2000))
     session = server.session_of(wire)
@@ -194,17 +194,17 @@ def test_taking_answers_is_no_silence(server: Server) -> None:
     assert session.last_active_ms > start
 
 
-def test_who_holds_the_loop_waits_as_long(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_who_holds_the_loop_waits_as_long(server: SessionServer, monkeypatch: pytest.MonkeyPatch) -> None:
     """A request with a hundred thousand names takes a while; others are served before the next one like it."""
     monkeypatch.setattr("moldau.core.server.session.HEAVY_MS", 1)
     waits: list[int] = []
-    mute = Session._mute
+    mute = ClientSession._mute
 
-    def noted(session: Session, wait_ms: int) -> None:
+    def noted(session: ClientSession, wait_ms: int) -> None:
         waits.append(wait_ms)
         mute(session, wait_ms)
 
-    monkeypatch.setattr(Session, "_mute", noted)
+    monkeypatch.setattr(ClientSession, "_mute", noted)
     wire = server.connect()
     session = server.session_of(wire)
     names = [MetadataRequestTopic(name=f"t-{number}") for number in range(100_000)]
@@ -215,7 +215,7 @@ def test_who_holds_the_loop_waits_as_long(server: Server, monkeypatch: pytest.Mo
     wire.call(ApiVersionsRequest("test", "1"), ApiVersionsResponse, 3)
 
 
-def test_a_request_names_only_so_many(server: Server) -> None:
+def test_a_request_names_only_so_many(server: SessionServer) -> None:
     wire = server.connect()
     wire.send(MetadataRequest([MetadataRequestTopic(name="t")] * (MAX_ITEMS + 1)), 12)
     with pytest.raises(Closed):
@@ -226,13 +226,13 @@ def test_a_request_names_only_so_many(server: Server) -> None:
 
 
 @pytest.fixture
-def narrow(tmp_path: Path) -> Iterator[Server]:
+def narrow(tmp_path: Path) -> Iterator[SessionServer]:
     """A broker that lets little wait for the disk."""
     bounds = {"moldau_log_pending_bytes_max": str(16 << 20), "moldau_log_unsynced_bytes_max": str(1 << 20)}
     yield from server_on(tmp_path, "auto", **bounds)
 
 
-def test_who_writes_faster_than_the_disk_waits_and_is_not_refused(narrow: Server) -> None:
+def test_who_writes_faster_than_the_disk_waits_and_is_not_refused(narrow: SessionServer) -> None:
     """A refused batch would come again behind those that were sent since."""
     wire, other = narrow.connect(), narrow.connect()
     topic = new_topic(other)

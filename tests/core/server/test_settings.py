@@ -9,7 +9,7 @@ import pytest
 
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import Option
-from moldau.core.server.settings import Given, Settings, load
+from moldau.core.server.settings import LoadedSettings, RawSetting, load
 from tests.support.saved_text import saved
 
 OPTIONS = {
@@ -31,8 +31,8 @@ def loaded(
     environment: Mapping[str, str] | None = None,
     files: Sequence[str] = (),
     mode: Mapping[str, str] | None = None,
-) -> Settings:
-    given = {key: Given(text, "-X") for key, text in (flags or {}).items()}
+) -> LoadedSettings:
+    given = {key: RawSetting(text, "-X") for key, text in (flags or {}).items()}
     return load(OPTIONS, flags=given, environment=environment or {}, files=files, mode=mode or {})
 
 
@@ -56,7 +56,7 @@ def test_flags_over_variables_over_files_over_mode(tmp_path: Path) -> None:
 def test_our_variables_may_drop_our_prefix() -> None:
     assert loaded(environment={"MOLDAU_DURABILITY": "page-cache"}).values == {"moldau.durability": "page-cache"}
     assert loaded(environment={"MOLDAU_MOLDAU_DURABILITY": "synced"}).values == {"moldau.durability": "synced"}
-    assert loaded(environment={"MOLDAU_BOOTSTRAP": "a:1", "MOLDAU_DATA_DIR": "/x", "PATH": "/"}) == Settings({})
+    assert loaded(environment={"MOLDAU_BOOTSTRAP": "a:1", "MOLDAU_DATA_DIR": "/x", "PATH": "/"}) == LoadedSettings({})
 
 
 def test_unknown_keys_stop_and_name_their_source(tmp_path: Path) -> None:
@@ -102,14 +102,16 @@ def test_settings_of_kafkas_plug_ins_may_stand_in_its_file(tmp_path: Path) -> No
 def test_files_as_editors_write_them(tmp_path: Path, content: bytes) -> None:
     file = tmp_path / "server.properties"
     file.write_bytes(content)
-    assert loaded(files=[str(file)]) == Settings({"node.id": "2"}, [], {"node.id": str(file)})
+    assert loaded(files=[str(file)]) == LoadedSettings({"node.id": "2"}, [], {"node.id": str(file)})
 
 
 def test_values_may_stand_elsewhere(tmp_path: Path) -> None:
     file = tmp_path / "server.properties"
     provider = "org.apache.kafka.common.config.provider.EnvVarConfigProvider"
     file.write_text(f"config.providers=env\nconfig.providers.env.class={provider}\nnode.id=${{env:ID}}\n")
-    assert loaded(files=[str(file)], environment={"ID": "7"}) == Settings({"node.id": "7"}, [], {"node.id": str(file)})
+    assert loaded(files=[str(file)], environment={"ID": "7"}) == LoadedSettings(
+        {"node.id": "7"}, [], {"node.id": str(file)}
+    )
     with pytest.raises(ConfigError, match=r"server.properties: \$\{env:ID\} has no value"):
         loaded(files=[str(file)])
 
@@ -140,7 +142,7 @@ def test_keys_of_kafkas_that_do_nothing_here_warn() -> None:
 
 def test_an_allowed_value_that_is_hardly_meant_is_warned_of() -> None:
     doubting = Option("a", "a", str, "", "", doubt=lambda text: f"{text}?" if text else None)
-    warned = load({"a": doubting}, flags={"a": Given("b", "-X")}, environment={}, files=(), mode={})
+    warned = load({"a": doubting}, flags={"a": RawSetting("b", "-X")}, environment={}, files=(), mode={})
     assert (warned.values, warned.warnings) == ({"a": "b"}, ["-X: a: b?"])
 
 
@@ -207,7 +209,7 @@ def test_everything_wrong_is_said_at_once_and_sources_are_kept() -> None:
 def test_a_secret_on_the_command_line_is_warned_of() -> None:
     options = {"a.password": Option("a.password", "", str, "", "", secret=True)}
     for source, warned in (("flags", True), ("environment", False)):
-        given = {"a.password": Given("hunter2", "-X a.password")} if source == "flags" else {}
+        given = {"a.password": RawSetting("hunter2", "-X a.password")} if source == "flags" else {}
         variables = {} if given else {"MOLDAU_A_PASSWORD": "hunter2"}
         settings = load(options, flags=given, environment=variables, files=[], mode={})
         assert settings.values == {"a.password": "hunter2"}

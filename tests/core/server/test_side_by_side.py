@@ -9,8 +9,13 @@ import pytest
 from moldau.core.base.errors import ConfigError
 from moldau.core.log.checkpoints import MetaProperties, encode_meta_properties
 from moldau.core.protocol.stored.metadata import PartitionChangeRecord, PartitionRecord, TopicRecord
-from moldau.core.server.configs import configs_from
-from moldau.core.server.side_by_side import check_for_left_out, cluster_id_of, left_out, settings_side_by_side
+from moldau.core.server.configs import parse_node_config
+from moldau.core.server.side_by_side import (
+    check_no_broker_omitted,
+    cluster_id_of,
+    find_omitted_broker,
+    multi_broker_settings,
+)
 from tests.core.server.test_stored_metadata import store_metadata
 
 ID = "MkU3OEVBNTcwNTJENDM2Qk"
@@ -18,7 +23,7 @@ ONE = {"log.dirs": "/data/moldau"}
 
 
 def made(count: int = 3, **more: str) -> list[dict[str, str]]:
-    return settings_side_by_side({**ONE, **{key.replace("_", "."): text for key, text in more.items()}}, count, ID)
+    return multi_broker_settings({**ONE, **{key.replace("_", "."): text for key, text in more.items()}}, count, ID)
 
 
 def test_each_has_its_own_port_and_directory() -> None:
@@ -35,7 +40,7 @@ def test_each_has_its_own_port_and_directory() -> None:
 
 
 def test_all_of_them_can_start() -> None:
-    configs = [configs_from(each) for each in made()]
+    configs = [parse_node_config(each) for each in made()]
     assert [each.broker.process_roles for each in configs] == [("broker", "controller"), ("broker",), ("broker",)]
     assert configs[1].broker.quorum_bootstrap_servers == ("127.0.0.1:9093",)
     assert {each.broker.cluster_id for each in configs} == {ID}
@@ -69,7 +74,7 @@ def test_a_machine_of_a_cluster_keeps_its_controllers() -> None:
     assert first["listeners"] == "PLAINTEXT://:9094,CONTROLLER://:9093"
     assert first["advertised.listeners"] == "PLAINTEXT://a:9094,CONTROLLER://a:9093"
     assert second["controller.quorum.voters"] == first["controller.quorum.voters"]
-    assert configs_from(second).broker.quorum_bootstrap_servers == ()
+    assert parse_node_config(second).broker.quorum_bootstrap_servers == ()
 
 
 @pytest.mark.parametrize(
@@ -92,15 +97,15 @@ def test_a_machine_of_a_cluster_keeps_its_controllers() -> None:
 def test_what_cannot_be_side_by_side(more: dict[str, str], says: str) -> None:
     keys = {"ssl.keystore.type": "PEM", "ssl.keystore.location": "/k"}
     with pytest.raises(ConfigError, match=says):
-        settings_side_by_side({**ONE, **keys, **more}, 3, ID)
+        multi_broker_settings({**ONE, **keys, **more}, 3, ID)
 
 
 def test_a_cluster_keeps_its_id(tmp_path: Path) -> None:
-    config = configs_from({"log.dirs": str(tmp_path)}).broker
+    config = parse_node_config({"log.dirs": str(tmp_path)}).broker
     assert cluster_id_of(config) != cluster_id_of(config)
     (tmp_path / "meta.properties").write_bytes(encode_meta_properties(MetaProperties(ID, 1, bytes(16))))
     assert cluster_id_of(config) == ID
-    assert cluster_id_of(configs_from({"log.dirs": "/x", "moldau.cluster.id": "other"}).broker) == "other"
+    assert cluster_id_of(parse_node_config({"log.dirs": "/x", "moldau.cluster.id": "other"}).broker) == "other"
 
 
 def test_fewer_brokers_only_once_the_others_are_empty(tmp_path: Path) -> None:
@@ -108,15 +113,15 @@ def test_fewer_brokers_only_once_the_others_are_empty(tmp_path: Path) -> None:
     (tmp_path / "data-3").mkdir()
     meta = encode_meta_properties(MetaProperties(ID, 3, bytes(16)))
     (tmp_path / "data-3" / "meta.properties").write_bytes(meta)
-    config = configs_from({"log.dirs": str(tmp_path / "data")}).broker
-    check_for_left_out(config, 1)
+    config = parse_node_config({"log.dirs": str(tmp_path / "data")}).broker
+    check_no_broker_omitted(config, 1)
     topic = bytes([7] * 16)
     partitions = [PartitionRecord(index, topic, [broker], [broker]) for index, broker in enumerate((1, 2, 3))]
     store_metadata(tmp_path / "data", [TopicRecord("orders", topic), *partitions])
-    check_for_left_out(config, 3)
+    check_no_broker_omitted(config, 3)
     with pytest.raises(ConfigError, match=r"leaves out broker 3, and .*data-3 holds orders-2.*start with --brokers 3"):
-        check_for_left_out(config, 2)
-    assert left_out(config, 1) == (3, str(tmp_path / "data-3"), "orders-2")
+        check_no_broker_omitted(config, 2)
+    assert find_omitted_broker(config, 1) == (3, str(tmp_path / "data-3"), "orders-2")
     moved = PartitionChangeRecord(partition_id=2, topic_id=topic, replicas=[1], isr=[1], leader=1)
     store_metadata(tmp_path / "data", [TopicRecord("orders", topic), *partitions, moved])
-    check_for_left_out(config, 1)
+    check_no_broker_omitted(config, 1)

@@ -7,11 +7,11 @@ import itertools
 import pytest
 
 from moldau.core.log.config import LogConfig
-from moldau.core.metadata.image import NO_LEADER, ClusterImage, PartitionImage, TopicImage
-from moldau.core.server.standing_aside import APART_MS, StandingAside
+from moldau.core.metadata.image import NO_LEADER, MetadataImage, PartitionImage, TopicImage
+from moldau.core.server.standing_aside import STAGGER_MS, DiskFullFencing
 
 ALL = (1, 2, 3)
-LONG_MS = 10 * APART_MS
+LONG_MS = 10 * STAGGER_MS
 _OFFSETS = itertools.count()
 
 
@@ -22,17 +22,17 @@ def replicated(leader: int, *isr: int, eligible: tuple[int, ...] = ()) -> Partit
 ONLY_HERE = PartitionImage(1, 0, 0, (1,), (1,))
 
 
-def image(**partitions: PartitionImage) -> ClusterImage:
+def image(**partitions: PartitionImage) -> MetadataImage:
     """A topic for each. The one called `roomy` is on another disk."""
     topics = [TopicImage(name, name.encode(), (each,)) for name, each in partitions.items()]
-    return ClusterImage(offset=next(_OFFSETS), topics_by_id={topic.id: topic for topic in topics})
+    return MetadataImage(offset=next(_OFFSETS), topics_by_id={topic.id: topic for topic in topics})
 
 
-def broker(id: int = 1) -> StandingAside:
-    return StandingAside(id, lambda _image, _topic: LogConfig(min_insync_replicas=2), lambda name, _: name != "roomy")
+def broker(id: int = 1) -> DiskFullFencing:
+    return DiskFullFencing(id, lambda _image, _topic: LogConfig(min_insync_replicas=2), lambda name, _: name != "roomy")
 
 
-def wants(aside: StandingAside, seen: ClusterImage) -> bool:
+def wants(aside: DiskFullFencing, seen: MetadataImage) -> bool:
     aside.evaluate(seen, 1, 0)
     aside.evaluate(seen, 1, LONG_MS)
     return aside.wanted
@@ -53,7 +53,7 @@ def wants(aside: StandingAside, seen: ClusterImage) -> bool:
         pytest.param(image(t=replicated(1, *ALL), roomy=ONLY_HERE), False, id="it would stop what has room"),
     ],
 )
-def test_it_goes_where_that_helps(seen: ClusterImage, *, wanted: bool) -> None:
+def test_it_goes_where_that_helps(seen: MetadataImage, *, wanted: bool) -> None:
     assert wants(broker(), seen) is wanted
 
 

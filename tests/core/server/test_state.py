@@ -5,12 +5,12 @@ from __future__ import annotations
 from pathlib import Path
 
 from moldau.core.base.options import HIDDEN
-from moldau.core.server.state import shown_settings
-from tests.support.inprocess import InProcess
+from moldau.core.server.state import redacted_settings
+from tests.support.inprocess import InProcessBroker
 
 
 def test_it_names_threads_tasks_and_directories(tmp_path: Path) -> None:
-    with InProcess(tmp_path) as running:
+    with InProcessBroker(tmp_path) as running:
         state = running.on_loop(running.broker.state)
     threads, directories = state["threads"], state["directories"]
     assert isinstance(threads, dict)
@@ -21,7 +21,7 @@ def test_it_names_threads_tasks_and_directories(tmp_path: Path) -> None:
 
 
 def test_settings_that_may_hold_secrets_have_no_value() -> None:
-    shown = shown_settings(
+    shown = redacted_settings(
         {
             "log.dirs": "/data",
             "ssl.key.password": "secret",

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from moldau.core.base.files import OsFiles
 from moldau.core.metadata import records
-from moldau.core.metadata.decision import Record
+from moldau.core.metadata.decision import MetadataRecord
 from moldau.core.protocol.stored.metadata import TopicRecord
 from moldau.core.quorum import snapshot
 from moldau.core.quorum.entries import data_batch
@@ -16,7 +16,7 @@ from moldau.core.quorum.voters import VoterSet
 from moldau.core.server.stored_metadata import stored_image
 
 
-def store_metadata(directory: Path, content: Sequence[Record], offset: int = 0) -> Path:
+def store_metadata(directory: Path, content: Sequence[MetadataRecord], offset: int = 0) -> Path:
     """A metadata log with one batch; its file."""
     place = directory / "__cluster_metadata-0"
     place.mkdir(parents=True, exist_ok=True)

@@ -18,7 +18,7 @@ from tests.support.members import wait_until
 SCRIPT = """
 import os, signal, sys
 from functools import partial
-from moldau.core.server.supervisor import Supervised, supervise
+from moldau.core.server.supervisor import SupervisedBroker as Supervised, supervise
 
 def run(path, code, ready):
     signal.signal(signal.SIGTERM, lambda *_: os._exit(0))

@@ -17,12 +17,12 @@ from moldau.core.protocol.messages.fetch import (
 )
 from moldau.core.protocol.messages.produce import ProduceRequest, ProduceResponse
 from moldau.core.protocol.schema import schema_of
-from moldau.core.replication.fetch_sessions import FetchSession, FetchSessions
-from moldau.core.server.context import Context
+from moldau.core.replication.fetch_sessions import FetchSession, FetchSessionCache
+from moldau.core.server.context import RequestContext
 from moldau.core.server.quota_rates import QuotaConfig
-from moldau.core.server.quotas import ClientQuotas
-from moldau.core.server.registry import Endpoint, Table
-from moldau.core.server.throttling import bytes_read, held_back, throttled
+from moldau.core.server.quotas import ClientQuotaManager
+from moldau.core.server.registry import ApiEndpoint, DispatchTable
+from moldau.core.server.throttling import apply_quotas, bytes_read, throttled_fetch_response
 
 
 class Records(bytes):
@@ -36,10 +36,10 @@ class Asking:
     """A client with a rate of 10 bytes a second for reading and for writing."""
 
     def __init__(self) -> None:
-        self.quotas = ClientQuotas(QuotaConfig())
+        self.quotas = ClientQuotaManager(QuotaConfig())
         self.quotas.update({frozenset({("user", None)}): {PRODUCE: 10.0, FETCH: 10.0}})
-        services = SimpleNamespace(clock=ManualClock(), fetch_sessions=FetchSessions(0, 0, bytes))
-        self.ctx = Context(cast(Any, services), "PLAINTEXT", "127.0.0.1", ("127.0.0.1", 1))
+        services = SimpleNamespace(clock=ManualClock(), fetch_sessions=FetchSessionCache(0, 0, bytes))
+        self.ctx = RequestContext(cast(Any, services), "PLAINTEXT", "127.0.0.1", ("127.0.0.1", 1))
         self.muted_ms: list[int] = []
 
     def answered(self, request: Any, size: int, answer: Any) -> Any:
@@ -47,12 +47,12 @@ class Asking:
         begun = self.ctx.client(self.quotas).begin(request, size, 0)
         if begun is None:
             return answer
-        return throttled(self.ctx, self.quotas, endpoint(request), answer, begun, self.muted_ms.append)
+        return apply_quotas(self.ctx, self.quotas, endpoint(request), answer, begun, self.muted_ms.append)
 
 
-def endpoint(request: Any) -> Endpoint:
+def endpoint(request: Any) -> ApiEndpoint:
     key = schema_of(type(request)).key
-    found = Table().resolve(key, 12)
+    found = DispatchTable().resolve(key, 12)
     assert found is not None
     return found
 
@@ -106,8 +106,8 @@ def answered(session_id: int = 0) -> tuple[FetchResponse, Slice]:
     return FetchResponse(session_id=session_id, responses=[FetchableTopicResponse("t", partitions=parts)]), records
 
 
-def sessions_with_one() -> tuple[FetchSessions, FetchSession]:
-    sessions = FetchSessions(10, 10**6, lambda size: b"\x01" * size)
+def sessions_with_one() -> tuple[FetchSessionCache, FetchSession]:
+    sessions = FetchSessionCache(10, 10**6, lambda size: b"\x01" * size)
     places = [("t", bytes(16), FetchPartition(partition=index)) for index in range(2)]
     session = sessions.create(places, 0, by_id=False)
     assert session is not None
@@ -117,14 +117,14 @@ def sessions_with_one() -> tuple[FetchSessions, FetchSession]:
 def test_records_are_let_go() -> None:
     answer, records = answered()
     assert bytes_read(answer) == 150
-    assert held_back(answer, FetchSessions(0, 0, bytes)) == FetchResponse()
+    assert throttled_fetch_response(answer, FetchSessionCache(0, 0, bytes)) == FetchResponse()
     assert records.released == 1
 
 
 def test_a_session_that_would_begin_does_not() -> None:
     sessions, session = sessions_with_one()
     answer, _ = answered(session.id)
-    assert held_back(answer, sessions) == FetchResponse()
+    assert throttled_fetch_response(answer, sessions) == FetchResponse()
     assert len(sessions) == 0
 
 
@@ -135,11 +135,11 @@ def test_a_session_tells_it_again() -> None:
     first.high_watermark = second.high_watermark = 7
     session.due.clear()
     answer, _ = answered(session.id)
-    assert held_back(answer, sessions) == FetchResponse(session_id=session.id)
+    assert throttled_fetch_response(answer, sessions) == FetchResponse(session_id=session.id)
     assert (first.high_watermark, second.high_watermark) == (-1, -1)
     assert list(session.due) == [first, second]
 
 
 def test_an_error_stays_what_it_is() -> None:
     answer = FetchResponse(error_code=70, session_id=5)
-    assert held_back(answer, FetchSessions(0, 0, bytes)) is answer
+    assert throttled_fetch_response(answer, FetchSessionCache(0, 0, bytes)) is answer

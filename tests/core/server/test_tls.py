@@ -15,7 +15,7 @@ import pytest
 
 from moldau.core.base.clock import ManualClock
 from moldau.core.base.errors import ConfigError
-from moldau.core.net.tls import GONE, SecureTransport
+from moldau.core.net.tls import CLIENT_DISCONNECTED, TlsTransport
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from moldau.core.protocol.messages.incremental_alter_configs import (
     AlterableConfig,
@@ -23,11 +23,11 @@ from moldau.core.protocol.messages.incremental_alter_configs import (
     IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
 )
-from moldau.core.server.tls import Handshakes, Tls
+from moldau.core.server.tls import PendingHandshakes, TlsListeners
 from moldau.core.server.tls_config import TlsLimits, tls_settings
 from moldau.security import certificates, x509
 from tests.support.certificates import OURS, Site, authority, issued
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.members import wait_until
 from tests.support.tls import client_context
 from tests.support.wire import Closed, Wire, frame
@@ -39,7 +39,7 @@ def served(wire: Wire) -> bool:
     return wire.call(ApiVersionsRequest(), ApiVersionsResponse, 0).error_code == 0
 
 
-def over_tls(broker: InProcess, certificate: str = "") -> Wire:
+def over_tls(broker: InProcessBroker, certificate: str = "") -> Wire:
     """A connection that shows a client's certificate, or none."""
     wire = broker.connect()
     context = client_context()
@@ -58,24 +58,24 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Site:
 
 
 @pytest.fixture(scope="module")
-def broker(site: Site, tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcess]:
+def broker(site: Site, tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcessBroker]:
     settings = site.settings(
         **{
             "ssl.client.auth": "requested",
             "ssl.principal.mapping.rules": RULES,
         }
     )
-    with InProcess(tmp_path_factory.mktemp("broker"), settings) as running:
+    with InProcessBroker(tmp_path_factory.mktemp("broker"), settings) as running:
         yield running
         assert running.errors == []
 
 
-def principals(broker: InProcess) -> set[str]:
+def principals(broker: InProcessBroker) -> set[str]:
     sessions = broker.broker._connections._sessions
     return broker.on_loop(lambda: {session._ctx.principal for session in sessions})  # type: ignore[attr-defined]
 
 
-def test_a_certificate_says_who_comes(site: Site, broker: InProcess) -> None:
+def test_a_certificate_says_who_comes(site: Site, broker: InProcessBroker) -> None:
     with over_tls(broker, site.client("team-a")) as named, over_tls(broker) as nameless:
         assert served(named)
         assert served(nameless)
@@ -83,7 +83,7 @@ def test_a_certificate_says_who_comes(site: Site, broker: InProcess) -> None:
 
 
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
-def test_who_resumes_a_session_is_who_began_it(site: Site, broker: InProcess, version: ssl.TLSVersion) -> None:
+def test_who_resumes_a_session_is_who_began_it(site: Site, broker: InProcessBroker, version: ssl.TLSVersion) -> None:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.load_verify_locations(site.ca)
@@ -100,21 +100,21 @@ def test_who_resumes_a_session_is_who_began_it(site: Site, broker: InProcess, ve
         wait_until("it is gone", lambda: not principals(broker))
 
 
-def test_many_requests_at_once_are_answered_in_their_order(site: Site, broker: InProcess) -> None:
+def test_many_requests_at_once_are_answered_in_their_order(site: Site, broker: InProcessBroker) -> None:
     with over_tls(broker) as wire:
         asked = [frame(ApiVersionsRequest(), 0, number, "test") for number in range(1000)]
         wire.send_bytes(b"".join(struct.pack(">i", len(each)) + each for each in asked))
         assert [struct.unpack_from(">i", wire.receive_frame())[0] for _ in asked] == list(range(1000))
 
 
-def test_a_name_that_no_rule_fits_is_not_let_in(site: Site, broker: InProcess) -> None:
+def test_a_name_that_no_rule_fits_is_not_let_in(site: Site, broker: InProcessBroker) -> None:
     with over_tls(broker, site.client("other")) as wire, pytest.raises((Closed, OSError)):
         served(wire)
 
 
 def test_handshakes_that_nobody_ends_stop_nobody(site: Site, tmp_path: Path) -> None:
     clock = ManualClock()
-    with InProcess(tmp_path, site.settings(**{"moldau.tls.handshakes.max": "5"}), clock=clock) as broker:
+    with InProcessBroker(tmp_path, site.settings(**{"moldau.tls.handshakes.max": "5"}), clock=clock) as broker:
         handshakes = broker.broker.tls.handshakes
         idle = [socket.create_connection((broker.host, broker.port)) for _ in range(20)]
         with over_tls(broker) as wire:
@@ -139,20 +139,20 @@ def test_handshakes_that_come_at_once_make_room_one_by_one() -> None:
         def abort(self) -> None:
             ended.append(self.number)
 
-    handshakes = Handshakes(ManualClock(), TlsLimits(handshakes_max=3))
-    beginners = [cast(SecureTransport, Beginner(number)) for number in range(10)]
+    handshakes = PendingHandshakes(ManualClock(), TlsLimits(handshakes_max=3))
+    beginners = [cast(TlsTransport, Beginner(number)) for number in range(10)]
     for each in beginners:
         handshakes.began(each)
     assert ended == list(range(7))
     for number in ended:
-        handshakes.ended(beginners[number], "", GONE)
+        handshakes.ended(beginners[number], "", CLIENT_DISCONNECTED)
     assert (len(handshakes), handshakes.failed) == (3, 7)
 
 
 def test_the_audit_log_tells_who_was_refused_and_not_who_only_knocked(site: Site, tmp_path: Path) -> None:
     audit = tmp_path / "audit"
     settings = site.settings(**{"ssl.client.auth": "required", "moldau.audit.dir": str(audit)})
-    with InProcess(tmp_path / "data", settings) as broker:
+    with InProcessBroker(tmp_path / "data", settings) as broker:
         broker.connect().close()
         with broker.connect() as wire:
             wire.send_bytes(b"GET / HTTP/1.0\r\n\r\n")
@@ -162,7 +162,7 @@ def test_the_audit_log_tells_who_was_refused_and_not_who_only_knocked(site: Site
     assert told.count("the TLS handshake failed") == told.count("the client does not use TLS") == 1
 
 
-def shown(broker: InProcess) -> str:
+def shown(broker: InProcessBroker) -> str:
     """The certificate that a new connection is shown, as text of its names."""
     with over_tls(broker) as wire:
         assert served(wire)
@@ -181,7 +181,7 @@ def replaced(path: str, name: str) -> None:
 
 def test_files_that_change_are_taken_and_broken_ones_are_not(tmp_path: Path) -> None:
     site = Site(tmp_path)
-    with InProcess(tmp_path / "data", site.settings(**{"moldau.tls.look.interval.ms": "100"})) as broker:
+    with InProcessBroker(tmp_path / "data", site.settings(**{"moldau.tls.look.interval.ms": "100"})) as broker:
         with over_tls(broker) as old:
             assert served(old)
             replaced(site.broker, "second")
@@ -206,13 +206,13 @@ def test_files_in_a_directory_that_are_written_over_are_taken(tmp_path: Path) ->
 
     written("first")
     settings = site.settings(**{"ssl.keystore.location": str(store), "moldau.tls.look.interval.ms": "100"})
-    with InProcess(tmp_path / "data", settings) as broker:
+    with InProcessBroker(tmp_path / "data", settings) as broker:
         assert shown(broker) == "CN=first"
         written("second")
         wait_until("the new certificate is shown", lambda: shown(broker) == "CN=second")
 
 
-def alter(broker: InProcess, name: str, value: str) -> tuple[int, str | None]:
+def alter(broker: InProcessBroker, name: str, value: str) -> tuple[int, str | None]:
     changes = [AlterableConfig(f"listener.name.ssl.{name}", 0, value)]
     request = IncrementalAlterConfigsRequest([AlterConfigsResource(4, "1", changes)])
     with over_tls(broker) as wire:
@@ -225,7 +225,7 @@ def test_settings_of_a_listener_change_while_it_serves(tmp_path: Path) -> None:
     made = issued("other", "localhost")
     (tmp_path / "other.pem").write_bytes(made.key + made.certificate)
 
-    with InProcess(tmp_path / "data", site.settings()) as broker:
+    with InProcessBroker(tmp_path / "data", site.settings()) as broker:
         code, text = alter(broker, "ssl.keystore.location", str(tmp_path / "none.pem"))
         assert (code, "No such file" in str(text)) == (42, True)
         assert shown(broker) == "CN=broker"
@@ -248,12 +248,12 @@ def test_settings_that_were_altered_hold_after_a_restart(tmp_path: Path) -> None
     other = tmp_path / "other.pem"
     made = issued("other", "localhost")
     other.write_bytes(made.key + made.certificate)
-    with InProcess(tmp_path / "data", site.settings()) as broker:
+    with InProcessBroker(tmp_path / "data", site.settings()) as broker:
         assert alter(broker, "ssl.keystore.location", str(other))[0] == 0
-    with InProcess(tmp_path / "data", site.settings()) as broker:
+    with InProcessBroker(tmp_path / "data", site.settings()) as broker:
         assert shown(broker) == "CN=other"
     other.unlink()
-    with InProcess(tmp_path / "data", site.settings()) as broker:
+    with InProcessBroker(tmp_path / "data", site.settings()) as broker:
         assert shown(broker) == "CN=broker"  # an operator still gets in to mend it
 
 
@@ -265,11 +265,11 @@ def test_the_log_says_when_a_certificate_ends(days: int, words: str, caplog: pyt
     settings = tls_settings({**given, "ssl.keystore.key": made.key.decode()}, "A", sasl=False)
     clock = ManualClock(int((now + timedelta(days=10)).timestamp() * 1000) + 1000)
     with asyncio.Runner() as runner:
-        Tls(runner.get_loop(), clock, TlsLimits(), {"A": settings}).tick(0)
+        TlsListeners(runner.get_loop(), clock, TlsLimits(), {"A": settings}).tick(0)
     said = [record.getMessage() for record in caplog.records if "listener A " in record.getMessage()]
     assert [words in each for each in said] == [True] * bool(words)
 
 
 def test_a_start_says_what_is_wrong_with_a_certificate(site: Site, tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"listener SSL: .*none\.pem"):
-        InProcess(tmp_path, site.settings(**{"ssl.keystore.location": "/none.pem"})).start()
+        InProcessBroker(tmp_path, site.settings(**{"ssl.keystore.location": "/none.pem"})).start()

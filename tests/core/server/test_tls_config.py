@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from moldau.core.base.errors import ConfigError
-from moldau.core.server.configs import configs_from
+from moldau.core.server.configs import parse_node_config
 from moldau.core.server.tls_config import tls_settings
 
 GIVEN = {"ssl.keystore.type": "PEM", "ssl.keystore.location": "/k.pem"}
@@ -66,6 +66,6 @@ def test_what_cannot_be(change: dict[str, str | None], words: str) -> None:
 def test_a_start_reads_those_of_the_listeners_that_speak_tls() -> None:
     texts = {"log.dirs": "/x", "listeners": "PLAINTEXT://:1,SSL://:2,SASL_SSL://:3", **GIVEN}
     texts |= {"sasl.enabled.mechanisms": "SCRAM-SHA-256"}
-    configs = configs_from(texts)
+    configs = parse_node_config(texts)
     assert {name: each.identifies for name, each in configs.tls.items()} == {"SSL": True, "SASL_SSL": False}
     assert list(configs.sasl) == ["SASL_SSL"]

@@ -11,10 +11,10 @@ import pytest
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.transaction.config import TRANSACTIONS_TOPIC
-from moldau.core.coordinators.transaction.machine import TV2, Caller
-from moldau.core.log.producers import Marker, ProducerStates
-from moldau.core.metadata.image import ClusterImage, PartitionImage, TopicImage
-from moldau.core.net.links import LinkFailure
+from moldau.core.coordinators.transaction.machine import TV2, ProducerIdAndEpoch
+from moldau.core.log.producers import EndTxnMarker, ProducerStateManager
+from moldau.core.metadata.image import MetadataImage, PartitionImage, TopicImage
+from moldau.core.net.links import RequestFailure
 from moldau.core.protocol.messages.add_partitions_to_txn import (
     AddPartitionsToTxnPartitionResult,
     AddPartitionsToTxnRequest,
@@ -22,9 +22,9 @@ from moldau.core.protocol.messages.add_partitions_to_txn import (
     AddPartitionsToTxnResult,
     AddPartitionsToTxnTopicResult,
 )
-from moldau.core.server.transaction_partitions import TransactionPartitions, ended_since
+from moldau.core.server.transaction_partitions import AddPartitionsToTxnManager, ended_since
 
-CALLER = Caller(7, 1)
+CALLER = ProducerIdAndEpoch(7, 1)
 WHERE = ("orders", 2)
 
 
@@ -51,9 +51,9 @@ class Cluster:
         self.sent: list[tuple[int, AddPartitionsToTxnRequest, Callable[[Any], None]]] = []
         partitions = tuple(PartitionImage(leader, 0, 0, (1, 2), (1, 2)) for leader in (1, 2, -1))
         topic = TopicImage(TRANSACTIONS_TOPIC, bytes(16), partitions)
-        image = ClusterImage(topics_by_name={TRANSACTIONS_TOPIC: topic})
+        image = MetadataImage(topics_by_name={TRANSACTIONS_TOPIC: topic})
         replicas = SimpleNamespace(node_id=1, peers=None if alone else self)
-        self.asked = TransactionPartitions(cast(Any, Own()), cast(Any, replicas), lambda: image)
+        self.asked = AddPartitionsToTxnManager(cast(Any, Own()), cast(Any, replicas), lambda: image)
 
     def send(self, broker: int, _purpose: str, request: Any, then: Callable[[Any], None], _timeout_ms: int) -> None:
         self.sent.append((broker, request, then))
@@ -96,7 +96,7 @@ def test_another_broker_is_asked_by_a_request(verify: bool) -> None:
 @pytest.mark.parametrize(
     ("outcome", "code"),
     [
-        (LinkFailure.LOST, ErrorCode.COORDINATOR_NOT_AVAILABLE),
+        (RequestFailure.LOST, ErrorCode.COORDINATOR_NOT_AVAILABLE),
         (AddPartitionsToTxnResponse(error_code=31), ErrorCode.CLUSTER_AUTHORIZATION_FAILED),
     ],
 )
@@ -110,12 +110,12 @@ def test_who_gets_no_answer_may_try_again(outcome: Any, code: ErrorCode) -> None
 
 
 def test_a_marker_that_came_while_a_batch_waited_is_seen() -> None:
-    producers = ProducerStates()
+    producers = ProducerStateManager()
     assert not ended_since(producers, CALLER, None)
     producers.replay_txn_begin(7, 1, 10, 0)
     known = producers.transactions[7]
     assert not ended_since(producers, CALLER, None), "another batch has begun it"
-    producers.replay_txn_end(7, 1, Marker(11, 5))
+    producers.replay_txn_end(7, 1, EndTxnMarker(11, 5))
     assert ended_since(producers, CALLER, known)
     assert not ended_since(producers, CALLER, producers.transactions[7]), "it was the one before"
-    assert not ended_since(producers, Caller(7, 2), known)
+    assert not ended_since(producers, ProducerIdAndEpoch(7, 2), known)

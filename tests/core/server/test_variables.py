@@ -10,7 +10,14 @@ import pytest
 import moldau
 from moldau.core.base.errors import ConfigError
 from moldau.core.server.configs import options
-from moldau.core.server.variables import NOT_SETTINGS, Variable, from_kafka, from_ours, is_of_a_service, key_of_variable
+from moldau.core.server.variables import (
+    NOT_SETTINGS,
+    EnvironmentSetting,
+    from_kafka,
+    from_moldau,
+    is_service_discovery_variable,
+    key_of_variable,
+)
 
 KNOWN = {"node.id", "sasl.jaas.config", "ssl.keystore.key", "moldau.durability", "log.dirs"}.__contains__
 
@@ -68,9 +75,11 @@ def test_a_broken_escape_is_named_without_the_value() -> None:
 
 
 def test_our_values_are_taken_as_they_stand() -> None:
-    found = from_ours(KNOWN, {"MOLDAU_DURABILITY": "a\\b\nlog.dirs=/x", "MOLDAU_MOLDAU_DURABILITY": "synced"})
-    assert found == {"moldau.durability": Variable("synced", "MOLDAU_MOLDAU_DURABILITY")}
-    assert from_ours(KNOWN, {"MOLDAU_LOG_DIRS": "a\\b\nc"}) == {"log.dirs": Variable("a\\b\nc", "MOLDAU_LOG_DIRS")}
+    found = from_moldau(KNOWN, {"MOLDAU_DURABILITY": "a\\b\nlog.dirs=/x", "MOLDAU_MOLDAU_DURABILITY": "synced"})
+    assert found == {"moldau.durability": EnvironmentSetting("synced", "MOLDAU_MOLDAU_DURABILITY")}
+    assert from_moldau(KNOWN, {"MOLDAU_LOG_DIRS": "a\\b\nc"}) == {
+        "log.dirs": EnvironmentSetting("a\\b\nc", "MOLDAU_LOG_DIRS")
+    }
 
 
 @pytest.mark.parametrize("service", ["", "_METRICS", "_1"])
@@ -80,18 +89,18 @@ def test_services_of_our_name_set_nothing(service: str) -> None:
     url = "tcp://10.0.0.7:9092"
     variables = {"SERVICE_HOST": "10.0.0.7", "SERVICE_PORT": "9092", "SERVICE_PORT_KAFKA_TLS": "9092", "PORT": url}
     variables |= {port: url, f"{port}_PROTO": "tcp", f"{port}_PORT": "9092", f"{port}_ADDR": "10.0.0.7"}
-    assert from_ours(KNOWN, {f"MOLDAU{service}_{name}": text for name, text in variables.items()}) == {}
+    assert from_moldau(KNOWN, {f"MOLDAU{service}_{name}": text for name, text in variables.items()}) == {}
     assert kafkas(**{f"KAFKA{service}_{name}": text for name, text in variables.items()}) == {}
 
 
 def test_what_resembles_a_service_is_still_a_mistake() -> None:
     for name in ("MOLDAU_PORT", "MOLDAU_SERVICE", "MOLDAU_PORT_NUMBER", "MOLDAU_TRACEBAK", "MOLDAU_NODE_IDS"):
-        assert len(from_ours(KNOWN, {name: "9092"})) == 1
+        assert len(from_moldau(KNOWN, {name: "9092"})) == 1
 
 
 def test_no_setting_is_taken_for_a_service() -> None:
     names = [key.upper().replace(".", "_") for key in options()]
-    assert [name for name in names if is_of_a_service(f"MOLDAU_{name}", "9092")] == []
+    assert [name for name in names if is_service_discovery_variable(f"MOLDAU_{name}", "9092")] == []
 
 
 def test_every_variable_of_the_command_line_is_known() -> None:
@@ -105,5 +114,5 @@ def test_every_variable_of_the_command_line_is_known() -> None:
     }
     assert "MOLDAU_TRACEBACK" in named
     known = options()
-    assert {key for key in from_ours(known.__contains__, dict.fromkeys(named, "x")) if key not in known} == set()
+    assert {key for key in from_moldau(known.__contains__, dict.fromkeys(named, "x")) if key not in known} == set()
     assert all(name.startswith("MOLDAU_") for name in NOT_SETTINGS)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from moldau.registry.formats.errors import SchemaError, bounded, excerpt
+from moldau.registry.formats.errors import SchemaError, excerpt, limit_recursion
 
 
 def test_an_excerpt_is_one_short_line() -> None:
@@ -12,7 +12,7 @@ def test_an_excerpt_is_one_short_line() -> None:
 
 
 def test_endless_recursion_is_an_error_of_the_schema() -> None:
-    @bounded
+    @limit_recursion
     def endless(depth: int) -> int:
         return endless.__wrapped__(depth + 1)
 

@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from moldau.registry.formats import Named, limits, parse
+from moldau.registry.formats import ReferencedText, limits, parse
 from moldau.registry.formats.errors import SchemaError
 
 
@@ -17,7 +17,7 @@ def test_an_unknown_type_names_the_known_ones() -> None:
 def test_references_are_bounded(monkeypatch) -> None:
     monkeypatch.setattr(limits, "MAX_REFERENCES", 1)
     with pytest.raises(SchemaError, match="2 references; the limit is 1"):
-        parse("AVRO", '"int"', [Named("a", '"int"'), Named("b", '"int"')])
+        parse("AVRO", '"int"', [ReferencedText("a", '"int"'), ReferencedText("b", '"int"')])
 
 
 @pytest.mark.parametrize(

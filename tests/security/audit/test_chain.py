@@ -7,26 +7,26 @@ import json
 from hypothesis import given
 from hypothesis import strategies as st
 
-from moldau.security.audit.chain import BEGINNING, read, sealed
+from moldau.security.audit.chain import GENESIS_HASH, chain_event, read
 
 EVENT = b'{"id":"1","data":{"name":"a\\",\\"chain\\":\\"x"}}'
 
 
 def test_a_line_is_json_and_is_read_as_it_was_sealed() -> None:
-    line, chain = sealed(EVENT, 7, BEGINNING)
+    line, chain = chain_event(EVENT, 7, GENESIS_HASH)
     told = json.loads(line)
     assert (told["sequence"], told["chain"]) == ("7".zfill(20), chain)
     link = read(line[:-1])
     assert link is not None
     assert (link.sequence, link.chain) == (7, chain)
-    assert link.holds(BEGINNING)
+    assert link.holds(GENESIS_HASH)
     assert not link.holds(chain)
 
 
 @given(st.data())
 def test_any_byte_that_changes_shows(data: st.DataObject) -> None:
-    line, _ = sealed(EVENT, 7, BEGINNING)
+    line, _ = chain_event(EVENT, 7, GENESIS_HASH)
     at = data.draw(st.integers(0, len(line) - 2))
     byte = data.draw(st.integers(0, 255).filter(lambda value: value != line[at]))
     link = read(line[:at] + bytes([byte]) + line[at + 1 : -1])
-    assert link is None or not link.holds(BEGINNING)
+    assert link is None or not link.holds(GENESIS_HASH)

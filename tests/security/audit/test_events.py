@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import json
 
-from moldau.security.audit.events import Kind, Maker
+from moldau.security.audit.events import AuditEventFactory, AuditEventType
 
 
 def test_an_event_has_what_cloudevents_ask_for() -> None:
-    maker = Maker("cluster", 3, "run")
-    first, second = (json.loads(maker.event(Kind.AUTHORIZATION, 1_700_000_000_123, {"a": 1})) for _ in range(2))
+    maker = AuditEventFactory("cluster", 3, "run")
+    first, second = (
+        json.loads(maker.event(AuditEventType.AUTHORIZATION, 1_700_000_000_123, {"a": 1})) for _ in range(2)
+    )
     assert first == {
         "specversion": "1.0",
         "id": "run-1",

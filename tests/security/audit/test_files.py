@@ -6,21 +6,21 @@ import errno
 
 import pytest
 
-from moldau.security.audit.events import Kind, Maker
+from moldau.security.audit.events import AuditEventFactory, AuditEventType
 from moldau.security.audit.files import AuditFiles
-from moldau.security.audit.journal import End, Journal, file_name, first_sequence
-from moldau.security.audit.verifying import Verdict, verify
+from moldau.security.audit.journal import AuditFileEnd, AuditJournal, file_name, first_sequence
+from moldau.security.audit.verifying import AuditVerification, verify
 from tests.support.memory_files import MemoryFiles
 
-MAKER = Maker("c", 1, "r")
-EVENT = MAKER.event(Kind.ADMINISTRATION, 0, {"a": "b"})
+MAKER = AuditEventFactory("c", 1, "r")
+EVENT = MAKER.event(AuditEventType.ADMINISTRATION, 0, {"a": "b"})
 
 
-def journal(files: AuditFiles, file_bytes_max: int = 1 << 20) -> Journal:
-    return Journal(files.end(), file_bytes_max, lambda told: MAKER.event(Kind.OPENED, 0, told))
+def journal(files: AuditFiles, file_bytes_max: int = 1 << 20) -> AuditJournal:
+    return AuditJournal(files.end(), file_bytes_max, lambda told: MAKER.event(AuditEventType.OPENED, 0, told))
 
 
-def verdict(disk: MemoryFiles) -> Verdict:
+def verdict(disk: MemoryFiles) -> AuditVerification:
     names = [name for name in disk.list("/audit") if first_sequence(name)]
     return verify((name, disk.read_file(f"/audit/{name}").splitlines(keepends=True)) for name in names)
 
@@ -89,14 +89,14 @@ def test_the_oldest_files_make_room() -> None:
 
 def test_a_file_that_was_begun_and_no_more() -> None:
     disk = MemoryFiles()
-    assert AuditFiles(disk, "/audit", 1).end() == End()
+    assert AuditFiles(disk, "/audit", 1).end() == AuditFileEnd()
     files = AuditFiles(disk, "/audit", 1 << 30)
     lines = journal(files)
     files.write(lines.write([EVENT]))
     for begun in (b"", b'{"specver'):
         handle = disk.open_append(f"/audit/{file_name(3)}")
         disk.writev(handle, [begun])
-        assert AuditFiles(disk, "/audit", 1).end() == End(2, lines.chain, 0, False)
+        assert AuditFiles(disk, "/audit", 1).end() == AuditFileEnd(2, lines.chain, 0, False)
     files = AuditFiles(disk, "/audit", 1 << 30)
     files.write(journal(files).write([EVENT]))
     assert (verdict(disk).problems, verdict(disk).lines) == ([], 4)

@@ -6,20 +6,20 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
-from moldau.security.audit.chain import BEGINNING, read
-from moldau.security.audit.events import Kind, Maker
-from moldau.security.audit.journal import End, Journal, end_of, file_name, first_sequence
+from moldau.security.audit.chain import GENESIS_HASH, read
+from moldau.security.audit.events import AuditEventFactory, AuditEventType
+from moldau.security.audit.journal import AuditFileEnd, AuditJournal, end_of, file_name, first_sequence
 
-MAKER = Maker("c", 1, "r")
+MAKER = AuditEventFactory("c", 1, "r")
 
 
 def opening(told: Mapping[str, Any]) -> bytes:
-    return MAKER.event(Kind.OPENED, 0, told)
+    return MAKER.event(AuditEventType.OPENED, 0, told)
 
 
 def test_files_begin_anew_when_they_are_large() -> None:
-    journal = Journal(End(), 1000, opening)
-    event = MAKER.event(Kind.ADMINISTRATION, 0, {"a": "b"})
+    journal = AuditJournal(AuditFileEnd(), 1000, opening)
+    event = MAKER.event(AuditEventType.ADMINISTRATION, 0, {"a": "b"})
     writes = journal.write([event] * 4) + journal.write([event])
     lines = {each.name: 0 for each in writes}
     for each in writes:
@@ -32,15 +32,15 @@ def test_files_begin_anew_when_they_are_large() -> None:
 
 
 def test_how_a_file_ends() -> None:
-    journal = Journal(End(), 10_000, opening)
-    data = b"".join(line for each in journal.write([MAKER.event(Kind.CLOSED, 0, {})]) for line in each.lines)
-    assert end_of(file_name(1), len(data), data) == End(2, journal.chain, 0, True)
+    journal = AuditJournal(AuditFileEnd(), 10_000, opening)
+    data = b"".join(line for each in journal.write([MAKER.event(AuditEventType.CLOSED, 0, {})]) for line in each.lines)
+    assert end_of(file_name(1), len(data), data) == AuditFileEnd(2, journal.chain, 0, True)
     torn = data[:-10]
     link = read(data.splitlines()[0])
     assert link is not None
     half = len(torn) - len(data.splitlines()[0]) - 1
-    assert end_of(file_name(1), len(torn), torn) == End(1, link.chain, half, False)
-    assert end_of(file_name(5), 9, b"nonsense\n") == End(13, BEGINNING, 0, False)
+    assert end_of(file_name(1), len(torn), torn) == AuditFileEnd(1, link.chain, half, False)
+    assert end_of(file_name(5), 9, b"nonsense\n") == AuditFileEnd(13, GENESIS_HASH, 0, False)
 
 
 def test_other_files_are_none_of_ours() -> None:

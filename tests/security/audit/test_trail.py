@@ -7,15 +7,17 @@ from typing import Any
 
 from moldau.core.base.clock import ManualClock
 from moldau.security.audit.config import AuditConfig
-from moldau.security.audit.events import Maker
-from moldau.security.audit.trail import MINUTE_MS, Trail
+from moldau.security.audit.events import AuditEventFactory
+from moldau.security.audit.trail import MINUTE_MS, AuditEventQueue
 
 WHO = {"principal": "User:a"}
 
 
-def trail(**config: Any) -> tuple[Trail, list[None]]:
+def trail(**config: Any) -> tuple[AuditEventQueue, list[None]]:
     woken: list[None] = []
-    made = Trail(AuditConfig(topic="t", **config), Maker("c", 1, "r"), ManualClock(), lambda: woken.append(None))
+    made = AuditEventQueue(
+        AuditConfig(topic="t", **config), AuditEventFactory("c", 1, "r"), ManualClock(), lambda: woken.append(None)
+    )
     return made, woken
 
 

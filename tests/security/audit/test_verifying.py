@@ -7,26 +7,26 @@ from random import Random
 
 import pytest
 
-from moldau.security.audit.chain import sealed
-from moldau.security.audit.events import Kind, Maker
-from moldau.security.audit.journal import End, Journal
-from moldau.security.audit.verifying import Head, Verdict, verify
+from moldau.security.audit.chain import chain_event
+from moldau.security.audit.events import AuditEventFactory, AuditEventType
+from moldau.security.audit.journal import AuditFileEnd, AuditJournal
+from moldau.security.audit.verifying import AuditVerification, KnownAuditLine, verify
 
 Log = dict[str, list[bytes]]
 
 
 def written(events: int = 20, *, closed: bool = True) -> Log:
     """A log of several files."""
-    maker = Maker("c", 1, "r")
-    journal = Journal(End(), 1500, lambda told: maker.event(Kind.OPENED, 0, told))
-    some = [maker.event(Kind.ADMINISTRATION, 0, {"number": number}) for number in range(events)]
+    maker = AuditEventFactory("c", 1, "r")
+    journal = AuditJournal(AuditFileEnd(), 1500, lambda told: maker.event(AuditEventType.OPENED, 0, told))
+    some = [maker.event(AuditEventType.ADMINISTRATION, 0, {"number": number}) for number in range(events)]
     files: Log = {}
-    for write in journal.write(some + [maker.event(Kind.CLOSED, 0, {})] * closed):
+    for write in journal.write(some + [maker.event(AuditEventType.CLOSED, 0, {})] * closed):
         files.setdefault(write.name, []).extend(write.lines)
     return files
 
 
-def check(log: Log, known: Head | None = None) -> Verdict:
+def check(log: Log, known: KnownAuditLine | None = None) -> AuditVerification:
     return verify(log.items(), known)
 
 
@@ -36,7 +36,7 @@ def test_a_log_as_it_was_written() -> None:
     found = check(log)
     assert (found.problems, found.remarks, found.first) == ([], [], 1)
     assert found.lines == found.last.sequence == sum(map(len, log.values()))
-    assert check(log, Head(found.last.sequence, found.last.chain)).problems == []
+    assert check(log, KnownAuditLine(found.last.sequence, found.last.chain)).problems == []
 
 
 def one(log: Log, random: Random) -> tuple[list[bytes], int]:
@@ -57,7 +57,7 @@ def change_with_a_new_hash(log: Log, random: Random) -> None:
     sequence, _, data = int(event.pop("sequence")), event.pop("chain"), event["data"]
     data["forged"] = True
     text = json.dumps(event, separators=(",", ":")).encode()
-    lines[at], _ = sealed(text, sequence, "0" * 64)
+    lines[at], _ = chain_event(text, sequence, "0" * 64)
 
 
 def remove(log: Log, random: Random) -> None:
@@ -99,7 +99,7 @@ def test_a_tail_that_was_cut_off() -> None:
     end = check(log).last
     log[list(log)[-1]].pop()
     assert "the log is not closed" in check(log).remarks[0]
-    assert "is missing: the log was truncated" in check(log, Head(end.sequence, end.chain)).problems[0]
+    assert "is missing: the log was truncated" in check(log, KnownAuditLine(end.sequence, end.chain)).problems[0]
 
 
 def test_half_a_line_at_the_end() -> None:

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.ids import ZERO_UUID
-from moldau.core.coordinators.group.states import ConsumerGroupState, GroupState
+from moldau.core.coordinators.group.states import ClassicGroupState, ConsumerGroupState
 
 # What a client sends as its member id before it has one.
 NO_MEMBER = ""
@@ -22,11 +22,11 @@ NO_EPOCH = -1
 CLASSIC_TYPE = "classic"
 CONSUMER_TYPE = "consumer"
 # Internal result for a group that exists but is of the other type. Handlers never send this code for it.
-OTHER_KIND = ErrorCode.INCONSISTENT_GROUP_PROTOCOL
+WRONG_GROUP_TYPE = ErrorCode.INCONSISTENT_GROUP_PROTOCOL
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Join:
+class JoinParams:
     """A JoinGroup request. Protocols are (name, metadata), in order of preference."""
 
     group_id: str
@@ -53,7 +53,7 @@ class JoinedMember(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class JoinAnswer:
+class JoinResult:
     """The new generation, or an error with a member id. Only the leader gets `members`."""
 
     error: ErrorCode = ErrorCode.NONE
@@ -67,7 +67,7 @@ class JoinAnswer:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Sync:
+class SyncParams:
     """A SyncGroup request. The leader's contains all assignments, by member id."""
 
     group_id: str
@@ -79,26 +79,26 @@ class Sync:
     assignments: dict[str, bytes]
 
 
-class SyncAnswer(NamedTuple):
+class SyncResult(NamedTuple):
     protocol_type: str | None
     protocol: str | None
     assignment: bytes
 
 
-class Leaver(NamedTuple):
+class LeavingMember(NamedTuple):
     """Identified by member id, or by instance id and an empty member id (removal by an admin client)."""
 
     member_id: str
     instance_id: str | None
 
 
-class Left(NamedTuple):
+class LeaveResult(NamedTuple):
     member_id: str
     instance_id: str | None
     error: ErrorCode
 
 
-class CommittedOffset(NamedTuple):
+class OffsetToCommit(NamedTuple):
     """One offset to commit. `topic_id` is all zeros if unknown."""
 
     topic: str
@@ -110,7 +110,7 @@ class CommittedOffset(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Commit:
+class OffsetCommitParams:
     """An OffsetCommit or TxnOffsetCommit request. A `retention_ms` of -1 means the broker's retention."""
 
     group_id: str
@@ -118,14 +118,14 @@ class Commit:
     instance_id: str | None
     generation: int
     retention_ms: int
-    offsets: list[CommittedOffset]
+    offsets: list[OffsetToCommit]
     # OffsetCommit v9 and later support GROUP_ID_NOT_FOUND and member epochs.
     knows_group_id_not_found: bool
     # A transactional commit is also allowed without a member id, and during a rebalance.
     transactional: bool = False
 
 
-class Reader(NamedTuple):
+class OffsetFetchCaller(NamedTuple):
     """The sender of an OffsetFetch. A member id and epoch (KIP-848) are validated if given."""
 
     group_id: str
@@ -133,7 +133,7 @@ class Reader(NamedTuple):
     epoch: int = NO_EPOCH
 
 
-class WantedOffsets(NamedTuple):
+class RequestedPartitions(NamedTuple):
     """The partitions of one topic in an OffsetFetch request."""
 
     topic: str
@@ -157,7 +157,7 @@ class FetchedTopic(NamedTuple):
     partitions: tuple[FetchedOffset, ...] = ()
 
 
-class DescribedMember(NamedTuple):
+class ClassicMemberDescription(NamedTuple):
     member_id: str
     instance_id: str | None
     client_id: str
@@ -166,16 +166,16 @@ class DescribedMember(NamedTuple):
     assignment: bytes
 
 
-class DescribedGroup(NamedTuple):
+class ClassicGroupDescription(NamedTuple):
     group_id: str
-    state: GroupState
+    state: ClassicGroupState
     protocol_type: str
     protocol: str
-    members: tuple[DescribedMember, ...]
+    members: tuple[ClassicMemberDescription, ...]
 
 
-class ListedGroup(NamedTuple):
+class GroupOverview(NamedTuple):
     group_id: str
     protocol_type: str
-    state: GroupState | ConsumerGroupState
+    state: ClassicGroupState | ConsumerGroupState
     type: str = CLASSIC_TYPE

@@ -16,26 +16,26 @@ from moldau.core.base.errors import ErrorCode
 from moldau.core.coordinators.group import records, stored_form
 from moldau.core.coordinators.group.asks import (
     NO_MEMBER,
-    Join,
-    JoinAnswer,
     JoinedMember,
-    Leaver,
-    Left,
-    Sync,
-    SyncAnswer,
+    JoinParams,
+    JoinResult,
+    LeaveResult,
+    LeavingMember,
+    SyncParams,
+    SyncResult,
 )
 from moldau.core.coordinators.group.config import NEW_MEMBER_JOIN_TIMEOUT_MS, GroupConfig
-from moldau.core.coordinators.group.member import Member, Waiter
-from moldau.core.coordinators.group.membership import Membership
-from moldau.core.coordinators.group.states import RECORDED, GroupState, check_move
-from moldau.core.coordinators.shard import Decision, Moment, StoredRecord
-from moldau.core.coordinators.timers import Timers
+from moldau.core.coordinators.group.member import ClassicGroupMember, Waiter
+from moldau.core.coordinators.group.membership import ClassicMembership
+from moldau.core.coordinators.group.states import RECORDED, ClassicGroupState, check_transition
+from moldau.core.coordinators.shard import ClockReading, CoordinatorRecord, CoordinatorResult
+from moldau.core.coordinators.timers import CoordinatorTimers
 from moldau.core.protocol.stored.groups import GroupMetadataValue
 
-_EMPTY = GroupState.EMPTY
-_PREPARING = GroupState.PREPARING_REBALANCE
-_COMPLETING = GroupState.COMPLETING_REBALANCE
-_STABLE = GroupState.STABLE
+_EMPTY = ClassicGroupState.EMPTY
+_PREPARING = ClassicGroupState.PREPARING_REBALANCE
+_COMPLETING = ClassicGroupState.COMPLETING_REBALANCE
+_STABLE = ClassicGroupState.STABLE
 _NONE = ErrorCode.NONE
 
 
@@ -75,7 +75,7 @@ class ClassicGroup:
     )
 
     def __init__(
-        self, group_id: str, config: GroupConfig, timers: Timers[TimerKey], new_uuid: Callable[[], str]
+        self, group_id: str, config: GroupConfig, timers: CoordinatorTimers[TimerKey], new_uuid: Callable[[], str]
     ) -> None:
         self.group_id = group_id
         self.state = _EMPTY
@@ -83,7 +83,7 @@ class ClassicGroup:
         self.generation = 0
         self.protocol_type: str | None = None
         self.protocol: str | None = None
-        self.members = Membership()
+        self.members = ClassicMembership()
         # What the members of the last generation sent with its protocol; None before there was any.
         self.generation_metadata: tuple[bytes, ...] | None = None
         # The first rebalance of an empty group waits for more members, and extends the wait if some joined.
@@ -97,20 +97,20 @@ class ClassicGroup:
 
     # Joining
 
-    def join(self, request: Join, waiter: Waiter, now: Moment, out: Decision) -> None:
+    def join(self, request: JoinParams, waiter: Waiter, now: ClockReading, out: CoordinatorResult) -> None:
         """Handle a join. The group id and session timeout are already validated."""
         if not self._has_room(request.member_id):
             self._remove(request.member_id, out)
-            out.reply(waiter, JoinAnswer(error=ErrorCode.GROUP_MAX_SIZE_REACHED))
+            out.reply(waiter, JoinResult(error=ErrorCode.GROUP_MAX_SIZE_REACHED))
             self._maybe_complete_join(now, out)
         elif not self._supports(request):
-            out.reply(waiter, JoinAnswer(error=ErrorCode.INCONSISTENT_GROUP_PROTOCOL, member_id=request.member_id))
+            out.reply(waiter, JoinResult(error=ErrorCode.INCONSISTENT_GROUP_PROTOCOL, member_id=request.member_id))
         elif request.member_id == NO_MEMBER:
             self._join_new(request, waiter, now, out)
         else:
             self._join_known(request, waiter, now, out)
 
-    def _join_new(self, request: Join, waiter: Waiter, now: Moment, out: Decision) -> None:
+    def _join_new(self, request: JoinParams, waiter: Waiter, now: ClockReading, out: CoordinatorResult) -> None:
         if request.instance_id is not None:
             member_id = f"{request.instance_id}-{self._new_uuid()}"
             known_as = self.members.instances.get(request.instance_id)
@@ -125,9 +125,9 @@ class ClassicGroup:
             return
         self.members.pending.add(member_id)
         self._timers.set(self._session(member_id), now.monotonic_ms + request.session_timeout_ms)
-        out.reply(waiter, JoinAnswer(error=ErrorCode.MEMBER_ID_REQUIRED, member_id=member_id))
+        out.reply(waiter, JoinResult(error=ErrorCode.MEMBER_ID_REQUIRED, member_id=member_id))
 
-    def _join_known(self, request: Join, waiter: Waiter, now: Moment, out: Decision) -> None:
+    def _join_known(self, request: JoinParams, waiter: Waiter, now: ClockReading, out: CoordinatorResult) -> None:
         if request.member_id in self.members.pending:
             if request.instance_id is None:
                 self._add(request.member_id, request, waiter, now, out)
@@ -137,7 +137,7 @@ class ClassicGroup:
             return
         error = self.members.check(request.member_id, request.instance_id)
         if error is not _NONE:
-            out.reply(waiter, JoinAnswer(error=error, member_id=request.member_id))
+            out.reply(waiter, JoinResult(error=error, member_id=request.member_id))
             return
         member = self.members.by_id[request.member_id]
         # An unchanged rejoin gets the current generation again: the first response may have been lost. The leader of a
@@ -151,10 +151,12 @@ class ClassicGroup:
         self.members.wait_join(member, waiter, out)
         self._rebalance(now, out)
 
-    def _add(self, member_id: str, request: Join, waiter: Waiter, now: Moment, out: Decision) -> None:
+    def _add(
+        self, member_id: str, request: JoinParams, waiter: Waiter, now: ClockReading, out: CoordinatorResult
+    ) -> None:
         if not self.members:
             self.protocol_type = request.protocol_type
-        member = Member(
+        member = ClassicGroupMember(
             member_id=member_id,
             instance_id=request.instance_id,
             client_id=request.client_id,
@@ -172,11 +174,17 @@ class ClassicGroup:
         self._rebalance(now, out)
 
     def _replace_static(
-        self, member: Member, new_id: str, request: Join, waiter: Waiter, now: Moment, out: Decision
+        self,
+        member: ClassicGroupMember,
+        new_id: str,
+        request: JoinParams,
+        waiter: Waiter,
+        now: ClockReading,
+        out: CoordinatorResult,
     ) -> None:
         """A static member rejoined without its member id: give it a new id and fence the old one."""
         old_id, leader_before = member.member_id, self.members.leader
-        self.members.complete_join(member, JoinAnswer(error=ErrorCode.FENCED_INSTANCE_ID, member_id=old_id), out)
+        self.members.complete_join(member, JoinResult(error=ErrorCode.FENCED_INSTANCE_ID, member_id=old_id), out)
         self.members.complete_sync(member, ErrorCode.FENCED_INSTANCE_ID, out)
         self._timers.cancel(self._session(old_id))
         self.members.rename(member, new_id)
@@ -191,7 +199,13 @@ class ClassicGroup:
         self._rebalance(now, out)
 
     def _take_over(
-        self, member: Member, leader_before: str | None, request: Join, waiter: Waiter, now: Moment, out: Decision
+        self,
+        member: ClassicGroupMember,
+        leader_before: str | None,
+        request: JoinParams,
+        waiter: Waiter,
+        now: ClockReading,
+        out: CoordinatorResult,
     ) -> None:
         """The new id of a static member takes over the old one's assignment, without a rebalance."""
         assignments = {each.member_id: each.assignment for each in self.members}
@@ -214,21 +228,21 @@ class ClassicGroup:
             return is_counted or self.members.waiting_joins < self._config.max_size
         return member_id in self.members.by_id or len(self.members) < self._config.max_size
 
-    def _supports(self, request: Join) -> bool:
+    def _supports(self, request: JoinParams) -> bool:
         if self.state is _EMPTY:
             return bool(request.protocol_type) and bool(request.protocols)
         return request.protocol_type == self.protocol_type and self.members.has_common_protocol(request.protocols)
 
     # Rebalancing
 
-    def _rebalance(self, now: Moment, out: Decision) -> None:
+    def _rebalance(self, now: ClockReading, out: CoordinatorResult) -> None:
         """Members or their metadata changed: begin a rebalance, or see whether the one in progress can end."""
         if self.state is _PREPARING:
             self._maybe_complete_join(now, out)
         else:
             self._prepare_rebalance(now, out)
 
-    def _prepare_rebalance(self, now: Moment, out: Decision) -> None:
+    def _prepare_rebalance(self, now: ClockReading, out: CoordinatorResult) -> None:
         if self.state is _COMPLETING:
             for member in self.members:
                 member.assignment = b""
@@ -251,14 +265,14 @@ class ClassicGroup:
         else:
             self._wait_for_members(now)
 
-    def _wait_for_members(self, now: Moment) -> None:
+    def _wait_for_members(self, now: ClockReading) -> None:
         self._timers.set(self._timer(TimerKind.JOIN), now.monotonic_ms + self.members.rebalance_timeout_ms())
 
-    def _maybe_complete_join(self, now: Moment, out: Decision) -> None:
+    def _maybe_complete_join(self, now: ClockReading, out: CoordinatorResult) -> None:
         if self.state is _PREPARING and not self._is_first_rebalance and self.members.all_joined():
             self._complete_join(now, out)
 
-    def on_join_timeout(self, now: Moment, out: Decision) -> None:
+    def on_join_timeout(self, now: ClockReading, out: CoordinatorResult) -> None:
         """The rebalance timeout or initial delay expired: start the generation with the members that have joined."""
         if self.state is not _PREPARING:
             return
@@ -271,13 +285,13 @@ class ClassicGroup:
         else:
             self._complete_join(now, out)
 
-    def _complete_join(self, now: Moment, out: Decision) -> None:
+    def _complete_join(self, now: ClockReading, out: CoordinatorResult) -> None:
         """Start the next generation with all waiting members. Absent static members stay until their session ends."""
         self._timers.cancel(self._timer(TimerKind.JOIN))
         for member in [each for each in self.members if each.waiting_join is None and not each.is_static]:
             self._remove(member.member_id, out)
         if not self.members:
-            check_move(self.group_id, self.state, _EMPTY)
+            check_transition(self.group_id, self.state, _EMPTY)
             out.records.append(self._empty_record(now))
             return
         self._is_first_rebalance = False
@@ -298,7 +312,7 @@ class ClassicGroup:
 
     # Syncing
 
-    def sync(self, request: Sync, waiter: Waiter, now: Moment, out: Decision) -> None:
+    def sync(self, request: SyncParams, waiter: Waiter, now: ClockReading, out: CoordinatorResult) -> None:
         """Handle a sync. The leader's request contains all assignments."""
         error = self._check_sync(request)
         if error is not _NONE:
@@ -315,14 +329,14 @@ class ClassicGroup:
         self.members.wait_sync(member, waiter, out)
         if request.member_id != self.members.leader:
             return
-        check_move(self.group_id, self.state, _STABLE)
+        check_transition(self.group_id, self.state, _STABLE)
         assignments = {member_id: request.assignments.get(member_id, b"") for member_id in self.members.by_id}
         out.records.append(self._stable_record(assignments, now))
         for each in self.members:
             if self.members.complete_sync(each, self._synced(assignments[each.member_id]), out):
                 self._reset_session(each, now)
 
-    def _check_sync(self, request: Sync) -> ErrorCode:
+    def _check_sync(self, request: SyncParams) -> ErrorCode:
         error = self.members.check(request.member_id, request.instance_id)
         if error is not _NONE:
             return error
@@ -332,7 +346,7 @@ class ClassicGroup:
             return ErrorCode.INCONSISTENT_GROUP_PROTOCOL
         return ErrorCode.REBALANCE_IN_PROGRESS if self.state is _PREPARING else _NONE
 
-    def on_sync_timeout(self, now: Moment, out: Decision) -> None:
+    def on_sync_timeout(self, now: ClockReading, out: CoordinatorResult) -> None:
         """Members of this generation that never synced are dropped."""
         if self.state not in (_COMPLETING, _STABLE) or not self.members.unsynced:
             return
@@ -342,7 +356,7 @@ class ClassicGroup:
 
     # Heartbeats and leaving
 
-    def heartbeat(self, member_id: str, instance_id: str | None, generation: int, now: Moment) -> ErrorCode:
+    def heartbeat(self, member_id: str, instance_id: str | None, generation: int, now: ClockReading) -> ErrorCode:
         error = self.members.check(member_id, instance_id)
         if error is not _NONE:
             return error
@@ -351,14 +365,14 @@ class ClassicGroup:
         self._reset_session(self.members.by_id[member_id], now)
         return ErrorCode.REBALANCE_IN_PROGRESS if self.state is _PREPARING else _NONE
 
-    def leave(self, leavers: Iterable[Leaver], now: Moment, out: Decision) -> list[Left]:
+    def leave(self, leavers: Iterable[LeavingMember], now: ClockReading, out: CoordinatorResult) -> list[LeaveResult]:
         """Remove members, at their own request or an admin client's."""
-        answers = [Left(who.member_id, who.instance_id, self._leave_one(who, out)) for who in leavers]
+        answers = [LeaveResult(who.member_id, who.instance_id, self._leave_one(who, out)) for who in leavers]
         if any(answer.error is _NONE for answer in answers) and self.state is not _EMPTY:
             self._rebalance(now, out)
         return answers
 
-    def _leave_one(self, who: Leaver, out: Decision) -> ErrorCode:
+    def _leave_one(self, who: LeavingMember, out: CoordinatorResult) -> ErrorCode:
         member_id = who.member_id
         if member_id == NO_MEMBER:
             known_as = self.members.instances.get(who.instance_id) if who.instance_id is not None else None
@@ -372,7 +386,7 @@ class ClassicGroup:
         self._remove(member_id, out)
         return _NONE
 
-    def on_session_timeout(self, member_id: str, now: Moment, out: Decision) -> None:
+    def on_session_timeout(self, member_id: str, now: ClockReading, out: CoordinatorResult) -> None:
         """Remove a member whose session expired."""
         member = self.members.by_id.get(member_id)
         if member is None:
@@ -382,12 +396,12 @@ class ClassicGroup:
             self._remove(member_id, out)
             self._rebalance(now, out)
 
-    def _remove(self, member_id: str, out: Decision) -> None:
+    def _remove(self, member_id: str, out: CoordinatorResult) -> None:
         """Remove a member or pending member id. Its waiting requests fail, so a live member rejoins."""
         self._timers.cancel(self._session(member_id))
         member = self.members.by_id.get(member_id)
         if member is not None:
-            self.members.complete_join(member, JoinAnswer(error=ErrorCode.UNKNOWN_MEMBER_ID), out)
+            self.members.complete_join(member, JoinResult(error=ErrorCode.UNKNOWN_MEMBER_ID), out)
             self.members.complete_sync(member, ErrorCode.UNKNOWN_MEMBER_ID, out)
         self.members.take(member_id)
 
@@ -411,7 +425,7 @@ class ClassicGroup:
             return ErrorCode.ILLEGAL_GENERATION
         return ErrorCode.REBALANCE_IN_PROGRESS if self.state is _COMPLETING and not transactional else _NONE
 
-    def committed(self, member_id: str, now: Moment) -> None:
+    def committed(self, member_id: str, now: ClockReading) -> None:
         """A commit of a member counts as a heartbeat."""
         member = self.members.by_id.get(member_id)
         if member is not None:
@@ -419,15 +433,15 @@ class ClassicGroup:
 
     # The log
 
-    def created(self, now: Moment) -> StoredRecord:
+    def created(self, now: ClockReading) -> CoordinatorRecord:
         """The record that creates this group, still empty."""
         return records.group_metadata(self.group_id, stored_form.empty(self.protocol_type, 0, now.wall_ms))
 
-    def _empty_record(self, now: Moment) -> StoredRecord:
+    def _empty_record(self, now: ClockReading) -> CoordinatorRecord:
         value = stored_form.empty(self.protocol_type, self.generation + 1, now.wall_ms)
         return records.group_metadata(self.group_id, value)
 
-    def _stable_record(self, assignments: dict[str, bytes], now: Moment) -> StoredRecord:
+    def _stable_record(self, assignments: dict[str, bytes], now: ClockReading) -> CoordinatorRecord:
         value = stored_form.stable(
             self.members, assignments, self.protocol_type, self.protocol, self.generation, now.wall_ms
         )
@@ -449,7 +463,7 @@ class ClassicGroup:
         if value.members and value.leader is None:
             self.state = _PREPARING  # downgraded from KIP-848: its members have to join a classic generation
 
-    def loaded(self, now: Moment, out: Decision) -> None:
+    def loaded(self, now: ClockReading, out: CoordinatorResult) -> None:
         """Loading is complete: give each member a full session."""
         for member in self.members:
             self._reset_session(member, now)
@@ -460,14 +474,14 @@ class ClassicGroup:
 
     def unload(self) -> list[Waiter]:
         """The shard is being unloaded; return the waiting requests."""
-        self._move(GroupState.DEAD)
+        self._move(ClassicGroupState.DEAD)
         return self.members.waiters()
 
     # Helpers
 
     def joined(
         self, member_id: str, *, with_members: bool, skip_assignment: bool = False, leader: str | None = None
-    ) -> JoinAnswer:
+    ) -> JoinResult:
         """The current generation as a result for `member_id`. `leader` overrides the real leader."""
         members: tuple[JoinedMember, ...] = ()
         if with_members:
@@ -475,7 +489,7 @@ class ClassicGroup:
                 JoinedMember(member.member_id, member.instance_id, member.metadata(self.protocol))
                 for member in self.members
             )
-        return JoinAnswer(
+        return JoinResult(
             member_id=member_id,
             generation=self.generation,
             protocol_type=self.protocol_type,
@@ -489,14 +503,14 @@ class ClassicGroup:
         if self.protocol_type:
             self.generation_metadata = tuple(member.metadata(self.protocol) for member in self.members)
 
-    def _synced(self, assignment: bytes) -> SyncAnswer:
-        return SyncAnswer(self.protocol_type, self.protocol, assignment)
+    def _synced(self, assignment: bytes) -> SyncResult:
+        return SyncResult(self.protocol_type, self.protocol, assignment)
 
-    def _move(self, target: GroupState) -> None:
-        check_move(self.group_id, self.state, target)
+    def _move(self, target: ClassicGroupState) -> None:
+        check_transition(self.group_id, self.state, target)
         self.state = target
 
-    def _reset_session(self, member: Member, now: Moment) -> None:
+    def _reset_session(self, member: ClassicGroupMember, now: ClockReading) -> None:
         self._timers.set(self._session(member.member_id), now.monotonic_ms + member.session_timeout_ms)
 
     def _session(self, member_id: str) -> TimerKey:

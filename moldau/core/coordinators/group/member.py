@@ -13,7 +13,7 @@ Waiter = Pending[Any]
 
 
 @dataclass(slots=True, kw_only=True)
-class Member:
+class ClassicGroupMember:
     """The fields up to `assignment` are persisted once the group is stable; the rest is transient."""
 
     member_id: str

@@ -5,18 +5,18 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.coordinators.group.asks import Join, JoinAnswer, SyncAnswer
-from moldau.core.coordinators.group.member import Member, Protocols, Waiter
-from moldau.core.coordinators.shard import Decision
+from moldau.core.coordinators.group.asks import JoinParams, JoinResult, SyncResult
+from moldau.core.coordinators.group.member import ClassicGroupMember, Protocols, Waiter
+from moldau.core.coordinators.shard import CoordinatorResult
 
 
-class Membership:
+class ClassicMembership:
     """Members by id. Invariant: all members share a protocol, because a join without one is rejected."""
 
     __slots__ = ("_support", "by_id", "instances", "leader", "pending", "unsynced", "waiting_joins")
 
     def __init__(self) -> None:
-        self.by_id: dict[str, Member] = {}
+        self.by_id: dict[str, ClassicGroupMember] = {}
         self.instances: dict[str, str] = {}  # instance id -> member id
         self.leader: str | None = None
         self.pending: set[str] = set()  # ids sent with MEMBER_ID_REQUIRED whose members have not joined yet
@@ -27,10 +27,10 @@ class Membership:
     def __len__(self) -> int:
         return len(self.by_id)
 
-    def __iter__(self) -> Iterator[Member]:
+    def __iter__(self) -> Iterator[ClassicGroupMember]:
         return iter(self.by_id.values())
 
-    def put(self, member: Member) -> None:
+    def put(self, member: ClassicGroupMember) -> None:
         """Add a member; the first one leads."""
         self.by_id[member.member_id] = member
         self.pending.discard(member.member_id)
@@ -42,7 +42,7 @@ class Membership:
             self.leader = member.member_id
         self._add_support(member.protocols)
 
-    def take(self, member_id: str) -> Member | None:
+    def take(self, member_id: str) -> ClassicGroupMember | None:
         """Remove a member or a pending id. If it was the leader, the next member leads."""
         self.pending.discard(member_id)
         self.unsynced.discard(member_id)
@@ -58,7 +58,7 @@ class Membership:
         self._drop_support(member.protocols)
         return member
 
-    def rename(self, member: Member, member_id: str) -> None:
+    def rename(self, member: ClassicGroupMember, member_id: str) -> None:
         """Change a member's id, keeping its leadership and sync status."""
         old_id = member.member_id
         was_unsynced, was_leader = old_id in self.unsynced, self.leader == old_id
@@ -70,13 +70,13 @@ class Membership:
         if was_leader:
             self.leader = member_id
 
-    def update(self, member: Member, request: Join) -> None:
+    def update(self, member: ClassicGroupMember, request: JoinParams) -> None:
         """Take over the protocols and timeouts of a rejoining member."""
         self.offer(member, request.protocols)
         member.rebalance_timeout_ms = request.rebalance_timeout_ms
         member.session_timeout_ms = request.session_timeout_ms
 
-    def offer(self, member: Member, protocols: Protocols) -> None:
+    def offer(self, member: ClassicGroupMember, protocols: Protocols) -> None:
         """Replace a member's protocols."""
         self._drop_support(member.protocols)
         member.protocols = protocols
@@ -125,26 +125,26 @@ class Membership:
                 votes[choice] = votes.get(choice, 0) + 1
         return max(votes, key=lambda name: votes[name]) if votes else None
 
-    def wait_join(self, member: Member, waiter: Waiter, out: Decision) -> None:
+    def wait_join(self, member: ClassicGroupMember, waiter: Waiter, out: CoordinatorResult) -> None:
         """Park a join until the next generation starts."""
         # A client that joins again has abandoned its first request; complete it to unblock that connection.
-        self.complete_join(member, JoinAnswer(error=ErrorCode.REBALANCE_IN_PROGRESS, member_id=member.member_id), out)
+        self.complete_join(member, JoinResult(error=ErrorCode.REBALANCE_IN_PROGRESS, member_id=member.member_id), out)
         member.waiting_join = waiter
         self.waiting_joins += 1
 
-    def complete_join(self, member: Member, answer: JoinAnswer, out: Decision) -> None:
+    def complete_join(self, member: ClassicGroupMember, answer: JoinResult, out: CoordinatorResult) -> None:
         """Complete the member's waiting join, if any."""
         if member.waiting_join is not None:
             out.reply(member.waiting_join, answer)
             member.waiting_join = None
             self.waiting_joins -= 1
 
-    def wait_sync(self, member: Member, waiter: Waiter, out: Decision) -> None:
+    def wait_sync(self, member: ClassicGroupMember, waiter: Waiter, out: CoordinatorResult) -> None:
         """Park a sync until the leader sends the assignment."""
         self.complete_sync(member, ErrorCode.REBALANCE_IN_PROGRESS, out)
         member.waiting_sync = waiter
 
-    def complete_sync(self, member: Member, answer: SyncAnswer | ErrorCode, out: Decision) -> bool:
+    def complete_sync(self, member: ClassicGroupMember, answer: SyncResult | ErrorCode, out: CoordinatorResult) -> bool:
         """Complete the member's waiting sync; False if there is none."""
         if member.waiting_sync is None:
             return False

@@ -13,13 +13,13 @@ from moldau.core.base.ids import ZERO_UUID
 from moldau.core.coordinators.group import records
 from moldau.core.coordinators.group.classic import ClassicGroup
 from moldau.core.coordinators.group.config import GroupConfig
-from moldau.core.coordinators.group.consumer.groups import ConsumerGroups
+from moldau.core.coordinators.group.consumer.groups import ConsumerGroupManager
 from moldau.core.coordinators.group.consumer.migration import tombstones
-from moldau.core.coordinators.group.offsets import Offsets
-from moldau.core.coordinators.group.records import Offset, OffsetKey
-from moldau.core.coordinators.group.states import GroupState
+from moldau.core.coordinators.group.offsets import OffsetStore
+from moldau.core.coordinators.group.records import OffsetAndMetadata, OffsetKey
+from moldau.core.coordinators.group.states import ClassicGroupState
 from moldau.core.coordinators.group.subscription import subscribed_topics
-from moldau.core.coordinators.shard import Decision, StoredRecord
+from moldau.core.coordinators.shard import CoordinatorRecord, CoordinatorResult
 
 # Offsets per step, and the pause between steps, so that a large check does not block the event loop.
 STEP_OFFSETS = 2000
@@ -34,8 +34,8 @@ class OffsetExpiry:
     def __init__(
         self,
         groups: Mapping[str, ClassicGroup],
-        consumers: ConsumerGroups,
-        offsets: Offsets,
+        consumers: ConsumerGroupManager,
+        offsets: OffsetStore,
         config: GroupConfig,
     ) -> None:
         self._groups = groups
@@ -44,7 +44,7 @@ class OffsetExpiry:
         self._config = config
         self._left: list[str] = []  # groups still to look at in this round
 
-    def step(self, wall_ms: int, out: Decision) -> int:
+    def step(self, wall_ms: int, out: CoordinatorResult) -> int:
         """Add the tombstones of what has expired; returns the milliseconds until the next step."""
         if not self._left:
             self._left = [*self._groups, *self._consumers.by_id]
@@ -63,14 +63,14 @@ class OffsetExpiry:
                 budget -= 1 + looked_at
         return self._config.offsets_retention_check_interval_ms
 
-    def _expire_classic(self, group: ClassicGroup, wall_ms: int, out: Decision) -> int:
+    def _expire_classic(self, group: ClassicGroup, wall_ms: int, out: CoordinatorResult) -> int:
         """Returns how many offsets were looked at."""
         group_id = group.group_id
-        is_empty = group.state is GroupState.EMPTY
+        is_empty = group.state is ClassicGroupState.EMPTY
         # Without a protocol type no member ever joined: the group only holds offsets.
         topics: frozenset[str] = frozenset()
         if group.protocol_type is not None and not is_empty:
-            subscribed = subscribed_topics(group) if group.state is GroupState.STABLE else None
+            subscribed = subscribed_topics(group) if group.state is ClassicGroupState.STABLE else None
             if subscribed is None:
                 return 0  # rebalancing, or its subscriptions are unknown
             topics = subscribed
@@ -82,7 +82,7 @@ class OffsetExpiry:
         return looked_at
 
     def _expire_offsets(
-        self, group_id: str, use: tuple[frozenset[str], int], wall_ms: int, out: Decision
+        self, group_id: str, use: tuple[frozenset[str], int], wall_ms: int, out: CoordinatorResult
     ) -> tuple[int, bool]:
         """Return (offsets checked, whether any remain). `use`: the subscribed topics, and when the group emptied."""
         topics, since_ms = use
@@ -94,13 +94,13 @@ class OffsetExpiry:
             if (is_used and not self._is_gone(offset.topic_id)) or self._offsets.is_pending(key):
                 kept = True
             else:
-                out.records.append(StoredRecord(records.offset_key(key), None))
+                out.records.append(CoordinatorRecord(records.offset_key(key), None))
         return looked_at, kept
 
     def _is_gone(self, topic_id: bytes) -> bool:
         return topic_id != ZERO_UUID and topic_id not in self._consumers.image.topics_by_id
 
-    def _is_expired(self, offset: Offset, since_ms: int, wall_ms: int) -> bool:
+    def _is_expired(self, offset: OffsetAndMetadata, since_ms: int, wall_ms: int) -> bool:
         if offset.expires_ms != records.NO_EXPIRY:
             return wall_ms >= offset.expires_ms
         base_ms = since_ms if since_ms >= 0 else offset.committed_ms

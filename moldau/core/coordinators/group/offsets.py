@@ -13,22 +13,29 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from moldau.core.base.errors import CorruptData
-from moldau.core.coordinators.group.records import OFFSET_TYPE, Offset, OffsetKey, offset_key, parse_key, parse_offset
-from moldau.core.coordinators.shard import StoredRecord
+from moldau.core.coordinators.group.records import (
+    OFFSET_TYPE,
+    OffsetAndMetadata,
+    OffsetKey,
+    offset_key,
+    parse_key,
+    parse_offset,
+)
+from moldau.core.coordinators.shard import CoordinatorRecord
 
 log = logging.getLogger("moldau.groups")
 
 TopicPartitionKey = tuple[str, int]
 
 
-class _Place(NamedTuple):
+class _OffsetSlot(NamedTuple):
     """Where the value of a key lives."""
 
     offsets: dict[TopicPartitionKey, bytes]
     partition: TopicPartitionKey
 
 
-class _Held(NamedTuple):
+class _PendingOffset(NamedTuple):
     """A pending transactional offset: its sequence number, its value, and whether a later commit supersedes it."""
 
     number: int
@@ -36,7 +43,7 @@ class _Held(NamedTuple):
     superseded: bool = False
 
 
-class Offsets:
+class OffsetStore:
     """Offsets by group, topic and partition."""
 
     __slots__ = ("_count", "_groups", "_keys", "_pending", "_places")
@@ -44,9 +51,9 @@ class Offsets:
     def __init__(self) -> None:
         # Invariant: no group has an empty dictionary here.
         self._groups: dict[str, dict[TopicPartitionKey, bytes]] = {}
-        self._places: dict[bytes, _Place] = {}
+        self._places: dict[bytes, _OffsetSlot] = {}
         # Offsets of open transactions, by group, key and producer id. Invariant: no inner dictionary is empty.
-        self._pending: dict[str, dict[OffsetKey, dict[int, _Held]]] = {}
+        self._pending: dict[str, dict[OffsetKey, dict[int, _PendingOffset]]] = {}
         self._keys: dict[int, dict[OffsetKey, None]] = {}  # producer id -> its keys in `_pending`
         self._count = 0  # the last sequence number of a pending offset
 
@@ -70,7 +77,7 @@ class Offsets:
         offsets = self._groups.setdefault(key.group_id, {})
         partition = (key.topic, key.partition)
         offsets[partition] = value
-        self._places[offset_key(key)] = _Place(offsets, partition)
+        self._places[offset_key(key)] = _OffsetSlot(offsets, partition)
 
     def remove(self, key: OffsetKey) -> None:
         """Delete an offset, including pending transactional ones."""
@@ -87,7 +94,7 @@ class Offsets:
     def hold(self, producer_id: int, key: OffsetKey, value: bytes | None) -> None:
         """Add a pending offset (None: a pending deletion) to a producer's transaction."""
         self._count += 1
-        self._pending.setdefault(key.group_id, {}).setdefault(key, {})[producer_id] = _Held(self._count, value)
+        self._pending.setdefault(key.group_id, {}).setdefault(key, {})[producer_id] = _PendingOffset(self._count, value)
         self._keys.setdefault(producer_id, {})[key] = None
 
     def release(self, producer_id: int, *, commits: bool = True) -> dict[OffsetKey, bytes | None]:
@@ -99,10 +106,10 @@ class Offsets:
             self._supersede(key, each.number)
         return {key: each.value for key, each in held.items() if not each.superseded}
 
-    def _holders(self, key: OffsetKey) -> dict[int, _Held]:
+    def _holders(self, key: OffsetKey) -> dict[int, _PendingOffset]:
         return self._pending.get(key.group_id, {}).get(key, {})
 
-    def _take_held(self, producer_id: int, key: OffsetKey) -> _Held:
+    def _take_held(self, producer_id: int, key: OffsetKey) -> _PendingOffset:
         of_group = self._pending[key.group_id]
         held = of_group[key].pop(producer_id)
         if not of_group[key]:
@@ -141,7 +148,7 @@ class Offsets:
         """Whether the group has any committed offset."""
         return group_id in self._groups
 
-    def get(self, group_id: str, topic: str, partition: int) -> Offset | None:
+    def get(self, group_id: str, topic: str, partition: int) -> OffsetAndMetadata | None:
         value = self._groups.get(group_id, {}).get((topic, partition))
         return None if value is None else _read(group_id, topic, partition, value)
 
@@ -149,20 +156,20 @@ class Offsets:
         """The partitions for which the group has offsets."""
         return list(self._groups.get(group_id, ()))
 
-    def of_group(self, group_id: str) -> Iterator[tuple[str, int, Offset]]:
+    def of_group(self, group_id: str) -> Iterator[tuple[str, int, OffsetAndMetadata]]:
         """All offsets of a group, as (topic, partition, offset)."""
         for (topic, partition), value in self._groups.get(group_id, {}).items():
             offset = _read(group_id, topic, partition, value)
             if offset is not None:
                 yield topic, partition, offset
 
-    def tombstones_of_group(self, group_id: str) -> list[StoredRecord]:
+    def tombstones_of_group(self, group_id: str) -> list[CoordinatorRecord]:
         """The tombstones for all offsets of a group."""
         keys = {OffsetKey(group_id, *partition) for partition in self._groups.get(group_id, ())}
         keys.update(self._pending.get(group_id, ()))
-        return [StoredRecord(offset_key(key), None) for key in sorted(keys)]
+        return [CoordinatorRecord(offset_key(key), None) for key in sorted(keys)]
 
-    def tombstones_of_topics(self, topics: frozenset[str]) -> list[StoredRecord]:
+    def tombstones_of_topics(self, topics: frozenset[str]) -> list[CoordinatorRecord]:
         """The tombstones for all offsets of these topics, in all groups."""
         keys = {
             OffsetKey(group_id, topic, partition)
@@ -171,10 +178,10 @@ class Offsets:
             if topic in topics
         }
         keys.update(key for of_group in self._pending.values() for key in of_group if key.topic in topics)
-        return [StoredRecord(offset_key(key), None) for key in sorted(keys)]
+        return [CoordinatorRecord(offset_key(key), None) for key in sorted(keys)]
 
 
-def _read(group_id: str, topic: str, partition: int, value: bytes) -> Offset | None:
+def _read(group_id: str, topic: str, partition: int, value: bytes) -> OffsetAndMetadata | None:
     try:
         return parse_offset(value)
     except CorruptData as error:

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.base.ids import ZERO_UUID
-from moldau.core.coordinators.shard import StoredRecord
+from moldau.core.coordinators.shard import CoordinatorRecord
 from moldau.core.protocol import codec
 from moldau.core.protocol.stored.groups import (
     GroupMetadataKey,
@@ -49,7 +49,7 @@ class GroupKey(NamedTuple):
     group_id: str
 
 
-class Offset(NamedTuple):
+class OffsetAndMetadata(NamedTuple):
     """A committed offset. Times are wall-clock milliseconds; `expires_ms` -1 means the broker's retention."""
 
     offset: int
@@ -65,15 +65,15 @@ def group_key(group_id: str) -> bytes:
     return _GROUP_KEY_PREFIX + codec.encoder(GroupMetadataKey, 0)(GroupMetadataKey(group=group_id))
 
 
-def group_metadata(group_id: str, value: GroupMetadataValue) -> StoredRecord:
+def group_metadata(group_id: str, value: GroupMetadataValue) -> CoordinatorRecord:
     """A generation of a group."""
-    return StoredRecord(
+    return CoordinatorRecord(
         group_key(group_id), _GROUP_VALUE_PREFIX + codec.encoder(GroupMetadataValue, GROUP_VALUE_VERSION)(value)
     )
 
 
-def group_tombstone(group_id: str) -> StoredRecord:
-    return StoredRecord(group_key(group_id), None)
+def group_tombstone(group_id: str) -> CoordinatorRecord:
+    return CoordinatorRecord(group_key(group_id), None)
 
 
 def offset_key(key: OffsetKey) -> bytes:
@@ -81,7 +81,7 @@ def offset_key(key: OffsetKey) -> bytes:
     return _OFFSET_KEY_PREFIX + codec.encoder(OffsetCommitKey, 0)(message)
 
 
-def offset_value(offset: Offset) -> bytes:
+def offset_value(offset: OffsetAndMetadata) -> bytes:
     """Encode an offset. Only version 1 has an expiry time, and only version 4 a topic id."""
     version = OFFSET_VALUE_VERSION if offset.expires_ms == NO_EXPIRY else OFFSET_VALUE_VERSION_WITH_EXPIRY
     message = OffsetCommitValue(
@@ -114,12 +114,12 @@ def parse_group(value: bytes) -> GroupMetadataValue:
     return codec.decoder(GroupMetadataValue, version)(value, 2, len(value))[0]
 
 
-def parse_offset(value: bytes) -> Offset:
+def parse_offset(value: bytes) -> OffsetAndMetadata:
     """Decode an offset value. Raises CorruptData."""
     version = _leading_int16(value)
     _check_version(version)
     message, _ = codec.decoder(OffsetCommitValue, version)(value, 2, len(value))
-    return Offset(
+    return OffsetAndMetadata(
         message.offset,
         message.leader_epoch,
         message.metadata,

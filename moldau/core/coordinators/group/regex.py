@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from moldau.core.base.errors import ErrorCode, KafkaError
-from moldau.core.coordinators.group.regex_automaton import Table
+from moldau.core.coordinators.group.regex_automaton import Dfa
 from moldau.core.coordinators.group.regex_syntax import BadPattern, parse
 
 
@@ -23,10 +23,10 @@ class InvalidPattern(KafkaError):
         super().__init__(ErrorCode.INVALID_REGULAR_EXPRESSION, reason)
 
 
-def matching_topics(pattern: str, topics: Iterable[str]) -> frozenset[str]:
+def matching_names(pattern: str, topics: Iterable[str]) -> frozenset[str]:
     """The names that match as a whole. Raises InvalidPattern."""
     try:
-        matches = Table(parse(pattern)).matches
+        matches = Dfa(parse(pattern)).matches
     except BadPattern as error:
         raise InvalidPattern(f"SubscribedTopicRegex `{pattern}` is not a valid regular expression: {error}.") from None
     return frozenset(filter(matches, topics))

@@ -9,13 +9,13 @@ from __future__ import annotations
 from moldau.core.coordinators.group.regex_syntax import (
     ASCII,
     WORD,
+    Alternation,
+    Assertion,
     BadPattern,
-    Border,
-    Chars,
-    Choice,
-    Node,
-    Repeat,
-    Sequence,
+    CharSet,
+    Concatenation,
+    RegexNode,
+    Repetition,
 )
 
 # Limits per pattern: NFA states with repetitions expanded, and steps of compilation.
@@ -32,12 +32,12 @@ _WORD, _OTHER, _EDGE = "word", "other", "edge"
 _NOWHERE = -1
 
 
-class Table:
+class Dfa:
     """Matches whole names."""
 
-    def __init__(self, tree: Node) -> None:
+    def __init__(self, tree: RegexNode) -> None:
         """Raises BadPattern if the pattern exceeds a limit."""
-        rows = _Rows(_Places(tree))
+        rows = _DfaBuilder(_Nfa(tree))
         self._rows = rows.rows
         self._accepting = rows.accepting
         self._columns = rows.columns
@@ -52,10 +52,10 @@ class Table:
         return self._accepting[row]
 
 
-class _Places:
+class _Nfa:
     """The NFA. Each place is a bit, and has a character set or an assertion, and its successors."""
 
-    def __init__(self, tree: Node) -> None:
+    def __init__(self, tree: RegexNode) -> None:
         self.effort = 0
         self.reads: list[int] = [0]
         self.forks: dict[int, str] = {}
@@ -79,25 +79,25 @@ class _Places:
         self.forks[place] = kind
         return place
 
-    def _enter(self, node: Node, after: int) -> int:
+    def _enter(self, node: RegexNode, after: int) -> int:
         """Add the places of `node`, followed by the places `after`, and return its start places."""
         self.spend(1)
-        if isinstance(node, Chars):
+        if isinstance(node, CharSet):
             return self._place(node.mask, after)
-        if isinstance(node, Border):
+        if isinstance(node, Assertion):
             return self._fork(node.kind, after)
-        if isinstance(node, Sequence):
+        if isinstance(node, Concatenation):
             for part in reversed(node.parts):
                 after = self._enter(part, after)
             return after
-        if isinstance(node, Choice):
+        if isinstance(node, Alternation):
             begins = 0
             for option in node.options:
                 begins |= self._enter(option, after)
             return begins
         return self._repeat(node, after)
 
-    def _repeat(self, node: Repeat, after: int) -> int:
+    def _repeat(self, node: Repetition, after: int) -> int:
         least = node.least
         if node.most is None:
             again = self._fork("always", after)
@@ -114,10 +114,10 @@ class _Places:
         return after
 
 
-class _Rows:
+class _DfaBuilder:
     """Subset construction: one row for each set of places that a prefix of some name reaches."""
 
-    def __init__(self, places: _Places) -> None:
+    def __init__(self, places: _Nfa) -> None:
         self._places = places
         self._always = sum(place for place, kind in places.forks.items() if kind == "always")
         self._passable = {

@@ -28,37 +28,37 @@ class BadPattern(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class Chars:
+class CharSet:
     """One character out of a set."""
 
     mask: int
 
 
 @dataclass(frozen=True, slots=True)
-class Border:
+class Assertion:
     """A zero-width assertion: `start`, `end`, `word` (a word boundary) or `inside` (no word boundary)."""
 
     kind: str
 
 
 @dataclass(frozen=True, slots=True)
-class Sequence:
-    parts: tuple[Node, ...]
+class Concatenation:
+    parts: tuple[RegexNode, ...]
 
 
 @dataclass(frozen=True, slots=True)
-class Choice:
-    options: tuple[Node, ...]
+class Alternation:
+    options: tuple[RegexNode, ...]
 
 
 @dataclass(frozen=True, slots=True)
-class Repeat:
-    part: Node
+class Repetition:
+    part: RegexNode
     least: int
     most: int | None
 
 
-Node: TypeAlias = Chars | Border | Sequence | Choice | Repeat
+RegexNode: TypeAlias = CharSet | Assertion | Concatenation | Alternation | Repetition
 
 
 def _mask(holds: Callable[[str], bool]) -> int:
@@ -115,11 +115,11 @@ _GROUP_NAME = re.compile(r"\?P?<([0-9A-Za-z_]+)>")
 _GROUP_FLAGS = re.compile(r"\?([imsU]*)(?:-([imsU]+))?([:)])")
 
 
-def parse(pattern: str) -> Node:
+def parse(pattern: str) -> RegexNode:
     """The tree of a pattern. Raises BadPattern."""
     if len(pattern) > LENGTH_MAX:
         raise BadPattern(f"it is longer than {LENGTH_MAX} characters")
-    parser = _Parser(pattern)
+    parser = _RegexParser(pattern)
     node = parser.choice()
     if not parser.at_end():
         raise BadPattern("unexpected )")
@@ -132,7 +132,7 @@ def _count(digits: str) -> int:
     return int(digits)
 
 
-class _Parser:
+class _RegexParser:
     """Recursive descent. `m`, `s` and `U` among the flags make no difference to whole names; `i` does."""
 
     def __init__(self, pattern: str) -> None:
@@ -145,11 +145,11 @@ class _Parser:
     def at_end(self) -> bool:
         return self._at >= len(self._text)
 
-    def choice(self) -> Node:
+    def choice(self) -> RegexNode:
         options = [self._sequence()]
         while self._take("|"):
             options.append(self._sequence())
-        return options[0] if len(options) == 1 else Choice(tuple(options))
+        return options[0] if len(options) == 1 else Alternation(tuple(options))
 
     def _take(self, expected: str) -> bool:
         """Consume `expected` if it comes next."""
@@ -170,8 +170,8 @@ class _Parser:
         self._at += 1
         return self._text[self._at - 1]
 
-    def _sequence(self) -> Node:
-        parts: list[Node] = []
+    def _sequence(self) -> RegexNode:
+        parts: list[RegexNode] = []
         repeated = False
         while not self.at_end() and self._text[self._at] not in "|)":
             counts = self._counts()
@@ -183,9 +183,9 @@ class _Parser:
                 raise BadPattern("missing argument to repetition operator")
             if repeated:
                 raise BadPattern("invalid nested repetition operator")
-            parts[-1] = Repeat(parts[-1], *counts)
+            parts[-1] = Repetition(parts[-1], *counts)
             repeated = True
-        return parts[0] if len(parts) == 1 else Sequence(tuple(parts))
+        return parts[0] if len(parts) == 1 else Concatenation(tuple(parts))
 
     def _counts(self) -> tuple[int, int | None] | None:
         """Parse a repetition operator, if one comes next."""
@@ -206,7 +206,7 @@ class _Parser:
         self._take("?")  # greediness does not matter for a full match
         return counts
 
-    def _parts(self) -> list[Node]:
+    def _parts(self) -> list[RegexNode]:
         """Parse one atom: usually one node, none for a change of flags, several for a quotation."""
         if self._take("("):
             return self._group()
@@ -214,24 +214,24 @@ class _Parser:
             end = self._text.find("\\E", self._at)
             quoted = self._text[self._at :] if end < 0 else self._text[self._at : end]
             self._at = len(self._text) if end < 0 else end + 2
-            return [Chars(self._between(ord(character), ord(character))) for character in quoted]
+            return [CharSet(self._between(ord(character), ord(character))) for character in quoted]
         if self._take("["):
-            return [Chars(self._class())]
+            return [CharSet(self._class())]
         character = self._next("")
         if character == ".":
-            return [Chars(ANYTHING)]
+            return [CharSet(ANYTHING)]
         if character in "^$":
-            return [Border("start" if character == "^" else "end")]
+            return [Assertion("start" if character == "^" else "end")]
         if character == "\\" and not self.at_end() and self._text[self._at] in _BORDERS:
-            return [Border(_BORDERS[self._next("")])]
+            return [Assertion(_BORDERS[self._next("")])]
         self._at -= 1
         mask = self._set()
         if mask is None:
             code = self._code()
             mask = self._between(code, code)
-        return [Chars(mask)]
+        return [CharSet(mask)]
 
-    def _group(self) -> list[Node]:
+    def _group(self) -> list[RegexNode]:
         outside = self._fold
         if self._text.startswith("?", self._at):
             name = self._match(_GROUP_NAME)

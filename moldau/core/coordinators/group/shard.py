@@ -13,39 +13,39 @@ from moldau.core.base.errors import CorruptData, ErrorCode
 from moldau.core.base.ids import ZERO_UUID
 from moldau.core.base.options import LONG_MAX
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.batches import TransactionEnd, read, read_plain, transaction_end
+from moldau.core.coordinators.batches import ControlRecordType, read, read_plain, transaction_end
 from moldau.core.coordinators.group import records
 from moldau.core.coordinators.group.asks import (
     NO_MEMBER,
-    OTHER_KIND,
-    Commit,
-    DescribedGroup,
+    WRONG_GROUP_TYPE,
+    ClassicGroupDescription,
     FetchedOffset,
     FetchedTopic,
-    Join,
-    JoinAnswer,
-    Leaver,
-    Left,
-    ListedGroup,
-    Reader,
-    Sync,
-    WantedOffsets,
+    GroupOverview,
+    JoinParams,
+    JoinResult,
+    LeaveResult,
+    LeavingMember,
+    OffsetCommitParams,
+    OffsetFetchCaller,
+    RequestedPartitions,
+    SyncParams,
 )
 from moldau.core.coordinators.group.classic import ClassicGroup, TimerKey, TimerKind
 from moldau.core.coordinators.group.config import GroupConfig
-from moldau.core.coordinators.group.consumer.asks import ConsumerHeartbeat
-from moldau.core.coordinators.group.consumer.groups import ConsumerGroups, World
+from moldau.core.coordinators.group.consumer.asks import ConsumerHeartbeatParams
+from moldau.core.coordinators.group.consumer.groups import ConsumerGroupManager, GroupEnvironment
 from moldau.core.coordinators.group.consumer.migration import tombstones
-from moldau.core.coordinators.group.consumer.records import Change
+from moldau.core.coordinators.group.consumer.records import ConsumerGroupChange
 from moldau.core.coordinators.group.consumer.records import parse as parse_change
 from moldau.core.coordinators.group.offset_expiry import OffsetExpiry
-from moldau.core.coordinators.group.offsets import Offsets
-from moldau.core.coordinators.group.records import GroupKey, Offset, OffsetKey
-from moldau.core.coordinators.group.states import GroupState
+from moldau.core.coordinators.group.offsets import OffsetStore
+from moldau.core.coordinators.group.records import GroupKey, OffsetAndMetadata, OffsetKey
+from moldau.core.coordinators.group.states import ClassicGroupState
 from moldau.core.coordinators.group.subscription import CONSUMER, subscribed_topics
-from moldau.core.coordinators.group.views import described, listed
-from moldau.core.coordinators.shard import Decision, Moment, StoredRecord
-from moldau.core.coordinators.timers import Timers
+from moldau.core.coordinators.group.views import describe_classic_group, group_overview
+from moldau.core.coordinators.shard import ClockReading, CoordinatorRecord, CoordinatorResult
+from moldau.core.coordinators.timers import CoordinatorTimers
 
 log = logging.getLogger("moldau.groups")
 
@@ -59,28 +59,30 @@ class GroupShard:
 
     __slots__ = ("_config", "_expiry", "_new_uuid", "_timers", "consumers", "groups", "offsets")
 
-    def __init__(self, config: GroupConfig, new_uuid: Callable[[], str], world: World | None = None) -> None:
+    def __init__(self, config: GroupConfig, new_uuid: Callable[[], str], world: GroupEnvironment | None = None) -> None:
         self.groups: dict[str, ClassicGroup] = {}
-        self.offsets = Offsets()
+        self.offsets = OffsetStore()
         self._config = config
         self._new_uuid = new_uuid
-        self._timers: Timers[TimerKey] = Timers()
-        self.consumers = ConsumerGroups(config, world or World(), self._timers, new_uuid)
+        self._timers: CoordinatorTimers[TimerKey] = CoordinatorTimers()
+        self.consumers = ConsumerGroupManager(config, world or GroupEnvironment(), self._timers, new_uuid)
         self._expiry = OffsetExpiry(self.groups, self.consumers, self.offsets, config)
 
     # Members
 
-    def create(self, group_id: str, now: Moment) -> Decision:
+    def create(self, group_id: str, now: ClockReading) -> CoordinatorResult:
         """Create a classic group if needed, so that the following join is decided against it."""
         consumers = self.consumers.by_id.get(group_id)
         if group_id in self.groups or (consumers is not None and consumers.subscriptions):
-            return Decision()
+            return CoordinatorResult()
         # An empty KIP-848 group is replaced.
-        return Decision([*(tombstones(consumers) if consumers else []), self._new_group(group_id).created(now)])
+        return CoordinatorResult(
+            [*(tombstones(consumers) if consumers else []), self._new_group(group_id).created(now)]
+        )
 
-    def join(self, request: Join, waiter: Waiter, now: Moment) -> Decision:
+    def join(self, request: JoinParams, waiter: Waiter, now: ClockReading) -> CoordinatorResult:
         """Handle JoinGroup, after `create`."""
-        out = Decision()
+        out = CoordinatorResult()
         group = self.groups.get(request.group_id)
         if group is None and request.group_id in self.consumers.by_id:
             out.reply(waiter, self.consumers.join(request, now, out))
@@ -88,14 +90,14 @@ class GroupShard:
             # `create` runs for every valid new member, so without a member id the protocols were invalid.
             is_new = request.member_id == NO_MEMBER
             error = ErrorCode.INCONSISTENT_GROUP_PROTOCOL if is_new else ErrorCode.UNKNOWN_MEMBER_ID
-            out.reply(waiter, JoinAnswer(error=error, member_id=request.member_id))
+            out.reply(waiter, JoinResult(error=error, member_id=request.member_id))
         else:
             group.join(request, waiter, now, out)
         return out
 
-    def sync(self, request: Sync, waiter: Waiter, now: Moment) -> Decision:
+    def sync(self, request: SyncParams, waiter: Waiter, now: ClockReading) -> CoordinatorResult:
         """Handle SyncGroup."""
-        out = Decision()
+        out = CoordinatorResult()
         group = self.groups.get(request.group_id)
         if group is None and request.group_id in self.consumers.by_id:
             self.consumers.sync(request, waiter, now, out)
@@ -106,10 +108,10 @@ class GroupShard:
         return out
 
     def heartbeat(
-        self, group_id: str, member_id: str, instance_id: str | None, generation: int, waiter: Waiter, now: Moment
-    ) -> Decision:
+        self, group_id: str, member_id: str, instance_id: str | None, generation: int, waiter: Waiter, now: ClockReading
+    ) -> CoordinatorResult:
         """Handle Heartbeat. Replies with an ErrorCode."""
-        out = Decision()
+        out = CoordinatorResult()
         group = self.groups.get(group_id)
         if group is None and group_id in self.consumers.by_id:
             out.reply(waiter, self.consumers.classic_heartbeat(group_id, member_id, instance_id, generation, now))
@@ -119,29 +121,35 @@ class GroupShard:
             out.reply(waiter, group.heartbeat(member_id, instance_id, generation, now))
         return out
 
-    def leave(self, group_id: str, leavers: list[Leaver], waiter: Waiter, now: Moment) -> Decision:
+    def leave(
+        self, group_id: str, leavers: list[LeavingMember], waiter: Waiter, now: ClockReading
+    ) -> CoordinatorResult:
         """Handle LeaveGroup. Replies with a `LeaveResult` per member, in order."""
-        out = Decision()
+        out = CoordinatorResult()
         group = self.groups.get(group_id)
         if group is None and group_id in self.consumers.by_id:
             out.reply(waiter, self.consumers.leave(group_id, leavers, now, out))
         elif group is None:
-            out.reply(waiter, [Left(who.member_id, who.instance_id, ErrorCode.UNKNOWN_MEMBER_ID) for who in leavers])
+            out.reply(
+                waiter, [LeaveResult(who.member_id, who.instance_id, ErrorCode.UNKNOWN_MEMBER_ID) for who in leavers]
+            )
         else:
             out.reply(waiter, group.leave(leavers, now, out))
         return out
 
-    def consumer_heartbeat(self, request: ConsumerHeartbeat, waiter: Waiter, now: Moment) -> Decision:
+    def consumer_heartbeat(
+        self, request: ConsumerHeartbeatParams, waiter: Waiter, now: ClockReading
+    ) -> CoordinatorResult:
         """Handle ConsumerGroupHeartbeat. Replies with a `ConsumerHeartbeatResult`."""
-        out = Decision()
+        out = CoordinatorResult()
         out.reply(waiter, self.consumers.heartbeat(request, self.groups.get(request.group_id), now, out))
         return out
 
     # Offsets
 
-    def commit(self, request: Commit, waiter: Waiter, now: Moment) -> Decision:
+    def commit(self, request: OffsetCommitParams, waiter: Waiter, now: ClockReading) -> CoordinatorResult:
         """Handle OffsetCommit. Replies with an ErrorCode per offset."""
-        out = Decision(only_records=True)
+        out = CoordinatorResult(only_records=True)
         error = self._check_commit(request, now)
         if error is not ErrorCode.NONE:
             out.reply(waiter, error)
@@ -157,14 +165,14 @@ class GroupShard:
                 continue
             errors.append(ErrorCode.NONE)
             key = OffsetKey(request.group_id, wanted.topic, wanted.partition)
-            offset = Offset(
+            offset = OffsetAndMetadata(
                 wanted.offset, wanted.leader_epoch, wanted.metadata, now.wall_ms, expires_ms, wanted.topic_id
             )
-            out.records.append(StoredRecord(records.offset_key(key), records.offset_value(offset)))
+            out.records.append(CoordinatorRecord(records.offset_key(key), records.offset_value(offset)))
         out.reply(waiter, errors)
         return out
 
-    def _check_commit(self, request: Commit, now: Moment) -> ErrorCode:
+    def _check_commit(self, request: OffsetCommitParams, now: ClockReading) -> ErrorCode:
         if request.transactional and (request.generation, request.member_id, request.instance_id) == (
             -1,
             NO_MEMBER,
@@ -187,10 +195,10 @@ class GroupShard:
         return error
 
     def fetch(
-        self, reader: Reader, topics: list[WantedOffsets] | None, require_stable: bool, waiter: Waiter
-    ) -> Decision:
+        self, reader: OffsetFetchCaller, topics: list[RequestedPartitions] | None, require_stable: bool, waiter: Waiter
+    ) -> CoordinatorResult:
         """Handle OffsetFetch, of all topics if `topics` is None. Replies with a list of `FetchedTopic`."""
-        out = Decision(after_commit=True)
+        out = CoordinatorResult(after_commit=True)
         group_id = reader.group_id
         if group_id in self.consumers.by_id:
             error = self.consumers.check_fetch(*reader)
@@ -199,14 +207,14 @@ class GroupShard:
                 return out
         if topics is None:
             names = dict.fromkeys(topic for topic, _, _ in self.offsets.of_group(group_id))
-            wanted = {name: WantedOffsets(name, ZERO_UUID, []) for name in names}
+            wanted = {name: RequestedPartitions(name, ZERO_UUID, []) for name in names}
             for topic, partition, _ in self.offsets.of_group(group_id):
                 wanted[topic].partitions.append(partition)
             topics = list(wanted.values())
         out.reply(waiter, [self._fetch_topic(group_id, topic, require_stable) for topic in topics])
         return out
 
-    def _fetch_topic(self, group_id: str, wanted: WantedOffsets, require_stable: bool) -> FetchedTopic:
+    def _fetch_topic(self, group_id: str, wanted: RequestedPartitions, require_stable: bool) -> FetchedTopic:
         fetched = []
         for partition in wanted.partitions:
             if require_stable and self.offsets.is_pending(OffsetKey(group_id, wanted.topic, partition)):
@@ -219,19 +227,19 @@ class GroupShard:
                 fetched.append(FetchedOffset(partition, offset.offset, offset.leader_epoch, offset.metadata))
         return FetchedTopic(wanted.topic, wanted.topic_id, tuple(fetched))
 
-    def forget_topics(self, topics: frozenset[str]) -> Decision:
+    def forget_topics(self, topics: frozenset[str]) -> CoordinatorResult:
         """Delete the offsets of deleted topics."""
-        return Decision(self.offsets.tombstones_of_topics(topics))
+        return CoordinatorResult(self.offsets.tombstones_of_topics(topics))
 
     # Deleting
 
-    def delete_group(self, group_id: str, waiter: Waiter) -> Decision:
+    def delete_group(self, group_id: str, waiter: Waiter) -> CoordinatorResult:
         """Delete an empty group and its offsets. Replies with an ErrorCode."""
-        out = Decision(after_commit=True)  # errors wait too: they may rest on an uncommitted deletion
+        out = CoordinatorResult(after_commit=True)  # errors wait too: they may rest on an uncommitted deletion
         group, consumers = self.groups.get(group_id), self.consumers.by_id.get(group_id)
         if group is None and consumers is None:
             out.reply(waiter, ErrorCode.GROUP_ID_NOT_FOUND)
-        elif consumers.subscriptions if consumers is not None else group and group.state is not GroupState.EMPTY:
+        elif consumers.subscriptions if consumers is not None else group and group.state is not ClassicGroupState.EMPTY:
             out.reply(waiter, ErrorCode.NON_EMPTY_GROUP)
         else:
             out.records += self.offsets.tombstones_of_group(group_id)
@@ -239,15 +247,15 @@ class GroupShard:
             out.reply(waiter, ErrorCode.NONE)
         return out
 
-    def delete_offsets(self, group_id: str, topics: list[tuple[str, list[int]]], waiter: Waiter) -> Decision:
+    def delete_offsets(self, group_id: str, topics: list[tuple[str, list[int]]], waiter: Waiter) -> CoordinatorResult:
         """Delete offsets of topics that the group does not subscribe to. Replies with an ErrorCode per topic."""
-        out = Decision(after_commit=True)
+        out = CoordinatorResult(after_commit=True)
         group, consumers = self.groups.get(group_id), self.consumers.by_id.get(group_id)
         if group is None and consumers is None:
             out.reply(waiter, ErrorCode.GROUP_ID_NOT_FOUND)
             return out
         consumes = group is None or group.protocol_type == CONSUMER
-        if group is not None and group.state is not GroupState.EMPTY and not consumes:
+        if group is not None and group.state is not ClassicGroupState.EMPTY and not consumes:
             out.reply(waiter, ErrorCode.NON_EMPTY_GROUP)  # the subscriptions of its members are unknown
             return out
         read = subscribed_topics(group) if group is not None else consumers.topics() if consumers is not None else None
@@ -258,32 +266,34 @@ class GroupShard:
             errors.append(ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC if is_read else ErrorCode.NONE)
             if not is_read:
                 doomed.update(dict.fromkeys(OffsetKey(group_id, topic, partition) for partition in partitions))
-        out.records += [StoredRecord(records.offset_key(key), None) for key in doomed if self.offsets.has(key)]
+        out.records += [CoordinatorRecord(records.offset_key(key), None) for key in doomed if self.offsets.has(key)]
         out.reply(waiter, errors)
         return out
 
     # Describing
 
-    def describe(self, group_id: str, waiter: Waiter) -> Decision:
+    def describe(self, group_id: str, waiter: Waiter) -> CoordinatorResult:
         """Replies with a `ClassicGroupDescription`, GROUP_ID_NOT_FOUND or WRONG_GROUP_TYPE."""
-        out = Decision(after_commit=True)
+        out = CoordinatorResult(after_commit=True)
         group = self.groups.get(group_id)
-        error = OTHER_KIND if group_id in self.consumers.by_id else ErrorCode.GROUP_ID_NOT_FOUND
-        answer: DescribedGroup | ErrorCode = error if group is None else described(group)
+        error = WRONG_GROUP_TYPE if group_id in self.consumers.by_id else ErrorCode.GROUP_ID_NOT_FOUND
+        answer: ClassicGroupDescription | ErrorCode = error if group is None else describe_classic_group(group)
         out.reply(waiter, answer)
         return out
 
-    def describe_consumers(self, group_id: str, waiter: Waiter) -> Decision:
+    def describe_consumers(self, group_id: str, waiter: Waiter) -> CoordinatorResult:
         """Replies with a `ConsumerGroupDescription`, GROUP_ID_NOT_FOUND or WRONG_GROUP_TYPE."""
-        out = Decision(after_commit=True)
-        error = OTHER_KIND if group_id in self.groups else ErrorCode.GROUP_ID_NOT_FOUND
+        out = CoordinatorResult(after_commit=True)
+        error = WRONG_GROUP_TYPE if group_id in self.groups else ErrorCode.GROUP_ID_NOT_FOUND
         out.reply(waiter, self.consumers.describe(group_id) or error)
         return out
 
-    def list_groups(self, waiter: Waiter) -> Decision:
+    def list_groups(self, waiter: Waiter) -> CoordinatorResult:
         """Replies with a list of `GroupOverview`."""
-        out = Decision(after_commit=True)
-        groups: list[ListedGroup] = [listed(group) for group in self.groups.values()] + self.consumers.listed()
+        out = CoordinatorResult(after_commit=True)
+        groups: list[GroupOverview] = [
+            group_overview(group) for group in self.groups.values()
+        ] + self.consumers.listed()
         out.reply(waiter, groups)
         return out
 
@@ -293,12 +303,12 @@ class GroupShard:
         """When the next timer is due, on the monotonic clock."""
         return self._timers.next_deadline_ms()
 
-    def expire(self, now: Moment) -> Decision | None:
+    def expire(self, now: ClockReading) -> CoordinatorResult | None:
         """Run one due timer; None if none is due."""
         key = self._timers.pop_due(now.monotonic_ms)
         if key is None:
             return None
-        out = Decision()
+        out = CoordinatorResult()
         kind, group_id, member_id = key
         if kind is TimerKind.OFFSETS:
             self._timers.set(_OFFSETS_TIMER, now.monotonic_ms + self._expiry.step(now.wall_ms, out))
@@ -324,7 +334,7 @@ class GroupShard:
         overwrite = self.offsets.overwrite
         for key, value in pairs:
             if value is None or not overwrite(key, value):
-                self._replay_or_report(StoredRecord(key, value))
+                self._replay_or_report(CoordinatorRecord(key, value))
         return len(pairs)
 
     def _load_special(self, batch: bytes) -> int:
@@ -339,10 +349,10 @@ class GroupShard:
             if contents.is_transactional:
                 self._hold(contents.producer_id, key, value)
             else:
-                self._replay_or_report(StoredRecord(key, value))
+                self._replay_or_report(CoordinatorRecord(key, value))
         return len(contents.pairs)
 
-    def replay(self, record: StoredRecord) -> None:
+    def replay(self, record: CoordinatorRecord) -> None:
         """Apply one record. Raises CorruptData."""
         if record.value is not None and self.offsets.overwrite(record.key, record.value):
             return
@@ -354,9 +364,9 @@ class GroupShard:
         elif (change := parse_change(record)) is not None:
             self._replay_consumers(change)
 
-    def loaded(self, now: Moment) -> Decision:
+    def loaded(self, now: ClockReading) -> CoordinatorResult:
         """Loading is complete: restart all sessions."""
-        out = Decision()
+        out = CoordinatorResult()
         for group in self.groups.values():
             group.loaded(now, out)
         self.consumers.loaded(now)
@@ -367,7 +377,7 @@ class GroupShard:
         """The shard is being unloaded; return the waiting requests."""
         return [waiter for group in self.groups.values() for waiter in group.unload()]
 
-    def _replay_or_report(self, record: StoredRecord) -> None:
+    def _replay_or_report(self, record: CoordinatorRecord) -> None:
         try:
             self.replay(record)
         except CorruptData as error:
@@ -389,7 +399,7 @@ class GroupShard:
         if self.offsets.has_group(group_id):
             self._ensure_group(group_id)  # its offsets can still be fetched
 
-    def _replay_consumers(self, change: Change) -> None:
+    def _replay_consumers(self, change: ConsumerGroupChange) -> None:
         group_id = change.group_id
         self.consumers.replay(change)
         if group_id in self.consumers.by_id:
@@ -408,10 +418,10 @@ class GroupShard:
             if parsed.group_id not in self.consumers.by_id:
                 self._ensure_group(parsed.group_id)
 
-    def _end_transaction(self, producer_id: int, end: TransactionEnd | None) -> None:
+    def _end_transaction(self, producer_id: int, end: ControlRecordType | None) -> None:
         if end is None:
             return
-        commits = end is TransactionEnd.COMMIT
+        commits = end is ControlRecordType.COMMIT
         for key, value in self.offsets.release(producer_id, commits=commits).items():
             self._replay_offset(key, value)
 

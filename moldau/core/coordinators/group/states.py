@@ -17,7 +17,7 @@ from enum import Enum
 from moldau.core.base.errors import InvariantBroken
 
 
-class GroupState(Enum):
+class ClassicGroupState(Enum):
     """Values are the names that clients see."""
 
     EMPTY = "Empty"
@@ -36,19 +36,23 @@ class ConsumerGroupState(Enum):
     STABLE = "Stable"
 
 
-NEXT: Mapping[GroupState, frozenset[GroupState]] = {
-    GroupState.EMPTY: frozenset({GroupState.PREPARING_REBALANCE, GroupState.DEAD}),
-    GroupState.PREPARING_REBALANCE: frozenset({GroupState.COMPLETING_REBALANCE, GroupState.EMPTY, GroupState.DEAD}),
-    GroupState.COMPLETING_REBALANCE: frozenset({GroupState.STABLE, GroupState.PREPARING_REBALANCE, GroupState.DEAD}),
-    GroupState.STABLE: frozenset({GroupState.PREPARING_REBALANCE, GroupState.DEAD}),
-    GroupState.DEAD: frozenset(),
+TRANSITIONS: Mapping[ClassicGroupState, frozenset[ClassicGroupState]] = {
+    ClassicGroupState.EMPTY: frozenset({ClassicGroupState.PREPARING_REBALANCE, ClassicGroupState.DEAD}),
+    ClassicGroupState.PREPARING_REBALANCE: frozenset(
+        {ClassicGroupState.COMPLETING_REBALANCE, ClassicGroupState.EMPTY, ClassicGroupState.DEAD}
+    ),
+    ClassicGroupState.COMPLETING_REBALANCE: frozenset(
+        {ClassicGroupState.STABLE, ClassicGroupState.PREPARING_REBALANCE, ClassicGroupState.DEAD}
+    ),
+    ClassicGroupState.STABLE: frozenset({ClassicGroupState.PREPARING_REBALANCE, ClassicGroupState.DEAD}),
+    ClassicGroupState.DEAD: frozenset(),
 }
 
 # The states that a group metadata record can hold. Replay may go directly from one to the other.
-RECORDED = frozenset({GroupState.EMPTY, GroupState.STABLE})
+RECORDED = frozenset({ClassicGroupState.EMPTY, ClassicGroupState.STABLE})
 
 
-def check_move(group_id: str, source: GroupState, target: GroupState) -> None:
+def check_transition(group_id: str, source: ClassicGroupState, target: ClassicGroupState) -> None:
     """Raise InvariantBroken for a transition that is not in the table."""
-    if target not in NEXT[source]:
+    if target not in TRANSITIONS[source]:
         raise InvariantBroken(f"group {group_id!r} cannot go from {source.value} to {target.value}")

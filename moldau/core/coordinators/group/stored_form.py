@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from moldau.core.coordinators.group.member import Member
-from moldau.core.coordinators.group.membership import Membership
+from moldau.core.coordinators.group.member import ClassicGroupMember
+from moldau.core.coordinators.group.membership import ClassicMembership
 from moldau.core.protocol.stored.groups import GroupMetadataValue, MemberMetadata
 
 
@@ -20,7 +20,7 @@ def empty(protocol_type: str | None, generation: int, wall_ms: int) -> GroupMeta
 
 
 def stable(
-    members: Membership,
+    members: ClassicMembership,
     assignments: dict[str, bytes],
     protocol_type: str | None,
     protocol: str | None,
@@ -47,7 +47,7 @@ def stable(
     return value
 
 
-def restore(members: Membership, value: GroupMetadataValue) -> list[str]:
+def restore(members: ClassicMembership, value: GroupMetadataValue) -> list[str]:
     """Replace `members` by those of the record, and return the ids of the removed ones.
 
     Live members hold more than the record (all their protocols, waiting requests). That is kept where it agrees.
@@ -62,13 +62,13 @@ def restore(members: Membership, value: GroupMetadataValue) -> list[str]:
     return gone
 
 
-def _restore_member(members: Membership, stored: MemberMetadata, protocol: str) -> None:
+def _restore_member(members: ClassicMembership, stored: MemberMetadata, protocol: str) -> None:
     offered = (protocol, stored.subscription)
     # Version 0 of the record has no rebalance timeout.
     rebalance_timeout_ms = stored.rebalance_timeout if stored.rebalance_timeout >= 0 else stored.session_timeout
     member = members.by_id.get(stored.member_id)
     if member is None:
-        member = Member(
+        member = ClassicGroupMember(
             member_id=stored.member_id,
             instance_id=stored.group_instance_id,
             client_id=stored.client_id,

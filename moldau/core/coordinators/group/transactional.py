@@ -10,27 +10,27 @@ from typing import Any
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.batches import build
-from moldau.core.coordinators.group.asks import Commit
+from moldau.core.coordinators.group.asks import OffsetCommitParams
 from moldau.core.coordinators.group.shard import GroupShard
-from moldau.core.coordinators.shard import Decision, Moment
-from moldau.core.protocol.batch import Producer
+from moldau.core.coordinators.shard import ClockReading, CoordinatorResult
+from moldau.core.protocol.batch import ProducerSequence
 
 NO_SEQUENCE = -1
 
 
 def commit(
-    shard: GroupShard, request: Commit, producer: tuple[int, int], waiter: Pending[Any], now: Moment
-) -> Decision:
+    shard: GroupShard, request: OffsetCommitParams, producer: tuple[int, int], waiter: Pending[Any], now: ClockReading
+) -> CoordinatorResult:
     """Like `GroupShard.commit`, for the transaction of `producer` (id, epoch)."""
     out = shard.commit(request, waiter, now)
     if out.records:
-        out.batch = build(out.records, now.wall_ms, Producer(*producer, NO_SEQUENCE))
+        out.batch = build(out.records, now.wall_ms, ProducerSequence(*producer, NO_SEQUENCE))
         out.records = []
     return out
 
 
-def end(batch: bytes, waiter: Pending[Any]) -> Decision:
+def end(batch: bytes, waiter: Pending[Any]) -> CoordinatorResult:
     """Append the transaction marker `batch`. Replies with NONE once it is committed."""
-    out = Decision(batch=batch, only_records=True)
+    out = CoordinatorResult(batch=batch, only_records=True)
     out.reply(waiter, ErrorCode.NONE)
     return out

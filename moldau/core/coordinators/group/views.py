@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from moldau.core.coordinators.group.asks import DescribedGroup, DescribedMember, ListedGroup
+from moldau.core.coordinators.group.asks import ClassicGroupDescription, ClassicMemberDescription, GroupOverview
 from moldau.core.coordinators.group.classic import ClassicGroup
-from moldau.core.coordinators.group.states import GroupState
+from moldau.core.coordinators.group.states import ClassicGroupState
 
 
-def described(group: ClassicGroup) -> DescribedGroup:
+def describe_classic_group(group: ClassicGroup) -> ClassicGroupDescription:
     """The protocol and the members' metadata are included only while the group is stable."""
-    is_stable = group.state is GroupState.STABLE
+    is_stable = group.state is ClassicGroupState.STABLE
     members = tuple(
-        DescribedMember(
+        ClassicMemberDescription(
             member.member_id,
             member.instance_id,
             member.client_id,
@@ -22,8 +22,8 @@ def described(group: ClassicGroup) -> DescribedGroup:
         for member in group.members
     )
     protocol = (group.protocol or "") if is_stable else ""
-    return DescribedGroup(group.group_id, group.state, group.protocol_type or "", protocol, members)
+    return ClassicGroupDescription(group.group_id, group.state, group.protocol_type or "", protocol, members)
 
 
-def listed(group: ClassicGroup) -> ListedGroup:
-    return ListedGroup(group.group_id, group.protocol_type or "", group.state)
+def group_overview(group: ClassicGroup) -> GroupOverview:
+    return GroupOverview(group.group_id, group.protocol_type or "", group.state)

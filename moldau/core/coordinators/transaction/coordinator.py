@@ -13,15 +13,21 @@ from typing import Any, Protocol, TypeVar
 from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.runtime import Answer, Runtime
-from moldau.core.coordinators.shard import Decision, Moment, ShardLog, java_hash, partition_of_hash
+from moldau.core.coordinators.runtime import CoordinatorReply, CoordinatorRuntime
+from moldau.core.coordinators.shard import ClockReading, CoordinatorResult, ShardLog, java_hash, partition_of_hash
 from moldau.core.coordinators.transaction.config import TRANSACTIONS_TOPIC, TransactionConfig
-from moldau.core.coordinators.transaction.machine import NO_EPOCH, NO_ID, Caller, TopicPartition, Transaction
-from moldau.core.coordinators.transaction.markers import Markers, Waiter, WriteMarker
-from moldau.core.coordinators.transaction.shard import Needs, Prepared, TransactionShard
-from moldau.core.coordinators.transaction.states import LASTING, TransactionState
-from moldau.core.coordinators.waiting import gathered, mapped, when_answered
-from moldau.core.metadata.image import ClusterImage
+from moldau.core.coordinators.transaction.machine import (
+    NO_EPOCH,
+    NO_ID,
+    ProducerIdAndEpoch,
+    TopicPartition,
+    TransactionMetadata,
+)
+from moldau.core.coordinators.transaction.markers import MarkerWaiter, TxnMarkerSender, WriteMarker
+from moldau.core.coordinators.transaction.shard import PreparedTransaction, RetryWith, TransactionShard
+from moldau.core.coordinators.transaction.states import STORED_STATES, TransactionState
+from moldau.core.coordinators.waiting import gather_pending, map_pending, when_complete
+from moldau.core.metadata.image import MetadataImage
 
 T = TypeVar("T")
 
@@ -30,7 +36,7 @@ COMMIT_TIMEOUT_MS = 5000  # how long a response may wait for the log before the 
 MARKERS_WAIT_MS = 1000  # how long a request may wait for the markers of the last transaction
 
 
-class LedLog(ShardLog, Protocol):
+class TransactionShardLog(ShardLog, Protocol):
     """A partition of `__transaction_state`. Its leader epoch is the coordinator epoch."""
 
     leader_epoch: int
@@ -52,12 +58,12 @@ class TransactionCoordinator:
         self.partitions = config.topic_partitions
         self._next_id = next_id
         self._clock = clock
-        self._logs: dict[int, LedLog] = {}
-        self._markers = Markers(write, self._ended, self._epoch_of)
+        self._logs: dict[int, TransactionShardLog] = {}
+        self._markers = TxnMarkerSender(write, self._ended, self._epoch_of)
         # Unfinished `add` calls by transactional id, and the `end` calls queued after them.
         self._pending_adds: Counter[str] = Counter()
         self._ends_after_adds: dict[str, list[Callable[[], None]]] = {}
-        self._runtime = Runtime(
+        self._runtime = CoordinatorRuntime(
             "transaction shard",
             lambda: TransactionShard(
                 self._prepared, self._abort_with_fresh_id, config.id_expiration_ms, config.expiry_interval_ms
@@ -69,7 +75,7 @@ class TransactionCoordinator:
 
     # Events from the broker
 
-    def on_partition_led(self, index: int, log: LedLog) -> None:
+    def on_partition_led(self, index: int, log: TransactionShardLog) -> None:
         """This broker leads partition `index` of `__transaction_state`, whose log is `log`."""
         self._logs[index] = log
         self._runtime.lead(index, log)
@@ -80,7 +86,7 @@ class TransactionCoordinator:
         self._logs.pop(index, None)
         self._markers.forget(lambda name: self.partition_for(name) == index)
 
-    def on_image(self, image: ClusterImage) -> None:
+    def on_image(self, image: MetadataImage) -> None:
         """Take over new committed metadata. Also called with the first image, before any partition is led."""
         topic = image.topics_by_name.get(TRANSACTIONS_TOPIC)
         self.partitions = self.config.topic_partitions if topic is None else len(topic.partitions)
@@ -96,7 +102,7 @@ class TransactionCoordinator:
         """The partition of `__transaction_state` that a transactional id belongs to."""
         return partition_of_hash(java_hash(name), self.partitions)
 
-    def init(self, name: str, caller: Caller, timeout_ms: int) -> Answer[Caller]:
+    def init(self, name: str, caller: ProducerIdAndEpoch, timeout_ms: int) -> CoordinatorReply[ProducerIdAndEpoch]:
         """InitProducerId: returns the producer id and epoch to use."""
         if not name:
             return ErrorCode.INVALID_REQUEST
@@ -108,7 +114,9 @@ class TransactionCoordinator:
             )
         )
 
-    def add(self, name: str, caller: Caller, partitions: frozenset[TopicPartition], version: int) -> Answer[ErrorCode]:
+    def add(
+        self, name: str, caller: ProducerIdAndEpoch, partitions: frozenset[TopicPartition], version: int
+    ) -> CoordinatorReply[ErrorCode]:
         """Add partitions to the transaction, starting one if none is open; NONE on success.
 
         Waits briefly if the markers of the previous transaction are still being written.
@@ -116,10 +124,10 @@ class TransactionCoordinator:
         if not name:
             return ErrorCode.INVALID_REQUEST
 
-        def ask() -> Answer[ErrorCode]:
+        def ask() -> CoordinatorReply[ErrorCode]:
             return self._ask(name, lambda shard, waiter, now: shard.add(name, caller, partitions, version, waiter, now))
 
-        answer: Answer[ErrorCode] = self._after_markers(name, ask)
+        answer: CoordinatorReply[ErrorCode] = self._after_markers(name, ask)
         if not isinstance(answer, Pending):
             return answer
         result: Pending[ErrorCode] = Pending()
@@ -139,12 +147,14 @@ class TransactionCoordinator:
         return result
 
     def verify(
-        self, name: str, caller: Caller, partitions: frozenset[TopicPartition]
-    ) -> Answer[dict[TopicPartition, ErrorCode]]:
+        self, name: str, caller: ProducerIdAndEpoch, partitions: frozenset[TopicPartition]
+    ) -> CoordinatorReply[dict[TopicPartition, ErrorCode]]:
         """For each partition, NONE if it is in the open transaction, else an error."""
         return self._ask(name, lambda shard, waiter, _now: shard.verify(name, caller, partitions, waiter))
 
-    def end(self, name: str, caller: Caller, *, commit: bool, version: int) -> Answer[Caller]:
+    def end(
+        self, name: str, caller: ProducerIdAndEpoch, *, commit: bool, version: int
+    ) -> CoordinatorReply[ProducerIdAndEpoch]:
         """EndTxn: returns the producer id and epoch to use next.
 
         Like `add`, it waits for the markers of the previous transaction. A client may abort while its first `add` is
@@ -155,18 +165,18 @@ class TransactionCoordinator:
         if name in self._pending_adds:
             result: Pending[Any] = Pending()
             self._ends_after_adds.setdefault(name, []).append(
-                lambda: when_answered(self.end(name, caller, commit=commit, version=version), result.complete)
+                lambda: when_complete(self.end(name, caller, commit=commit, version=version), result.complete)
             )
             return result
 
-        def ask(fresh: int) -> Answer[Caller]:
+        def ask(fresh: int) -> CoordinatorReply[ProducerIdAndEpoch]:
             return self._ask(
                 name, lambda shard, waiter, now: shard.end(name, caller, (commit, version), fresh, waiter, now)
             )
 
         return self._after_markers(name, lambda: self._with_id(ask))
 
-    def is_open(self, name: str, caller: Caller, partition: TopicPartition) -> bool:
+    def is_open(self, name: str, caller: ProducerIdAndEpoch, partition: TopicPartition) -> bool:
         """Whether the partition is in the open transaction right now, so that no marker has been written yet."""
         known = self._runtime.look(self.partition_for(name))
         found = None if known is None else known.transactions.get(name)
@@ -177,24 +187,24 @@ class TransactionCoordinator:
             and partition in found.partitions
         )
 
-    def describe(self, name: str) -> Answer[Transaction]:
+    def describe(self, name: str) -> CoordinatorReply[TransactionMetadata]:
         """The metadata of a transactional id, or TRANSACTIONAL_ID_NOT_FOUND."""
         if not name:
             return ErrorCode.INVALID_REQUEST
         return self._ask(name, lambda shard, waiter, _now: shard.describe(name, waiter))
 
-    def list_all(self) -> Answer[dict[str, Transaction]]:
+    def list_all(self) -> CoordinatorReply[dict[str, TransactionMetadata]]:
         """The transactional ids of this broker."""
         answers: list[Any] = [
             self._runtime.ask(index, lambda shard, waiter, _now: shard.list_all(waiter))
             for index in self._runtime.indexes()
         ]
-        return mapped(gathered(answers), _joined)
+        return map_pending(gather_pending(answers), _joined)
 
     def counts(self) -> dict[str, int]:
         """The number of ids in each state, including uncommitted changes. For metrics."""
         found = Counter(known.state for shard in self._runtime.loaded() for known in shard.transactions.values())
-        return {state.shown: found[state] for state in LASTING}
+        return {state.shown: found[state] for state in STORED_STATES}
 
     @property
     def pending_marker_count(self) -> int:
@@ -202,11 +212,11 @@ class TransactionCoordinator:
         return len(self._markers)
 
     def _ask(
-        self, name: str, decide: Callable[[TransactionShard, Pending[T | ErrorCode], Moment], Decision]
-    ) -> Answer[T]:
+        self, name: str, decide: Callable[[TransactionShard, Pending[T | ErrorCode], ClockReading], CoordinatorResult]
+    ) -> CoordinatorReply[T]:
         return self._runtime.ask(self.partition_for(name), decide)
 
-    def _after_markers(self, name: str, ask: Callable[[], Answer[T]]) -> Answer[T]:
+    def _after_markers(self, name: str, ask: Callable[[], CoordinatorReply[T]]) -> CoordinatorReply[T]:
         """Call `ask`, and call it again once the markers that block it are written.
 
         After `MARKERS_WAIT_MS` the result is CONCURRENT_TRANSACTIONS, which clients retry.
@@ -218,23 +228,25 @@ class TransactionCoordinator:
         deadline_ms = self._clock.monotonic_ms() + MARKERS_WAIT_MS
 
         def answered(answer: T | ErrorCode) -> None:
-            waits = answer is ErrorCode.CONCURRENT_TRANSACTIONS and self._markers.wait(name, Waiter(deadline_ms, again))
+            waits = answer is ErrorCode.CONCURRENT_TRANSACTIONS and self._markers.wait(
+                name, MarkerWaiter(deadline_ms, again)
+            )
             if not waits:
                 result.complete(answer)
 
         def again(ended: bool) -> None:
             if ended:
-                when_answered(ask(), answered)
+                when_complete(ask(), answered)
             else:
                 result.complete(ErrorCode.CONCURRENT_TRANSACTIONS)
 
-        when_answered(first, answered)
+        when_complete(first, answered)
         return result
 
-    def _with_id(self, ask: Callable[[int], Answer[Any]]) -> Answer[Any]:
+    def _with_id(self, ask: Callable[[int], CoordinatorReply[Any]]) -> CoordinatorReply[Any]:
         """Call `ask`, and call it again with a new producer id if it needs one."""
         first = ask(NO_ID)
-        if not isinstance(first, Pending) and first is not Needs.FRESH_ID:
+        if not isinstance(first, Pending) and first is not RetryWith.FRESH_ID:
             return first
         result: Pending[Any] = Pending()
 
@@ -243,18 +255,18 @@ class TransactionCoordinator:
                 # Clients retry this error, whatever kept the controller from allocating ids.
                 result.complete(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
             else:
-                when_answered(ask(fresh), result.complete)
+                when_complete(ask(fresh), result.complete)
 
         def answered(answer: Any) -> None:
-            if answer is Needs.FRESH_ID:
+            if answer is RetryWith.FRESH_ID:
                 self._next_id().then(given)
             else:
                 result.complete(answer)
 
-        when_answered(first, answered)
+        when_complete(first, answered)
         return result
 
-    def _abort_with_fresh_id(self, name: str, late: Transaction) -> None:
+    def _abort_with_fresh_id(self, name: str, late: TransactionMetadata) -> None:
         """Abort a timed-out transaction whose producer id has run out of epochs."""
 
         def given(fresh: int | Refusal) -> None:
@@ -265,7 +277,7 @@ class TransactionCoordinator:
 
     # Markers
 
-    def _prepared(self, prepared: Prepared) -> None:
+    def _prepared(self, prepared: PreparedTransaction) -> None:
         if self.partition_for(prepared.transactional_id) in self._logs:  # else the new leader sends them
             self._markers.send(prepared)
 
@@ -273,7 +285,7 @@ class TransactionCoordinator:
         log = self._logs.get(self.partition_for(name))
         return NO_EPOCH if log is None else log.leader_epoch
 
-    def _ended(self, prepared: Prepared) -> bool:
+    def _ended(self, prepared: PreparedTransaction) -> bool:
         index = self.partition_for(prepared.transactional_id)
         log = self._logs.get(index)
         if log is not None and log.stalled:
@@ -283,8 +295,8 @@ class TransactionCoordinator:
         return True
 
 
-def _joined(answers: list[dict[str, Transaction] | ErrorCode]) -> dict[str, Transaction] | ErrorCode:
-    found: dict[str, Transaction] = {}
+def _joined(answers: list[dict[str, TransactionMetadata] | ErrorCode]) -> dict[str, TransactionMetadata] | ErrorCode:
+    found: dict[str, TransactionMetadata] = {}
     for answer in answers:
         if not isinstance(answer, ErrorCode):
             found |= answer

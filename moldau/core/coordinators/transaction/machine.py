@@ -19,7 +19,13 @@ from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from moldau.core.base.errors import ErrorCode, InvariantBroken
-from moldau.core.coordinators.transaction.states import AT_REST, COMPLETED_BY, FOLLOWING, PREPARED, TransactionState
+from moldau.core.coordinators.transaction.states import (
+    COMPLETED_BY,
+    IDLE_STATES,
+    PREPARED,
+    TRANSITIONS,
+    TransactionState,
+)
 
 NO_ID = -1
 NO_EPOCH = -1
@@ -35,7 +41,7 @@ TopicPartition = tuple[str, int]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Transaction:
+class TransactionMetadata:
     """The state of a transactional id. Times are wall-clock milliseconds.
 
     `last_epoch` is the epoch before the last bump, used to recognise a retry. It is not stored.
@@ -54,26 +60,26 @@ class Transaction:
     version: int = 0
 
 
-class Caller(NamedTuple):
+class ProducerIdAndEpoch(NamedTuple):
     producer_id: int = NO_ID
     epoch: int = NO_EPOCH
 
 
-class Ended(NamedTuple):
+class EndTxnResult(NamedTuple):
     """The metadata after an EndTxn (None for a retry), and the producer id and epoch to use next."""
 
-    transaction: Transaction | None
-    caller: Caller
+    transaction: TransactionMetadata | None
+    caller: ProducerIdAndEpoch
 
 
-def moved(old: Transaction, new: Transaction) -> Transaction:
+def checked_transition(old: TransactionMetadata, new: TransactionMetadata) -> TransactionMetadata:
     """Validate the transition from `old` to `new`, and return `new`. Raises InvariantBroken."""
-    if new.state not in FOLLOWING[old.state]:
+    if new.state not in TRANSITIONS[old.state]:
         raise InvariantBroken(f"a transaction cannot go from {old.state.name} to {new.state.name}")
     return replace(new, previous_producer_id=old.producer_id)
 
 
-def needs_id(old: Transaction | None, caller: Caller) -> bool:
+def needs_id(old: TransactionMetadata | None, caller: ProducerIdAndEpoch) -> bool:
     """Whether `init`, or the `fence` that it causes, takes a fresh producer id."""
     if old is None:
         return True
@@ -84,7 +90,7 @@ def needs_id(old: Transaction | None, caller: Caller) -> bool:
     return caller.epoch in (NO_EPOCH, old.epoch) or _is_beyond_last_epoch(old, caller)
 
 
-def _is_known(old: Transaction, caller: Caller) -> bool:
+def _is_known(old: TransactionMetadata, caller: ProducerIdAndEpoch) -> bool:
     """Whether the caller names no producer id, the current one, or the one before, whose epochs are used up."""
     if caller.producer_id in (NO_ID, old.producer_id):
         return True
@@ -92,11 +98,11 @@ def _is_known(old: Transaction, caller: Caller) -> bool:
 
 
 def init(
-    old: Transaction | None, caller: Caller, timeout_ms: int, fresh_id: int, now_ms: int
-) -> Transaction | ErrorCode:
+    old: TransactionMetadata | None, caller: ProducerIdAndEpoch, timeout_ms: int, fresh_id: int, now_ms: int
+) -> TransactionMetadata | ErrorCode:
     """InitProducerId: a new producer, or one that recovers from an error with its id and epoch (`caller`)."""
     if old is None:
-        return Transaction(producer_id=fresh_id, epoch=0, timeout_ms=timeout_ms, update_ms=now_ms)
+        return TransactionMetadata(producer_id=fresh_id, epoch=0, timeout_ms=timeout_ms, update_ms=now_ms)
     if old.state in PREPARED:
         return ErrorCode.CONCURRENT_TRANSACTIONS
     if not _is_known(old, caller):
@@ -107,28 +113,32 @@ def init(
         old, state=_S.EMPTY, partitions=frozenset(), start_ms=NO_TIME, timeout_ms=timeout_ms, update_ms=now_ms
     )
     if needs_id(old, caller):
-        return moved(old, replace(rested, producer_id=fresh_id, epoch=0, last_epoch=caller.epoch))
+        return checked_transition(old, replace(rested, producer_id=fresh_id, epoch=0, last_epoch=caller.epoch))
     if caller.epoch == NO_EPOCH:
-        return moved(old, replace(rested, epoch=old.epoch + 1, last_epoch=NO_EPOCH))
+        return checked_transition(old, replace(rested, epoch=old.epoch + 1, last_epoch=NO_EPOCH))
     if caller.epoch == old.epoch:
-        return moved(old, replace(rested, epoch=old.epoch + 1, last_epoch=old.epoch))
+        return checked_transition(old, replace(rested, epoch=old.epoch + 1, last_epoch=old.epoch))
     if caller.epoch == old.last_epoch:
         return rested  # a retry after a lost response
     return ErrorCode.PRODUCER_FENCED
 
 
-def fence(old: Transaction, now_ms: int, fresh_id: int = NO_ID) -> Transaction:
+def fence(old: TransactionMetadata, now_ms: int, fresh_id: int = NO_ID) -> TransactionMetadata:
     """Abort the ongoing transaction and bump the epoch, so that its producer has to call `init` again.
 
     In the last epoch it takes a fresh producer id, like any other end.
     """
-    fenced = moved(old, replace(old, state=_S.PREPARE_EPOCH_FENCE))
+    fenced = checked_transition(old, replace(old, state=_S.PREPARE_EPOCH_FENCE))
     return _prepared(fenced, _S.PREPARE_ABORT, TV2, fresh_id, now_ms)
 
 
 def add(
-    old: Transaction | None, caller: Caller, partitions: frozenset[TopicPartition], version: int, now_ms: int
-) -> Transaction | ErrorCode:
+    old: TransactionMetadata | None,
+    caller: ProducerIdAndEpoch,
+    partitions: frozenset[TopicPartition],
+    version: int,
+    now_ms: int,
+) -> TransactionMetadata | ErrorCode:
     """Add partitions. Returns `old` itself if the transaction already has all of them."""
     if old is not None and old.state in PREPARED:
         return ErrorCode.CONCURRENT_TRANSACTIONS
@@ -141,11 +151,11 @@ def add(
         return old
     else:
         begun = replace(old, partitions=old.partitions | partitions)
-    return moved(old, replace(begun, update_ms=now_ms, version=version))
+    return checked_transition(old, replace(begun, update_ms=now_ms, version=version))
 
 
 def verify(
-    old: Transaction | None, caller: Caller, partitions: frozenset[TopicPartition]
+    old: TransactionMetadata | None, caller: ProducerIdAndEpoch, partitions: frozenset[TopicPartition]
 ) -> dict[TopicPartition, ErrorCode]:
     """For each partition, NONE if it is in the transaction, else an error."""
     error = _refusal(old, caller)
@@ -155,7 +165,7 @@ def verify(
     return {each: ErrorCode.NONE if each in there else ErrorCode.TRANSACTION_ABORTABLE for each in partitions}
 
 
-def _refusal(old: Transaction | None, caller: Caller) -> ErrorCode:
+def _refusal(old: TransactionMetadata | None, caller: ProducerIdAndEpoch) -> ErrorCode:
     if old is None or caller.producer_id != old.producer_id:
         return ErrorCode.INVALID_PRODUCER_ID_MAPPING
     if caller.epoch != old.epoch:
@@ -163,31 +173,37 @@ def _refusal(old: Transaction | None, caller: Caller) -> ErrorCode:
     return ErrorCode.CONCURRENT_TRANSACTIONS if old.state in PREPARED else ErrorCode.NONE
 
 
-def end_needs_id(old: Transaction | None, caller: Caller, version: int) -> bool:
+def end_needs_id(old: TransactionMetadata | None, caller: ProducerIdAndEpoch, version: int) -> bool:
     """Whether `end` takes a fresh producer id: the epoch cannot be raised any more."""
     if version < TV2 or old is None or old.epoch < LAST_EPOCH or old.state in PREPARED:
         return False
     return caller == (old.producer_id, old.epoch) or _is_beyond_last_epoch(old, caller)
 
 
-def _is_beyond_last_epoch(old: Transaction, caller: Caller) -> bool:
+def _is_beyond_last_epoch(old: TransactionMetadata, caller: ProducerIdAndEpoch) -> bool:
     """Whether the caller was fenced in its last epoch without a switch to a new producer id.
 
     Only data of earlier releases and of Apache Kafka has such transactions. No producer may use the fencing epoch.
     """
-    return old.state in AT_REST and old.epoch > LAST_EPOCH and caller == (old.producer_id, LAST_EPOCH)
+    return old.state in IDLE_STATES and old.epoch > LAST_EPOCH and caller == (old.producer_id, LAST_EPOCH)
 
 
 def end(
-    old: Transaction | None, caller: Caller, *, commit: bool, version: int, fresh_id: int, now_ms: int
-) -> Ended | ErrorCode:
+    old: TransactionMetadata | None,
+    caller: ProducerIdAndEpoch,
+    *,
+    commit: bool,
+    version: int,
+    fresh_id: int,
+    now_ms: int,
+) -> EndTxnResult | ErrorCode:
     """EndTxn, under transaction protocol `version`."""
     if old is None:
         return ErrorCode.INVALID_PRODUCER_ID_MAPPING
     state = old.state
     if state in PREPARED and version >= TV2:
         return ErrorCode.CONCURRENT_TRANSACTIONS
-    again = version >= TV2 and _repeats(old, caller)
+    again = version >= TV2 and _is_retry(old, caller)
     if caller.producer_id != old.producer_id and not again:
         return ErrorCode.INVALID_PRODUCER_ID_MAPPING
     if caller.epoch != old.epoch and not again:
@@ -200,17 +216,17 @@ def end(
             return ErrorCode.INVALID_TXN_STATE
         if again and _is_beyond_last_epoch(old, caller):
             new = replace(old, producer_id=fresh_id, previous_producer_id=old.producer_id, epoch=0, update_ms=now_ms)
-            return Ended(new, Caller(fresh_id, 0))
-        return Ended(None, Caller(old.producer_id, old.epoch))
+            return EndTxnResult(new, ProducerIdAndEpoch(fresh_id, 0))
+        return EndTxnResult(None, ProducerIdAndEpoch(old.producer_id, old.epoch))
     if state is not _S.ONGOING and commit:
         return ErrorCode.INVALID_TXN_STATE
     new = _prepared(old, _S.PREPARE_COMMIT if commit else _S.PREPARE_ABORT, version, fresh_id, now_ms)
     if new.next_producer_id != NO_ID:
-        return Ended(new, Caller(new.next_producer_id, 0))
-    return Ended(new, Caller(new.producer_id, new.epoch))
+        return EndTxnResult(new, ProducerIdAndEpoch(new.next_producer_id, 0))
+    return EndTxnResult(new, ProducerIdAndEpoch(new.producer_id, new.epoch))
 
 
-def _repeats(old: Transaction, caller: Caller) -> bool:
+def _is_retry(old: TransactionMetadata, caller: ProducerIdAndEpoch) -> bool:
     """Whether this is a retry of a completed EndTxn: the caller has the id and epoch from before it."""
     if old.state not in (_S.COMPLETE_COMMIT, _S.COMPLETE_ABORT):
         return False
@@ -219,7 +235,9 @@ def _repeats(old: Transaction, caller: Caller) -> bool:
     return old.epoch == 0 and caller == (old.previous_producer_id, LAST_EPOCH)
 
 
-def _prepared(old: Transaction, state: TransactionState, version: int, fresh_id: int, now_ms: int) -> Transaction:
+def _prepared(
+    old: TransactionMetadata, state: TransactionState, version: int, fresh_id: int, now_ms: int
+) -> TransactionMetadata:
     """Go to a PREPARE state. KIP-890 bumps the epoch, and sets the next producer id if the epochs are used up."""
     start_ms = now_ms if old.start_ms == NO_TIME else old.start_ms
     new = replace(old, state=state, start_ms=start_ms, update_ms=now_ms, version=version)
@@ -227,12 +245,12 @@ def _prepared(old: Transaction, state: TransactionState, version: int, fresh_id:
         new = replace(new, epoch=min(old.epoch + 1, EPOCH_MAX), last_epoch=old.epoch)
         if old.epoch >= LAST_EPOCH:
             new = replace(new, next_producer_id=fresh_id)
-    return moved(old, new)
+    return checked_transition(old, new)
 
 
-def completed(old: Transaction, now_ms: int) -> Transaction:
+def completed(old: TransactionMetadata, now_ms: int) -> TransactionMetadata:
     """The metadata after all markers are written."""
     new = replace(old, state=COMPLETED_BY[old.state], partitions=frozenset(), update_ms=now_ms)
     if old.next_producer_id != NO_ID:
         new = replace(new, producer_id=old.next_producer_id, next_producer_id=NO_ID, epoch=0)
-    return moved(old, new)
+    return checked_transition(old, new)

@@ -14,12 +14,12 @@ from typing import NamedTuple
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.transaction.machine import TopicPartition
-from moldau.core.coordinators.transaction.shard import Prepared
+from moldau.core.coordinators.transaction.shard import PreparedTransaction
 
 log = logging.getLogger("moldau.transactions")
 
 
-class Marker(NamedTuple):
+class TxnMarker(NamedTuple):
     """A commit or abort marker."""
 
     producer_id: int
@@ -30,29 +30,29 @@ class Marker(NamedTuple):
 
 
 # Writes a marker to a partition; completes with NONE once it is committed there.
-WriteMarker = Callable[[TopicPartition, Marker], Pending[ErrorCode]]
+WriteMarker = Callable[[TopicPartition, TxnMarker], Pending[ErrorCode]]
 
 
-class Waiter(NamedTuple):
+class MarkerWaiter(NamedTuple):
     """A request that waits for a transaction to complete; `then` is told whether it did so in time."""
 
     deadline_ms: int
     then: Callable[[bool], None]
 
 
-class _PendingEnd:
+class _PendingMarkers:
     """A prepared transaction whose markers are being written."""
 
     __slots__ = ("failed", "prepared", "unwritten", "waiters")
 
-    def __init__(self, prepared: Prepared) -> None:
+    def __init__(self, prepared: PreparedTransaction) -> None:
         self.prepared = prepared
         self.unwritten = set(prepared.partitions)
         self.failed: list[TopicPartition] = []  # to be tried again
-        self.waiters: list[Waiter] = []
+        self.waiters: list[MarkerWaiter] = []
 
 
-class Markers:
+class TxnMarkerSender:
     """The outstanding markers, by transactional id.
 
     `done` is called when all markers of a transaction are written. If it returns False, it is called again at the next
@@ -64,21 +64,23 @@ class Markers:
 
     __slots__ = ("_done", "_ends", "_epoch_of", "_write")
 
-    def __init__(self, write: WriteMarker, done: Callable[[Prepared], bool], epoch_of: Callable[[str], int]) -> None:
+    def __init__(
+        self, write: WriteMarker, done: Callable[[PreparedTransaction], bool], epoch_of: Callable[[str], int]
+    ) -> None:
         self._write = write
         self._done = done
         self._epoch_of = epoch_of
-        self._ends: dict[str, _PendingEnd] = {}
+        self._ends: dict[str, _PendingMarkers] = {}
 
     def __len__(self) -> int:
         return len(self._ends)
 
-    def send(self, prepared: Prepared) -> None:
+    def send(self, prepared: PreparedTransaction) -> None:
         """Write a transaction's markers, unless that is in progress: a reloaded shard announces it again."""
         before = self._ends.get(prepared.transactional_id)
         if before is not None and before.prepared == prepared:
             return
-        end = _PendingEnd(prepared)
+        end = _PendingMarkers(prepared)
         if before is not None:
             end.waiters = before.waiters
         self._ends[prepared.transactional_id] = end
@@ -92,7 +94,7 @@ class Markers:
         for name in [name for name in self._ends if concerns(name)]:
             _wake(self._ends.pop(name).waiters, ended=False)
 
-    def wait(self, name: str, waiter: Waiter) -> bool:
+    def wait(self, name: str, waiter: MarkerWaiter) -> bool:
         """Notify `waiter` when the markers of `name` are written; False if none are outstanding."""
         end = self._ends.get(name)
         if end is None:
@@ -113,12 +115,12 @@ class Markers:
             for where in failed:
                 self._try(end, where)
 
-    def _try(self, end: _PendingEnd, where: TopicPartition) -> None:
+    def _try(self, end: _PendingMarkers, where: TopicPartition) -> None:
         name, producer_id, epoch, commit, _, version = end.prepared
-        marker = Marker(producer_id, epoch, commit, self._epoch_of(name), version)
+        marker = TxnMarker(producer_id, epoch, commit, self._epoch_of(name), version)
         self._write(where, marker).then(partial(self._written, end, where))
 
-    def _written(self, end: _PendingEnd, where: TopicPartition, error: ErrorCode) -> None:
+    def _written(self, end: _PendingMarkers, where: TopicPartition, error: ErrorCode) -> None:
         name = end.prepared.transactional_id
         if self._ends.get(name) is not end:
             return
@@ -131,12 +133,12 @@ class Markers:
         if not end.unwritten:
             self._finish(end)
 
-    def _finish(self, end: _PendingEnd) -> None:
+    def _finish(self, end: _PendingMarkers) -> None:
         if self._done(end.prepared):
             del self._ends[end.prepared.transactional_id]
             _wake(end.waiters, ended=True)
 
 
-def _wake(waiters: list[Waiter], *, ended: bool) -> None:
+def _wake(waiters: list[MarkerWaiter], *, ended: bool) -> None:
     for waiter in waiters:
         waiter.then(ended)

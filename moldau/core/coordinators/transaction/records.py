@@ -9,8 +9,8 @@ from __future__ import annotations
 import struct
 
 from moldau.core.base.errors import CorruptData
-from moldau.core.coordinators.shard import StoredRecord
-from moldau.core.coordinators.transaction.machine import Transaction
+from moldau.core.coordinators.shard import CoordinatorRecord
+from moldau.core.coordinators.transaction.machine import TransactionMetadata
 from moldau.core.coordinators.transaction.states import TransactionState
 from moldau.core.protocol import codec
 from moldau.core.protocol.stored.transactions import PartitionsSchema, TransactionLogKey, TransactionLogValue
@@ -23,13 +23,13 @@ _KEY_PREFIX = _INT16.pack(KEY_TYPE)
 _VALUE_PREFIX = _INT16.pack(VALUE_VERSION)
 
 
-def record(transactional_id: str, transaction: Transaction | None) -> StoredRecord:
+def record(transactional_id: str, transaction: TransactionMetadata | None) -> CoordinatorRecord:
     """The record for an id's metadata; a tombstone for None."""
     key = _KEY_PREFIX + codec.encoder(TransactionLogKey, 0)(TransactionLogKey(transactional_id))
-    return StoredRecord(key, None if transaction is None else _value(transaction))
+    return CoordinatorRecord(key, None if transaction is None else _value(transaction))
 
 
-def _value(transaction: Transaction) -> bytes:
+def _value(transaction: TransactionMetadata) -> bytes:
     topics: dict[str, list[int]] = {}
     for topic, partition in sorted(transaction.partitions):
         topics.setdefault(topic, []).append(partition)
@@ -58,7 +58,7 @@ def parse_key(key: bytes) -> str | None:
     return transactional_id
 
 
-def parse_value(value: bytes) -> Transaction:
+def parse_value(value: bytes) -> TransactionMetadata:
     """Decode a value. Raises CorruptData."""
     version = _leading_int16(value)
     if not 0 <= version <= VALUE_VERSION:
@@ -66,7 +66,7 @@ def parse_value(value: bytes) -> Transaction:
     message = codec.decoder(TransactionLogValue, version)(value, 2, len(value))[0]
     if message.transaction_status not in TransactionState.__members__.values():
         raise CorruptData(f"unknown transaction state {message.transaction_status}")
-    return Transaction(
+    return TransactionMetadata(
         producer_id=message.producer_id,
         epoch=message.producer_epoch,
         previous_producer_id=message.previous_producer_id,

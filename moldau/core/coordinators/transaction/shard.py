@@ -16,12 +16,18 @@ from typing import Any, NamedTuple
 from moldau.core.base.errors import CorruptData, ErrorCode
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.batches import read
-from moldau.core.coordinators.shard import Decision, Moment, StoredRecord
-from moldau.core.coordinators.timers import Timers
+from moldau.core.coordinators.shard import ClockReading, CoordinatorRecord, CoordinatorResult
+from moldau.core.coordinators.timers import CoordinatorTimers
 from moldau.core.coordinators.transaction import machine
-from moldau.core.coordinators.transaction.machine import NO_ID, Caller, Ended, TopicPartition, Transaction
+from moldau.core.coordinators.transaction.machine import (
+    NO_ID,
+    EndTxnResult,
+    ProducerIdAndEpoch,
+    TopicPartition,
+    TransactionMetadata,
+)
 from moldau.core.coordinators.transaction.records import parse_key, parse_value, record
-from moldau.core.coordinators.transaction.states import AT_REST, PREPARED, TransactionState
+from moldau.core.coordinators.transaction.states import IDLE_STATES, PREPARED, TransactionState
 
 log = logging.getLogger("moldau.transactions")
 
@@ -39,13 +45,13 @@ FRESH_ID_RETRY_MS = 1000
 _EXPIRY = ""  # the timer that looks for ids that expired: no transactional id is empty
 
 
-class Needs(Enum):
+class RetryWith(Enum):
     """A reply that tells the coordinator to retry with something that the shard lacks."""
 
     FRESH_ID = "a producer id"
 
 
-class Prepared(NamedTuple):
+class PreparedTransaction(NamedTuple):
     """A transaction whose PREPARE record is committed, so its markers are due."""
 
     transactional_id: str
@@ -76,35 +82,37 @@ class TransactionShard:
 
     def __init__(
         self,
-        on_prepared: Callable[[Prepared], None],
-        abort_with_fresh_id: Callable[[str, Transaction], None],
+        on_prepared: Callable[[PreparedTransaction], None],
+        abort_with_fresh_id: Callable[[str, TransactionMetadata], None],
         id_expires_ms: int,
         check_ms: int,
     ) -> None:
-        self.transactions: dict[str, Transaction] = {}
+        self.transactions: dict[str, TransactionMetadata] = {}
         self._on_prepared = on_prepared
         self._abort_with_fresh_id = abort_with_fresh_id
         self._id_expires_ms = id_expires_ms
         self._check_ms = check_ms  # how often to look for such ids
         self._unchecked_ids: list[str] = []  # the ids left in the current expiry check
-        self._timers: Timers[str] = Timers()
+        self._timers: CoordinatorTimers[str] = CoordinatorTimers()
         # The metadata that is about to be appended and replayed, since its record omits some fields. It holds one
         # entry, which the next one replaces if the log rejected it.
-        self._decided: dict[str, Transaction] = {}
+        self._decided: dict[str, TransactionMetadata] = {}
 
     # Requests
 
-    def init(self, name: str, caller: Caller, timeout_ms: int, fresh_id: int, waiter: Waiter, now: Moment) -> Decision:
+    def init(
+        self, name: str, caller: ProducerIdAndEpoch, timeout_ms: int, fresh_id: int, waiter: Waiter, now: ClockReading
+    ) -> CoordinatorResult:
         """Handle InitProducerId. Replies with a `ProducerIdAndEpoch`, an ErrorCode or `FRESH_ID`."""
-        out = Decision(only_records=True)
+        out = CoordinatorResult(only_records=True)
         old = self.transactions.get(name)
         if fresh_id == NO_ID and machine.needs_id(old, caller):
-            out.reply(waiter, Needs.FRESH_ID)
+            out.reply(waiter, RetryWith.FRESH_ID)
             return out
         outcome = machine.init(old, caller, timeout_ms, fresh_id, now.wall_ms)
-        if isinstance(outcome, Transaction):
+        if isinstance(outcome, TransactionMetadata):
             self._store(name, outcome, out)
-            out.reply(waiter, Caller(outcome.producer_id, outcome.epoch))
+            out.reply(waiter, ProducerIdAndEpoch(outcome.producer_id, outcome.epoch))
             return out
         out.reply(waiter, outcome)
         if outcome is ErrorCode.CONCURRENT_TRANSACTIONS and old is not None and old.state is TransactionState.ONGOING:
@@ -114,17 +122,17 @@ class TransactionShard:
     def add(
         self,
         name: str,
-        caller: Caller,
+        caller: ProducerIdAndEpoch,
         partitions: frozenset[TopicPartition],
         version: int,
         waiter: Waiter,
-        now: Moment,
-    ) -> Decision:
+        now: ClockReading,
+    ) -> CoordinatorResult:
         """Add partitions to the transaction. Replies with an ErrorCode."""
-        out = Decision(after_commit=True, only_records=True)
+        out = CoordinatorResult(after_commit=True, only_records=True)
         old = self.transactions.get(name)
         outcome = machine.add(old, caller, partitions, version, now.wall_ms)
-        if not isinstance(outcome, Transaction):
+        if not isinstance(outcome, TransactionMetadata):
             out.reply(waiter, outcome)
             return out
         if outcome is not old:
@@ -136,27 +144,35 @@ class TransactionShard:
         out.reply(waiter, ErrorCode.NONE)
         return out
 
-    def verify(self, name: str, caller: Caller, partitions: frozenset[TopicPartition], waiter: Waiter) -> Decision:
+    def verify(
+        self, name: str, caller: ProducerIdAndEpoch, partitions: frozenset[TopicPartition], waiter: Waiter
+    ) -> CoordinatorResult:
         """Check whether partitions are in the transaction. Replies with an ErrorCode for each."""
-        out = Decision(after_commit=True)
+        out = CoordinatorResult(after_commit=True)
         out.reply(waiter, machine.verify(self.transactions.get(name), caller, partitions))
         return out
 
     def end(
-        self, name: str, caller: Caller, outcome: tuple[bool, int], fresh_id: int, waiter: Waiter, now: Moment
-    ) -> Decision:
+        self,
+        name: str,
+        caller: ProducerIdAndEpoch,
+        outcome: tuple[bool, int],
+        fresh_id: int,
+        waiter: Waiter,
+        now: ClockReading,
+    ) -> CoordinatorResult:
         """Handle EndTxn; `outcome` is (commit, transaction version).
 
         Replies with the next `ProducerIdAndEpoch`, an ErrorCode or `FRESH_ID`.
         """
-        out = Decision(after_commit=True, only_records=True)
+        out = CoordinatorResult(after_commit=True, only_records=True)
         commit, version = outcome
         old = self.transactions.get(name)
         if fresh_id == NO_ID and machine.end_needs_id(old, caller, version):
-            out.reply(waiter, Needs.FRESH_ID)
+            out.reply(waiter, RetryWith.FRESH_ID)
             return out
         ended = machine.end(old, caller, commit=commit, version=version, fresh_id=fresh_id, now_ms=now.wall_ms)
-        if isinstance(ended, Ended):
+        if isinstance(ended, EndTxnResult):
             if ended.transaction is not None:
                 self._store(name, ended.transaction, out)
             out.reply(waiter, ended.caller)
@@ -164,27 +180,27 @@ class TransactionShard:
             out.reply(waiter, ended)
         return out
 
-    def completed(self, prepared: Prepared, now: Moment) -> Decision:
+    def completed(self, prepared: PreparedTransaction, now: ClockReading) -> CoordinatorResult:
         """All markers of `prepared` are written."""
-        out = Decision()
+        out = CoordinatorResult()
         old = self.transactions.get(prepared.transactional_id)
         if old is not None and old.state in PREPARED and _prepared(prepared.transactional_id, old) == prepared:
             self._store(prepared.transactional_id, machine.completed(old, now.wall_ms), out)
         return out
 
-    def describe(self, name: str, waiter: Waiter) -> Decision:
+    def describe(self, name: str, waiter: Waiter) -> CoordinatorResult:
         """Replies with a `TransactionMetadata`, or TRANSACTIONAL_ID_NOT_FOUND."""
-        out = Decision(after_commit=True)
+        out = CoordinatorResult(after_commit=True)
         out.reply(waiter, self.transactions.get(name, ErrorCode.TRANSACTIONAL_ID_NOT_FOUND))
         return out
 
-    def list_all(self, waiter: Waiter) -> Decision:
+    def list_all(self, waiter: Waiter) -> CoordinatorResult:
         """Replies with all transactions by id."""
-        out = Decision(after_commit=True)
+        out = CoordinatorResult(after_commit=True)
         out.reply(waiter, dict(self.transactions))
         return out
 
-    def _store(self, name: str, new: Transaction, out: Decision) -> bool:
+    def _store(self, name: str, new: TransactionMetadata, out: CoordinatorResult) -> bool:
         """Add the record for `new`; False if an ongoing transaction has too many partitions for one record.
 
         Other states are not limited: a PREPARE record may be a few bytes longer than the last one, and must be stored.
@@ -199,7 +215,7 @@ class TransactionShard:
             self._announce(_prepared(name, new), out)
         return True
 
-    def _announce(self, prepared: Prepared, out: Decision) -> None:
+    def _announce(self, prepared: PreparedTransaction, out: CoordinatorResult) -> None:
         out.then.append(partial(self._on_prepared, prepared))
 
     # Time
@@ -208,12 +224,12 @@ class TransactionShard:
         """When the next timer is due, on the monotonic clock."""
         return self._timers.next_deadline_ms()
 
-    def expire(self, now: Moment) -> Decision | None:
+    def expire(self, now: ClockReading) -> CoordinatorResult | None:
         """Run one due timer; None if none is due."""
         name = self._timers.pop_due(now.monotonic_ms)
         if name is None:
             return None
-        out = Decision()
+        out = CoordinatorResult()
         if name == _EXPIRY:
             self._expire_ids(now, out)
             return out
@@ -228,22 +244,22 @@ class TransactionShard:
                 out.then.append(partial(self._abort_with_fresh_id, name, old))
         return out
 
-    def abort(self, name: str, late: Transaction, fresh_id: int, now: Moment) -> Decision:
+    def abort(self, name: str, late: TransactionMetadata, fresh_id: int, now: ClockReading) -> CoordinatorResult:
         """Abort the timed-out transaction `late`, unless it has ended meanwhile."""
-        out = Decision()
+        out = CoordinatorResult()
         known = self.transactions.get(name)
         if known is not None and known.state is TransactionState.ONGOING and known.start_ms == late.start_ms:
             self._store(name, machine.fence(known, now.wall_ms, fresh_id), out)
         return out
 
-    def _expire_ids(self, now: Moment, out: Decision) -> None:
+    def _expire_ids(self, now: ClockReading, out: CoordinatorResult) -> None:
         """Delete unused ids, a few at a time."""
         if not self._unchecked_ids:
             self._unchecked_ids = list(self.transactions)
         latest = now.wall_ms - self._id_expires_ms
         for name in self._unchecked_ids[-IDS_CHECKED_AT_ONCE:]:
             known = self.transactions.get(name)
-            if known is not None and known.state in AT_REST and known.update_ms <= latest:
+            if known is not None and known.state in IDLE_STATES and known.update_ms <= latest:
                 out.records.append(record(name, None))
         del self._unchecked_ids[-IDS_CHECKED_AT_ONCE:]
         self._timers.set(_EXPIRY, now.monotonic_ms + (CHECK_PAUSE_MS if self._unchecked_ids else self._check_ms))
@@ -259,12 +275,12 @@ class TransactionShard:
             return 0
         for pair in () if contents.is_control else contents.pairs:
             try:
-                self.replay(StoredRecord(*pair))
+                self.replay(CoordinatorRecord(*pair))
             except CorruptData as error:
                 log.error("skipping an unreadable record of __transaction_state: %s", error)
         return len(contents.pairs)
 
-    def replay(self, record: StoredRecord) -> None:
+    def replay(self, record: CoordinatorRecord) -> None:
         """Apply one record. Raises CorruptData."""
         name = parse_key(record.key)
         if name is None:
@@ -275,9 +291,9 @@ class TransactionShard:
         decided = self._decided.pop(name, None)
         self.transactions[name] = parse_value(record.value) if decided is None else decided
 
-    def loaded(self, now: Moment) -> Decision:
+    def loaded(self, now: ClockReading) -> CoordinatorResult:
         """Loading is complete: announce prepared transactions again, and start the timeouts of ongoing ones."""
-        out = Decision(after_commit=True)
+        out = CoordinatorResult(after_commit=True)
         self._timers.set(_EXPIRY, now.monotonic_ms + self._check_ms)
         for name, known in self.transactions.items():
             if known.state in PREPARED:
@@ -293,6 +309,6 @@ class TransactionShard:
         return []
 
 
-def _prepared(name: str, known: Transaction) -> Prepared:
+def _prepared(name: str, known: TransactionMetadata) -> PreparedTransaction:
     commit = known.state is TransactionState.PREPARE_COMMIT
-    return Prepared(name, known.producer_id, known.epoch, commit, known.partitions, known.version)
+    return PreparedTransaction(name, known.producer_id, known.epoch, commit, known.partitions, known.version)

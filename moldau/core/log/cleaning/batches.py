@@ -15,8 +15,8 @@ import google_crc32c
 
 from moldau.core.base.options import LONG_MAX
 from moldau.core.log.cleaning.offset_map import OffsetMap
-from moldau.core.log.cleaning.split import Records, split, timestamp_delta
-from moldau.core.log.cleaning.transactions import Transactions, marker_type
+from moldau.core.log.cleaning.split import RecordSpans, scan_records, timestamp_delta
+from moldau.core.log.cleaning.transactions import CleanedTransactionMetadata, marker_type
 from moldau.core.log.damage import DamagedSegment
 from moldau.core.log.headers import (
     ATTRIBUTES,
@@ -29,7 +29,7 @@ from moldau.core.log.headers import (
     PRODUCER_EPOCH,
     PRODUCER_ID,
     RECORD_COUNT,
-    Header,
+    BatchHeader,
 )
 from moldau.core.protocol.batch import (
     APPEND_TIME,
@@ -55,7 +55,7 @@ class LastRecord(NamedTuple):
     epoch: int
 
 
-class Rules(NamedTuple):
+class CleaningParams(NamedTuple):
     """The parameters that are the same for every batch of a round."""
 
     now_ms: int
@@ -66,7 +66,7 @@ class Rules(NamedTuple):
     keeps_deletions: bool = False  # tombstones and markers stay even after their delete horizon
 
 
-class _Left(NamedTuple):
+class _RetainedRecords(NamedTuple):
     """The retained records of a batch, their number, and how many of them are tombstones."""
 
     content: bytes
@@ -74,7 +74,7 @@ class _Left(NamedTuple):
     tombstones: int
 
 
-class Cleaned(NamedTuple):
+class CleanedBatch(NamedTuple):
     """A compacted batch; `content` is empty if the batch is dropped."""
 
     content: bytes
@@ -83,7 +83,7 @@ class Cleaned(NamedTuple):
     read: int
 
 
-def content_of(batch: bytes, header: Header, max_bytes: int) -> bytes:
+def decompressed_records(batch: bytes, header: BatchHeader, max_bytes: int) -> bytes:
     """The decompressed records of a batch. Raises CorruptData if its checksum is wrong."""
     if google_crc32c.value(batch[CRC_FROM:]) != header[CHECKSUM]:
         raise DamagedSegment(f"the batch at offset {header[BASE_OFFSET]} does not match its checksum")
@@ -94,15 +94,20 @@ def content_of(batch: bytes, header: Header, max_bytes: int) -> bytes:
 
 
 def index_batch(
-    batch: bytes, header: Header, found: OffsetMap, transactions: Transactions, start: int, max_bytes: int
+    batch: bytes,
+    header: BatchHeader,
+    found: OffsetMap,
+    transactions: CleanedTransactionMetadata,
+    start: int,
+    max_bytes: int,
 ) -> bool:
     """Add the batch's keys from the offset `start` on to the map, skipping aborted transactions.
 
     Returns False if the map is full. Raises CorruptData.
     """
     last = header[BASE_OFFSET] + header[LAST_OFFSET_DELTA]
-    if not follow_batch(batch, header, transactions, max_bytes):
-        for records in split(content_of(batch, header, max_bytes), header[RECORD_COUNT]):
+    if not track_transactions(batch, header, transactions, max_bytes):
+        for records in scan_records(decompressed_records(batch, header, max_bytes), header[RECORD_COUNT]):
             if not found.put(records.keys, records.deltas, header[BASE_OFFSET], start):
                 return False
     if last >= start:
@@ -110,23 +115,27 @@ def index_batch(
     return True
 
 
-def follow_batch(batch: bytes, header: Header, transactions: Transactions, max_bytes: int) -> bool:
+def track_transactions(
+    batch: bytes, header: BatchHeader, transactions: CleanedTransactionMetadata, max_bytes: int
+) -> bool:
     """Update `transactions`. Returns True for a marker or an aborted batch, whose keys do not count.
 
     Raises CorruptData.
     """
     attributes, last = header[ATTRIBUTES], header[BASE_OFFSET] + header[LAST_OFFSET_DELTA]
     if attributes & CONTROL:
-        transactions.marker(header[PRODUCER_ID], last, marker_type(content_of(batch, header, max_bytes)))
+        transactions.marker(header[PRODUCER_ID], last, marker_type(decompressed_records(batch, header, max_bytes)))
         return True
     return bool(attributes & TRANSACTIONAL) and transactions.batch(header[PRODUCER_ID], header[BASE_OFFSET], last)
 
 
-def clean_batch(batch: bytes, header: Header, found: OffsetMap, transactions: Transactions, rules: Rules) -> Cleaned:
+def clean_batch(
+    batch: bytes, header: BatchHeader, found: OffsetMap, transactions: CleanedTransactionMetadata, rules: CleaningParams
+) -> CleanedBatch:
     """Compact one batch. Raises CorruptData."""
     _, _, _, _, _, attributes, _, base_timestamp, _, producer_id, _, _, count = header
     last = header[BASE_OFFSET] + header[LAST_OFFSET_DELTA]
-    content = content_of(batch, header, rules.max_bytes)
+    content = decompressed_records(batch, header, rules.max_bytes)
     horizon = base_timestamp if attributes & DELETE_HORIZON else None
     over = horizon is not None and horizon <= rules.now_ms and not rules.keeps_deletions
     marker_goes = False
@@ -137,26 +146,28 @@ def clean_batch(batch: bytes, header: Header, found: OffsetMap, transactions: Tr
         discard = bool(attributes & TRANSACTIONAL) and transactions.batch(producer_id, header[BASE_OFFSET], last)
     stays = last + 1 == rules.upto or _is_last_of_producer(header, rules.producers.get(producer_id))
     if discard and not stays:
-        return Cleaned(b"", NO_TIMESTAMP, 0, count)
+        return CleanedBatch(b"", NO_TIMESTAMP, 0, count)
     if discard:
-        return Cleaned(empty_batch(header), header[MAX_TIMESTAMP], 0, count)
-    left = _Left(content, count, 0) if attributes & CONTROL else _left(content, header, found, over)
+        return CleanedBatch(empty_batch(header), header[MAX_TIMESTAMP], 0, count)
+    left = (
+        _RetainedRecords(content, count, 0) if attributes & CONTROL else _retained_records(content, header, found, over)
+    )
     if not left.kept:
-        return Cleaned(empty_batch(header) if stays else b"", header[MAX_TIMESTAMP], 0, count)
+        return CleanedBatch(empty_batch(header) if stays else b"", header[MAX_TIMESTAMP], 0, count)
     sets_horizon = horizon is None and (marker_goes or left.tombstones > 0)
     if left.kept == count and not sets_horizon:
-        return Cleaned(batch, header[MAX_TIMESTAMP], count, count)
+        return CleanedBatch(batch, header[MAX_TIMESTAMP], count, count)
     new_horizon = min(rules.now_ms + rules.delete_retention_ms, LONG_MAX) if sets_horizon else None
     return _rebuilt(header, left, new_horizon)
 
 
-def empty_batch(header: Header) -> bytes:
+def empty_batch(header: BatchHeader) -> bytes:
     """The batch without its records, kept for its offsets, producer and sequence."""
     attributes = header[ATTRIBUTES] & (APPEND_TIME | TRANSACTIONAL | CONTROL)
-    return _packed(header, b"", attributes, NO_TIMESTAMP, header[MAX_TIMESTAMP], 0)
+    return _build_batch(header, b"", attributes, NO_TIMESTAMP, header[MAX_TIMESTAMP], 0)
 
 
-def _is_last_of_producer(header: Header, newest: LastRecord | None) -> bool:
+def _is_last_of_producer(header: BatchHeader, newest: LastRecord | None) -> bool:
     """Whether the producer's next batch is validated against this one."""
     if newest is None or header[PRODUCER_ID] < 0:
         return False
@@ -165,26 +176,26 @@ def _is_last_of_producer(header: Header, newest: LastRecord | None) -> bool:
     return bool(header[ATTRIBUTES] & CONTROL) and header[PRODUCER_EPOCH] == newest.epoch
 
 
-def _left(content: bytes, header: Header, found: OffsetMap, tombstones_go: bool) -> _Left:
+def _retained_records(content: bytes, header: BatchHeader, found: OffsetMap, tombstones_go: bool) -> _RetainedRecords:
     """The records of a batch that are still needed."""
     pieces: list[bytes] = []
     kept = tombstones = 0
-    for records in split(content, header[RECORD_COUNT]):
+    for records in scan_records(content, header[RECORD_COUNT]):
         gone = found.obsolete(records.keys, records.deltas, header[BASE_OFFSET])
         if tombstones_go and records.tombstones:
             gone = sorted({*gone, *_in_map(records, header[BASE_OFFSET], found.latest)})
         kept += len(records.keys) - len(gone)
         tombstones += len(set(records.tombstones).difference(gone)) if records.tombstones else 0
         _keep(content, records, gone, pieces)
-    return _Left(content if kept == header[RECORD_COUNT] else b"".join(pieces), kept, tombstones)
+    return _RetainedRecords(content if kept == header[RECORD_COUNT] else b"".join(pieces), kept, tombstones)
 
 
-def _in_map(records: Records, base_offset: int, latest: int) -> list[int]:
+def _in_map(records: RecordSpans, base_offset: int, latest: int) -> list[int]:
     """The tombstones that the map covers."""
     return [number for number in records.tombstones if base_offset + records.deltas[number] <= latest]
 
 
-def _keep(content: bytes, records: Records, gone: list[int], pieces: list[bytes]) -> None:
+def _keep(content: bytes, records: RecordSpans, gone: list[int], pieces: list[bytes]) -> None:
     """Append to `pieces` all records except those whose indexes are in the ascending list `gone`."""
     begin, ends = records.begin, records.ends
     for number in gone:
@@ -196,7 +207,7 @@ def _keep(content: bytes, records: Records, gone: list[int], pieces: list[bytes]
         pieces.append(content[begin : ends[-1]])
 
 
-def _rebuilt(header: Header, left: _Left, horizon: int | None) -> Cleaned:
+def _rebuilt(header: BatchHeader, left: _RetainedRecords, horizon: int | None) -> CleanedBatch:
     """Build the batch from the retained records. `horizon` is a new delete horizon, if any."""
     content, kept, _ = left
     _, _, _, _, _, attributes, _, base_timestamp, max_timestamp, _, _, _, read = header
@@ -208,7 +219,9 @@ def _rebuilt(header: Header, left: _Left, horizon: int | None) -> Cleaned:
         max_timestamp = _as_long(base_timestamp + max(delta for _, _, _, delta in _timestamps(content)))
     codec = attributes & CODEC_MASK
     packed = BY_NUMBER[codec].compress(content) if codec else content
-    return Cleaned(_packed(header, packed, attributes, base_timestamp, max_timestamp, kept), max_timestamp, kept, read)
+    return CleanedBatch(
+        _build_batch(header, packed, attributes, base_timestamp, max_timestamp, kept), max_timestamp, kept, read
+    )
 
 
 def _timestamps(content: bytes) -> Iterator[tuple[int, int, int, int]]:
@@ -221,7 +234,7 @@ def _timestamps(content: bytes) -> Iterator[tuple[int, int, int, int]]:
         start = position + length
 
 
-def _with_base(content: bytes, header: Header, base: int) -> tuple[bytes, int]:
+def _with_base(content: bytes, header: BatchHeader, base: int) -> tuple[bytes, int]:
     """Rebase the records' timestamps on `base`. Also returns the largest timestamp."""
     append_time, old_base, newest = header[ATTRIBUTES] & APPEND_TIME, header[BASE_TIMESTAMP], header[MAX_TIMESTAMP]
     fresh = bytearray()
@@ -244,8 +257,8 @@ def _as_long(number: int) -> int:
     return (number + (1 << 63)) % (1 << 64) - (1 << 63)
 
 
-def _packed(
-    header: Header, packed: bytes, attributes: int, base_timestamp: int, max_timestamp: int, count: int
+def _build_batch(
+    header: BatchHeader, packed: bytes, attributes: int, base_timestamp: int, max_timestamp: int, count: int
 ) -> bytes:
     """A batch with the offsets, the producer and the leader epoch of `header`."""
     head = HEADER.pack(

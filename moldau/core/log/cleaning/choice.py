@@ -15,11 +15,11 @@ from typing import NamedTuple
 from moldau.core.base.options import LONG_MAX
 from moldau.core.log.directory import LogDirectory
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.segment import Segment
+from moldau.core.log.segment import LogSegment
 from moldau.core.protocol.batch import NO_TIMESTAMP
 
 
-class Dirt(NamedTuple):
+class DirtyRange(NamedTuple):
     """The cleanable range of one log."""
 
     first_dirty: int
@@ -35,15 +35,15 @@ class Dirt(NamedTuple):
         return self.cleanable_bytes / total if total else 0.0
 
 
-class Found(NamedTuple):
+class LogToClean(NamedTuple):
     """A candidate for compaction."""
 
     directory: LogDirectory
     log: PartitionLog
-    dirt: Dirt
+    dirt: DirtyRange
 
 
-def dirt_of(log: PartitionLog, cleaned_to: int, now_ms: int) -> Dirt:
+def dirty_range(log: PartitionLog, cleaned_to: int, now_ms: int) -> DirtyRange:
     """The dirty range of a log that is clean below `cleaned_to`. `now_ms` is wall-clock time. Raises OSError."""
     segments = log.segments
     first_dirty = cleaned_to if log.start_offset <= cleaned_to <= log.end_offset else log.start_offset
@@ -52,7 +52,7 @@ def dirt_of(log: PartitionLog, cleaned_to: int, now_ms: int) -> Dirt:
     cleanable = [segments[number] for number in dirty if number < stop]
     clean = [segment for segment in segments[:stop] if segment.base_offset < first_dirty]
     upto = segments[stop].base_offset
-    return Dirt(
+    return DirtyRange(
         first_dirty,
         max(upto, first_dirty),
         sum(segment.size for segment in clean),
@@ -61,15 +61,15 @@ def dirt_of(log: PartitionLog, cleaned_to: int, now_ms: int) -> Dirt:
     )
 
 
-def is_due(log: PartitionLog, dirt: Dirt) -> bool:
+def needs_cleaning(log: PartitionLog, dirt: DirtyRange) -> bool:
     if not dirt.cleanable_bytes:
         return False
     return dirt.overdue or dirt.ratio > log.config.min_cleanable_dirty_ratio
 
 
-def in_turn(found: Iterable[Found]) -> list[Found]:
+def dirtiest_first(found: Iterable[LogToClean]) -> list[LogToClean]:
     """The logs that need cleaning, highest dirty ratio first."""
-    due = [each for each in found if is_due(each.log, each.dirt)]
+    due = [each for each in found if needs_cleaning(each.log, each.dirt)]
     return sorted(due, key=lambda each: each.dirt.ratio, reverse=True)
 
 
@@ -86,7 +86,7 @@ def _first_uncleanable(log: PartitionLog, dirty: list[int], now_ms: int) -> int:
     return len(segments) - 1
 
 
-def _overdue(log: PartitionLog, segments: list[Segment], now_ms: int) -> bool:
+def _overdue(log: PartitionLog, segments: list[LogSegment], now_ms: int) -> bool:
     """Whether some record has waited for `max.compaction.lag.ms`."""
     lag_ms = log.config.max_compaction_lag_ms
     if lag_ms == LONG_MAX:

@@ -20,7 +20,7 @@ class SourceSegment(NamedTuple):
     time_index_size: int
 
 
-def grouped(
+def group_segments_by_size(
     segments: Sequence[SourceSegment], max_bytes: int, max_index_bytes: int, upto: int
 ) -> list[list[SourceSegment]]:
     """Group consecutive segments. `upto` is an upper bound for the end offset of the last one."""

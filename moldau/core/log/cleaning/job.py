@@ -16,7 +16,7 @@ from moldau.core.log.cleaning.grouping import SourceSegment
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Job:
+class CleanerJob:
     """Compact one log from `first_dirty` up to `upto`, which is a segment's base offset."""
 
     directory: str
@@ -57,7 +57,7 @@ class RoundDone:
 
 
 @dataclass(frozen=True, slots=True)
-class Failed:
+class RoundFailed:
     """The round failed. `corrupt`: the log's content is the cause, so a retry will not help."""
 
     reason: str
@@ -65,35 +65,35 @@ class Failed:
     damaged: bool = False  # the bytes changed on this disk, so another replica may have good ones
 
 
-Report = GroupDone | RoundDone | Failed
+CleanerReport = GroupDone | RoundDone | RoundFailed
 
-_REPORTS: dict[str, type[Any]] = {kind.__name__: kind for kind in (GroupDone, RoundDone, Failed)}
+_REPORTS: dict[str, type[Any]] = {kind.__name__: kind for kind in (GroupDone, RoundDone, RoundFailed)}
 
 
-def encode_job(job: Job) -> bytes:
+def encode_job(job: CleanerJob) -> bytes:
     return json.dumps(asdict(job)).encode() + b"\n"
 
 
-def decode_job(line: bytes) -> Job:
+def decode_job(line: bytes) -> CleanerJob:
     """Raises CorruptData."""
     try:
         fields = json.loads(line)
         fields["segments"] = [SourceSegment(*each) for each in fields["segments"]]
         fields["producers"] = {int(each): LastRecord(*last) for each, last in fields["producers"].items()}
-        return Job(**fields)
+        return CleanerJob(**fields)
     except (ValueError, TypeError, KeyError, AttributeError) as error:
         raise CorruptData(f"not a job: {error}") from error
 
 
-def encode_report(report: Report) -> bytes:
+def encode_report(report: CleanerReport) -> bytes:
     return json.dumps({"is": type(report).__name__, **asdict(report)}).encode() + b"\n"
 
 
-def decode_report(line: bytes) -> Report:
+def decode_report(line: bytes) -> CleanerReport:
     """Raises CorruptData."""
     try:
         fields = json.loads(line)
-        report: Report = _REPORTS[fields.pop("is")](**fields)
+        report: CleanerReport = _REPORTS[fields.pop("is")](**fields)
     except (ValueError, TypeError, KeyError, AttributeError) as error:
         raise CorruptData(f"not a report: {error}") from error
     return report

@@ -23,44 +23,44 @@ from moldau.core.base.options import LONG_MAX, MIB
 from moldau.core.log.broker_config import CleanerConfig
 from moldau.core.log.checkpoints import encode_offsets
 from moldau.core.log.cleaning.batches import LastRecord
-from moldau.core.log.cleaning.choice import Dirt, Found, dirt_of, in_turn, is_due
+from moldau.core.log.cleaning.choice import DirtyRange, LogToClean, dirtiest_first, dirty_range, needs_cleaning
 from moldau.core.log.cleaning.grouping import SourceSegment
-from moldau.core.log.cleaning.job import Failed, GroupDone, Job, Report, RoundDone
+from moldau.core.log.cleaning.job import CleanerJob, CleanerReport, GroupDone, RoundDone, RoundFailed
 from moldau.core.log.directory import LogDirectory
 from moldau.core.log.fencing import FilesGone
 from moldau.core.log.names import CLEANED_SUFFIX, CLEANER_OFFSETS_FILE, METADATA_TOPIC
 from moldau.core.log.opening import read_offsets
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.run import Hold
-from moldau.core.log.segment import Segment
+from moldau.core.log.run import PausedWrite
+from moldau.core.log.segment import LogSegment
 
 logger = logging.getLogger("moldau.cleaner")
 
 # The offset map's share of the cleaner process's 256 MB.
 MAP_BYTES_MAX = 192 * MIB
-SETTLE_MS = 250  # retry interval while a log's segments are not stable yet
+UNSTABLE_RETRY_MS = 250  # retry interval while a log's segments are not stable yet
 BACKOFF_MAX_MS = 3_600_000
 NEVER_MS = 1 << 62
 
 
-class Child(Protocol):
+class CleanerBackend(Protocol):
     """The cleaner process; in tests, an in-process object."""
 
-    def clean(self, job: Job, on_report: Callable[[Report], None]) -> None:
+    def clean(self, job: CleanerJob, on_report: Callable[[CleanerReport], None]) -> None:
         """Start a job; `on_report` is called on the loop with each report. One job at a time."""
 
     def stop(self) -> None:
         """Abort the current job immediately. No more reports follow."""
 
 
-class _Mark(NamedTuple):
+class _CleanOffset(NamedTuple):
     """The offset below which a log is clean, valid for one generation: a truncated log counts as dirty."""
 
     offset: int
     generation: int
 
 
-class _Trouble(NamedTuple):
+class _Backoff(NamedTuple):
     """Compaction of a log failed `times` times in a row and is not retried before `until_ms`."""
 
     times: int
@@ -68,15 +68,15 @@ class _Trouble(NamedTuple):
 
 
 @dataclass(slots=True)
-class _Round:
+class _ActiveRound:
     """The round in progress."""
 
     directory: LogDirectory
     log: PartitionLog
-    job: Job
+    job: CleanerJob
     generation: int
     begun_ms: int
-    segments: dict[int, Segment]
+    segments: dict[int, LogSegment]
     replacing: int = 0
     problem: str | None = None
     done: RoundDone | None = None
@@ -102,7 +102,7 @@ class LogCleaner:
 
     def __init__(
         self,
-        child: Child,
+        child: CleanerBackend,
         clock: Clock,
         config: Callable[[], CleanerConfig],
         directories: Callable[[], Sequence[LogDirectory]],
@@ -111,9 +111,9 @@ class LogCleaner:
         self._clock = clock
         self._config = config
         self._directories = directories
-        self._marks: dict[LogDirectory, dict[PartitionLog, _Mark]] = {}
-        self._backoffs: dict[PartitionLog, _Trouble] = {}
-        self._round: _Round | None = None
+        self._marks: dict[LogDirectory, dict[PartitionLog, _CleanOffset]] = {}
+        self._backoffs: dict[PartitionLog, _Backoff] = {}
+        self._round: _ActiveRound | None = None
         self._due_ms = 0
         self._stopped = False
         self.stats = CleanerStats()
@@ -146,20 +146,20 @@ class LogCleaner:
         self.stats.looked_ms = now_ms
         if not config.enable or not config.threads:
             return
-        due = in_turn(self._candidates(now_ms))
+        due = dirtiest_first(self._candidates(now_ms))
         for each in due:
-            settled = each._replace(dirt=_settled(each))
-            if is_due(settled.log, settled.dirt):
+            settled = each._replace(dirt=_stable_range(each))
+            if needs_cleaning(settled.log, settled.dirt):
                 self._start(settled, config, now_ms)
                 return
         if due:
-            _settle(due[0].directory)
-            self._due_ms = now_ms + min(SETTLE_MS, config.backoff_ms)
+            _request_checkpoint(due[0].directory)
+            self._due_ms = now_ms + min(UNSTABLE_RETRY_MS, config.backoff_ms)
 
-    def _candidates(self, now_ms: int) -> list[Found]:
+    def _candidates(self, now_ms: int) -> list[LogToClean]:
         """All compacted logs that are not in backoff, with their dirty ranges."""
         wall_ms = self._clock.wall_ms()
-        found: list[Found] = []
+        found: list[LogToClean] = []
         waiting = {log: trouble for log, trouble in self._backoffs.items() if trouble.until_ms > now_ms}
         for directory in self._directories():
             if directory.offline:
@@ -170,13 +170,13 @@ class LogCleaner:
                     continue
                 if log.topic == METADATA_TOPIC or log.offline or log.listener is None:
                     continue
-                if isinstance(log.in_flight, Hold):
+                if isinstance(log.in_flight, PausedWrite):
                     continue  # it is moving to another log directory, so its files must not be touched
                 mark = marks.get(log)
                 cut = mark is None or mark.generation != log.generation
                 cleaned_to = log.start_offset if mark is None or cut else mark.offset
                 try:
-                    found.append(Found(directory, log, dirt_of(log, cleaned_to, wall_ms)))
+                    found.append(LogToClean(directory, log, dirty_range(log, cleaned_to, wall_ms)))
                 except OSError as error:
                     logger.warning("%s: cannot compute its dirty ratio: %s", log.directory, error)
         self._backoffs = {log: trouble for log, trouble in self._backoffs.items() if not log.deleted}
@@ -184,13 +184,13 @@ class LogCleaner:
         self.stats.dirtiest = max((each.dirt.ratio for each in found), default=0.0)
         return found
 
-    def _clean_offsets_of(self, directory: LogDirectory) -> dict[PartitionLog, _Mark]:
+    def _clean_offsets_of(self, directory: LogDirectory) -> dict[PartitionLog, _CleanOffset]:
         """The clean offsets of a directory's logs, after dropping deleted logs."""
         marks = self._marks.get(directory)
         if marks is None:
             known = read_offsets(directory.files, directory.path, CLEANER_OFFSETS_FILE)
             marks = {
-                log: _Mark(known[key], log.generation)
+                log: _CleanOffset(known[key], log.generation)
                 for key, log in directory.logs.items()
                 if known.get(key, LONG_MAX) <= log.end_offset  # otherwise it belongs to an earlier log of that name
             }
@@ -204,10 +204,10 @@ class LogCleaner:
 
     # A round.
 
-    def _start(self, found: Found, config: CleanerConfig, now_ms: int) -> None:
+    def _start(self, found: LogToClean, config: CleanerConfig, now_ms: int) -> None:
         directory, log, dirt = found
         segments = [segment for segment in log.segments if segment.base_offset < dirt.upto]
-        job = Job(
+        job = CleanerJob(
             directory=log.directory,
             segments=[_source(segment) for segment in segments],
             first_dirty=dirt.first_dirty,
@@ -228,10 +228,10 @@ class LogCleaner:
             keeps_deletions=log.under_replicated,
         )
         by_base = {segment.base_offset: segment for segment in segments}
-        running = self._round = _Round(directory, log, job, log.generation, now_ms, by_base)
+        running = self._round = _ActiveRound(directory, log, job, log.generation, now_ms, by_base)
         self._child.clean(job, partial(self._on_report, running))
 
-    def _on_report(self, running: _Round, report: Report) -> None:
+    def _on_report(self, running: _ActiveRound, report: CleanerReport) -> None:
         if running is not self._round or running.given_up or self._stopped:
             return
         if isinstance(report, GroupDone):
@@ -247,7 +247,7 @@ class LogCleaner:
         else:
             self._failed(running, report)
 
-    def _replaced(self, running: _Round, error: Exception | None) -> None:
+    def _replaced(self, running: _ActiveRound, error: Exception | None) -> None:
         running.replacing -= 1
         if error is not None:
             running.problem = str(error)
@@ -256,7 +256,7 @@ class LogCleaner:
         elif not self._stopped:
             self._finish(running)
 
-    def _finish(self, running: _Round) -> None:
+    def _finish(self, running: _ActiveRound) -> None:
         """Complete the round once the process is done and all segments are swapped in."""
         done = running.done
         if done is None or running.replacing:
@@ -265,17 +265,17 @@ class LogCleaner:
             self._abort(running)
             return
         if running.problem is not None:
-            self._failed(running, Failed(running.problem, corrupt=False))
+            self._failed(running, RoundFailed(running.problem, corrupt=False))
             return
         log, job = running.log, running.job
         took_ms = self._clock.monotonic_ms() - running.begun_ms
         self._backoffs.pop(log, None)
         if done.end_offset <= job.first_dirty:
             # An open transaction blocks the dirty range. Its marker may be in a segment that is not stable yet.
-            self._backoffs[log] = _Trouble(0, self._clock.monotonic_ms() + self._config().backoff_ms)
-            _settle(running.directory)
+            self._backoffs[log] = _Backoff(0, self._clock.monotonic_ms() + self._config().backoff_ms)
+            _request_checkpoint(running.directory)
         else:
-            self._marks[running.directory][log] = _Mark(done.end_offset, log.generation)
+            self._marks[running.directory][log] = _CleanOffset(done.end_offset, log.generation)
             self._save(running.directory)
             logger.info(
                 "%s: compacted up to offset %d in %d ms: %d of %d records, %d of %d bytes retained",
@@ -294,14 +294,14 @@ class LogCleaner:
         self._round = None
         self._due_ms = 0  # there may be more
 
-    def _is_obsolete(self, running: _Round) -> bool:
+    def _is_obsolete(self, running: _ActiveRound) -> bool:
         """Whether the log was deleted or truncated, lost the segments being read, or must no longer be compacted."""
         log = running.log
         if log.deleted or log.offline or log.generation != running.generation or _removes_too_much(running):
             return True
         return log.start_offset > running.job.first_dirty and log.segments[0].base_offset >= running.job.upto
 
-    def _failed(self, running: _Round, failure: Failed) -> None:
+    def _failed(self, running: _ActiveRound, failure: RoundFailed) -> None:
         log = running.log
         still = {segment.base_offset for segment in log.segments}
         if self._is_obsolete(running) or running.job.segments[0].base_offset not in still:
@@ -330,16 +330,16 @@ class LogCleaner:
                 wait_ms // 1000,
                 failure.reason,
             )
-        self._backoffs[log] = _Trouble(times, until_ms)
+        self._backoffs[log] = _Backoff(times, until_ms)
         self._abort(running)
 
-    def _abort(self, running: _Round) -> None:
+    def _abort(self, running: _ActiveRound) -> None:
         """Abort the round. The next one starts after its files are deleted."""
         self._child.stop()
         running.given_up = True
         self._sweep_when_replaced(running)
 
-    def _sweep_when_replaced(self, running: _Round) -> None:
+    def _sweep_when_replaced(self, running: _ActiveRound) -> None:
         if running.replacing:
             return
         self._due_ms = 0
@@ -367,20 +367,20 @@ class LogCleaner:
         directory.in_background(work, partial(_saved, path))
 
 
-def _removes_too_much(running: _Round) -> bool:
+def _removes_too_much(running: _ActiveRound) -> bool:
     """Whether the topic is no longer compacted, or a replica fell out of sync, since the round began."""
     log = running.log
     return not log.config.compacted or (log.under_replicated and not running.job.keeps_deletions)
 
 
-def _source(segment: Segment) -> SourceSegment:
+def _source(segment: LogSegment) -> SourceSegment:
     offsets, times = segment.offsets, segment.times
     return SourceSegment(
         segment.base_offset, segment.size, len(offsets) * offsets.layout.size, len(times) * times.layout.size
     )
 
 
-def _settle(directory: LogDirectory) -> None:
+def _request_checkpoint(directory: LogDirectory) -> None:
     """Request a checkpoint, which makes closed segments stable. Rolled segments are synced anyway.
 
     Not while one is running: it would be followed by another at once, and the checkpointer would never be idle.
@@ -389,7 +389,7 @@ def _settle(directory: LogDirectory) -> None:
         directory.checkpoints.take(recovery=True)
 
 
-def _settled(found: Found) -> Dirt:
+def _stable_range(found: LogToClean) -> DirtyRange:
     """Limit the dirty range to segments whose files are final and synced.
 
     A busy log always has others. They wait for the next round and must not delay this one.
@@ -398,7 +398,7 @@ def _settled(found: Found) -> Dirt:
     point = checkpoints.recovery_points.get((log.topic, log.partition), 0) if checkpoints.idle else 0
     upto, cleanable_bytes = dirt.first_dirty, 0
     for segment, following in pairwise(log.segments):
-        if following.base_offset > min(dirt.upto, point) or _in_flux(log, segment):
+        if following.base_offset > min(dirt.upto, point) or _has_unflushed_data(log, segment):
             break
         if following.base_offset > dirt.first_dirty:
             upto = following.base_offset
@@ -406,7 +406,7 @@ def _settled(found: Found) -> Dirt:
     return dirt._replace(upto=upto, cleanable_bytes=cleanable_bytes)
 
 
-def _in_flux(log: PartitionLog, segment: Segment) -> bool:
+def _has_unflushed_data(log: PartitionLog, segment: LogSegment) -> bool:
     """Whether something of a closed segment is still to be written or synced."""
     return (
         segment in log.unsynced

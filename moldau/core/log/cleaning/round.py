@@ -13,14 +13,14 @@ from moldau.core.base.errors import CorruptData
 from moldau.core.base.files import Files
 from moldau.core.base.options import KIB
 from moldau.core.log.aborted import AbortedTransaction, decode_aborted
-from moldau.core.log.cleaning.batches import Rules, clean_batch, follow_batch, index_batch
+from moldau.core.log.cleaning.batches import CleaningParams, clean_batch, index_batch, track_transactions
 from moldau.core.log.cleaning.cleaned import CleanedSegment
-from moldau.core.log.cleaning.grouping import SourceSegment, grouped
-from moldau.core.log.cleaning.job import GroupDone, Job, Report, RoundDone
+from moldau.core.log.cleaning.grouping import SourceSegment, group_segments_by_size
+from moldau.core.log.cleaning.job import CleanerJob, CleanerReport, GroupDone, RoundDone
 from moldau.core.log.cleaning.offset_map import OffsetMap
-from moldau.core.log.cleaning.transactions import Transactions
+from moldau.core.log.cleaning.transactions import CleanedTransactionMetadata
 from moldau.core.log.damage import DamagedSegment
-from moldau.core.log.headers import BASE_OFFSET, LAST_OFFSET_DELTA, LENGTH, MAGIC_BYTE, Header
+from moldau.core.log.headers import BASE_OFFSET, LAST_OFFSET_DELTA, LENGTH, MAGIC_BYTE, BatchHeader
 from moldau.core.log.names import LOG_SUFFIX, TRANSACTION_INDEX_SUFFIX, segment_file
 from moldau.core.protocol.batch import HEADER, HEADER_SIZE, LENGTH_FROM, MAGIC
 from moldau.core.protocol.compression import MAX_DECOMPRESSED
@@ -28,10 +28,10 @@ from moldau.core.protocol.compression import MAX_DECOMPRESSED
 IO_BYTES_MIN = 64 * KIB
 
 
-class Round:
+class CleanerRound:
     """Call `run` once; it raises OSError and CorruptData. `spent` is called with the bytes read and written."""
 
-    def __init__(self, files: Files, job: Job, spent: Callable[[int], None]) -> None:
+    def __init__(self, files: Files, job: CleanerJob, spent: Callable[[int], None]) -> None:
         self._files = files
         self._job = job
         self._spent = spent
@@ -41,7 +41,7 @@ class Round:
         self._aborted: list[AbortedTransaction] = []
         self._read = self._kept = self._before = self._after = 0
 
-    def run(self) -> Iterator[Report]:
+    def run(self) -> Iterator[CleanerReport]:
         """Yield a report for each group once its files are synced, then one for the round."""
         job = self._job
         self._aborted = self._aborted_transactions()
@@ -50,10 +50,12 @@ class Round:
         if found.latest < 0 and upto > job.first_dirty and found.count:
             raise CorruptData(f"a batch has more than {found.capacity} keys: raise log.cleaner.dedupe.buffer.size")
         segments = [segment for segment in job.segments if segment.base_offset < end_offset]
-        rules = Rules(job.now_ms, job.delete_retention_ms, upto, job.producers, MAX_DECOMPRESSED, job.keeps_deletions)
-        transactions = Transactions(self._aborted)
+        rules = CleaningParams(
+            job.now_ms, job.delete_retention_ms, upto, job.producers, MAX_DECOMPRESSED, job.keeps_deletions
+        )
+        transactions = CleanedTransactionMetadata(self._aborted)
         if found.latest >= 0:
-            for group in grouped(segments, job.segment_bytes, job.segment_index_bytes, upto):
+            for group in group_segments_by_size(segments, job.segment_bytes, job.segment_index_bytes, upto):
                 replaces = self._clean_group(group, found, transactions, rules)
                 yield GroupDone([segment.base_offset for segment in group], replaces)
         yield RoundDone(
@@ -96,7 +98,7 @@ class Round:
         Once the map is full, later batches are read only to learn how the open transactions end.
         """
         job = self._job
-        transactions = Transactions(self._aborted)
+        transactions = CleanedTransactionMetadata(self._aborted)
         full = False
         for segment in job.segments:
             following = self._ends[segment.base_offset]
@@ -106,7 +108,7 @@ class Round:
                 if header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] < job.first_dirty:
                     continue
                 if full:
-                    follow_batch(batch, header, transactions, MAX_DECOMPRESSED)
+                    track_transactions(batch, header, transactions, MAX_DECOMPRESSED)
                 else:
                     full = not index_batch(batch, header, found, transactions, job.first_dirty, MAX_DECOMPRESSED)
                 if full and transactions.first_open is None:
@@ -116,7 +118,11 @@ class Round:
         return transactions.first_open
 
     def _clean_group(
-        self, group: list[SourceSegment], found: OffsetMap, transactions: Transactions, rules: Rules
+        self,
+        group: list[SourceSegment],
+        found: OffsetMap,
+        transactions: CleanedTransactionMetadata,
+        rules: CleaningParams,
     ) -> bool:
         """Write the compacted segment of a group. Returns False if it equals the original."""
         job = self._job
@@ -150,7 +156,7 @@ class Round:
             target.discard()
         return changed
 
-    def _batches(self, segment: SourceSegment) -> Iterator[tuple[bytes, Header]]:
+    def _batches(self, segment: SourceSegment) -> Iterator[tuple[bytes, BatchHeader]]:
         """The segment's batches. Raises DamagedSegment for an invalid one, OSError."""
         path = self._path(segment, LOG_SUFFIX)
         least, end = segment.base_offset, self._ends[segment.base_offset]
@@ -162,7 +168,7 @@ class Round:
                     chunk, begin = self._chunk(handle, position, segment.size, self._io_bytes), 0
                     if len(chunk) < HEADER_SIZE:
                         raise DamagedSegment(f"{path} ends within a batch")
-                header: Header = HEADER.unpack_from(chunk, begin)
+                header: BatchHeader = HEADER.unpack_from(chunk, begin)
                 size = header[LENGTH] + LENGTH_FROM
                 if header[MAGIC_BYTE] != MAGIC or size < HEADER_SIZE or position + size > segment.size:
                     raise DamagedSegment(f"{path}: no complete batch of version {MAGIC} at byte {position}")

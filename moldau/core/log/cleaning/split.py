@@ -16,12 +16,12 @@ from moldau.core.base.errors import CorruptData
 from moldau.core.protocol.primitives import read_zigzag, read_zigzag64
 
 # Records per chunk: a small batch may decompress to millions of them.
-MOST = 20_000
+CHUNK_RECORDS = 20_000
 
 _BROKEN = "a record exceeds its batch or its declared length"
 
 
-class Records(NamedTuple):
+class RecordSpans(NamedTuple):
     """Keys, offset deltas and boundaries of consecutive records.
 
     Record `n` ends at `ends[n]` and starts where the previous one ends; the first starts at `begin`.
@@ -34,18 +34,18 @@ class Records(NamedTuple):
     tombstones: list[int]  # indexes of the records with a null value
 
 
-def split(data: bytes, count: int, most: int = MOST) -> Iterator[Records]:
+def scan_records(data: bytes, count: int, most: int = CHUNK_RECORDS) -> Iterator[RecordSpans]:
     """The records in `data`, up to `most` at a time. Raises CorruptData where one is broken."""
     end = 0
     for start in range(0, count, most):
-        records = _split(data, end, min(most, count - start))
+        records = _scan_chunk(data, end, min(most, count - start))
         end = records.ends[-1]
         yield records
     if end != len(data):
         raise CorruptData("a batch does not end with its last record")
 
 
-def _split(data: bytes, begin: int, count: int) -> Records:
+def _scan_chunk(data: bytes, begin: int, count: int) -> RecordSpans:
     keys: list[bytes | None] = []
     deltas: list[int] = []
     ends: list[int] = []
@@ -92,7 +92,7 @@ def _split(data: bytes, begin: int, count: int) -> Records:
             add_end(end)
     except IndexError:
         raise CorruptData(_BROKEN) from None
-    return Records(begin, keys, deltas, ends, tombstones)
+    return RecordSpans(begin, keys, deltas, ends, tombstones)
 
 
 def timestamp_delta(data: bytes, start: int) -> tuple[int, int, int]:

@@ -9,7 +9,7 @@ from moldau.core.base.clock import Clock
 CHECK_MS = 300
 
 
-class Throttle:
+class CleanerThrottler:
     """Call `spent` with the bytes read or written; it sleeps as needed to keep the rate."""
 
     __slots__ = ("_bytes", "_clock", "_rate", "_sleep", "_started_ms")

@@ -10,7 +10,7 @@ from heapq import heapify, heappop
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.log.aborted import AbortedTransaction
-from moldau.core.log.cleaning.split import split
+from moldau.core.log.cleaning.split import scan_records
 
 ABORT = 0
 COMMIT = 1
@@ -23,14 +23,14 @@ def marker_type(data: bytes) -> int | None:
     """
     if not data:
         return None
-    (record,) = split(data, 1)
+    (record,) = scan_records(data, 1)
     key = record.keys[0]
     if key is None or len(key) < 4:
         raise CorruptData("a control record has no type")
     return int.from_bytes(key[2:4], "big")
 
 
-class Transactions:
+class CleanedTransactionMetadata:
     """The transaction state while batches are scanned in offset order.
 
     `kept` is the new transaction index: aborted transactions whose marker stays because their batches were seen.

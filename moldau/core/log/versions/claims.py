@@ -31,7 +31,7 @@ ONE_BYTE = 127  # a varint's last byte is no larger
 ZERO = ord("0")
 
 
-class Claim(NamedTuple):
+class VersionClaim(NamedTuple):
     """A record's claim to be version `version` of `key`. `id` is empty if it has none."""
 
     key: bytes
@@ -39,21 +39,21 @@ class Claim(NamedTuple):
     id: bytes
 
 
-class Claimed(bytes):
+class BatchWithClaims(bytes):
     """A batch whose claims are already parsed."""
 
-    claims: list[Claim]
+    claims: list[VersionClaim]
 
     @classmethod
-    def of(cls, batch: bytes, claims: list[Claim]) -> Claimed:
+    def of(cls, batch: bytes, claims: list[VersionClaim]) -> BatchWithClaims:
         claimed = cls(batch)
         claimed.claims = claims
         return claimed
 
 
-def claims_of(batch: bytes) -> list[Claim] | Refusal:
+def claims_of(batch: bytes) -> list[VersionClaim] | Refusal:
     """The claims of a batch's records."""
-    if type(batch) is Claimed:
+    if type(batch) is BatchWithClaims:
         return batch.claims
     header = HEADER.unpack_from(batch)
     codec = header[ATTRIBUTES] & CODEC_MASK
@@ -61,12 +61,12 @@ def claims_of(batch: bytes) -> list[Claim] | Refusal:
     return read_claims(decompress(codec, data, MAX_DECOMPRESSED) if codec else data, header[RECORD_COUNT])
 
 
-def read_claims(data: bytes, count: int) -> list[Claim] | Refusal:
+def read_claims(data: bytes, count: int) -> list[VersionClaim] | Refusal:
     """The claims of `count` decompressed records. Raises CorruptData, IndexError.
 
     This runs for every append, so one-byte varints are read inline.
     """
-    claims: list[Claim] = []
+    claims: list[VersionClaim] = []
     wrong: list[tuple[int, str]] = []
     position = 0
     for number in range(count):
@@ -89,7 +89,7 @@ def read_claims(data: bytes, count: int) -> list[Claim] | Refusal:
         elif isinstance(found, str):
             wrong.append((number, found))
         else:
-            claims.append(Claim(key, *found))
+            claims.append(VersionClaim(key, *found))
     if position != len(data):
         raise CorruptData("a batch has bytes after its last record")
     if wrong:

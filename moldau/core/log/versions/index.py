@@ -17,7 +17,7 @@ from struct import Struct
 from typing import NamedTuple
 
 from moldau.core.base.errors import ErrorCode, Refusal
-from moldau.core.log.versions.claims import Claim
+from moldau.core.log.versions.claims import VersionClaim
 from moldau.core.protocol.partitioner import partition_of
 
 ENTRY = Struct(">qqQ")  # version, offset, digest
@@ -26,30 +26,30 @@ NO_PRODUCER = -1
 CONFLICT = "MOLDAU_VERSION_CONFLICT"
 NOT_ITS_PARTITION = "MOLDAU_NOT_ITS_PARTITION"
 
-Entry = bytes
+VersionEntry = bytes
 
 
 KEYS_MAX = 1_000_000
 
 
-class _Open:
+class _OpenTransaction:
     """An open transaction: its first offset, and the previous entries of its keys."""
 
     __slots__ = ("before", "first_offset")
 
     def __init__(self, first_offset: int) -> None:
         self.first_offset = first_offset
-        self.before: dict[bytes, Entry | None] = {}
+        self.before: dict[bytes, VersionEntry | None] = {}
 
 
-class _Step(NamedTuple):
+class _UndoEntry(NamedTuple):
     """The changes of one batch, for a rollback."""
 
     offset: int
     producer_id: int
-    replaced: Sequence[tuple[bytes, Entry | None]]
+    replaced: Sequence[tuple[bytes, VersionEntry | None]]
     held: Sequence[bytes] = ()  # keys that its transaction wrote to for the first time
-    ended: _Open | None = None  # for a marker: the transaction
+    ended: _OpenTransaction | None = None  # for a marker: the transaction
 
 
 class VersionIndex:
@@ -77,10 +77,10 @@ class VersionIndex:
         self.keys_max = keys_max
         self.start_offset = 0
         self.changed: dict[bytes, None] = {}  # keys whose entries are not saved yet
-        self._entries: dict[bytes, Entry] = {}
-        self._open: dict[int, _Open] = {}
+        self._entries: dict[bytes, VersionEntry] = {}
+        self._open: dict[int, _OpenTransaction] = {}
         self._holders: dict[bytes, int] = {}  # keys that an open transaction wrote to, and its producer
-        self._steps: deque[_Step] = deque()
+        self._steps: deque[_UndoEntry] = deque()
         self._purged_at = 0
 
     def __len__(self) -> int:
@@ -99,7 +99,7 @@ class VersionIndex:
         found = {key: ENTRY.unpack(entry)[:2] for key, entry in self._entries.items()}
         return {key: (version, offset) for key, (version, offset) in found.items() if offset >= self.start_offset}
 
-    def check_claims(self, claims: Sequence[Claim], producer_id: int = NO_PRODUCER) -> Refusal | int | None:
+    def check_claims(self, claims: Sequence[VersionClaim], producer_id: int = NO_PRODUCER) -> Refusal | int | None:
         """Check a batch. Returns None to append it, its base offset if it is a duplicate, or a rejection.
 
         `producer_id` is given only for a transactional batch.
@@ -111,7 +111,7 @@ class VersionIndex:
                 holder = self._holders.get(key, producer_id)
                 last = self.version(key)
                 if holder != producer_id:
-                    return _refused(number, f"{CONFLICT} expected={version - 1} actual={last} pending=1")
+                    return _rejection(number, f"{CONFLICT} expected={version - 1} actual={last} pending=1")
                 if last == 0:
                     refusal = self._new_key_refusal(number, key)
                     if refusal is not None:
@@ -120,7 +120,7 @@ class VersionIndex:
                 known = self._same_batch(claims)
                 if known is not None:
                     return known
-                return _refused(number, f"{CONFLICT} expected={version - 1} actual={last}")
+                return _rejection(number, f"{CONFLICT} expected={version - 1} actual={last}")
             seen[key] = version
         return None
 
@@ -128,7 +128,7 @@ class VersionIndex:
         own = partition_of(key, self._partitions)
         if own != self._partition:
             where = f"expected={own} actual={self._partition}"
-            return _refused(number, f"{NOT_ITS_PARTITION} {where}: produce with partitioner=murmur2_random")
+            return _rejection(number, f"{NOT_ITS_PARTITION} {where}: produce with partitioner=murmur2_random")
         if len(self._entries) >= self.keys_max and key not in self._entries:
             self._purge()
             if len(self._entries) >= self.keys_max:
@@ -143,7 +143,7 @@ class VersionIndex:
             self._purged_at = start
             self._entries = {key: entry for key, entry in self._entries.items() if ENTRY.unpack(entry)[1] >= start}
 
-    def _same_batch(self, claims: Sequence[Claim]) -> int | None:
+    def _same_batch(self, claims: Sequence[VersionClaim]) -> int | None:
         """The base offset of a batch with exactly these claims, if it is still the latest for all its keys."""
         base: int | None = None
         for key, (number, version, digest) in _newest(claims).items():
@@ -157,16 +157,16 @@ class VersionIndex:
                 return None
         return base if base is not None and base >= self.start_offset else None
 
-    def take(self, claims: Sequence[Claim], base_offset: int, producer_id: int = NO_PRODUCER) -> None:
+    def take(self, claims: Sequence[VersionClaim], base_offset: int, producer_id: int = NO_PRODUCER) -> None:
         """Apply a batch that was appended at `base_offset`."""
         entries = self._entries
-        replaced: list[tuple[bytes, Entry | None]] = []
+        replaced: list[tuple[bytes, VersionEntry | None]] = []
         held: list[bytes] = []
-        transaction: _Open | None = None
+        transaction: _OpenTransaction | None = None
         if producer_id != NO_PRODUCER:
             transaction = self._open.get(producer_id)
             if transaction is None:
-                transaction = self._open[producer_id] = _Open(base_offset)
+                transaction = self._open[producer_id] = _OpenTransaction(base_offset)
         for key, (number, version, digest) in _newest(claims).items():
             before = entries.get(key)
             replaced.append((key, before))
@@ -177,14 +177,14 @@ class VersionIndex:
                 transaction.before[key] = before
                 self._holders[key] = producer_id
                 held.append(key)
-        self._steps.append(_Step(base_offset, producer_id, replaced, held))
+        self._steps.append(_UndoEntry(base_offset, producer_id, replaced, held))
 
     def end(self, producer_id: int, offset: int, *, commit: bool) -> None:
         """Apply the marker at `offset`, which ends the producer's transaction."""
         transaction = self._open.pop(producer_id, None)
         if transaction is None:
             return
-        replaced: list[tuple[bytes, Entry | None]] = []
+        replaced: list[tuple[bytes, VersionEntry | None]] = []
         for key, before in transaction.before.items():
             del self._holders[key]
             if commit:
@@ -192,7 +192,7 @@ class VersionIndex:
             else:
                 replaced.append((key, self._entries.get(key)))
                 self._put(key, before)
-        self._steps.append(_Step(offset, producer_id, replaced, ended=transaction))
+        self._steps.append(_UndoEntry(offset, producer_id, replaced, ended=transaction))
 
     def settle(self, written_offset: int) -> None:
         """Drop the undo data below `written_offset`, which can no longer be rolled back."""
@@ -217,7 +217,7 @@ class VersionIndex:
                 if transaction.first_offset == step.offset:
                     del self._open[step.producer_id]
 
-    def _put(self, key: bytes, entry: Entry | None) -> None:
+    def _put(self, key: bytes, entry: VersionEntry | None) -> None:
         if entry is None:
             self._entries.pop(key, None)
         else:
@@ -231,9 +231,9 @@ class VersionIndex:
         firsts += [step.ended.first_offset for step in self._steps if step.ended is not None]
         return min([written_offset, *firsts])
 
-    def settled(self, keys: Iterable[bytes]) -> list[tuple[bytes, Entry]]:
+    def settled(self, keys: Iterable[bytes]) -> list[tuple[bytes, VersionEntry]]:
         """The entries of `keys`, excluding unwritten batches and open transactions."""
-        before: dict[bytes, Entry | None] = {}
+        before: dict[bytes, VersionEntry | None] = {}
         for transaction in self._open.values():
             before.update(transaction.before)
         for step in reversed(self._steps):  # the oldest wins
@@ -250,7 +250,7 @@ class VersionIndex:
         keys, self.changed = list(self._entries if whole else self.changed), {}
         return keys
 
-    def to_save(self, keys: Iterable[bytes]) -> list[tuple[bytes, Entry]]:
+    def to_save(self, keys: Iterable[bytes]) -> list[tuple[bytes, VersionEntry]]:
         """The `settled` entries of `keys`. Keys with newer entries are marked as changed again."""
         found = self.settled(keys)
         for step in self._steps:
@@ -258,12 +258,12 @@ class VersionIndex:
             self.changed.update(dict.fromkeys(key for key, _ in changed))
         return found
 
-    def load(self, entries: Iterable[tuple[bytes, Entry]]) -> None:
+    def load(self, entries: Iterable[tuple[bytes, VersionEntry]]) -> None:
         """Load saved entries, before the rest of the log is replayed."""
         self._entries.update(entries)
 
 
-def _newest(claims: Sequence[Claim]) -> dict[bytes, tuple[int, int, int]]:
+def _newest(claims: Sequence[VersionClaim]) -> dict[bytes, tuple[int, int, int]]:
     """By key: the index of its last record in the batch, that record's version, and the digest of its ids."""
     if len(claims) == 1:
         key, version, id = claims[0]
@@ -283,5 +283,5 @@ def _digest(ids: list[bytes]) -> int:
     return int.from_bytes(blake2b(joined, digest_size=8).digest(), "big") or 1
 
 
-def _refused(number: int, text: str) -> Refusal:
+def _rejection(number: int, text: str) -> Refusal:
     return Refusal(ErrorCode.INVALID_RECORD, text, ((number, text),))

@@ -14,7 +14,7 @@ from functools import partial
 from moldau.core.base.errors import Refusal
 from moldau.core.base.files import Files
 from moldau.core.base.options import KIB, MIB
-from moldau.core.base.workers import Done, Work
+from moldau.core.base.workers import DoneCallback, Work
 from moldau.core.log.checkpoints import write_at
 from moldau.core.log.cleaning.transactions import COMMIT, marker_type
 from moldau.core.log.headers import BASE_OFFSET, LAST_OFFSET_DELTA
@@ -22,7 +22,7 @@ from moldau.core.log.names import TEMPORARY_SUFFIX, VERSIONS_FILE
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.versions.claims import claims_of
 from moldau.core.log.versions.index import NO_PRODUCER, VersionIndex
-from moldau.core.log.versions.saved import Chunk, encode_chunk, read_chunks
+from moldau.core.log.versions.saved import IndexChunk, encode_chunk, read_chunks
 from moldau.core.protocol.batch import CONTROL, HEADER, HEADER_SIZE, TRANSACTIONAL
 
 logger = logging.getLogger(__name__)
@@ -38,10 +38,10 @@ WINDOW_BYTES = MIB  # of the file, read at once
 
 UNREAD = -1  # the file has not been read yet
 
-InBackground = Callable[[Work, Done], None]
+InBackground = Callable[[Work, DoneCallback], None]
 
 
-def learn(index: VersionIndex, batch: bytes) -> None:
+def apply_batch(index: VersionIndex, batch: bytes) -> None:
     """Apply a stored batch to the index. Raises CorruptData."""
     header = HEADER.unpack_from(batch)
     base_offset, _, _, _, _, attributes, delta, _, _, producer_id, _, _, _ = header
@@ -56,7 +56,7 @@ def learn(index: VersionIndex, batch: bytes) -> None:
     index.take(claims, base_offset, producer_id if attributes & TRANSACTIONAL else NO_PRODUCER)
 
 
-class VersionKeeper:
+class VersionIndexStore:
     """Persists one index. `in_background` runs file operations in order."""
 
     __slots__ = (
@@ -130,7 +130,7 @@ class VersionKeeper:
             finally:
                 log.files.close(handle)
             if self._position < size:
-                _shorten(log.files, path, self._position)
+                _truncate(log.files, path, self._position)
         self.offset = self._replay_from
 
     def replay_slices(self, upto: int | None = None) -> Iterator[None]:
@@ -143,7 +143,7 @@ class VersionKeeper:
             written = log.written_offset if upto is None else upto
             for batch in log.batches(self.offset, written):
                 header = HEADER.unpack_from(batch)
-                learn(index, batch)
+                apply_batch(index, batch)
                 following = header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] + 1
                 self.replayed += following - self.offset
                 self.offset = following
@@ -195,7 +195,7 @@ class VersionKeeper:
         entries = index.to_save(keys)
         self._left -= len(keys)
         replay_from = self._replay_from if self._left else self._round_from
-        content = encode_chunk(Chunk(log.written_offset, replay_from, entries))
+        content = encode_chunk(IndexChunk(log.written_offset, replay_from, entries))
         path = f"{self._directory}/{VERSIONS_FILE}"
         target = path + TEMPORARY_SUFFIX if self._whole else path
         name = path if self._whole and not self._left else None
@@ -221,7 +221,7 @@ class VersionKeeper:
         self._anew = self._whole  # an unfinished new file starts over
 
 
-def _shorten(files: Files, path: str, size: int) -> None:
+def _truncate(files: Files, path: str, size: int) -> None:
     """Drop the chunks that refer to lost records, whose offsets may be reused."""
     handle = files.open_write(path)
     try:

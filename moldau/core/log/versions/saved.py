@@ -19,23 +19,23 @@ from typing import NamedTuple
 
 import google_crc32c
 
-from moldau.core.log.versions.index import ENTRY, Entry
+from moldau.core.log.versions.index import ENTRY, VersionEntry
 
 _PRELUDE = Struct(">II")
 _HEAD = Struct(">qqi")
 _KEY_SIZE = Struct(">I")
 
 
-class Chunk(NamedTuple):
+class IndexChunk(NamedTuple):
     """Entries with the offsets that they cover. `end` is the chunk's end position in the file."""
 
     log_end: int
     replay_from: int
-    entries: Sequence[tuple[bytes, Entry]]
+    entries: Sequence[tuple[bytes, VersionEntry]]
     end: int = 0
 
 
-def encode_chunk(chunk: Chunk) -> bytes:
+def encode_chunk(chunk: IndexChunk) -> bytes:
     parts = [_HEAD.pack(chunk.log_end, chunk.replay_from, len(chunk.entries))]
     for key, entry in chunk.entries:
         parts += (_KEY_SIZE.pack(len(key)), key, entry)
@@ -43,7 +43,7 @@ def encode_chunk(chunk: Chunk) -> bytes:
     return _PRELUDE.pack(len(body), google_crc32c.value(body)) + body
 
 
-def read_chunks(content: bytes, log_end: int) -> Iterator[Chunk]:
+def read_chunks(content: bytes, log_end: int) -> Iterator[IndexChunk]:
     """The valid chunks for a log that ends at `log_end`."""
     position = 0
     while len(content) - position >= _PRELUDE.size:
@@ -60,11 +60,11 @@ def read_chunks(content: bytes, log_end: int) -> Iterator[Chunk]:
             return
         if known_end > log_end:
             return
-        yield Chunk(known_end, replay_from, entries, position)
+        yield IndexChunk(known_end, replay_from, entries, position)
 
 
-def _entries(body: bytes, count: int) -> list[tuple[bytes, Entry]]:
-    entries: list[tuple[bytes, Entry]] = []
+def _entries(body: bytes, count: int) -> list[tuple[bytes, VersionEntry]]:
+    entries: list[tuple[bytes, VersionEntry]] = []
     position = _HEAD.size
     for _ in range(count):
         (size,) = _KEY_SIZE.unpack_from(body, position)

@@ -15,36 +15,36 @@ from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ErrorCode, KafkaError, StorageError
 from moldau.core.base.files import Files
 from moldau.core.base.pending import Pending
-from moldau.core.base.workers import Worker
+from moldau.core.base.workers import Executor
 from moldau.core.protocol.batch import Record, build_batch
 from moldau.core.replication.partition import Partition
-from moldau.core.server.auditing.watching import watch
+from moldau.core.server.auditing.watching import install_audit
 from moldau.security.audit.config import AuditConfig
-from moldau.security.audit.events import CONTENT_TYPE, Kind, Maker
+from moldau.security.audit.events import CONTENT_TYPE, AuditEventFactory, AuditEventType
 from moldau.security.audit.files import AuditFiles
-from moldau.security.audit.journal import End, Journal, Write
-from moldau.security.audit.trail import Trail
+from moldau.security.audit.journal import AuditFileEnd, AuditJournal, AuditWrite
+from moldau.security.audit.trail import AuditEventQueue
 
 if TYPE_CHECKING:
-    from moldau.core.server.peer import Services
-    from moldau.core.server.registry import Table
+    from moldau.core.server.peer import BrokerServices
+    from moldau.core.server.registry import DispatchTable
 
 log = logging.getLogger("moldau.audit")
 
-EVENTS_AT_ONCE = 500
-GATHER_MS = 50  # events within this time form one batch
+BATCH_EVENTS_MAX = 500
+LINGER_MS = 50  # events within this time form one batch
 RETRY_MS = 1000
-TIMES_TO_LOOK = 40
+TOPIC_LOOKUPS_MAX = 40
 TOO_LARGE = frozenset({ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE})
 HEADERS = (("content-type", CONTENT_TYPE.encode()),)
 
 
-class Surroundings(NamedTuple):
+class AuditorDependencies(NamedTuple):
     """What the auditor needs from its broker. `later` schedules a call in ms; `partition` finds the audit topic's."""
 
     files: Files
     clock: Clock
-    worker: Worker
+    worker: Executor
     later: Callable[[int, Callable[[], None]], object]
     partition: Callable[[str], Partition | None]
 
@@ -52,20 +52,22 @@ class Surroundings(NamedTuple):
 class Auditor:
     """Raises StorageError where the directory cannot be used."""
 
-    def __init__(self, config: AuditConfig, maker: Maker, around: Surroundings) -> None:
+    def __init__(self, config: AuditConfig, maker: AuditEventFactory, around: AuditorDependencies) -> None:
         self._config = config
         self._around = around
         self._files = AuditFiles(around.files, config.directory, config.bytes_max) if config.directory else None
         try:
-            before = End() if self._files is None else self._files.end()
+            before = AuditFileEnd() if self._files is None else self._files.end()
         except OSError as error:
             raise StorageError(
                 f"{config.directory}: cannot write the audit log there: {error.strerror or error}"
             ) from error
-        self._journal = Journal(
-            before, config.file_bytes_max, lambda fields: maker.event(Kind.OPENED, around.clock.wall_ms(), fields)
+        self._journal = AuditJournal(
+            before,
+            config.file_bytes_max,
+            lambda fields: maker.event(AuditEventType.OPENED, around.clock.wall_ms(), fields),
         )
-        self.trail = Trail(config, maker, around.clock, self._wake)
+        self.trail = AuditEventQueue(config, maker, around.clock, self._wake)
         self._busy = False  # a batch is in flight or scheduled
         self._looked = 0  # failed lookups of the topic
         self._closing: Pending[bool] | None = None
@@ -83,11 +85,11 @@ class Auditor:
     def _wake(self) -> None:
         if not self._busy:
             self._busy = True
-            self._around.later(0 if self._closing is not None else GATHER_MS, self._go)
+            self._around.later(0 if self._closing is not None else LINGER_MS, self._go)
 
     def _go(self) -> None:
         """Write the next batch, or go idle if there is none."""
-        events = self.trail.take(EVENTS_AT_ONCE)
+        events = self.trail.take(BATCH_EVENTS_MAX)
         if events:
             self._write(events, self._journal.write(events))
             return
@@ -98,7 +100,7 @@ class Auditor:
                 self._files.close()
             self._closing.complete(True)
 
-    def _write(self, events: list[bytes], writes: list[Write]) -> None:
+    def _write(self, events: list[bytes], writes: list[AuditWrite]) -> None:
         files = self._files
         lines = [line[:-1] for each in writes for line in each.lines]
         if files is None:
@@ -125,8 +127,8 @@ class Auditor:
         partition = self._around.partition(self._config.topic)
         if partition is None:
             self._looked += 1
-            if self._looked < TIMES_TO_LOOK:  # the topic is being created
-                self._around.later(GATHER_MS, again)
+            if self._looked < TOPIC_LOOKUPS_MAX:  # the topic is being created
+                self._around.later(LINGER_MS, again)
             else:
                 self._failed(f"topic {self._config.topic} has no partition on this broker", again)
             return
@@ -171,8 +173,12 @@ def _append(partition: Partition, lines: list[bytes], now_ms: int) -> int:
             return count
 
 
-def auditor_where_asked(
-    configs: AuditConfig, services: Services, table: Table, around: tuple[Files, Callable[[str], Worker]], run: str
+def create_auditor(
+    configs: AuditConfig,
+    services: BrokerServices,
+    table: DispatchTable,
+    around: tuple[Files, Callable[[str], Executor]],
+    run: str,
 ) -> Auditor | None:
     """Create the auditor and wrap the table's handlers; None if the audit log is disabled."""
     if not configs.enabled:
@@ -188,8 +194,10 @@ def auditor_where_asked(
     def later(ms: int, call: Callable[[], None]) -> None:
         services.loop.call_later(ms / 1000, call)
 
-    maker = Maker(services.controller.image.cluster_id, services.config.node_id, run)
-    auditor = Auditor(configs, maker, Surroundings(files, services.clock, make_worker("audit"), later, partition))
+    maker = AuditEventFactory(services.controller.image.cluster_id, services.config.node_id, run)
+    auditor = Auditor(
+        configs, maker, AuditorDependencies(files, services.clock, make_worker("audit"), later, partition)
+    )
     services.audit = auditor.trail
-    watch(table, auditor.trail, configs)
+    install_audit(table, auditor.trail, configs)
     return auditor

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
-from moldau.core.server.peer import Peer
+from moldau.core.server.peer import ClientIdentity
 
 CLIENT_ID_MAX = 256  # characters
 
 
-def login_succeeded(ctx: Peer, mechanism: str) -> None:
+def login_succeeded(ctx: ClientIdentity, mechanism: str) -> None:
     """Record the login of `ctx.principal`."""
     trail = ctx.services.audit
     if trail is not None:
@@ -18,7 +18,7 @@ def login_succeeded(ctx: Peer, mechanism: str) -> None:
         )
 
 
-def tls_login_succeeded(ctx: Peer, principal: str) -> None:
+def tls_login_succeeded(ctx: ClientIdentity, principal: str) -> None:
     """Set and record the principal from a client certificate. Raises PermissionError while logins are blocked."""
     if not login_allowed(ctx):
         raise PermissionError("the audit log cannot be written")
@@ -26,13 +26,13 @@ def tls_login_succeeded(ctx: Peer, principal: str) -> None:
     login_succeeded(ctx, "TLS")
 
 
-def login_allowed(ctx: Peer) -> bool:
+def login_allowed(ctx: ClientIdentity) -> bool:
     """False while the audit log is full and configured to block logins."""
     trail = ctx.services.audit
     return trail is None or not trail.full
 
 
-def login_failed(ctx: Peer, mechanism: str, why: str, claimed: str | None = None) -> None:
+def login_failed(ctx: ClientIdentity, mechanism: str, why: str, claimed: str | None = None) -> None:
     """Record a failed login. `claimed`: the existing user that the client claimed to be.
 
     An unknown user name is omitted, because it may be a password entered in the wrong field.
@@ -50,7 +50,7 @@ def login_failed(ctx: Peer, mechanism: str, why: str, claimed: str | None = None
         trail.authenticated(ctx.client_host, fields, failed=True)
 
 
-def peer_fields(ctx: Peer) -> dict[str, Any]:
+def peer_fields(ctx: ClientIdentity) -> dict[str, Any]:
     """The client's identity and address, as event fields."""
     fields = {"principal": ctx.principal, "host": ctx.client_host, "listener": ctx.listener_name}
     return fields if ctx.client_id is None else {**fields, "client_id": ctx.client_id[:CLIENT_ID_MAX]}

@@ -13,18 +13,18 @@ from typing import Any
 
 from moldau.core.base.ids import ZERO_UUID, uuid_text
 from moldau.core.base.options import Option
-from moldau.core.metadata.altering import Op
+from moldau.core.metadata.altering import AlterConfigOp
 from moldau.core.metadata.configs import topic_options
 from moldau.core.metadata.image import ResourceType
-from moldau.core.protocol.schema import Field, schema_of
+from moldau.core.protocol.schema import FieldSpec, schema_of
 from moldau.core.server.configs import options
-from moldau.security.acl import Operation, Pattern, Permission, Resource
+from moldau.security.acl import AclOperation, AclPermissionType, AclResourceType, PatternType
 from moldau.security.acl_text import word
 
 VALUES_MAX = 200  # in one event
 TEXT_MAX = 256  # characters of one value
 ENTITIES = frozenset({"topicName", "groupId", "transactionalId"})
-TEXTS = frozenset(
+SAFE_TEXT_FIELDS = frozenset(
     {
         *("name", "resource_name", "resource_name_filter", "principal", "principal_filter", "host", "host_filter"),
         *("principal_type", "principal_name", "owner_principal_type", "owner_principal_name"),
@@ -33,23 +33,23 @@ TEXTS = frozenset(
     }
 )
 _ACL_WORDS: dict[str, type[IntEnum]] = {
-    "resource_type": Resource,
-    "resource_type_filter": Resource,
-    "resource_pattern_type": Pattern,
-    "pattern_type_filter": Pattern,
-    "operation": Operation,
-    "permission_type": Permission,
+    "resource_type": AclResourceType,
+    "resource_type_filter": AclResourceType,
+    "resource_pattern_type": PatternType,
+    "pattern_type_filter": PatternType,
+    "operation": AclOperation,
+    "permission_type": AclPermissionType,
 }
-_CONFIG_WORDS: dict[str, type[IntEnum]] = {"resource_type": ResourceType, "config_operation": Op}
+_CONFIG_WORDS: dict[str, type[IntEnum]] = {"resource_type": ResourceType, "config_operation": AlterConfigOp}
 _WORDS = {29: _ACL_WORDS, 30: _ACL_WORDS, 31: _ACL_WORDS, 32: _CONFIG_WORDS, 33: _CONFIG_WORDS, 44: _CONFIG_WORDS}
 
 
-def shown(request: Any) -> dict[str, Any]:
+def summarize_request(request: Any) -> dict[str, Any]:
     """An administrative request as plain values. Fields with default values are omitted."""
-    return _Showing(_WORDS.get(schema_of(type(request)).key, {})).part(request)
+    return _RequestSummarizer(_WORDS.get(schema_of(type(request)).key, {})).part(request)
 
 
-class _Showing:
+class _RequestSummarizer:
     """Summarizes one request and tracks how many values still fit."""
 
     def __init__(self, words: dict[str, type[IntEnum]]) -> None:
@@ -71,7 +71,7 @@ class _Showing:
                 found[field.name] = value
         return found
 
-    def _value(self, field: Field, value: Any) -> Any:
+    def _value(self, field: FieldSpec, value: Any) -> Any:
         """A field's value; None to leave it out."""
         if value is None or (field.item is None and value == field.default):
             return None
@@ -83,11 +83,11 @@ class _Showing:
         if isinstance(value, bytes):
             return uuid_text(value) if field.type == "uuid" and value != ZERO_UUID else None
         if isinstance(value, str):
-            return value[:TEXT_MAX] if harmless(field) else None
+            return value[:TEXT_MAX] if is_safe_to_log(field) else None
         kind = self._words.get(field.name)
         return word(kind(value)) if kind is not None and value in kind._value2member_map_ else value
 
-    def _many(self, field: Field, item: Field, values: list[Any]) -> list[Any]:
+    def _many(self, field: FieldSpec, item: FieldSpec, values: list[Any]) -> list[Any]:
         found: list[Any] = []
         for value in values:
             if self._left <= 0:
@@ -95,16 +95,16 @@ class _Showing:
                 break
             if item.struct is not None:
                 found.append(self.part(value))
-            elif isinstance(value, int) or harmless(field):
+            elif isinstance(value, int) or is_safe_to_log(field):
                 self._left -= 1
                 found.append(value[:TEXT_MAX] if isinstance(value, str) else value)
         return found
 
 
-def harmless(field: Field) -> bool:
+def is_safe_to_log(field: FieldSpec) -> bool:
     """Whether the string or strings in this field are safe to log."""
     entity = field.entity or (field.item.entity if field.item is not None else None)
-    return field.type != "bytes" and (entity in ENTITIES or field.name in TEXTS)
+    return field.type != "bytes" and (entity in ENTITIES or field.name in SAFE_TEXT_FIELDS)
 
 
 @cache

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.coordinators.waiting import mapped
+from moldau.core.coordinators.waiting import map_pending
 from moldau.core.metadata.image import ResourceType
 from moldau.core.protocol.messages.alter_replica_log_dirs import AlterReplicaLogDirsRequest
 from moldau.core.protocol.messages.create_acls import AclCreationResult, CreateAclsRequest, CreateAclsResponse
@@ -21,11 +21,11 @@ from moldau.core.protocol.messages.elect_leaders import (
 from moldau.core.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
 from moldau.core.protocol.registry import APIS
 from moldau.core.protocol.schema import schema_of
-from moldau.core.server.authorizing.asking import DENIED, Asker
-from moldau.core.server.context import Context
+from moldau.core.server.authorizing.asking import DENIED, AccessCheck
+from moldau.core.server.context import RequestContext
 from moldau.core.server.handlers.alter_replica_log_dirs import answer_all
-from moldau.core.server.registry import Handler, HandlerT
-from moldau.security.acl import CLUSTER_NAME, Operation, Resource
+from moldau.core.server.registry import Handler, HandlerWrapper
+from moldau.security.acl import CLUSTER_NAME, AclOperation, AclResourceType
 
 CLUSTER_DENIED = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
 CLUSTER_DENIED_TEXT = "Cluster authorization failed."
@@ -37,12 +37,12 @@ def unguarded(handler: Handler) -> Handler:
     return handler
 
 
-def cluster(operation: Operation) -> HandlerT:
+def cluster(operation: AclOperation) -> HandlerWrapper:
     """A guard for a cluster API with a top-level error code."""
 
     def guard(handler: Handler) -> Handler:
-        def guarded(ctx: Context, request: Any, version: int) -> Any:
-            Asker(ctx).require_cluster(operation)
+        def guarded(ctx: RequestContext, request: Any, version: int) -> Any:
+            AccessCheck(ctx).require_cluster(operation)
             return handler(ctx, request, version)
 
         return guarded
@@ -53,8 +53,8 @@ def cluster(operation: Operation) -> HandlerT:
 def create_acls(handler: Handler) -> Handler:
     """ALTER on the cluster."""
 
-    def guarded(ctx: Context, request: CreateAclsRequest, version: int) -> Any:
-        if Asker(ctx).cluster(Operation.ALTER):
+    def guarded(ctx: RequestContext, request: CreateAclsRequest, version: int) -> Any:
+        if AccessCheck(ctx).cluster(AclOperation.ALTER):
             return handler(ctx, request, version)
         return CreateAclsResponse(
             results=[AclCreationResult(CLUSTER_DENIED, CLUSTER_DENIED_TEXT) for _ in request.creations]
@@ -66,8 +66,8 @@ def create_acls(handler: Handler) -> Handler:
 def delete_acls(handler: Handler) -> Handler:
     """ALTER on the cluster."""
 
-    def guarded(ctx: Context, request: DeleteAclsRequest, version: int) -> Any:
-        if Asker(ctx).cluster(Operation.ALTER):
+    def guarded(ctx: RequestContext, request: DeleteAclsRequest, version: int) -> Any:
+        if AccessCheck(ctx).cluster(AclOperation.ALTER):
             return handler(ctx, request, version)
         return DeleteAclsResponse(
             filter_results=[DeleteAclsFilterResult(CLUSTER_DENIED, CLUSTER_DENIED_TEXT) for _ in request.filters]
@@ -79,10 +79,10 @@ def delete_acls(handler: Handler) -> Handler:
 def describe_cluster(handler: Handler) -> Handler:
     """Open to everyone; fills in the client's authorized operations."""
 
-    def guarded(ctx: Context, request: DescribeClusterRequest, version: int) -> Any:
+    def guarded(ctx: RequestContext, request: DescribeClusterRequest, version: int) -> Any:
         answer: DescribeClusterResponse = handler(ctx, request, version)
         if request.include_cluster_authorized_operations and not answer.error_code:
-            answer.cluster_authorized_operations = Asker(ctx).cluster_operations()
+            answer.cluster_authorized_operations = AccessCheck(ctx).cluster_operations()
         return answer
 
     return guarded
@@ -91,8 +91,8 @@ def describe_cluster(handler: Handler) -> Handler:
 def describe_log_dirs(handler: Handler) -> Handler:
     """DESCRIBE on the cluster. Old versions have no error field and get an empty response."""
 
-    def guarded(ctx: Context, request: DescribeLogDirsRequest, version: int) -> Any:
-        if Asker(ctx).cluster(Operation.DESCRIBE):
+    def guarded(ctx: RequestContext, request: DescribeLogDirsRequest, version: int) -> Any:
+        if AccessCheck(ctx).cluster(AclOperation.DESCRIBE):
             return handler(ctx, request, version)
         return DescribeLogDirsResponse(error_code=CLUSTER_DENIED)
 
@@ -102,8 +102,8 @@ def describe_log_dirs(handler: Handler) -> Handler:
 def alter_replica_log_dirs(handler: Handler) -> Handler:
     """ALTER on the cluster. The response has only per-partition errors."""
 
-    def guarded(ctx: Context, request: AlterReplicaLogDirsRequest, version: int) -> Any:
-        if Asker(ctx).cluster(Operation.ALTER):
+    def guarded(ctx: RequestContext, request: AlterReplicaLogDirsRequest, version: int) -> Any:
+        if AccessCheck(ctx).cluster(AclOperation.ALTER):
             return handler(ctx, request, version)
         return answer_all(request, CLUSTER_DENIED)
 
@@ -113,8 +113,8 @@ def alter_replica_log_dirs(handler: Handler) -> Handler:
 def elect_leaders(handler: Handler) -> Handler:
     """ALTER on the cluster."""
 
-    def guarded(ctx: Context, request: ElectLeadersRequest, version: int) -> Any:
-        if Asker(ctx).cluster(Operation.ALTER):
+    def guarded(ctx: RequestContext, request: ElectLeadersRequest, version: int) -> Any:
+        if AccessCheck(ctx).cluster(AclOperation.ALTER):
             return handler(ctx, request, version)
         answer = ElectLeadersResponse()
         if version >= ELECTION_ERROR_SINCE:
@@ -127,17 +127,17 @@ def elect_leaders(handler: Handler) -> Handler:
     return guarded
 
 
-def configs(operation: Operation) -> HandlerT:
+def configs(operation: AclOperation) -> HandlerWrapper:
     """A guard for a config API: checks topics and groups individually, and other resources against the cluster."""
 
     def guard(handler: Handler) -> Handler:
-        def guarded(ctx: Context, request: Any, version: int) -> Any:
-            ask = Asker(ctx)
+        def guarded(ctx: RequestContext, request: Any, version: int) -> Any:
+            ask = AccessCheck(ctx)
             kept: list[Any] = []
             refused: list[Any] = []
             for each in request.resources:
                 kind = _resource_of(each.resource_type)
-                name = CLUSTER_NAME if kind == Resource.CLUSTER else each.resource_name
+                name = CLUSTER_NAME if kind == AclResourceType.CLUSTER else each.resource_name
                 (kept if ask.may(operation, kind, name) else refused).append(each)
             if not refused:
                 return handler(ctx, request, version)
@@ -157,7 +157,7 @@ def configs(operation: Operation) -> HandlerT:
                 setattr(answer, field.name, getattr(answer, field.name) + rows)
                 return answer
 
-            return mapped(handler(ctx, request, version), add) if kept else add(response())
+            return map_pending(handler(ctx, request, version), add) if kept else add(response())
 
         return guarded
 
@@ -171,22 +171,26 @@ _TEXTS = {
 }
 
 
-def _resource_of(kind: int) -> Resource:
-    return {ResourceType.TOPIC: Resource.TOPIC, ResourceType.GROUP: Resource.GROUP}.get(kind, Resource.CLUSTER)  # type: ignore[call-overload,no-any-return]
+def _resource_of(kind: int) -> AclResourceType:
+    return {ResourceType.TOPIC: AclResourceType.TOPIC, ResourceType.GROUP: AclResourceType.GROUP}.get(
+        kind, AclResourceType.CLUSTER
+    )  # type: ignore[call-overload,no-any-return]
 
 
 def init_producer_id(handler: Handler) -> Handler:
     """WRITE on the transactional id; without one IDEMPOTENT_WRITE on the cluster, or WRITE on some topic (KIP-679)."""
 
-    def guarded(ctx: Context, request: InitProducerIdRequest, version: int) -> Any:
-        ask = Asker(ctx)
+    def guarded(ctx: RequestContext, request: InitProducerIdRequest, version: int) -> Any:
+        ask = AccessCheck(ctx)
         name = request.transactional_id
         if name is not None:
-            if not ask.may(Operation.WRITE, Resource.TRANSACTIONAL_ID, name):
+            if not ask.may(AclOperation.WRITE, AclResourceType.TRANSACTIONAL_ID, name):
                 return _no_producer(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
-            if request.enable2_pc and not ask.may(Operation.TWO_PHASE_COMMIT, Resource.TRANSACTIONAL_ID, name):
+            if request.enable2_pc and not ask.may(
+                AclOperation.TWO_PHASE_COMMIT, AclResourceType.TRANSACTIONAL_ID, name
+            ):
                 return _no_producer(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
-        elif not ask.cluster(Operation.IDEMPOTENT_WRITE) and not ask.any_topic(Operation.WRITE):
+        elif not ask.cluster(AclOperation.IDEMPOTENT_WRITE) and not ask.any_topic(AclOperation.WRITE):
             return _no_producer(CLUSTER_DENIED)
         return handler(ctx, request, version)
 

@@ -5,17 +5,17 @@ from __future__ import annotations
 from typing import Any
 
 from moldau.core.base.errors import ErrorCode, KafkaError
-from moldau.core.coordinators.waiting import mapped
+from moldau.core.coordinators.waiting import map_pending
 from moldau.core.protocol.messages.consumer_group_describe import (
     ConsumerGroupDescribeRequest,
     ConsumerGroupDescribeResponse,
     DescribedGroup,
 )
 from moldau.core.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
-from moldau.core.server.authorizing.asking import Asker
-from moldau.core.server.context import Context
+from moldau.core.server.authorizing.asking import AccessCheck
+from moldau.core.server.context import RequestContext
 from moldau.core.server.registry import Handler
-from moldau.security.acl import Operation, Resource
+from moldau.security.acl import AclOperation, AclResourceType
 
 HIDDEN_TOPICS = "The group has described topic(s) that the client is not authorized to describe."
 
@@ -23,11 +23,11 @@ HIDDEN_TOPICS = "The group has described topic(s) that the client is not authori
 def heartbeat(handler: Handler) -> Handler:
     """READ on the group, DESCRIBE on each topic that is subscribed by its name."""
 
-    def guarded(ctx: Context, request: ConsumerGroupHeartbeatRequest, version: int) -> Any:
-        ask = Asker(ctx)
-        if not ask.group(Operation.READ, request.group_id):
+    def guarded(ctx: RequestContext, request: ConsumerGroupHeartbeatRequest, version: int) -> Any:
+        ask = AccessCheck(ctx)
+        if not ask.group(AclOperation.READ, request.group_id):
             raise KafkaError(ErrorCode.GROUP_AUTHORIZATION_FAILED)
-        if not all(ask.topic(Operation.DESCRIBE, name) for name in request.subscribed_topic_names or ()):
+        if not all(ask.topic(AclOperation.DESCRIBE, name) for name in request.subscribed_topic_names or ()):
             raise KafkaError(ErrorCode.TOPIC_AUTHORIZATION_FAILED)
         return handler(ctx, request, version)
 
@@ -37,9 +37,9 @@ def heartbeat(handler: Handler) -> Handler:
 def describe(handler: Handler) -> Handler:
     """DESCRIBE on each group and on all topics assigned to its members."""
 
-    def guarded(ctx: Context, request: ConsumerGroupDescribeRequest, version: int) -> Any:
-        ask = Asker(ctx)
-        refused = {name for name in request.group_ids if not ask.group(Operation.DESCRIBE, name)}
+    def guarded(ctx: RequestContext, request: ConsumerGroupDescribeRequest, version: int) -> Any:
+        ask = AccessCheck(ctx)
+        refused = {name for name in request.group_ids if not ask.group(AclOperation.DESCRIBE, name)}
         rows = [
             DescribedGroup(ErrorCode.GROUP_AUTHORIZATION_FAILED, group_id=name)
             for name in request.group_ids
@@ -52,21 +52,21 @@ def describe(handler: Handler) -> Handler:
             if request.include_authorized_operations:
                 for group in answer.groups:
                     if not group.error_code:
-                        group.authorized_operations = ask.operations(Resource.GROUP, group.group_id)
+                        group.authorized_operations = ask.operations(AclResourceType.GROUP, group.group_id)
             return answer
 
-        return mapped(handler(ctx, request, version), look)
+        return map_pending(handler(ctx, request, version), look)
 
     return guarded
 
 
-def _described(ask: Asker, group: DescribedGroup) -> DescribedGroup:
+def _described(ask: AccessCheck, group: DescribedGroup) -> DescribedGroup:
     topics = {
         topic.topic_name
         for member in group.members
         for assignment in (member.assignment, member.target_assignment)
         for topic in assignment.topic_partitions
     }
-    if all(ask.topic(Operation.DESCRIBE, name) for name in topics):
+    if all(ask.topic(AclOperation.DESCRIBE, name) for name in topics):
         return group
     return DescribedGroup(ErrorCode.TOPIC_AUTHORIZATION_FAILED, HIDDEN_TOPICS, group.group_id)

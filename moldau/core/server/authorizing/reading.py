@@ -9,31 +9,31 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.server.authorizing.asking import Asker
-from moldau.core.server.context import Context
-from moldau.security.acl import Operation
+from moldau.core.server.authorizing.asking import AccessCheck
+from moldau.core.server.context import RequestContext
+from moldau.security.acl import AclOperation
 
 DENIED = ErrorCode.TOPIC_AUTHORIZATION_FAILED
 
 
-def describable(ctx: Context) -> Callable[[str], bool] | None:
+def describable(ctx: RequestContext) -> Callable[[str], bool] | None:
     """A predicate for the topics that the client may describe; None without an authorizer."""
     if ctx.services.authorizer is None:
         return None
-    ask = Asker(ctx)
-    return lambda name: ask.topic(Operation.DESCRIBE, name)
+    ask = AccessCheck(ctx)
+    return lambda name: ask.topic(AclOperation.DESCRIBE, name)
 
 
-def may_read(ctx: Context, topic: str, topic_id: bytes, *, follower: bool = False) -> bool:
+def may_read(ctx: RequestContext, topic: str, topic_id: bytes, *, follower: bool = False) -> bool:
     """Whether the client may read a topic, given by name or else by id. An unknown id is not rejected here.
 
     A follower needs CLUSTER_ACTION, which covers all topics.
     """
     if follower:
-        return Asker(ctx).cluster(Operation.CLUSTER_ACTION)
+        return AccessCheck(ctx).cluster(AclOperation.CLUSTER_ACTION)
     if not topic:
         image = ctx.services.controller.image.topics_by_id.get(topic_id)
         if image is None:
             return True
         topic = image.name
-    return Asker(ctx).topic(Operation.READ, topic)
+    return AccessCheck(ctx).topic(AclOperation.READ, topic)

@@ -16,46 +16,46 @@ from typing import Any, NamedTuple
 from msgspec.structs import force_setattr
 
 from moldau.core.base.errors import ErrorCode, InvariantBroken
-from moldau.core.coordinators.waiting import mapped
-from moldau.core.protocol.registry import Api
+from moldau.core.coordinators.waiting import map_pending
+from moldau.core.protocol.registry import ApiSpec
 from moldau.core.protocol.schema import schema_of
-from moldau.core.server.authorizing.visibility import ENTITIES, Visibility, visibility_for
-from moldau.core.server.context import Context
+from moldau.core.server.authorizing.visibility import ENTITIES, NameVisibility, visibility_for
+from moldau.core.server.context import RequestContext
 from moldau.core.server.registry import FETCH, PRODUCE, Handler
-from moldau.security.acl import Resource
+from moldau.security.acl import AclResourceType
 
 _TOPIC = re.compile(r"[A-Za-z0-9._-]+")
 
 
-class Names(NamedTuple):
+class NameFields(NamedTuple):
     """The fields of a message or struct that hold names or error messages."""
 
-    own: tuple[tuple[str, Resource], ...]  # fields that are names
-    lists: tuple[tuple[str, Resource], ...]  # fields that are lists of names
-    inside: tuple[tuple[str, bool, Names], ...]  # nested structs: field, is a list, their layout
+    own: tuple[tuple[str, AclResourceType], ...]  # fields that are names
+    lists: tuple[tuple[str, AclResourceType], ...]  # fields that are lists of names
+    inside: tuple[tuple[str, bool, NameFields], ...]  # nested structs: field, is a list, their layout
     has_message: bool  # it has an error message
     has_code: bool
 
 
-_PLACES: dict[type[Any], Names | None] = {}  # by message class, so it is bounded
+_PLACES: dict[type[Any], NameFields | None] = {}  # by message class, so it is bounded
 
 
-def names_in(message: type[Any]) -> Names | None:
+def name_fields(message: type[Any]) -> NameFields | None:
     """Where a message type has names; None if it has none."""
     if message not in _PLACES:
         _PLACES[message] = _find(message)
     return _PLACES[message]
 
 
-def _find(message: type[Any]) -> Names | None:
-    own: list[tuple[str, Resource]] = []
-    lists: list[tuple[str, Resource]] = []
-    inside: list[tuple[str, bool, Names]] = []
+def _find(message: type[Any]) -> NameFields | None:
+    own: list[tuple[str, AclResourceType]] = []
+    lists: list[tuple[str, AclResourceType]] = []
+    inside: list[tuple[str, bool, NameFields]] = []
     fields = schema_of(message).fields
     for field in fields:
         item = field.item if field.item is not None else field
         if item.struct is not None:
-            places = names_in(item.struct)
+            places = name_fields(item.struct)
             if places is not None:
                 inside.append((field.name, field.item is not None, places))
             continue
@@ -66,10 +66,10 @@ def _find(message: type[Any]) -> Names | None:
     has_message = "error_message" in known
     if not (own or lists or inside or has_message):
         return None
-    return Names(tuple(own), tuple(lists), tuple(inside), has_message, "error_code" in known)
+    return NameFields(tuple(own), tuple(lists), tuple(inside), has_message, "error_code" in known)
 
 
-def names_of(places: Names | None, part: Any) -> Iterator[tuple[Resource, str]]:
+def names_of(places: NameFields | None, part: Any) -> Iterator[tuple[AclResourceType, str]]:
     """The names that a message holds."""
     if places is None or part is None:
         return
@@ -82,7 +82,7 @@ def names_of(places: Names | None, part: Any) -> Iterator[tuple[Resource, str]]:
             yield from names_of(inner, each)
 
 
-class Redactor:
+class ResponseRedactor:
     """For one response. Its lists may belong to the server: they are replaced, never changed.
 
     `requested`: finds the names in the request. `topics`: the topics that exist, by name.
@@ -92,16 +92,16 @@ class Redactor:
 
     def __init__(
         self,
-        visibility: Visibility,
-        requested: Callable[[], frozenset[tuple[Resource, str]]],
+        visibility: NameVisibility,
+        requested: Callable[[], frozenset[tuple[AclResourceType, str]]],
         topics: Mapping[str, Any],
     ) -> None:
         self._visibility = visibility
         self._find_requested = requested
         self._topics = topics
-        self._requested: frozenset[tuple[Resource, str]] | None = None
+        self._requested: frozenset[tuple[AclResourceType, str]] | None = None
 
-    def redact(self, part: Any, places: Names) -> bool:
+    def redact(self, part: Any, places: NameFields) -> bool:
         """Remove from a part what the reader may not see; False if the part itself has to go."""
         for field, kind in places.own:
             name = getattr(part, field)
@@ -126,7 +126,7 @@ class Redactor:
             part.error_message = ErrorCode(part.error_code).name if places.has_code else None
         return True
 
-    def _may_be_named(self, kind: Resource, name: str) -> bool:
+    def _may_be_named(self, kind: AclResourceType, name: str) -> bool:
         if self._visibility.sees(kind, name):
             return True
         if self._requested is None:
@@ -135,51 +135,51 @@ class Redactor:
 
     def _text_allowed(self, text: str) -> bool:
         words = {form for word in _TOPIC.findall(text) for form in (word, word.rstrip("."))}
-        return all(word not in self._topics or self._may_be_named(Resource.TOPIC, word) for word in words)
+        return all(word not in self._topics or self._may_be_named(AclResourceType.TOPIC, word) for word in words)
 
 
-class Redacted(NamedTuple):
+class RedactedResponse(NamedTuple):
     """An encoded response with only those names that this reader may see. Whoever makes one has checked each name."""
 
     encoded: bytes
 
 
-def redact(ctx: Context, request: Any, answer: Any) -> None:
+def redact(ctx: RequestContext, request: Any, answer: Any) -> None:
     """Remove what its reader may not see from a response, before it is encoded and cached."""
-    visibility, places = visibility_for(ctx), names_in(type(answer))
+    visibility, places = visibility_for(ctx), name_fields(type(answer))
     if visibility is not None and places is not None:
-        in_request = names_in(type(request))
-        Redactor(visibility, lambda: frozenset(names_of(in_request, request)), ctx.image.topics_by_name).redact(
+        in_request = name_fields(type(request))
+        ResponseRedactor(visibility, lambda: frozenset(names_of(in_request, request)), ctx.image.topics_by_name).redact(
             answer, places
         )
 
 
-def with_redaction(api: Api, handler: Handler) -> Handler:
+def with_redaction(api: ApiSpec, handler: Handler) -> Handler:
     """The handler with its responses redacted."""
-    places = names_in(api.response)
+    places = name_fields(api.response)
     if places is None or api.key in (PRODUCE, FETCH):
         return handler
-    in_request = names_in(api.request)
+    in_request = name_fields(api.request)
     nested = in_request is not None and any(inner.inside for _, _, inner in in_request.inside)
 
-    def redacting(ctx: Context, request: Any, version: int) -> Any:
+    def redacting(ctx: RequestContext, request: Any, version: int) -> Any:
         # Guards replace lists in the request and its nested structs, so keep what the client sent.
         before = copy(request)
         found = frozenset(names_of(in_request, request)) if nested else None
 
-        def requested() -> frozenset[tuple[Resource, str]]:
+        def requested() -> frozenset[tuple[AclResourceType, str]]:
             return frozenset(names_of(in_request, before)) if found is None else found
 
         def redacted(answer: Any) -> Any:
-            if type(answer) is Redacted:
+            if type(answer) is RedactedResponse:
                 return answer.encoded
             if type(answer) is bytes:
                 raise InvariantBroken(f"a {api.name} response was encoded before it was redacted")
             visibility = visibility_for(ctx)
             if visibility is not None and type(answer) is api.response:
-                Redactor(visibility, requested, ctx.image.topics_by_name).redact(answer, places)
+                ResponseRedactor(visibility, requested, ctx.image.topics_by_name).redact(answer, places)
             return answer
 
-        return mapped(handler(ctx, request, version), redacted)
+        return map_pending(handler(ctx, request, version), redacted)
 
     return redacting

@@ -10,34 +10,34 @@ from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from moldau.core.base.errors import ErrorCode, InvariantBroken
-from moldau.core.protocol.schema import Field, schema_of
-from moldau.core.server.context import Context
+from moldau.core.protocol.schema import FieldSpec, schema_of
+from moldau.core.server.context import RequestContext
 
 PARTITION_FIELDS = ("partition_index", "partition", "index", "partition_id")
 
 
-class Place(NamedTuple):
+class TopicFields(NamedTuple):
     """Where a message has its topics: array field, row struct, name field, whether rows have ids, partitions field."""
 
     array: str
     struct: type[Any]
     name: str
     has_id: bool
-    parts: Field | None
+    parts: FieldSpec | None
 
 
-_PLACES: dict[type[Any], Place] = {}  # by message class, so it is bounded
+_PLACES: dict[type[Any], TopicFields] = {}  # by message class, so it is bounded
 
 
-def place_of(message: type[Any]) -> Place:
+def topic_fields(message: type[Any]) -> TopicFields:
     """Where a message has its topics. Raises InvariantBroken for one that has none."""
     known = _PLACES.get(message)
     if known is None:
-        known = _PLACES[message] = _find_place(message)
+        known = _PLACES[message] = _find_topic_fields(message)
     return known
 
 
-def _find_place(message: type[Any]) -> Place:
+def _find_topic_fields(message: type[Any]) -> TopicFields:
     for field in schema_of(message).fields:
         struct = field.item.struct if field.item is not None else None
         if struct is None:
@@ -47,11 +47,11 @@ def _find_place(message: type[Any]) -> Place:
         if name is None:
             continue
         parts = next((each for each in fields if each.item is not None and not each.entity), None)
-        return Place(field.name, struct, name, any(each.name == "topic_id" for each in fields), parts)
+        return TopicFields(field.name, struct, name, any(each.name == "topic_id" for each in fields), parts)
     raise InvariantBroken(f"{message.__name__} has no topics")
 
 
-def name_of(ctx: Context, row: Any, place: Place) -> str | None:
+def topic_name_of(ctx: RequestContext, row: Any, place: TopicFields) -> str | None:
     """The name of a row's topic; None for an unknown topic id."""
     name: str | None = getattr(row, place.name)
     if not name and place.has_id:
@@ -60,23 +60,23 @@ def name_of(ctx: Context, row: Any, place: Place) -> str | None:
     return name
 
 
-def take_out(ctx: Context, holder: Any, allowed: Callable[[str], bool]) -> list[Any]:
+def remove_denied_topics(ctx: RequestContext, holder: Any, allowed: Callable[[str], bool]) -> list[Any]:
     """Remove the unauthorized topics from `holder` and return them. Unknown topic ids stay."""
-    place = place_of(type(holder))
+    place = topic_fields(type(holder))
     rows = getattr(holder, place.array)
     kept: list[Any] = []
     refused: list[Any] = []
     for row in rows or ():
-        name = name_of(ctx, row, place)
+        name = topic_name_of(ctx, row, place)
         (kept if name is None or allowed(name) else refused).append(row)
     if refused:
         setattr(holder, place.array, kept)
     return refused
 
 
-def add_refused(holder: Any, asked: type[Any], rows: list[Any], code: ErrorCode, **values: Any) -> None:
+def add_denied_topics(holder: Any, asked: type[Any], rows: list[Any], code: ErrorCode, **values: Any) -> None:
     """Add error rows to a response, or one of its groups, for topics removed from a request of type `asked`."""
-    there, here = place_of(asked), place_of(type(holder))
+    there, here = topic_fields(asked), topic_fields(type(holder))
     answers = getattr(holder, here.array)
     for row in rows:
         answer = here.struct()
@@ -103,7 +103,7 @@ def _fill(answer: Any, code: ErrorCode, values: dict[str, Any]) -> None:
         setattr(answer, name, value)
 
 
-def _indexes(row: Any, place: Place) -> list[int]:
+def _indexes(row: Any, place: TopicFields) -> list[int]:
     assert place.parts is not None
     assert place.parts.item is not None
     parts = getattr(row, place.parts.name)

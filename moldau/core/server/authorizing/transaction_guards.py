@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from moldau.core.base.errors import ErrorCode, KafkaError
-from moldau.core.coordinators.waiting import mapped
+from moldau.core.coordinators.waiting import map_pending
 from moldau.core.protocol.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
 from moldau.core.protocol.messages.add_partitions_to_txn import (
     AddPartitionsToTxnPartitionResult,
@@ -22,33 +22,33 @@ from moldau.core.protocol.messages.describe_transactions import (
 from moldau.core.protocol.messages.end_txn import EndTxnRequest
 from moldau.core.protocol.messages.list_transactions import ListTransactionsResponse
 from moldau.core.protocol.messages.txn_offset_commit import TxnOffsetCommitRequest, TxnOffsetCommitResponse
-from moldau.core.server.authorizing.asking import Asker
-from moldau.core.server.authorizing.refusing import add_refused
-from moldau.core.server.authorizing.topic_guards import serve
-from moldau.core.server.context import Context
+from moldau.core.server.authorizing.asking import AccessCheck
+from moldau.core.server.authorizing.refusing import add_denied_topics
+from moldau.core.server.authorizing.topic_guards import serve_allowed_topics
+from moldau.core.server.context import RequestContext
 from moldau.core.server.handlers.add_partitions_to_txn import SEVERAL_SINCE, problem_of
 from moldau.core.server.registry import Handler
-from moldau.security.acl import Operation, Resource
+from moldau.security.acl import AclOperation, AclResourceType
 
 DENIED = ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
 
 
-def _may(ask: Asker, operation: Operation, name: str) -> bool:
-    return ask.may(operation, Resource.TRANSACTIONAL_ID, name)
+def _may(ask: AccessCheck, operation: AclOperation, name: str) -> bool:
+    return ask.may(operation, AclResourceType.TRANSACTIONAL_ID, name)
 
 
 def add_partitions(handler: Handler) -> Handler:
     """WRITE on the transactional id and on every topic. From version 4, which brokers send, CLUSTER_ACTION."""
 
-    def guarded(ctx: Context, request: AddPartitionsToTxnRequest, version: int) -> Any:
-        ask = Asker(ctx)
+    def guarded(ctx: RequestContext, request: AddPartitionsToTxnRequest, version: int) -> Any:
+        ask = AccessCheck(ctx)
         if version >= SEVERAL_SINCE:
-            ask.require_cluster(Operation.CLUSTER_ACTION)
+            ask.require_cluster(AclOperation.CLUSTER_ACTION)
             return handler(ctx, request, version)
-        if not _may(ask, Operation.WRITE, request.v3_and_below_transactional_id):
+        if not _may(ask, AclOperation.WRITE, request.v3_and_below_transactional_id):
             return _refused(request, lambda _name, _index: DENIED)
         names = {topic.name for topic in request.v3_and_below_topics}
-        denied = {name for name in names if not ask.topic(Operation.WRITE, name)}
+        denied = {name for name in names if not ask.topic(AclOperation.WRITE, name)}
         if not denied:
             return handler(ctx, request, version)
 
@@ -77,11 +77,11 @@ def _refused(request: AddPartitionsToTxnRequest, error: Callable[[str, int], Err
 def add_offsets(handler: Handler) -> Handler:
     """WRITE on the transactional id, READ on the group."""
 
-    def guarded(ctx: Context, request: AddOffsetsToTxnRequest, version: int) -> Any:
-        ask = Asker(ctx)
-        if not _may(ask, Operation.WRITE, request.transactional_id):
+    def guarded(ctx: RequestContext, request: AddOffsetsToTxnRequest, version: int) -> Any:
+        ask = AccessCheck(ctx)
+        if not _may(ask, AclOperation.WRITE, request.transactional_id):
             raise KafkaError(DENIED)
-        if not ask.group(Operation.READ, request.group_id):
+        if not ask.group(AclOperation.READ, request.group_id):
             raise KafkaError(ErrorCode.GROUP_AUTHORIZATION_FAILED)
         return handler(ctx, request, version)
 
@@ -91,8 +91,8 @@ def add_offsets(handler: Handler) -> Handler:
 def end(handler: Handler) -> Handler:
     """WRITE on the transactional id."""
 
-    def guarded(ctx: Context, request: EndTxnRequest, version: int) -> Any:
-        if not _may(Asker(ctx), Operation.WRITE, request.transactional_id):
+    def guarded(ctx: RequestContext, request: EndTxnRequest, version: int) -> Any:
+        if not _may(AccessCheck(ctx), AclOperation.WRITE, request.transactional_id):
             raise KafkaError(DENIED)
         return handler(ctx, request, version)
 
@@ -102,10 +102,10 @@ def end(handler: Handler) -> Handler:
 def write_markers(handler: Handler) -> Handler:
     """ALTER on the cluster, for administrators, or CLUSTER_ACTION, for brokers."""
 
-    def guarded(ctx: Context, request: Any, version: int) -> Any:
-        ask = Asker(ctx)
-        if not ask.cluster(Operation.ALTER):
-            ask.require_cluster(Operation.CLUSTER_ACTION)
+    def guarded(ctx: RequestContext, request: Any, version: int) -> Any:
+        ask = AccessCheck(ctx)
+        if not ask.cluster(AclOperation.ALTER):
+            ask.require_cluster(AclOperation.CLUSTER_ACTION)
         return handler(ctx, request, version)
 
     return guarded
@@ -114,18 +114,18 @@ def write_markers(handler: Handler) -> Handler:
 def commit_offsets(handler: Handler) -> Handler:
     """WRITE on the transactional id, READ on the group and on the topics."""
 
-    def guarded(ctx: Context, request: TxnOffsetCommitRequest, version: int) -> Any:
-        ask = Asker(ctx)
+    def guarded(ctx: RequestContext, request: TxnOffsetCommitRequest, version: int) -> Any:
+        ask = AccessCheck(ctx)
         code = ErrorCode.NONE
-        if not _may(ask, Operation.WRITE, request.transactional_id):
+        if not _may(ask, AclOperation.WRITE, request.transactional_id):
             code = DENIED
-        elif not ask.group(Operation.READ, request.group_id):
+        elif not ask.group(AclOperation.READ, request.group_id):
             code = ErrorCode.GROUP_AUTHORIZATION_FAILED
         if code:
             answer = TxnOffsetCommitResponse()
-            add_refused(answer, type(request), request.topics, code)
+            add_denied_topics(answer, type(request), request.topics, code)
             return answer
-        return serve(ctx, (handler, request, version), lambda name: ask.topic(Operation.READ, name))
+        return serve_allowed_topics(ctx, (handler, request, version), lambda name: ask.topic(AclOperation.READ, name))
 
     return guarded
 
@@ -133,21 +133,21 @@ def commit_offsets(handler: Handler) -> Handler:
 def describe(handler: Handler) -> Handler:
     """DESCRIBE on each transactional id. Unauthorized topics are omitted."""
 
-    def guarded(ctx: Context, request: DescribeTransactionsRequest, version: int) -> Any:
-        ask = Asker(ctx)
+    def guarded(ctx: RequestContext, request: DescribeTransactionsRequest, version: int) -> Any:
+        ask = AccessCheck(ctx)
         allowed: list[str] = []
         denied: list[str] = []
         for name in request.transactional_ids:
-            (allowed if _may(ask, Operation.DESCRIBE, name) else denied).append(name)
+            (allowed if _may(ask, AclOperation.DESCRIBE, name) else denied).append(name)
         request.transactional_ids = allowed
 
         def add(answer: DescribeTransactionsResponse) -> DescribeTransactionsResponse:
             for state in answer.transaction_states:
-                state.topics = [each for each in state.topics if ask.topic(Operation.DESCRIBE, each.topic)]
+                state.topics = [each for each in state.topics if ask.topic(AclOperation.DESCRIBE, each.topic)]
             answer.transaction_states += [TransactionState(DENIED, name) for name in denied]
             return answer
 
-        return mapped(handler(ctx, request, version), add)
+        return map_pending(handler(ctx, request, version), add)
 
     return guarded
 
@@ -155,14 +155,14 @@ def describe(handler: Handler) -> Handler:
 def list_all(handler: Handler) -> Handler:
     """Lists only the transactional ids that the client may describe."""
 
-    def guarded(ctx: Context, request: Any, version: int) -> Any:
-        ask = Asker(ctx)
+    def guarded(ctx: RequestContext, request: Any, version: int) -> Any:
+        ask = AccessCheck(ctx)
 
         def narrow(answer: ListTransactionsResponse) -> ListTransactionsResponse:
             rows = answer.transaction_states
-            answer.transaction_states = [row for row in rows if _may(ask, Operation.DESCRIBE, row.transactional_id)]
+            answer.transaction_states = [row for row in rows if _may(ask, AclOperation.DESCRIBE, row.transactional_id)]
             return answer
 
-        return mapped(handler(ctx, request, version), narrow)
+        return map_pending(handler(ctx, request, version), narrow)
 
     return guarded

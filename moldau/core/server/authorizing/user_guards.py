@@ -19,20 +19,20 @@ from moldau.core.protocol.messages.create_delegation_token import (
     CreateDelegationTokenRequest,
     CreateDelegationTokenResponse,
 )
-from moldau.core.server.authorizing.asking import Asker
+from moldau.core.server.authorizing.asking import AccessCheck
 from moldau.core.server.authorizing.cluster_guards import CLUSTER_DENIED, CLUSTER_DENIED_TEXT
-from moldau.core.server.context import Context
-from moldau.core.server.handlers._token_shared import refusal, requester, split
+from moldau.core.server.context import RequestContext
+from moldau.core.server.handlers._token_shared import requester, split_principal, token_request_error
 from moldau.core.server.handlers.create_delegation_token import owner_of, refused
 from moldau.core.server.registry import Handler
-from moldau.security.acl import Operation, Resource
+from moldau.security.acl import AclOperation, AclResourceType
 
 
 def alter_scram_credentials(handler: Handler) -> Handler:
     """ALTER on the cluster."""
 
-    def guarded(ctx: Context, request: AlterUserScramCredentialsRequest, version: int) -> Any:
-        if Asker(ctx).cluster(Operation.ALTER):
+    def guarded(ctx: RequestContext, request: AlterUserScramCredentialsRequest, version: int) -> Any:
+        if AccessCheck(ctx).cluster(AclOperation.ALTER):
             return handler(ctx, request, version)
         names = dict.fromkeys([*(each.name for each in request.deletions), *(each.name for each in request.upsertions)])
         return AlterUserScramCredentialsResponse(
@@ -45,8 +45,8 @@ def alter_scram_credentials(handler: Handler) -> Handler:
 def alter_quotas(handler: Handler) -> Handler:
     """ALTER_CONFIGS on the cluster."""
 
-    def guarded(ctx: Context, request: AlterClientQuotasRequest, version: int) -> Any:
-        if Asker(ctx).cluster(Operation.ALTER_CONFIGS):
+    def guarded(ctx: RequestContext, request: AlterClientQuotasRequest, version: int) -> Any:
+        if AccessCheck(ctx).cluster(AclOperation.ALTER_CONFIGS):
             return handler(ctx, request, version)
         return AlterClientQuotasResponse(
             entries=[
@@ -60,11 +60,15 @@ def alter_quotas(handler: Handler) -> Handler:
 def create_token(handler: Handler) -> Handler:
     """Users may create tokens for themselves; for another user they need CREATE_TOKENS on that user (KIP-373)."""
 
-    def guarded(ctx: Context, request: CreateDelegationTokenRequest, version: int) -> Any:
+    def guarded(ctx: RequestContext, request: CreateDelegationTokenRequest, version: int) -> Any:
         owner = owner_of(ctx, request)
-        if refusal(ctx) or owner == ctx.principal or Asker(ctx).may(Operation.CREATE_TOKENS, Resource.USER, owner):
+        if (
+            token_request_error(ctx)
+            or owner == ctx.principal
+            or AccessCheck(ctx).may(AclOperation.CREATE_TOKENS, AclResourceType.USER, owner)
+        ):
             return handler(ctx, request, version)
-        response = CreateDelegationTokenResponse(0, *split(owner), *requester(ctx.principal, version))
+        response = CreateDelegationTokenResponse(0, *split_principal(owner), *requester(ctx.principal, version))
         return refused(response, ErrorCode.DELEGATION_TOKEN_AUTHORIZATION_FAILED)
 
     return guarded

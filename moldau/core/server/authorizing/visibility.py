@@ -8,18 +8,18 @@ from __future__ import annotations
 
 from moldau.core.protocol.schema import EntityType
 from moldau.core.server.authorizing.asking import java_host
-from moldau.core.server.context import Context
-from moldau.security.acl import CLUSTER_NAME, Authorizer, Operation, Resource
+from moldau.core.server.context import RequestContext
+from moldau.security.acl import CLUSTER_NAME, AclOperation, AclResourceType, Authorizer
 
 # The resource type for each entity type of a message field.
-ENTITIES: dict[EntityType, Resource] = {
-    "topicName": Resource.TOPIC,
-    "groupId": Resource.GROUP,
-    "transactionalId": Resource.TRANSACTIONAL_ID,
+ENTITIES: dict[EntityType, AclResourceType] = {
+    "topicName": AclResourceType.TOPIC,
+    "groupId": AclResourceType.GROUP,
+    "transactionalId": AclResourceType.TRANSACTIONAL_ID,
 }
 
 
-class Visibility:
+class NameVisibility:
     """What one reader may see."""
 
     __slots__ = ("_authorizer", "_host", "_principal")
@@ -29,17 +29,17 @@ class Visibility:
         self._principal = principal
         self._host = host
 
-    def sees(self, kind: Resource, name: str) -> bool:
+    def sees(self, kind: AclResourceType, name: str) -> bool:
         """Whether the client may learn that this resource exists."""
         allows = self._authorizer.allows
         return (
-            allows(self._principal, self._host, Operation.DESCRIBE, kind, name)
-            or allows(self._principal, self._host, Operation.DESCRIBE, Resource.CLUSTER, CLUSTER_NAME)
-            or allows(self._principal, self._host, Operation.DESCRIBE_CONFIGS, Resource.CLUSTER, CLUSTER_NAME)
+            allows(self._principal, self._host, AclOperation.DESCRIBE, kind, name)
+            or allows(self._principal, self._host, AclOperation.DESCRIBE, AclResourceType.CLUSTER, CLUSTER_NAME)
+            or allows(self._principal, self._host, AclOperation.DESCRIBE_CONFIGS, AclResourceType.CLUSTER, CLUSTER_NAME)
         )
 
 
-def visibility_for(ctx: Context) -> Visibility | None:
+def visibility_for(ctx: RequestContext) -> NameVisibility | None:
     """What the sender of a request may see; None without an authorizer, when everything is visible."""
     authorizer = ctx.services.authorizer
-    return None if authorizer is None else Visibility(authorizer, ctx.principal, java_host(ctx.client_host))
+    return None if authorizer is None else NameVisibility(authorizer, ctx.principal, java_host(ctx.client_host))

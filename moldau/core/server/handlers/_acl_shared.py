@@ -10,7 +10,7 @@ from moldau.security.acl import AclFilter
 NO_AUTHORIZER = Refusal(ErrorCode.SECURITY_DISABLED, "No Authorizer is configured.")
 
 
-def known(resource: int, pattern: int, operation: int, permission: int) -> bool:
+def has_no_unknown(resource: int, pattern: int, operation: int, permission: int) -> bool:
     """Whether no field is 0 (UNKNOWN). Kafka does not parse a request that has one."""
     return 0 not in (resource, pattern, operation, permission)
 

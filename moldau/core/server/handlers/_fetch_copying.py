@@ -16,25 +16,27 @@ from moldau.core.base.pending import WEIGHT
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.segment import FileSlice
 from moldau.core.protocol.messages.fetch import FetchResponse
-from moldau.core.protocol.single_fetch import SingleFetch, SingleFetched, fetched
+from moldau.core.protocol.single_fetch import SinglePartitionFetch, SinglePartitionFetchResponse, encode_response
 from moldau.core.replication.fetch_sessions import FetchSession, SessionPartition
-from moldau.core.replication.hosted import Replica
+from moldau.core.replication.hosted import LocalReplica
 from moldau.core.replication.partition import Partition
 from moldau.core.server.authorizing.reading import may_read
-from moldau.core.server.context import Context
-from moldau.core.server.handlers._fetch_reading import Reading
+from moldau.core.server.context import RequestContext
+from moldau.core.server.handlers._fetch_reading import FetchReader
 from moldau.core.server.handlers._fetch_session import (
     ALONE_MAX,
     ALONE_TRIES,
     WEIGHT_DUE,
-    SessionPending,
-    SessionReading,
+    DelayedIncrementalFetch,
+    IncrementalFetchReader,
 )
 
 COPY_MAX = 64 * KIB  # bytes of records to copy into the response; larger ones are sent from the file
 
 
-def go_on(ctx: Context, request: SingleFetch, version: int) -> CopyPending | None:
+def try_follower_fast_path(
+    ctx: RequestContext, request: SinglePartitionFetch, version: int
+) -> DelayedFollowerFetch | None:
     """Park the fetch until the next records arrive; None, with nothing changed, if it needs the general path."""
     services = ctx.services
     sessions = services.fetch_sessions
@@ -50,7 +52,7 @@ def go_on(ctx: Context, request: SingleFetch, version: int) -> CopyPending | Non
         return None
     asked = request.asked
     part = session.partitions.get((request.topic_id, asked.partition))
-    if part is None or not _is_plain(part.partition, asked.current_leader_epoch) or not _alone_due(session, part):
+    if part is None or not _is_plain(part.partition, asked.current_leader_epoch) or not _is_only_due(session, part):
         return None
     partition: Partition = part.partition
     log, offset = partition.log, asked.fetch_offset
@@ -68,16 +70,16 @@ def go_on(ctx: Context, request: SingleFetch, version: int) -> CopyPending | Non
     now_ms = services.replicas.now_ms
     sessions.go_on(session, part, asked, now_ms)
     partition.fetched_by(request.follower, request.follower_epoch, offset, asked.log_start_offset)
-    return CopyPending(ctx, request, version, part, now_ms + wait_ms)
+    return DelayedFollowerFetch(ctx, request, version, part, now_ms + wait_ms)
 
 
-def _alone_due(session: FetchSession, part: SessionPartition) -> bool:
+def _is_only_due(session: FetchSession, part: SessionPartition) -> bool:
     """Whether no other partition of the session has changes."""
     due = session.due
     return not due or (len(due) == 1 and part in due)
 
 
-def _is_plain(partition: Replica | None, leader_epoch: int) -> bool:
+def _is_plain(partition: LocalReplica | None, leader_epoch: int) -> bool:
     """Whether this broker leads the partition in that epoch, and nothing blocks its followers."""
     return (
         type(partition) is Partition
@@ -90,13 +92,13 @@ def _is_plain(partition: Replica | None, leader_epoch: int) -> bool:
     )
 
 
-class CopyPending(SessionPending):
+class DelayedFollowerFetch(DelayedIncrementalFetch):
     """A follower that waits for the next records of one partition."""
 
     __slots__ = ("_ctx", "_part", "_request", "_version", "deadline_ms")
 
     def __init__(
-        self, ctx: Context, request: SingleFetch, version: int, part: SessionPartition, deadline_ms: int
+        self, ctx: RequestContext, request: SinglePartitionFetch, version: int, part: SessionPartition, deadline_ms: int
     ) -> None:
         self.done = False
         self.value = None
@@ -116,7 +118,7 @@ class CopyPending(SessionPending):
         session.waiter = self
         self.deadline_ms = deadline_ms
         if not 0 < session.timer_due_ms <= deadline_ms:
-            _ring_at(ctx, session, deadline_ms)
+            _set_timer(ctx, session, deadline_ms)
 
     def _leave(self) -> None:
         session = self._session
@@ -134,27 +136,27 @@ class CopyPending(SessionPending):
                 return
         super().moved(part)
 
-    def _readable(self, partition: Replica) -> int:
+    def _readable(self, partition: LocalReplica) -> int:
         if _is_plain(partition, partition.leader_epoch):
             return partition.log.written_offset
         return self._reading().readable(partition)
 
-    def _read(self) -> FetchResponse | SingleFetched:
+    def _read(self) -> FetchResponse | SinglePartitionFetchResponse:
         answer = self._records()
         if answer is None:
-            looked = SessionReading(self._reading(), self._session)
+            looked = IncrementalFetchReader(self._reading(), self._session)
             looked.look()
             return looked.finish()
         return answer
 
-    def _reading(self) -> Reading:
-        return Reading(self._ctx, self._request.whole(), self._version)
+    def _reading(self) -> FetchReader:
+        return FetchReader(self._ctx, self._request.whole(), self._version)
 
-    def _records(self) -> SingleFetched | None:
+    def _records(self) -> SinglePartitionFetchResponse | None:
         """The response, if it consists only of new records."""
         session, part = self._session, self._part
         partition, asked = part.partition, part.asked
-        if not _alone_due(session, part) or not _is_plain(partition, asked.current_leader_epoch):
+        if not _is_only_due(session, part) or not _is_plain(partition, asked.current_leader_epoch):
             return None
         log = partition.log
         bytes_max = min(asked.partition_max_bytes, self._request.max_bytes, self._ctx.services.config.fetch_max_bytes)
@@ -164,7 +166,7 @@ class CopyPending(SessionPending):
         high_watermark, start_offset = partition.high_watermark, log.start_offset
         session.mark_records_sent(part, high_watermark, start_offset)
         watermarks = (high_watermark, partition.last_stable_offset, start_offset)
-        return fetched(session.id, part.topic_id, partition.index, watermarks, records)
+        return encode_response(session.id, part.topic_id, partition.index, watermarks, records)
 
 
 def _records_from(log: PartitionLog, offset: int, bytes_max: int) -> Sequence[Buffer] | None:
@@ -184,20 +186,20 @@ def _records_from(log: PartitionLog, offset: int, bytes_max: int) -> Sequence[Bu
         return None  # the general path hits the same error and reports it
 
 
-def _ring_at(ctx: Context, session: FetchSession, at_ms: int) -> None:
+def _set_timer(ctx: RequestContext, session: FetchSession, at_ms: int) -> None:
     """Set the session's timer. Its fetches usually complete early, so they share one that is re-armed as it fires."""
     session.timer_due_ms = at_ms
     wait_ms = at_ms - ctx.services.replicas.now_ms
-    ctx.services.loop.call_later(max(wait_ms, 1) / 1000, _ring, ctx, session, at_ms)
+    ctx.services.loop.call_later(max(wait_ms, 1) / 1000, _on_timer, ctx, session, at_ms)
 
 
-def _ring(ctx: Context, session: FetchSession, at_ms: int) -> None:
+def _on_timer(ctx: RequestContext, session: FetchSession, at_ms: int) -> None:
     if session.timer_due_ms != at_ms:
         return  # an earlier time was set since
     session.timer_due_ms = 0
     waiter = session.waiter
-    if type(waiter) is CopyPending:
+    if type(waiter) is DelayedFollowerFetch:
         if waiter.deadline_ms <= ctx.services.replicas.now_ms:
             waiter.answer()
         else:
-            _ring_at(ctx, session, waiter.deadline_ms)
+            _set_timer(ctx, session, waiter.deadline_ms)

@@ -11,8 +11,8 @@ from typing import Any
 
 from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
 from moldau.core.base.pending import Pending
-from moldau.core.log.damage import Damage, Kind
-from moldau.core.log.transactions import aborted_in
+from moldau.core.log.damage import Damage, DamageKind
+from moldau.core.log.transactions import collect_aborted_transactions
 from moldau.core.protocol.messages.fetch import (
     AbortedTransaction,
     EpochEndOffset,
@@ -25,11 +25,11 @@ from moldau.core.protocol.messages.fetch import (
     NodeEndpoint,
     PartitionData,
 )
-from moldau.core.replication.hosted import Replica
+from moldau.core.replication.hosted import LocalReplica
 from moldau.core.replication.partition import Partition
-from moldau.core.replication.replicas import Hosted
+from moldau.core.replication.replicas import LedPartition
 from moldau.core.server.authorizing.reading import DENIED, may_read
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 
 logger = logging.getLogger("moldau.server")
 
@@ -50,7 +50,7 @@ SYNC_WAIT_MS = 1000
 LOOK_INTERVAL_S = 0.005
 
 
-def name_once(request: FetchRequest) -> None:
+def deduplicate_partitions(request: FetchRequest) -> None:
     """Deduplicate partitions: each keeps its first place in the request and its last fetch offset."""
     topics = request.topics
     if len(topics) > 1 and len({(topic.topic, topic.topic_id) for topic in topics}) < len(topics):
@@ -66,7 +66,7 @@ def name_once(request: FetchRequest) -> None:
             topic.partitions = list({part.partition: part for part in topic.partitions}.values())
 
 
-class Reading:
+class FetchReader:
     """One pass over the requested partitions."""
 
     __slots__ = (
@@ -86,7 +86,7 @@ class Reading:
         "version",
     )
 
-    def __init__(self, ctx: Context, request: FetchRequest, version: int) -> None:
+    def __init__(self, ctx: RequestContext, request: FetchRequest, version: int) -> None:
         self.ctx = ctx
         self.request = request
         self.version = version
@@ -97,7 +97,7 @@ class Reading:
         self.records_follower_offsets = False  # whether the fetch offsets update the follower's state: once per request
         self.offset_unrecorded = False  # a fetch offset is beyond the written offset, and cannot count yet
         self.response = FetchResponse()
-        self.partitions: dict[Replica, FetchPartition] = {}  # those that may yield records
+        self.partitions: dict[LocalReplica, FetchPartition] = {}  # those that may yield records
         self.size = 0
         self.syncing = False  # some partition has written records that cannot be read before they are synced
         self.enough = False
@@ -113,11 +113,11 @@ class Reading:
         for topic in self.request.topics:
             hosted = replicas.by_id.get(topic.topic_id) if by_id else replicas.by_name.get(topic.topic)
             if authorizer is not None and not self.may_read(topic.topic, topic.topic_id):
-                denied = [refused(part.partition, DENIED, []) for part in topic.partitions]
+                denied = [partition_error(part.partition, DENIED, []) for part in topic.partitions]
                 unknown.append(FetchableTopicResponse(topic.topic, topic.topic_id, denied))
             elif hosted is None:
                 code = ErrorCode.UNKNOWN_TOPIC_ID if by_id else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-                absent = [refused(part.partition, code, []) for part in topic.partitions]
+                absent = [partition_error(part.partition, code, []) for part in topic.partitions]
                 unknown.append(FetchableTopicResponse(topic.topic, topic.topic_id, absent))
             else:
                 failed |= self._read_topic(topic, hosted, unknown)
@@ -126,7 +126,7 @@ class Reading:
             self.wait_for_sync()
         self.enough = failed or self.size >= self.bytes_min
 
-    def readable(self, partition: Replica) -> int:
+    def readable(self, partition: LocalReplica) -> int:
         """The offset up to which this client may read."""
         if self.follower >= 0:
             return -1 if self._is_throttled(partition) else partition.log.written_offset
@@ -151,18 +151,18 @@ class Reading:
         if in_a_hurry and not self.size:
             self._max_wait_ms, self.bytes_min = SYNC_WAIT_MS, 1
 
-    def again(self) -> Reading:
+    def again(self) -> FetchReader:
         """A fresh pass over the same request."""
-        fresh = Reading(self.ctx, self.request, self.version)
+        fresh = FetchReader(self.ctx, self.request, self.version)
         fresh.read()
         return fresh
 
-    def measure(self, partition: Replica, part: FetchPartition) -> int:
+    def measure(self, partition: LocalReplica, part: FetchPartition) -> int:
         """The bytes that this partition alone would return now; -1 if it ends the wait."""
         if partition.closed:
             return -1
-        answer = Reading(self.ctx, self.request, self.version).read_partition(partition, part)
-        if must_leave(answer):
+        answer = FetchReader(self.ctx, self.request, self.version).read_partition(partition, part)
+        if must_respond(answer):
             return -1
         size = len(answer.records)
         if size:
@@ -187,7 +187,7 @@ class Reading:
             elif answers.partitions:
                 responses.append(answers)
 
-    def _read_topic(self, topic: FetchTopic, hosted: list[Hosted], unknown: list[FetchableTopicResponse]) -> bool:
+    def _read_topic(self, topic: FetchTopic, hosted: list[LedPartition], unknown: list[FetchableTopicResponse]) -> bool:
         """Read one topic; return whether a partition's result ends the wait."""
         answers = FetchableTopicResponse(topic.topic, topic.topic_id)
         absent: list[PartitionData] = []
@@ -195,7 +195,7 @@ class Reading:
         for part in topic.partitions:
             index = part.partition
             if not 0 <= index < len(hosted):
-                absent.append(refused(index, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, []))
+                absent.append(partition_error(index, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, []))
                 continue
             partition = hosted[index] or self.follower_replica(topic.topic, topic.topic_id, index)
             if partition is None:
@@ -214,17 +214,17 @@ class Reading:
             unknown.append(FetchableTopicResponse(topic.topic, topic.topic_id, absent))
         return failed
 
-    def read_partition(self, partition: Replica, part: FetchPartition) -> PartitionData:
+    def read_partition(self, partition: LocalReplica, part: FetchPartition) -> PartitionData:
         """Read one partition, within the remaining size limit of the response."""
         epoch = part.current_leader_epoch
         if epoch != partition.leader_epoch and epoch != UNCHECKED:
             return self._wrong_epoch(partition, epoch)
         log = partition.log
         if log.offline:
-            return refused(partition.index, ErrorCode.KAFKA_STORAGE_ERROR)
+            return partition_error(partition.index, ErrorCode.KAFKA_STORAGE_ERROR)
         damage = log.damage
         if damage is not None and self._would_spread_damage(partition, damage, part.fetch_offset):
-            return refused(partition.index, ErrorCode.NOT_LEADER_OR_FOLLOWER)  # every client retries this
+            return partition_error(partition.index, ErrorCode.NOT_LEADER_OR_FOLLOWER)  # every client retries this
         if partition.closed:  # closing wakes the waiting fetches while the partition can still be looked up
             return self.not_leader(partition.topic, partition.topic_id, partition.index)
         if partition.in_sync is not None or self.follower >= 0:
@@ -249,12 +249,12 @@ class Reading:
             aborted_transactions=[] if isolated else None,
             records=b"",
         )
-        if damage is not None and damage.kind is Kind.HEAD and self.follower >= 0:
+        if damage is not None and damage.kind is DamageKind.HEAD and self.follower >= 0:
             answer.log_start_offset = damage.start  # else the follower would delete the records that are missing here
         if part.last_fetched_epoch >= 0:
             known, end_offset = log.end_offset_for(part.last_fetched_epoch, partition.leader_epoch)
             if known < 0:
-                return refused(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE)
+                return partition_error(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE)
             if known < part.last_fetched_epoch or end_offset < part.fetch_offset:
                 # The fetcher's log has diverged (KIP-595): return the last offset that both share.
                 answer.diverging_epoch = EpochEndOffset(known, end_offset)
@@ -266,7 +266,7 @@ class Reading:
             if part.partition_max_bytes < 0 or self._bytes_max < 0:
                 self._bytes_max = max(self._bytes_max, 0)
                 if log.start_offset <= offset < upto:  # else there is nothing that it would limit
-                    return refused(partition.index, ErrorCode.UNKNOWN_SERVER_ERROR)
+                    return partition_error(partition.index, ErrorCode.UNKNOWN_SERVER_ERROR)
             elif self.size and log.start_offset <= offset <= log.end_offset:
                 return answer
             bytes_max = 0
@@ -275,60 +275,60 @@ class Reading:
         except CorruptData as error:
             logger.error("%s-%d cannot be read: %s", partition.topic, partition.index, error)
             log.mark_damaged(str(error))
-            return refused(partition.index, ErrorCode.CORRUPT_MESSAGE)
+            return partition_error(partition.index, ErrorCode.CORRUPT_MESSAGE)
         except (OSError, struct.error) as error:
             logger.error("%s-%d cannot be read: %s", partition.topic, partition.index, error)
             if not isinstance(error, OSError) or error.errno == errno.EIO:  # not a lack of descriptors or memory
                 log.mark_damaged(f"it cannot be read: {error}")
-            return refused(partition.index, ErrorCode.KAFKA_STORAGE_ERROR)
+            return partition_error(partition.index, ErrorCode.KAFKA_STORAGE_ERROR)
         if found is None:
             if high_watermark <= part.fetch_offset < log.written_offset and not (isolated and producers.unstable):
                 self.syncing = True
             return answer
         if isinstance(found, Refusal):
-            return refused(partition.index, found.code)
+            return partition_error(partition.index, found.code)
         answer.records = found
         if isolated:
             answer.aborted_transactions = [
                 AbortedTransaction(each.producer_id, each.first_offset)
-                for each in aborted_in(log, part.fetch_offset, found, upto)
+                for each in collect_aborted_transactions(log, part.fetch_offset, found, upto)
             ]
         self.size += len(found)
         return answer
 
-    def _would_spread_damage(self, partition: Replica, damage: Damage, offset: int) -> bool:
+    def _would_spread_damage(self, partition: LocalReplica, damage: Damage, offset: int) -> bool:
         """Whether the reader would skip, or truncate, records that are missing here and that another replica has."""
-        if damage.kind is Kind.CORRUPT:
+        if damage.kind is DamageKind.CORRUPT:
             return False  # the read itself stops at the broken batch
         in_sync = partition.in_sync
-        if damage.kind is Kind.TAIL:
+        if damage.kind is DamageKind.TAIL:
             return True
         if self.follower >= 0:
-            return offset < damage.end and (damage.kind is Kind.HEAD or offset >= damage.start)
+            return offset < damage.end and (damage.kind is DamageKind.HEAD or offset >= damage.start)
         replaceable = not isinstance(partition, Partition) or (in_sync is not None and len(in_sync.isr) > 1)
         return replaceable and damage.start <= offset < damage.end
 
-    def _early_result(self, partition: Replica, part: FetchPartition) -> PartitionData | None:
+    def _early_result(self, partition: LocalReplica, part: FetchPartition) -> PartitionData | None:
         """An early result: an error for an unknown follower, or a preferred read replica for a consumer."""
         if self.follower < 0:
             return self._preferred_read_replica(partition, part) if self.request.rack_id else None
         unknown = self._record_follower_offset(partition, part)
-        return None if unknown is None else refused(partition.index, unknown)
+        return None if unknown is None else partition_error(partition.index, unknown)
 
-    def _is_throttled(self, partition: Replica) -> bool:
+    def _is_throttled(self, partition: LocalReplica) -> bool:
         """Whether a follower gets nothing for now, since its replica is throttled."""
         peers = self.ctx.services.replicas.peers
         throttle = None if peers is None else peers.throttle_of(partition, self.follower)
         return throttle is not None and throttle.exceeded(self.ctx.services.replicas.now_ms)
 
-    def record_replicated_bytes(self, partition: Replica, size: int) -> None:
+    def record_replicated_bytes(self, partition: LocalReplica, size: int) -> None:
         """Count replicated bytes against the replication throttle."""
         peers = self.ctx.services.replicas.peers
         throttle = None if peers is None else peers.throttle_of(partition, self.follower)
         if throttle is not None:
             throttle.record(size, self.ctx.services.replicas.now_ms)
 
-    def _preferred_read_replica(self, partition: Replica, part: FetchPartition) -> PartitionData | None:
+    def _preferred_read_replica(self, partition: LocalReplica, part: FetchPartition) -> PartitionData | None:
         """Send a consumer to a replica in its rack, if there is one that has what it wants (KIP-392)."""
         peers = self.ctx.services.replicas.peers
         assert peers is not None
@@ -345,7 +345,7 @@ class Reading:
             records=b"",
         )
 
-    def _record_follower_offset(self, partition: Replica, part: FetchPartition) -> ErrorCode | None:
+    def _record_follower_offset(self, partition: LocalReplica, part: FetchPartition) -> ErrorCode | None:
         """Record a follower's fetch offset; an error if that broker is not a replica of the partition."""
         in_sync = partition.in_sync
         if not isinstance(partition, Partition) or in_sync is None or self.follower not in in_sync.followers:
@@ -370,14 +370,14 @@ class Reading:
             self.offset_unrecorded = True
         return None
 
-    def _wrong_epoch(self, partition: Replica, epoch: int) -> PartitionData:
+    def _wrong_epoch(self, partition: LocalReplica, epoch: int) -> PartitionData:
         if epoch > partition.leader_epoch:
-            return refused(partition.index, ErrorCode.UNKNOWN_LEADER_EPOCH)
-        answer = refused(partition.index, ErrorCode.FENCED_LEADER_EPOCH)
+            return partition_error(partition.index, ErrorCode.UNKNOWN_LEADER_EPOCH)
+        answer = partition_error(partition.index, ErrorCode.FENCED_LEADER_EPOCH)
         self._hint(answer, (self.ctx.config.node_id, partition.leader_epoch))
         return answer
 
-    def follower_replica(self, topic: str, topic_id: bytes, index: int) -> Replica | None:
+    def follower_replica(self, topic: str, topic_id: bytes, index: int) -> LocalReplica | None:
         """The local follower replica of the partition, which consumers may fetch from (KIP-392)."""
         followed = self.ctx.services.replicas.followed
         if not followed or self.follower >= 0 or self.version < RACK_SINCE:
@@ -389,7 +389,7 @@ class Reading:
 
     def not_leader(self, topic: str, topic_id: bytes, index: int) -> PartitionData:
         """The result for a partition that this broker does not lead."""
-        answer = refused(index, ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        answer = partition_error(index, ErrorCode.NOT_LEADER_OR_FOLLOWER)
         self._hint(answer, self.ctx.leader_of(topic, topic_id, index))
         return answer
 
@@ -402,7 +402,7 @@ class Reading:
             self.response.node_endpoints = [NodeEndpoint(*node) for node in self.ctx.nodes(leader[0])]
 
 
-class FetchPending(Pending[FetchResponse]):
+class DelayedFetch(Pending[FetchResponse]):
     """A sessionless fetch that waits for data. It tracks the bytes available in each partition that changed.
 
     A request may name 100,000 partitions, so only changed ones are checked. All are read once more for the response.
@@ -411,7 +411,7 @@ class FetchPending(Pending[FetchResponse]):
     __slots__ = ("_finish", "_look", "_loop", "_moved", "_needs_min_bytes", "_reading", "_sizes", "_timer")
 
     def __init__(
-        self, reading: Reading, loop: asyncio.AbstractEventLoop, finish: Callable[[Reading], None] | None
+        self, reading: FetchReader, loop: asyncio.AbstractEventLoop, finish: Callable[[FetchReader], None] | None
     ) -> None:
         """`finish` is called with the last pass, before its response is sent."""
         super().__init__(self._leave)
@@ -426,13 +426,13 @@ class FetchPending(Pending[FetchResponse]):
         self._reading = reading
         self._loop = loop
         self._needs_min_bytes = reading.bytes_min > 1
-        self._moved: dict[Replica, None] = {}
+        self._moved: dict[LocalReplica, None] = {}
         self._look: asyncio.TimerHandle | None = None
         for partition in reading.partitions:
             partition.waiters_of(reading.follower)[self] = None
         self._timer = loop.call_later(reading.wait_ms / 1000, self._answer)
 
-    def advanced(self, partition: Replica) -> None:
+    def advanced(self, partition: LocalReplica) -> None:
         """The readable range of `partition` has changed."""
         if self.done:
             return
@@ -478,16 +478,16 @@ class FetchPending(Pending[FetchResponse]):
             partition.waiters_of(self._reading.follower).pop(self, None)
 
 
-def ends_wait(partition: Replica, part: FetchPartition) -> bool:
+def ends_wait(partition: LocalReplica, part: FetchPartition) -> bool:
     """Whether a partition fails now that was fine when the wait began."""
     epoch = part.current_leader_epoch
     return partition.closed or partition.log.offline or epoch not in (UNCHECKED, partition.leader_epoch)
 
 
-def must_leave(answer: PartitionData) -> bool:
+def must_respond(answer: PartitionData) -> bool:
     """Whether this result must be sent at once, whatever max_wait_ms is."""
     return bool(answer.error_code or answer.diverging_epoch.epoch >= 0 or answer.preferred_read_replica >= 0)
 
 
-def refused(index: int, code: ErrorCode, aborted: list[Any] | None = None) -> PartitionData:
+def partition_error(index: int, code: ErrorCode, aborted: list[Any] | None = None) -> PartitionData:
     return PartitionData(index, code, -1, aborted_transactions=aborted, records=b"")

@@ -18,7 +18,7 @@ from moldau.core.protocol.messages.fetch import (
     FetchResponse,
     PartitionData,
 )
-from moldau.core.protocol.single_fetch import SingleFetched
+from moldau.core.protocol.single_fetch import SinglePartitionFetchResponse
 from moldau.core.replication.fetch_sessions import (
     FINAL_EPOCH,
     FULL_EPOCH,
@@ -26,16 +26,16 @@ from moldau.core.replication.fetch_sessions import (
     SessionPartition,
     next_epoch,
 )
-from moldau.core.replication.hosted import Replica
+from moldau.core.replication.hosted import LocalReplica
 from moldau.core.server.authorizing.reading import DENIED
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 from moldau.core.server.handlers._fetch_reading import (
     LOOK_INTERVAL_S,
     TOPIC_IDS_SINCE,
-    Reading,
+    FetchReader,
     ends_wait,
-    must_leave,
-    refused,
+    must_respond,
+    partition_error,
 )
 
 GATHERING_TURNS = 8  # loop iterations (tens of microseconds each) that a follower's response may wait
@@ -44,7 +44,7 @@ ALONE_TRIES = 31  # but try again every so many responses; odd, so that it does 
 WEIGHT_DUE = 200  # bytes of memory that one due partition of a waiting request takes
 
 
-def in_session(ctx: Context, request: FetchRequest, version: int) -> Any:
+def fetch_in_session(ctx: RequestContext, request: FetchRequest, version: int) -> Any:
     """The response, or None if the request is to be handled as a full fetch."""
     sessions = ctx.services.fetch_sessions
     epoch = request.session_epoch
@@ -68,15 +68,15 @@ def in_session(ctx: Context, request: FetchRequest, version: int) -> Any:
         return FetchResponse(error_code=ErrorCode.FETCH_SESSION_ID_NOT_FOUND) if session.partitions else None
     session.epoch = next_epoch(epoch)
     session.set_follower_epoch(request.replica_state.replica_epoch)
-    looked = SessionReading(Reading(ctx, request, version), session)
+    looked = IncrementalFetchReader(FetchReader(ctx, request, version), session)
     looked.reading.records_follower_offsets = True
     looked.look()
     if looked.enough or looked.reading.wait_ms <= 0:
         return looked.finish()
-    return SessionPending(looked, ctx.services.loop)
+    return DelayedIncrementalFetch(looked, ctx.services.loop)
 
 
-def open_session(reading: Reading) -> None:
+def open_session(reading: FetchReader) -> None:
     """Open a session for a full fetch that is about to be answered, if the cache has room."""
     response, request = reading.response, reading.request
     asked = {
@@ -95,21 +95,21 @@ def open_session(reading: Reading) -> None:
     response.session_id = session.id
     for part, (_, topic_id, answer) in zip(session.partitions.values(), answers, strict=True):
         part.known_as = _name_of(reading.ctx, topic_id)
-        part.high_watermark = -1 if must_leave(answer) else answer.high_watermark
+        part.high_watermark = -1 if must_respond(answer) else answer.high_watermark
         part.log_start_offset = answer.log_start_offset
 
 
-def _name_of(ctx: Context, topic_id: bytes) -> str:
+def _name_of(ctx: RequestContext, topic_id: bytes) -> str:
     topic = ctx.image.topics_by_id.get(topic_id)
     return "" if topic is None else topic.name
 
 
-class SessionReading:
+class IncrementalFetchReader:
     """One pass over the due partitions of a session."""
 
     __slots__ = ("answers", "enough", "reading", "session")
 
-    def __init__(self, reading: Reading, session: FetchSession) -> None:
+    def __init__(self, reading: FetchReader, session: FetchSession) -> None:
         self.reading = reading
         self.session = session
         self.answers: list[tuple[SessionPartition, PartitionData]] = []
@@ -127,7 +127,7 @@ class SessionReading:
         for part in session.due_in_order():
             partition = part.partition
             if guarded and not reading.may_read(part.topic or part.known_as, part.topic_id):
-                unknown.append((part, refused(part.asked.partition, DENIED, [])))
+                unknown.append((part, partition_error(part.asked.partition, DENIED, [])))
                 continue
             if partition is None or partition.closed:
                 known, answer = self._find(part)
@@ -138,7 +138,7 @@ class SessionReading:
                 answer = reading.read_partition(partition, part.asked)
                 if reading.follower >= 0 and answer.records:
                     reading.record_replicated_bytes(partition, len(answer.records))
-            if must_leave(answer):
+            if must_respond(answer):
                 failed = True
             answers.append((part, answer))
         answers += unknown
@@ -163,10 +163,10 @@ class SessionReading:
                 responses.append(FetchableTopicResponse(part.topic, part.topic_id, [answer]))
         return response
 
-    def again(self) -> SessionReading:
+    def again(self) -> IncrementalFetchReader:
         """A fresh pass over the same session."""
         reading = self.reading
-        fresh = SessionReading(Reading(reading.ctx, reading.request, reading.version), self.session)
+        fresh = IncrementalFetchReader(FetchReader(reading.ctx, reading.request, reading.version), self.session)
         fresh.look()
         return fresh
 
@@ -186,14 +186,14 @@ class SessionReading:
         hosted = replicas.by_id.get(part.topic_id) if by_id else replicas.by_name.get(part.topic)
         if hosted is None:
             if 0 <= index < len(replicas.by_name.get(part.known_as, ())):  # deleted and recreated since
-                return True, refused(index, ErrorCode.INCONSISTENT_TOPIC_ID)
+                return True, partition_error(index, ErrorCode.INCONSISTENT_TOPIC_ID)
             was_there = not by_id or part.known_as
             code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if was_there else ErrorCode.UNKNOWN_TOPIC_ID
-            return False, refused(index, code, [])
+            return False, partition_error(index, code, [])
         if by_id and not part.known_as:
             part.known_as = _name_of(reading.ctx, part.topic_id)
         if not 0 <= index < len(hosted):
-            return False, refused(index, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, [])
+            return False, partition_error(index, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, [])
         partition = hosted[index] or reading.follower_replica(part.topic, part.topic_id, index)
         if partition is None:
             return True, reading.not_leader(part.topic, part.topic_id, index)
@@ -205,7 +205,7 @@ class SessionReading:
         return True, answer
 
 
-class SessionPending(Pending[FetchResponse | SingleFetched]):
+class DelayedIncrementalFetch(Pending[FetchResponse | SinglePartitionFetchResponse]):
     """An incremental fetch that waits for data. The session's partitions notify it when they change."""
 
     __slots__ = (
@@ -221,7 +221,7 @@ class SessionPending(Pending[FetchResponse | SingleFetched]):
         "_timer",
     )
 
-    def __init__(self, looked: SessionReading, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(self, looked: IncrementalFetchReader, loop: asyncio.AbstractEventLoop) -> None:
         super().__init__(self._leave)
         self._looked = looked
         self._session = looked.session
@@ -305,10 +305,10 @@ class SessionPending(Pending[FetchResponse | SingleFetched]):
             self._leave()
             self.complete(self._read())
 
-    def _readable(self, partition: Replica) -> int:
+    def _readable(self, partition: LocalReplica) -> int:
         return self._looked.reading.readable(partition)
 
-    def _read(self) -> FetchResponse | SingleFetched:
+    def _read(self) -> FetchResponse | SinglePartitionFetchResponse:
         return self._looked.again().finish()
 
     def _leave(self) -> None:

@@ -7,7 +7,7 @@ from typing import TypeVar
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.waiting import mapped
+from moldau.core.coordinators.waiting import map_pending
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -16,7 +16,7 @@ R = TypeVar("R")
 GROUP_OPERATIONS = 3400
 
 
-def answered(
+def to_response(
     answer: T | ErrorCode | Pending[T | ErrorCode], accepted: Callable[[T], R], refused: Callable[[ErrorCode], R]
 ) -> R | Pending[R]:
     """Map a coordinator's result or error code to a response, now or once it is complete."""
@@ -24,7 +24,7 @@ def answered(
     def respond(value: T | ErrorCode) -> R:
         return refused(value) if isinstance(value, ErrorCode) else accepted(value)
 
-    return mapped(answer, respond)  # type: ignore[arg-type]  # a Pending is never a T
+    return map_pending(answer, respond)  # type: ignore[arg-type]  # a Pending is never a T
 
 
 def client_host(host: str) -> str:

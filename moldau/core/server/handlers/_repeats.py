@@ -6,13 +6,13 @@ from collections.abc import Collection, Hashable
 
 from moldau.core.server.session import CloseConnection
 
-REPEATS_MAX = 10
+DUPLICATES_MAX = 10
 
 
-def refuse_repeats(names: Collection[Hashable]) -> None:
-    """Raise CloseConnection if `names` has more than `REPEATS_MAX` duplicates.
+def limit_duplicates(names: Collection[Hashable]) -> None:
+    """Raise CloseConnection if `names` has more than `DUPLICATES_MAX` duplicates.
 
     Call it where a short name has a large result, so that a small request cannot cause gigabytes of response.
     """
-    if len(names) > REPEATS_MAX and len(names) - len(set(names)) > REPEATS_MAX:
+    if len(names) > DUPLICATES_MAX and len(names) - len(set(names)) > DUPLICATES_MAX:
         raise CloseConnection(f"too many duplicates in a request: {len(names)} names, {len(set(names))} distinct")

@@ -7,9 +7,9 @@ from typing import TypeVar
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.waiting import mapped
-from moldau.core.server.context import Context
-from moldau.core.server.delegation_tokens import DelegationTokens
+from moldau.core.coordinators.waiting import map_pending
+from moldau.core.server.context import RequestContext
+from moldau.core.server.delegation_tokens import DelegationTokenManager
 from moldau.core.server.peer import ANONYMOUS
 
 R = TypeVar("R")
@@ -18,14 +18,14 @@ NO_TIME = -1  # the timestamps of an error response
 REQUESTER_SINCE = 3  # responses include the token's requester
 
 
-def refusal(ctx: Context) -> ErrorCode:
+def token_request_error(ctx: RequestContext) -> ErrorCode:
     """The error for a connection that may not use the token APIs: anonymous, or authenticated by a token."""
     if ctx.principal == ANONYMOUS or ctx.by_token:
         return ErrorCode.DELEGATION_TOKEN_REQUEST_NOT_ALLOWED
     return ErrorCode.NONE
 
 
-def split(principal: str) -> tuple[str, str]:
+def split_principal(principal: str) -> tuple[str, str]:
     """`User:alice` -> its type and its name."""
     kind, _, name = principal.partition(":")
     return kind, name
@@ -33,14 +33,16 @@ def split(principal: str) -> tuple[str, str]:
 
 def requester(principal: str, version: int) -> tuple[str, str]:
     """The requester's principal type and name, if this version has the fields."""
-    return split(principal) if version >= REQUESTER_SINCE else ("", "")
+    return split_principal(principal) if version >= REQUESTER_SINCE else ("", "")
 
 
-def changed(
-    ctx: Context, response: Callable[[int, int], R], change: Callable[[DelegationTokens], Pending[int | Refusal]]
+def change_expiry(
+    ctx: RequestContext,
+    response: Callable[[int, int], R],
+    change: Callable[[DelegationTokenManager], Pending[int | Refusal]],
 ) -> R | Pending[R]:
     """Renew or expire a token; `response` is called with the error code and the new expiry time."""
-    code = refusal(ctx)
+    code = token_request_error(ctx)
     if code:
         return response(code, NO_TIME)
     tokens = ctx.services.logins and ctx.services.logins.tokens
@@ -50,4 +52,4 @@ def changed(
     def answered(outcome: int | Refusal) -> R:
         return response(outcome.code, 0) if isinstance(outcome, Refusal) else response(ErrorCode.NONE, outcome)
 
-    return mapped(change(tokens), answered)
+    return map_pending(change(tokens), answered)

@@ -9,10 +9,10 @@ from __future__ import annotations
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.group.config import OFFSETS_TOPIC
-from moldau.core.coordinators.transaction.machine import TV1, Caller
-from moldau.core.coordinators.waiting import mapped
+from moldau.core.coordinators.transaction.machine import TV1, ProducerIdAndEpoch
+from moldau.core.coordinators.waiting import map_pending
 from moldau.core.protocol.messages.add_offsets_to_txn import AddOffsetsToTxnRequest, AddOffsetsToTxnResponse
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 from moldau.core.server.handlers._transaction_shared import error_for_client
 from moldau.core.server.registry import handles
 
@@ -21,11 +21,11 @@ FENCED_SINCE = 2
 
 @handles(AddOffsetsToTxnRequest)
 def add_offsets_to_txn(
-    ctx: Context, request: AddOffsetsToTxnRequest, version: int
+    ctx: RequestContext, request: AddOffsetsToTxnRequest, version: int
 ) -> AddOffsetsToTxnResponse | Pending[AddOffsetsToTxnResponse]:
     def respond(error: ErrorCode) -> AddOffsetsToTxnResponse:
         return AddOffsetsToTxnResponse(error_code=error_for_client(error, knows_fenced=version >= FENCED_SINCE))
 
     partitions = frozenset({(OFFSETS_TOPIC, ctx.groups.partition_for(request.group_id))})
-    caller = Caller(request.producer_id, request.producer_epoch)
-    return mapped(ctx.services.transactions.add(request.transactional_id, caller, partitions, TV1), respond)
+    caller = ProducerIdAndEpoch(request.producer_id, request.producer_epoch)
+    return map_pending(ctx.services.transactions.add(request.transactional_id, caller, partitions, TV1), respond)

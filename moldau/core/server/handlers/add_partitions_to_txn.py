@@ -12,8 +12,8 @@ from functools import partial
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.transaction.machine import TV1, TV2, Caller, TopicPartition
-from moldau.core.coordinators.waiting import gathered, mapped
+from moldau.core.coordinators.transaction.machine import TV1, TV2, ProducerIdAndEpoch, TopicPartition
+from moldau.core.coordinators.waiting import gather_pending, map_pending
 from moldau.core.metadata.names import INTERNAL_TOPICS
 from moldau.core.protocol.messages.add_partitions_to_txn import (
     AddPartitionsToTxnPartitionResult,
@@ -24,8 +24,8 @@ from moldau.core.protocol.messages.add_partitions_to_txn import (
     AddPartitionsToTxnTopicResult,
     AddPartitionsToTxnTransaction,
 )
-from moldau.core.server.context import Context
-from moldau.core.server.handlers._group_shared import answered
+from moldau.core.server.context import RequestContext
+from moldau.core.server.handlers._group_shared import to_response
 from moldau.core.server.handlers._transaction_shared import error_for_client
 from moldau.core.server.registry import handles
 
@@ -37,25 +37,25 @@ Errors = dict[TopicPartition, ErrorCode]
 
 @handles(AddPartitionsToTxnRequest)
 def add_partitions_to_txn(
-    ctx: Context, request: AddPartitionsToTxnRequest, version: int
+    ctx: RequestContext, request: AddPartitionsToTxnRequest, version: int
 ) -> AddPartitionsToTxnResponse | Pending[AddPartitionsToTxnResponse]:
     if version >= SEVERAL_SINCE:
-        results = gathered([_result(ctx, each, version) for each in request.transactions])
-        return mapped(results, lambda all_of_them: AddPartitionsToTxnResponse(results_by_transaction=all_of_them))
+        results = gather_pending([_result(ctx, each, version) for each in request.transactions])
+        return map_pending(results, lambda all_of_them: AddPartitionsToTxnResponse(results_by_transaction=all_of_them))
     one = AddPartitionsToTxnTransaction(
         request.v3_and_below_transactional_id,
         request.v3_and_below_producer_id,
         request.v3_and_below_producer_epoch,
         topics=request.v3_and_below_topics,
     )
-    return mapped(
+    return map_pending(
         _result(ctx, one, version),
         lambda result: AddPartitionsToTxnResponse(results_by_topic_v3_and_below=result.topic_results),
     )
 
 
 def _result(
-    ctx: Context, asked: AddPartitionsToTxnTransaction, version: int
+    ctx: RequestContext, asked: AddPartitionsToTxnTransaction, version: int
 ) -> AddPartitionsToTxnResult | Pending[AddPartitionsToTxnResult]:
     partitions = frozenset((topic.name, index) for topic in asked.topics for index in topic.partitions)
     problems = {each: problem_of(ctx, each, of_client=version < SEVERAL_SINCE) for each in partitions}
@@ -66,15 +66,15 @@ def _result(
     def refused(error: ErrorCode) -> AddPartitionsToTxnResult:
         return respond(dict.fromkeys(partitions, error_for_client(error, knows_fenced=version >= FENCED_SINCE)))
 
-    caller = Caller(asked.producer_id, asked.producer_epoch)
+    caller = ProducerIdAndEpoch(asked.producer_id, asked.producer_epoch)
     transactions = ctx.services.transactions
     protocol = TV2 if version >= SEVERAL_SINCE else TV1
     if asked.verify_only:
-        return answered(transactions.verify(asked.transactional_id, caller, partitions), respond, refused)
-    return mapped(transactions.add(asked.transactional_id, caller, partitions, protocol), refused)
+        return to_response(transactions.verify(asked.transactional_id, caller, partitions), respond, refused)
+    return map_pending(transactions.add(asked.transactional_id, caller, partitions, protocol), refused)
 
 
-def problem_of(ctx: Context, partition: TopicPartition, *, of_client: bool) -> ErrorCode:
+def problem_of(ctx: RequestContext, partition: TopicPartition, *, of_client: bool) -> ErrorCode:
     """The error if a partition cannot be added to any transaction, else NONE."""
     name, index = partition
     if of_client and name in INTERNAL_TOPICS:

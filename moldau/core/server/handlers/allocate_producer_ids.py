@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from moldau.core.base.pending import Pending
 from moldau.core.protocol.messages.allocate_producer_ids import AllocateProducerIdsRequest, AllocateProducerIdsResponse
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 from moldau.core.server.registry import handles
 
 
 @handles(AllocateProducerIdsRequest)
 def allocate_producer_ids(
-    ctx: Context, request: AllocateProducerIdsRequest, version: int
+    ctx: RequestContext, request: AllocateProducerIdsRequest, version: int
 ) -> Pending[AllocateProducerIdsResponse]:
     return ctx.controller.membership.allocate_producer_ids(request)

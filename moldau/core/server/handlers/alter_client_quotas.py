@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.waiting import mapped, weighed
+from moldau.core.coordinators.waiting import map_pending, with_weight
 from moldau.core.metadata.image import QuotaEntity
 from moldau.core.metadata.quotas import QuotaAlteration, parts_of
 from moldau.core.protocol.messages.alter_client_quotas import (
@@ -18,13 +18,13 @@ from moldau.core.protocol.messages.alter_client_quotas import (
     AlterEntityData,
     AlterResponseEntryData,
 )
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 from moldau.core.server.registry import handles
 
 
 @handles(AlterClientQuotasRequest)
 def alter_client_quotas(
-    ctx: Context, request: AlterClientQuotasRequest, version: int
+    ctx: RequestContext, request: AlterClientQuotasRequest, version: int
 ) -> AlterClientQuotasResponse | Pending[AlterClientQuotasResponse]:
     wanted: dict[QuotaEntity, QuotaAlteration] = {}
     outcomes: dict[QuotaEntity, Refusal | None] = {}
@@ -45,7 +45,7 @@ def alter_client_quotas(
         return AlterClientQuotasResponse(entries=[_entry(*item) for item in outcomes.items()])
 
     altering = ctx.controller.alter_quotas(list(wanted.values()), validate_only=request.validate_only)
-    return weighed(mapped(altering, decided), len(request.entries))
+    return with_weight(map_pending(altering, decided), len(request.entries))
 
 
 def _entry(entity: QuotaEntity, refusal: Refusal | None) -> AlterResponseEntryData:

@@ -7,10 +7,12 @@ from __future__ import annotations
 
 from moldau.core.base.pending import Pending
 from moldau.core.protocol.messages.alter_partition import AlterPartitionRequest, AlterPartitionResponse
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 from moldau.core.server.registry import handles
 
 
 @handles(AlterPartitionRequest)
-def alter_partition(ctx: Context, request: AlterPartitionRequest, version: int) -> Pending[AlterPartitionResponse]:
+def alter_partition(
+    ctx: RequestContext, request: AlterPartitionRequest, version: int
+) -> Pending[AlterPartitionResponse]:
     return ctx.controller.membership.alter_partition(request, version)

@@ -10,30 +10,30 @@ from collections.abc import Sequence
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.waiting import WEIGHT_EACH
-from moldau.core.metadata.reassigning import Reassignment
+from moldau.core.coordinators.waiting import ENTRY_WEIGHT
+from moldau.core.metadata.reassigning import ReassignmentTarget
 from moldau.core.protocol.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
     AlterPartitionReassignmentsResponse,
     ReassignablePartitionResponse,
     ReassignableTopicResponse,
 )
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 from moldau.core.server.registry import handles
 
 
 @handles(AlterPartitionReassignmentsRequest)
 def alter_partition_reassignments(
-    ctx: Context, request: AlterPartitionReassignmentsRequest, version: int
+    ctx: RequestContext, request: AlterPartitionReassignmentsRequest, version: int
 ) -> Pending[AlterPartitionReassignmentsResponse]:
     wanted = [
-        Reassignment(topic.name, part.partition_index, part.replicas)
+        ReassignmentTarget(topic.name, part.partition_index, part.replicas)
         for topic in request.topics
         for part in topic.partitions
     ]
     may_change = request.allow_replication_factor_change
     answer: Pending[AlterPartitionReassignmentsResponse] = Pending()
-    answer.weight += WEIGHT_EACH * len(wanted)
+    answer.weight += ENTRY_WEIGHT * len(wanted)
 
     def decided(outcome: Sequence[Refusal | None] | Refusal) -> None:
         response = AlterPartitionReassignmentsResponse(allow_replication_factor_change=may_change)

@@ -14,13 +14,13 @@ from moldau.core.protocol.messages.alter_replica_log_dirs import (
     AlterReplicaLogDirsResponse,
     AlterReplicaLogDirTopicResult,
 )
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 from moldau.core.server.registry import handles
 
 
 @handles(AlterReplicaLogDirsRequest)
 def alter_replica_log_dirs(
-    ctx: Context, request: AlterReplicaLogDirsRequest, version: int
+    ctx: RequestContext, request: AlterReplicaLogDirsRequest, version: int
 ) -> AlterReplicaLogDirsResponse:
     places = ((asked.path, topic) for asked in request.dirs for topic in asked.topics)
     wanted = {(topic.name, index): path for path, topic in places for index in topic.partitions}
@@ -41,7 +41,7 @@ def _answer(codes: dict[tuple[str, int], ErrorCode]) -> AlterReplicaLogDirsRespo
     return AlterReplicaLogDirsResponse(results=list(topics.values()))
 
 
-def _alter(ctx: Context, topic: str, index: int, path: str) -> ErrorCode:
+def _alter(ctx: RequestContext, topic: str, index: int, path: str) -> ErrorCode:
     """Start moving one replica to the directory at `path`; NONE on success."""
     directories = ctx.replicas.directories
     target = next((each for each in directories.all if each.path == path), None)

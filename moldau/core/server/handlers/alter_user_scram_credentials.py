@@ -4,29 +4,29 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
-from moldau.core.metadata.scram import Deletion, Outcomes, Upsertion
+from moldau.core.metadata.scram import ScramDeletion, ScramResults, ScramUpsertion
 from moldau.core.protocol.messages.alter_user_scram_credentials import (
     AlterUserScramCredentialsRequest,
     AlterUserScramCredentialsResponse,
     AlterUserScramCredentialsResult,
 )
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 from moldau.core.server.registry import handles
 
 
 @handles(AlterUserScramCredentialsRequest)
 def alter_user_scram_credentials(
-    ctx: Context, request: AlterUserScramCredentialsRequest, version: int
+    ctx: RequestContext, request: AlterUserScramCredentialsRequest, version: int
 ) -> Pending[AlterUserScramCredentialsResponse]:
-    deletions = [Deletion(each.name, each.mechanism) for each in request.deletions]
+    deletions = [ScramDeletion(each.name, each.mechanism) for each in request.deletions]
     upsertions = [
-        Upsertion(each.name, each.mechanism, each.iterations, bytes(each.salt), bytes(each.salted_password))
+        ScramUpsertion(each.name, each.mechanism, each.iterations, bytes(each.salt), bytes(each.salted_password))
         for each in request.upsertions
     ]
     names = [each.name for each in deletions] + [each.name for each in upsertions]
     pending: Pending[AlterUserScramCredentialsResponse] = Pending()
 
-    def answer(outcome: Outcomes | Refusal) -> None:
+    def answer(outcome: ScramResults | Refusal) -> None:
         if isinstance(outcome, Refusal):
             outcome = dict.fromkeys(names, outcome)
         pending.complete(AlterUserScramCredentialsResponse(results=[_result(*each) for each in outcome.items()]))

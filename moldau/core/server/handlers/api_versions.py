@@ -17,7 +17,7 @@ from moldau.core.protocol.messages.api_versions import (
     FinalizedFeatureKey,
     SupportedFeatureKey,
 )
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 from moldau.core.server.registry import handles
 
 SOFTWARE = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?")
@@ -26,7 +26,7 @@ ZERO_LEVELS_SINCE = 4
 
 
 @handles(ApiVersionsRequest)
-def api_versions(ctx: Context, request: ApiVersionsRequest, version: int) -> ApiVersionsResponse:
+def api_versions(ctx: RequestContext, request: ApiVersionsRequest, version: int) -> ApiVersionsResponse:
     if version >= SOFTWARE_SINCE:
         software = (request.client_software_name, request.client_software_version)
         if not all(SOFTWARE.fullmatch(text) for text in software):

@@ -10,12 +10,12 @@ from moldau.core.protocol.messages.assign_replicas_to_dirs import (
     AssignReplicasToDirsRequest,
     AssignReplicasToDirsResponse,
 )
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 from moldau.core.server.registry import handles
 
 
 @handles(AssignReplicasToDirsRequest)
 def assign_replicas_to_dirs(
-    ctx: Context, request: AssignReplicasToDirsRequest, version: int
+    ctx: RequestContext, request: AssignReplicasToDirsRequest, version: int
 ) -> Pending[AssignReplicasToDirsResponse]:
     return ctx.controller.membership.assign_replicas(request)

@@ -9,12 +9,14 @@ from __future__ import annotations
 from moldau.core.base.pending import Pending
 from moldau.core.metadata.sessions import BrokerEpoch
 from moldau.core.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest, BrokerHeartbeatResponse
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 from moldau.core.server.registry import handles
 
 
 @handles(BrokerHeartbeatRequest)
-def broker_heartbeat(ctx: Context, request: BrokerHeartbeatRequest, version: int) -> Pending[BrokerHeartbeatResponse]:
+def broker_heartbeat(
+    ctx: RequestContext, request: BrokerHeartbeatRequest, version: int
+) -> Pending[BrokerHeartbeatResponse]:
     membership, broker = ctx.controller.membership, BrokerEpoch(request.broker_id, request.broker_epoch)
     ctx.on_closed = lambda: membership.connection_lost(broker)
     return membership.heartbeat(request)

@@ -10,12 +10,12 @@ from __future__ import annotations
 
 from moldau.core.base.pending import Pending
 from moldau.core.protocol.messages.broker_registration import BrokerRegistrationRequest, BrokerRegistrationResponse
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 from moldau.core.server.registry import handles
 
 
 @handles(BrokerRegistrationRequest)
 def broker_registration(
-    ctx: Context, request: BrokerRegistrationRequest, version: int
+    ctx: RequestContext, request: BrokerRegistrationRequest, version: int
 ) -> Pending[BrokerRegistrationResponse]:
     return ctx.controller.membership.register_broker(request)

@@ -10,12 +10,12 @@ from functools import partial
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.group.asks import OTHER_KIND
+from moldau.core.coordinators.group.asks import WRONG_GROUP_TYPE
 from moldau.core.coordinators.group.assignors import Partitions
-from moldau.core.coordinators.group.consumer.asks import DescribedConsumer, DescribedConsumerGroup
-from moldau.core.coordinators.waiting import gathered, mapped, weighed
+from moldau.core.coordinators.group.consumer.asks import ConsumerGroupDescription, ConsumerMemberDescription
+from moldau.core.coordinators.waiting import gather_pending, map_pending, with_weight
 from moldau.core.metadata.features import GROUP_VERSION
-from moldau.core.metadata.image import ClusterImage
+from moldau.core.metadata.image import MetadataImage
 from moldau.core.protocol.messages.consumer_group_describe import (
     Assignment,
     ConsumerGroupDescribeRequest,
@@ -24,9 +24,9 @@ from moldau.core.protocol.messages.consumer_group_describe import (
     Member,
     TopicPartitions,
 )
-from moldau.core.server.context import Context
-from moldau.core.server.handlers._group_shared import GROUP_OPERATIONS, answered
-from moldau.core.server.handlers._repeats import refuse_repeats
+from moldau.core.server.context import RequestContext
+from moldau.core.server.handlers._group_shared import GROUP_OPERATIONS, to_response
+from moldau.core.server.handlers._repeats import limit_duplicates
 from moldau.core.server.registry import handles
 
 CLASSIC_MEMBER = 0
@@ -35,9 +35,9 @@ CONSUMER_MEMBER = 1
 
 @handles(ConsumerGroupDescribeRequest)
 def consumer_group_describe(
-    ctx: Context, request: ConsumerGroupDescribeRequest, version: int
+    ctx: RequestContext, request: ConsumerGroupDescribeRequest, version: int
 ) -> ConsumerGroupDescribeResponse | Pending[ConsumerGroupDescribeResponse]:
-    refuse_repeats(request.group_ids)
+    limit_duplicates(request.group_ids)
 
     def respond(groups: list[DescribedGroup]) -> ConsumerGroupDescribeResponse:
         if request.include_authorized_operations:
@@ -46,13 +46,13 @@ def consumer_group_describe(
                     group.authorized_operations = GROUP_OPERATIONS
         return ConsumerGroupDescribeResponse(groups=groups)
 
-    answers = gathered([_describe(ctx, group_id) for group_id in request.group_ids])
-    return weighed(mapped(answers, respond), len(request.group_ids))
+    answers = gather_pending([_describe(ctx, group_id) for group_id in request.group_ids])
+    return with_weight(map_pending(answers, respond), len(request.group_ids))
 
 
-def _describe(ctx: Context, group_id: str) -> DescribedGroup | Pending[DescribedGroup]:
+def _describe(ctx: RequestContext, group_id: str) -> DescribedGroup | Pending[DescribedGroup]:
     def refused(error: ErrorCode) -> DescribedGroup:
-        if error is OTHER_KIND:
+        if error is WRONG_GROUP_TYPE:
             text = f"Group {group_id} is not a consumer group."
             return DescribedGroup(ErrorCode.GROUP_ID_NOT_FOUND, text, group_id)
         message = f"Group {group_id} not found." if error is ErrorCode.GROUP_ID_NOT_FOUND else None
@@ -62,10 +62,10 @@ def _describe(ctx: Context, group_id: str) -> DescribedGroup | Pending[Described
         return refused(ErrorCode.UNSUPPORTED_VERSION)
     if not group_id:
         return refused(ErrorCode.INVALID_GROUP_ID)
-    return answered(ctx.groups.describe_consumers(group_id), partial(_described, ctx.image), refused)
+    return to_response(ctx.groups.describe_consumers(group_id), partial(_described, ctx.image), refused)
 
 
-def _described(image: ClusterImage, group: DescribedConsumerGroup) -> DescribedGroup:
+def _described(image: MetadataImage, group: ConsumerGroupDescription) -> DescribedGroup:
     return DescribedGroup(
         group_id=group.group_id,
         group_state=group.state.value,
@@ -76,7 +76,7 @@ def _described(image: ClusterImage, group: DescribedConsumerGroup) -> DescribedG
     )
 
 
-def _member(image: ClusterImage, member: DescribedConsumer) -> Member:
+def _member(image: MetadataImage, member: ConsumerMemberDescription) -> Member:
     return Member(
         member_id=member.member_id,
         instance_id=member.instance_id,
@@ -92,7 +92,7 @@ def _member(image: ClusterImage, member: DescribedConsumer) -> Member:
     )
 
 
-def _assignment(image: ClusterImage, partitions: Partitions) -> Assignment:
+def _assignment(image: MetadataImage, partitions: Partitions) -> Assignment:
     """Deleted topics have no name and are omitted."""
     found = [(image.topics_by_id.get(topic_id), each) for topic_id, each in partitions.items()]
     return Assignment(

@@ -9,7 +9,7 @@ from __future__ import annotations
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.group.assignors import Partitions
-from moldau.core.coordinators.group.consumer.asks import ConsumerHeartbeat, HeartbeatAnswer
+from moldau.core.coordinators.group.consumer.asks import ConsumerHeartbeatParams, ConsumerHeartbeatResult
 from moldau.core.coordinators.group.consumer.member import JOINING_EPOCH, LEAVING_EPOCH, STATIC_LEAVING_EPOCH
 from moldau.core.metadata.features import GROUP_VERSION
 from moldau.core.protocol.messages.consumer_group_heartbeat import (
@@ -19,8 +19,8 @@ from moldau.core.protocol.messages.consumer_group_heartbeat import (
     TopicPartitions,
 )
 from moldau.core.server.authorizing.reading import describable
-from moldau.core.server.context import Context
-from moldau.core.server.handlers._group_shared import answered, client_host
+from moldau.core.server.context import RequestContext
+from moldau.core.server.handlers._group_shared import client_host, to_response
 from moldau.core.server.registry import handles
 
 MEMBER_ID_REQUIRED_SINCE = 1
@@ -28,7 +28,7 @@ MEMBER_ID_REQUIRED_SINCE = 1
 
 @handles(ConsumerGroupHeartbeatRequest)
 def consumer_group_heartbeat(
-    ctx: Context, request: ConsumerGroupHeartbeatRequest, version: int
+    ctx: RequestContext, request: ConsumerGroupHeartbeatRequest, version: int
 ) -> ConsumerGroupHeartbeatResponse | Pending[ConsumerGroupHeartbeatResponse]:
     if ctx.image.features.get(GROUP_VERSION, 0) < 1:
         return _refused(ErrorCode.UNSUPPORTED_VERSION)
@@ -38,7 +38,7 @@ def consumer_group_heartbeat(
     if problem is not None:
         return ConsumerGroupHeartbeatResponse(error_code=problem.code, error_message=problem.message)
     names = request.subscribed_topic_names
-    ask = ConsumerHeartbeat(
+    ask = ConsumerHeartbeatParams(
         group_id=request.group_id,
         member_id=request.member_id or ctx.groups.new_member_id(),
         epoch=request.member_epoch,
@@ -53,7 +53,7 @@ def consumer_group_heartbeat(
         owned=None if request.topic_partitions is None else _partitions(request.topic_partitions),
         may_describe=describable(ctx),
     )
-    return answered(ctx.groups.consumer_heartbeat(ask), _answer, _refused)
+    return to_response(ctx.groups.consumer_heartbeat(ask), _answer, _refused)
 
 
 def _problem(request: ConsumerGroupHeartbeatRequest, version: int) -> Refusal | None:
@@ -87,7 +87,7 @@ def _partitions(topics: list[TopicPartitions]) -> Partitions:
     return owned
 
 
-def _answer(answer: HeartbeatAnswer) -> ConsumerGroupHeartbeatResponse:
+def _answer(answer: ConsumerHeartbeatResult) -> ConsumerGroupHeartbeatResponse:
     assignment = None
     if answer.assignment is not None:
         topics = [TopicPartitions(topic_id, sorted(each)) for topic_id, each in sorted(answer.assignment.items())]

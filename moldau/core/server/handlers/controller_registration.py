@@ -10,12 +10,12 @@ from moldau.core.protocol.messages.controller_registration import (
     ControllerRegistrationRequest,
     ControllerRegistrationResponse,
 )
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 from moldau.core.server.registry import handles
 
 
 @handles(ControllerRegistrationRequest)
 def controller_registration(
-    ctx: Context, request: ControllerRegistrationRequest, version: int
+    ctx: RequestContext, request: ControllerRegistrationRequest, version: int
 ) -> Pending[ControllerRegistrationResponse]:
     return ctx.controller.membership.register_controller(request)

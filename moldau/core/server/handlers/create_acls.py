@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.waiting import mapped, weighed
-from moldau.core.metadata.acls import Outcome
+from moldau.core.coordinators.waiting import map_pending, with_weight
+from moldau.core.metadata.acls import CreateAclOutcome
 from moldau.core.protocol.messages.create_acls import AclCreationResult, CreateAclsRequest, CreateAclsResponse
-from moldau.core.server.context import Context
-from moldau.core.server.handlers._acl_shared import NO_AUTHORIZER, known
+from moldau.core.server.context import RequestContext
+from moldau.core.server.handlers._acl_shared import NO_AUTHORIZER, has_no_unknown
 from moldau.core.server.registry import handles
 from moldau.core.server.session import CloseConnection
 from moldau.security.acl import AclBinding
@@ -21,7 +21,7 @@ from moldau.security.acl import AclBinding
 
 @handles(CreateAclsRequest)
 def create_acls(
-    ctx: Context, request: CreateAclsRequest, version: int
+    ctx: RequestContext, request: CreateAclsRequest, version: int
 ) -> CreateAclsResponse | Pending[CreateAclsResponse]:
     wanted = [
         AclBinding(
@@ -35,17 +35,17 @@ def create_acls(
         )
         for each in request.creations
     ]
-    if not all(known(each.resource, each.pattern, each.operation, each.permission) for each in wanted):
+    if not all(has_no_unknown(each.resource, each.pattern, each.operation, each.permission) for each in wanted):
         raise CloseConnection("an ACL has an UNKNOWN resource type, pattern type, operation or permission")
     if ctx.services.authorizer is None:
         return CreateAclsResponse(results=[_result(NO_AUTHORIZER) for _ in wanted])
 
-    def decided(outcome: list[Outcome] | Refusal) -> CreateAclsResponse:
+    def decided(outcome: list[CreateAclOutcome] | Refusal) -> CreateAclsResponse:
         each = [outcome] * len(wanted) if isinstance(outcome, Refusal) else outcome
         return CreateAclsResponse(results=[_result(one) for one in each])
 
-    return weighed(mapped(ctx.controller.create_acls(wanted), decided), len(wanted))
+    return with_weight(map_pending(ctx.controller.create_acls(wanted), decided), len(wanted))
 
 
-def _result(outcome: Outcome) -> AclCreationResult:
+def _result(outcome: CreateAclOutcome) -> AclCreationResult:
     return AclCreationResult(ErrorCode.NONE, "") if outcome is None else AclCreationResult(*outcome[:2])

@@ -8,24 +8,26 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.waiting import mapped
-from moldau.core.metadata.tokens import NewToken, Token, secret_of
+from moldau.core.coordinators.waiting import map_pending
+from moldau.core.metadata.tokens import NewToken, Token, token_hmac
 from moldau.core.protocol.messages.create_delegation_token import (
     CreateDelegationTokenRequest,
     CreateDelegationTokenResponse,
 )
-from moldau.core.server.context import Context
-from moldau.core.server.handlers._token_shared import NO_TIME, refusal, requester, split
+from moldau.core.server.context import RequestContext
+from moldau.core.server.handlers._token_shared import NO_TIME, requester, split_principal, token_request_error
 from moldau.core.server.registry import handles
 
 
 @handles(CreateDelegationTokenRequest)
 def create_delegation_token(
-    ctx: Context, request: CreateDelegationTokenRequest, version: int
+    ctx: RequestContext, request: CreateDelegationTokenRequest, version: int
 ) -> CreateDelegationTokenResponse | Pending[CreateDelegationTokenResponse]:
     owner = owner_of(ctx, request)
-    response = CreateDelegationTokenResponse(ErrorCode.NONE, *split(owner), *requester(ctx.principal, version))
-    code = refusal(ctx)
+    response = CreateDelegationTokenResponse(
+        ErrorCode.NONE, *split_principal(owner), *requester(ctx.principal, version)
+    )
+    code = token_request_error(ctx)
     if code:
         return refused(response, code)
     tokens = ctx.services.logins and ctx.services.logins.tokens
@@ -41,13 +43,13 @@ def create_delegation_token(
         response.expiry_timestamp_ms = token.expiration_timestamp
         response.max_timestamp_ms = token.max_timestamp
         response.token_id = token.token_id
-        response.hmac = secret_of(key, token.token_id)
+        response.hmac = token_hmac(key, token.token_id)
         return response
 
-    return mapped(tokens.create(NewToken(owner, ctx.principal, renewers, request.max_lifetime_ms)), made)
+    return map_pending(tokens.create(NewToken(owner, ctx.principal, renewers, request.max_lifetime_ms)), made)
 
 
-def owner_of(ctx: Context, request: CreateDelegationTokenRequest) -> str:
+def owner_of(ctx: RequestContext, request: CreateDelegationTokenRequest) -> str:
     """The principal that will own the token."""
     if not request.owner_principal_name:
         return ctx.principal

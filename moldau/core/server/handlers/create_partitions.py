@@ -9,15 +9,15 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.waiting import WEIGHT_EACH
-from moldau.core.metadata.growth import Growth, Outcomes
+from moldau.core.coordinators.waiting import ENTRY_WEIGHT
+from moldau.core.metadata.growth import NewPartitions, PartitionCreationResults
 from moldau.core.protocol.messages.create_partitions import (
     CreatePartitionsRequest,
     CreatePartitionsResponse,
     CreatePartitionsTopic,
     CreatePartitionsTopicResult,
 )
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 from moldau.core.server.registry import handles
 
 STRICT_SINCE = 3
@@ -25,14 +25,14 @@ STRICT_SINCE = 3
 
 @handles(CreatePartitionsRequest)
 def create_partitions(
-    ctx: Context, request: CreatePartitionsRequest, version: int
+    ctx: RequestContext, request: CreatePartitionsRequest, version: int
 ) -> Pending[CreatePartitionsResponse]:
     answer: Pending[CreatePartitionsResponse] = Pending()
-    answer.weight += WEIGHT_EACH * len(request.topics)
+    answer.weight += ENTRY_WEIGHT * len(request.topics)
     quota = ctx.mutations(strict=version >= STRICT_SINCE)
     wanted = [_growth(topic) for topic in request.topics]
 
-    def decided(outcome: Outcomes | Refusal) -> None:
+    def decided(outcome: PartitionCreationResults | Refusal) -> None:
         if isinstance(outcome, Refusal):  # a top-level error applies to every entry
             results = [_result(topic.name, outcome) for topic in wanted]
         else:
@@ -45,9 +45,11 @@ def create_partitions(
     return answer
 
 
-def _growth(topic: CreatePartitionsTopic) -> Growth:
+def _growth(topic: CreatePartitionsTopic) -> NewPartitions:
     assignments = topic.assignments
-    return Growth(topic.name, topic.count, None if assignments is None else [each.broker_ids for each in assignments])
+    return NewPartitions(
+        topic.name, topic.count, None if assignments is None else [each.broker_ids for each in assignments]
+    )
 
 
 def _result(name: str, refusal: Refusal | None) -> CreatePartitionsTopicResult:

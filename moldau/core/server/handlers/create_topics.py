@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.waiting import WEIGHT_EACH
-from moldau.core.metadata.creation import Answers, Created, NewTopic
+from moldau.core.coordinators.waiting import ENTRY_WEIGHT
+from moldau.core.metadata.creation import CreatedTopic, NewTopic, TopicCreationResults
 from moldau.core.protocol.messages.create_topics import (
     CreatableTopic,
     CreatableTopicConfigs,
@@ -18,19 +18,19 @@ from moldau.core.protocol.messages.create_topics import (
     CreateTopicsRequest,
     CreateTopicsResponse,
 )
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 from moldau.core.server.registry import handles
 
 STRICT_SINCE = 6
 
 
 @handles(CreateTopicsRequest)
-def create_topics(ctx: Context, request: CreateTopicsRequest, version: int) -> Pending[CreateTopicsResponse]:
+def create_topics(ctx: RequestContext, request: CreateTopicsRequest, version: int) -> Pending[CreateTopicsResponse]:
     answer: Pending[CreateTopicsResponse] = Pending()
-    answer.weight += WEIGHT_EACH * len(request.topics)
+    answer.weight += ENTRY_WEIGHT * len(request.topics)
     quota = ctx.mutations(strict=version >= STRICT_SINCE)
 
-    def decided(outcome: Answers | Refusal) -> None:
+    def decided(outcome: TopicCreationResults | Refusal) -> None:
         if isinstance(outcome, Refusal):  # a top-level error applies to every entry
             results = [_result(ctx, topic.name, outcome) for topic in request.topics]
         else:
@@ -54,7 +54,7 @@ def _wanted(topic: CreatableTopic) -> NewTopic:
     )
 
 
-def _result(ctx: Context, name: str, made: Created | Refusal) -> CreatableTopicResult:
+def _result(ctx: RequestContext, name: str, made: CreatedTopic | Refusal) -> CreatableTopicResult:
     if isinstance(made, Refusal):
         return CreatableTopicResult(name, error_code=made.code, error_message=made.message)
     return CreatableTopicResult(
@@ -68,7 +68,7 @@ def _result(ctx: Context, name: str, made: Created | Refusal) -> CreatableTopicR
     )
 
 
-def _settings(ctx: Context, made: Created) -> list[CreatableTopicConfigs]:
+def _settings(ctx: RequestContext, made: CreatedTopic) -> list[CreatableTopicConfigs]:
     return [
         CreatableTopicConfigs(row.name, row.value, row.read_only, row.source)
         for row in ctx.config_view.topic_rows(ctx.image, made.configs)

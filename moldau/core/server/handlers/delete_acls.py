@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.waiting import mapped, weighed
-from moldau.core.metadata.acls import Deleted
+from moldau.core.coordinators.waiting import map_pending, with_weight
+from moldau.core.metadata.acls import DeleteAclsOutcome
 from moldau.core.protocol.messages.delete_acls import (
     DeleteAclsFilter,
     DeleteAclsFilterResult,
@@ -17,15 +17,15 @@ from moldau.core.protocol.messages.delete_acls import (
     DeleteAclsRequest,
     DeleteAclsResponse,
 )
-from moldau.core.server.context import Context
-from moldau.core.server.handlers._acl_shared import NO_AUTHORIZER, filter_of, known
+from moldau.core.server.context import RequestContext
+from moldau.core.server.handlers._acl_shared import NO_AUTHORIZER, filter_of, has_no_unknown
 from moldau.core.server.registry import handles
 from moldau.core.server.session import CloseConnection
 
 
 @handles(DeleteAclsRequest)
 def delete_acls(
-    ctx: Context, request: DeleteAclsRequest, version: int
+    ctx: RequestContext, request: DeleteAclsRequest, version: int
 ) -> DeleteAclsResponse | Pending[DeleteAclsResponse]:
     if not all(_known(each) for each in request.filters):
         raise CloseConnection("an ACL filter has an UNKNOWN resource type, pattern type, operation or permission")
@@ -33,18 +33,18 @@ def delete_acls(
     if ctx.services.authorizer is None:
         return DeleteAclsResponse(filter_results=[_result(NO_AUTHORIZER) for _ in filters])
 
-    def decided(outcome: list[Deleted] | Refusal) -> DeleteAclsResponse:
+    def decided(outcome: list[DeleteAclsOutcome] | Refusal) -> DeleteAclsResponse:
         each = [outcome] * len(filters) if isinstance(outcome, Refusal) else outcome
         return DeleteAclsResponse(filter_results=[_result(one) for one in each])
 
-    return weighed(mapped(ctx.controller.delete_acls(filters), decided), len(filters))
+    return with_weight(map_pending(ctx.controller.delete_acls(filters), decided), len(filters))
 
 
 def _known(each: DeleteAclsFilter) -> bool:
-    return known(each.resource_type_filter, each.pattern_type_filter, each.operation, each.permission_type)
+    return has_no_unknown(each.resource_type_filter, each.pattern_type_filter, each.operation, each.permission_type)
 
 
-def _result(deleted: Deleted) -> DeleteAclsFilterResult:
+def _result(deleted: DeleteAclsOutcome) -> DeleteAclsFilterResult:
     if isinstance(deleted, Refusal):
         return DeleteAclsFilterResult(deleted.code, deleted.message)
     return DeleteAclsFilterResult(

@@ -7,24 +7,24 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.waiting import gathered, mapped, weighed
+from moldau.core.coordinators.waiting import gather_pending, map_pending, with_weight
 from moldau.core.protocol.messages.delete_groups import (
     DeletableGroupResult,
     DeleteGroupsRequest,
     DeleteGroupsResponse,
 )
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 from moldau.core.server.registry import handles
 
 
 @handles(DeleteGroupsRequest)
 def delete_groups(
-    ctx: Context, request: DeleteGroupsRequest, version: int
+    ctx: RequestContext, request: DeleteGroupsRequest, version: int
 ) -> DeleteGroupsResponse | Pending[DeleteGroupsResponse]:
     group_ids = list(dict.fromkeys(request.groups_names))
 
     def respond(codes: list[ErrorCode]) -> DeleteGroupsResponse:
         return DeleteGroupsResponse(results=list(map(DeletableGroupResult, group_ids, codes)))
 
-    answers = gathered([ctx.groups.delete(group_id) for group_id in group_ids])
-    return weighed(mapped(answers, respond), len(group_ids))
+    answers = gather_pending([ctx.groups.delete(group_id) for group_id in group_ids])
+    return with_weight(map_pending(answers, respond), len(group_ids))

@@ -12,7 +12,7 @@ import asyncio
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.waiting import gathered, mapped, weighed, when_answered
+from moldau.core.coordinators.waiting import gather_pending, map_pending, when_complete, with_weight
 from moldau.core.log.directory import LogDirectory
 from moldau.core.protocol.messages.delete_records import (
     DeleteRecordsPartitionResult,
@@ -21,8 +21,8 @@ from moldau.core.protocol.messages.delete_records import (
     DeleteRecordsTopicResult,
 )
 from moldau.core.replication.partition import HIGH_WATERMARK, Partition
-from moldau.core.replication.waiters import Callback
-from moldau.core.server.context import Context
+from moldau.core.replication.waiters import CallbackWaiter
+from moldau.core.server.context import RequestContext
 from moldau.core.server.registry import handles
 
 NO_OFFSET = -1
@@ -34,7 +34,7 @@ Moved = dict[LogDirectory, list[Part]]  # partitions whose log start offset has 
 
 @handles(DeleteRecordsRequest)
 def delete_records(
-    ctx: Context, request: DeleteRecordsRequest, version: int
+    ctx: RequestContext, request: DeleteRecordsRequest, version: int
 ) -> DeleteRecordsResponse | Pending[DeleteRecordsResponse]:
     asked: dict[str, dict[int, int]] = {}
     for topic in request.topics:
@@ -43,7 +43,7 @@ def delete_records(
     wait_ms = max(request.timeout_ms, SHORTEST_MS)
     moved: Moved = {}
     deletions = [
-        gathered([_delete(ctx, (name, index), offset, moved, wait_ms) for index, offset in offsets.items()])
+        gather_pending([_delete(ctx, (name, index), offset, moved, wait_ms) for index, offset in offsets.items()])
         for name, offsets in asked.items()
     ]
     answer: Pending[DeleteRecordsResponse] = Pending()
@@ -51,14 +51,18 @@ def delete_records(
     def deleted(parts: list[list[Part]]) -> None:
         topics = [DeleteRecordsTopicResult(name, each) for name, each in zip(asked, parts, strict=True) if each]
         loop = ctx.services.loop
-        saved: list[bool | Pending[bool]] = [Saving(where, each, loop, wait_ms / 1000) for where, each in moved.items()]
-        when_answered(gathered(saved), lambda _: answer.complete(DeleteRecordsResponse(topics=topics)))
+        saved: list[bool | Pending[bool]] = [
+            LogStartOffsetsSaved(where, each, loop, wait_ms / 1000) for where, each in moved.items()
+        ]
+        when_complete(gather_pending(saved), lambda _: answer.complete(DeleteRecordsResponse(topics=topics)))
 
-    when_answered(gathered(deletions), deleted)
-    return weighed(answer if answer.value is None else answer.value, sum(map(len, asked.values())))
+    when_complete(gather_pending(deletions), deleted)
+    return with_weight(answer if answer.value is None else answer.value, sum(map(len, asked.values())))
 
 
-def _delete(ctx: Context, where: tuple[str, int], offset: int, moved: Moved, wait_ms: int) -> Part | Pending[Part]:
+def _delete(
+    ctx: RequestContext, where: tuple[str, int], offset: int, moved: Moved, wait_ms: int
+) -> Part | Pending[Part]:
     """Delete what is below `offset` in one partition, once it is committed."""
     partition = ctx.replicas.get(*where)
     if partition is None:
@@ -68,7 +72,7 @@ def _delete(ctx: Context, where: tuple[str, int], offset: int, moved: Moved, wai
 
     def answered(begins: int | ErrorCode) -> Part | Pending[Part]:
         if not isinstance(begins, ErrorCode) and partition.low_watermark < begins:
-            return mapped(_deleted_everywhere(partition, begins, deadline_ms), part_of)
+            return map_pending(_deleted_everywhere(partition, begins, deadline_ms), part_of)
         return part_of(begins)
 
     def part_of(begins: int | ErrorCode) -> Part:
@@ -86,7 +90,7 @@ def _delete(ctx: Context, where: tuple[str, int], offset: int, moved: Moved, wai
     if begins is ErrorCode.OFFSET_OUT_OF_RANGE and is_to_come:
         part: Pending[Part] = Pending()
         committed = _delete_committed(partition, upto, deadline_ms)
-        when_answered(committed, lambda begins: when_answered(answered(begins), part.complete))
+        when_complete(committed, lambda begins: when_complete(answered(begins), part.complete))
         return part
     return answered(begins)
 
@@ -97,19 +101,19 @@ def _delete_committed(partition: Partition, upto: int, deadline_ms: int) -> Pend
     def committed(error: ErrorCode) -> None:
         result.complete(error or partition.delete_records(upto))
 
-    partition.wait_committed(upto, Callback(committed, deadline_ms), None)
+    partition.wait_committed(upto, CallbackWaiter(committed, deadline_ms), None)
     return result
 
 
 def _deleted_everywhere(partition: Partition, begins: int, deadline_ms: int) -> Pending[int | ErrorCode]:
     """The low watermark, once every live replica's log starts at `begins`."""
     result: Pending[int | ErrorCode] = Pending()
-    who = Callback(lambda error: result.complete(error or partition.low_watermark), deadline_ms)
+    who = CallbackWaiter(lambda error: result.complete(error or partition.low_watermark), deadline_ms)
     partition.wait_deleted(begins, who)
     return result
 
 
-class Saving(Pending[bool]):
+class LogStartOffsetsSaved(Pending[bool]):
     """Completes when one directory has saved its log start offsets, or on timeout.
 
     If they were not saved the partitions get an error, because a restart could bring their records back.

@@ -9,14 +9,14 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.waiting import WEIGHT_EACH
-from moldau.core.metadata.topics import Deletion, DoomedTopic
+from moldau.core.coordinators.waiting import ENTRY_WEIGHT
+from moldau.core.metadata.topics import TopicDeletionResult, TopicToDelete
 from moldau.core.protocol.messages.delete_topics import (
     DeletableTopicResult,
     DeleteTopicsRequest,
     DeleteTopicsResponse,
 )
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 from moldau.core.server.registry import handles
 
 DISABLED_SINCE = 3
@@ -25,19 +25,21 @@ IDS_SINCE = 6
 
 
 @handles(DeleteTopicsRequest)
-def delete_topics(ctx: Context, request: DeleteTopicsRequest, version: int) -> Pending[DeleteTopicsResponse]:
+def delete_topics(ctx: RequestContext, request: DeleteTopicsRequest, version: int) -> Pending[DeleteTopicsResponse]:
     answer: Pending[DeleteTopicsResponse] = Pending()
-    answer.weight += WEIGHT_EACH * (len(request.topics) + len(request.topic_names))
+    answer.weight += ENTRY_WEIGHT * (len(request.topics) + len(request.topic_names))
     quota = ctx.mutations(strict=version >= STRICT_SINCE)
     disabled = None if ctx.config.delete_topic_enable else _disabled(version)
     if version < IDS_SINCE:
-        doomed = [DoomedTopic(name) for name in request.topic_names]
+        doomed = [TopicToDelete(name) for name in request.topic_names]
     else:
-        doomed = [DoomedTopic(topic.name, topic.topic_id) for topic in request.topics]
+        doomed = [TopicToDelete(topic.name, topic.topic_id) for topic in request.topics]
 
-    def decided(outcome: list[Deletion] | Refusal) -> None:
+    def decided(outcome: list[TopicDeletionResult] | Refusal) -> None:
         if isinstance(outcome, Refusal):
-            outcome = [Deletion(each.name, each.id, outcome) for each in doomed]  # a top-level error applies to all
+            outcome = [
+                TopicDeletionResult(each.name, each.id, outcome) for each in doomed
+            ]  # a top-level error applies to all
         answer.complete(DeleteTopicsResponse(quota.wait_ms, [_result(deletion) for deletion in outcome]))
 
     if disabled is not None:
@@ -51,7 +53,7 @@ def _disabled(version: int) -> Refusal:
     return Refusal(ErrorCode.TOPIC_DELETION_DISABLED if version >= DISABLED_SINCE else ErrorCode.INVALID_REQUEST)
 
 
-def _result(deletion: Deletion) -> DeletableTopicResult:
+def _result(deletion: TopicDeletionResult) -> DeletableTopicResult:
     refusal = deletion.refusal
     if refusal is None:
         return DeletableTopicResult(deletion.name, deletion.id, ErrorCode.NONE)

@@ -13,16 +13,16 @@ from moldau.core.protocol.messages.describe_acls import (
     DescribeAclsResource,
     DescribeAclsResponse,
 )
-from moldau.core.server.context import Context
-from moldau.core.server.handlers._acl_shared import filter_of, known
+from moldau.core.server.context import RequestContext
+from moldau.core.server.handlers._acl_shared import filter_of, has_no_unknown
 from moldau.core.server.registry import handles
 from moldau.core.server.session import CloseConnection
 
 
 @handles(DescribeAclsRequest)
-def describe_acls(ctx: Context, request: DescribeAclsRequest, version: int) -> DescribeAclsResponse:
+def describe_acls(ctx: RequestContext, request: DescribeAclsRequest, version: int) -> DescribeAclsResponse:
     numbers = (request.resource_type_filter, request.pattern_type_filter, request.operation, request.permission_type)
-    if not known(*numbers):
+    if not has_no_unknown(*numbers):
         raise CloseConnection("an ACL filter has an UNKNOWN resource type, pattern type, operation or permission")
     if ctx.services.authorizer is None:
         return DescribeAclsResponse(0, ErrorCode.SECURITY_DISABLED, "No Authorizer is configured on the broker")

@@ -18,7 +18,7 @@ from moldau.core.protocol.messages.describe_client_quotas import (
     EntryData,
     ValueData,
 )
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 from moldau.core.server.registry import handles
 
 CHANGES_TABLE = 16
@@ -26,7 +26,7 @@ CHANGES_TABLE = 16
 
 @handles(DescribeClientQuotasRequest)
 def describe_client_quotas(
-    ctx: Context, request: DescribeClientQuotasRequest, version: int
+    ctx: RequestContext, request: DescribeClientQuotasRequest, version: int
 ) -> DescribeClientQuotasResponse:
     components = [(each.entity_type, each.match_type, each.match) for each in request.components]
     wanted = quota_filter(components, strict=request.strict)

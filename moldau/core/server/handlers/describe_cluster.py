@@ -14,7 +14,7 @@ from moldau.core.protocol.messages.describe_cluster import (
     DescribeClusterResponse,
 )
 from moldau.core.protocol.registry import ListenerKind
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 from moldau.core.server.handlers.metadata import CLUSTER_OPERATIONS
 from moldau.core.server.registry import handles
 
@@ -23,7 +23,7 @@ CONTROLLERS = 2
 
 
 @handles(DescribeClusterRequest, ListenerKind.BROKER)
-def describe_cluster(ctx: Context, request: DescribeClusterRequest, version: int) -> DescribeClusterResponse:
+def describe_cluster(ctx: RequestContext, request: DescribeClusterRequest, version: int) -> DescribeClusterResponse:
     if request.endpoint_type == CONTROLLERS:
         text = "The request was sent to an endpoint of type BROKER, but we wanted an endpoint of type CONTROLLER"
         return DescribeClusterResponse(0, ErrorCode.MISMATCHED_ENDPOINT_TYPE, text)
@@ -46,7 +46,7 @@ def _id(broker: BrokerImage) -> int:
     return broker.id
 
 
-def _broker(ctx: Context, broker: BrokerImage) -> DescribeClusterBroker | None:
+def _broker(ctx: RequestContext, broker: BrokerImage) -> DescribeClusterBroker | None:
     """A broker's endpoint on the client's listener; None if it does not have that listener."""
     address = ctx.address_of(broker.id)
     return None if address is None else DescribeClusterBroker(broker.id, *address, broker.rack, broker.fenced)

@@ -14,7 +14,7 @@ import json
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.metadata import resource_rows
-from moldau.core.metadata.config_view import Row, Source
+from moldau.core.metadata.config_view import ConfigEntry, ConfigSource
 from moldau.core.metadata.image import CLUSTER_DEFAULT, ResourceType
 from moldau.core.metadata.names import topic_name_problem
 from moldau.core.protocol.messages.describe_configs import (
@@ -27,18 +27,20 @@ from moldau.core.protocol.messages.describe_configs import (
     DescribeConfigsSynonym,
 )
 from moldau.core.server import loggers
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 from moldau.core.server.registry import handles
 
 STRING_MAX = 32_767  # the protocol's limit
 
 
 @handles(DescribeConfigsRequest)
-def describe_configs(ctx: Context, request: DescribeConfigsRequest, version: int) -> DescribeConfigsResponse:
+def describe_configs(ctx: RequestContext, request: DescribeConfigsRequest, version: int) -> DescribeConfigsResponse:
     return DescribeConfigsResponse(results=[_result(ctx, resource, request) for resource in request.resources])
 
 
-def _result(ctx: Context, resource: DescribeConfigsResource, request: DescribeConfigsRequest) -> DescribeConfigsResult:
+def _result(
+    ctx: RequestContext, resource: DescribeConfigsResource, request: DescribeConfigsRequest
+) -> DescribeConfigsResult:
     rows = _rows(ctx, resource)
     if isinstance(rows, Refusal):
         return DescribeConfigsResult(rows.code, rows.message, resource.resource_type, resource.resource_name)
@@ -49,7 +51,7 @@ def _result(ctx: Context, resource: DescribeConfigsResource, request: DescribeCo
     return DescribeConfigsResult(ErrorCode.NONE, "", resource.resource_type, resource.resource_name, configs)
 
 
-def _damaged_replicas(ctx: Context) -> DescribeConfigsResourceResult:
+def _damaged_replicas(ctx: RequestContext) -> DescribeConfigsResourceResult:
     replicas = ctx.replicas
     damaged = [
         {"topic": log.topic, "partition": log.partition, "reason": reason}
@@ -58,10 +60,10 @@ def _damaged_replicas(ctx: Context) -> DescribeConfigsResourceResult:
     ]
     while len(value := json.dumps(damaged)) > STRING_MAX:
         del damaged[len(damaged) // 2 :]
-    return DescribeConfigsResourceResult(DAMAGED_REPLICAS, value, read_only=True, config_source=Source.DEFAULT)
+    return DescribeConfigsResourceResult(DAMAGED_REPLICAS, value, read_only=True, config_source=ConfigSource.DEFAULT)
 
 
-def _rows(ctx: Context, resource: DescribeConfigsResource) -> list[Row] | Refusal:
+def _rows(ctx: RequestContext, resource: DescribeConfigsResource) -> list[ConfigEntry] | Refusal:
     kind, name = resource.resource_type, resource.resource_name
     if kind == ResourceType.TOPIC:
         problem = topic_name_problem(name)
@@ -78,29 +80,29 @@ def _rows(ctx: Context, resource: DescribeConfigsResource) -> list[Row] | Refusa
     if kind == ResourceType.CLIENT_METRICS:
         if not name:
             return _invalid("Client metrics subscription name must not be empty")
-        return resource_rows.client_metrics_rows(own)
+        return resource_rows.client_metrics_entries(own)
     if kind == ResourceType.GROUP:
         if not name:
             return _invalid("Group name must not be empty")
-        return resource_rows.group_rows(own, ctx.config_view.broker_rows(ctx.image))
+        return resource_rows.group_entries(own, ctx.config_view.broker_rows(ctx.image))
     return _invalid(f"Unexpected resource type UNKNOWN for resource {name}")
 
 
-def _broker_rows(ctx: Context, name: str) -> list[Row] | Refusal:
+def _broker_rows(ctx: RequestContext, name: str) -> list[ConfigEntry] | Refusal:
     if name == CLUSTER_DEFAULT:
         return ctx.config_view.cluster_rows(ctx.image)
     refusal = _other_node(ctx, name, "expected {} or empty string,")
     return ctx.config_view.broker_rows(ctx.image) if refusal is None else refusal
 
 
-def _logger_rows(ctx: Context, name: str) -> list[Row] | Refusal:
+def _logger_rows(ctx: RequestContext, name: str) -> list[ConfigEntry] | Refusal:
     if not name:
         return _invalid("Broker id must not be empty")
     refusal = _other_node(ctx, name, "expected {}")
-    return resource_rows.logger_rows(loggers.levels()) if refusal is None else refusal
+    return resource_rows.logger_entries(loggers.levels()) if refusal is None else refusal
 
 
-def _other_node(ctx: Context, name: str, expected: str) -> Refusal | None:
+def _other_node(ctx: RequestContext, name: str, expected: str) -> Refusal | None:
     try:
         given = int(name)
     except ValueError:
@@ -114,9 +116,9 @@ def _invalid(text: str) -> Refusal:
     return Refusal(ErrorCode.INVALID_REQUEST, text)
 
 
-def _entry(row: Row, request: DescribeConfigsRequest) -> DescribeConfigsResourceResult:
+def _entry(row: ConfigEntry, request: DescribeConfigsRequest) -> DescribeConfigsResourceResult:
     synonyms = [DescribeConfigsSynonym(*synonym) for synonym in row.synonyms] if request.include_synonyms else []
-    documented = request.include_documentation or row.source == Source.LOGGER
+    documented = request.include_documentation or row.source == ConfigSource.LOGGER
     documentation = row.documentation if documented else None
     return DescribeConfigsResourceResult(
         row.name, row.value, row.read_only, row.source, row.sensitive, synonyms, row.type, documentation

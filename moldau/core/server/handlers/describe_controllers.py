@@ -15,8 +15,8 @@ from moldau.core.protocol.messages.describe_cluster import (
 )
 from moldau.core.protocol.registry import ListenerKind
 from moldau.core.quorum.voters import VoterEndpoint
-from moldau.core.quorum.wire import Leadership
-from moldau.core.server.context import Context
+from moldau.core.quorum.wire import QuorumLeadership
+from moldau.core.server.context import RequestContext
 from moldau.core.server.handlers.describe_cluster import BROKERS, CONTROLLERS
 from moldau.core.server.registry import handles
 
@@ -24,7 +24,7 @@ ENDPOINT_TYPES_SINCE = 1
 
 
 @handles(DescribeClusterRequest, ListenerKind.CONTROLLER)
-def describe_controllers(ctx: Context, request: DescribeClusterRequest, version: int) -> DescribeClusterResponse:
+def describe_controllers(ctx: RequestContext, request: DescribeClusterRequest, version: int) -> DescribeClusterResponse:
     if request.endpoint_type == BROKERS:
         text = "The request was sent to an endpoint of type CONTROLLER, but we wanted an endpoint of type BROKER"
         code = ErrorCode.MISMATCHED_ENDPOINT_TYPE if version >= ENDPOINT_TYPES_SINCE else ErrorCode.INVALID_REQUEST
@@ -44,6 +44,6 @@ def describe_controllers(ctx: Context, request: DescribeClusterRequest, version:
         brokers=[
             DescribeClusterBroker(*place)
             for id, endpoints in sorted(places.items())
-            if (place := Leadership(0, id, endpoints).at(ctx.listener_name)) is not None
+            if (place := QuorumLeadership(0, id, endpoints).at(ctx.listener_name)) is not None
         ],
     )

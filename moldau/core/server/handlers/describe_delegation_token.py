@@ -7,25 +7,25 @@ owner; without an authorizer all are visible, as in Kafka. Deviations: none know
 from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.metadata.tokens import Token, concerns, secret_of, tokens
+from moldau.core.metadata.tokens import Token, is_owner_or_renewer, token_hmac, tokens
 from moldau.core.protocol.messages.describe_delegation_token import (
     DescribedDelegationToken,
     DescribedDelegationTokenRenewer,
     DescribeDelegationTokenRequest,
     DescribeDelegationTokenResponse,
 )
-from moldau.core.server.authorizing.asking import Asker
-from moldau.core.server.context import Context
-from moldau.core.server.handlers._token_shared import refusal, requester, split
+from moldau.core.server.authorizing.asking import AccessCheck
+from moldau.core.server.context import RequestContext
+from moldau.core.server.handlers._token_shared import requester, split_principal, token_request_error
 from moldau.core.server.registry import handles
-from moldau.security.acl import Operation, Resource
+from moldau.security.acl import AclOperation, AclResourceType
 
 
 @handles(DescribeDelegationTokenRequest)
 def describe_delegation_token(
-    ctx: Context, request: DescribeDelegationTokenRequest, version: int
+    ctx: RequestContext, request: DescribeDelegationTokenRequest, version: int
 ) -> DescribeDelegationTokenResponse:
-    code = refusal(ctx)
+    code = token_request_error(ctx)
     if code:
         return DescribeDelegationTokenResponse(code)
     ours = ctx.services.logins and ctx.services.logins.tokens
@@ -37,28 +37,28 @@ def describe_delegation_token(
     found = [
         _described(each, ours.terms.secret, version)
         for each in tokens(ctx.image)
-        if (owners is None or any(concerns(each, owner) for owner in owners)) and _may_see(ctx, each)
+        if (owners is None or any(is_owner_or_renewer(each, owner) for owner in owners)) and _may_see(ctx, each)
     ]
     return DescribeDelegationTokenResponse(ErrorCode.NONE, found)
 
 
-def _may_see(ctx: Context, token: Token) -> bool:
-    if ctx.services.authorizer is None or concerns(token, ctx.principal):
+def _may_see(ctx: RequestContext, token: Token) -> bool:
+    if ctx.services.authorizer is None or is_owner_or_renewer(token, ctx.principal):
         return True
-    ask = Asker(ctx)
-    return ask.may(Operation.DESCRIBE, Resource.DELEGATION_TOKEN, token.token_id) or ask.may(
-        Operation.DESCRIBE_TOKENS, Resource.USER, token.owner
+    ask = AccessCheck(ctx)
+    return ask.may(AclOperation.DESCRIBE, AclResourceType.DELEGATION_TOKEN, token.token_id) or ask.may(
+        AclOperation.DESCRIBE_TOKENS, AclResourceType.USER, token.owner
     )
 
 
 def _described(token: Token, key: str, version: int) -> DescribedDelegationToken:
     return DescribedDelegationToken(
-        *split(token.owner),
+        *split_principal(token.owner),
         *requester(token.requester, version),
         token.issue_timestamp,
         token.expiration_timestamp,
         token.max_timestamp,
         token.token_id,
-        secret_of(key, token.token_id),
-        [DescribedDelegationTokenRenewer(*split(each)) for each in token.renewers],
+        token_hmac(key, token.token_id),
+        [DescribedDelegationTokenRenewer(*split_principal(each)) for each in token.renewers],
     )

@@ -10,25 +10,25 @@ from __future__ import annotations
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.group import asks
-from moldau.core.coordinators.group.states import GroupState
-from moldau.core.coordinators.waiting import gathered, mapped, weighed
+from moldau.core.coordinators.group.states import ClassicGroupState
+from moldau.core.coordinators.waiting import gather_pending, map_pending, with_weight
 from moldau.core.protocol.messages.describe_groups import (
     DescribedGroup,
     DescribedGroupMember,
     DescribeGroupsRequest,
     DescribeGroupsResponse,
 )
-from moldau.core.server.context import Context
-from moldau.core.server.handlers._group_shared import GROUP_OPERATIONS, answered
-from moldau.core.server.handlers._repeats import refuse_repeats
+from moldau.core.server.context import RequestContext
+from moldau.core.server.handlers._group_shared import GROUP_OPERATIONS, to_response
+from moldau.core.server.handlers._repeats import limit_duplicates
 from moldau.core.server.registry import handles
 
 
 @handles(DescribeGroupsRequest)
 def describe_groups(
-    ctx: Context, request: DescribeGroupsRequest, version: int
+    ctx: RequestContext, request: DescribeGroupsRequest, version: int
 ) -> DescribeGroupsResponse | Pending[DescribeGroupsResponse]:
-    refuse_repeats(request.groups)
+    limit_duplicates(request.groups)
 
     def respond(groups: list[DescribedGroup]) -> DescribeGroupsResponse:
         if request.include_authorized_operations:
@@ -37,26 +37,26 @@ def describe_groups(
                     group.authorized_operations = GROUP_OPERATIONS
         return DescribeGroupsResponse(groups=groups)
 
-    answers = gathered([_describe(ctx, group_id, version) for group_id in request.groups])
-    return weighed(mapped(answers, respond), len(request.groups))
+    answers = gather_pending([_describe(ctx, group_id, version) for group_id in request.groups])
+    return with_weight(map_pending(answers, respond), len(request.groups))
 
 
-def _describe(ctx: Context, group_id: str, version: int) -> DescribedGroup | Pending[DescribedGroup]:
+def _describe(ctx: RequestContext, group_id: str, version: int) -> DescribedGroup | Pending[DescribedGroup]:
     def refused(error: ErrorCode) -> DescribedGroup:
         group = DescribedGroup(error_code=error, group_id=group_id)
-        if error in (ErrorCode.GROUP_ID_NOT_FOUND, asks.OTHER_KIND):
-            group.group_state = GroupState.DEAD.value
+        if error in (ErrorCode.GROUP_ID_NOT_FOUND, asks.WRONG_GROUP_TYPE):
+            group.group_state = ClassicGroupState.DEAD.value
             group.error_code = ErrorCode.NONE
             if version >= 6:
                 group.error_code = ErrorCode.GROUP_ID_NOT_FOUND
-                why = "is not a classic group" if error is asks.OTHER_KIND else "not found"
+                why = "is not a classic group" if error is asks.WRONG_GROUP_TYPE else "not found"
                 group.error_message = f"Group {group_id} {why}."
         return group
 
-    return answered(ctx.groups.describe(group_id), _described, refused)
+    return to_response(ctx.groups.describe(group_id), _described, refused)
 
 
-def _described(group: asks.DescribedGroup) -> DescribedGroup:
+def _described(group: asks.ClassicGroupDescription) -> DescribedGroup:
     return DescribedGroup(
         group_id=group.group_id,
         group_state=group.state.value,

@@ -10,7 +10,7 @@ import logging
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.log.directory import LogDirectory
-from moldau.core.log.moving import Moves
+from moldau.core.log.moving import AlterLogDirsManager
 from moldau.core.metadata.names import CLUSTER_METADATA
 from moldau.core.protocol.messages.describe_log_dirs import (
     DescribeLogDirsPartition,
@@ -19,7 +19,7 @@ from moldau.core.protocol.messages.describe_log_dirs import (
     DescribeLogDirsResult,
     DescribeLogDirsTopic,
 )
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 from moldau.core.server.registry import handles
 
 log = logging.getLogger("moldau.server")
@@ -30,7 +30,7 @@ Wanted = dict[str, set[int]] | None  # partitions by topic; None: all
 
 
 @handles(DescribeLogDirsRequest)
-def describe_log_dirs(ctx: Context, request: DescribeLogDirsRequest, version: int) -> DescribeLogDirsResponse:
+def describe_log_dirs(ctx: RequestContext, request: DescribeLogDirsRequest, version: int) -> DescribeLogDirsResponse:
     wanted: Wanted = None
     if request.topics is not None:
         wanted = {}
@@ -42,7 +42,9 @@ def describe_log_dirs(ctx: Context, request: DescribeLogDirsRequest, version: in
     return DescribeLogDirsResponse(results=results)
 
 
-def _directory(directory: LogDirectory, wanted: Wanted, moves: Moves | None, version: int) -> DescribeLogDirsResult:
+def _directory(
+    directory: LogDirectory, wanted: Wanted, moves: AlterLogDirsManager | None, version: int
+) -> DescribeLogDirsResult:
     if directory.offline:
         return DescribeLogDirsResult(ErrorCode.KAFKA_STORAGE_ERROR, directory.path)
     topics: dict[str, DescribeLogDirsTopic] = {}

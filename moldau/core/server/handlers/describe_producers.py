@@ -6,7 +6,7 @@ Deviations: none known. Transactions in a log directory taken over from Apache K
 from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode, Refusal
-from moldau.core.log.producers import ProducerStates
+from moldau.core.log.producers import ProducerStateManager
 from moldau.core.metadata.names import topic_name_problem
 from moldau.core.protocol.messages.describe_producers import (
     DescribeProducersRequest,
@@ -16,8 +16,8 @@ from moldau.core.protocol.messages.describe_producers import (
     TopicRequest,
     TopicResponse,
 )
-from moldau.core.server.context import Context
-from moldau.core.server.handlers._repeats import refuse_repeats
+from moldau.core.server.context import RequestContext
+from moldau.core.server.handlers._repeats import limit_duplicates
 from moldau.core.server.registry import handles
 
 ELSEWHERE = "This server does not host this topic-partition."
@@ -25,12 +25,14 @@ UNKNOWN = -1
 
 
 @handles(DescribeProducersRequest)
-def describe_producers(ctx: Context, request: DescribeProducersRequest, version: int) -> DescribeProducersResponse:
-    refuse_repeats([(topic.name, index) for topic in request.topics for index in topic.partition_indexes])
+def describe_producers(
+    ctx: RequestContext, request: DescribeProducersRequest, version: int
+) -> DescribeProducersResponse:
+    limit_duplicates([(topic.name, index) for topic in request.topics for index in topic.partition_indexes])
     return DescribeProducersResponse(topics=[_topic(ctx, topic) for topic in request.topics])
 
 
-def _topic(ctx: Context, topic: TopicRequest) -> TopicResponse:
+def _topic(ctx: RequestContext, topic: TopicRequest) -> TopicResponse:
     refusal = _refusal(ctx, topic.name)
     if refusal is not None:
         parts = [PartitionResponse(index, refusal.code, refusal.message) for index in topic.partition_indexes]
@@ -39,7 +41,7 @@ def _topic(ctx: Context, topic: TopicRequest) -> TopicResponse:
     return TopicResponse(topic.name, parts)
 
 
-def _refusal(ctx: Context, name: str) -> Refusal | None:
+def _refusal(ctx: RequestContext, name: str) -> Refusal | None:
     problem = topic_name_problem(name)
     if problem is not None:
         return Refusal(ErrorCode.INVALID_TOPIC_EXCEPTION, problem)
@@ -48,14 +50,14 @@ def _refusal(ctx: Context, name: str) -> Refusal | None:
     return None
 
 
-def _partition(ctx: Context, name: str, index: int) -> PartitionResponse:
+def _partition(ctx: RequestContext, name: str, index: int) -> PartitionResponse:
     partition = ctx.replicas.replica(name, index)
     if partition is None:
         return PartitionResponse(index, ctx.not_leader_error(name, index))
     return PartitionResponse(index, active_producers=_producers(partition.log.producers))
 
 
-def _producers(states: ProducerStates) -> list[ProducerState]:
+def _producers(states: ProducerStateManager) -> list[ProducerState]:
     found: dict[int, ProducerState] = {}
     for producer_id, epoch, _ in states.newest():
         state = states.state(producer_id)

@@ -19,9 +19,9 @@ from moldau.core.protocol.messages.describe_quorum import (
     TopicData,
 )
 from moldau.core.quorum.driver import QuorumDriver
-from moldau.core.quorum.progress import Replica
+from moldau.core.quorum.progress import QuorumReplicaState
 from moldau.core.quorum.voters import STATIC_VOTERS
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 from moldau.core.server.registry import handles
 
 DIRECTORIES_SINCE = 2
@@ -29,7 +29,7 @@ ELSEWHERE = "This server does not host this topic-partition."
 
 
 @handles(DescribeQuorumRequest)
-def describe_quorum(ctx: Context, request: DescribeQuorumRequest, version: int) -> DescribeQuorumResponse:
+def describe_quorum(ctx: RequestContext, request: DescribeQuorumRequest, version: int) -> DescribeQuorumResponse:
     asked = [(topic.topic_name, [part.partition_index for part in topic.partitions]) for topic in request.topics]
     if asked != [(CLUSTER_METADATA, [0])]:
         topics = [TopicData(name, [_elsewhere(index) for index in indexes]) for name, indexes in asked]
@@ -55,7 +55,7 @@ def _partition(quorum: QuorumDriver, clock: Clock, version: int) -> PartitionDat
         return PartitionData(0, ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.NOT_LEADER_OR_FOLLOWER.name)
     now_ms, wall_ms = clock.monotonic_ms(), clock.wall_ms()
 
-    def state(replica: Replica, *, named: bool) -> ReplicaState:
+    def state(replica: QuorumReplicaState, *, named: bool) -> ReplicaState:
         """The leader itself is always caught up."""
         directory = replica.key.directory_id if version >= DIRECTORIES_SINCE and named else ZERO_UUID
         if replica is progress.me:

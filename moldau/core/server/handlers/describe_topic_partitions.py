@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.metadata.directories import offline_replicas
-from moldau.core.metadata.image import ClusterImage, PartitionImage, TopicImage
+from moldau.core.metadata.image import MetadataImage, PartitionImage, TopicImage
 from moldau.core.metadata.names import INTERNAL_TOPICS, topic_name_problem
 from moldau.core.protocol.messages.describe_topic_partitions import (
     AskedCursor,
@@ -20,14 +20,14 @@ from moldau.core.protocol.messages.describe_topic_partitions import (
     DescribeTopicPartitionsResponseTopic,
     NextCursor,
 )
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 from moldau.core.server.handlers.metadata import TOPIC_OPERATIONS
 from moldau.core.server.registry import handles
 
 
 @handles(DescribeTopicPartitionsRequest)
 def describe_topic_partitions(
-    ctx: Context, request: DescribeTopicPartitionsRequest, version: int
+    ctx: RequestContext, request: DescribeTopicPartitionsRequest, version: int
 ) -> DescribeTopicPartitionsResponse:
     image, cursor = ctx.image, request.cursor
     asked = {topic.name for topic in request.topics}
@@ -75,7 +75,7 @@ def _unknown(name: str) -> DescribeTopicPartitionsResponseTopic:
 
 
 def _topic(
-    image: ClusterImage, topic: TopicImage, start: int, parts: tuple[PartitionImage, ...]
+    image: MetadataImage, topic: TopicImage, start: int, parts: tuple[PartitionImage, ...]
 ) -> DescribeTopicPartitionsResponseTopic:
     return DescribeTopicPartitionsResponseTopic(
         ErrorCode.NONE,
@@ -87,7 +87,7 @@ def _topic(
     )
 
 
-def _partition(image: ClusterImage, index: int, state: PartitionImage) -> DescribeTopicPartitionsResponsePartition:
+def _partition(image: MetadataImage, index: int, state: PartitionImage) -> DescribeTopicPartitionsResponsePartition:
     return DescribeTopicPartitionsResponsePartition(
         ErrorCode.NONE,  # also without a leader, unlike Metadata
         index,

@@ -7,31 +7,31 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.transaction.machine import Transaction
-from moldau.core.coordinators.waiting import gathered, mapped
+from moldau.core.coordinators.transaction.machine import TransactionMetadata
+from moldau.core.coordinators.waiting import gather_pending, map_pending
 from moldau.core.protocol.messages.describe_transactions import (
     DescribeTransactionsRequest,
     DescribeTransactionsResponse,
     TopicData,
     TransactionState,
 )
-from moldau.core.server.context import Context
-from moldau.core.server.handlers._group_shared import answered
-from moldau.core.server.handlers._repeats import refuse_repeats
+from moldau.core.server.context import RequestContext
+from moldau.core.server.handlers._group_shared import to_response
+from moldau.core.server.handlers._repeats import limit_duplicates
 from moldau.core.server.registry import handles
 
 
 @handles(DescribeTransactionsRequest)
 def describe_transactions(
-    ctx: Context, request: DescribeTransactionsRequest, version: int
+    ctx: RequestContext, request: DescribeTransactionsRequest, version: int
 ) -> DescribeTransactionsResponse | Pending[DescribeTransactionsResponse]:
-    refuse_repeats(request.transactional_ids)
-    states = gathered([_describe(ctx, name) for name in request.transactional_ids])
-    return mapped(states, lambda found: DescribeTransactionsResponse(transaction_states=found))
+    limit_duplicates(request.transactional_ids)
+    states = gather_pending([_describe(ctx, name) for name in request.transactional_ids])
+    return map_pending(states, lambda found: DescribeTransactionsResponse(transaction_states=found))
 
 
-def _describe(ctx: Context, name: str) -> TransactionState | Pending[TransactionState]:
-    def accepted(known: Transaction) -> TransactionState:
+def _describe(ctx: RequestContext, name: str) -> TransactionState | Pending[TransactionState]:
+    def accepted(known: TransactionMetadata) -> TransactionState:
         topics: dict[str, TopicData] = {}
         for topic, index in sorted(known.partitions):
             topics.setdefault(topic, TopicData(topic)).partitions.append(index)
@@ -48,4 +48,4 @@ def _describe(ctx: Context, name: str) -> TransactionState | Pending[Transaction
     def refused(error: ErrorCode) -> TransactionState:
         return TransactionState(error, name)
 
-    return answered(ctx.services.transactions.describe(name), accepted, refused)
+    return to_response(ctx.services.transactions.describe(name), accepted, refused)

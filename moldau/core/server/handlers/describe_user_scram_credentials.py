@@ -12,13 +12,13 @@ from moldau.core.protocol.messages.describe_user_scram_credentials import (
     DescribeUserScramCredentialsResponse,
     DescribeUserScramCredentialsResult,
 )
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 from moldau.core.server.registry import handles
 
 
 @handles(DescribeUserScramCredentialsRequest)
 def describe_user_scram_credentials(
-    ctx: Context, request: DescribeUserScramCredentialsRequest, version: int
+    ctx: RequestContext, request: DescribeUserScramCredentialsRequest, version: int
 ) -> DescribeUserScramCredentialsResponse:
     known = scram.users(ctx.image)
     asked = Counter([each.name for each in request.users or ()] or list(known))

@@ -8,30 +8,32 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.waiting import WEIGHT_EACH
-from moldau.core.metadata.elections import Elected, Election, ElectionResults
+from moldau.core.coordinators.waiting import ENTRY_WEIGHT
+from moldau.core.metadata.elections import ElectionResults, ElectionType, PartitionElectionResult
 from moldau.core.protocol.messages.elect_leaders import (
     ElectLeadersRequest,
     ElectLeadersResponse,
     PartitionResult,
     ReplicaElectionResult,
 )
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 from moldau.core.server.registry import handles
 
-KINDS = frozenset(Election)
+KINDS = frozenset(ElectionType)
 WHOLE_ERROR_SINCE = 1
 
 
 @handles(ElectLeadersRequest)
 def elect_leaders(
-    ctx: Context, request: ElectLeadersRequest, version: int
+    ctx: RequestContext, request: ElectLeadersRequest, version: int
 ) -> ElectLeadersResponse | Pending[ElectLeadersResponse]:
     asked = request.topic_partitions
     wanted = None if asked is None else [(topic.topic, topic.partitions) for topic in asked]
 
     def refused(refusal: Refusal) -> ElectLeadersResponse:
-        results = [(name, [Elected(index, refusal) for index in indexes]) for name, indexes in wanted or ()]
+        results = [
+            (name, [PartitionElectionResult(index, refusal) for index in indexes]) for name, indexes in wanted or ()
+        ]
         response = respond(results)
         if version >= WHOLE_ERROR_SINCE:
             response.error_code = refusal.code
@@ -40,12 +42,12 @@ def elect_leaders(
     if request.election_type not in KINDS:
         return refused(Refusal(ErrorCode.INVALID_REQUEST, f"Unknown election type {request.election_type}"))
     answer: Pending[ElectLeadersResponse] = Pending()
-    answer.weight += WEIGHT_EACH * sum(len(indexes) for _, indexes in wanted or ())
+    answer.weight += ENTRY_WEIGHT * sum(len(indexes) for _, indexes in wanted or ())
 
     def decided(outcome: ElectionResults | Refusal) -> None:
         answer.complete(refused(outcome) if isinstance(outcome, Refusal) else respond(outcome))
 
-    kind = Election(request.election_type)
+    kind = ElectionType(request.election_type)
     ctx.controller.elect_leaders(wanted, kind, timeout_ms=request.timeout_ms).then(decided)
     return answer
 
@@ -58,7 +60,7 @@ def respond(outcome: ElectionResults) -> ElectLeadersResponse:
     )
 
 
-def _part(elected: Elected) -> PartitionResult:
+def _part(elected: PartitionElectionResult) -> PartitionResult:
     refusal = elected.refusal
     if refusal is None:
         return PartitionResult(elected.partition, ErrorCode.NONE, None)

@@ -9,10 +9,10 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.transaction.machine import TV1, TV2, Caller
+from moldau.core.coordinators.transaction.machine import TV1, TV2, ProducerIdAndEpoch
 from moldau.core.protocol.messages.end_txn import EndTxnRequest, EndTxnResponse
-from moldau.core.server.context import Context
-from moldau.core.server.handlers._group_shared import answered
+from moldau.core.server.context import RequestContext
+from moldau.core.server.handlers._group_shared import to_response
 from moldau.core.server.handlers._transaction_shared import error_for_client
 from moldau.core.server.registry import handles
 
@@ -21,8 +21,8 @@ EPOCH_SINCE = 5
 
 
 @handles(EndTxnRequest)
-def end_txn(ctx: Context, request: EndTxnRequest, version: int) -> EndTxnResponse | Pending[EndTxnResponse]:
-    def accepted(following: Caller) -> EndTxnResponse:
+def end_txn(ctx: RequestContext, request: EndTxnRequest, version: int) -> EndTxnResponse | Pending[EndTxnResponse]:
+    def accepted(following: ProducerIdAndEpoch) -> EndTxnResponse:
         return EndTxnResponse(producer_id=following.producer_id, producer_epoch=following.epoch)
 
     def refused(error: ErrorCode) -> EndTxnResponse:
@@ -30,8 +30,8 @@ def end_txn(ctx: Context, request: EndTxnRequest, version: int) -> EndTxnRespons
 
     answer = ctx.services.transactions.end(
         request.transactional_id,
-        Caller(request.producer_id, request.producer_epoch),
+        ProducerIdAndEpoch(request.producer_id, request.producer_epoch),
         commit=request.committed,
         version=TV2 if version >= EPOCH_SINCE else TV1,
     )
-    return answered(answer, accepted, refused)
+    return to_response(answer, accepted, refused)

@@ -8,14 +8,16 @@ from __future__ import annotations
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
 from moldau.core.protocol.messages.envelope import EnvelopeRequest, EnvelopeResponse
-from moldau.core.server.context import Context
-from moldau.core.server.forwarding import open_envelope
+from moldau.core.server.context import RequestContext
+from moldau.core.server.forwarding import handle_envelope
 from moldau.core.server.registry import handles
 
 
 @handles(EnvelopeRequest)
-def envelope(ctx: Context, request: EnvelopeRequest, version: int) -> EnvelopeResponse | Pending[EnvelopeResponse]:
+def envelope(
+    ctx: RequestContext, request: EnvelopeRequest, version: int
+) -> EnvelopeResponse | Pending[EnvelopeResponse]:
     table = ctx.services.controller_table
     if table is None or not ctx.controller.writer.active:
         return EnvelopeResponse(error_code=ErrorCode.NOT_CONTROLLER)
-    return open_envelope(ctx, request, table)
+    return handle_envelope(ctx, request, table)

@@ -11,16 +11,16 @@ from moldau.core.protocol.messages.expire_delegation_token import (
     ExpireDelegationTokenRequest,
     ExpireDelegationTokenResponse,
 )
-from moldau.core.server.context import Context
-from moldau.core.server.handlers._token_shared import changed
+from moldau.core.server.context import RequestContext
+from moldau.core.server.handlers._token_shared import change_expiry
 from moldau.core.server.registry import handles
 
 
 @handles(ExpireDelegationTokenRequest)
 def expire_delegation_token(
-    ctx: Context, request: ExpireDelegationTokenRequest, version: int
+    ctx: RequestContext, request: ExpireDelegationTokenRequest, version: int
 ) -> ExpireDelegationTokenResponse | Pending[ExpireDelegationTokenResponse]:
-    return changed(
+    return change_expiry(
         ctx,
         ExpireDelegationTokenResponse,
         lambda tokens: tokens.expire(bytes(request.hmac), ctx.principal, request.expiry_time_period_ms),

@@ -20,62 +20,62 @@ from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol import single_fetch
 from moldau.core.protocol.messages.fetch import FetchableTopicResponse, FetchRequest, FetchResponse
 from moldau.core.protocol.registry import ListenerKind
-from moldau.core.protocol.single_fetch import SingleFetch
+from moldau.core.protocol.single_fetch import SinglePartitionFetch
 from moldau.core.replication.fetch_sessions import FINAL_EPOCH, FULL_EPOCH, NO_SESSION
-from moldau.core.server.context import Context
-from moldau.core.server.handlers._fetch_copying import go_on
+from moldau.core.server.context import RequestContext
+from moldau.core.server.handlers._fetch_copying import try_follower_fast_path
 from moldau.core.server.handlers._fetch_reading import (
     READ_COMMITTED,
     TOPIC_IDS_SINCE,
-    FetchPending,
-    Reading,
-    name_once,
-    refused,
+    DelayedFetch,
+    FetchReader,
+    deduplicate_partitions,
+    partition_error,
 )
-from moldau.core.server.handlers._fetch_session import in_session, open_session
-from moldau.core.server.registry import handles, reads
+from moldau.core.server.handlers._fetch_session import fetch_in_session, open_session
+from moldau.core.server.registry import decodes_with, handles
 
 ISOLATION_LEVELS = (0, READ_COMMITTED)
 
 
 @handles(FetchRequest, ListenerKind.BROKER)
-@reads(single_fetch.decoder)
-def fetch(ctx: Context, request: FetchRequest | SingleFetch, version: int) -> Any:
-    if type(request) is SingleFetch:
-        waiting = go_on(ctx, request, version)
+@decodes_with(single_fetch.decoder)
+def fetch(ctx: RequestContext, request: FetchRequest | SinglePartitionFetch, version: int) -> Any:
+    if type(request) is SinglePartitionFetch:
+        waiting = try_follower_fast_path(ctx, request, version)
         if waiting is not None:
             return waiting
         request = request.whole()
     assert type(request) is FetchRequest
     epoch = request.session_epoch
     if request.isolation_level not in ISOLATION_LEVELS:
-        return _isolated_by_none(request, version)
+        return _unknown_isolation_level(request, version)
     if epoch != FINAL_EPOCH or request.session_id != NO_SESSION:
-        answer = in_session(ctx, request, version)
+        answer = fetch_in_session(ctx, request, version)
         if answer is not None:
             return answer
-    name_once(request)
-    reading = Reading(ctx, request, version)
+    deduplicate_partitions(request)
+    reading = FetchReader(ctx, request, version)
     reading.records_follower_offsets = True
     if reading.follower >= 0:
         ctx.services.fetch_sessions.invalidate_offsets(reading.follower, request.topics)
     reading.read()
     finish = open_session if epoch == FULL_EPOCH else None
     if not reading.enough and reading.wait_ms > 0 and reading.partitions:
-        return FetchPending(reading, ctx.services.loop, finish)
+        return DelayedFetch(reading, ctx.services.loop, finish)
     if finish is not None:
         finish(reading)
     return reading.response
 
 
-def _isolated_by_none(request: FetchRequest, version: int) -> FetchResponse:
+def _unknown_isolation_level(request: FetchRequest, version: int) -> FetchResponse:
     """The error for an unknown isolation level. Versions without topic ids also get it for each partition."""
     code = ErrorCode.UNKNOWN_SERVER_ERROR
     answer = FetchResponse(error_code=code, session_id=request.session_id)
     if version < TOPIC_IDS_SINCE:
         answer.responses = [
             FetchableTopicResponse(
-                topic.topic, partitions=[refused(part.partition, code, []) for part in topic.partitions]
+                topic.topic, partitions=[partition_error(part.partition, code, []) for part in topic.partitions]
             )
             for topic in request.topics
         ]

@@ -19,7 +19,7 @@ from moldau.core.protocol.messages.find_coordinator import (
     FindCoordinatorRequest,
     FindCoordinatorResponse,
 )
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 from moldau.core.server.registry import handles
 
 GROUP = 0
@@ -28,7 +28,7 @@ TOPICS = {GROUP: OFFSETS_TOPIC, TRANSACTION: TRANSACTIONS_TOPIC}
 NO_NODE = -1
 
 
-class Found(NamedTuple):
+class CoordinatorAddress(NamedTuple):
     """A coordinator's address, or an error."""
 
     error: ErrorCode
@@ -39,7 +39,7 @@ class Found(NamedTuple):
 
 @handles(FindCoordinatorRequest)
 def find_coordinator(
-    ctx: Context, request: FindCoordinatorRequest, version: int
+    ctx: RequestContext, request: FindCoordinatorRequest, version: int
 ) -> FindCoordinatorResponse | Pending[FindCoordinatorResponse]:
     topic = TOPICS.get(request.key_type)
     if topic is None or topic in ctx.image.topics_by_name:
@@ -49,7 +49,7 @@ def find_coordinator(
     return response
 
 
-def _response(ctx: Context, request: FindCoordinatorRequest, version: int) -> FindCoordinatorResponse:
+def _response(ctx: RequestContext, request: FindCoordinatorRequest, version: int) -> FindCoordinatorResponse:
     if version >= 4:
         return FindCoordinatorResponse(
             coordinators=[_coordinator(key, _find(ctx, request.key_type, key)) for key in request.coordinator_keys]
@@ -64,21 +64,25 @@ def _response(ctx: Context, request: FindCoordinatorRequest, version: int) -> Fi
     )
 
 
-def _coordinator(key: str, found: Found) -> Coordinator:
+def _coordinator(key: str, found: CoordinatorAddress) -> Coordinator:
     return Coordinator(key, found.node_id, found.host, found.port, found.error, "")
 
 
-def _find(ctx: Context, key_type: int, key: str) -> Found:
+def _find(ctx: RequestContext, key_type: int, key: str) -> CoordinatorAddress:
     name = TOPICS.get(key_type)
     if name is None:
-        return Found(ErrorCode.INVALID_REQUEST)
+        return CoordinatorAddress(ErrorCode.INVALID_REQUEST)
     topic = ctx.image.topics_by_name.get(name)
     index = (ctx.groups if key_type == GROUP else ctx.services.transactions).partition_for(key)
     if topic is None or index >= len(topic.partitions):
-        return Found(ErrorCode.COORDINATOR_NOT_AVAILABLE)
+        return CoordinatorAddress(ErrorCode.COORDINATOR_NOT_AVAILABLE)
     return _node(ctx, topic.partitions[index].leader)
 
 
-def _node(ctx: Context, node_id: int) -> Found:
+def _node(ctx: RequestContext, node_id: int) -> CoordinatorAddress:
     address = ctx.address_of(node_id)
-    return Found(ErrorCode.COORDINATOR_NOT_AVAILABLE) if address is None else Found(ErrorCode.NONE, node_id, *address)
+    return (
+        CoordinatorAddress(ErrorCode.COORDINATOR_NOT_AVAILABLE)
+        if address is None
+        else CoordinatorAddress(ErrorCode.NONE, node_id, *address)
+    )

@@ -6,13 +6,15 @@ Succeeds while the group is still being loaded. Deviations: none known.
 from __future__ import annotations
 
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.waiting import mapped
+from moldau.core.coordinators.waiting import map_pending
 from moldau.core.protocol.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 from moldau.core.server.registry import handles
 
 
 @handles(HeartbeatRequest)
-def heartbeat(ctx: Context, request: HeartbeatRequest, version: int) -> HeartbeatResponse | Pending[HeartbeatResponse]:
+def heartbeat(
+    ctx: RequestContext, request: HeartbeatRequest, version: int
+) -> HeartbeatResponse | Pending[HeartbeatResponse]:
     answer = ctx.groups.heartbeat(request.group_id, request.member_id, request.group_instance_id, request.generation_id)
-    return mapped(answer, lambda error: HeartbeatResponse(error_code=error))
+    return map_pending(answer, lambda error: HeartbeatResponse(error_code=error))

@@ -8,33 +8,33 @@ brokers).
 from __future__ import annotations
 
 from moldau.core.base.pending import Pending
-from moldau.core.metadata.altering import Alteration, Change, Outcome
+from moldau.core.metadata.altering import AlterConfigResult, ConfigAlteration, ConfigChange
 from moldau.core.protocol.messages.incremental_alter_configs import (
     AlterConfigsResourceResponse,
     IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
 )
-from moldau.core.server.context import Context
-from moldau.core.server.handlers._config_shared import alter, answered
+from moldau.core.server.context import RequestContext
+from moldau.core.server.handlers._config_shared import alter, result_fields
 from moldau.core.server.registry import handles
 
 
 @handles(IncrementalAlterConfigsRequest)
 def incremental_alter_configs(
-    ctx: Context, request: IncrementalAlterConfigsRequest, version: int
+    ctx: RequestContext, request: IncrementalAlterConfigsRequest, version: int
 ) -> Pending[IncrementalAlterConfigsResponse]:
     wanted = [
-        Alteration(
+        ConfigAlteration(
             resource.resource_type,
             resource.resource_name,
-            [Change(config.name, config.config_operation, config.value) for config in resource.configs],
+            [ConfigChange(config.name, config.config_operation, config.value) for config in resource.configs],
         )
         for resource in request.resources
     ]
     answer: Pending[IncrementalAlterConfigsResponse] = Pending()
 
-    def decided(outcomes: list[Outcome]) -> None:
-        results = [AlterConfigsResourceResponse(*answered(*pair)) for pair in zip(wanted, outcomes, strict=True)]
+    def decided(outcomes: list[AlterConfigResult]) -> None:
+        results = [AlterConfigsResourceResponse(*result_fields(*pair)) for pair in zip(wanted, outcomes, strict=True)]
         answer.complete(IncrementalAlterConfigsResponse(responses=results))
 
     alter(ctx, request, wanted, version).then(decided)

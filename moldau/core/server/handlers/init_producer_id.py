@@ -10,10 +10,10 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.transaction.machine import Caller
+from moldau.core.coordinators.transaction.machine import ProducerIdAndEpoch
 from moldau.core.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
-from moldau.core.server.context import Context
-from moldau.core.server.handlers._group_shared import answered
+from moldau.core.server.context import RequestContext
+from moldau.core.server.handlers._group_shared import to_response
 from moldau.core.server.handlers._transaction_shared import error_for_client
 from moldau.core.server.registry import handles
 
@@ -23,14 +23,14 @@ FENCED_SINCE = 4
 
 @handles(InitProducerIdRequest)
 def init_producer_id(
-    ctx: Context, request: InitProducerIdRequest, version: int
+    ctx: RequestContext, request: InitProducerIdRequest, version: int
 ) -> InitProducerIdResponse | Pending[InitProducerIdResponse]:
     if (request.producer_id == NONE) != (request.producer_epoch == NONE):
         return _refused(ErrorCode.INVALID_REQUEST)
     if request.transactional_id is not None:
-        caller = Caller(request.producer_id, request.producer_epoch)
+        caller = ProducerIdAndEpoch(request.producer_id, request.producer_epoch)
         answer = ctx.services.transactions.init(request.transactional_id, caller, request.transaction_timeout_ms)
-        return answered(
+        return to_response(
             answer,
             lambda given: InitProducerIdResponse(producer_id=given.producer_id, producer_epoch=given.epoch),
             lambda error: _refused(error_for_client(error, knows_fenced=version >= FENCED_SINCE)),

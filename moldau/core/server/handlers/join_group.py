@@ -12,16 +12,18 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.group.asks import Join, JoinAnswer
+from moldau.core.coordinators.group.asks import JoinParams, JoinResult
 from moldau.core.protocol.messages.join_group import JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember
-from moldau.core.server.context import Context
-from moldau.core.server.handlers._group_shared import answered, client_host
+from moldau.core.server.context import RequestContext
+from moldau.core.server.handlers._group_shared import client_host, to_response
 from moldau.core.server.registry import handles
 
 
 @handles(JoinGroupRequest)
-def join_group(ctx: Context, request: JoinGroupRequest, version: int) -> JoinGroupResponse | Pending[JoinGroupResponse]:
-    ask = Join(
+def join_group(
+    ctx: RequestContext, request: JoinGroupRequest, version: int
+) -> JoinGroupResponse | Pending[JoinGroupResponse]:
+    ask = JoinParams(
         group_id=request.group_id,
         member_id=request.member_id,
         instance_id=request.group_instance_id,
@@ -35,16 +37,16 @@ def join_group(ctx: Context, request: JoinGroupRequest, version: int) -> JoinGro
         knows_skip_assignment=version >= 9,
     )
 
-    def accepted(answer: JoinAnswer) -> JoinGroupResponse:
+    def accepted(answer: JoinResult) -> JoinGroupResponse:
         return _response(answer, version)
 
     def refused(error: ErrorCode) -> JoinGroupResponse:
-        return _response(JoinAnswer(error=error), version)
+        return _response(JoinResult(error=error), version)
 
-    return answered(ctx.groups.join(ask), accepted, refused)
+    return to_response(ctx.groups.join(ask), accepted, refused)
 
 
-def _response(answer: JoinAnswer, version: int) -> JoinGroupResponse:
+def _response(answer: JoinResult, version: int) -> JoinGroupResponse:
     return JoinGroupResponse(
         error_code=answer.error,
         generation_id=answer.generation,

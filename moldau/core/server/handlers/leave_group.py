@@ -9,28 +9,28 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.group.asks import Leaver, Left
+from moldau.core.coordinators.group.asks import LeaveResult, LeavingMember
 from moldau.core.protocol.messages.leave_group import LeaveGroupRequest, LeaveGroupResponse, MemberResponse
-from moldau.core.server.context import Context
-from moldau.core.server.handlers._group_shared import answered
+from moldau.core.server.context import RequestContext
+from moldau.core.server.handlers._group_shared import to_response
 from moldau.core.server.registry import handles
 
 
 @handles(LeaveGroupRequest)
 def leave_group(
-    ctx: Context, request: LeaveGroupRequest, version: int
+    ctx: RequestContext, request: LeaveGroupRequest, version: int
 ) -> LeaveGroupResponse | Pending[LeaveGroupResponse]:
     if version >= 3:
-        leavers = [Leaver(member.member_id, member.group_instance_id) for member in request.members]
+        leavers = [LeavingMember(member.member_id, member.group_instance_id) for member in request.members]
     else:
-        leavers = [Leaver(request.member_id, None)]
+        leavers = [LeavingMember(request.member_id, None)]
 
-    def accepted(answers: list[Left]) -> LeaveGroupResponse:
+    def accepted(answers: list[LeaveResult]) -> LeaveGroupResponse:
         if version < 3:
             return LeaveGroupResponse(error_code=answers[0].error)
         return LeaveGroupResponse(members=[MemberResponse(*answer) for answer in answers])
 
-    return answered(ctx.groups.leave(request.group_id, leavers), accepted, _refused)
+    return to_response(ctx.groups.leave(request.group_id, leavers), accepted, _refused)
 
 
 def _refused(error: ErrorCode) -> LeaveGroupResponse:

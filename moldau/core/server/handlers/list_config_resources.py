@@ -8,19 +8,19 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.metadata.image import ClusterImage, ResourceType
+from moldau.core.metadata.image import MetadataImage, ResourceType
 from moldau.core.protocol.messages.list_config_resources import (
     ConfigResource,
     ListConfigResourcesRequest,
     ListConfigResourcesResponse,
 )
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 from moldau.core.server.registry import handles
 
 
 @handles(ListConfigResourcesRequest)
 def list_config_resources(
-    ctx: Context, request: ListConfigResourcesRequest, version: int
+    ctx: RequestContext, request: ListConfigResourcesRequest, version: int
 ) -> ListConfigResourcesResponse:
     kinds = set(request.resource_types) if version else {int(ResourceType.CLIENT_METRICS)}
     if not kinds <= set(ResourceType):
@@ -35,7 +35,7 @@ def list_config_resources(
     return ListConfigResourcesResponse(config_resources=found)
 
 
-def _names(image: ClusterImage, kind: ResourceType) -> Iterator[str]:
+def _names(image: MetadataImage, kind: ResourceType) -> Iterator[str]:
     if kind == ResourceType.TOPIC:
         yield from image.topics_by_name
     elif kind in (ResourceType.BROKER, ResourceType.BROKER_LOGGER):

@@ -9,19 +9,19 @@ from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.group import asks
 from moldau.core.protocol.messages.list_groups import ListedGroup, ListGroupsRequest, ListGroupsResponse
-from moldau.core.server.context import Context
-from moldau.core.server.handlers._group_shared import answered
+from moldau.core.server.context import RequestContext
+from moldau.core.server.handlers._group_shared import to_response
 from moldau.core.server.registry import handles
 
 
 @handles(ListGroupsRequest)
 def list_groups(
-    ctx: Context, request: ListGroupsRequest, version: int
+    ctx: RequestContext, request: ListGroupsRequest, version: int
 ) -> ListGroupsResponse | Pending[ListGroupsResponse]:
     states = {state.strip().lower() for state in request.states_filter}
     types = {each.lower() for each in request.types_filter}
 
-    def accepted(groups: list[asks.ListedGroup]) -> ListGroupsResponse:
+    def accepted(groups: list[asks.GroupOverview]) -> ListGroupsResponse:
         listed = [
             ListedGroup(group.group_id, group.protocol_type, group.state.value, group.type)
             for group in groups
@@ -29,7 +29,7 @@ def list_groups(
         ]
         return ListGroupsResponse(groups=listed)
 
-    return answered(ctx.groups.list_groups(), accepted, _refused)
+    return to_response(ctx.groups.list_groups(), accepted, _refused)
 
 
 def _refused(error: ErrorCode) -> ListGroupsResponse:

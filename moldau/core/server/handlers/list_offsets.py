@@ -24,8 +24,8 @@ from moldau.core.protocol.messages.list_offsets import (
     ListOffsetsTopicResponse,
 )
 from moldau.core.replication.partition import Partition
-from moldau.core.replication.waiters import PartsPending
-from moldau.core.server.context import Context
+from moldau.core.replication.waiters import DelayedResponse
+from moldau.core.server.context import RequestContext
 from moldau.core.server.registry import handles
 
 log = logging.getLogger("moldau.server")
@@ -51,7 +51,7 @@ NOT_AVAILABLE_SINCE = 5  # of OFFSET_NOT_AVAILABLE
 REPLICAS_WAIT_MS = 500
 
 
-class OffsetsPending(PartsPending):
+class DelayedListOffsets(DelayedResponse):
     """Waits for log end offsets to be committed. `part`: a partition's result, and the function that fills it in."""
 
     __slots__ = ("asked_ms", "not_available")
@@ -65,7 +65,7 @@ class OffsetsPending(PartsPending):
     def wait(self, partition: Partition, answer: ListOffsetsPartitionResponse, fill_in: Callable[[], object]) -> None:
         """Call `fill_in` once everything that `partition` holds now is committed."""
         self.remaining += 1
-        who = self if partition.in_sync is None else OtherReplicas(self, partition)
+        who = self if partition.in_sync is None else ReplicationWait(self, partition)
         partition.wait_committed(partition.log.end_offset, who, (answer, fill_in))
 
     def settled(self, part: Any, code: ErrorCode) -> None:
@@ -79,12 +79,12 @@ class OffsetsPending(PartsPending):
             self.complete(self.response)
 
 
-class OtherReplicas:
+class ReplicationWait:
     """The wait for a replicated partition, which has a shorter deadline than the request."""
 
     __slots__ = ("_partition", "_pending", "deadline_ms")
 
-    def __init__(self, pending: OffsetsPending, partition: Partition) -> None:
+    def __init__(self, pending: DelayedListOffsets, partition: Partition) -> None:
         self._pending = pending
         self._partition = partition
         self.deadline_ms = min(pending.deadline_ms, pending.asked_ms + REPLICAS_WAIT_MS)
@@ -100,14 +100,14 @@ class OtherReplicas:
 
 @handles(ListOffsetsRequest)
 def list_offsets(
-    ctx: Context, request: ListOffsetsRequest, version: int
+    ctx: RequestContext, request: ListOffsetsRequest, version: int
 ) -> ListOffsetsResponse | Pending[ListOffsetsResponse]:
     response = ListOffsetsResponse()
     wait_ms = request.timeout_ms if version >= TIMEOUT_SINCE and request.timeout_ms > 0 else DEFAULT_WAIT_MS
-    pending = OffsetsPending(response, ctx.replicas.now_ms, wait_ms, version)
+    pending = DelayedListOffsets(response, ctx.replicas.now_ms, wait_ms, version)
     pending.remaining = 1
     pending.weight += WEIGHT_EACH * sum(len(topic.partitions) for topic in request.topics)
-    asking = Asking(ctx, version, pending, request.isolation_level, request.replica_id)
+    asking = ListOffsetsQuery(ctx, version, pending, request.isolation_level, request.replica_id)
     answers: dict[str, dict[int, ListOffsetsPartitionResponse]] = {}
     asked = Counter((topic.name, part.partition_index) for topic in request.topics for part in topic.partitions)
     for topic in request.topics:
@@ -124,12 +124,12 @@ def list_offsets(
     return pending if pending.remaining else response
 
 
-class Asking(NamedTuple):
+class ListOffsetsQuery(NamedTuple):
     """What is the same for all partitions of a request."""
 
-    ctx: Context
+    ctx: RequestContext
     version: int
-    pending: OffsetsPending
+    pending: DelayedListOffsets
     isolation_level: int
     replica_id: int
 

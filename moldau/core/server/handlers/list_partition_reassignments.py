@@ -7,20 +7,20 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from moldau.core.metadata.image import ClusterImage, PartitionImage
+from moldau.core.metadata.image import MetadataImage, PartitionImage
 from moldau.core.protocol.messages.list_partition_reassignments import (
     ListPartitionReassignmentsRequest,
     ListPartitionReassignmentsResponse,
     OngoingPartitionReassignment,
     OngoingTopicReassignment,
 )
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 from moldau.core.server.registry import handles
 
 
 @handles(ListPartitionReassignmentsRequest)
 def list_partition_reassignments(
-    ctx: Context, request: ListPartitionReassignmentsRequest, version: int
+    ctx: RequestContext, request: ListPartitionReassignmentsRequest, version: int
 ) -> ListPartitionReassignmentsResponse:
     response = ListPartitionReassignmentsResponse(error_message=None)
     for name, indexes in _asked(ctx.image, request):
@@ -34,7 +34,7 @@ def list_partition_reassignments(
     return response
 
 
-def _asked(image: ClusterImage, request: ListPartitionReassignmentsRequest) -> Iterator[tuple[str, list[int]]]:
+def _asked(image: MetadataImage, request: ListPartitionReassignmentsRequest) -> Iterator[tuple[str, list[int]]]:
     if request.topics is not None:
         for asked in request.topics:
             yield asked.name, asked.partition_indexes
@@ -43,6 +43,6 @@ def _asked(image: ClusterImage, request: ListPartitionReassignmentsRequest) -> I
         yield topic.name, list(range(len(topic.partitions)))
 
 
-def _moving(image: ClusterImage, name: str, index: int) -> PartitionImage | None:
+def _moving(image: MetadataImage, name: str, index: int) -> PartitionImage | None:
     state = image.partition(name, index)
     return state if state is not None and (state.adding or state.removing) else None

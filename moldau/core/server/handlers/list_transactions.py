@@ -8,16 +8,16 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.group.regex import InvalidPattern, matching_topics
-from moldau.core.coordinators.transaction.machine import Transaction
+from moldau.core.coordinators.group.regex import InvalidPattern, matching_names
+from moldau.core.coordinators.transaction.machine import TransactionMetadata
 from moldau.core.coordinators.transaction.states import TransactionState as State
 from moldau.core.protocol.messages.list_transactions import (
     ListTransactionsRequest,
     ListTransactionsResponse,
     TransactionState,
 )
-from moldau.core.server.context import Context
-from moldau.core.server.handlers._group_shared import answered
+from moldau.core.server.context import RequestContext
+from moldau.core.server.handlers._group_shared import to_response
 from moldau.core.server.registry import handles
 
 STATES = {state.shown: state for state in State}
@@ -25,14 +25,14 @@ STATES = {state.shown: state for state in State}
 
 @handles(ListTransactionsRequest)
 def list_transactions(
-    ctx: Context, request: ListTransactionsRequest, version: int
+    ctx: RequestContext, request: ListTransactionsRequest, version: int
 ) -> ListTransactionsResponse | Pending[ListTransactionsResponse]:
     unknown = [name for name in request.state_filters if name not in STATES]
     states = {STATES[name] for name in request.state_filters if name in STATES}
     producer_ids = frozenset(request.producer_id_filters)
     now_ms = ctx.clock.wall_ms()
 
-    def wanted(known: Transaction) -> bool:
+    def wanted(known: TransactionMetadata) -> bool:
         if request.state_filters and known.state not in states:
             return False
         if producer_ids and known.producer_id not in producer_ids:
@@ -40,11 +40,11 @@ def list_transactions(
         # An id that never had a transaction has start time -1, so it counts as the longest running.
         return request.duration_filter < 0 or now_ms - known.start_ms > request.duration_filter
 
-    def accepted(found: dict[str, Transaction]) -> ListTransactionsResponse:
+    def accepted(found: dict[str, TransactionMetadata]) -> ListTransactionsResponse:
         names = frozenset(name for name, known in found.items() if wanted(known))
         if request.transactional_id_pattern:
             try:
-                names = matching_topics(request.transactional_id_pattern, names)
+                names = matching_names(request.transactional_id_pattern, names)
             except InvalidPattern as error:
                 return refused(error.code)
         return ListTransactionsResponse(
@@ -57,4 +57,4 @@ def list_transactions(
     def refused(error: ErrorCode) -> ListTransactionsResponse:
         return ListTransactionsResponse(error_code=error)
 
-    return answered(ctx.services.transactions.list_all(), accepted, refused)
+    return to_response(ctx.services.transactions.list_all(), accepted, refused)

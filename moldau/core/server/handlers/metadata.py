@@ -16,9 +16,9 @@ from moldau.core.base.errors import ErrorCode
 from moldau.core.base.ids import ZERO_UUID
 from moldau.core.base.pending import Pending
 from moldau.core.metadata.directories import offline_replicas
-from moldau.core.metadata.image import ClusterImage, TopicImage
+from moldau.core.metadata.image import MetadataImage, TopicImage
 from moldau.core.metadata.names import CONSUMER_OFFSETS, INTERNAL_TOPICS, TRANSACTION_STATE, topic_name_problem
-from moldau.core.metadata.remote import creation
+from moldau.core.metadata.remote import create_topics_request
 from moldau.core.protocol import codec
 from moldau.core.protocol.messages.metadata import (
     MetadataRequest,
@@ -28,8 +28,8 @@ from moldau.core.protocol.messages.metadata import (
     MetadataResponsePartition,
     MetadataResponseTopic,
 )
-from moldau.core.server.context import Context
-from moldau.core.server.forwarding import decides_here, hand_on
+from moldau.core.server.context import RequestContext
+from moldau.core.server.forwarding import forward_to_controller, is_active_controller
 from moldau.core.server.registry import handles
 
 TOPIC_OPERATIONS = 3576  # all operations, without an authorizer (one bit per AclOperation code)
@@ -43,14 +43,14 @@ CREATED_MAX = 1000  # topics created per request; the rest are reported as unkno
 NOT_SERVED = INTERNAL_TOPICS - {CONSUMER_OFFSETS, TRANSACTION_STATE}
 
 # Called with the context, the request and its response.
-Look = Callable[[Context, MetadataRequest, MetadataResponse], None]
+Look = Callable[[RequestContext, MetadataRequest, MetadataResponse], None]
 
 CACHED_TOPICS_MAX = 100  # per request: longer topic lists are unlikely to be shared by clients
 
 
 @handles(MetadataRequest)
 def metadata(
-    ctx: Context, request: MetadataRequest, version: int
+    ctx: RequestContext, request: MetadataRequest, version: int
 ) -> bytes | MetadataResponse | Pending[bytes | MetadataResponse]:
     topics = request.topics
     if topics is not None and any(topic.topic_id != ZERO_UUID or topic.name is None for topic in topics):
@@ -66,11 +66,13 @@ def metadata(
     return pending
 
 
-def _create(ctx: Context, names: list[str]) -> Pending[Any]:
+def _create(ctx: RequestContext, names: list[str]) -> Pending[Any]:
     """Create topics on behalf of the client, under its ACLs and quota, wherever the controller is."""
-    if decides_here(ctx):
+    if is_active_controller(ctx):
         return ctx.controller.ensure_topics(names, ctx.mutations(strict=True).admit)
-    return hand_on(ctx, creation(ctx.controller.auto_create_specs(names)), CREATE_TOPICS_VERSION)
+    return forward_to_controller(
+        ctx, create_topics_request(ctx.controller.auto_create_specs(names)), CREATE_TOPICS_VERSION
+    )
 
 
 def refuse_ids(topics: list[MetadataRequestTopic], version: int) -> MetadataResponse | None:
@@ -88,7 +90,7 @@ def refuse_ids(topics: list[MetadataRequestTopic], version: int) -> MetadataResp
     return response
 
 
-def to_create(ctx: Context, request: MetadataRequest) -> list[str]:
+def to_create(ctx: RequestContext, request: MetadataRequest) -> list[str]:
     """The requested topics to create automatically."""
     if not request.topics or not request.allow_auto_topic_creation or not ctx.config.auto_create_topics_enable:
         return []
@@ -99,7 +101,7 @@ def to_create(ctx: Context, request: MetadataRequest) -> list[str]:
 
 
 def answer(
-    ctx: Context, request: MetadataRequest, version: int, *, popular: bool = False, look: Look | None = None
+    ctx: RequestContext, request: MetadataRequest, version: int, *, popular: bool = False, look: Look | None = None
 ) -> bytes:
     """The encoded response.
 
@@ -124,7 +126,9 @@ def answer(
     return encoded
 
 
-def build(ctx: Context, image: ClusterImage, request: MetadataRequest, *, asks_for_all: bool) -> MetadataResponse:
+def build(
+    ctx: RequestContext, image: MetadataImage, request: MetadataRequest, *, asks_for_all: bool
+) -> MetadataResponse:
     brokers = [MetadataResponseBroker(*node) for node in ctx.live_nodes()]
     operations = TOPIC_OPERATIONS if request.include_topic_authorized_operations else -(1 << 31)
     if asks_for_all:
@@ -137,7 +141,7 @@ def build(ctx: Context, image: ClusterImage, request: MetadataRequest, *, asks_f
     return response
 
 
-def _asked(image: ClusterImage, asked: list[MetadataRequestTopic], operations: int) -> list[MetadataResponseTopic]:
+def _asked(image: MetadataImage, asked: list[MetadataRequestTopic], operations: int) -> list[MetadataResponseTopic]:
     """Each asked topic once. One entry with an id drops all that have only a name, as in Kafka."""
     by_id = any(topic.topic_id != ZERO_UUID for topic in asked)
     answers: dict[object, MetadataResponseTopic] = {}
@@ -162,7 +166,7 @@ def _asked(image: ClusterImage, asked: list[MetadataRequestTopic], operations: i
     return list(answers.values())
 
 
-def _topic(image: ClusterImage, topic: TopicImage, operations: int) -> MetadataResponseTopic:
+def _topic(image: MetadataImage, topic: TopicImage, operations: int) -> MetadataResponseTopic:
     partitions = [
         MetadataResponsePartition(
             ErrorCode.NONE if state.leader >= 0 else ErrorCode.LEADER_NOT_AVAILABLE,

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.group.asks import Commit, CommittedOffset
+from moldau.core.coordinators.group.asks import OffsetCommitParams, OffsetToCommit
 from moldau.core.metadata.image import TopicImage
 from moldau.core.protocol.messages.offset_commit import (
     OffsetCommitRequest,
@@ -18,8 +18,8 @@ from moldau.core.protocol.messages.offset_commit import (
     OffsetCommitResponsePartition,
     OffsetCommitResponseTopic,
 )
-from moldau.core.server.context import Context
-from moldau.core.server.handlers._group_shared import answered
+from moldau.core.server.context import RequestContext
+from moldau.core.server.handlers._group_shared import to_response
 from moldau.core.server.registry import handles
 
 Parts = list[OffsetCommitResponsePartition]
@@ -27,10 +27,10 @@ Parts = list[OffsetCommitResponsePartition]
 
 @handles(OffsetCommitRequest)
 def offset_commit(
-    ctx: Context, request: OffsetCommitRequest, version: int
+    ctx: RequestContext, request: OffsetCommitRequest, version: int
 ) -> OffsetCommitResponse | Pending[OffsetCommitResponse]:
     response = OffsetCommitResponse(topics=[])
-    offsets: list[CommittedOffset] = []
+    offsets: list[OffsetToCommit] = []
     parts: Parts = []  # the result for each of `offsets`
     for topic in request.topics:
         if version >= 10:
@@ -57,7 +57,7 @@ def offset_commit(
     def refused(error: ErrorCode) -> OffsetCommitResponse:
         return accepted([error] * len(parts))
 
-    ask = Commit(
+    ask = OffsetCommitParams(
         group_id=request.group_id,
         member_id=request.member_id,
         instance_id=request.group_instance_id,
@@ -66,11 +66,11 @@ def offset_commit(
         offsets=offsets,
         knows_group_id_not_found=version >= 9,
     )
-    return answered(ctx.groups.commit(ask), accepted, refused)
+    return to_response(ctx.groups.commit(ask), accepted, refused)
 
 
 def _take_topic(
-    topic: OffsetCommitRequestTopic, image: TopicImage, answers: Parts, offsets: list[CommittedOffset], parts: Parts
+    topic: OffsetCommitRequestTopic, image: TopicImage, answers: Parts, offsets: list[OffsetToCommit], parts: Parts
 ) -> None:
     for part, answer in zip(topic.partitions, answers, strict=True):
         index = part.partition_index
@@ -79,6 +79,6 @@ def _take_topic(
             continue
         metadata = part.committed_metadata or ""
         offsets.append(
-            CommittedOffset(image.name, image.id, index, part.committed_offset, part.committed_leader_epoch, metadata)
+            OffsetToCommit(image.name, image.id, index, part.committed_offset, part.committed_leader_epoch, metadata)
         )
         parts.append(answer)

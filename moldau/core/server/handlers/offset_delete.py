@@ -9,15 +9,15 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.waiting import weighed
+from moldau.core.coordinators.waiting import with_weight
 from moldau.core.protocol.messages.offset_delete import (
     OffsetDeleteRequest,
     OffsetDeleteResponse,
     OffsetDeleteResponsePartition,
     OffsetDeleteResponseTopic,
 )
-from moldau.core.server.context import Context
-from moldau.core.server.handlers._group_shared import answered
+from moldau.core.server.context import RequestContext
+from moldau.core.server.handlers._group_shared import to_response
 from moldau.core.server.registry import handles
 
 Answers = dict[str, OffsetDeleteResponseTopic]
@@ -25,7 +25,7 @@ Answers = dict[str, OffsetDeleteResponseTopic]
 
 @handles(OffsetDeleteRequest)
 def offset_delete(
-    ctx: Context, request: OffsetDeleteRequest, version: int
+    ctx: RequestContext, request: OffsetDeleteRequest, version: int
 ) -> OffsetDeleteResponse | Pending[OffsetDeleteResponse]:
     refused: Answers = {}
     known: list[tuple[str, list[int]]] = []
@@ -49,8 +49,8 @@ def offset_delete(
         return OffsetDeleteResponse(topics=list(refused.values()))
 
     entries = sum(len(indexes) for _, indexes in known)
-    return weighed(
-        answered(ctx.groups.delete_offsets(request.group_id, known), accepted, OffsetDeleteResponse), entries
+    return with_weight(
+        to_response(ctx.groups.delete_offsets(request.group_id, known), accepted, OffsetDeleteResponse), entries
     )
 
 

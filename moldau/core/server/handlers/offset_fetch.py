@@ -11,8 +11,8 @@ from __future__ import annotations
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.ids import ZERO_UUID
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.group.asks import FetchedOffset, FetchedTopic, WantedOffsets
-from moldau.core.coordinators.waiting import gathered, mapped
+from moldau.core.coordinators.group.asks import FetchedOffset, FetchedTopic, RequestedPartitions
+from moldau.core.coordinators.waiting import gather_pending, map_pending
 from moldau.core.protocol.messages.offset_fetch import (
     OffsetFetchRequest,
     OffsetFetchRequestGroup,
@@ -23,28 +23,28 @@ from moldau.core.protocol.messages.offset_fetch import (
     OffsetFetchResponseTopic,
     OffsetFetchResponseTopics,
 )
-from moldau.core.server.context import Context
-from moldau.core.server.handlers._group_shared import answered
-from moldau.core.server.handlers._repeats import refuse_repeats
+from moldau.core.server.context import RequestContext
+from moldau.core.server.handlers._group_shared import to_response
+from moldau.core.server.handlers._repeats import limit_duplicates
 from moldau.core.server.registry import handles
 
 
 @handles(OffsetFetchRequest)
 def offset_fetch(
-    ctx: Context, request: OffsetFetchRequest, version: int
+    ctx: RequestContext, request: OffsetFetchRequest, version: int
 ) -> OffsetFetchResponse | Pending[OffsetFetchResponse]:
     if version < 8:
         return _fetch_one(ctx, request, version)
-    refuse_repeats([group.group_id for group in request.groups if group.topics is None])
-    groups = gathered([_fetch_group(ctx, group, version, request.require_stable) for group in request.groups])
-    return mapped(groups, lambda answers: OffsetFetchResponse(groups=answers))
+    limit_duplicates([group.group_id for group in request.groups if group.topics is None])
+    groups = gather_pending([_fetch_group(ctx, group, version, request.require_stable) for group in request.groups])
+    return map_pending(groups, lambda answers: OffsetFetchResponse(groups=answers))
 
 
 # One group, to v7
 
 
 def _fetch_one(
-    ctx: Context, request: OffsetFetchRequest, version: int
+    ctx: RequestContext, request: OffsetFetchRequest, version: int
 ) -> OffsetFetchResponse | Pending[OffsetFetchResponse]:
     wanted = None
     if request.topics is not None:
@@ -59,7 +59,7 @@ def _fetch_one(
         return accepted([_refused_topic(topic, error) for topic in wanted or []])
 
     answer = ctx.groups.fetch(request.group_id, wanted, require_stable=request.require_stable)
-    return answered(answer, accepted, refused)
+    return to_response(answer, accepted, refused)
 
 
 def _topic(topic: FetchedTopic) -> OffsetFetchResponseTopic:
@@ -71,9 +71,9 @@ def _topic(topic: FetchedTopic) -> OffsetFetchResponseTopic:
 
 
 def _fetch_group(
-    ctx: Context, group: OffsetFetchRequestGroup, version: int, require_stable: bool
+    ctx: RequestContext, group: OffsetFetchRequestGroup, version: int, require_stable: bool
 ) -> OffsetFetchResponseGroup | Pending[OffsetFetchResponseGroup]:
-    wanted: list[WantedOffsets] | None = None
+    wanted: list[RequestedPartitions] | None = None
     unknown: list[FetchedTopic] = []
     if group.topics is not None:
         wanted = []
@@ -82,7 +82,7 @@ def _fetch_group(
                 wanted.append(_wanted(ctx, topic.name, topic.partition_indexes))
                 continue
             image = ctx.image.topics_by_id.get(topic.topic_id)
-            ask = WantedOffsets("" if image is None else image.name, topic.topic_id, topic.partition_indexes)
+            ask = RequestedPartitions("" if image is None else image.name, topic.topic_id, topic.partition_indexes)
             if image is None:
                 unknown.append(_refused_topic(ask, ErrorCode.UNKNOWN_TOPIC_ID))
             else:
@@ -98,10 +98,10 @@ def _fetch_group(
 
     member = (group.member_id, group.member_epoch)
     answer = ctx.groups.fetch(group.group_id, wanted, require_stable=require_stable, member=member)
-    return answered(answer, accepted, refused)
+    return to_response(answer, accepted, refused)
 
 
-def _with_ids(ctx: Context, topics: list[FetchedTopic]) -> list[FetchedTopic]:
+def _with_ids(ctx: RequestContext, topics: list[FetchedTopic]) -> list[FetchedTopic]:
     """Add topic ids. Deleted topics have none and are omitted."""
     named = [(topic, ctx.image.topics_by_name.get(topic.topic)) for topic in topics]
     return [topic._replace(topic_id=image.id) for topic, image in named if image is not None]
@@ -115,11 +115,11 @@ def _topic_v8(topic: FetchedTopic) -> OffsetFetchResponseTopics:
 # Both
 
 
-def _wanted(ctx: Context, name: str, partitions: list[int]) -> WantedOffsets:
+def _wanted(ctx: RequestContext, name: str, partitions: list[int]) -> RequestedPartitions:
     image = ctx.image.topics_by_name.get(name)
-    return WantedOffsets(name, ZERO_UUID if image is None else image.id, partitions)
+    return RequestedPartitions(name, ZERO_UUID if image is None else image.id, partitions)
 
 
-def _refused_topic(topic: WantedOffsets, error: ErrorCode) -> FetchedTopic:
+def _refused_topic(topic: RequestedPartitions, error: ErrorCode) -> FetchedTopic:
     partitions = tuple(FetchedOffset(partition, error=error) for partition in topic.partitions)
     return FetchedTopic(topic.topic, topic.topic_id, partitions)

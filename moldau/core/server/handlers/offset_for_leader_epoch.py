@@ -13,7 +13,7 @@ from moldau.core.protocol.messages.offset_for_leader_epoch import (
     OffsetForLeaderPartition,
     OffsetForLeaderTopicResult,
 )
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 from moldau.core.server.registry import handles
 
 UNCHECKED = -1  # a reader that does not know the leader's epoch
@@ -21,7 +21,7 @@ UNCHECKED = -1  # a reader that does not know the leader's epoch
 
 @handles(OffsetForLeaderEpochRequest)
 def offset_for_leader_epoch(
-    ctx: Context, request: OffsetForLeaderEpochRequest, version: int
+    ctx: RequestContext, request: OffsetForLeaderEpochRequest, version: int
 ) -> OffsetForLeaderEpochResponse:
     return OffsetForLeaderEpochResponse(
         topics=[
@@ -31,7 +31,7 @@ def offset_for_leader_epoch(
     )
 
 
-def _answer(ctx: Context, topic: str, part: OffsetForLeaderPartition) -> EpochEndOffset:
+def _answer(ctx: RequestContext, topic: str, part: OffsetForLeaderPartition) -> EpochEndOffset:
     answer = EpochEndOffset(partition=part.partition)
     partition = ctx.replicas.get(topic, part.partition)
     if partition is None:

@@ -19,8 +19,8 @@ from typing import Any
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.ids import ZERO_UUID
-from moldau.core.log.producers import Duplicate
-from moldau.core.log.validator import one_batch
+from moldau.core.log.producers import DuplicateBatch
+from moldau.core.log.validator import single_batch_size
 from moldau.core.protocol import codec, single_batch
 from moldau.core.protocol.messages.produce import (
     BatchIndexAndErrorMessage,
@@ -33,13 +33,13 @@ from moldau.core.protocol.messages.produce import (
     TopicProduceData,
     TopicProduceResponse,
 )
-from moldau.core.protocol.single_batch import SingleBatch, appended
+from moldau.core.protocol.single_batch import SingleBatchProduce, encode_response
 from moldau.core.replication.partition import Partition
-from moldau.core.replication.waiters import EarlyProducePending, ProducePending
-from moldau.core.server.admission import Admission, Appended, NotAdmitted, Outcome
-from moldau.core.server.context import Context
-from moldau.core.server.registry import handles, reads
-from moldau.core.server.session import NO_ANSWER, CloseConnection
+from moldau.core.replication.waiters import DelayedProduce, LegacyDelayedProduce
+from moldau.core.server.admission import AppendOutcome, CompletedAppend, TransactionalAppend, VerificationFailure
+from moldau.core.server.context import RequestContext
+from moldau.core.server.registry import decodes_with, handles
+from moldau.core.server.session import NO_RESPONSE, CloseConnection
 
 ATTRIBUTES_LOW_BYTE = 22  # of a batch header: the byte that holds the codec
 WEIGHT_EACH = 200  # bytes of memory for one partition's part of a response
@@ -69,15 +69,15 @@ _REFUSED = Refusal(ErrorCode.INVALID_RECORD)
 
 
 @handles(ProduceRequest)
-@reads(single_batch.decoder)
-def produce(ctx: Context, request: ProduceRequest | SingleBatch, version: int) -> Any:
-    if type(request) is SingleBatch:
+@decodes_with(single_batch.decoder)
+def produce(ctx: RequestContext, request: ProduceRequest | SingleBatchProduce, version: int) -> Any:
+    if type(request) is SingleBatchProduce:
         return _produce_single(ctx, request, version)
     assert type(request) is ProduceRequest
     return _produce(ctx, request, version)
 
 
-def _produce_single(ctx: Context, single: SingleBatch, version: int) -> Any:
+def _produce_single(ctx: RequestContext, single: SingleBatchProduce, version: int) -> Any:
     """Fast path of `_produce` for a single ordinary batch."""
     replicas = ctx.services.replicas
     partitions = replicas.by_name.get(single.topic) if single.topic else replicas.by_id.get(single.key)
@@ -95,13 +95,13 @@ def _produce_single(ctx: Context, single: SingleBatch, version: int) -> Any:
             return _produce(ctx, single.whole(), version)
     if type(result) is int:
         end_offset = log.end_offset
-        answer = appended(single, result, log.append_time, log.start_offset)
-    elif isinstance(result, Duplicate):
+        answer = encode_response(single, result, log.append_time, log.start_offset)
+    elif isinstance(result, DuplicateBatch):
         end_offset = result.end_offset
-        answer = appended(single, result.base_offset, result.timestamp, log.start_offset)
+        answer = encode_response(single, result.base_offset, result.timestamp, log.start_offset)
     else:
         assert isinstance(result, Refusal)
-        result = _as_the_one_before(partition, result, single.records)
+        result = _original_error(partition, result, single.records)
         _note_refusal(ctx, single.topic or single.key, index, single.records, result.code, partition)
         response = _response_of(single)
         _refuse_batch(partition, result, response.responses[0].partition_responses[0], single.records)
@@ -109,7 +109,7 @@ def _produce_single(ctx: Context, single: SingleBatch, version: int) -> Any:
     if end_offset <= (partition.high_watermark if acks < 0 else log.written_offset):
         return answer
     timeout_ms = single.timeout_ms
-    pending = SinglePending(answer, replicas.now_ms + (timeout_ms if timeout_ms > SHORTEST_MS else SHORTEST_MS))
+    pending = DelayedSingleProduce(answer, replicas.now_ms + (timeout_ms if timeout_ms > SHORTEST_MS else SHORTEST_MS))
     pending.remaining = 1
     if acks < 0:
         partition.wait_committed(end_offset, pending, version)
@@ -118,15 +118,15 @@ def _produce_single(ctx: Context, single: SingleBatch, version: int) -> Any:
     return pending
 
 
-def _response_of(single: SingleBatch) -> ProduceResponse:
+def _response_of(single: SingleBatchProduce) -> ProduceResponse:
     """An empty response for the batch's partition."""
     topic = TopicProduceResponse(single.topic, ZERO_UUID if single.topic else single.key)
     topic.partition_responses.append(PartitionProduceResponse(single.index))
     return ProduceResponse([topic])
 
 
-class SinglePending(ProducePending):
-    """The already encoded response to a `SingleBatch`. The `part` of its wait is the API version."""
+class DelayedSingleProduce(DelayedProduce):
+    """The already encoded response to a `SingleBatchProduce`. The `part` of its wait is the API version."""
 
     __slots__ = ()
 
@@ -136,21 +136,21 @@ class SinglePending(ProducePending):
         super().failed(self.response.responses[0].partition_responses[0], code)
 
 
-def _produce(ctx: Context, request: ProduceRequest, version: int) -> Any:
+def _produce(ctx: RequestContext, request: ProduceRequest, version: int) -> Any:
     acks = request.acks
     response = ProduceResponse()
     replicas = ctx.services.replicas
     timeout_ms = request.timeout_ms
-    kind = ProducePending if version >= RECORD_ERRORS_SINCE else EarlyProducePending
+    kind = DelayedProduce if version >= RECORD_ERRORS_SINCE else LegacyDelayedProduce
     pending = kind(response, replicas.now_ms + (timeout_ms if timeout_ms > SHORTEST_MS else SHORTEST_MS))
     pending.remaining = 1  # this call's own hold, so that nothing completes before all partitions were looked at
     by_id = version >= TOPIC_IDS_SINCE
     name = request.transactional_id
-    admission = None if name is None else Admission(ctx.services.admissions, name, version)
+    admission = None if name is None else TransactionalAppend(ctx.services.admissions, name, version)
     usual = -1 <= acks <= 1 and version >= ZSTD_SINCE
     topics = request.topic_data
     if len(topics) > 1:
-        topics = _each_once(topics)
+        topics = _merge_topics(topics)
     for topic in topics:
         parts = topic.partition_data
         if len(parts) != 1:
@@ -201,15 +201,15 @@ def _produce(ctx: Context, request: ProduceRequest, version: int) -> Any:
     pending.remaining -= 1
     if acks == 0:
         if pending.remaining:  # a batch is queued, so its result is known only later
-            pending.then(lambda late: ctx.hang_up(why) if (why := _failed_of(late)) else None)
-        if why := _failed_of(response):
+            pending.then(lambda late: ctx.hang_up(why) if (why := _close_reason(late)) else None)
+        if why := _close_reason(response):
             raise CloseConnection(why)
-        return NO_ANSWER
+        return NO_RESPONSE
     return pending if pending.remaining else response
 
 
 def _note_refusal(
-    ctx: Context, topic: str | bytes, index: int, records: Any, code: int, partition: Partition | None = None
+    ctx: RequestContext, topic: str | bytes, index: int, records: Any, code: int, partition: Partition | None = None
 ) -> None:
     """Record a rejected batch, so that the producer's later batches are not accepted ahead of it."""
     replicas = ctx.services.replicas
@@ -218,7 +218,7 @@ def _note_refusal(
     replicas.refused.note(topic, index, records, code, producers)
 
 
-def _as_the_one_before(partition: Partition, refusal: Refusal, records: Any) -> Refusal:
+def _original_error(partition: Partition, refusal: Refusal, records: Any) -> Refusal:
     """If a batch is out of order only because the previous one was rejected, return that one's error."""
     if refusal.code != ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER or partition.refused is None:
         return refusal
@@ -231,7 +231,7 @@ CONDITIONAL_ACKS = "moldau.append.condition=key-version needs acks=all"
 _UNKNOWN = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
 
-def _each_once(topics: list[TopicProduceData]) -> list[TopicProduceData]:
+def _merge_topics(topics: list[TopicProduceData]) -> list[TopicProduceData]:
     """Entries of the same topic as one."""
     merged: dict[tuple[str, bytes], TopicProduceData] = {}
     for topic in topics:
@@ -249,7 +249,7 @@ def _last_of_each(parts: list[PartitionProduceData]) -> list[PartitionProduceDat
 
 def _refused_early(records: Any, answer: PartitionProduceResponse, acks: int, version: int) -> bool:
     """The checks that Kafka makes before it looks up the partition: a batch is present, zstd's version, acks."""
-    found = one_batch(records) if records is not None else Refusal(ErrorCode.INVALID_RECORD)
+    found = single_batch_size(records) if records is not None else Refusal(ErrorCode.INVALID_RECORD)
     if isinstance(found, Refusal):
         if found.code != ErrorCode.INVALID_RECORD:
             return False  # the log reports it
@@ -269,7 +269,7 @@ def _append(
     answer: PartitionProduceResponse,
     acks: int,
     pending: Any,
-    admission: Admission | Appended | None = None,
+    admission: TransactionalAppend | CompletedAppend | None = None,
     *,
     passed: bool = False,
 ) -> None:
@@ -291,14 +291,14 @@ def _append(
             _refuse(answer, ErrorCode.INVALID_REQUIRED_ACKS, CONDITIONAL_ACKS)
             partition.count_failure(ErrorCode.INVALID_REQUIRED_ACKS)
             return
-        records = _pass_gate(partition, records, answer, acks, pending, admission)
+        records = _validate(partition, records, answer, acks, pending, admission)
         if records is None:
             return
     log = partition.log
     if admission is None:
         result = partition.appends.append(records, partition.leader_epoch)
     else:
-        admitted = _admit(partition, records, answer, acks, pending, admission)
+        admitted = _append_transactional(partition, records, answer, acks, pending, admission)
         if admitted is None:
             return
         result = admitted
@@ -306,14 +306,14 @@ def _append(
         end_offset = log.end_offset
         answer.base_offset = result
         answer.log_append_time_ms = log.append_time
-    elif isinstance(result, Duplicate):
+    elif isinstance(result, DuplicateBatch):
         end_offset = result.end_offset
         answer.base_offset = result.base_offset
         answer.log_append_time_ms = result.timestamp
     else:
         assert isinstance(result, Refusal)
-        result = _as_the_one_before(partition, result, records)
-        _refuse_batch(partition, _known_to(pending, partition, result), answer, records)
+        result = _original_error(partition, result, records)
+        _refuse_batch(partition, _error_for_version(pending, partition, result), answer, records)
         if log.config.conditional and log.end_offset > partition.high_watermark:
             # The conflict may be with an uncommitted record. Wait, so that the client finds it when it reads.
             pending.remaining += 1
@@ -329,18 +329,18 @@ def _append(
         partition.wait_written(end_offset, pending, answer)
 
 
-def _admit(
+def _append_transactional(
     partition: Partition,
     records: Any,
     answer: PartitionProduceResponse,
     acks: int,
     pending: Any,
-    admission: Admission | Appended,
-) -> Outcome | None:
+    admission: TransactionalAppend | CompletedAppend,
+) -> AppendOutcome | None:
     """Append a batch of a transactional request; None if it waits for verification and is appended later."""
 
-    def decided(outcome: Outcome, kept: bytes) -> None:
-        _append(partition, kept, answer, acks, pending, Appended(outcome), passed=True)
+    def decided(outcome: AppendOutcome, kept: bytes) -> None:
+        _append(partition, kept, answer, acks, pending, CompletedAppend(outcome), passed=True)
         pending.settled(answer, ErrorCode.NONE)
 
     outcome = admission.append(partition, records, decided)
@@ -350,13 +350,13 @@ def _admit(
     return outcome
 
 
-def _pass_gate(
+def _validate(
     partition: Partition,
     records: Any,
     answer: PartitionProduceResponse,
     acks: int,
     pending: Any,
-    admission: Admission | Appended | None,
+    admission: TransactionalAppend | CompletedAppend | None,
 ) -> bytes | None:
     """The records to append now; None if they are rejected, or queued and appended later."""
     gate = partition.gate
@@ -364,23 +364,23 @@ def _pass_gate(
 
     def through(outcome: bytes | Refusal) -> None:
         if isinstance(outcome, Refusal):
-            _refuse_batch(partition, _known_to(pending, partition, outcome), answer, None)
+            _refuse_batch(partition, _error_for_version(pending, partition, outcome), answer, None)
         else:
             _append(partition, outcome, answer, acks, pending, admission, passed=True)
         pending.settled(answer, ErrorCode.NONE)
 
     taken = gate.take(records, through, pending.deadline_ms, transactional=admission is not None)
     if isinstance(taken, Refusal):
-        _refuse_batch(partition, _known_to(pending, partition, taken), answer, records)
+        _refuse_batch(partition, _error_for_version(pending, partition, taken), answer, records)
         return None
     if taken is None:
         pending.remaining += 1
     return taken
 
 
-def _known_to(pending: Any, partition: Partition, refusal: Refusal) -> Refusal:
+def _error_for_version(pending: Any, partition: Partition, refusal: Refusal) -> Refusal:
     """Use a code that the client knows: before v8 a version conflict would be an unknown error."""
-    if refusal.records and isinstance(pending, EarlyProducePending) and partition.log.config.conditional:
+    if refusal.records and isinstance(pending, LegacyDelayedProduce) and partition.log.config.conditional:
         return refusal._replace(code=ErrorCode.POLICY_VIOLATION)
     return refusal
 
@@ -391,8 +391,8 @@ def _refuse_batch(partition: Partition, refusal: Refusal, answer: PartitionProdu
     partition.count_failure(refusal.code)
     if refusal.records:
         answer.record_errors = [BatchIndexAndErrorMessage(number, why) for number, why in refusal.records]
-    decided_here = refusal.code in _WITH_LOG_START and type(refusal) is not NotAdmitted
-    if decided_here and (records is None or not isinstance(one_batch(records), Refusal)):
+    decided_here = refusal.code in _WITH_LOG_START and type(refusal) is not VerificationFailure
+    if decided_here and (records is None or not isinstance(single_batch_size(records), Refusal)):
         answer.log_start_offset = partition.log.start_offset
 
 
@@ -402,7 +402,7 @@ def _refuse(answer: PartitionProduceResponse, code: ErrorCode, message: str | No
     answer.error_message = message
 
 
-def _failed_of(response: ProduceResponse) -> str:
+def _close_reason(response: ProduceResponse) -> str:
     """The reason to close an acks=0 connection; empty if nothing failed."""
     for topic in response.responses:
         for part in topic.partition_responses:

@@ -25,7 +25,7 @@ from moldau.core.protocol.messages.remove_raft_voter import RemoveRaftVoterReque
 from moldau.core.protocol.messages.update_raft_voter import UpdateRaftVoterRequest
 from moldau.core.protocol.messages.vote import VoteRequest
 from moldau.core.protocol.registry import ListenerKind
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 from moldau.core.server.registry import handles
 
 
@@ -37,5 +37,5 @@ from moldau.core.server.registry import handles
 @handles(UpdateRaftVoterRequest)
 @handles(AddRaftVoterRequest)
 @handles(RemoveRaftVoterRequest)
-def answer_replica(ctx: Context, request: Any, version: int) -> Any:
+def raft_request(ctx: RequestContext, request: Any, version: int) -> Any:
     return ctx.controller.quorum.handle(request, version, ctx.listener_name)

@@ -11,16 +11,16 @@ from moldau.core.protocol.messages.renew_delegation_token import (
     RenewDelegationTokenRequest,
     RenewDelegationTokenResponse,
 )
-from moldau.core.server.context import Context
-from moldau.core.server.handlers._token_shared import changed
+from moldau.core.server.context import RequestContext
+from moldau.core.server.handlers._token_shared import change_expiry
 from moldau.core.server.registry import handles
 
 
 @handles(RenewDelegationTokenRequest)
 def renew_delegation_token(
-    ctx: Context, request: RenewDelegationTokenRequest, version: int
+    ctx: RequestContext, request: RenewDelegationTokenRequest, version: int
 ) -> RenewDelegationTokenResponse | Pending[RenewDelegationTokenResponse]:
-    return changed(
+    return change_expiry(
         ctx,
         RenewDelegationTokenResponse,
         lambda tokens: tokens.renew(bytes(request.hmac), ctx.principal, request.renew_period_ms),

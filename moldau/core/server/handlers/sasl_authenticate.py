@@ -10,10 +10,10 @@ import logging
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
 from moldau.core.protocol.messages.sasl_authenticate import SaslAuthenticateRequest, SaslAuthenticateResponse
-from moldau.core.server.authentication import Authentication, Outcome
-from moldau.core.server.context import Context
+from moldau.core.server.authentication import SaslAuthenticator, SaslOutcome
+from moldau.core.server.context import RequestContext
 from moldau.core.server.registry import handles
-from moldau.security.errors import AuthenticationFailed, OutOfTurn
+from moldau.security.errors import AuthenticationFailed, IllegalSaslState
 
 AFTERWARDS = "SaslAuthenticate request received after successful authentication"
 
@@ -22,18 +22,18 @@ log = logging.getLogger("moldau.server")
 
 @handles(SaslAuthenticateRequest)
 def sasl_authenticate(
-    ctx: Context, request: SaslAuthenticateRequest, version: int
+    ctx: RequestContext, request: SaslAuthenticateRequest, version: int
 ) -> SaslAuthenticateResponse | Pending[SaslAuthenticateResponse]:
     authentication = ctx.authentication
     if authentication is None:
         return SaslAuthenticateResponse(ErrorCode.ILLEGAL_SASL_STATE, AFTERWARDS)
     try:
         outcome = authentication.step(bytes(request.auth_bytes))
-    except OutOfTurn:
+    except IllegalSaslState:
         return SaslAuthenticateResponse(ErrorCode.ILLEGAL_SASL_STATE, AFTERWARDS)
     pending: Pending[SaslAuthenticateResponse] = Pending()
 
-    def answered(outcome: Outcome) -> None:
+    def answered(outcome: SaslOutcome) -> None:
         if isinstance(outcome, AuthenticationFailed):
             _refuse_later(ctx, authentication, str(outcome), pending)
         else:
@@ -48,7 +48,7 @@ def sasl_authenticate(
 
 
 def _refuse_later(
-    ctx: Context, authentication: Authentication, why: str, pending: Pending[SaslAuthenticateResponse]
+    ctx: RequestContext, authentication: SaslAuthenticator, why: str, pending: Pending[SaslAuthenticateResponse]
 ) -> None:
     log.info("authentication of %s on %s failed: %s", ctx.client_host, ctx.listener_name, why)
 

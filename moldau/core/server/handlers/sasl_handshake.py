@@ -8,22 +8,22 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.sasl_handshake import SaslHandshakeRequest, SaslHandshakeResponse
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 from moldau.core.server.registry import handles
-from moldau.security.errors import OutOfTurn
-from moldau.security.sasl import State
+from moldau.security.errors import IllegalSaslState
+from moldau.security.sasl import SaslState
 
 
 @handles(SaslHandshakeRequest)
-def sasl_handshake(ctx: Context, request: SaslHandshakeRequest, version: int) -> SaslHandshakeResponse:
+def sasl_handshake(ctx: RequestContext, request: SaslHandshakeRequest, version: int) -> SaslHandshakeResponse:
     authentication = ctx.authentication
     if authentication is None:
         return SaslHandshakeResponse(ErrorCode.ILLEGAL_SASL_STATE, [])
     names = authentication.dialogue.names
     try:
         chosen = authentication.handshake(request.mechanism, version)
-    except OutOfTurn as error:
-        if authentication.dialogue.state is not State.DONE:
+    except IllegalSaslState as error:
+        if authentication.dialogue.state is not SaslState.DONE:
             ctx.services.loop.call_soon(ctx.hang_up, str(error))
         return SaslHandshakeResponse(ErrorCode.ILLEGAL_SASL_STATE, names)
     if not chosen:

@@ -10,19 +10,19 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.group.asks import Commit, CommittedOffset
+from moldau.core.coordinators.group.asks import OffsetCommitParams, OffsetToCommit
 from moldau.core.coordinators.group.config import OFFSETS_TOPIC
-from moldau.core.coordinators.runtime import Answer
-from moldau.core.coordinators.transaction.machine import TV2, Caller, TopicPartition
-from moldau.core.coordinators.waiting import when_answered
+from moldau.core.coordinators.runtime import CoordinatorReply
+from moldau.core.coordinators.transaction.machine import TV2, ProducerIdAndEpoch, TopicPartition
+from moldau.core.coordinators.waiting import when_complete
 from moldau.core.protocol.messages.txn_offset_commit import (
     TxnOffsetCommitRequest,
     TxnOffsetCommitResponse,
     TxnOffsetCommitResponsePartition,
     TxnOffsetCommitResponseTopic,
 )
-from moldau.core.server.context import Context
-from moldau.core.server.handlers._group_shared import answered
+from moldau.core.server.context import RequestContext
+from moldau.core.server.handlers._group_shared import to_response
 from moldau.core.server.registry import handles
 from moldau.core.server.transaction_partitions import ended_since
 
@@ -33,10 +33,10 @@ KNOWS_LOADING_SINCE = 2
 
 @handles(TxnOffsetCommitRequest)
 def txn_offset_commit(
-    ctx: Context, request: TxnOffsetCommitRequest, version: int
+    ctx: RequestContext, request: TxnOffsetCommitRequest, version: int
 ) -> TxnOffsetCommitResponse | Pending[TxnOffsetCommitResponse]:
     response = TxnOffsetCommitResponse()
-    offsets: list[CommittedOffset] = []
+    offsets: list[OffsetToCommit] = []
     parts: list[TxnOffsetCommitResponsePartition] = []  # the result for each of `offsets`
     for topic in request.topics:
         image = ctx.image.topics_by_name.get(topic.name)
@@ -49,7 +49,7 @@ def txn_offset_commit(
                 continue
             metadata = part.committed_metadata or ""
             epoch = part.committed_leader_epoch
-            offsets.append(CommittedOffset(image.name, image.id, index, part.committed_offset, epoch, metadata))
+            offsets.append(OffsetToCommit(image.name, image.id, index, part.committed_offset, epoch, metadata))
             parts.append(answer)
     if not offsets:
         return response
@@ -64,17 +64,17 @@ def txn_offset_commit(
 
     if not request.group_id:
         return refused(ErrorCode.INVALID_GROUP_ID)
-    return answered(_commit(ctx, request, offsets, version), accepted, refused)
+    return to_response(_commit(ctx, request, offsets, version), accepted, refused)
 
 
 def _commit(
-    ctx: Context, request: TxnOffsetCommitRequest, offsets: list[CommittedOffset], version: int
-) -> Answer[list[ErrorCode]]:
+    ctx: RequestContext, request: TxnOffsetCommitRequest, offsets: list[OffsetToCommit], version: int
+) -> CoordinatorReply[list[ErrorCode]]:
     """Have the transaction coordinator add or verify the group's partition, then store the offsets."""
     transactions = ctx.services.admissions.coordinator
-    name, caller = request.transactional_id, Caller(request.producer_id, request.producer_epoch)
+    name, caller = request.transactional_id, ProducerIdAndEpoch(request.producer_id, request.producer_epoch)
     partition = (OFFSETS_TOPIC, ctx.groups.partition_for(request.group_id))
-    ask = Commit(
+    ask = OffsetCommitParams(
         group_id=request.group_id,
         member_id=request.member_id,
         instance_id=request.group_instance_id,
@@ -97,12 +97,12 @@ def _commit(
         if error is not ErrorCode.NONE:
             committed.complete(error)
             return
-        when_answered(ctx.groups.commit_in_transaction(ask, caller), committed.complete)
+        when_complete(ctx.groups.commit_in_transaction(ask, caller), committed.complete)
 
     if version >= ADDS_SINCE:
-        when_answered(transactions.add(name, caller, frozenset({partition}), TV2), let_in)
+        when_complete(transactions.add(name, caller, frozenset({partition}), TV2), let_in)
     else:
-        when_answered(transactions.verify(name, caller, frozenset({partition})), let_in)
+        when_complete(transactions.verify(name, caller, frozenset({partition})), let_in)
     return committed if committed.value is None else committed.value
 
 

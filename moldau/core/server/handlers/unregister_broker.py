@@ -8,13 +8,13 @@ from __future__ import annotations
 from moldau.core.base.errors import Refusal
 from moldau.core.base.pending import Pending
 from moldau.core.protocol.messages.unregister_broker import UnregisterBrokerRequest, UnregisterBrokerResponse
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 from moldau.core.server.registry import handles
 
 
 @handles(UnregisterBrokerRequest)
 def unregister_broker(
-    ctx: Context, request: UnregisterBrokerRequest, version: int
+    ctx: RequestContext, request: UnregisterBrokerRequest, version: int
 ) -> Pending[UnregisterBrokerResponse]:
     answer: Pending[UnregisterBrokerResponse] = Pending()
 

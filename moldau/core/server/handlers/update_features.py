@@ -7,21 +7,23 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
-from moldau.core.metadata.features import Change, FeatureUpdate
+from moldau.core.metadata.features import FeatureUpdate, UpgradeType
 from moldau.core.protocol.messages.update_features import (
     FeatureUpdateKey,
     UpdatableFeatureResult,
     UpdateFeaturesRequest,
     UpdateFeaturesResponse,
 )
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 from moldau.core.server.registry import handles
 
 TYPES_SINCE = 1
 
 
 @handles(UpdateFeaturesRequest)
-def update_features(ctx: Context, request: UpdateFeaturesRequest, version: int) -> Pending[UpdateFeaturesResponse]:
+def update_features(
+    ctx: RequestContext, request: UpdateFeaturesRequest, version: int
+) -> Pending[UpdateFeaturesResponse]:
     answer: Pending[UpdateFeaturesResponse] = Pending()
 
     def decided(outcome: Refusal | bool) -> None:
@@ -40,5 +42,5 @@ def update_features(ctx: Context, request: UpdateFeaturesRequest, version: int) 
 def _update(asked: FeatureUpdateKey, version: int) -> FeatureUpdate:
     change = asked.upgrade_type
     if version < TYPES_SINCE and asked.allow_downgrade:
-        change = Change.SAFE_DOWNGRADE
+        change = UpgradeType.SAFE_DOWNGRADE
     return FeatureUpdate(asked.feature, asked.max_version_level, change)

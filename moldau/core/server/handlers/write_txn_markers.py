@@ -11,8 +11,8 @@ from functools import partial
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.transaction.markers import Marker
-from moldau.core.coordinators.waiting import gathered, mapped
+from moldau.core.coordinators.transaction.markers import TxnMarker
+from moldau.core.coordinators.waiting import gather_pending, map_pending
 from moldau.core.protocol.messages.write_txn_markers import (
     WritableTxnMarker,
     WritableTxnMarkerPartitionResult,
@@ -21,18 +21,18 @@ from moldau.core.protocol.messages.write_txn_markers import (
     WriteTxnMarkersRequest,
     WriteTxnMarkersResponse,
 )
-from moldau.core.server.context import Context
+from moldau.core.server.context import RequestContext
 from moldau.core.server.registry import handles
 
 
 @handles(WriteTxnMarkersRequest)
 def write_txn_markers(
-    ctx: Context, request: WriteTxnMarkersRequest, version: int
+    ctx: RequestContext, request: WriteTxnMarkersRequest, version: int
 ) -> WriteTxnMarkersResponse | Pending[WriteTxnMarkersResponse]:
     write = ctx.services.marker_writer.write_local
     written: list[ErrorCode | Pending[ErrorCode]] = []
     for asked in request.markers:
-        marker = Marker(
+        marker = TxnMarker(
             asked.producer_id,
             asked.producer_epoch,
             asked.transaction_result,
@@ -40,7 +40,7 @@ def write_txn_markers(
             asked.transaction_version,
         )
         written += [write((topic.name, index), marker) for topic in asked.topics for index in topic.partition_indexes]
-    return mapped(gathered(written), partial(_response, request.markers))
+    return map_pending(gather_pending(written), partial(_response, request.markers))
 
 
 def _response(markers: list[WritableTxnMarker], errors: list[ErrorCode]) -> WriteTxnMarkersResponse:

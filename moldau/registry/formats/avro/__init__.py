@@ -7,12 +7,12 @@ from functools import cached_property
 from typing import Any
 
 from moldau.registry.formats import json_text
-from moldau.registry.formats.avro.parsing import Parser
+from moldau.registry.formats.avro.parsing import AvroParser
 from moldau.registry.formats.avro.resolution import incompatibilities
 from moldau.registry.formats.avro.text import as_json
-from moldau.registry.formats.avro.types import Record
-from moldau.registry.formats.avro.values import Codec
-from moldau.registry.formats.errors import SchemaError, bounded
+from moldau.registry.formats.avro.types import AvroRecord
+from moldau.registry.formats.avro.values import AvroCodec
+from moldau.registry.formats.errors import SchemaError, limit_recursion
 
 
 class AvroSchema:
@@ -20,9 +20,9 @@ class AvroSchema:
 
     kind = "AVRO"
 
-    @bounded
+    @limit_recursion
     def __init__(self, text: str, references: Sequence[tuple[str, str]] = (), *, strict: bool = True) -> None:
-        parser = Parser(strict=False)
+        parser = AvroParser(strict=False)
         for name, referred in references:
             try:
                 parser.parse(json_text.read(referred))
@@ -35,23 +35,23 @@ class AvroSchema:
 
     @property
     def fields(self) -> list[str]:
-        return [field.name for field in self.type.fields] if isinstance(self.type, Record) else []
+        return [field.name for field in self.type.fields] if isinstance(self.type, AvroRecord) else []
 
-    @bounded
+    @limit_recursion
     def normalized(self) -> str:
         return json_text.write(as_json(self.type, self._referred, normal=True))
 
-    @bounded
+    @limit_recursion
     def formatted(self, form: str) -> str:
         return json_text.write(as_json(self.type)) if form == "resolved" else self.text
 
-    @bounded
+    @limit_recursion
     def incompatibilities(self, writer: AvroSchema, *, lenient: bool = False) -> list[str]:  # noqa: ARG002
         return incompatibilities(self.type, writer.type)
 
     @cached_property
-    def _codec(self) -> Codec:
-        return Codec(self.type)
+    def _codec(self) -> AvroCodec:
+        return AvroCodec(self.type)
 
     def decode(self, payload: bytes) -> Any:
         return self._codec.decode(payload)

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import Any
 
-from moldau.registry.formats.avro.types import Array, Map, Record, Type, Union
+from moldau.registry.formats.avro.types import AvroArray, AvroMap, AvroRecord, AvroType, AvroUnion
 
 
-def fits(type_: Type, value: Any) -> bool:
+def fits(type_: AvroType, value: Any) -> bool:
     """Whether a value may be the default of this type. Of a union any branch will do, as in Avro 1.12."""
     return _fits(type_, value, {})
 
 
-def _fits(type_: Type, value: Any, known: dict[tuple[int, int], bool]) -> bool:
+def _fits(type_: AvroType, value: Any, known: dict[tuple[int, int], bool]) -> bool:
     """`known` caches the results for lists and objects, which nested unions would check repeatedly."""
     if not isinstance(value, list | dict):
         return _scalar_fits(type_, value)
@@ -22,19 +22,19 @@ def _fits(type_: Type, value: Any, known: dict[tuple[int, int], bool]) -> bool:
     return known[pair]
 
 
-def _container_fits(type_: Type, value: Any, known: dict[tuple[int, int], bool]) -> bool:
+def _container_fits(type_: AvroType, value: Any, known: dict[tuple[int, int], bool]) -> bool:
     match type_:
-        case Union():
+        case AvroUnion():
             for branch in type_.branches:
-                if isinstance(branch, Record) and isinstance(value, dict) and not branch.complete:
+                if isinstance(branch, AvroRecord) and isinstance(value, dict) and not branch.complete:
                     return False  # Avro for Java cannot read the schema, even if a later branch fits
                 if _fits(branch, value, known):
                     return True
-        case Array():
+        case AvroArray():
             return isinstance(value, list) and all(_fits(type_.items, item, known) for item in value)
-        case Map():
+        case AvroMap():
             return isinstance(value, dict) and all(_fits(type_.values, item, known) for item in value.values())
-        case Record() if isinstance(value, dict):
+        case AvroRecord() if isinstance(value, dict):
             # A record that holds itself by default would have no end.
             return type_.complete and all(
                 _fits(field.type, value[field.name], known) if field.name in value else field.has_default
@@ -43,10 +43,10 @@ def _container_fits(type_: Type, value: Any, known: dict[tuple[int, int], bool])
     return False
 
 
-def _scalar_fits(type_: Type, value: Any) -> bool:
+def _scalar_fits(type_: AvroType, value: Any) -> bool:
     match type_.kind:
         case "union":
-            return isinstance(type_, Union) and any(_scalar_fits(branch, value) for branch in type_.branches)
+            return isinstance(type_, AvroUnion) and any(_scalar_fits(branch, value) for branch in type_.branches)
         case "null":
             return value is None
         case "boolean":
@@ -61,16 +61,16 @@ def _scalar_fits(type_: Type, value: Any) -> bool:
     return False
 
 
-def typed(type_: Type, value: Any) -> Any:
+def typed(type_: AvroType, value: Any) -> Any:
     """A default as a value of its type: 0 is 0.0 for a double."""
-    if isinstance(type_, Union):
+    if isinstance(type_, AvroUnion):
         fitting = next((branch for branch in type_.branches if fits(branch, value)), None)
         return value if fitting is None else typed(fitting, value)
-    if isinstance(type_, Array) and isinstance(value, list):
+    if isinstance(type_, AvroArray) and isinstance(value, list):
         return [typed(type_.items, item) for item in value]
-    if isinstance(type_, Map) and isinstance(value, dict):
+    if isinstance(type_, AvroMap) and isinstance(value, dict):
         return {key: typed(type_.values, item) for key, item in value.items()}
-    if isinstance(type_, Record) and isinstance(value, dict):
+    if isinstance(type_, AvroRecord) and isinstance(value, dict):
         fields = {field.name: field.type for field in type_.fields}
         return {key: typed(fields[key], item) if key in fields else item for key, item in value.items()}
     return float(value) if type_.kind in ("float", "double") and type(value) is int else value

@@ -11,7 +11,7 @@ import uuid
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
-from moldau.registry.formats.avro.types import Fixed, Type
+from moldau.registry.formats.avro.types import AvroFixed, AvroType
 
 _UNITS: Final = {"millis": 3, "micros": 6, "nanos": 9}
 _DATE: Final = re.compile(r"([+-]?\d{4,16})-(\d\d)-(\d\d)")
@@ -24,33 +24,35 @@ _MAX_DIGITS: Final = 4000
 _UUID_BYTES: Final = 16
 
 
-class Conversion(NamedTuple):
+class LogicalConversion(NamedTuple):
     """`show` converts a stored value to text; `store` converts back, and raises ValueError for invalid text."""
 
     show: Callable[[Any], Any]
     store: Callable[[Any], Any]
 
 
-def conversion(type_: Type) -> Conversion | None:
+def conversion(type_: AvroType) -> LogicalConversion | None:
     """How values of a logical type are shown; None for plain types."""
     match type_.logical:
         case None:
             return None
         case "date":
-            return Conversion(_show_date, _store_date)
+            return LogicalConversion(_show_date, _store_date)
         case "uuid":
-            return Conversion(_show_uuid, _store_uuid) if isinstance(type_, Fixed) else None
+            return LogicalConversion(_show_uuid, _store_uuid) if isinstance(type_, AvroFixed) else None
         case "decimal":
-            return _decimals(type_.properties.get("scale", 0), type_.size if isinstance(type_, Fixed) else None)
+            return _decimals(type_.properties.get("scale", 0), type_.size if isinstance(type_, AvroFixed) else None)
         case "duration" | "big-decimal":
             return None
         case name:
             kind, _, unit = name.rpartition("-")
             digits = _UNITS[unit]
             if kind == "time":
-                return Conversion(lambda ticks: _show_time(ticks, digits), lambda text: _store_time(text, digits))
+                return LogicalConversion(
+                    lambda ticks: _show_time(ticks, digits), lambda text: _store_time(text, digits)
+                )
             zone = "Z" if kind == "timestamp" else ""
-            return Conversion(
+            return LogicalConversion(
                 lambda ticks: _show_timestamp(ticks, digits, zone), lambda text: _store_timestamp(text, digits, zone)
             )
 
@@ -140,7 +142,7 @@ def _store_uuid(text: Any) -> bytes:
         raise ValueError('a UUID like "123e4567-e89b-12d3-a456-426614174000"') from None
 
 
-def _decimals(scale: int, size: int | None) -> Conversion:
+def _decimals(scale: int, size: int | None) -> LogicalConversion:
     def show(data: bytes) -> str:
         if len(data) * 3 > _MAX_DIGITS:
             return data.decode("latin-1")
@@ -165,4 +167,4 @@ def _decimals(scale: int, size: int | None) -> Conversion:
         except OverflowError:
             raise ValueError(f"a decimal that fits {size} bytes") from None
 
-    return Conversion(show, store)
+    return LogicalConversion(show, store)

@@ -6,32 +6,32 @@ import re
 from typing import Any, Final
 
 from moldau.registry.formats.avro.defaults import fits
-from moldau.registry.formats.avro.text import same
+from moldau.registry.formats.avro.text import same_definition
 from moldau.registry.formats.avro.types import (
     PRIMITIVES,
-    Array,
-    Enum,
-    Field,
-    Fixed,
-    Map,
-    Name,
+    AvroArray,
+    AvroEnum,
+    AvroField,
+    AvroFixed,
+    AvroMap,
+    AvroName,
+    AvroRecord,
+    AvroType,
+    AvroUnion,
     NamedType,
-    Record,
-    Type,
-    Union,
 )
 from moldau.registry.formats.errors import SchemaError, excerpt
 
 _NAME: Final = re.compile(r"[^\W\d]\w*")
 _ORDERS: Final = ("ascending", "descending", "ignore")
-_OF_A_TYPE: Final = frozenset(
+_TYPE_KEYS: Final = frozenset(
     ("doc", "fields", "items", "name", "namespace", "size", "symbols", "values", "type", "aliases")
 )
-_OF_A_FIELD: Final = frozenset(("default", "doc", "name", "order", "type", "aliases"))
+_FIELD_KEYS: Final = frozenset(("default", "doc", "name", "order", "type", "aliases"))
 _MAX_FIXED_SIZE: Final = 2**31 - 1
 
 
-class Parser:
+class AvroParser:
     """Knows the named types that it has seen: texts that others refer to are parsed first, by the same parser.
 
     `strict` rejects invalid namespaces and defaults of another type, as in new schemas; stored ones may have them.
@@ -41,7 +41,7 @@ class Parser:
         self.named: dict[str, NamedType] = {}
         self.strict = strict
 
-    def parse(self, node: Any, space: str = "", where: str = "the schema") -> Type:
+    def parse(self, node: Any, space: str = "", where: str = "the schema") -> AvroType:
         if isinstance(node, str):
             return self._known(node, space, where)
         if isinstance(node, list):
@@ -58,7 +58,7 @@ class Parser:
                 f'{where}: "type" holds a whole type; write that type itself, without the object around it'
             )
         if kind in PRIMITIVES:
-            return Type(kind=kind, properties=_others(node, _OF_A_TYPE))
+            return AvroType(kind=kind, properties=_extra_properties(node, _TYPE_KEYS))
         match kind:
             case "record" | "error":
                 return self._record(node, space, where)
@@ -67,36 +67,36 @@ class Parser:
             case "fixed":
                 return self._fixed(node, space, where)
             case "array":
-                items = self.parse(_needed(node, "items", where), space, f"the items of {where}")
-                return Array(items=items, properties=_others(node, _OF_A_TYPE))
+                items = self.parse(_required(node, "items", where), space, f"the items of {where}")
+                return AvroArray(items=items, properties=_extra_properties(node, _TYPE_KEYS))
             case "map":
-                values = self.parse(_needed(node, "values", where), space, f"the values of {where}")
-                return Map(values=values, properties=_others(node, _OF_A_TYPE))
+                values = self.parse(_required(node, "values", where), space, f"the values of {where}")
+                return AvroMap(values=values, properties=_extra_properties(node, _TYPE_KEYS))
         return self._known(kind, space, where)
 
-    def _known(self, text: str, space: str, where: str) -> Type:
+    def _known(self, text: str, space: str, where: str) -> AvroType:
         if text in PRIMITIVES:
-            return Type(kind=text)
-        known = self.named.get(Name.of(text, space).full) or self.named.get(text)
+            return AvroType(kind=text)
+        known = self.named.get(AvroName.of(text, space).full) or self.named.get(text)
         if known is None:
             raise SchemaError(
-                f"{where}: unknown type {excerpt(Name.of(text, space).full)!r}; define it before its first use, or "
+                f"{where}: unknown type {excerpt(AvroName.of(text, space).full)!r}; define it before its first use, or "
                 "name the subject that defines it in the references"
             )
         return known
 
-    def _union(self, nodes: list[Any], space: str, where: str) -> Union:
+    def _union(self, nodes: list[Any], space: str, where: str) -> AvroUnion:
         branches = [self.parse(node, space, f"branch {index} of {where}") for index, node in enumerate(nodes)]
         labels = set()
         for branch in branches:
-            if isinstance(branch, Union):
+            if isinstance(branch, AvroUnion):
                 raise SchemaError(f"{where}: a union directly inside a union; put all types in one list")
             if branch.label in labels:
                 raise SchemaError(f"{where}: the union has {excerpt(branch.label)} twice")
             labels.add(branch.label)
-        return Union(branches=branches)
+        return AvroUnion(branches=branches)
 
-    def _checked_name(self, node: dict[str, Any], space: str, where: str) -> Name:
+    def _checked_name(self, node: dict[str, Any], space: str, where: str) -> AvroName:
         name = _name(node, space, where)
         if self.strict and name.space:
             for part in name.space.split("."):
@@ -106,10 +106,10 @@ class Parser:
     def _record(self, node: dict[str, Any], space: str, where: str) -> NamedType:
         name = self._checked_name(node, space, where)
         where = f"record {excerpt(name.full)}"
-        record = Record(name=name, is_error=node["type"] == "error", **_described(node, name, where))
+        record = AvroRecord(name=name, is_error=node["type"] == "error", **_common_attributes(node, name, where))
         earlier = self.named.get(name.full)
         self.named[name.full] = record
-        fields = _needed(node, "fields", where)
+        fields = _required(node, "fields", where)
         if not isinstance(fields, list):
             raise SchemaError(f'{where}: "fields" is not a list')
         names = set()
@@ -122,7 +122,7 @@ class Parser:
         record.complete = True
         return self._define(record, earlier)
 
-    def _field(self, node: Any, space: str, record: str) -> Field:
+    def _field(self, node: Any, space: str, record: str) -> AvroField:
         if not isinstance(node, dict):
             raise SchemaError(f'{record}: a field is an object with "name" and "type", not {excerpt(node)}')
         name = node.get("name")
@@ -130,11 +130,11 @@ class Parser:
             raise SchemaError(f'{record}: a field has no "name"')
         where = f"field {excerpt(name)} of {record}"
         _check_name(name, where)
-        type_ = self.parse(_needed(node, "type", where), space, where)
+        type_ = self.parse(_required(node, "type", where), space, where)
         order = node.get("order", "ascending")
         if not isinstance(order, str) or order.lower() not in _ORDERS:
             raise SchemaError(f'{where}: "order" is one of {", ".join(_ORDERS)}, not {excerpt(order)}')
-        field = Field(
+        field = AvroField(
             name=name,
             type=type_,
             doc=_text(node, "doc"),
@@ -142,13 +142,13 @@ class Parser:
             default=node.get("default"),
             order=order.lower(),
             aliases=_aliases(node, where),
-            properties=_others(node, _OF_A_FIELD),
+            properties=_extra_properties(node, _FIELD_KEYS),
         )
         if field.has_default:
             self._check_default(field, where)
         return field
 
-    def _check_default(self, field: Field, where: str) -> None:
+    def _check_default(self, field: AvroField, where: str) -> None:
         if field.type.kind in ("float", "double") and isinstance(field.default, str):
             try:
                 field.default = float(field.default)
@@ -156,7 +156,7 @@ class Parser:
                 raise SchemaError(f"{where}: the default {excerpt(field.default)!r} is not a number") from None
         if self.strict and not fits(field.type, field.default):
             wanted = field.type.label
-            if isinstance(field.type, Union):
+            if isinstance(field.type, AvroUnion):
                 wanted = "any of " + ", ".join(branch.label for branch in field.type.branches)
             given = "null" if field.default is None else excerpt(field.default)
             hint = ' (null without quotes is the value null, "null" is a string)' if field.default == "null" else ""
@@ -165,7 +165,7 @@ class Parser:
     def _enum(self, node: dict[str, Any], space: str, where: str) -> NamedType:
         name = self._checked_name(node, space, where)
         where = f"enum {excerpt(name.full)}"
-        symbols = _needed(node, "symbols", where)
+        symbols = _required(node, "symbols", where)
         if not isinstance(symbols, list) or not all(isinstance(symbol, str) for symbol in symbols):
             raise SchemaError(f'{where}: "symbols" is not a list of names')
         seen = set()
@@ -177,19 +177,21 @@ class Parser:
         default = _text(node, "default")
         if default is not None and default not in seen:
             raise SchemaError(f"{where}: the default {excerpt(default)} is not one of its symbols")
-        properties = _others(node, _OF_A_TYPE | {"default"})
+        properties = _extra_properties(node, _TYPE_KEYS | {"default"})
         return self._define(
-            Enum(name=name, symbols=symbols, default=default, **_described(node, name, where, properties)),
+            AvroEnum(name=name, symbols=symbols, default=default, **_common_attributes(node, name, where, properties)),
             self.named.get(name.full),
         )
 
     def _fixed(self, node: dict[str, Any], space: str, where: str) -> NamedType:
         name = self._checked_name(node, space, where)
         where = f"fixed {excerpt(name.full)}"
-        size = _needed(node, "size", where)
+        size = _required(node, "size", where)
         if type(size) is not int or not 0 <= size <= _MAX_FIXED_SIZE:
             raise SchemaError(f'{where}: "size" is a number of bytes, not {excerpt(size)}')
-        return self._define(Fixed(name=name, size=size, **_described(node, name, where)), self.named.get(name.full))
+        return self._define(
+            AvroFixed(name=name, size=size, **_common_attributes(node, name, where)), self.named.get(name.full)
+        )
 
     def _define(self, type_: NamedType, earlier: NamedType | None) -> NamedType:
         """Record a definition. An identical one may occur twice, as generators write it."""
@@ -197,29 +199,29 @@ class Parser:
             self.named[type_.name.full] = type_
             return type_
         self.named[type_.name.full] = earlier
-        inside_itself = isinstance(earlier, Record) and not earlier.complete
-        if inside_itself or not same(earlier, type_):
+        inside_itself = isinstance(earlier, AvroRecord) and not earlier.complete
+        if inside_itself or not same_definition(earlier, type_):
             raise SchemaError(f"{excerpt(type_.name.full)} is defined twice, in different ways")
         return earlier
 
 
-def _described(
-    node: dict[str, Any], name: Name, where: str, properties: dict[str, Any] | None = None
+def _common_attributes(
+    node: dict[str, Any], name: AvroName, where: str, properties: dict[str, Any] | None = None
 ) -> dict[str, Any]:
     """The doc, aliases and properties of a named type."""
     return {
         "doc": _text(node, "doc"),
-        "aliases": [Name.of(alias, name.space) for alias in _aliases(node, where)],
-        "properties": _others(node, _OF_A_TYPE) if properties is None else properties,
+        "aliases": [AvroName.of(alias, name.space) for alias in _aliases(node, where)],
+        "properties": _extra_properties(node, _TYPE_KEYS) if properties is None else properties,
     }
 
 
-def _name(node: dict[str, Any], space: str, where: str) -> Name:
+def _name(node: dict[str, Any], space: str, where: str) -> AvroName:
     text = node.get("name")
     if not isinstance(text, str):
         raise SchemaError(f'{where}: a {node["type"]} needs a "name"')
     own = _text(node, "namespace")
-    name = Name.of(text, space if own is None else own)
+    name = AvroName.of(text, space if own is None else own)
     _check_name(name.short, f"the name of a {node['type']}")
     if name.full in PRIMITIVES:
         raise SchemaError(f"{where}: {name.full} is the name of a primitive type; choose another one")
@@ -233,7 +235,7 @@ def _check_name(name: str, where: str) -> None:
         )
 
 
-def _needed(node: dict[str, Any], key: str, where: str) -> Any:
+def _required(node: dict[str, Any], key: str, where: str) -> Any:
     if key not in node:
         raise SchemaError(f'{where} has no "{key}"')
     return node[key]
@@ -251,5 +253,5 @@ def _aliases(node: dict[str, Any], where: str) -> list[str]:
     return list(dict.fromkeys(aliases))
 
 
-def _others(node: dict[str, Any], known: frozenset[str]) -> dict[str, Any]:
+def _extra_properties(node: dict[str, Any], known: frozenset[str]) -> dict[str, Any]:
     return {key: value for key, value in node.items() if key not in known}

@@ -10,7 +10,18 @@ from collections.abc import Iterable
 from typing import Final
 
 from moldau.registry.formats import limits
-from moldau.registry.formats.avro.types import Array, Enum, Field, Fixed, Map, Name, NamedType, Record, Type, Union
+from moldau.registry.formats.avro.types import (
+    AvroArray,
+    AvroEnum,
+    AvroField,
+    AvroFixed,
+    AvroMap,
+    AvroName,
+    AvroRecord,
+    AvroType,
+    AvroUnion,
+    NamedType,
+)
 from moldau.registry.formats.errors import SchemaError, excerpt
 
 _PROMOTIONS: Final = {
@@ -22,20 +33,20 @@ _PROMOTIONS: Final = {
 }
 
 
-def incompatibilities(reader: Type, writer: Type) -> list[str]:
+def incompatibilities(reader: AvroType, writer: AvroType) -> list[str]:
     """Why `reader` cannot read what `writer` wrote, each with its path in the reader's schema; empty where it can."""
-    return list(dict.fromkeys(_Comparison().differences(reader, writer, "")))
+    return list(dict.fromkeys(_AvroComparison().differences(reader, writer, "")))
 
 
-class _Comparison:
+class _AvroComparison:
     """Pairs of types are compared once. A pair that is met again while it is compared counts as compatible: what is
     wrong with it is found where it was met first."""
 
     def __init__(self) -> None:
         self._found: dict[tuple[int, int], list[str]] = {}
-        self._branches: dict[int, dict[str | Name | None, list[Type]]] = {}
+        self._branches: dict[int, dict[str | AvroName | None, list[AvroType]]] = {}
 
-    def differences(self, reader: Type, writer: Type, path: str) -> list[str]:
+    def differences(self, reader: AvroType, writer: AvroType, path: str) -> list[str]:
         pair = (id(reader), id(writer))
         known = self._found.get(pair)
         if known is not None:
@@ -47,22 +58,22 @@ class _Comparison:
         self._found[pair] = found = list(self._compare(reader, writer, path))
         return found
 
-    def _compare(self, reader: Type, writer: Type, path: str) -> Iterable[str]:
-        if isinstance(writer, Union):
+    def _compare(self, reader: AvroType, writer: AvroType, path: str) -> Iterable[str]:
+        if isinstance(writer, AvroUnion):
             for branch in writer.branches:
                 yield from self.differences(reader, branch, path)
             return
         match reader:
-            case Union():
+            case AvroUnion():
                 if all(self.differences(branch, writer, path) for branch in self._candidates(reader, writer)):
                     offered = ", ".join(branch.label for branch in reader.branches)
                     yield (
                         f"MISSING_UNION_BRANCH at {path or '/'}: the data may have {excerpt(writer.label)}, which no "
                         f"branch of the union [{excerpt(offered, 200)}] reads"
                     )
-            case Array() if isinstance(writer, Array):
+            case AvroArray() if isinstance(writer, AvroArray):
                 yield from self.differences(reader.items, writer.items, f"{path}/items")
-            case Map() if isinstance(writer, Map):
+            case AvroMap() if isinstance(writer, AvroMap):
                 yield from self.differences(reader.values, writer.values, f"{path}/values")
             case NamedType() if reader.kind == writer.kind and isinstance(writer, NamedType):
                 yield from self._compare_named(reader, writer, path)
@@ -72,12 +83,12 @@ class _Comparison:
                     f"this schema reads {excerpt(reader.label)}"
                 )
 
-    def _candidates(self, reader: Union, writer: Type) -> list[Type]:
+    def _candidates(self, reader: AvroUnion, writer: AvroType) -> list[AvroType]:
         """The branches that may read it. A union has many records only where they have different names."""
         if id(reader) not in self._branches:
             by_name = self._branches[id(reader)] = {}
             for branch in reader.branches:
-                names: list[str | Name | None] = [None]
+                names: list[str | AvroName | None] = [None]
                 if isinstance(branch, NamedType):
                     names = [branch.name.short, *branch.aliases]
                 for name in names:
@@ -95,24 +106,24 @@ class _Comparison:
                 f"{excerpt(reader.name.full)}; if they are the same type, add the old name to its aliases"
             )
         match reader, writer:
-            case Record(), Record():
+            case AvroRecord(), AvroRecord():
                 written = {field.name: field for field in writer.fields}
                 for index, field in enumerate(reader.fields):
                     yield from self._compare_field(field, written, f"{path}/fields/{index}")
-            case Enum(), Enum():
+            case AvroEnum(), AvroEnum():
                 lost = sorted(set(writer.symbols).difference(reader.symbols))
                 if lost and reader.default is None:
                     yield (
                         f"MISSING_ENUM_SYMBOLS at {path}/symbols: {excerpt(reader.name.full)} lacks "
                         f'{excerpt(", ".join(lost), 200)}; keep the symbols, or give the enum a "default"'
                     )
-            case Fixed(), Fixed() if reader.size != writer.size:
+            case AvroFixed(), AvroFixed() if reader.size != writer.size:
                 yield (
                     f"FIXED_SIZE_MISMATCH at {path}/size: {excerpt(reader.name.full)} has {writer.size} bytes in the "
                     f"data and {reader.size} in this schema"
                 )
 
-    def _compare_field(self, field: Field, written: dict[str, Field], path: str) -> Iterable[str]:
+    def _compare_field(self, field: AvroField, written: dict[str, AvroField], path: str) -> Iterable[str]:
         sources = [written[name] for name in dict.fromkeys((field.name, *field.aliases)) if name in written]
         if len(sources) > 1:
             names = ", ".join(source.name for source in sources)

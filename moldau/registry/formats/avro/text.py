@@ -6,23 +6,36 @@ from collections.abc import Iterable
 from typing import Any
 
 from moldau.registry.formats.avro.defaults import typed
-from moldau.registry.formats.avro.types import PRIMITIVES, Array, Enum, Fixed, Map, Name, NamedType, Record, Type, Union
+from moldau.registry.formats.avro.types import (
+    PRIMITIVES,
+    AvroArray,
+    AvroEnum,
+    AvroFixed,
+    AvroMap,
+    AvroName,
+    AvroRecord,
+    AvroType,
+    AvroUnion,
+    NamedType,
+)
 
 _KINDS = frozenset((*PRIMITIVES, "record", "enum", "array", "map", "union", "fixed"))
 _FIRST_OF_LOGICAL = ("logicalType", "precision", "scale")
 
 
-def as_json(type_: Type, known: Iterable[str] = (), *, normal: bool = False) -> Any:
+def as_json(type_: AvroType, known: Iterable[str] = (), *, normal: bool = False) -> Any:
     """The JSON value of a schema; the types named in `known` are defined elsewhere.
 
     `normal` normalizes the order of properties and aliases, empty docs and the notation of numbers.
     """
-    return _Printer(set(known), normal=normal).print(type_, None)
+    return _AvroPrinter(set(known), normal=normal).print(type_, None)
 
 
-def same(one: NamedType, other: NamedType) -> bool:
+def same_definition(one: NamedType, other: NamedType) -> bool:
     """Whether two definitions of one name say the same, docs and aliases aside; types inside them count by name."""
-    first, second = (_Printer(_AllBut(type_.name.full), described=False).print(type_, None) for type_ in (one, other))
+    first, second = (
+        _AvroPrinter(_AllBut(type_.name.full), described=False).print(type_, None) for type_ in (one, other)
+    )
     return bool(first == second)
 
 
@@ -37,19 +50,19 @@ class _AllBut(set[str]):
         return name != self._name or super().__contains__(name)
 
 
-class _Printer:
+class _AvroPrinter:
     def __init__(self, known: set[str], *, normal: bool = False, described: bool = True) -> None:
         self._known = known
         self._normal = normal
         self._described = described
 
-    def print(self, type_: Type, space: str | None) -> Any:
+    def print(self, type_: AvroType, space: str | None) -> Any:
         match type_:
-            case Union():
+            case AvroUnion():
                 return [self.print(branch, space) for branch in type_.branches]
-            case Array():
+            case AvroArray():
                 return {"type": "array", "items": self.print(type_.items, space), **self._properties(type_)}
-            case Map():
+            case AvroMap():
                 return {"type": "map", "values": self.print(type_.values, space), **self._properties(type_)}
             case NamedType():
                 return self._named(type_, space)
@@ -66,15 +79,15 @@ class _Printer:
         if self._described and type_.doc is not None and not (self._normal and not type_.doc):
             node["doc"] = type_.doc
         match type_:
-            case Record():
+            case AvroRecord():
                 if type_.is_error and not self._normal:
                     node["type"] = "error"
                 node["fields"] = [self._field(field, name.space) for field in type_.fields]
-            case Enum():
+            case AvroEnum():
                 node["symbols"] = type_.symbols
                 if type_.default is not None:
                     node["default"] = type_.default
-            case Fixed():
+            case AvroFixed():
                 node["size"] = type_.size
         node.update(self._properties(type_))
         if self._described and type_.aliases:
@@ -95,7 +108,7 @@ class _Printer:
         node.update(dict(sorted(field.properties.items())) if self._normal else field.properties)
         return node
 
-    def _properties(self, type_: Type) -> dict[str, Any]:
+    def _properties(self, type_: AvroType) -> dict[str, Any]:
         if not self._normal:
             return type_.properties
         ordered = dict(sorted(type_.properties.items()))
@@ -105,6 +118,6 @@ class _Printer:
         return {key: ordered[key] for key in first if ordered.get(key, 0) != 0} | ordered
 
 
-def _reference(name: Name, space: str | None) -> str:
+def _reference(name: AvroName, space: str | None) -> str:
     """A known name where `space` is the namespace; a type called like one of Avro's own keeps its namespace."""
     return name.short if name.space == (space or "") and name.short not in _KINDS else name.full

@@ -29,7 +29,7 @@ _LOGICAL_BASES: Final = {
 _FIXED_SIZES: Final = {"uuid": 16, "duration": 12}
 
 
-class Name(NamedTuple):
+class AvroName(NamedTuple):
     """A name and its namespace; "" for none."""
 
     short: str
@@ -40,14 +40,14 @@ class Name(NamedTuple):
         return f"{self.space}.{self.short}" if self.space else self.short
 
     @classmethod
-    def of(cls, text: str, space: str) -> Name:
+    def of(cls, text: str, space: str) -> AvroName:
         """A name as written where `space` is the namespace: a dot in it overrides that."""
         before, dot, short = text.rpartition(".")
         return cls(short, before if dot else space)
 
 
 @dataclass(eq=False, kw_only=True)
-class Type:
+class AvroType:
     """`kind` is the name of a primitive, or the word of a subclass. `properties`: what Avro itself does not use."""
 
     kind: str
@@ -64,7 +64,7 @@ class Type:
         name = self.properties.get("logicalType")
         if not isinstance(name, str) or self.kind not in _LOGICAL_BASES.get(name, ()):
             return None
-        if isinstance(self, Fixed) and self.size != _FIXED_SIZES.get(name, self.size):
+        if isinstance(self, AvroFixed) and self.size != _FIXED_SIZES.get(name, self.size):
             return None
         return name if name != "decimal" or self._holds_decimals() else None
 
@@ -72,33 +72,35 @@ class Type:
         precision, scale = self.properties.get("precision"), self.properties.get("scale", 0)
         if type(precision) is not int or type(scale) is not int:
             return False
-        most = math.floor(math.log10(2) * (8 * self.size - 1)) if isinstance(self, Fixed) and self.size else math.inf
+        most = (
+            math.floor(math.log10(2) * (8 * self.size - 1)) if isinstance(self, AvroFixed) and self.size else math.inf
+        )
         return 0 < precision <= most and 0 <= scale <= precision
 
 
 @dataclass(eq=False, kw_only=True)
-class Array(Type):
+class AvroArray(AvroType):
     kind: str = "array"
-    items: Type
+    items: AvroType
 
 
 @dataclass(eq=False, kw_only=True)
-class Map(Type):
+class AvroMap(AvroType):
     kind: str = "map"
-    values: Type
+    values: AvroType
 
 
 @dataclass(eq=False, kw_only=True)
-class Union(Type):
+class AvroUnion(AvroType):
     kind: str = "union"
-    branches: list[Type]
+    branches: list[AvroType]
 
 
 @dataclass(eq=False, kw_only=True)
-class NamedType(Type):
-    name: Name
+class NamedType(AvroType):
+    name: AvroName
     doc: str | None = None
-    aliases: list[Name] = field(default_factory=list)
+    aliases: list[AvroName] = field(default_factory=list)
 
     @property
     def label(self) -> str:
@@ -106,22 +108,22 @@ class NamedType(Type):
 
 
 @dataclass(eq=False, kw_only=True)
-class Enum(NamedType):
+class AvroEnum(NamedType):
     kind: str = "enum"
     symbols: list[str]
     default: str | None = None
 
 
 @dataclass(eq=False, kw_only=True)
-class Fixed(NamedType):
+class AvroFixed(NamedType):
     kind: str = "fixed"
     size: int
 
 
 @dataclass(eq=False, kw_only=True)
-class Field:
+class AvroField:
     name: str
-    type: Type
+    type: AvroType
     doc: str | None = None
     has_default: bool = False
     default: Any = None
@@ -131,10 +133,10 @@ class Field:
 
 
 @dataclass(eq=False, kw_only=True)
-class Record(NamedType):
+class AvroRecord(NamedType):
     """`fields` are filled after the record is known by name: they may be of its own type."""
 
     kind: str = "record"
-    fields: list[Field] = field(default_factory=list)
+    fields: list[AvroField] = field(default_factory=list)
     complete: bool = False
     is_error: bool = False

@@ -17,11 +17,20 @@ from typing import Any, Final
 from moldau.registry.formats import limits
 from moldau.registry.formats.avro.defaults import fits
 from moldau.registry.formats.avro.logical import conversion
-from moldau.registry.formats.avro.types import Array, Enum, Field, Fixed, Map, Record, Type, Union
-from moldau.registry.formats.errors import SchemaError, bounded, excerpt
+from moldau.registry.formats.avro.types import (
+    AvroArray,
+    AvroEnum,
+    AvroField,
+    AvroFixed,
+    AvroMap,
+    AvroRecord,
+    AvroType,
+    AvroUnion,
+)
+from moldau.registry.formats.errors import SchemaError, excerpt, limit_recursion
 
-Reader = Callable[[bytes, int], tuple[Any, int]]  # (payload, position) -> (value, position after it)
-Writer = Callable[[Any, bytearray], None]
+ValueReader = Callable[[bytes, int], tuple[Any, int]]  # (payload, position) -> (value, position after it)
+ValueWriter = Callable[[Any, bytearray], None]
 
 _FLOAT: Final = struct.Struct("<f")
 _DOUBLE: Final = struct.Struct("<d")
@@ -37,7 +46,7 @@ _JSON_KINDS: Final = {
 }
 
 
-class Misfit(Exception):
+class AvroValueMismatch(Exception):
     """A JSON value is not of its type. `path` is built from the inside out, as the exception leaves the writers."""
 
     def __init__(self, wanted: str, given: Any) -> None:
@@ -57,15 +66,15 @@ def _as_json(value: Any) -> str:
     return f'"{excerpt(value)}"' if isinstance(value, str) else excerpt(value)
 
 
-class Codec:
+class AvroCodec:
     """Reads and writes the values of one schema. The functions for its types are built on first use."""
 
-    def __init__(self, type_: Type) -> None:
+    def __init__(self, type_: AvroType) -> None:
         self._type = type_
-        self._readers: dict[int, Reader] = {}
-        self._writers: dict[int, Writer] = {}
+        self._readers: dict[int, ValueReader] = {}
+        self._writers: dict[int, ValueWriter] = {}
 
-    @bounded
+    @limit_recursion
     def decode(self, payload: bytes) -> Any:
         try:
             value, end = self._reader(self._type)(payload, 0)
@@ -75,18 +84,18 @@ class Codec:
             raise SchemaError(f"{len(payload) - end} bytes follow the value: it was written with another schema")
         return value
 
-    @bounded
+    @limit_recursion
     def encode(self, value: Any) -> bytes:
         out = bytearray()
         try:
             self._writer(self._type)(value, out)
-        except Misfit as misfit:
+        except AvroValueMismatch as misfit:
             raise SchemaError(str(misfit)) from None
         return bytes(out)
 
     # Reading.
 
-    def _reader(self, type_: Type) -> Reader:
+    def _reader(self, type_: AvroType) -> ValueReader:
         reader = self._readers.get(id(type_))
         if reader is None:
             # A recursive type uses this placeholder while its reader is being built.
@@ -94,27 +103,27 @@ class Codec:
             reader = self._readers[id(type_)] = self._make_reader(type_)
         return reader
 
-    def _make_reader(self, type_: Type) -> Reader:
+    def _make_reader(self, type_: AvroType) -> ValueReader:
         match type_:
-            case Record():
+            case AvroRecord():
                 return _read_record([(field.name, self._reader(field.type)) for field in type_.fields])
-            case Union():
+            case AvroUnion():
                 return self._union_reader(type_)
-            case Array():
+            case AvroArray():
                 return _read_array(self._reader(type_.items))
-            case Map():
+            case AvroMap():
                 return _read_map(self._reader(type_.values))
-            case Enum():
+            case AvroEnum():
                 return _read_enum(type_.symbols)
         shown = conversion(type_)
-        plain = _read_fixed(type_.size) if isinstance(type_, Fixed) else _READERS[type_.kind]
+        plain = _read_fixed(type_.size) if isinstance(type_, AvroFixed) else _READERS[type_.kind]
         if shown is not None:
-            return _read_shown(plain, shown.show)
-        return _read_shown(plain, _latin) if type_.kind in ("bytes", "fixed") else plain
+            return _read_converted(plain, shown.show)
+        return _read_converted(plain, _latin) if type_.kind in ("bytes", "fixed") else plain
 
-    def _union_reader(self, union: Union) -> Reader:
+    def _union_reader(self, union: AvroUnion) -> ValueReader:
         readers = [self._reader(branch) for branch in union.branches]
-        labels = [None if tells(union) or branch.kind == "null" else branch.label for branch in union.branches]
+        labels = [None if is_unambiguous(union) or branch.kind == "null" else branch.label for branch in union.branches]
 
         def read(data: bytes, position: int) -> tuple[Any, int]:
             index, position = _read_long(data, position)
@@ -128,38 +137,38 @@ class Codec:
 
     # Writing.
 
-    def _writer(self, type_: Type) -> Writer:
+    def _writer(self, type_: AvroType) -> ValueWriter:
         writer = self._writers.get(id(type_))
         if writer is None:
             self._writers[id(type_)] = lambda value, out: self._writers[id(type_)](value, out)
             writer = self._writers[id(type_)] = self._make_writer(type_)
         return writer
 
-    def _make_writer(self, type_: Type) -> Writer:
+    def _make_writer(self, type_: AvroType) -> ValueWriter:
         match type_:
-            case Record():
+            case AvroRecord():
                 return self._record_writer(type_)
-            case Union():
+            case AvroUnion():
                 return self._union_writer(type_)
-            case Array():
+            case AvroArray():
                 return _write_array(self._writer(type_.items))
-            case Map():
+            case AvroMap():
                 return _write_map(self._writer(type_.values))
-            case Enum():
+            case AvroEnum():
                 return _write_enum(type_)
-        plain = _write_fixed(type_) if isinstance(type_, Fixed) else _WRITERS[type_.kind]
+        plain = _write_fixed(type_) if isinstance(type_, AvroFixed) else _WRITERS[type_.kind]
         shown = conversion(type_)
         if shown is not None:
-            return _write_shown(plain, shown.store)
-        return _write_shown(plain, _from_latin) if type_.kind in ("bytes", "fixed") else plain
+            return _write_converted(plain, shown.store)
+        return _write_converted(plain, _from_latin) if type_.kind in ("bytes", "fixed") else plain
 
-    def _record_writer(self, record: Record) -> Writer:
+    def _record_writer(self, record: AvroRecord) -> ValueWriter:
         fields = [(field, self._writer(field.type)) for field in record.fields]
         names = {field.name for field in record.fields}
 
         def write(value: Any, out: bytearray) -> None:
             if not isinstance(value, dict):
-                raise Misfit(f"an object with the fields of {record.name.full}", value)
+                raise AvroValueMismatch(f"an object with the fields of {record.name.full}", value)
             for field, writer in fields:
                 try:
                     if field.name in value:
@@ -167,22 +176,22 @@ class Codec:
                     elif field.has_default:
                         out += default_bytes(field)
                     else:
-                        raise Misfit("a value (the field has no default)", None)
-                except Misfit as misfit:
+                        raise AvroValueMismatch("a value (the field has no default)", None)
+                except AvroValueMismatch as misfit:
                     misfit.path.append(f".{excerpt(field.name)}")
                     raise
             if len(value) > len(names) or not names.issuperset(value):
                 unknown = next(name for name in value if name not in names)
-                raise Misfit(f"only fields of {record.name.full}", unknown)
+                raise AvroValueMismatch(f"only fields of {record.name.full}", unknown)
 
         return write
 
-    def _union_writer(self, union: Union) -> Writer:
+    def _union_writer(self, union: AvroUnion) -> ValueWriter:
         writers = {branch.label: (index, self._writer(branch)) for index, branch in enumerate(union.branches)}
-        by_kind = {_shown_as(branch): branch.label for branch in union.branches} if tells(union) else {}
+        by_kind = {_json_kind(branch): branch.label for branch in union.branches} if is_unambiguous(union) else {}
         inner = next((branch for branch in union.branches if _JSON_KINDS[branch.kind] == "object"), None)
-        own_names = {field.name for field in inner.fields} if isinstance(inner, Record) else set()
-        takes_labels = not (isinstance(inner, Map) and by_kind)
+        own_names = {field.name for field in inner.fields} if isinstance(inner, AvroRecord) else set()
+        takes_labels = not (isinstance(inner, AvroMap) and by_kind)
 
         def branch_of(value: Any) -> tuple[str, Any]:
             if value is None and "null" in writers:
@@ -199,7 +208,7 @@ class Codec:
                 if label is not None:
                     return label, value
             wanted = by_kind or ("null" if label == "null" else f'{{"{label}": ...}}' for label in writers)
-            raise Misfit(excerpt(" or ".join(wanted), 300), value)
+            raise AvroValueMismatch(excerpt(" or ".join(wanted), 300), value)
 
         def write(value: Any, out: bytearray) -> None:
             label, value = branch_of(value)
@@ -210,12 +219,12 @@ class Codec:
         return write
 
 
-def tells(union: Union) -> bool:
+def is_unambiguous(union: AvroUnion) -> bool:
     """Whether the JSON type of a value identifies its branch."""
-    return len({_shown_as(branch) for branch in union.branches}) == len(union.branches)
+    return len({_json_kind(branch) for branch in union.branches}) == len(union.branches)
 
 
-def _shown_as(type_: Type) -> str:
+def _json_kind(type_: AvroType) -> str:
     """A date is a number in Avro and a text in JSON."""
     return "string" if conversion(type_) else _JSON_KINDS[type_.kind]
 
@@ -233,31 +242,31 @@ def _kind_of(value: Any) -> str:
     return "object"
 
 
-def default_bytes(field: Field) -> bytes:
+def default_bytes(field: AvroField) -> bytes:
     """A field's default, encoded. Defaults have a JSON of their own: no logical types, no names of branches."""
     out = bytearray()
     _write_default(field.type, field.default, out)
     return bytes(out)
 
 
-def _write_default(type_: Type, value: Any, out: bytearray) -> None:
+def _write_default(type_: AvroType, value: Any, out: bytearray) -> None:
     if not fits(type_, value):
-        raise Misfit("a value (the default of the field does not fit its type)", None)
+        raise AvroValueMismatch("a value (the default of the field does not fit its type)", None)
     match type_:
-        case Union():
+        case AvroUnion():
             index = next(index for index, branch in enumerate(type_.branches) if fits(branch, value))
             _write_long(index, out)
             _write_default(type_.branches[index], value, out)
-        case Record():
+        case AvroRecord():
             for field in type_.fields:
                 _write_default(field.type, value.get(field.name, field.default), out)
-        case Array():
+        case AvroArray():
             _write_array(lambda item, out: _write_default(type_.items, item, out))(value, out)
-        case Map():
+        case AvroMap():
             _write_map(lambda item, out: _write_default(type_.values, item, out))(value, out)
-        case Enum():
+        case AvroEnum():
             _write_enum(type_)(value, out)
-        case Fixed():
+        case AvroFixed():
             _write_fixed(type_)(_from_latin(value), out)
         case _:
             _WRITERS[type_.kind](_from_latin(value) if type_.kind == "bytes" else value, out)
@@ -292,14 +301,14 @@ def _read_long(data: bytes, position: int) -> tuple[int, int]:
 
 
 def _read_float(data: bytes, position: int) -> tuple[Any, int]:
-    return _carried(_FLOAT.unpack_from(data, position)[0]), position + 4
+    return _json_float(_FLOAT.unpack_from(data, position)[0]), position + 4
 
 
 def _read_double(data: bytes, position: int) -> tuple[Any, int]:
-    return _carried(_DOUBLE.unpack_from(data, position)[0]), position + 8
+    return _json_float(_DOUBLE.unpack_from(data, position)[0]), position + 8
 
 
-def _carried(number: float) -> float | str:
+def _json_float(number: float) -> float | str:
     if math.isfinite(number):
         return number
     return "NaN" if math.isnan(number) else "Infinity" if number > 0 else "-Infinity"
@@ -307,10 +316,10 @@ def _carried(number: float) -> float | str:
 
 def _read_bytes(data: bytes, position: int) -> tuple[bytes, int]:
     length, position = _read_long(data, position)
-    return _cut(data, position, length)
+    return _read_slice(data, position, length)
 
 
-def _cut(data: bytes, position: int, length: int) -> tuple[bytes, int]:
+def _read_slice(data: bytes, position: int, length: int) -> tuple[bytes, int]:
     end = position + length
     if length < 0 or end > len(data):
         raise SchemaError(
@@ -328,11 +337,11 @@ def _read_string(data: bytes, position: int) -> tuple[Any, int]:
         raise SchemaError("a string is not valid UTF-8") from None
 
 
-def _read_fixed(size: int) -> Reader:
-    return lambda data, position: _cut(data, position, size)
+def _read_fixed(size: int) -> ValueReader:
+    return lambda data, position: _read_slice(data, position, size)
 
 
-def _read_enum(symbols: list[str]) -> Reader:
+def _read_enum(symbols: list[str]) -> ValueReader:
     def read(data: bytes, position: int) -> tuple[Any, int]:
         index, position = _read_long(data, position)
         if not 0 <= index < len(symbols):
@@ -342,7 +351,7 @@ def _read_enum(symbols: list[str]) -> Reader:
     return read
 
 
-def _read_shown(plain: Reader, show: Callable[[Any], Any]) -> Reader:
+def _read_converted(plain: ValueReader, show: Callable[[Any], Any]) -> ValueReader:
     def read(data: bytes, position: int) -> tuple[Any, int]:
         value, position = plain(data, position)
         return show(value), position
@@ -364,7 +373,7 @@ def _from_latin(text: Any) -> bytes:
 # Containers.
 
 
-def _read_record(fields: list[tuple[str, Reader]]) -> Reader:
+def _read_record(fields: list[tuple[str, ValueReader]]) -> ValueReader:
     def read(data: bytes, position: int) -> tuple[Any, int]:
         record = {}
         for name, reader in fields:
@@ -385,7 +394,7 @@ def _read_count(data: bytes, position: int) -> tuple[int, int]:
     return count, position
 
 
-def _read_array(item: Reader) -> Reader:
+def _read_array(item: ValueReader) -> ValueReader:
     def read(data: bytes, position: int) -> tuple[Any, int]:
         items = []
         count, position = _read_count(data, position)
@@ -399,7 +408,7 @@ def _read_array(item: Reader) -> Reader:
     return read
 
 
-def _read_map(value: Reader) -> Reader:
+def _read_map(value: ValueReader) -> ValueReader:
     def read(data: bytes, position: int) -> tuple[Any, int]:
         items = {}
         count, position = _read_count(data, position)
@@ -423,37 +432,37 @@ def _write_long(number: int, out: bytearray) -> None:
 
 def _write_null(value: Any, _out: bytearray) -> None:
     if value is not None:
-        raise Misfit("null", value)
+        raise AvroValueMismatch("null", value)
 
 
 def _write_boolean(value: Any, out: bytearray) -> None:
     if not isinstance(value, bool):
-        raise Misfit("true or false", value)
+        raise AvroValueMismatch("true or false", value)
     out.append(value)
 
 
-def _write_integer(bits: int) -> Writer:
+def _write_integer(bits: int) -> ValueWriter:
     limit = 1 << (bits - 1)
 
     def write(value: Any, out: bytearray) -> None:
         if type(value) is float and value.is_integer():
             value = int(value)
         if type(value) is not int or not -limit <= value < limit:
-            raise Misfit(f"a whole number of {bits} bits", value)
+            raise AvroValueMismatch(f"a whole number of {bits} bits", value)
         _write_long(value, out)
 
     return write
 
 
-def _write_real(packer: struct.Struct) -> Writer:
+def _write_real(packer: struct.Struct) -> ValueWriter:
     def write(value: Any, out: bytearray) -> None:
         number = _NOT_IN_JSON.get(value, value) if isinstance(value, str) else value
         try:
             if isinstance(number, bool) or not isinstance(number, int | float):
-                raise Misfit("a number", value)
+                raise AvroValueMismatch("a number", value)
             out += packer.pack(number)
         except (OverflowError, struct.error):
-            raise Misfit(f"a number of {packer.size * 8} bits", value) from None
+            raise AvroValueMismatch(f"a number of {packer.size * 8} bits", value) from None
 
     return write
 
@@ -465,54 +474,54 @@ def _write_bytes(value: bytes, out: bytearray) -> None:
 
 def _write_string(value: Any, out: bytearray) -> None:
     if not isinstance(value, str):
-        raise Misfit("a string", value)
+        raise AvroValueMismatch("a string", value)
     try:
         _write_bytes(value.encode(), out)
     except UnicodeEncodeError:
-        raise Misfit("valid Unicode", value) from None
+        raise AvroValueMismatch("valid Unicode", value) from None
 
 
-def _write_fixed(fixed: Fixed) -> Writer:
+def _write_fixed(fixed: AvroFixed) -> ValueWriter:
     def write(value: bytes, out: bytearray) -> None:
         if len(value) != fixed.size:
-            raise Misfit(f"{fixed.size} bytes of {fixed.name.full}", value.decode("latin-1"))
+            raise AvroValueMismatch(f"{fixed.size} bytes of {fixed.name.full}", value.decode("latin-1"))
         out += value
 
     return write
 
 
-def _write_enum(enum: Enum) -> Writer:
+def _write_enum(enum: AvroEnum) -> ValueWriter:
     indexes = {symbol: index for index, symbol in enumerate(enum.symbols)}
 
     def write(value: Any, out: bytearray) -> None:
         if not isinstance(value, str) or value not in indexes:
-            raise Misfit(f"one of {excerpt(', '.join(enum.symbols), 200)}", value)
+            raise AvroValueMismatch(f"one of {excerpt(', '.join(enum.symbols), 200)}", value)
         _write_long(indexes[value], out)
 
     return write
 
 
-def _write_shown(plain: Writer, store: Callable[[Any], Any]) -> Writer:
+def _write_converted(plain: ValueWriter, store: Callable[[Any], Any]) -> ValueWriter:
     def write(value: Any, out: bytearray) -> None:
         try:
             stored = store(value)
         except ValueError as error:
-            raise Misfit(str(error), value) from None
+            raise AvroValueMismatch(str(error), value) from None
         plain(stored, out)
 
     return write
 
 
-def _write_array(item: Writer) -> Writer:
+def _write_array(item: ValueWriter) -> ValueWriter:
     def write(value: Any, out: bytearray) -> None:
         if not isinstance(value, list):
-            raise Misfit("a list", value)
+            raise AvroValueMismatch("a list", value)
         if value:
             _write_long(len(value), out)
         for index, each in enumerate(value):
             try:
                 item(each, out)
-            except Misfit as misfit:
+            except AvroValueMismatch as misfit:
                 misfit.path.append(f"[{index}]")
                 raise
         out.append(0)
@@ -520,17 +529,17 @@ def _write_array(item: Writer) -> Writer:
     return write
 
 
-def _write_map(item: Writer) -> Writer:
+def _write_map(item: ValueWriter) -> ValueWriter:
     def write(value: Any, out: bytearray) -> None:
         if not isinstance(value, dict):
-            raise Misfit("an object", value)
+            raise AvroValueMismatch("an object", value)
         if value:
             _write_long(len(value), out)
         for key, each in value.items():
             _write_string(key, out)
             try:
                 item(each, out)
-            except Misfit as misfit:
+            except AvroValueMismatch as misfit:
                 misfit.path.append(f".{excerpt(key)}")
                 raise
         out.append(0)
@@ -538,7 +547,7 @@ def _write_map(item: Writer) -> Writer:
     return write
 
 
-_READERS: Final[dict[str, Reader]] = {
+_READERS: Final[dict[str, ValueReader]] = {
     "null": _read_null,
     "boolean": _read_boolean,
     "int": _read_long,
@@ -548,7 +557,7 @@ _READERS: Final[dict[str, Reader]] = {
     "bytes": _read_bytes,
     "string": _read_string,
 }
-_WRITERS: Final[dict[str, Writer]] = {
+_WRITERS: Final[dict[str, ValueWriter]] = {
     "null": _write_null,
     "boolean": _write_boolean,
     "int": _write_integer(32),

@@ -7,10 +7,10 @@ from collections.abc import Sequence
 from typing import Any
 
 from moldau.registry.formats import exact_json, json_text
-from moldau.registry.formats.errors import SchemaError, bounded, excerpt
+from moldau.registry.formats.errors import SchemaError, excerpt, limit_recursion
 from moldau.registry.formats.json_schema.comparison import incompatibilities
-from moldau.registry.formats.json_schema.documents import Document
-from moldau.registry.formats.json_schema.validation import complaint
+from moldau.registry.formats.json_schema.documents import SchemaDocument
+from moldau.registry.formats.json_schema.validation import validation_error
 
 
 class JsonSchema:
@@ -18,9 +18,9 @@ class JsonSchema:
 
     kind = "JSON"
 
-    @bounded
+    @limit_recursion
     def __init__(self, text: str, references: Sequence[tuple[str, str]] = ()) -> None:
-        self.document = Document(json_text.read(text), references)
+        self.document = SchemaDocument(json_text.read(text), references)
         self.text = json_text.write(self.document.contents)
 
     @property
@@ -28,11 +28,11 @@ class JsonSchema:
         contents = self.document.contents
         return list(contents.get("properties", ())) if isinstance(contents, dict) else []
 
-    @bounded
+    @limit_recursion
     def normalized(self) -> str:
         return json_text.write(_sorted(self.document.contents))
 
-    @bounded
+    @limit_recursion
     def formatted(self, form: str) -> str:
         """ "resolved" puts the texts that are referred to into the schema, under the names that it uses for them."""
         contents, others = self.document.contents, self.document.others
@@ -48,24 +48,24 @@ class JsonSchema:
         }
         return json_text.write(contents | {key: own | added})
 
-    @bounded
+    @limit_recursion
     def incompatibilities(self, writer: JsonSchema, *, lenient: bool = False) -> list[str]:
         return incompatibilities(self.document.root, writer.document.root, lenient=lenient)
 
-    @bounded
+    @limit_recursion
     def decode(self, payload: bytes) -> Any:
         try:
             return json.loads(payload, parse_constant=str, parse_float=exact_json.number, object_pairs_hook=_object)
         except ValueError as error:
             raise SchemaError(f"the data is not valid JSON: {excerpt(str(error), 200)}") from None
 
-    @bounded
+    @limit_recursion
     def encode(self, value: Any) -> bytes:
         try:
-            data = exact_json.spaced(value).encode()
+            data = exact_json.dumps_spaced(value).encode()
         except (ValueError, TypeError) as error:
             raise SchemaError(f"not valid JSON: {excerpt(str(error), 200)}") from None
-        wrong = complaint(self.document, value, len(data))
+        wrong = validation_error(self.document, value, len(data))
         if wrong is not None:
             raise SchemaError(wrong)
         return data

@@ -15,9 +15,9 @@ from typing import Any, Final
 from moldau.registry.formats import limits
 from moldau.registry.formats.errors import SchemaError, excerpt
 from moldau.registry.formats.json_schema import facts, telling
-from moldau.registry.formats.json_schema.documents import REFERRING, Node
+from moldau.registry.formats.json_schema.documents import REF_KEYWORDS, SchemaNode
 from moldau.registry.formats.json_schema.patterns import compiled
-from moldau.registry.formats.json_schema.sameness import Sameness
+from moldau.registry.formats.json_schema.sameness import SchemaEquivalence
 
 # Keywords that are compared as a whole: they hold where the writer has the same.
 _OPAQUE: Final = {
@@ -26,28 +26,28 @@ _OPAQUE: Final = {
 }
 # Each entry of these is a separate constraint.
 _BY_NAME: Final = ("dependencies", "dependentRequired", "dependentSchemas")
-_CLOSE_IT: Final = '"additionalProperties": false'
+_CLOSED: Final = '"additionalProperties": false'
 
 
-def incompatibilities(reader: Node, writer: Node, *, lenient: bool = False) -> list[str]:
+def incompatibilities(reader: SchemaNode, writer: SchemaNode, *, lenient: bool = False) -> list[str]:
     """Why `reader` rejects values that `writer` allowed; empty if it accepts them all.
 
     `lenient`: producers write only properties that their schema names, and consumers skip those that theirs does not.
     """
-    return list(dict.fromkeys(_Comparison(lenient).check((writer,), reader, "#")))
+    return list(dict.fromkeys(_JsonSchemaComparison(lenient).check((writer,), reader, "#")))
 
 
-class _Comparison:
+class _JsonSchemaComparison:
     def __init__(self, lenient: bool) -> None:
         self.lenient = lenient
         self._found: dict[tuple[int, frozenset[int]], list[str]] = {}
         self._cost = 0
-        self._sameness = Sameness()
+        self._sameness = SchemaEquivalence()
         # Derived schemas, cached per purpose so that their identity is stable.
         self._made: dict[tuple[int, str], dict[str, Any]] = {}
-        self._marks: dict[int, tuple[telling.Marks, telling.Marks]] = {}
+        self._marks: dict[int, tuple[telling.Discriminators, telling.Discriminators]] = {}
 
-    def check(self, written: Iterable[Node], reader: Node, path: str) -> list[str]:
+    def check(self, written: Iterable[SchemaNode], reader: SchemaNode, path: str) -> list[str]:
         """The differences between what all of `written` allow and `reader`. A pair that is met again inside itself has
         none: they are found where it was met first."""
         written = list(written)
@@ -67,7 +67,7 @@ class _Comparison:
         self._found[key] = found = list(self._compare(leaves, reader, path))
         return found
 
-    def _compare(self, leaves: list[Node], reader: Node, path: str) -> Iterator[str]:
+    def _compare(self, leaves: list[SchemaNode], reader: SchemaNode, path: str) -> Iterator[str]:
         if leaves and not facts.types(leaves):
             return
         alternatives = list(self._alternatives(leaves))
@@ -80,11 +80,11 @@ class _Comparison:
             yield f"TYPE_NARROWED at {path}: this schema allows no value here, the data may have one"
             return
         for part in parts:
-            yield from _Demands(self, leaves, part, path).unmet()
+            yield from _ReaderConstraints(self, leaves, part, path).unmet()
 
-    def flat(self, nodes: Iterable[Node]) -> list[Node] | None:
+    def flat(self, nodes: Iterable[SchemaNode]) -> list[SchemaNode] | None:
         """The schemas that hold, with references followed and `allOf` taken apart; None where no value is allowed."""
-        found: dict[int, Node] = {}
+        found: dict[int, SchemaNode] = {}
         waiting, seen = list(nodes)[::-1], set()
         while waiting:
             node = waiting.pop()
@@ -93,18 +93,18 @@ class _Comparison:
             if node.schema is True or id(node.schema) in seen:
                 continue
             seen.add(id(node.schema))
-            refs = [node.schema[key] for key in REFERRING if isinstance(node.schema.get(key), str)]
+            refs = [node.schema[key] for key in REF_KEYWORDS if isinstance(node.schema.get(key), str)]
             waiting += [node.target(ref) for ref in refs]
             if refs and node.ref_hides_siblings:
                 continue
             waiting += [node.at(schema) for schema in node.schema.get("allOf", ())]
             if refs or "allOf" in node.schema:
-                node = self._without(node, (*REFERRING, "allOf"))
+                node = self._without(node, (*REF_KEYWORDS, "allOf"))
             if node.schema.keys() != {facts.APPLIED}:
                 found[id(node.schema)] = node
         return list(found.values())
 
-    def _alternatives(self, leaves: list[Node]) -> Iterator[list[Node]]:
+    def _alternatives(self, leaves: list[SchemaNode]) -> Iterator[list[SchemaNode]]:
         """Expand the first anyOf, oneOf or if among the leaves: one set of schemas per branch."""
         for index, leaf in enumerate(leaves):
             others = leaves[:index] + leaves[index + 1 :]
@@ -119,7 +119,7 @@ class _Comparison:
                 yield [*others, rest, leaf.at(leaf.schema.get("else", True))]
                 return
 
-    def _without(self, node: Node, keys: tuple[str, ...]) -> Node:
+    def _without(self, node: SchemaNode, keys: tuple[str, ...]) -> SchemaNode:
         purpose = keys[-1]
         made = self._made.get((id(node.schema), purpose))
         if made is None:
@@ -129,24 +129,24 @@ class _Comparison:
             self._made[id(made), "kept"] = node.schema
         return node.at(made)
 
-    def discriminators_of(self, branch: Node) -> tuple[telling.Marks, telling.Marks]:
+    def discriminators_of(self, branch: SchemaNode) -> tuple[telling.Discriminators, telling.Discriminators]:
         """The discriminators of a branch, as a writer and as a reader."""
         if id(branch.schema) not in self._marks:
             leaves = self.flat([branch]) or []
-            self._marks[id(branch.schema)] = telling.written(leaves), telling.read(leaves)
+            self._marks[id(branch.schema)] = telling.of_writer(leaves), telling.of_reader(leaves)
         return self._marks[id(branch.schema)]
 
-    def of_type(self, node: Node, name: str) -> Node:
+    def of_type(self, node: SchemaNode, name: str) -> SchemaNode:
         """A schema that allows one type, for telling alternatives apart."""
         return node.at(self._made.setdefault((0, name), _only(name)))
 
-    def any_of(self, node: Node, schemas: Sequence[Any], purpose: str) -> Node:
+    def any_of(self, node: SchemaNode, schemas: Sequence[Any], purpose: str) -> SchemaNode:
         return node.at(self._made.setdefault((id(node.schema), purpose), {"anyOf": list(schemas)}))
 
-    def same_entries(self, leaves: list[Node], part: Node, key: str) -> bool:
+    def same_entries(self, leaves: list[SchemaNode], part: SchemaNode, key: str) -> bool:
         """Whether the writer has each entry of a keyword whose value is an object, or demands more names by it."""
 
-        def has(leaf: Node, name: str) -> bool:
+        def has(leaf: SchemaNode, name: str) -> bool:
             theirs, ours = leaf.schema.get(key, {}), part.schema[key][name]
             if name not in theirs:
                 return False
@@ -156,7 +156,7 @@ class _Comparison:
 
         return all(any(has(leaf, name) for leaf in leaves) for name in part.schema[key])
 
-    def same_keyword(self, leaves: list[Node], part: Node, key: str) -> bool:
+    def same_keyword(self, leaves: list[SchemaNode], part: SchemaNode, key: str) -> bool:
         return any(key in leaf.schema and self._sameness.same_keyword(leaf, part, key) for leaf in leaves)
 
 
@@ -164,10 +164,12 @@ def _only(name: str) -> dict[str, Any]:
     return {"type": "number", "not": {"type": "integer"}} if name == "fraction" else {"type": name}
 
 
-class _Demands:
+class _ReaderConstraints:
     """Checks the constraints of one reader schema against the writer's set of schemas."""
 
-    def __init__(self, comparison: _Comparison, leaves: list[Node], part: Node, path: str) -> None:
+    def __init__(
+        self, comparison: _JsonSchemaComparison, leaves: list[SchemaNode], part: SchemaNode, path: str
+    ) -> None:
         self._comparison = comparison
         self._leaves = leaves
         self._part = part
@@ -183,7 +185,7 @@ class _Demands:
             shown = allowed if isinstance(allowed, str) else ", ".join(allowed)
             yield self._difference(
                 "TYPE_NARROWED" if self._types - refused else "TYPE_CHANGED",
-                f"the data may have {_and(refused)}, this schema takes {shown} only",
+                f"the data may have {_type_names(refused)}, this schema takes {shown} only",
             )
             if refused == self._types:
                 return
@@ -268,19 +270,19 @@ class _Demands:
             if name == "object":
                 known += [len(set(leaf.schema.get("required") or ())) for leaf in self._leaves]
             if wanted and max(known, default=0) < wanted:
-                yield self._difference(f"{_shouted(least)}_INCREASED", f"the data may have less than {wanted}")
+                yield self._difference(f"{_upper_snake(least)}_INCREASED", f"the data may have less than {wanted}")
             wanted = self._schema.get(most)
             known = [leaf.schema[most] for leaf in self._leaves if most in leaf.schema] + (
                 [max(sizes)] if sizes else []
             )
             if wanted is not None and (not known or min(known) > wanted):
-                yield self._difference(f"{_shouted(most)}_DECREASED", f"the data may have more than {wanted}")
+                yield self._difference(f"{_upper_snake(most)}_DECREASED", f"the data may have more than {wanted}")
 
     def _opaque(self) -> Iterator[str]:
         for key in (key for name, keys in _OPAQUE.items() if name in self._types for key in keys):
             if key in self._schema and self._schema[key] not in (True, {}) and not self._has_same(key):
                 yield self._difference(
-                    f"{_shouted(key)}_CHANGED",
+                    f"{_upper_snake(key)}_CHANGED",
                     f'"{key}" is new or was changed, and the data was written without that',
                 )
 
@@ -328,9 +330,9 @@ class _Demands:
                 inner = self._part.at(self._schema.get(key, True))
                 yield from self._comparison.check(self._leaves, inner, f"{self._path}/{key}")
 
-    def _choice(self, key: str, leaves: list[Node], types: frozenset[str]) -> Iterator[str]:
+    def _choice(self, key: str, leaves: list[SchemaNode], types: frozenset[str]) -> Iterator[str]:
         branches = [self._part.at(branch) for branch in self._schema[key]]
-        data = telling.written(leaves)
+        data = telling.of_writer(leaves)
         near = [not telling.differ(data, self._comparison.discriminators_of(branch)[1]) for branch in branches]
         reasons = [
             self._comparison.check(leaves, branch, f"{self._path}/{key}/{index}")
@@ -345,7 +347,7 @@ class _Demands:
                 yield from self._choice(key, [*leaves, self._comparison.of_type(self._part, name)], frozenset((name,)))
         elif not fitting:
             nearest = min((each for each, is_near in zip(reasons, near, strict=True) if is_near == any(near)), key=len)
-            kinds = _and(types)
+            kinds = _type_names(types)
             yield self._difference(
                 "SUM_TYPE_NARROWED", f"no branch of {key} takes all {kinds} of the data; nearest: {nearest[0]}"
             )
@@ -354,7 +356,7 @@ class _Demands:
                 "SUM_TYPE_CHANGED", "the data fits more than one branch of oneOf, which allows exactly one; use anyOf"
             )
 
-    def _is_covered(self, branches: list[Node], fitting: int, types: frozenset[str]) -> bool:
+    def _is_covered(self, branches: list[SchemaNode], fitting: int, types: frozenset[str]) -> bool:
         """Whether the branch that fits takes all that another one takes of a type: such data fits both."""
         return any(
             index != fitting
@@ -369,7 +371,7 @@ class _Demands:
             for index, branch in enumerate(branches)
         )
 
-    def _parts(self, branch: Node, types: frozenset[str]) -> Iterator[tuple[Node, ...]]:
+    def _parts(self, branch: SchemaNode, types: frozenset[str]) -> Iterator[tuple[SchemaNode, ...]]:
         """All that a branch takes, then by the types that matter; where it has alternatives, one might have none."""
         yield (branch,)
         leaves = self._comparison.flat([branch]) or []
@@ -420,7 +422,7 @@ class _Demands:
                 yield (
                     f"PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL at {path}: the other schema does not name {shown}, but "
                     f"allows any property, so the data may have {shown} with another type; properties can be added "
-                    f"where the other schema has {_CLOSE_IT} (leaving it out means true)"
+                    f"where the other schema has {_CLOSED} (leaving it out means true)"
                 )
             else:
                 yield (
@@ -431,7 +433,7 @@ class _Demands:
             if facts.additional(self._schema) is False:
                 yield (
                     f"PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL at {path}: the data may have {shown}, and this schema "
-                    f"has {_CLOSE_IT}; keep the property, or allow additional ones"
+                    f"has {_CLOSED}; keep the property, or allow additional ones"
                 )
             else:
                 yield (
@@ -454,13 +456,13 @@ class _Demands:
         if reasons and reader is False:
             yield self._difference(
                 "ADDITIONAL_PROPERTIES_REMOVED",
-                f"the data may have properties that no schema names, and this schema has {_CLOSE_IT}; "
+                f"the data may have properties that no schema names, and this schema has {_CLOSED}; "
                 "leave it out here (an open schema cannot be closed later)",
             )
         elif reasons:
             yield self._difference("ADDITIONAL_PROPERTIES_NARROWED", reasons[0])
 
-    def _covering(self, leaf: Node, source: str | None, ours: dict[str, Any]) -> Node:
+    def _covering(self, leaf: SchemaNode, source: str | None, ours: dict[str, Any]) -> SchemaNode:
         """What the writer says of names that match a pattern of the reader; for None, of names that match none."""
         patterns = leaf.schema.get("patternProperties", {})
         if source in patterns:
@@ -487,7 +489,7 @@ class _Demands:
                 )
 
 
-def _contains_range(node: Node) -> tuple[float, float]:
+def _contains_range(node: SchemaNode) -> tuple[float, float]:
     if node.ref_hides_siblings:  # older drafts have no such bounds
         return 1, math.inf
     return node.schema.get("minContains", 1), node.schema.get("maxContains", math.inf)
@@ -497,10 +499,10 @@ def _is_type(schema: Any) -> bool:
     return isinstance(schema, dict) and schema.keys() == {"type"}
 
 
-def _shouted(key: str) -> str:
+def _upper_snake(key: str) -> str:
     return "".join(f"_{letter}" if letter.isupper() else letter for letter in key).upper()
 
 
-def _and(types: Iterable[str]) -> str:
+def _type_names(types: Iterable[str]) -> str:
     names = sorted("number" if name == "fraction" else name for name in types)
     return " or ".join(name for name in dict.fromkeys(names) if not (name == "integer" and "number" in names))

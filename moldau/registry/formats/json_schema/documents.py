@@ -21,11 +21,11 @@ from moldau.registry.formats import json_text
 from moldau.registry.formats.errors import SchemaError, excerpt
 from moldau.registry.formats.json_schema import shape
 
-REFERRING: Final = ("$ref", "$dynamicRef", "$recursiveRef")
+REF_KEYWORDS: Final = ("$ref", "$dynamicRef", "$recursiveRef")
 _NEWER: Final = ("2019-09", "2020-12")
 
 
-class Node(NamedTuple):
+class SchemaNode(NamedTuple):
     """A schema inside a document, and from where its references are looked up.
 
     `ref_hides_siblings`: up to draft 7, the keywords next to a `$ref` are ignored.
@@ -35,15 +35,15 @@ class Node(NamedTuple):
     resolver: Any
     ref_hides_siblings: bool
 
-    def at(self, schema: Any) -> Node:
+    def at(self, schema: Any) -> SchemaNode:
         return self._replace(schema=schema)
 
-    def target(self, ref: str) -> Node:
+    def target(self, ref: str) -> SchemaNode:
         found = self.resolver.lookup(ref)
         return self._replace(schema=found.contents, resolver=found.resolver)
 
 
-class Document:
+class SchemaDocument:
     """A checked schema with the texts it refers to."""
 
     def __init__(self, contents: Any, references: Sequence[tuple[str, str]] = ()) -> None:
@@ -60,7 +60,7 @@ class Document:
         registry: Registry[Any] = Registry(retrieve=partial(_named, self.others, self._resource)).combine(DRAFTS)  # type: ignore[call-arg]
         resources = [(urljoin(base, name), self._resource(other)) for name, other in self.others.items()]
         self.registry = registry.with_resources([*resources, (base, root)])
-        self.root = Node(contents, self.registry.resolver(base), not self.is_new)
+        self.root = SchemaNode(contents, self.registry.resolver(base), not self.is_new)
         self._check_references(root)
 
     @property
@@ -78,7 +78,7 @@ class Document:
         while waiting:
             resource, resolver = waiting.pop()
             if isinstance(resource.contents, dict):
-                for key in REFERRING:
+                for key in REF_KEYWORDS:
                     ref = resource.contents.get(key)
                     if isinstance(ref, str):
                         _check_reference(resolver.lookup, ref)

@@ -9,7 +9,7 @@ import json
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
-from moldau.registry.formats.json_schema.documents import Node
+from moldau.registry.formats.json_schema.documents import SchemaNode
 from moldau.registry.formats.json_schema.patterns import compiled
 
 # "fraction": a number that is not an integer.
@@ -73,7 +73,7 @@ def listed(schema: dict[str, Any]) -> list[Any] | None:
     return values if isinstance(values, list) else None
 
 
-def values(nodes: Iterable[Node]) -> list[Any] | None:
+def values(nodes: Iterable[SchemaNode]) -> list[Any] | None:
     """All possible values, if "const" or "enum" lists them."""
     found: dict[str, Any] | None = None
     for node in nodes:
@@ -87,7 +87,7 @@ def values(nodes: Iterable[Node]) -> list[Any] | None:
     return [value for value in found.values() if type_of(value) in allowed]
 
 
-def types(nodes: Sequence[Node]) -> frozenset[str]:
+def types(nodes: Sequence[SchemaNode]) -> frozenset[str]:
     finite = values(nodes)
     if finite is not None:
         return frozenset(map(type_of, finite))
@@ -127,7 +127,7 @@ def items(schema: dict[str, Any]) -> tuple[list[Any], Any]:
     return [], every
 
 
-def item(nodes: Iterable[Node], index: int | None) -> list[Node]:
+def item(nodes: Iterable[SchemaNode], index: int | None) -> list[SchemaNode]:
     """What holds for one item; for None, for all after the described ones."""
     found = []
     for node in nodes:
@@ -168,7 +168,7 @@ def matching(schema: dict[str, Any], name: str) -> tuple[list[Any], bool]:
     return found, unsure
 
 
-def written_member(nodes: Iterable[Node], name: str) -> list[Node]:
+def written_member(nodes: Iterable[SchemaNode], name: str) -> list[SchemaNode]:
     """What is sure to hold for a property in data that these schemas describe."""
     found = []
     for node in nodes:
@@ -181,7 +181,7 @@ def written_member(nodes: Iterable[Node], name: str) -> list[Node]:
     return found
 
 
-def read_member(node: Node, name: str) -> list[Node]:
+def read_member(node: SchemaNode, name: str) -> list[SchemaNode]:
     """All schemas of a reader that may apply to a property."""
     inner, unsure = matching(node.schema, name)
     if unsure:

@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 from moldau.registry.formats import limits
 from moldau.registry.formats.errors import SchemaError, excerpt
 
-Test = Callable[[str], bool]
+CharTest = Callable[[str], bool]
 
 _MAX_SIZE: Final = 20_000
 _MAX_NESTING: Final = 100
@@ -26,7 +26,7 @@ _DIGITS: Final = frozenset("0123456789")
 _WORD: Final = _DIGITS | frozenset("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ_")
 
 
-class Step(NamedTuple):
+class NfaStep(NamedTuple):
     """One NFA instruction.
 
     "take" consumes a character that passes `test` and goes to `to[0]`; "fork" goes to all of `to`; "begin", "end",
@@ -35,18 +35,18 @@ class Step(NamedTuple):
 
     kind: str
     to: tuple[int, ...] = ()
-    test: Test | None = None
-    inner: Pattern | None = None
+    test: CharTest | None = None
+    inner: SchemaPattern | None = None
 
 
-class Unknown(Exception):
+class UnsupportedPattern(Exception):
     """The pattern is invalid, too large, or uses unsupported syntax."""
 
 
-class Pattern:
+class SchemaPattern:
     """A pattern that can be searched for."""
 
-    def __init__(self, steps: list[Step], source: str) -> None:
+    def __init__(self, steps: list[NfaStep], source: str) -> None:
         self._steps = steps
         self._source = source
 
@@ -93,7 +93,7 @@ class Pattern:
                 stack += fresh
         return waiting, False
 
-    def _holds(self, step: Step, text: str, position: int, cost: list[int]) -> bool:
+    def _holds(self, step: NfaStep, text: str, position: int, cost: list[int]) -> bool:
         match step.kind:
             case "begin":
                 return position == 0
@@ -108,29 +108,29 @@ class Pattern:
 
 
 @lru_cache(maxsize=1000)
-def compiled(source: str) -> Pattern | None:
+def compiled(source: str) -> SchemaPattern | None:
     """The compiled pattern; None if its syntax is not supported."""
     try:
-        return _Compiler(source).pattern()
-    except (Unknown, ValueError, IndexError):
+        return _PatternCompiler(source).pattern()
+    except (UnsupportedPattern, ValueError, IndexError):
         return None
 
 
-class _Compiler:
+class _PatternCompiler:
     """Emits steps while it parses. Fragments are built from the front; each ends where the next begins."""
 
     def __init__(self, source: str) -> None:
         self._source = source
         self._position = 0
         self._depth = 0
-        self._steps: list[Step] = []
+        self._steps: list[NfaStep] = []
 
-    def pattern(self) -> Pattern:
+    def pattern(self) -> SchemaPattern:
         self._alternatives()
         if self._position < len(self._source):
-            raise Unknown
-        self._add(Step("match"))
-        return Pattern(self._steps, self._source)
+            raise UnsupportedPattern
+        self._add(NfaStep("match"))
+        return SchemaPattern(self._steps, self._source)
 
     def _peek(self) -> str:
         return self._source[self._position : self._position + 1]
@@ -145,27 +145,27 @@ class _Compiler:
         self._position += 1
         return self._source[self._position - 1]
 
-    def _add(self, step: Step) -> int:
+    def _add(self, step: NfaStep) -> int:
         if len(self._steps) >= _MAX_SIZE:
-            raise Unknown
+            raise UnsupportedPattern
         self._steps.append(step)
         return len(self._steps) - 1
 
     def _alternatives(self) -> None:
         self._depth += 1
         if self._depth > _MAX_NESTING:
-            raise Unknown
+            raise UnsupportedPattern
         jumps = []
         while True:
-            fork = self._add(Step("fork"))
+            fork = self._add(NfaStep("fork"))
             self._sequence()
             if not self._take("|"):
-                self._steps[fork] = Step("fork", (fork + 1,))
+                self._steps[fork] = NfaStep("fork", (fork + 1,))
                 break
-            jumps.append(self._add(Step("fork")))
-            self._steps[fork] = Step("fork", (fork + 1, len(self._steps)))
+            jumps.append(self._add(NfaStep("fork")))
+            self._steps[fork] = NfaStep("fork", (fork + 1, len(self._steps)))
         for jump in jumps:
-            self._steps[jump] = Step("fork", (len(self._steps),))
+            self._steps[jump] = NfaStep("fork", (len(self._steps),))
         self._depth -= 1
 
     def _sequence(self) -> None:
@@ -181,40 +181,40 @@ class _Compiler:
             case "(":
                 self._group()
             case "[":
-                self._add(Step("take", (after,), self._class()))
+                self._add(NfaStep("take", (after,), self._class()))
             case "^":
-                self._add(Step("begin", (after,)))
+                self._add(NfaStep("begin", (after,)))
             case "$":
-                self._add(Step("end", (after,)))
+                self._add(NfaStep("end", (after,)))
             case ".":
-                self._add(Step("take", (after,), lambda character: character not in "\n\r\u2028\u2029"))
+                self._add(NfaStep("take", (after,), lambda character: character not in "\n\r\u2028\u2029"))
             case "\\" if self._peek() in ("b", "B"):
-                self._add(Step("edge" if self._next() == "b" else "inside", (after,)))
+                self._add(NfaStep("edge" if self._next() == "b" else "inside", (after,)))
             case "\\":
-                self._add(Step("take", (after,), self._escape()))
+                self._add(NfaStep("take", (after,), self._escape()))
             case "*" | "+" | "?":
-                raise Unknown
+                raise UnsupportedPattern
             case _:
-                self._add(Step("take", (after,), character.__eq__))
+                self._add(NfaStep("take", (after,), character.__eq__))
 
     def _group(self) -> None:
         if self._take("?=") or self._take("?!"):
             kind = "ahead" if self._source[self._position - 1] == "=" else "not ahead"
             outer, self._steps = self._steps, []
             self._alternatives()
-            self._add(Step("match"))
-            inner, self._steps = Pattern(self._steps, self._source), outer
-            self._add(Step(kind, (len(self._steps) + 1,), inner=inner))
+            self._add(NfaStep("match"))
+            inner, self._steps = SchemaPattern(self._steps, self._source), outer
+            self._add(NfaStep(kind, (len(self._steps) + 1,), inner=inner))
         else:
             if self._take("?<"):
                 if self._peek() in ("=", "!"):
-                    raise Unknown
+                    raise UnsupportedPattern
                 self._position = self._source.index(">", self._position) + 1
             elif self._take("?") and not self._take(":"):
-                raise Unknown
+                raise UnsupportedPattern
             self._alternatives()
         if not self._take(")"):
-            raise Unknown
+            raise UnsupportedPattern
 
     def _repeat(self, start: int) -> None:
         least, most = self._counts()
@@ -222,25 +222,25 @@ class _Compiler:
             return
         self._take("?")  # Lazy or not: whether there is a match stays the same.
         if self._peek() in ("*", "+", "?") and self._peek():
-            raise Unknown
+            raise UnsupportedPattern
         body = self._steps[start:]
         del self._steps[start:]
         for _ in range(least):
             self._copy(body, start)
         if most is None:
-            fork = self._add(Step("fork"))
+            fork = self._add(NfaStep("fork"))
             self._copy(body, start)
-            self._add(Step("fork", (fork,)))
-            self._steps[fork] = Step("fork", (fork + 1, len(self._steps)))
+            self._add(NfaStep("fork", (fork,)))
+            self._steps[fork] = NfaStep("fork", (fork + 1, len(self._steps)))
             return
         forks = []
         for _ in range(most - least):
-            forks.append(self._add(Step("fork")))
+            forks.append(self._add(NfaStep("fork")))
             self._copy(body, start)
         for fork in forks:
-            self._steps[fork] = Step("fork", (fork + 1, len(self._steps)))
+            self._steps[fork] = NfaStep("fork", (fork + 1, len(self._steps)))
 
-    def _copy(self, body: list[Step], start: int) -> None:
+    def _copy(self, body: list[NfaStep], start: int) -> None:
         moved = len(self._steps) - start
         for step in body:
             self._add(step._replace(to=tuple(target + moved for target in step.to)))
@@ -260,10 +260,10 @@ class _Compiler:
             return 1, 1
         self._position = end + 1
         if int(least) > _MAX_SIZE or int(most or 0) > _MAX_SIZE:
-            raise Unknown
+            raise UnsupportedPattern
         return int(least), int(most) if most else None if comma else int(least)
 
-    def _escape(self) -> Test:
+    def _escape(self) -> CharTest:
         """What follows a backslash, inside or outside of brackets."""
         character = self._next()
         match character:
@@ -284,18 +284,18 @@ class _Compiler:
             case _ if character in _SPECIAL:
                 return _SPECIAL[character].__eq__
             case _ if character.isalnum():
-                raise Unknown
+                raise UnsupportedPattern
         return character.__eq__
 
-    def _category(self, letter: str) -> Test:
+    def _category(self, letter: str) -> CharTest:
         if not self._take("{"):
-            raise Unknown
+            raise UnsupportedPattern
         end = self._source.index("}", self._position)
         name = self._source[self._position : end].rpartition("=")[2]
         self._position = end + 1
         if not 1 <= len(name) <= 2 or not name[0].isupper():
-            raise Unknown
-        found: Test = lambda character: unicodedata.category(character).startswith(name)  # noqa: E731
+            raise UnsupportedPattern
+        found: CharTest = lambda character: unicodedata.category(character).startswith(name)  # noqa: E731
         return found if letter == "p" else _inverted(found)
 
     def _code(self, letter: str) -> str:
@@ -309,9 +309,9 @@ class _Compiler:
         self._position = end + (self._source[end : end + 1] == "}" and letter == "u")
         return chr(int(digits, 16))
 
-    def _class(self) -> Test:
+    def _class(self) -> CharTest:
         inverted = self._take("^")
-        tests: list[Test] = []
+        tests: list[CharTest] = []
         singles: set[str] = set()
         while not self._take("]"):
             low = self._member(tests)
@@ -321,15 +321,15 @@ class _Compiler:
                 self._next()
                 high = self._member(tests)
                 if high is None or high < low:
-                    raise Unknown
+                    raise UnsupportedPattern
                 tests.append(_between(low, high))
             else:
                 singles.add(low)
         tests.append(singles.__contains__)
-        found: Test = lambda character: any(test(character) for test in tests)  # noqa: E731
+        found: CharTest = lambda character: any(test(character) for test in tests)  # noqa: E731
         return _inverted(found) if inverted else found
 
-    def _member(self, tests: list[Test]) -> str | None:
+    def _member(self, tests: list[CharTest]) -> str | None:
         """One character of a class; None where it was a set of them, which went into `tests`."""
         character = self._next()
         if character != "\\":
@@ -348,9 +348,9 @@ def _is_space(character: str) -> bool:
     return character.isspace() or character == "\ufeff"
 
 
-def _inverted(test: Test) -> Test:
+def _inverted(test: CharTest) -> CharTest:
     return lambda character: not test(character)
 
 
-def _between(low: str, high: str) -> Test:
+def _between(low: str, high: str) -> CharTest:
     return lambda character: low <= character <= high

@@ -31,12 +31,12 @@ def check(schema: Any) -> None:
         if isinstance(part, bool):
             continue
         if not isinstance(part, dict):
-            raise _wrong(path, "a schema (an object, true or false)", part)
+            raise _invalid(path, "a schema (an object, true or false)", part)
         for key, value in part.items():
             waiting += _inner(key, value, f"{path}/{excerpt(key)}")
 
 
-def _wrong(path: str, wanted: str, value: Any) -> SchemaError:
+def _invalid(path: str, wanted: str, value: Any) -> SchemaError:
     return SchemaError(f"invalid JSON Schema: {excerpt(path, 300)} must be {wanted}, not {excerpt(value)}")
 
 
@@ -44,19 +44,19 @@ def _inner(key: str, value: Any, path: str) -> Iterator[Part]:
     """Check one keyword; the schemas inside it."""
     if key in _SCHEMAS or (key == "items" and isinstance(value, list)):
         if not isinstance(value, list) or (not value and key != "items"):
-            raise _wrong(path, "a list of schemas", value)
+            raise _invalid(path, "a list of schemas", value)
         yield from ((inner, f"{path}/{index}") for index, inner in enumerate(value))
     elif key in _SCHEMA:
         yield value, path
     elif key in _SCHEMAS_BY_NAME or key in ("dependencies", "dependentRequired"):
         if not isinstance(value, dict):
-            raise _wrong(path, "an object", value)
+            raise _invalid(path, "an object", value)
         for name, inner in value.items():
             place = f"{path}/{excerpt(name)}"
             if key in _SCHEMAS_BY_NAME or (key == "dependencies" and not isinstance(inner, list)):
                 yield inner, place
             elif not _is_strings(inner):
-                raise _wrong(place, "a list of names", inner)
+                raise _invalid(place, "a list of names", inner)
     else:
         _check_value(key, value, path)
 
@@ -65,29 +65,29 @@ def _check_value(key: str, value: Any, path: str) -> None:
     number = isinstance(value, int | float) and not isinstance(value, bool)
     if key in _SIZES:
         if not number or value < 0 or value != int(value):
-            raise _wrong(path, "a whole number from 0", value)
+            raise _invalid(path, "a whole number from 0", value)
     elif key in _STRINGS:
         if not isinstance(value, str):
-            raise _wrong(path, "a string", value)
+            raise _invalid(path, "a string", value)
     elif key in ("minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum"):
         # Draft 4 says with a boolean whether the bound itself is excluded.
         if not number and not (isinstance(value, bool) and key.startswith("exclusive")):
-            raise _wrong(path, "a number", value)
+            raise _invalid(path, "a number", value)
     elif key == "multipleOf":
         if not number or value <= 0:
-            raise _wrong(path, "a number above 0", value)
+            raise _invalid(path, "a number above 0", value)
     elif key == "type":
         names = value if isinstance(value, list) else [value]
         if not names or not _is_strings(names) or not set(names).issubset(TYPES):
-            raise _wrong(path, f"one or some of {', '.join(TYPES)}", value)
+            raise _invalid(path, f"one or some of {', '.join(TYPES)}", value)
     elif key == "required":
         if not _is_strings(value):
-            raise _wrong(path, "a list of names, beside the properties", value)
+            raise _invalid(path, "a list of names, beside the properties", value)
     elif key == "enum":
         if not isinstance(value, list):
-            raise _wrong(path, "a list of values", value)
+            raise _invalid(path, "a list of values", value)
     elif key == "uniqueItems" and not isinstance(value, bool):
-        raise _wrong(path, "true or false", value)
+        raise _invalid(path, "true or false", value)
 
 
 def _is_strings(value: Any) -> bool:

@@ -17,7 +17,7 @@ from jsonschema import exceptions, validators
 from moldau.registry.formats import limits
 from moldau.registry.formats.errors import SchemaError, excerpt
 from moldau.registry.formats.json_schema import facts
-from moldau.registry.formats.json_schema.documents import REFERRING, Document
+from moldau.registry.formats.json_schema.documents import REF_KEYWORDS, SchemaDocument
 from moldau.registry.formats.json_schema.patterns import compiled
 
 Keyword = Callable[[Any, Any, Any, Any], Iterator[exceptions.ValidationError] | None]
@@ -26,7 +26,7 @@ _MAX_ERRORS: Final = 50
 _lookups: ContextVar[list[int]] = ContextVar("lookups")
 
 
-def complaint(document: Document, value: Any, length: int) -> str | None:
+def validation_error(document: SchemaDocument, value: Any, length: int) -> str | None:
     """What is wrong with a value that has `length` characters, with its place; None where the schema allows it."""
     validator = _bounded(document.validator_class)(document.contents, registry=document.registry)
     token = _lookups.set([limits.MAX_LOOKUPS + 10 * length])
@@ -51,7 +51,7 @@ def _bounded(validator_class: Any) -> Any:
         "additionalProperties": _additional_properties,
         "uniqueItems": _unique_items,
     }
-    replaced |= {key: _counted(known[key]) for key in REFERRING if key in known}
+    replaced |= {key: _counted(known[key]) for key in REF_KEYWORDS if key in known}
     if "unevaluatedProperties" in known:
         replaced["unevaluatedProperties"] = _unevaluated(known["unevaluatedProperties"])
     return validators.extend(validator_class, replaced)

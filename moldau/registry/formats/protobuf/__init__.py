@@ -12,9 +12,9 @@ from google.protobuf import descriptor_pb2 as pb
 from google.protobuf.message import DecodeError
 
 from moldau.registry.formats import limits
-from moldau.registry.formats.errors import SchemaError, bounded
+from moldau.registry.formats.errors import SchemaError, limit_recursion
 from moldau.registry.formats.protobuf import comparison, source, text, values
-from moldau.registry.formats.protobuf.linking import NAME, Linked
+from moldau.registry.formats.protobuf.linking import NAME, LinkedFile
 
 _BASE64: Final = re.compile(r"[A-Za-z0-9+/\s]+={0,2}\s*")
 
@@ -24,35 +24,35 @@ class ProtobufSchema:
 
     kind = "PROTOBUF"
 
-    @bounded
+    @limit_recursion
     def __init__(self, text_: str, references: Sequence[tuple[str, str]] = ()) -> None:
         self._written = _read(text_, NAME)
-        self.linked = Linked(self._written, [(name, _referred(name, referred)) for name, referred in references])
-        self.text = text.written(self._written)
+        self.linked = LinkedFile(self._written, [(name, _referred(name, referred)) for name, referred in references])
+        self.text = text.print_file(self._written)
 
     @property
     def fields(self) -> list[str]:
         return [field.name for message in self.linked.file.message_type[:1] for field in message.field]
 
-    @bounded
+    @limit_recursion
     def normalized(self) -> str:
-        return text.written(self.linked.file, sort=True)
+        return text.print_file(self.linked.file, sort=True)
 
-    @bounded
+    @limit_recursion
     def formatted(self, form: str) -> str:
         if form == "serialized":
             return base64.b64encode(self.linked.file.SerializeToString()).decode()
-        return text.written(self._written, extensions=False) if form == "ignore_extensions" else self.text
+        return text.print_file(self._written, extensions=False) if form == "ignore_extensions" else self.text
 
-    @bounded
+    @limit_recursion
     def incompatibilities(self, writer: ProtobufSchema, *, lenient: bool = False) -> list[str]:  # noqa: ARG002
         return comparison.incompatibilities(self.linked, writer.linked)
 
-    @bounded
+    @limit_recursion
     def decode(self, payload: bytes) -> Any:
         return values.decode(self.linked, payload)
 
-    @bounded
+    @limit_recursion
     def encode(self, value: Any) -> bytes:
         return values.encode(self.linked, value)
 

@@ -13,26 +13,26 @@ from google.protobuf import descriptor_pb2 as pb
 
 from moldau.registry.formats import limits
 from moldau.registry.formats.errors import SchemaError, excerpt
-from moldau.registry.formats.protobuf.linking import Linked, messages
+from moldau.registry.formats.protobuf.linking import LinkedFile, messages
 
 Field = pb.FieldDescriptorProto
 
-_ALIKE: Final = (
+_SAME_WIRE_TYPE: Final = (
     *(("int32", "int64", "uint32", "uint64", "bool", "enum"), ("sint32", "sint64")),
     *(("fixed32", "sfixed32"), ("fixed64", "sfixed64")),
 )
 # Types by the way their values are written.
-_WIRE: Final = {name: names[0] for names in _ALIKE for name in names}
+_WIRE: Final = {name: names[0] for names in _SAME_WIRE_TYPE for name in names}
 _LEGACY_REQUIRED: Final = 3
 
 
-def incompatibilities(reader: Linked, writer: Linked) -> list[str]:
+def incompatibilities(reader: LinkedFile, writer: LinkedFile) -> list[str]:
     """Why `reader` cannot read messages of `writer`; empty where it can."""
-    return list(dict.fromkeys(_Comparison(reader, writer).differences()))
+    return list(dict.fromkeys(_ProtobufComparison(reader, writer).differences()))
 
 
-class _Comparison:
-    def __init__(self, reader: Linked, writer: Linked) -> None:
+class _ProtobufComparison:
+    def __init__(self, reader: LinkedFile, writer: LinkedFile) -> None:
         self._reader, self._writer = reader, writer
         self._ours, self._theirs = messages(reader.files), messages(writer.files)
         self._packages = [

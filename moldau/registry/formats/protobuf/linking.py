@@ -38,7 +38,7 @@ _CONFLUENT: Final = {
 }
 
 
-class Linked:
+class LinkedFile:
     """A file with everything it needs, in a pool of its own. `files` has the resolved descriptors by name."""
 
     def __init__(self, file: Any, references: Sequence[tuple[str, Any]]) -> None:

@@ -13,7 +13,7 @@ from google.protobuf import descriptor_pb2 as pb
 from google.protobuf.descriptor import FieldDescriptor
 
 from moldau.registry.formats.errors import excerpt
-from moldau.registry.formats.protobuf.tokens import Tokens
+from moldau.registry.formats.protobuf.tokens import ProtoTokens
 
 Field = pb.FieldDescriptorProto
 
@@ -35,12 +35,12 @@ _INTEGERS: Final = (
 
 def read(text: str, name: str) -> Any:
     """The descriptor of a source text."""
-    return _Parser(text, name).file
+    return _ProtoParser(text, name).file
 
 
-class _Parser:
+class _ProtoParser:
     def __init__(self, text: str, name: str) -> None:
-        self._tokens = Tokens(text)
+        self._tokens = ProtoTokens(text)
         self._depth = 0
         self.file = pb.FileDescriptorProto(name=name)
         self._syntax()

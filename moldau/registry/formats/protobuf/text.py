@@ -15,14 +15,14 @@ _LABEL_NAMES = {number: name for name, number in LABELS.items()}
 _MAX_FIELD, _MAX_ENUM = 536_870_911, 2_147_483_647
 
 
-def written(file: Any, *, sort: bool = False, extensions: bool = True) -> str:
+def print_file(file: Any, *, sort: bool = False, extensions: bool = True) -> str:
     """The text. `sort` puts imports, options, fields and values of enums into one order, but no messages: records name
     them by index. Without `extensions`, custom options are left out.
     """
-    return "\n".join(_Writer(file, sort, extensions).lines()) + "\n"
+    return "\n".join(_ProtoPrinter(file, sort, extensions).lines()) + "\n"
 
 
-class _Writer:
+class _ProtoPrinter:
     def __init__(self, file: Any, sort: bool, extensions: bool) -> None:
         self._file = file
         self._with_custom = extensions

@@ -21,13 +21,13 @@ _ESCAPE: Final = re.compile(
 _SHORT: Final = dict(zip(b"abfnrtv", b"\a\b\f\n\r\t\v", strict=True))
 
 
-class Token(NamedTuple):
+class ProtoToken(NamedTuple):
     kind: str  # "string", "number", "name", "sign", or "" at the end
     text: str
     at: int
 
 
-class Tokens:
+class ProtoTokens:
     """A stream of tokens. Every error names its line."""
 
     def __init__(self, text: str) -> None:
@@ -35,16 +35,16 @@ class Tokens:
         self._tokens = self._split()
         self._index = 0
 
-    def _split(self) -> list[Token]:
+    def _split(self) -> list[ProtoToken]:
         tokens, position = [], 0
         while position < len(self._text):
             found = _TOKEN.match(self._text, position)
             if found is None:
                 self._fail_at(position, f"unexpected {excerpt(self._text[position : position + 20])!r}")
             if found.lastgroup != "space":
-                tokens.append(Token(str(found.lastgroup), found[0], position))
+                tokens.append(ProtoToken(str(found.lastgroup), found[0], position))
             position = found.end()
-        return [*tokens, Token("", "", position)]
+        return [*tokens, ProtoToken("", "", position)]
 
     def _fail_at(self, position: int, message: str) -> NoReturn:
         line = self._text.count("\n", 0, position) + 1
@@ -55,10 +55,10 @@ class Tokens:
         self._fail_at(self._tokens[max(0, self._index - 1)].at, message)
 
     @property
-    def next(self) -> Token:
+    def next(self) -> ProtoToken:
         return self._tokens[self._index]
 
-    def take(self) -> Token:
+    def take(self) -> ProtoToken:
         token = self._tokens[self._index]
         self._index = min(self._index + 1, len(self._tokens) - 1)
         return token

@@ -21,12 +21,12 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 from moldau.registry.formats import limits
 from moldau.registry.formats.errors import SchemaError, excerpt
 from moldau.registry.formats.exact_json import OPAQUE_BYTES, UNKNOWN_FIELDS
-from moldau.registry.formats.protobuf.linking import Linked
+from moldau.registry.formats.protobuf.linking import LinkedFile
 
 _LONG = (FieldDescriptor.CPPTYPE_INT64, FieldDescriptor.CPPTYPE_UINT64)
 
 
-def decode(linked: Linked, payload: bytes) -> Any:
+def decode(linked: LinkedFile, payload: bytes) -> Any:
     indexes, position = read_indexes(payload)
     descriptor = _at(linked, indexes)
     message = message_factory.GetMessageClass(descriptor)()
@@ -106,7 +106,7 @@ def _unknown(fields: Any) -> dict[str, list[Any]]:
     return found
 
 
-def encode(linked: Linked, value: Any) -> bytes:
+def encode(linked: LinkedFile, value: Any) -> bytes:
     indexes, value = _chosen(linked, value)
     if not isinstance(value, dict):
         raise SchemaError(f"a message is an object, not {excerpt(value)}")
@@ -158,7 +158,7 @@ def _read(payload: bytes, position: int) -> tuple[int, int]:
     raise SchemaError("the data ends before the message: it was written in another format")
 
 
-def _at(linked: Linked, indexes: list[int]) -> Any:
+def _at(linked: LinkedFile, indexes: list[int]) -> Any:
     """The descriptor at a path. Maps count as messages, though not for Java: a path to a map came from there."""
     holder, space = linked.file.message_type, linked.file.package
     for index in indexes:
@@ -171,7 +171,7 @@ def _at(linked: Linked, indexes: list[int]) -> Any:
     return linked.pool.FindMessageTypeByName(space)
 
 
-def _chosen(linked: Linked, value: Any) -> tuple[list[int], Any]:
+def _chosen(linked: LinkedFile, value: Any) -> tuple[list[int], Any]:
     """The message that a JSON value names, else the first one."""
     if isinstance(value, dict) and len(value) == 1:
         name = next(iter(value))

@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.coordinators.group.states import GroupState
+from moldau.core.coordinators.group.states import ClassicGroupState
 from tests.support.groups import GROUP, RANGE, REBALANCE_MS, SESSION_MS, Groups
 
 EMPTY, PREPARING, COMPLETING, STABLE = (
-    GroupState.EMPTY,
-    GroupState.PREPARING_REBALANCE,
-    GroupState.COMPLETING_REBALANCE,
-    GroupState.STABLE,
+    ClassicGroupState.EMPTY,
+    ClassicGroupState.PREPARING_REBALANCE,
+    ClassicGroupState.COMPLETING_REBALANCE,
+    ClassicGroupState.STABLE,
 )
 
 
@@ -57,7 +57,7 @@ def test_a_handed_out_id_is_no_static_member() -> None:
 def test_an_id_from_nowhere_is_unknown() -> None:
     groups = Groups()
     assert groups.join("stranger").error is ErrorCode.UNKNOWN_MEMBER_ID
-    assert groups.state() is GroupState.DEAD
+    assert groups.state() is ClassicGroupState.DEAD
     groups.stable(1)
     answer = groups.join("stranger").join
     assert (answer.error, answer.member_id) == (ErrorCode.UNKNOWN_MEMBER_ID, "stranger")
@@ -70,7 +70,7 @@ def test_an_id_from_nowhere_is_unknown() -> None:
 def test_a_join_without_protocols_makes_no_group(kind: str, protocols: tuple[tuple[str, bytes], ...]) -> None:
     groups = Groups()
     assert groups.join(kind=kind, protocols=protocols).error is ErrorCode.INCONSISTENT_GROUP_PROTOCOL
-    assert groups.state() is GroupState.DEAD
+    assert groups.state() is ClassicGroupState.DEAD
 
 
 def test_all_members_share_a_type_and_a_protocol() -> None:

@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.coordinators.group.states import GroupState
+from moldau.core.coordinators.group.states import ClassicGroupState
 from tests.support.groups import RANGE, REBALANCE_MS, SESSION_MS, Asked, Groups
 
 COMPLETING, STABLE, PREPARING = (
-    GroupState.COMPLETING_REBALANCE,
-    GroupState.STABLE,
-    GroupState.PREPARING_REBALANCE,
+    ClassicGroupState.COMPLETING_REBALANCE,
+    ClassicGroupState.STABLE,
+    ClassicGroupState.PREPARING_REBALANCE,
 )
 CHANGED = (("range", b"wants more"),)
 

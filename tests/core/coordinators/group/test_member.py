@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.group.member import Member
+from moldau.core.coordinators.group.member import ClassicGroupMember
 
 
-def member(**how: object) -> Member:
+def member(**how: object) -> ClassicGroupMember:
     settings: dict[str, object] = {
         "member_id": "m",
         "instance_id": None,
@@ -16,7 +16,7 @@ def member(**how: object) -> Member:
         "session_timeout_ms": 1,
         "protocols": (("a", b"1"), ("b", b"2")),
     }
-    return Member(**{**settings, **how})  # type: ignore[arg-type]
+    return ClassicGroupMember(**{**settings, **how})  # type: ignore[arg-type]
 
 
 def test_it_votes_for_the_first_candidate_it_offers() -> None:

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.group.asks import JoinAnswer, SyncAnswer
-from moldau.core.coordinators.group.member import Member
-from moldau.core.coordinators.group.membership import Membership
-from moldau.core.coordinators.shard import Decision
+from moldau.core.coordinators.group.asks import JoinResult, SyncResult
+from moldau.core.coordinators.group.member import ClassicGroupMember
+from moldau.core.coordinators.group.membership import ClassicMembership
+from moldau.core.coordinators.shard import CoordinatorResult
 
 BOTH = (("a", b""), ("b", b""))
 
 
-def add(members: Membership, member_id: str, protocols: tuple[tuple[str, bytes], ...] = BOTH, **how: object) -> Member:
+def add(
+    members: ClassicMembership, member_id: str, protocols: tuple[tuple[str, bytes], ...] = BOTH, **how: object
+) -> ClassicGroupMember:
     settings: dict[str, object] = {
         "instance_id": None,
         "client_id": "c",
@@ -20,13 +22,13 @@ def add(members: Membership, member_id: str, protocols: tuple[tuple[str, bytes],
         "rebalance_timeout_ms": 10,
         "session_timeout_ms": 1,
     }
-    member = Member(member_id=member_id, protocols=protocols, **{**settings, **how})  # type: ignore[arg-type]
+    member = ClassicGroupMember(member_id=member_id, protocols=protocols, **{**settings, **how})  # type: ignore[arg-type]
     members.put(member)
     return member
 
 
 def test_the_first_member_leads_and_the_next_takes_over() -> None:
-    members = Membership()
+    members = ClassicMembership()
     for member_id in ("1", "2", "3"):
         add(members, member_id)
     assert members.leader == "1"
@@ -40,19 +42,19 @@ def test_the_first_member_leads_and_the_next_takes_over() -> None:
 
 
 def test_the_leader_is_elected_among_those_who_wait() -> None:
-    members = Membership()
+    members = ClassicMembership()
     first, second = add(members, "1"), add(members, "2")
     assert not members.elect_leader()
-    members.wait_join(second, Pending(), Decision())
+    members.wait_join(second, Pending(), CoordinatorResult())
     assert members.elect_leader()
     assert members.leader == "2"
-    members.wait_join(first, Pending(), Decision())
+    members.wait_join(first, Pending(), CoordinatorResult())
     assert members.elect_leader()
     assert members.leader == "2"
 
 
 def test_a_common_protocol_is_one_that_all_offer() -> None:
-    members = Membership()
+    members = ClassicMembership()
     add(members, "1")
     second = add(members, "2", (("b", b""), ("c", b"")))
     assert members.has_common_protocol((("b", b""),))
@@ -65,19 +67,19 @@ def test_a_common_protocol_is_one_that_all_offer() -> None:
 
 
 def test_a_protocol_offered_twice_counts_once() -> None:
-    members = Membership()
+    members = ClassicMembership()
     add(members, "1", (("a", b"1"), ("a", b"2")))
     add(members, "2", (("b", b""),))
     assert not members.has_common_protocol((("a", b""),))
 
 
 def test_everyone_has_joined_when_all_wait_and_no_id_is_out() -> None:
-    members = Membership()
+    members = ClassicMembership()
     assert members.all_joined()
     first, second = add(members, "1"), add(members, "2")
-    members.wait_join(first, Pending(), Decision())
+    members.wait_join(first, Pending(), CoordinatorResult())
     assert not members.all_joined()
-    members.wait_join(second, Pending(), Decision())
+    members.wait_join(second, Pending(), CoordinatorResult())
     assert members.all_joined()
     members.pending.add("3")
     assert not members.all_joined()
@@ -88,7 +90,7 @@ def test_everyone_has_joined_when_all_wait_and_no_id_is_out() -> None:
 
 
 def test_a_new_name_keeps_the_place() -> None:
-    members = Membership()
+    members = ClassicMembership()
     member = add(members, "old", instance_id="i")
     add(members, "other")
     members.unsynced = {"old", "other"}
@@ -101,7 +103,7 @@ def test_a_new_name_keeps_the_place() -> None:
 
 
 def test_the_longest_rebalance_timeout_counts() -> None:
-    members = Membership()
+    members = ClassicMembership()
     assert members.rebalance_timeout_ms() == 0
     add(members, "1", rebalance_timeout_ms=5)
     add(members, "2", rebalance_timeout_ms=7)
@@ -109,10 +111,10 @@ def test_the_longest_rebalance_timeout_counts() -> None:
 
 
 def test_a_second_request_lets_the_first_go() -> None:
-    members, out = Membership(), Decision()
+    members, out = ClassicMembership(), CoordinatorResult()
     member = add(members, "1")
-    joins: list[Pending[JoinAnswer | ErrorCode]] = [Pending(), Pending()]
-    syncs: list[Pending[SyncAnswer | ErrorCode]] = [Pending(), Pending()]
+    joins: list[Pending[JoinResult | ErrorCode]] = [Pending(), Pending()]
+    syncs: list[Pending[SyncResult | ErrorCode]] = [Pending(), Pending()]
     for join, sync in zip(joins, syncs, strict=True):
         members.wait_join(member, join, out)
         members.wait_sync(member, sync, out)

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from moldau.core.coordinators.group.offset_expiry import STEP_OFFSETS, STEP_PAUSE_MS
-from moldau.core.coordinators.group.states import GroupState
-from moldau.core.metadata.image import ClusterImage, TopicImage
+from moldau.core.coordinators.group.states import ClassicGroupState
+from moldau.core.metadata.image import MetadataImage, TopicImage
 from tests.core.coordinators.group.test_subscription import metadata
 from tests.support.groups import GROUP, Groups
 
@@ -28,9 +28,9 @@ def test_offsets_live_as_long_as_their_group_was_not_empty_for_the_retention() -
         groups.wait(CHECK)
     assert groups.committed() == {("t", 0): 7}
     groups.wait(2 * CHECK)
-    assert (groups.committed(), groups.state()) == ({}, GroupState.DEAD)
+    assert (groups.committed(), groups.state()) == ({}, ClassicGroupState.DEAD)
     groups.restart()
-    assert (groups.committed(), groups.state()) == ({}, GroupState.DEAD)
+    assert (groups.committed(), groups.state()) == ({}, ClassicGroupState.DEAD)
 
 
 def test_offsets_nobody_joined_for_live_from_their_own_commit() -> None:
@@ -42,7 +42,7 @@ def test_offsets_nobody_joined_for_live_from_their_own_commit() -> None:
     assert groups.committed() == {("t", 1): 8}
     groups.wait(RETENTION // 2)
     assert groups.committed() == {}
-    assert groups.state() is GroupState.DEAD
+    assert groups.state() is ClassicGroupState.DEAD
 
 
 def test_offsets_go_whose_topic_was_deleted_while_nobody_coordinated_their_group() -> None:
@@ -53,8 +53,8 @@ def test_offsets_go_whose_topic_was_deleted_while_nobody_coordinated_their_group
     groups.commit(8, topic_id=new, partition=1)
     remade = TopicImage("t", new, ())
     groups.coordinator.on_image(
-        ClusterImage(topics_by_name={"t": remade}, topics_by_id={new: remade}),
-        ClusterImage(),
+        MetadataImage(topics_by_name={"t": remade}, topics_by_id={new: remade}),
+        MetadataImage(),
     )
     groups.coordinator.partitions = 1
     groups.wait(CHECK)
@@ -112,7 +112,7 @@ def test_a_rebalancing_group_loses_nothing() -> None:
     groups.join(instance="i", session=30 * MINUTE, rebalance=10 * DAY)
     groups.join(instance="j", session=30 * MINUTE, rebalance=10 * DAY)
     groups.commit(7, member="i-1", generation=1, instance="i")
-    assert groups.state() is GroupState.PREPARING_REBALANCE
+    assert groups.state() is ClassicGroupState.PREPARING_REBALANCE
     groups.wait(20 * MINUTE)
     assert groups.committed() == {("t", 0): 7}
 
@@ -121,14 +121,14 @@ def test_an_empty_group_without_offsets_goes_at_the_next_check() -> None:
     groups = made()
     groups.leave(*groups.stable(1))
     groups.wait(CHECK)
-    assert groups.state() is GroupState.DEAD
+    assert groups.state() is ClassicGroupState.DEAD
 
 
 def test_a_group_that_somebody_is_about_to_join_stays() -> None:
     groups = made()
     member = groups.join(session=2 * CHECK).join.member_id
     groups.wait(CHECK)
-    assert groups.state() is GroupState.EMPTY
+    assert groups.state() is ClassicGroupState.EMPTY
     assert groups.join(member, session=2 * CHECK).join.generation == 1
 
 

@@ -6,18 +6,18 @@ import logging
 
 import pytest
 
-from moldau.core.coordinators.group.offsets import Offsets
-from moldau.core.coordinators.group.records import Offset, OffsetKey, offset_key, offset_value
+from moldau.core.coordinators.group.offsets import OffsetStore
+from moldau.core.coordinators.group.records import OffsetAndMetadata, OffsetKey, offset_key, offset_value
 
 KEY = OffsetKey("g", "t", 0)
 
 
 def value(offset: int) -> bytes:
-    return offset_value(Offset(offset, -1, "", 100))
+    return offset_value(OffsetAndMetadata(offset, -1, "", 100))
 
 
 def test_put_overwrite_remove() -> None:
-    offsets = Offsets()
+    offsets = OffsetStore()
     assert not offsets.overwrite(offset_key(KEY), value(1))
     offsets.put(KEY, value(1))
     assert offsets.overwrite(offset_key(KEY), value(2))
@@ -34,7 +34,7 @@ def test_put_overwrite_remove() -> None:
 
 
 def test_a_value_that_cannot_be_read_counts_as_none(caplog: pytest.LogCaptureFixture) -> None:
-    offsets = Offsets()
+    offsets = OffsetStore()
     offsets.put(KEY, b"\0\4broken")
     with caplog.at_level(logging.ERROR):
         assert offsets.get("g", "t", 0) is None
@@ -42,7 +42,7 @@ def test_a_value_that_cannot_be_read_counts_as_none(caplog: pytest.LogCaptureFix
 
 
 def test_transactions_are_held_until_they_end() -> None:
-    offsets = Offsets()
+    offsets = OffsetStore()
     offsets.hold(7, KEY, value(1))
     assert (offsets.is_pending(KEY), offsets.has_pending("g"), offsets.has_pending("h")) == (True, True, False)
     assert offsets.get("g", "t", 0) is None
@@ -52,7 +52,7 @@ def test_transactions_are_held_until_they_end() -> None:
 
 
 def test_removing_reaches_into_transactions() -> None:
-    offsets = Offsets()
+    offsets = OffsetStore()
     other = OffsetKey("g", "t", 1)
     offsets.hold(7, KEY, value(1))
     offsets.hold(8, KEY, value(2))
@@ -64,7 +64,7 @@ def test_removing_reaches_into_transactions() -> None:
 
 
 def test_deleted_topics_are_forgotten_by_all_groups() -> None:
-    offsets = Offsets()
+    offsets = OffsetStore()
     for group, topic, partition in (("g", "t", 0), ("g", "u", 0), ("h", "t", 1)):
         offsets.put(OffsetKey(group, topic, partition), value(1))
     offsets.hold(7, OffsetKey("i", "t", 2), value(1))
@@ -76,7 +76,7 @@ def test_deleted_topics_are_forgotten_by_all_groups() -> None:
 
 
 def test_what_a_group_has_and_how_it_forgets() -> None:
-    offsets = Offsets()
+    offsets = OffsetStore()
     other = OffsetKey("other", "t", 0)
     held = OffsetKey("g", "u", 3)
     offsets.put(KEY, value(1))
@@ -89,7 +89,7 @@ def test_what_a_group_has_and_how_it_forgets() -> None:
 
 
 def test_the_newest_position_stands_whoever_ends_last() -> None:
-    offsets = Offsets()
+    offsets = OffsetStore()
     offsets.put(KEY, value(1))
     offsets.hold(7, KEY, value(2))
     offsets.overwrite(offset_key(KEY), value(3))

@@ -7,7 +7,7 @@ import pytest
 from moldau.core.base.errors import CorruptData
 from moldau.core.base.ids import ZERO_UUID
 from moldau.core.coordinators.group import records
-from moldau.core.coordinators.group.records import GroupKey, Offset, OffsetKey
+from moldau.core.coordinators.group.records import GroupKey, OffsetAndMetadata, OffsetKey
 from moldau.core.protocol import codec
 from moldau.core.protocol.stored.groups import GroupMetadataValue, MemberMetadata, OffsetCommitValue
 
@@ -17,10 +17,10 @@ TOPIC_ID = bytes(range(16))
 def test_the_bytes_of_an_offset() -> None:
     key = records.offset_key(OffsetKey("g", "t", 3))
     assert key == b"\0\1" + b"\0\1g" + b"\0\1t" + b"\0\0\0\3"
-    value = records.offset_value(Offset(5, 2, "m", 100, topic_id=TOPIC_ID))
+    value = records.offset_value(OffsetAndMetadata(5, 2, "m", 100, topic_id=TOPIC_ID))
     # version, offset, epoch, compact metadata, commit time, one tag: 0, 16 bytes
     assert value == b"\0\4" + (5).to_bytes(8) + (2).to_bytes(4) + b"\2m" + (100).to_bytes(8) + b"\1\0\x10" + TOPIC_ID
-    assert records.offset_value(Offset(5, 2, "m", 100)).endswith(b"\0")  # no tag for no topic id
+    assert records.offset_value(OffsetAndMetadata(5, 2, "m", 100)).endswith(b"\0")  # no tag for no topic id
 
 
 def test_the_bytes_of_a_group() -> None:
@@ -40,16 +40,21 @@ def test_keys_come_back() -> None:
 
 
 @pytest.mark.parametrize(
-    "offset", [Offset(5, 2, "m", 100, topic_id=TOPIC_ID), Offset(-7, -1, "", 100), Offset(5, -1, "m", 100, 200)]
+    "offset",
+    [
+        OffsetAndMetadata(5, 2, "m", 100, topic_id=TOPIC_ID),
+        OffsetAndMetadata(-7, -1, "", 100),
+        OffsetAndMetadata(5, -1, "m", 100, 200),
+    ],
 )
-def test_offsets_come_back(offset: Offset) -> None:
+def test_offsets_come_back(offset: OffsetAndMetadata) -> None:
     assert records.parse_offset(records.offset_value(offset)) == offset
 
 
 def test_an_expiry_of_its_own_takes_the_version_that_has_one() -> None:
-    value = records.offset_value(Offset(5, 2, "m", 100, 200, TOPIC_ID))
+    value = records.offset_value(OffsetAndMetadata(5, 2, "m", 100, 200, TOPIC_ID))
     assert value[:2] == b"\0\1"
-    assert records.parse_offset(value) == Offset(5, -1, "m", 100, 200, ZERO_UUID)
+    assert records.parse_offset(value) == OffsetAndMetadata(5, -1, "m", 100, 200, ZERO_UUID)
 
 
 @pytest.mark.parametrize("version", range(5))

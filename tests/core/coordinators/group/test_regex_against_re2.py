@@ -7,7 +7,7 @@ import random
 
 import pytest
 
-from moldau.core.coordinators.group.regex import InvalidPattern, matching_topics
+from moldau.core.coordinators.group.regex import InvalidPattern, matching_names
 from tests.support import tools
 from tests.support.peer import run_source
 
@@ -137,7 +137,7 @@ def text(seed: random.Random, depth: int = 0) -> str:
 
 def ours(pattern: str) -> list[str] | None:
     try:
-        matched = matching_topics(pattern, TOPICS)
+        matched = matching_names(pattern, TOPICS)
     except InvalidPattern:
         return None
     return [topic for topic in TOPICS if topic in matched]

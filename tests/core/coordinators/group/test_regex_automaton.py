@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from moldau.core.coordinators.group import regex_automaton
-from moldau.core.coordinators.group.regex_automaton import Table
+from moldau.core.coordinators.group.regex_automaton import Dfa
 from moldau.core.coordinators.group.regex_syntax import DEPTH_MAX, BadPattern, parse
 
 pieces = st.sampled_from(["a", "b", "-", ".", "[ab]", "[^a]", "^", "$", r"\b", r"\B", "()", r"\w"])
@@ -28,7 +28,7 @@ patterns = st.recursive(
 
 @given(patterns, st.lists(st.text("ab-._", min_size=1, max_size=7), max_size=20))
 def test_as_python_matches(pattern: str, names: list[str]) -> None:
-    table = Table(parse(pattern))
+    table = Dfa(parse(pattern))
     wanted = re.compile(pattern).fullmatch
     assert [table.matches(name) for name in names] == [wanted(name) is not None for name in names]
 
@@ -47,23 +47,23 @@ def test_as_python_matches(pattern: str, names: list[str]) -> None:
 )
 def test_what_would_take_too_much_is_refused(pattern: str) -> None:
     with pytest.raises(BadPattern, match=r"too many steps|more than"):
-        Table(parse(pattern))
+        Dfa(parse(pattern))
 
 
 def test_patterns_that_trap_others_cost_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(regex_automaton, "EFFORT_MAX", 1_000)
     for pattern in ("(a+)+b", "(a|a)*b", "(.*a){5}", "(a*)*"):
-        assert not Table(parse(pattern)).matches("a" * 249 + "-")
+        assert not Dfa(parse(pattern)).matches("a" * 249 + "-")
 
 
 def test_groups_as_deep_as_they_may_be() -> None:
-    table = Table(parse("(b" * DEPTH_MAX + "x" + "a|c)*" * DEPTH_MAX))
+    table = Dfa(parse("(b" * DEPTH_MAX + "x" + "a|c)*" * DEPTH_MAX))
     assert all(map(table.matches, ["", "c", "bca", "b" * DEPTH_MAX + "x" + "a" * DEPTH_MAX]))
     assert not table.matches("bc")
 
 
 def test_a_list_of_a_hundred_topics_fits() -> None:
     names = [f"orders-of-region-{number}" for number in range(100)]
-    table = Table(parse("^(" + "|".join(names) + ")$"))
+    table = Dfa(parse("^(" + "|".join(names) + ")$"))
     assert all(map(table.matches, names))
     assert not table.matches("orders-of-region-100")

@@ -10,11 +10,11 @@ from moldau.core.coordinators.group import regex_syntax
 from moldau.core.coordinators.group.regex_syntax import (
     ASCII,
     OTHERS,
+    Assertion,
     BadPattern,
-    Border,
-    Chars,
-    Repeat,
-    Sequence,
+    CharSet,
+    Concatenation,
+    Repetition,
     parse,
 )
 
@@ -22,7 +22,7 @@ from moldau.core.coordinators.group.regex_syntax import (
 def characters(pattern: str) -> str:
     """What a pattern of one character stands for."""
     node = parse(pattern)
-    assert isinstance(node, Chars)
+    assert isinstance(node, CharSet)
     beyond = "\N{SNOWMAN}" if node.mask & OTHERS else ""
     return "".join(character for code, character in enumerate(ASCII) if node.mask >> code & 1) + beyond
 
@@ -56,15 +56,15 @@ def test_sets_of_characters(pattern: str, meant: str) -> None:
 
 def test_parts_and_repetitions() -> None:
     a, b = parse("a"), parse("b")
-    assert parse("ab*?") == Sequence((a, Repeat(b, 0, None)))
-    assert parse("(ab){2,}") == Repeat(Sequence((a, b)), 2, None)
-    assert parse(r"\Qa+\E{3}") == Sequence((a, Repeat(parse("[+]"), 3, 3)))
-    assert parse("^a$") == Sequence((Border("start"), a, Border("end")))
-    assert parse("a{,2}") == Sequence((a, *(parse(each) for each in ("[{]", ",", "2", "[}]"))))
+    assert parse("ab*?") == Concatenation((a, Repetition(b, 0, None)))
+    assert parse("(ab){2,}") == Repetition(Concatenation((a, b)), 2, None)
+    assert parse(r"\Qa+\E{3}") == Concatenation((a, Repetition(parse("[+]"), 3, 3)))
+    assert parse("^a$") == Concatenation((Assertion("start"), a, Assertion("end")))
+    assert parse("a{,2}") == Concatenation((a, *(parse(each) for each in ("[{]", ",", "2", "[}]"))))
 
 
 def test_the_flag_for_case_ends_with_its_group() -> None:
-    assert parse("((?i)a)a") == Sequence((parse("(?i)a"), parse("a")))
+    assert parse("((?i)a)a") == Concatenation((parse("(?i)a"), parse("a")))
     assert parse("(?i)a(?-i)a") == parse("((?i)a)a")
 
 

@@ -10,13 +10,13 @@ from moldau.core.base.errors import ErrorCode
 from moldau.core.base.ids import ZERO_UUID
 from moldau.core.coordinators import batches
 from moldau.core.coordinators.group import records
-from moldau.core.coordinators.group.asks import FetchedOffset, FetchedTopic, WantedOffsets
+from moldau.core.coordinators.group.asks import FetchedOffset, FetchedTopic, RequestedPartitions
 from moldau.core.coordinators.group.config import GroupConfig
-from moldau.core.coordinators.group.records import Offset, OffsetKey
+from moldau.core.coordinators.group.records import OffsetAndMetadata, OffsetKey
 from moldau.core.coordinators.group.shard import GroupShard
-from moldau.core.coordinators.group.states import GroupState
-from moldau.core.coordinators.shard import Moment, StoredRecord
-from moldau.core.protocol.batch import Producer, Record, build_batch
+from moldau.core.coordinators.group.states import ClassicGroupState
+from moldau.core.coordinators.shard import ClockReading, CoordinatorRecord
+from moldau.core.protocol.batch import ProducerSequence, Record, build_batch
 from tests.support.groups import GROUP, Asked, Groups
 
 OLD_ID, NEW_ID = b"1" * 16, b"2" * 16
@@ -60,7 +60,7 @@ def test_without_members_anyone_commits() -> None:
     groups = Groups()
     assert groups.commit(5).error is ErrorCode.NONE
     described = groups.describe()
-    assert (described.state, described.protocol_type, described.members) == (GroupState.EMPTY, "", ())
+    assert (described.state, described.protocol_type, described.members) == (ClassicGroupState.EMPTY, "", ())
     assert groups.commit(6, member="whoever").error is ErrorCode.NONE
     assert groups.commit(7, group="").error is ErrorCode.NONE
     assert groups.committed("") == {("t", 0): 7}
@@ -95,16 +95,16 @@ def test_a_negative_offset_is_stored_as_any_other() -> None:
 # Reading
 
 
-def fetched(groups: Groups, *wanted: WantedOffsets) -> list[FetchedTopic]:
+def fetched(groups: Groups, *wanted: RequestedPartitions) -> list[FetchedTopic]:
     return list(Asked(groups.coordinator.fetch(GROUP, list(wanted), require_stable=False)).answer)
 
 
 def test_what_nobody_committed_is_minus_one() -> None:
     groups = Groups()
     nothing = [FetchedTopic("t", ZERO_UUID, (FetchedOffset(0), FetchedOffset(9)))]
-    assert fetched(groups, WantedOffsets("t", ZERO_UUID, [0, 9])) == nothing
+    assert fetched(groups, RequestedPartitions("t", ZERO_UUID, [0, 9])) == nothing
     groups.commit(5, metadata="m")
-    [topic] = fetched(groups, WantedOffsets("t", ZERO_UUID, [0, 9]))
+    [topic] = fetched(groups, RequestedPartitions("t", ZERO_UUID, [0, 9]))
     assert topic.partitions == (FetchedOffset(0, 5, -1, "m"), FetchedOffset(9))
 
 
@@ -123,7 +123,7 @@ def test_all_topics_are_those_with_offsets() -> None:
 def test_a_topic_that_was_made_again_starts_anew(committed: bytes, wanted: bytes, is_found: bool) -> None:
     groups = Groups()
     groups.commit(5, topic_id=committed)
-    [topic] = fetched(groups, WantedOffsets("t", wanted, [0]))
+    [topic] = fetched(groups, RequestedPartitions("t", wanted, [0]))
     assert topic.partitions[0].offset == (5 if is_found else -1)
 
 
@@ -135,13 +135,13 @@ def test_deleted_topics_are_forgotten() -> None:
     groups.coordinator.on_topics_deleted(["gone"])
     assert groups.committed() == {("stays", 0): 7}
     # A group that only its offsets made stays until somebody looks for what has expired, as in Apache Kafka.
-    assert groups.state("only this") is GroupState.EMPTY
+    assert groups.state("only this") is ClassicGroupState.EMPTY
     groups.restart()
-    assert groups.state("only this") is GroupState.EMPTY
+    assert groups.state("only this") is ClassicGroupState.EMPTY
     groups.wait(groups.config.offsets_retention_check_interval_ms)
-    assert groups.state("only this") is GroupState.DEAD
+    assert groups.state("only this") is ClassicGroupState.DEAD
     groups.restart()
-    assert groups.state("only this") is GroupState.DEAD
+    assert groups.state("only this") is ClassicGroupState.DEAD
     groups.restart()
     assert groups.committed() == {("stays", 0): 7}
 
@@ -149,25 +149,25 @@ def test_deleted_topics_are_forgotten() -> None:
 # The log
 
 
-def offset_record(offset: int, partition: int = 0) -> StoredRecord:
+def offset_record(offset: int, partition: int = 0) -> CoordinatorRecord:
     key = records.offset_key(OffsetKey(GROUP, "t", partition))
-    return StoredRecord(key, records.offset_value(Offset(offset, -1, "", 100)))
+    return CoordinatorRecord(key, records.offset_value(OffsetAndMetadata(offset, -1, "", 100)))
 
 
-def transactional(record: StoredRecord, producer_id: int) -> bytes:
-    return build_batch([Record(0, 1, *record)], producer=Producer(producer_id, 0, 0), transactional=True)
+def transactional(record: CoordinatorRecord, producer_id: int) -> bytes:
+    return build_batch([Record(0, 1, *record)], producer=ProducerSequence(producer_id, 0, 0), transactional=True)
 
 
 def marker(producer_id: int, kind: int) -> bytes:
     record = Record(0, 1, b"\0\0" + kind.to_bytes(2), b"\0\0\0\0\0\0")
-    return build_batch([record], producer=Producer(producer_id, 0, -1), transactional=True, control=True)
+    return build_batch([record], producer=ProducerSequence(producer_id, 0, -1), transactional=True, control=True)
 
 
 def loaded(*stored: bytes) -> GroupShard:
     shard = GroupShard(GroupConfig(), lambda: "1")
     for batch in stored:
         assert shard.load(batch) == 1
-    shard.loaded(Moment(0, 0))
+    shard.loaded(ClockReading(0, 0))
     return shard
 
 
@@ -188,7 +188,7 @@ def test_open_transactions_make_offsets_unstable() -> None:
     groups = Groups()
     groups.log.append(transactional(offset_record(5), 7))
     groups.restart()
-    wanted = [WantedOffsets("t", ZERO_UUID, [0])]
+    wanted = [RequestedPartitions("t", ZERO_UUID, [0])]
     [topic] = Asked(groups.coordinator.fetch(GROUP, wanted, require_stable=True)).answer
     assert topic.partitions == (FetchedOffset(0, error=ErrorCode.UNSTABLE_OFFSET_COMMIT),)
     [topic] = Asked(groups.coordinator.fetch(GROUP, wanted, require_stable=False)).answer
@@ -203,8 +203,8 @@ def test_compressed_logs_are_read(compression: str) -> None:
 def test_what_cannot_be_read_is_left_out_and_reported(caplog: pytest.LogCaptureFixture) -> None:
     shard = GroupShard(GroupConfig(), lambda: "1")
     good = batches.build([offset_record(5)], 1)
-    broken = StoredRecord(records.group_key(GROUP), b"\0\x09whatever")
-    unreadable = StoredRecord(b"\0\1\0\x50", b"")
+    broken = CoordinatorRecord(records.group_key(GROUP), b"\0\x09whatever")
+    unreadable = CoordinatorRecord(b"\0\1\0\x50", b"")
     with caplog.at_level(logging.ERROR):
         assert shard.load(good[:70]) == 0
         assert shard.load(batches.build([broken, unreadable, offset_record(5)], 1)) == 3
@@ -214,7 +214,7 @@ def test_what_cannot_be_read_is_left_out_and_reported(caplog: pytest.LogCaptureF
 
 
 def test_groups_of_other_kinds_are_passed_over() -> None:
-    assert loaded(batches.build([StoredRecord(b"\0\3\0\1g", b"\0\0")], 1)).groups == {}
+    assert loaded(batches.build([CoordinatorRecord(b"\0\3\0\1g", b"\0\0")], 1)).groups == {}
 
 
 def test_a_group_that_ends_before_its_offsets_is_a_name_for_them() -> None:
@@ -235,7 +235,7 @@ def test_members_have_a_whole_session_after_a_restart() -> None:
     groups.wait(9_999)
     assert groups.beat(member, 1) is ErrorCode.NONE
     groups.wait(10_000)
-    assert groups.state() is GroupState.EMPTY
+    assert groups.state() is ClassicGroupState.EMPTY
 
 
 def test_a_rebalance_in_progress_is_forgotten_by_a_restart() -> None:
@@ -244,7 +244,7 @@ def test_a_rebalance_in_progress_is_forgotten_by_a_restart() -> None:
     generation = groups.generation()
     groups.join(leader)
     groups.restart()
-    assert (groups.state(), groups.generation()) == (GroupState.STABLE, generation)
+    assert (groups.state(), groups.generation()) == (ClassicGroupState.STABLE, generation)
     assert groups.sync(follower, generation).sync.assignment == b"1"
 
 
@@ -259,17 +259,17 @@ def test_a_group_without_members_goes_with_its_offsets_for_good() -> None:
     groups.leave(member)
     groups.commit(6, partition=1)
     assert Asked(groups.coordinator.delete(GROUP)).error is ErrorCode.NONE
-    assert (groups.state(), groups.committed()) == (GroupState.DEAD, {})
+    assert (groups.state(), groups.committed()) == (ClassicGroupState.DEAD, {})
     assert Asked(groups.coordinator.delete(GROUP)).error is ErrorCode.GROUP_ID_NOT_FOUND
     groups.restart()
-    assert (groups.state(), groups.committed()) == (GroupState.DEAD, {})
+    assert (groups.state(), groups.committed()) == (ClassicGroupState.DEAD, {})
 
 
 def test_a_group_that_only_offsets_made_goes_too() -> None:
     groups = Groups()
     groups.commit(5)
     assert Asked(groups.coordinator.delete(GROUP)).error is ErrorCode.NONE
-    assert groups.state() is GroupState.DEAD
+    assert groups.state() is ClassicGroupState.DEAD
     groups.restart()
     assert groups.shard().groups == {}
 

@@ -7,10 +7,10 @@ from collections.abc import Callable
 import pytest
 
 from moldau.core.coordinators.group import stored_form
-from moldau.core.coordinators.group.member import Member
-from moldau.core.coordinators.group.membership import Membership
-from moldau.core.coordinators.group.offsets import Offsets
-from moldau.core.coordinators.runtime import Runtime
+from moldau.core.coordinators.group.member import ClassicGroupMember
+from moldau.core.coordinators.group.membership import ClassicMembership
+from moldau.core.coordinators.group.offsets import OffsetStore
+from moldau.core.coordinators.runtime import CoordinatorRuntime
 from tests.conftest import Result
 from tests.support.group_simulation import Simulation
 from tests.support.seeds import Seeds
@@ -40,7 +40,7 @@ def test_what_must_hold_holds_from_the_beginning(first: int, result: Result) -> 
 
 def answer_before_the_commit(patch: pytest.MonkeyPatch) -> None:
     """Answers leave at append."""
-    original = Runtime._apply_result
+    original = CoordinatorRuntime._apply_result
 
     def carry_out(self, slot, decision, now):  # type: ignore[no-untyped-def]
         replies, decision.replies = decision.replies, []
@@ -49,7 +49,7 @@ def answer_before_the_commit(patch: pytest.MonkeyPatch) -> None:
             for waiter, answer in replies:
                 waiter.complete(answer)
 
-    patch.setattr(Runtime, "_apply_result", carry_out)
+    patch.setattr(CoordinatorRuntime, "_apply_result", carry_out)
 
 
 def forget_the_assignment(patch: pytest.MonkeyPatch) -> None:
@@ -65,33 +65,33 @@ def forget_the_assignment(patch: pytest.MonkeyPatch) -> None:
 
 def keep_a_leader_that_left(patch: pytest.MonkeyPatch) -> None:
     """Nobody takes the place of a leader that goes."""
-    original = Membership.take
+    original = ClassicMembership.take
 
-    def take(self: Membership, member_id: str) -> Member | None:
+    def take(self: ClassicMembership, member_id: str) -> ClassicGroupMember | None:
         leader = self.leader
         member = original(self, member_id)
         self.leader = leader
         return member
 
-    patch.setattr(Membership, "take", take)
+    patch.setattr(ClassicMembership, "take", take)
 
 
 def forget_who_waits_for_an_assignment(patch: pytest.MonkeyPatch) -> None:
     """A rebalance does not answer those who wait in SyncGroup."""
 
-    def answer_sync(self: Membership, member: Member, answer: object, out: object) -> bool:
+    def answer_sync(self: ClassicMembership, member: ClassicGroupMember, answer: object, out: object) -> bool:
         if isinstance(answer, int):
             member.waiting_sync = None
             return False
         return original(self, member, answer, out)  # type: ignore[arg-type]
 
-    original = Membership.complete_sync
-    patch.setattr(Membership, "complete_sync", answer_sync)
+    original = ClassicMembership.complete_sync
+    patch.setattr(ClassicMembership, "complete_sync", answer_sync)
 
 
 def keep_the_offsets_of_a_deleted_group(patch: pytest.MonkeyPatch) -> None:
     """A group goes, but what it committed stays."""
-    patch.setattr(Offsets, "tombstones_of_group", lambda _self, _group_id: [])
+    patch.setattr(OffsetStore, "tombstones_of_group", lambda _self, _group_id: [])
 
 
 PLANTED = [

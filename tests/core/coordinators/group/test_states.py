@@ -7,9 +7,9 @@ import itertools
 import pytest
 
 from moldau.core.base.errors import InvariantBroken
-from moldau.core.coordinators.group.states import NEXT, RECORDED, GroupState, check_move
+from moldau.core.coordinators.group.states import RECORDED, TRANSITIONS, ClassicGroupState, check_transition
 
-EMPTY, PREPARING, COMPLETING, STABLE, DEAD = GroupState
+EMPTY, PREPARING, COMPLETING, STABLE, DEAD = ClassicGroupState
 MOVES = {
     (EMPTY, PREPARING),
     (PREPARING, COMPLETING),
@@ -24,21 +24,21 @@ MOVES = {
 }
 
 
-@pytest.mark.parametrize(("source", "target"), list(itertools.product(GroupState, GroupState)))
-def test_only_these_moves_are_possible(source: GroupState, target: GroupState) -> None:
+@pytest.mark.parametrize(("source", "target"), list(itertools.product(ClassicGroupState, ClassicGroupState)))
+def test_only_these_moves_are_possible(source: ClassicGroupState, target: ClassicGroupState) -> None:
     if (source, target) in MOVES:
-        check_move("g", source, target)
+        check_transition("g", source, target)
     else:
         with pytest.raises(InvariantBroken, match="'g'"):
-            check_move("g", source, target)
+            check_transition("g", source, target)
 
 
 def test_every_state_has_a_row() -> None:
-    assert set(NEXT) == set(GroupState)
+    assert set(TRANSITIONS) == set(ClassicGroupState)
 
 
 def test_names_are_kafkas() -> None:
-    assert [state.value for state in GroupState] == [
+    assert [state.value for state in ClassicGroupState] == [
         "Empty",
         "PreparingRebalance",
         "CompletingRebalance",

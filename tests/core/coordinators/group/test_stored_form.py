@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.group import stored_form
-from moldau.core.coordinators.group.member import Member
-from moldau.core.coordinators.group.membership import Membership
+from moldau.core.coordinators.group.member import ClassicGroupMember
+from moldau.core.coordinators.group.membership import ClassicMembership
 from moldau.core.protocol.stored.groups import GroupMetadataValue
 
 
-def made() -> Membership:
-    members = Membership()
+def made() -> ClassicMembership:
+    members = ClassicMembership()
     for number, instance in enumerate(("i", None)):
         members.put(
-            Member(
+            ClassicGroupMember(
                 member_id=f"m{number}",
                 instance_id=instance,
                 client_id="c",
@@ -31,7 +31,7 @@ def record() -> GroupMetadataValue:
 
 
 def test_a_record_brings_back_what_it_was_made_of() -> None:
-    members = Membership()
+    members = ClassicMembership()
     assert stored_form.restore(members, record()) == []
     assert members.leader == "m0"
     assert members.instances == {"i": "m0"}
@@ -76,6 +76,6 @@ def test_who_is_not_in_the_record_is_gone() -> None:
 def test_very_old_records_have_no_rebalance_timeout() -> None:
     value = record()
     value.members[0].rebalance_timeout = -1
-    members = Membership()
+    members = ClassicMembership()
     stored_form.restore(members, value)
     assert members.by_id["m0"].rebalance_timeout_ms == 10_000

@@ -6,7 +6,7 @@ from typing import Any
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.ids import ZERO_UUID
-from moldau.core.coordinators.group.asks import Commit, CommittedOffset
+from moldau.core.coordinators.group.asks import OffsetCommitParams, OffsetToCommit
 from moldau.core.log.transactions import build_marker
 from tests.support.groups import Groups
 from tests.support.transactions import value
@@ -16,10 +16,10 @@ PRODUCER = (7, 0)
 
 def commit(groups: Groups, offset: int, **more: Any) -> Any:
     fields = {"member_id": "", "instance_id": None, "generation": -1, "transactional": True, **more}
-    ask = Commit(
+    ask = OffsetCommitParams(
         group_id="g",
         retention_ms=-1,
-        offsets=[CommittedOffset("t", ZERO_UUID, 0, offset, -1, "")],
+        offsets=[OffsetToCommit("t", ZERO_UUID, 0, offset, -1, "")],
         knows_group_id_not_found=False,
         **fields,
     )

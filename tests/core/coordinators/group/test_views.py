@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from moldau.core.coordinators.group.asks import ListedGroup
-from moldau.core.coordinators.group.states import GroupState
-from moldau.core.coordinators.group.views import listed
+from moldau.core.coordinators.group.asks import GroupOverview
+from moldau.core.coordinators.group.states import ClassicGroupState
+from moldau.core.coordinators.group.views import group_overview
 from tests.support.groups import GROUP, Groups
 
 
@@ -12,11 +12,11 @@ def test_metadata_is_shown_of_stable_groups_only() -> None:
     groups = Groups()
     leader, _follower = groups.stable(2)
     stable = groups.describe()
-    assert (stable.state, stable.protocol_type, stable.protocol) == (GroupState.STABLE, "consumer", "range")
+    assert (stable.state, stable.protocol_type, stable.protocol) == (ClassicGroupState.STABLE, "consumer", "range")
     assert stable.members[0] == (leader, None, "client", "/127.0.0.1", b"wants t", b"0")
     groups.enter()
     rebalancing = groups.describe()
-    assert (rebalancing.state, rebalancing.protocol) == (GroupState.PREPARING_REBALANCE, "")
+    assert (rebalancing.state, rebalancing.protocol) == (ClassicGroupState.PREPARING_REBALANCE, "")
     assert [member.metadata for member in rebalancing.members] == [b"", b"", b""]
     assert [member.assignment for member in rebalancing.members] == [b"0", b"1", b""]
 
@@ -24,4 +24,4 @@ def test_metadata_is_shown_of_stable_groups_only() -> None:
 def test_a_listed_group_has_its_type_and_state() -> None:
     groups = Groups()
     groups.commit(1)
-    assert listed(groups.shard().groups[GROUP]) == ListedGroup(GROUP, "", GroupState.EMPTY)
+    assert group_overview(groups.shard().groups[GROUP]) == GroupOverview(GROUP, "", ClassicGroupState.EMPTY)

@@ -7,15 +7,15 @@ import pytest
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.transaction.coordinator import MARKERS_WAIT_MS
-from moldau.core.coordinators.transaction.machine import LAST_EPOCH, TV2, Caller, Transaction
-from moldau.core.coordinators.transaction.markers import Marker
+from moldau.core.coordinators.transaction.machine import LAST_EPOCH, TV2, ProducerIdAndEpoch, TransactionMetadata
+from moldau.core.coordinators.transaction.markers import TxnMarker
 from tests.support.transactions import Transactions, value
 
 P = ("orders", 0)
-NOBODY = Caller()
+NOBODY = ProducerIdAndEpoch()
 
 
-def between_two(*, commit: bool) -> tuple[Transactions, Caller]:
+def between_two(*, commit: bool) -> tuple[Transactions, ProducerIdAndEpoch]:
     """A producer whose last transaction has ended, but for its markers, which wait."""
     rig = Transactions(holds_markers=True)
     me = value(rig.coordinator.init("pay", NOBODY, 1000))
@@ -28,7 +28,7 @@ def test_a_transaction_from_its_beginning_to_its_marker() -> None:
     rig = Transactions(holds_markers=True)
     asked = rig.coordinator
     me = value(asked.init("pay", NOBODY, 1000))
-    assert me == Caller(1000, 0)
+    assert me == ProducerIdAndEpoch(1000, 0)
     assert value(asked.add("pay", me, frozenset({P}), TV2)) is ErrorCode.NONE
     assert asked.is_open("pay", me, P)
     assert value(asked.verify("pay", me, frozenset({P, ("other", 0)}))) == {
@@ -36,9 +36,9 @@ def test_a_transaction_from_its_beginning_to_its_marker() -> None:
         ("other", 0): ErrorCode.TRANSACTION_ABORTABLE,
     }
     following = value(asked.end("pay", me, commit=True, version=TV2))
-    assert following == Caller(1000, 1)
+    assert following == ProducerIdAndEpoch(1000, 1)
     assert not asked.is_open("pay", me, P)
-    assert rig.written == [(P, Marker(1000, 1, True, 5, TV2))]
+    assert rig.written == [(P, TxnMarker(1000, 1, True, 5, TV2))]
     assert value(asked.describe("pay")).state.shown == "PrepareCommit"
     assert (asked.counts()["PrepareCommit"], asked.pending_marker_count) == (1, 1)
     rig.write_markers()
@@ -64,18 +64,18 @@ def test_an_end_that_uses_up_the_epochs_gets_a_fresh_id() -> None:
     rig = Transactions()
     value(rig.coordinator.init("pay", NOBODY, 1000))
     (shard,) = rig.coordinator._runtime.loaded()
-    shard.transactions["pay"] = Transaction(producer_id=7, epoch=LAST_EPOCH, timeout_ms=1000)
-    me = Caller(7, LAST_EPOCH)
+    shard.transactions["pay"] = TransactionMetadata(producer_id=7, epoch=LAST_EPOCH, timeout_ms=1000)
+    me = ProducerIdAndEpoch(7, LAST_EPOCH)
     value(rig.coordinator.add("pay", me, frozenset({P}), TV2))
-    assert value(rig.coordinator.end("pay", me, commit=True, version=TV2)) == Caller(1001, 0)
+    assert value(rig.coordinator.end("pay", me, commit=True, version=TV2)) == ProducerIdAndEpoch(1001, 0)
 
 
 def test_a_late_transaction_in_the_last_epoch_gets_a_fresh_id() -> None:
     rig = Transactions()
     value(rig.coordinator.init("pay", NOBODY, 1000))
     (shard,) = rig.coordinator._runtime.loaded()
-    shard.transactions["pay"] = Transaction(producer_id=7, epoch=LAST_EPOCH, timeout_ms=1000)
-    me = Caller(7, LAST_EPOCH)
+    shard.transactions["pay"] = TransactionMetadata(producer_id=7, epoch=LAST_EPOCH, timeout_ms=1000)
+    me = ProducerIdAndEpoch(7, LAST_EPOCH)
     value(rig.coordinator.add("pay", me, frozenset({P}), TV2))
     rig.ids = Refusal(ErrorCode.NOT_CONTROLLER)
     for ids, state in ((rig.ids, "Ongoing"), (None, "CompleteAbort")):
@@ -83,7 +83,7 @@ def test_a_late_transaction_in_the_last_epoch_gets_a_fresh_id() -> None:
         rig.clock.advance(1000)
         rig.coordinator.tick(rig.clock.monotonic_ms())
         assert value(rig.coordinator.describe("pay")).state.shown == state
-    assert value(rig.coordinator.init("pay", me, 1000)) == Caller(1001, 0)
+    assert value(rig.coordinator.init("pay", me, 1000)) == ProducerIdAndEpoch(1001, 0)
 
 
 @pytest.mark.parametrize("epoch", [3, LAST_EPOCH])
@@ -91,8 +91,8 @@ def test_an_end_waits_for_the_markers_of_the_last(epoch: int) -> None:
     rig = Transactions(holds_markers=True)
     value(rig.coordinator.init("pay", NOBODY, 1000))
     (shard,) = rig.coordinator._runtime.loaded()
-    shard.transactions["pay"] = Transaction(producer_id=7, epoch=epoch, timeout_ms=1000)
-    me = Caller(7, epoch)
+    shard.transactions["pay"] = TransactionMetadata(producer_id=7, epoch=epoch, timeout_ms=1000)
+    me = ProducerIdAndEpoch(7, epoch)
     value(rig.coordinator.add("pay", me, frozenset({P}), TV2))
     me = value(rig.coordinator.end("pay", me, commit=True, version=TV2))
     # It sent nothing in the next one, and gives it up.
@@ -100,7 +100,7 @@ def test_an_end_waits_for_the_markers_of_the_last(epoch: int) -> None:
     assert isinstance(end, Pending)
     assert not end.done
     rig.write_markers()
-    assert end.value == Caller(me.producer_id, me.epoch + 1)
+    assert end.value == ProducerIdAndEpoch(me.producer_id, me.epoch + 1)
 
 
 def test_what_is_prepared_is_told_again_after_a_restart() -> None:
@@ -111,7 +111,7 @@ def test_what_is_prepared_is_told_again_after_a_restart() -> None:
     assert not rig.coordinator.is_open("pay", me, P)
     rig.coordinator.on_partition_led(0, rig.log)
     rig.write_markers()
-    assert rig.written == [(P, Marker(1000, 0, False, 5, 1))] * 2
+    assert rig.written == [(P, TxnMarker(1000, 0, False, 5, 1))] * 2
     assert {name: known.state.shown for name, known in value(rig.coordinator.list_all()).items()} == {
         "pay": "CompleteAbort"
     }
@@ -123,7 +123,7 @@ def test_a_transaction_that_takes_too_long_is_aborted() -> None:
     value(rig.coordinator.add("pay", me, frozenset({P}), 1))
     rig.clock.advance(1000)
     rig.coordinator.tick(rig.clock.monotonic_ms())
-    assert rig.written == [(P, Marker(1000, 1, False, 5, TV2))]
+    assert rig.written == [(P, TxnMarker(1000, 1, False, 5, TV2))]
     assert value(rig.coordinator.end("pay", me, commit=True, version=1)) is ErrorCode.PRODUCER_FENCED
 
 

@@ -9,54 +9,62 @@ import pytest
 
 from moldau.core.base.errors import ErrorCode, InvariantBroken
 from moldau.core.coordinators.transaction import machine
-from moldau.core.coordinators.transaction.machine import LAST_EPOCH, TV2, Caller, Ended, Transaction
+from moldau.core.coordinators.transaction.machine import (
+    LAST_EPOCH,
+    TV2,
+    EndTxnResult,
+    ProducerIdAndEpoch,
+    TransactionMetadata,
+)
 from moldau.core.coordinators.transaction.states import COMPLETED_BY, PREPARED, TransactionState
 
 S = TransactionState
 P0 = frozenset({("orders", 0)})
 P1 = frozenset({("orders", 1)})
 FRESH = 99
-NOBODY = Caller()
+NOBODY = ProducerIdAndEpoch()
 
 
-def begun(version: int = 0, epoch: int = 3) -> Transaction:
-    return Transaction(
+def begun(version: int = 0, epoch: int = 3) -> TransactionMetadata:
+    return TransactionMetadata(
         producer_id=7, epoch=epoch, timeout_ms=1000, state=S.ONGOING, partitions=P0, start_ms=5, version=version
     )
 
 
-def me(transaction: Transaction) -> Caller:
-    return Caller(transaction.producer_id, transaction.epoch)
+def me(transaction: TransactionMetadata) -> ProducerIdAndEpoch:
+    return ProducerIdAndEpoch(transaction.producer_id, transaction.epoch)
 
 
-def rested(state: TransactionState, epoch: int = 3, version: int = 0) -> Transaction:
-    return Transaction(producer_id=7, epoch=epoch, timeout_ms=1000, state=state, version=version)
+def rested(state: TransactionState, epoch: int = 3, version: int = 0) -> TransactionMetadata:
+    return TransactionMetadata(producer_id=7, epoch=epoch, timeout_ms=1000, state=state, version=version)
 
 
-def init(old: Transaction | None, caller: Caller = NOBODY) -> Transaction | ErrorCode:
+def init(old: TransactionMetadata | None, caller: ProducerIdAndEpoch = NOBODY) -> TransactionMetadata | ErrorCode:
     return machine.init(old, caller, 2000, FRESH, 10)
 
 
-def end(old: Transaction | None, caller: Caller, *, commit: bool = True, version: int = 0) -> Ended | ErrorCode:
+def end(
+    old: TransactionMetadata | None, caller: ProducerIdAndEpoch, *, commit: bool = True, version: int = 0
+) -> EndTxnResult | ErrorCode:
     return machine.end(old, caller, commit=commit, version=version, fresh_id=FRESH, now_ms=20)
 
 
-def ended(outcome: Ended | ErrorCode) -> tuple[Transaction, Caller]:
-    assert isinstance(outcome, Ended)
+def ended(outcome: EndTxnResult | ErrorCode) -> tuple[TransactionMetadata, ProducerIdAndEpoch]:
+    assert isinstance(outcome, EndTxnResult)
     assert outcome.transaction is not None
     return outcome.transaction, outcome.caller
 
 
-def initial(outcome: Transaction | ErrorCode) -> Transaction:
-    assert isinstance(outcome, Transaction)
+def initial(outcome: TransactionMetadata | ErrorCode) -> TransactionMetadata:
+    assert isinstance(outcome, TransactionMetadata)
     return outcome
 
 
 def test_the_first_init() -> None:
-    assert machine.needs_id(None, Caller())
+    assert machine.needs_id(None, ProducerIdAndEpoch())
     new = initial(init(None))
     assert (new.producer_id, new.epoch, new.state, new.timeout_ms) == (FRESH, 0, S.EMPTY, 2000)
-    assert initial(init(None, Caller(5, 5))).producer_id == FRESH
+    assert initial(init(None, ProducerIdAndEpoch(5, 5))).producer_id == FRESH
 
 
 @pytest.mark.parametrize("state", [S.EMPTY, S.COMPLETE_COMMIT, S.COMPLETE_ABORT])
@@ -66,11 +74,11 @@ def test_each_init_raises_the_epoch(state: TransactionState) -> None:
 
 
 def test_a_producer_goes_on_after_an_error() -> None:
-    new = initial(init(rested(S.COMPLETE_ABORT), Caller(7, 3)))
+    new = initial(init(rested(S.COMPLETE_ABORT), ProducerIdAndEpoch(7, 3)))
     assert (new.epoch, new.last_epoch) == (4, 3)
-    assert initial(init(new, Caller(7, 3))).epoch == 4  # the answer was lost
-    assert init(new, Caller(7, 2)) is ErrorCode.PRODUCER_FENCED
-    assert init(new, Caller(8, 4)) is ErrorCode.PRODUCER_FENCED
+    assert initial(init(new, ProducerIdAndEpoch(7, 3))).epoch == 4  # the answer was lost
+    assert init(new, ProducerIdAndEpoch(7, 2)) is ErrorCode.PRODUCER_FENCED
+    assert init(new, ProducerIdAndEpoch(8, 4)) is ErrorCode.PRODUCER_FENCED
 
 
 @pytest.mark.parametrize("state", [S.PREPARE_COMMIT, S.PREPARE_ABORT, S.ONGOING])
@@ -80,12 +88,12 @@ def test_init_has_to_wait(state: TransactionState) -> None:
 
 def test_init_when_epochs_are_used_up() -> None:
     old = rested(S.EMPTY, LAST_EPOCH)
-    new = initial(init(old, Caller(7, LAST_EPOCH)))
+    new = initial(init(old, ProducerIdAndEpoch(7, LAST_EPOCH)))
     assert (new.producer_id, new.epoch, new.previous_producer_id) == (FRESH, 0, 7)
-    again = initial(init(new, Caller(7, LAST_EPOCH)))
+    again = initial(init(new, ProducerIdAndEpoch(7, LAST_EPOCH)))
     assert (again.producer_id, again.epoch) == (FRESH, 0)
-    assert machine.needs_id(old, Caller(7, LAST_EPOCH))
-    assert not machine.needs_id(old, Caller(7, 3))
+    assert machine.needs_id(old, ProducerIdAndEpoch(7, LAST_EPOCH))
+    assert not machine.needs_id(old, ProducerIdAndEpoch(7, 3))
 
 
 def test_a_fenced_producer_can_do_nothing() -> None:
@@ -103,15 +111,15 @@ def test_a_fenced_producer_can_do_nothing() -> None:
 def test_partitions_come_in() -> None:
     old = rested(S.EMPTY)
     new = machine.add(old, me(old), P0, 1, 10)
-    assert isinstance(new, Transaction)
+    assert isinstance(new, TransactionMetadata)
     assert (new.state, new.partitions, new.start_ms, new.version) == (S.ONGOING, P0, 10, 1)
     assert machine.add(new, me(old), P0, 1, 20) is new
     more = machine.add(new, me(old), P1, 1, 20)
-    assert isinstance(more, Transaction)
+    assert isinstance(more, TransactionMetadata)
     assert (more.partitions, more.start_ms) == (P0 | P1, 10)
     assert machine.add(None, me(old), P0, 1, 10) is ErrorCode.INVALID_PRODUCER_ID_MAPPING
-    assert machine.add(old, Caller(8, 3), P0, 1, 10) is ErrorCode.INVALID_PRODUCER_ID_MAPPING
-    assert machine.add(old, Caller(7, 4), P0, 1, 10) is ErrorCode.PRODUCER_FENCED
+    assert machine.add(old, ProducerIdAndEpoch(8, 3), P0, 1, 10) is ErrorCode.INVALID_PRODUCER_ID_MAPPING
+    assert machine.add(old, ProducerIdAndEpoch(7, 4), P0, 1, 10) is ErrorCode.PRODUCER_FENCED
     assert machine.add(rested(S.PREPARE_ABORT), me(old), P0, 1, 10) is ErrorCode.CONCURRENT_TRANSACTIONS
 
 
@@ -128,8 +136,13 @@ def test_partitions_are_verified() -> None:
 def test_everybody_has_to_wait_for_markers(state: TransactionState, epoch: int) -> None:
     """Who asks may hold what the last end gave it, which the transaction has not taken over yet."""
     decided = machine.fence(begun(TV2, epoch), 30, FRESH) if state is S.PREPARE_ABORT else None
-    old = decided or ended(end(begun(TV2, epoch), Caller(7, epoch), version=TV2))[0]
-    for caller in (Caller(7, epoch), Caller(7, epoch + 1), Caller(FRESH, 0), Caller(1, 1)):
+    old = decided or ended(end(begun(TV2, epoch), ProducerIdAndEpoch(7, epoch), version=TV2))[0]
+    for caller in (
+        ProducerIdAndEpoch(7, epoch),
+        ProducerIdAndEpoch(7, epoch + 1),
+        ProducerIdAndEpoch(FRESH, 0),
+        ProducerIdAndEpoch(1, 1),
+    ):
         assert init(old, caller) is ErrorCode.CONCURRENT_TRANSACTIONS
         assert not machine.needs_id(old, caller)
         assert machine.add(old, caller, P0, TV2, 40) is ErrorCode.CONCURRENT_TRANSACTIONS
@@ -140,8 +153,8 @@ def test_everybody_has_to_wait_for_markers(state: TransactionState, epoch: int) 
 
 def test_an_end_of_tv1_is_checked_before_it_waits() -> None:
     old = rested(S.PREPARE_COMMIT)
-    assert end(old, Caller(8, 3)) is ErrorCode.INVALID_PRODUCER_ID_MAPPING
-    assert end(old, Caller(7, 2)) is ErrorCode.PRODUCER_FENCED
+    assert end(old, ProducerIdAndEpoch(8, 3)) is ErrorCode.INVALID_PRODUCER_ID_MAPPING
+    assert end(old, ProducerIdAndEpoch(7, 2)) is ErrorCode.PRODUCER_FENCED
     assert end(old, me(old), commit=False) is ErrorCode.CONCURRENT_TRANSACTIONS
 
 
@@ -154,7 +167,7 @@ def test_an_end_of_tv1(*, commit: bool) -> None:
     assert end(new, caller, commit=not commit) is ErrorCode.CONCURRENT_TRANSACTIONS
     done = machine.completed(new, 30)
     assert (done.partitions, done.state) == (frozenset(), COMPLETED_BY[new.state])
-    assert end(done, caller, commit=commit) == Ended(None, caller)
+    assert end(done, caller, commit=commit) == EndTxnResult(None, caller)
     assert end(done, caller, commit=not commit) is ErrorCode.INVALID_TXN_STATE
 
 
@@ -162,19 +175,19 @@ def test_an_end_of_tv1(*, commit: bool) -> None:
 def test_an_end_of_tv2_raises_the_epoch(*, commit: bool) -> None:
     old = begun(TV2)
     new, caller = ended(end(old, me(old), commit=commit, version=TV2))
-    assert (caller, new.epoch) == (Caller(7, 4), 4)
+    assert (caller, new.epoch) == (ProducerIdAndEpoch(7, 4), 4)
     assert end(new, me(old), commit=commit, version=TV2) is ErrorCode.CONCURRENT_TRANSACTIONS
     done = machine.completed(new, 30)
-    assert end(done, me(old), commit=commit, version=TV2) == Ended(None, caller)
+    assert end(done, me(old), commit=commit, version=TV2) == EndTxnResult(None, caller)
     assert end(done, me(old), commit=not commit, version=TV2) is ErrorCode.INVALID_TXN_STATE
-    assert end(done, Caller(7, 2), commit=commit, version=TV2) is ErrorCode.PRODUCER_FENCED
+    assert end(done, ProducerIdAndEpoch(7, 2), commit=commit, version=TV2) is ErrorCode.PRODUCER_FENCED
 
 
 def test_a_delayed_end_does_not_touch_the_next_transaction() -> None:
     old = begun(TV2)
     new, caller = ended(end(old, me(old), version=TV2))
     following = machine.add(machine.completed(new, 30), caller, P1, TV2, 40)
-    assert isinstance(following, Transaction)
+    assert isinstance(following, TransactionMetadata)
     assert end(following, me(old), version=TV2) is ErrorCode.PRODUCER_FENCED
 
 
@@ -183,12 +196,12 @@ def test_an_end_of_nothing(state: TransactionState) -> None:
     old = rested(state)
     assert end(old, me(old), version=TV2) is ErrorCode.INVALID_TXN_STATE
     new, caller = ended(end(old, me(old), commit=False, version=TV2))
-    assert (new.state, new.epoch, new.start_ms, caller) == (S.PREPARE_ABORT, 4, 20, Caller(7, 4))
+    assert (new.state, new.epoch, new.start_ms, caller) == (S.PREPARE_ABORT, 4, 20, ProducerIdAndEpoch(7, 4))
     if state is S.EMPTY:
         assert end(old, me(old), commit=False) is ErrorCode.INVALID_TXN_STATE
     assert end(None, me(old)) is ErrorCode.INVALID_PRODUCER_ID_MAPPING
-    assert end(old, Caller(8, 3)) is ErrorCode.INVALID_PRODUCER_ID_MAPPING
-    assert end(old, Caller(7, 2)) is ErrorCode.PRODUCER_FENCED
+    assert end(old, ProducerIdAndEpoch(8, 3)) is ErrorCode.INVALID_PRODUCER_ID_MAPPING
+    assert end(old, ProducerIdAndEpoch(7, 2)) is ErrorCode.PRODUCER_FENCED
 
 
 def test_an_end_when_epochs_are_used_up() -> None:
@@ -196,15 +209,15 @@ def test_an_end_when_epochs_are_used_up() -> None:
     assert machine.end_needs_id(old, me(old), TV2)
     assert not machine.end_needs_id(old, me(old), 1)
     new, caller = ended(end(old, me(old), version=TV2))
-    assert (new.producer_id, new.epoch, caller) == (7, LAST_EPOCH + 1, Caller(FRESH, 0))
+    assert (new.producer_id, new.epoch, caller) == (7, LAST_EPOCH + 1, ProducerIdAndEpoch(FRESH, 0))
     done = machine.completed(new, 30)
     assert (me(done), done.previous_producer_id, done.next_producer_id) == (caller, 7, -1)
-    assert end(done, me(old), version=TV2) == Ended(None, caller)
+    assert end(done, me(old), version=TV2) == EndTxnResult(None, caller)
 
 
 def test_what_follows_what_is_guarded() -> None:
     with pytest.raises(InvariantBroken):
-        machine.moved(rested(S.EMPTY), rested(S.COMPLETE_COMMIT))
+        machine.checked_transition(rested(S.EMPTY), rested(S.COMPLETE_COMMIT))
 
 
 class Walk:
@@ -214,9 +227,9 @@ class Walk:
         self.dice = Random(seed)
         self.now = 0
         self.next_id = 1000
-        self.known: Transaction | None = None
-        self.past: list[Caller] = [Caller()]
-        self.outcomes: dict[Caller, bool] = {}
+        self.known: TransactionMetadata | None = None
+        self.past: list[ProducerIdAndEpoch] = [ProducerIdAndEpoch()]
+        self.outcomes: dict[ProducerIdAndEpoch, bool] = {}
 
     def step(self) -> None:
         self.now += 1
@@ -230,7 +243,7 @@ class Walk:
         elif action == 2:
             commit = self.dice.random() < 0.5
             outcome = machine.end(old, caller, commit=commit, version=version, fresh_id=self.next_id, now_ms=self.now)
-            if isinstance(outcome, Ended):
+            if isinstance(outcome, EndTxnResult):
                 self.past.append(outcome.caller)
                 if outcome.transaction is not None:
                     self.take(outcome.transaction)
@@ -243,9 +256,9 @@ class Walk:
         elif old is not None and old.state in PREPARED:
             self.take(machine.completed(old, self.now))
 
-    def take(self, new: Transaction | ErrorCode) -> None:
+    def take(self, new: TransactionMetadata | ErrorCode) -> None:
         old = self.known
-        if not isinstance(new, Transaction):
+        if not isinstance(new, TransactionMetadata):
             return
         if old is not None:
             rises = new.producer_id == old.producer_id
@@ -258,7 +271,7 @@ class Walk:
                 assert new.partitions == old.partitions != frozenset()
         self.known = new
         if new.epoch <= LAST_EPOCH:
-            self.past.append(Caller(new.producer_id, new.epoch))
+            self.past.append(ProducerIdAndEpoch(new.producer_id, new.epoch))
 
 
 @pytest.mark.parametrize("seed", range(50))
@@ -272,42 +285,42 @@ def test_random_walks(seed: int) -> None:
 
 
 def test_who_was_fenced_in_the_last_epoch_goes_on_with_a_fresh_id() -> None:
-    open_, late = begun(TV2, LAST_EPOCH), Caller(7, LAST_EPOCH)
+    open_, late = begun(TV2, LAST_EPOCH), ProducerIdAndEpoch(7, LAST_EPOCH)
     assert machine.needs_id(open_, NOBODY)
     assert machine.needs_id(open_, late)
-    assert not machine.needs_id(open_, Caller(8, 0)), "it is refused"
+    assert not machine.needs_id(open_, ProducerIdAndEpoch(8, 0)), "it is refused"
     aborted = machine.completed(machine.fence(open_, 1, FRESH), 2)
-    assert (me(aborted), aborted.previous_producer_id) == (Caller(FRESH, 0), 7)
+    assert (me(aborted), aborted.previous_producer_id) == (ProducerIdAndEpoch(FRESH, 0), 7)
     assert initial(init(aborted, NOBODY)).epoch == 1
-    assert me(initial(init(aborted, late))) == Caller(FRESH, 0)
-    assert end(aborted, late, commit=False, version=TV2) == Ended(None, Caller(FRESH, 0))
+    assert me(initial(init(aborted, late))) == ProducerIdAndEpoch(FRESH, 0)
+    assert end(aborted, late, commit=False, version=TV2) == EndTxnResult(None, ProducerIdAndEpoch(FRESH, 0))
     assert end(aborted, late, commit=True, version=TV2) is ErrorCode.INVALID_TXN_STATE
     following = machine.add(aborted, me(aborted), P0, TV2, 3)
     assert end(initial(following), late, commit=False, version=TV2) is ErrorCode.INVALID_PRODUCER_ID_MAPPING
 
 
 # Earlier releases, and Apache Kafka's, left a transaction in the epoch that fenced the last one.
-BEYOND = Transaction(producer_id=7, epoch=LAST_EPOCH + 1, state=S.COMPLETE_ABORT, timeout_ms=1000)
+BEYOND = TransactionMetadata(producer_id=7, epoch=LAST_EPOCH + 1, state=S.COMPLETE_ABORT, timeout_ms=1000)
 
 
 def test_who_was_fenced_beyond_the_last_epoch_goes_on_with_a_fresh_id() -> None:
-    late = Caller(7, LAST_EPOCH)
+    late = ProducerIdAndEpoch(7, LAST_EPOCH)
     for caller in (NOBODY, late):
         assert machine.needs_id(BEYOND, caller)
         new = initial(init(BEYOND, caller))
-        assert me(new) == Caller(FRESH, 0)
+        assert me(new) == ProducerIdAndEpoch(FRESH, 0)
     assert not machine.needs_id(new, late)
     assert initial(init(new, late)) == new, "the answer was lost"
 
 
 def test_who_aborts_beyond_the_last_epoch_goes_on_with_a_fresh_id() -> None:
-    late = Caller(7, LAST_EPOCH)
+    late = ProducerIdAndEpoch(7, LAST_EPOCH)
     assert machine.end_needs_id(BEYOND, late, TV2)
     assert end(BEYOND, late, commit=True, version=TV2) is ErrorCode.INVALID_TXN_STATE
     new, now = ended(end(BEYOND, late, commit=False, version=TV2))
-    assert now == me(new) == Caller(FRESH, 0)
+    assert now == me(new) == ProducerIdAndEpoch(FRESH, 0)
     assert not machine.end_needs_id(new, late, TV2)
-    assert end(new, late, commit=False, version=TV2) == Ended(None, now), "the answer was lost"
+    assert end(new, late, commit=False, version=TV2) == EndTxnResult(None, now), "the answer was lost"
 
 
 def test_no_epoch_is_beyond_what_can_be_stored() -> None:

@@ -5,27 +5,27 @@ from __future__ import annotations
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.transaction.machine import TopicPartition
-from moldau.core.coordinators.transaction.markers import Marker, Markers, Waiter
-from moldau.core.coordinators.transaction.shard import Prepared
+from moldau.core.coordinators.transaction.markers import MarkerWaiter, TxnMarker, TxnMarkerSender
+from moldau.core.coordinators.transaction.shard import PreparedTransaction
 
 A, B = ("t", 0), ("t", 1)
-END = Prepared("pay", 7, 1, True, frozenset({A, B}))
+END = PreparedTransaction("pay", 7, 1, True, frozenset({A, B}))
 
 
 class Rig:
     def __init__(self) -> None:
-        self.asked: list[tuple[TopicPartition, Marker, Pending[ErrorCode]]] = []
-        self.done: list[Prepared] = []
+        self.asked: list[tuple[TopicPartition, TxnMarker, Pending[ErrorCode]]] = []
+        self.done: list[PreparedTransaction] = []
         self.epoch = 3  # of the coordinator
         self.takes_notes = True
-        self.markers = Markers(self._write, self._ended, lambda _name: self.epoch)
+        self.markers = TxnMarkerSender(self._write, self._ended, lambda _name: self.epoch)
 
-    def _ended(self, prepared: Prepared) -> bool:
+    def _ended(self, prepared: PreparedTransaction) -> bool:
         if self.takes_notes:
             self.done.append(prepared)
         return self.takes_notes
 
-    def _write(self, where: TopicPartition, marker: Marker) -> Pending[ErrorCode]:
+    def _write(self, where: TopicPartition, marker: TxnMarker) -> Pending[ErrorCode]:
         answer: Pending[ErrorCode] = Pending()
         self.asked.append((where, marker, answer))
         return answer
@@ -41,7 +41,7 @@ class Rig:
 def test_every_partition_gets_its_marker() -> None:
     rig = Rig()
     rig.markers.send(END)
-    assert [marker for _, marker, _ in rig.asked] == [Marker(7, 1, True, 3)] * 2
+    assert [marker for _, marker, _ in rig.asked] == [TxnMarker(7, 1, True, 3)] * 2
     assert rig.done == []
     assert rig.answer(ErrorCode.NONE, ErrorCode.NONE) == [A, B]
     assert rig.done == [END]
@@ -109,7 +109,7 @@ def test_an_end_that_cannot_be_noted_is_told_again() -> None:
     rig = Rig()
     heard: list[bool] = []
     rig.markers.send(END)
-    rig.markers.wait("pay", Waiter(100, heard.append))
+    rig.markers.wait("pay", MarkerWaiter(100, heard.append))
     rig.takes_notes = False
     rig.answer(ErrorCode.NONE, ErrorCode.NONE)
     rig.markers.tick(0)
@@ -137,15 +137,15 @@ def test_another_coordinator_goes_on() -> None:
 def test_who_waits_for_an_end() -> None:
     rig = Rig()
     heard: list[bool] = []
-    assert not rig.markers.wait("pay", Waiter(100, heard.append))
+    assert not rig.markers.wait("pay", MarkerWaiter(100, heard.append))
     rig.markers.send(END)
-    assert rig.markers.wait("pay", Waiter(100, heard.append))
-    assert rig.markers.wait("pay", Waiter(200, heard.append))
+    assert rig.markers.wait("pay", MarkerWaiter(100, heard.append))
+    assert rig.markers.wait("pay", MarkerWaiter(200, heard.append))
     rig.markers.tick(100)
     assert heard == [False]
     rig.answer(ErrorCode.NONE, ErrorCode.NONE)
     assert heard == [False, True]
     rig.markers.send(END)
-    assert rig.markers.wait("pay", Waiter(100, heard.append))
+    assert rig.markers.wait("pay", MarkerWaiter(100, heard.append))
     rig.markers.forget(lambda _name: True)
     assert heard == [False, True, False]

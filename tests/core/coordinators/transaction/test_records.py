@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from moldau.core.base.errors import CorruptData
-from moldau.core.coordinators.transaction.machine import Transaction
+from moldau.core.coordinators.transaction.machine import TransactionMetadata
 from moldau.core.coordinators.transaction.records import parse_key, parse_value, record
 from moldau.core.coordinators.transaction.states import TransactionState
 from moldau.core.protocol import codec
@@ -16,7 +16,7 @@ from moldau.core.protocol.stored.transactions import TransactionLogValue
 ids = st.integers(-1, 2**63 - 1)
 
 transactions = st.builds(
-    Transaction,
+    TransactionMetadata,
     producer_id=ids,
     epoch=st.integers(-1, 32767),
     previous_producer_id=ids,
@@ -31,7 +31,7 @@ transactions = st.builds(
 
 
 @given(transactions)
-def test_there_and_back(transaction: Transaction) -> None:
+def test_there_and_back(transaction: TransactionMetadata) -> None:
     stored = record("pay", transaction)
     assert parse_key(stored.key) == "pay"
     assert stored.value is not None

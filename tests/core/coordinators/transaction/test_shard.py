@@ -12,26 +12,26 @@ import pytest
 from moldau.core.base.clock import ManualClock
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.runtime import Runtime
-from moldau.core.coordinators.shard import Decision, Moment
-from moldau.core.coordinators.transaction.machine import LAST_EPOCH, NO_ID, TV2, Caller, Transaction
+from moldau.core.coordinators.runtime import CoordinatorRuntime
+from moldau.core.coordinators.shard import ClockReading, CoordinatorResult
+from moldau.core.coordinators.transaction.machine import LAST_EPOCH, NO_ID, TV2, ProducerIdAndEpoch, TransactionMetadata
 from moldau.core.coordinators.transaction.records import record
 from moldau.core.coordinators.transaction.shard import (
     CHECK_PAUSE_MS,
     IDS_CHECKED_AT_ONCE,
-    Needs,
-    Prepared,
+    PreparedTransaction,
+    RetryWith,
     TransactionShard,
 )
 from moldau.core.coordinators.transaction.states import TransactionState
 from tests.support.memory_shard_log import MemoryShardLog
 
 P0, P1 = frozenset({("orders", 0)}), frozenset({("orders", 1)})
-NOBODY = Caller()
+NOBODY = ProducerIdAndEpoch()
 WEEK = 7 * 24 * 3_600_000
 
 
-def _completed(prepared: Prepared, shard: TransactionShard, now: Moment) -> Decision:
+def _completed(prepared: PreparedTransaction, shard: TransactionShard, now: ClockReading) -> CoordinatorResult:
     return shard.completed(prepared, now)
 
 
@@ -41,13 +41,13 @@ class Rig:
     def __init__(self, *, commits_by_itself: bool = True) -> None:
         self.clock = ManualClock()
         self.log = MemoryShardLog(commits_by_itself=commits_by_itself)
-        self.due: list[Prepared] = []
+        self.due: list[PreparedTransaction] = []
         self.next_id = 1000
         self.start()
 
     def start(self) -> None:
         self.soon: list[Callable[[], None]] = []
-        self.runtime = Runtime(
+        self.runtime = CoordinatorRuntime(
             "transactions",
             lambda: TransactionShard(self.due.append, self.abort_with_fresh_id, WEEK, 3_600_000),
             self.clock,
@@ -56,7 +56,7 @@ class Rig:
         )
         self.runtime.lead(0, self.log)
 
-    def abort_with_fresh_id(self, name: str, late: Transaction) -> None:
+    def abort_with_fresh_id(self, name: str, late: TransactionMetadata) -> None:
         self.late = partial(self.runtime.run, 0, lambda shard, now: shard.abort(name, late, 77, now))
 
     def crash(self) -> None:
@@ -64,38 +64,40 @@ class Rig:
         self.log = self.log.crashed()
         self.start()
 
-    def ask(self, decide: Callable[[TransactionShard, Pending[Any], Moment], Decision]) -> Pending[Any]:
+    def ask(self, decide: Callable[[TransactionShard, Pending[Any], ClockReading], CoordinatorResult]) -> Pending[Any]:
         waiter: Pending[Any] = Pending()
         error = self.runtime.run(0, lambda shard, now: decide(shard, waiter, now))
         if error is not ErrorCode.NONE:
             waiter.complete(error)
         return waiter
 
-    def init(self, caller: Caller = NOBODY, fresh: int | None = None, timeout_ms: int = 1000) -> Any:
+    def init(self, caller: ProducerIdAndEpoch = NOBODY, fresh: int | None = None, timeout_ms: int = 1000) -> Any:
         self.next_id += 1
         fresh_id = self.next_id if fresh is None else fresh
         return self.ask(lambda shard, waiter, now: shard.init("pay", caller, timeout_ms, fresh_id, waiter, now)).value
 
-    def add(self, caller: Caller, partitions: frozenset[tuple[str, int]] = P0, version: int = 1) -> Any:
+    def add(self, caller: ProducerIdAndEpoch, partitions: frozenset[tuple[str, int]] = P0, version: int = 1) -> Any:
         return self.ask(lambda shard, waiter, now: shard.add("pay", caller, partitions, version, waiter, now)).value
 
-    def end(self, caller: Caller, *, commit: bool = True, version: int = 1, fresh: int | None = None) -> Any:
+    def end(
+        self, caller: ProducerIdAndEpoch, *, commit: bool = True, version: int = 1, fresh: int | None = None
+    ) -> Any:
         self.next_id += 1
         fresh_id = self.next_id if fresh is None else fresh
         return self.ask(
             lambda shard, waiter, now: shard.end("pay", caller, (commit, version), fresh_id, waiter, now)
         ).value
 
-    def write_markers(self) -> list[Prepared]:
+    def write_markers(self) -> list[PreparedTransaction]:
         due, self.due = self.due, []
         for each in due:
             completed = partial(_completed, each)
             assert self.runtime.run(0, completed) is ErrorCode.NONE
         return due
 
-    def known(self) -> Transaction:
+    def known(self) -> TransactionMetadata:
         found = self.ask(lambda shard, waiter, _now: shard.describe("pay", waiter)).value
-        assert isinstance(found, Transaction), found
+        assert isinstance(found, TransactionMetadata), found
         return found
 
     def wait(self, ms: int) -> None:
@@ -108,13 +110,13 @@ class Rig:
 def test_a_transaction(*, version: int, commit: bool) -> None:
     rig = Rig()
     me = rig.init()
-    assert me == Caller(1001, 0)
+    assert me == ProducerIdAndEpoch(1001, 0)
     assert rig.add(me, version=version) is ErrorCode.NONE
     following = rig.end(me, commit=commit, version=version)
-    assert following == Caller(1001, 1 if version == TV2 else 0)
+    assert following == ProducerIdAndEpoch(1001, 1 if version == TV2 else 0)
     assert rig.known().state is (TransactionState.PREPARE_COMMIT if commit else TransactionState.PREPARE_ABORT)
     assert rig.add(following) is ErrorCode.CONCURRENT_TRANSACTIONS
-    assert rig.write_markers() == [Prepared("pay", 1001, following.epoch, commit, P0, version)]
+    assert rig.write_markers() == [PreparedTransaction("pay", 1001, following.epoch, commit, P0, version)]
     assert rig.known().state is (TransactionState.COMPLETE_COMMIT if commit else TransactionState.COMPLETE_ABORT)
     assert rig.add(following, P1) is ErrorCode.NONE
     assert rig.write_markers() == []
@@ -122,23 +124,23 @@ def test_a_transaction(*, version: int, commit: bool) -> None:
 
 def test_a_fresh_id_is_asked_for() -> None:
     rig = Rig()
-    assert rig.init(fresh=NO_ID) is Needs.FRESH_ID
-    assert rig.init() == Caller(1002, 0)
-    assert rig.init(fresh=NO_ID) == Caller(1002, 1)
+    assert rig.init(fresh=NO_ID) is RetryWith.FRESH_ID
+    assert rig.init() == ProducerIdAndEpoch(1002, 0)
+    assert rig.init(fresh=NO_ID) == ProducerIdAndEpoch(1002, 1)
 
 
 def test_an_abort_in_the_last_epoch_takes_a_fresh_id() -> None:
     rig = Rig()
     rig.init()
     (shard,) = rig.runtime.loaded()
-    shard.transactions["pay"] = Transaction(producer_id=7, epoch=LAST_EPOCH, timeout_ms=1000)
-    rig.add(Caller(7, LAST_EPOCH))
+    shard.transactions["pay"] = TransactionMetadata(producer_id=7, epoch=LAST_EPOCH, timeout_ms=1000)
+    rig.add(ProducerIdAndEpoch(7, LAST_EPOCH))
     rig.wait(1000)
     assert rig.known().state is TransactionState.ONGOING, "nothing can be decided without the id"
     rig.late()
-    assert rig.write_markers() == [Prepared("pay", 7, LAST_EPOCH + 1, False, P0, TV2)]
+    assert rig.write_markers() == [PreparedTransaction("pay", 7, LAST_EPOCH + 1, False, P0, TV2)]
     assert (rig.known().producer_id, rig.known().epoch) == (77, 0)
-    rig.add(Caller(77, 0))
+    rig.add(ProducerIdAndEpoch(77, 0))
     rig.late()
     assert rig.known().state is TransactionState.ONGOING, "the one that took too long is over"
 
@@ -147,8 +149,8 @@ def test_an_abort_in_the_last_epoch_is_tried_again() -> None:
     rig = Rig()
     rig.init()
     (shard,) = rig.runtime.loaded()
-    shard.transactions["pay"] = Transaction(producer_id=7, epoch=LAST_EPOCH, timeout_ms=1000)
-    rig.add(Caller(7, LAST_EPOCH))
+    shard.transactions["pay"] = TransactionMetadata(producer_id=7, epoch=LAST_EPOCH, timeout_ms=1000)
+    rig.add(ProducerIdAndEpoch(7, LAST_EPOCH))
     for _ in range(2):  # no id was to be had for the first
         rig.wait(1000)
         late = rig.late
@@ -161,12 +163,12 @@ def test_epochs_are_used_up_by_ends() -> None:
     rig = Rig()
     rig.init()
     shard = rig.runtime.loaded()[0]
-    shard.transactions["pay"] = Transaction(producer_id=7, epoch=LAST_EPOCH, timeout_ms=1000)
-    me = Caller(7, LAST_EPOCH)
+    shard.transactions["pay"] = TransactionMetadata(producer_id=7, epoch=LAST_EPOCH, timeout_ms=1000)
+    me = ProducerIdAndEpoch(7, LAST_EPOCH)
     assert rig.add(me, version=TV2) is ErrorCode.NONE
-    assert rig.end(me, version=TV2, fresh=NO_ID) is Needs.FRESH_ID
+    assert rig.end(me, version=TV2, fresh=NO_ID) is RetryWith.FRESH_ID
     following = rig.end(me, version=TV2, fresh=99)
-    assert following == Caller(99, 0)
+    assert following == ProducerIdAndEpoch(99, 0)
     rig.write_markers()
     assert rig.end(me, version=TV2, fresh=NO_ID) == following
     assert rig.add(following) is ErrorCode.NONE
@@ -176,7 +178,7 @@ def test_a_lost_answer_of_init() -> None:
     rig = Rig()
     me = rig.init()
     following = rig.init(me)
-    assert following == Caller(1001, 1)
+    assert following == ProducerIdAndEpoch(1001, 1)
     assert rig.init(me) == following
 
 
@@ -199,7 +201,7 @@ def test_time_runs_out() -> None:
     rig.wait(999)
     assert rig.due == []
     rig.wait(1)
-    assert rig.write_markers() == [Prepared("pay", 1001, 1, False, P0, TV2)]
+    assert rig.write_markers() == [PreparedTransaction("pay", 1001, 1, False, P0, TV2)]
     assert rig.end(me) is ErrorCode.PRODUCER_FENCED
 
 
@@ -238,7 +240,7 @@ def test_markers_wait_for_the_commit_of_the_decision() -> None:
     rig = Rig(commits_by_itself=False)
     rig.init()
     rig.log.commit()
-    me = Caller(1001, 0)
+    me = ProducerIdAndEpoch(1001, 0)
     rig.add(me)
     rig.log.commit()
     rig.end(me)
@@ -289,7 +291,7 @@ def test_simulation(seed: int) -> None:
             rig.wait(dice.choice((10, 1100)))
         if dice.random() < 0.7:
             rig.log.commit()
-        if isinstance(answer, Caller):
+        if isinstance(answer, ProducerIdAndEpoch):
             callers.append(answer)
         for each in rig.due:
             assert told.setdefault((each.producer_id, each.epoch), each.commit) == each.commit
@@ -297,7 +299,7 @@ def test_simulation(seed: int) -> None:
         if dice.random() < 0.5 and rig.runtime.state(0) is ErrorCode.NONE:
             rig.write_markers()
         for known in rig.runtime.loaded():
-            callers += [Caller(each.producer_id, each.epoch) for each in known.transactions.values()]
+            callers += [ProducerIdAndEpoch(each.producer_id, each.epoch) for each in known.transactions.values()]
     rig.log.commit()
     rig.crash()
     rig.write_markers()
@@ -334,7 +336,7 @@ def test_partitions_have_a_limit() -> None:
 def test_many_ids_expire_a_few_at_a_time() -> None:
     rig = Rig()
     shard = rig.runtime.loaded()[0]
-    idle = Transaction(producer_id=1, epoch=0, update_ms=0)
+    idle = TransactionMetadata(producer_id=1, epoch=0, update_ms=0)
     shard.transactions.update((str(number), idle) for number in range(IDS_CHECKED_AT_ONCE * 2 + 1))
     before = len(rig.log.stored)
     rig.wait(WEEK + 3_600_000)
@@ -350,10 +352,10 @@ def test_the_end_of_a_transaction_that_fills_its_record_is_stored(monkeypatch: p
     rig = Rig()
     rig.init()
     (shard,) = rig.runtime.loaded()
-    shard.transactions["pay"] = Transaction(producer_id=7, epoch=LAST_EPOCH, timeout_ms=1000)
-    me = Caller(7, LAST_EPOCH)
+    shard.transactions["pay"] = TransactionMetadata(producer_id=7, epoch=LAST_EPOCH, timeout_ms=1000)
+    me = ProducerIdAndEpoch(7, LAST_EPOCH)
     assert rig.add(me, version=TV2) is ErrorCode.NONE
     longest = len(record("pay", shard.transactions["pay"]).value or b"")
     monkeypatch.setattr("moldau.core.coordinators.transaction.shard.RECORD_BYTES_MAX", longest)
-    assert rig.end(me, version=TV2, fresh=8) == Caller(8, 0)
+    assert rig.end(me, version=TV2, fresh=8) == ProducerIdAndEpoch(8, 0)
     assert len(rig.write_markers()) == 1

@@ -11,13 +11,13 @@ import pytest
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.group import transactional
-from moldau.core.coordinators.runtime import Runtime
+from moldau.core.coordinators.runtime import CoordinatorRuntime
 from moldau.core.coordinators.transaction import machine, shard
 from moldau.core.coordinators.transaction.shard import TransactionShard
-from moldau.core.log.producers import Duplicate, ProducerStates
+from moldau.core.log.producers import DuplicateBatch, ProducerStateManager
 from moldau.core.replication.partition import Partition
 from moldau.core.server import marking
-from moldau.core.server.marking import MarkerWriter
+from moldau.core.server.marking import TxnMarkerWriter
 from tests.conftest import Result
 from tests.support.seeds import Seeds
 from tests.support.transaction_simulation import Simulation
@@ -69,16 +69,16 @@ def nobody_is_fenced(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_partition_gets_no_marker(patch: pytest.MonkeyPatch) -> None:
-    original = MarkerWriter.write
+    original = TxnMarkerWriter.write
 
-    def write(self: MarkerWriter, where: tuple[str, int], marker: Any) -> Pending[ErrorCode]:
+    def write(self: TxnMarkerWriter, where: tuple[str, int], marker: Any) -> Pending[ErrorCode]:
         if where[1] != 2:
             return original(self, where, marker)
         written: Pending[ErrorCode] = Pending()
         written.complete(ErrorCode.NONE)
         return written
 
-    patch.setattr(MarkerWriter, "write", write)
+    patch.setattr(TxnMarkerWriter, "write", write)
 
 
 def every_marker_commits(patch: pytest.MonkeyPatch) -> None:
@@ -87,7 +87,7 @@ def every_marker_commits(patch: pytest.MonkeyPatch) -> None:
 
 
 def answers_leave_at_append(patch: pytest.MonkeyPatch) -> None:
-    original = Runtime._apply_result
+    original = CoordinatorRuntime._apply_result
 
     def carry_out(self: Any, slot: Any, decision: Any, now: Any) -> None:
         replies, decision.replies = decision.replies, []
@@ -95,7 +95,7 @@ def answers_leave_at_append(patch: pytest.MonkeyPatch) -> None:
         for waiter, answer in replies:
             waiter.complete(answer)
 
-    patch.setattr(Runtime, "_apply_result", carry_out)
+    patch.setattr(CoordinatorRuntime, "_apply_result", carry_out)
 
 
 def what_was_decided_is_forgotten(patch: pytest.MonkeyPatch) -> None:
@@ -125,13 +125,13 @@ def a_record_leaves_something_out(patch: pytest.MonkeyPatch) -> None:
 
 
 def retries_are_stored(patch: pytest.MonkeyPatch) -> None:
-    original = ProducerStates.admit_transactional
+    original = ProducerStateManager.admit_transactional
 
-    def admit(self: ProducerStates, *what: Any) -> Any:
+    def admit(self: ProducerStateManager, *what: Any) -> Any:
         outcome = original(self, *what)
-        return None if isinstance(outcome, Duplicate) else outcome
+        return None if isinstance(outcome, DuplicateBatch) else outcome
 
-    patch.setattr(ProducerStates, "admit_transactional", admit)
+    patch.setattr(ProducerStateManager, "admit_transactional", admit)
 
 
 def readers_are_let_ahead(patch: pytest.MonkeyPatch) -> None:

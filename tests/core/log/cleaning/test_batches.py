@@ -7,24 +7,24 @@ import pytest
 from moldau.core.base.errors import CorruptData
 from moldau.core.log.aborted import AbortedTransaction
 from moldau.core.log.cleaning.batches import (
-    Cleaned,
+    CleanedBatch,
+    CleaningParams,
     LastRecord,
-    Rules,
     clean_batch,
-    content_of,
+    decompressed_records,
     empty_batch,
-    follow_batch,
     index_batch,
+    track_transactions,
 )
 from moldau.core.log.cleaning.offset_map import OffsetMap
-from moldau.core.log.cleaning.split import MOST
-from moldau.core.log.cleaning.transactions import ABORT, COMMIT, Transactions
+from moldau.core.log.cleaning.split import CHUNK_RECORDS
+from moldau.core.log.cleaning.transactions import ABORT, COMMIT, CleanedTransactionMetadata
 from moldau.core.protocol.batch import (
     APPEND_TIME,
     CODEC_MASK,
     DELETE_HORIZON,
     HEADER,
-    Producer,
+    ProducerSequence,
     Record,
     RecordBatch,
     build_batch,
@@ -32,9 +32,9 @@ from moldau.core.protocol.batch import (
 from tests.support.cleaning_rig import DAY, NOW, Pair, batch_of
 from tests.support.log_batches import with_crc
 
-RULES = Rules(NOW, DAY, 1 << 40, {}, 1 << 20)
+RULES = CleaningParams(NOW, DAY, 1 << 40, {}, 1 << 20)
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
-PRODUCER = Producer(7, 3, 40)
+PRODUCER = ProducerSequence(7, 3, 40)
 
 
 def known(latest: dict[bytes, int], upto: int = 1 << 30) -> OffsetMap:
@@ -48,11 +48,13 @@ def known(latest: dict[bytes, int], upto: int = 1 << 30) -> OffsetMap:
 def cleaned(
     batch: bytes,
     latest: dict[bytes, int],
-    rules: Rules = RULES,
-    transactions: Transactions | None = None,
+    rules: CleaningParams = RULES,
+    transactions: CleanedTransactionMetadata | None = None,
     upto: int = 1 << 30,
-) -> Cleaned:
-    return clean_batch(batch, HEADER.unpack_from(batch), known(latest, upto), transactions or Transactions([]), rules)
+) -> CleanedBatch:
+    return clean_batch(
+        batch, HEADER.unpack_from(batch), known(latest, upto), transactions or CleanedTransactionMetadata([]), rules
+    )
 
 
 def pairs(content: bytes) -> list[tuple[int, bytes | None, bytes | None]]:
@@ -197,7 +199,7 @@ def test_tombstones_may_stay_for_ever() -> None:
 
 
 def test_a_batch_of_more_records_than_are_looked_at_together() -> None:
-    count = 2 * MOST + 7
+    count = 2 * CHUNK_RECORDS + 7
     batch = batch_of(0, [(b"%d" % (n % 1000), b"" if n % 3 else None) for n in range(count)], compression="zstd")
     newest = {b"%d" % (n % 1000): n for n in range(count)}
     result = cleaned(batch, newest)
@@ -216,7 +218,9 @@ def test_a_batch_of_more_records_than_are_looked_at_together() -> None:
 
 def marker(offset: int, kind: int) -> bytes:
     record = Record(offset, NOW, b"\0\0" + kind.to_bytes(2, "big"), b"\0" * 6)
-    return build_batch([record], base_offset=offset, control=True, transactional=True, producer=Producer(7, 3, -1))
+    return build_batch(
+        [record], base_offset=offset, control=True, transactional=True, producer=ProducerSequence(7, 3, -1)
+    )
 
 
 def written(offset: int) -> bytes:
@@ -227,28 +231,28 @@ ABORTED = AbortedTransaction(10, 7, 13, 10)
 
 
 def test_aborted_records_go_at_once() -> None:
-    state = Transactions([ABORTED])
+    state = CleanedTransactionMetadata([ABORTED])
     assert cleaned(written(10), {}, transactions=state).content == b""
     stays = RULES._replace(producers={7: LastRecord(12, 3)})
-    left = RecordBatch(cleaned(written(10), {}, stays, Transactions([ABORTED])).content)
+    left = RecordBatch(cleaned(written(10), {}, stays, CleanedTransactionMetadata([ABORTED])).content)
     assert (left.count, left.is_transactional) == (0, True)
 
 
 def test_a_marker_stays_until_its_records_are_gone_and_then_for_a_while() -> None:
     first = marker(13, ABORT)
-    state = Transactions([ABORTED])
+    state = CleanedTransactionMetadata([ABORTED])
     cleaned(written(10), {}, transactions=state)
     assert cleaned(first, {}, transactions=state).content is first
 
-    second = cleaned(first, {}, transactions=Transactions([ABORTED])).content
+    second = cleaned(first, {}, transactions=CleanedTransactionMetadata([ABORTED])).content
     left = RecordBatch(second)
     assert left.is_intact()
     assert left.is_control
     assert left.attributes & DELETE_HORIZON
     assert left.base_timestamp == NOW + DAY
     assert list(left.records()) == list(RecordBatch(first).records())
-    assert cleaned(second, {}, transactions=Transactions([])).content is second
-    assert cleaned(second, {}, RULES._replace(now_ms=NOW + DAY), Transactions([])).content == b""
+    assert cleaned(second, {}, transactions=CleanedTransactionMetadata([])).content is second
+    assert cleaned(second, {}, RULES._replace(now_ms=NOW + DAY), CleanedTransactionMetadata([])).content == b""
 
 
 def test_the_marker_that_is_the_last_of_its_producer_stays() -> None:
@@ -268,7 +272,7 @@ def test_an_expired_marker_stays_while_a_replica_is_out_of_sync() -> None:
 
 
 def test_committed_records_are_cleaned_as_others() -> None:
-    state = Transactions([])
+    state = CleanedTransactionMetadata([])
     assert pairs(cleaned(written(10), {b"a": 12, b"b": 11}, transactions=state).content) == [
         (11, b"b", b"2"),
         (12, b"a", b"3"),
@@ -282,7 +286,7 @@ def test_committed_records_are_cleaned_as_others() -> None:
 
 def test_keys_are_put_into_the_map_but_for_those_of_aborted_transactions() -> None:
     found = OffsetMap(1 << 20, 0.9, 100)
-    state = Transactions([ABORTED])
+    state = CleanedTransactionMetadata([ABORTED])
     for batch in (batch_of(0, THREE, compression="lz4"), written(10), marker(13, ABORT)):
         assert index_batch(batch, HEADER.unpack_from(batch), found, state, 0, 1 << 20)
     assert found.latest == 13
@@ -294,14 +298,14 @@ def test_a_batch_the_map_has_no_room_for_does_not_count_as_looked_at() -> None:
     found = OffsetMap(1 << 20, 0.001, 1)
     assert found.capacity == 1
     batch = batch_of(0, THREE)
-    assert not index_batch(batch, HEADER.unpack_from(batch), found, Transactions([]), 0, 1 << 20)
+    assert not index_batch(batch, HEADER.unpack_from(batch), found, CleanedTransactionMetadata([]), 0, 1 << 20)
     assert found.latest == -1
 
 
 def test_following_only_tells_of_transactions() -> None:
-    state = Transactions([ABORTED])
+    state = CleanedTransactionMetadata([ABORTED])
     for batch, expected in ((batch_of(0, THREE), False), (written(10), True), (marker(13, ABORT), True)):
-        assert follow_batch(batch, HEADER.unpack_from(batch), state, 1 << 20) is expected
+        assert track_transactions(batch, HEADER.unpack_from(batch), state, 1 << 20) is expected
     assert state.first_open is None
 
 
@@ -314,10 +318,10 @@ def test_a_flipped_bit_is_never_given_a_new_checksum() -> None:
     with pytest.raises(CorruptData):
         cleaned(bytes(batch), {b"a": 2, b"b": 1})
     with pytest.raises(CorruptData):
-        content_of(bytes(batch), HEADER.unpack_from(batch), 1 << 20)
+        decompressed_records(bytes(batch), HEADER.unpack_from(batch), 1 << 20)
 
 
 def test_content_that_unpacks_to_too_much_is_refused() -> None:
     batch = batch_of(0, [(b"a", bytes(100_000))], compression="zstd")
     with pytest.raises(CorruptData):
-        content_of(batch, HEADER.unpack_from(batch), 50_000)
+        decompressed_records(batch, HEADER.unpack_from(batch), 50_000)

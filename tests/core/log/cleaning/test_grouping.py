@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from moldau.core.base.options import INT_MAX
-from moldau.core.log.cleaning.grouping import SourceSegment, grouped
+from moldau.core.log.cleaning.grouping import SourceSegment, group_segments_by_size
 
 
 def segment(base: int, size: int, index: int = 8, times: int = 12) -> SourceSegment:
@@ -19,26 +19,29 @@ def bases(groups: list[list[SourceSegment]]) -> list[list[int]]:
 
 def test_segments_are_joined_up_to_the_size_of_one() -> None:
     segments = [segment(0, 40), segment(10, 40), segment(20, 30), segment(30, 60), segment(40, 50), segment(50, 50)]
-    assert bases(grouped(segments, 110, 1000, 60)) == [[0, 10, 20], [30, 40], [50]]
+    assert bases(group_segments_by_size(segments, 110, 1000, 60)) == [[0, 10, 20], [30, 40], [50]]
 
 
 def test_one_that_is_too_large_stays_by_itself() -> None:
-    assert bases(grouped([segment(0, 500), segment(10, 1), segment(20, 1)], 100, 1000, 30)) == [[0], [10, 20]]
+    assert bases(group_segments_by_size([segment(0, 500), segment(10, 1), segment(20, 1)], 100, 1000, 30)) == [
+        [0],
+        [10, 20],
+    ]
 
 
 def test_both_indexes_have_their_bound() -> None:
-    assert bases(grouped([segment(0, 1, 60, 1), segment(10, 1, 60, 1)], 100, 100, 20)) == [[0], [10]]
-    assert bases(grouped([segment(0, 1, 1, 60), segment(10, 1, 1, 60)], 100, 100, 20)) == [[0], [10]]
-    assert bases(grouped([segment(0, 1, 50, 50), segment(10, 1, 50, 50)], 100, 100, 20)) == [[0, 10]]
+    assert bases(group_segments_by_size([segment(0, 1, 60, 1), segment(10, 1, 60, 1)], 100, 100, 20)) == [[0], [10]]
+    assert bases(group_segments_by_size([segment(0, 1, 1, 60), segment(10, 1, 1, 60)], 100, 100, 20)) == [[0], [10]]
+    assert bases(group_segments_by_size([segment(0, 1, 50, 50), segment(10, 1, 50, 50)], 100, 100, 20)) == [[0, 10]]
 
 
 def test_offsets_fit_an_index_entry() -> None:
     # The last offset of a segment is not known, but it lies below where the next one begins.
-    assert bases(grouped([segment(0, 1), segment(10, 1)], 100, 1000, INT_MAX + 1)) == [[0, 10]]
-    assert bases(grouped([segment(0, 1), segment(10, 1)], 100, 1000, INT_MAX + 2)) == [[0], [10]]
+    assert bases(group_segments_by_size([segment(0, 1), segment(10, 1)], 100, 1000, INT_MAX + 1)) == [[0, 10]]
+    assert bases(group_segments_by_size([segment(0, 1), segment(10, 1)], 100, 1000, INT_MAX + 2)) == [[0], [10]]
     far = [segment(0, 1), segment(10, 1), segment(INT_MAX + 2, 1)]
-    assert bases(grouped(far, 100, 1000, INT_MAX + 5)) == [[0], [10, INT_MAX + 2]]
-    assert bases(grouped([segment(0, 1), segment(10, 0)], 100, 1000, 1 << 40)) == [[0, 10]]
+    assert bases(group_segments_by_size(far, 100, 1000, INT_MAX + 5)) == [[0], [10, INT_MAX + 2]]
+    assert bases(group_segments_by_size([segment(0, 1), segment(10, 0)], 100, 1000, 1 << 40)) == [[0, 10]]
 
 
 @given(
@@ -54,7 +57,7 @@ def test_every_segment_is_in_one_group_and_no_group_is_too_large(rows: list[tupl
     for step, size, index, times in rows:
         segments.append(SourceSegment(base, size, index, times))
         base += step
-    groups = grouped(segments, 100, 80, base)
+    groups = group_segments_by_size(segments, 100, 80, base)
     assert [each for group in groups for each in group] == segments
     ends = {
         each.base_offset: end

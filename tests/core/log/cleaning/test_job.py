@@ -8,18 +8,18 @@ from moldau.core.base.errors import CorruptData
 from moldau.core.log.cleaning.batches import LastRecord
 from moldau.core.log.cleaning.grouping import SourceSegment
 from moldau.core.log.cleaning.job import (
-    Failed,
+    CleanerJob,
+    CleanerReport,
     GroupDone,
-    Job,
-    Report,
     RoundDone,
+    RoundFailed,
     decode_job,
     decode_report,
     encode_job,
     encode_report,
 )
 
-JOB = Job(
+JOB = CleanerJob(
     directory="/data/ünusual-0",
     segments=[SourceSegment(0, 100, 8, 12), SourceSegment(10, 200, 16, 24)],
     first_dirty=10,
@@ -35,10 +35,10 @@ JOB = Job(
     io_bytes=5,
     io_bytes_per_second=1.7976931348623157e308,
 )
-REPORTS: list[Report] = [
+REPORTS: list[CleanerReport] = [
     GroupDone([0, 10], replaces=True),
     RoundDone(end_offset=20, records_read=9, records_kept=8, bytes_before=7, bytes_after=6, map_used=0.5),
-    Failed("no\nluck", corrupt=True),
+    RoundFailed("no\nluck", corrupt=True),
 ]
 
 
@@ -49,7 +49,7 @@ def test_a_job_is_one_line_and_comes_back_as_it_was() -> None:
 
 
 @pytest.mark.parametrize("report", REPORTS, ids=lambda report: type(report).__name__)
-def test_reports_come_back_as_they_were(report: Report) -> None:
+def test_reports_come_back_as_they_were(report: CleanerReport) -> None:
     line = encode_report(report)
     assert line.index(b"\n") == len(line) - 1
     assert decode_report(line) == report

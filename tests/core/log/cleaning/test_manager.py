@@ -11,11 +11,11 @@ import pytest
 
 from moldau.core.log.broker_config import CleanerConfig
 from moldau.core.log.checkpoints import decode_offsets
-from moldau.core.log.cleaning.job import Failed, RoundDone
-from moldau.core.log.cleaning.manager import MAP_BYTES_MAX, SETTLE_MS
+from moldau.core.log.cleaning.job import RoundDone, RoundFailed
+from moldau.core.log.cleaning.manager import MAP_BYTES_MAX, UNSTABLE_RETRY_MS
 from moldau.core.log.config import PAGE_CACHE
 from moldau.core.log.names import CLEANED_SUFFIX, CLEANER_OFFSETS_FILE, METADATA_TOPIC, SWAP_SUFFIX
-from moldau.core.protocol.batch import Producer, Record
+from moldau.core.protocol.batch import ProducerSequence, Record
 from tests.support.compactor import COMPACTED, Compactor
 from tests.support.log_rig import ROOT, Heard
 
@@ -104,7 +104,7 @@ def test_only_settled_segments_are_touched() -> None:
     made.tick()
     assert made.child.jobs == [], "no checkpoint vouches for the segments yet"
     assert made.rig.directory.checkpoints.recovery_points["orders", 0] >= active(made), "so one was taken"
-    made.rig.clock.advance(SETTLE_MS)
+    made.rig.clock.advance(UNSTABLE_RETRY_MS)
     made.tick()
     assert len(made.child.jobs) == 1
     assert not log.unindexed
@@ -115,7 +115,7 @@ def test_a_log_that_rolls_all_the_time_is_compacted_up_to_where_it_is_settled() 
     for _ in range(4):
         made.fill()
         made.tick()
-        made.rig.clock.advance(SETTLE_MS)
+        made.rig.clock.advance(UNSTABLE_RETRY_MS)
     job = made.child.jobs[0]
     assert 0 < job.upto < active(made)
     assert job.upto in [segment.base_offset for segment in made.log().segments]
@@ -128,7 +128,7 @@ def test_checkpoints_that_take_long_do_not_follow_each_other_for_ever() -> None:
     rig = made.rig
     for _ in range(20):
         for worker in (rig.write, rig.sync, rig.background, rig.chores):
-            rig.clock.advance(SETTLE_MS)
+            rig.clock.advance(UNSTABLE_RETRY_MS)
             made.cleaner.tick(rig.clock.monotonic_ms())
             rig.turn()
             worker.run(1)
@@ -145,17 +145,17 @@ def test_page_cache_logs_too() -> None:
 def test_the_last_batch_of_each_producer_is_kept_for_its_next_one() -> None:
     made = Compactor()
     for n in range(40):
-        made.append([(b"key", b"%d" % n)], producer=Producer(7, 0, n))
+        made.append([(b"key", b"%d" % n)], producer=ProducerSequence(7, 0, n))
         made.rig.settle()
         if n == 20:
-            made.append([(b"key", b"other")], producer=Producer(8, 5, 0))
+            made.append([(b"key", b"other")], producer=ProducerSequence(8, 5, 0))
     made.run()
     made.rig.kill()
     made.restart_cleaner()
     states = made.log().producers
     assert states.state(7) is not None
     assert states.state(8) is not None
-    assert made.append([(b"key", b"more")], producer=Producer(8, 5, 1)) == 41
+    assert made.append([(b"key", b"more")], producer=ProducerSequence(8, 5, 1)) == 41
 
 
 def test_the_filthiest_log_goes_first_and_then_the_others() -> None:
@@ -206,7 +206,7 @@ def test_nothing_to_do_is_looked_for_again_after_the_backoff() -> None:
 def test_what_the_job_says() -> None:
     made = Compactor(cleaner=CleanerConfig(dedupe_buffer_size=1 << 40, backoff_ms=0))
     made.fill()
-    made.append([(b"key", b"")], producer=Producer(7, 0, 0))
+    made.append([(b"key", b"")], producer=ProducerSequence(7, 0, 0))
     made.run(5)
     job = made.child.jobs[0]
     assert job.map_bytes == MAP_BYTES_MAX
@@ -389,7 +389,7 @@ def test_a_child_that_dies_is_tried_again_ever_later(caplog: pytest.LogCaptureFi
             made.tick()
             if made.child.busy and len(tried) < 3:
                 tried.append(made.rig.clock.monotonic_ms())
-                made.child.tell(Failed("the cleaner process ended with -9", corrupt=False))
+                made.child.tell(RoundFailed("the cleaner process ended with -9", corrupt=False))
     assert "ended with -9" in caplog.text
     first, second, third = tried
     assert 1000 <= second - first <= 1300

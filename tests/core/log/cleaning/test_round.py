@@ -13,11 +13,11 @@ from moldau.core.log.aborted import AbortedTransaction, decode_aborted, encode_a
 from moldau.core.log.cleaning.batches import LastRecord
 from moldau.core.log.cleaning.job import GroupDone, RoundDone
 from moldau.core.log.cleaning.offset_map import SLOT_BYTES, SLOTS_MIN
-from moldau.core.log.cleaning.round import Round
+from moldau.core.log.cleaning.round import CleanerRound
 from moldau.core.log.cleaning.transactions import ABORT, COMMIT
 from moldau.core.log.index import OffsetIndex
 from moldau.core.log.names import INDEX_SUFFIX, LOG_SUFFIX, TRANSACTION_INDEX_SUFFIX
-from moldau.core.protocol.batch import Producer, Record, RecordBatch, build_batch, read_batches
+from moldau.core.protocol.batch import ProducerSequence, Record, RecordBatch, build_batch, read_batches
 from tests.support.cleaning_rig import DAY, DIRECTORY, NOW, CleaningRig, Pair, batch_of
 from tests.support.log_batches import with_crc
 from tests.support.memory_files import MemoryFiles
@@ -56,7 +56,7 @@ def rig_of(batches: list[Batch]) -> CleaningRig:
     offset = 0
     for n, each in enumerate(batches):
         offset += each.gap
-        sender = Producer(each.producer, 0, n) if each.producer > 0 else Producer(-1, -1, -1)
+        sender = ProducerSequence(each.producer, 0, n) if each.producer > 0 else ProducerSequence(-1, -1, -1)
         stored = batch_of(offset, each.pairs, compression=each.codec, producer=sender)
         if each.new_segment or not segments:
             segments.append([])
@@ -195,12 +195,12 @@ def test_a_group_that_would_stay_as_it_is_is_left_alone() -> None:
 
 def marker(offset: int, kind: int, producer_id: int) -> bytes:
     record = Record(offset, NOW, b"\0\0" + kind.to_bytes(2, "big"), b"\0" * 6)
-    sender = Producer(producer_id, 0, -1)
+    sender = ProducerSequence(producer_id, 0, -1)
     return build_batch([record], base_offset=offset, control=True, transactional=True, producer=sender)
 
 
 def within(offset: int, key: bytes, producer_id: int) -> bytes:
-    sender = Producer(producer_id, 0, offset)
+    sender = ProducerSequence(producer_id, 0, offset)
     return batch_of(offset, [(key, b"%d" % offset)], transactional=True, producer=sender)
 
 
@@ -329,7 +329,7 @@ def test_a_batch_that_is_not_whole_ends_the_round(cut: int) -> None:
 
 def test_a_segment_that_is_gone() -> None:
     rig = CleaningRig(MemoryFiles(), [[batch_of(0, [(b"a", b"1")])], [batch_of(1, [(b"a", b"2")])]])
-    run = Round(rig.files, rig.job(), lambda size: None).run()
+    run = CleanerRound(rig.files, rig.job(), lambda size: None).run()
     rig.files.unlink(f"{DIRECTORY}/{1:020d}.log")
     with pytest.raises(FileNotFoundError):
         next(run)

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from moldau.core.base.errors import CorruptData
-from moldau.core.log.cleaning.split import split, timestamp_delta
+from moldau.core.log.cleaning.split import scan_records, timestamp_delta
 from moldau.core.protocol.batch import HEADER_SIZE, Record, build_batch
 
 OCTETS = st.one_of(st.none(), st.binary(max_size=5), st.sampled_from([b"x" * 63, b"y" * 64, b"z" * 9000]))
@@ -39,7 +39,7 @@ def test_every_record_is_found(
 ) -> None:
     records = built(rows)
     data = build_batch(records)[HEADER_SIZE:]
-    found = list(split(data, len(records), most))
+    found = list(scan_records(data, len(records), most))
     assert [key for each in found for key in each.keys] == [record.key for record in records]
     assert [delta for each in found for delta in each.deltas] == [record.offset for record in records]
     assert [n * most + tombstone for n, each in enumerate(found) for tombstone in each.tombstones] == [
@@ -55,7 +55,7 @@ def test_every_record_is_found(
 
 
 def test_no_record() -> None:
-    assert list(split(b"", 0)) == []
+    assert list(scan_records(b"", 0)) == []
 
 
 @given(RECORDS, st.data())
@@ -67,7 +67,7 @@ def test_what_is_broken_is_refused_and_never_anything_else(
     for _ in range(data.draw(st.integers(1, 3))):
         content[data.draw(st.integers(0, len(content) - 1))] = data.draw(st.integers(0, 255))
     try:
-        (found,) = split(bytes(content), len(records))
+        (found,) = scan_records(bytes(content), len(records))
     except CorruptData:
         return
     assert found.ends[-1] == len(content)
@@ -78,11 +78,11 @@ def test_what_is_broken_is_refused_and_never_anything_else(
 def test_content_that_ends_early(cut: int) -> None:
     data = build_batch([Record(0, 0, b"key", b"value"), Record(1, 5, b"key", b"value")])[HEADER_SIZE:]
     with pytest.raises(CorruptData):
-        list(split(data[:-cut], 2))
+        list(scan_records(data[:-cut], 2))
     with pytest.raises(CorruptData):
-        list(split(data, 1))
+        list(scan_records(data, 1))
     with pytest.raises(CorruptData):
-        list(split(data, 3))
+        list(scan_records(data, 3))
 
 
 def test_a_timestamp_that_is_not_there() -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from moldau.core.base.clock import ManualClock
-from moldau.core.log.cleaning.throttle import Throttle
+from moldau.core.log.cleaning.throttle import CleanerThrottler
 
 
 def test_what_is_read_too_fast_is_slept_off() -> None:
@@ -14,7 +14,7 @@ def test_what_is_read_too_fast_is_slept_off() -> None:
         slept.append(seconds)
         clock.advance(round(seconds * 1000))
 
-    throttle = Throttle(1000.0, clock, sleep)
+    throttle = CleanerThrottler(1000.0, clock, sleep)
     for _ in range(20):
         throttle.spent(500)
         clock.advance(100)
@@ -25,7 +25,7 @@ def test_what_is_read_too_fast_is_slept_off() -> None:
 
 def test_who_is_slower_never_sleeps() -> None:
     clock = ManualClock()
-    throttle = Throttle(1000.0, clock, lambda seconds: (_ for _ in ()).throw(AssertionError))
+    throttle = CleanerThrottler(1000.0, clock, lambda seconds: (_ for _ in ()).throw(AssertionError))
     for _ in range(20):
         throttle.spent(100)
         clock.advance(200)

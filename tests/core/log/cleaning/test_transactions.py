@@ -6,7 +6,7 @@ import pytest
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.log.aborted import AbortedTransaction, decode_aborted, encode_aborted
-from moldau.core.log.cleaning.transactions import ABORT, COMMIT, Transactions, marker_type
+from moldau.core.log.cleaning.transactions import ABORT, COMMIT, CleanedTransactionMetadata, marker_type
 from moldau.core.protocol.batch import HEADER_SIZE, Record, build_batch
 
 FIRST = AbortedTransaction(10, 7, 20, 15)
@@ -18,7 +18,7 @@ def marker(kind: int) -> bytes:
 
 
 def test_records_of_an_aborted_transaction_go_and_its_marker_stays_as_long_as_some_were_there() -> None:
-    state = Transactions([FIRST])
+    state = CleanedTransactionMetadata([FIRST])
     assert not state.batch(8, 5, 9)
     assert state.batch(7, 10, 12)
     assert not state.batch(8, 13, 14)
@@ -29,7 +29,7 @@ def test_records_of_an_aborted_transaction_go_and_its_marker_stays_as_long_as_so
 
 
 def test_a_marker_whose_records_are_gone_may_go() -> None:
-    state = Transactions([FIRST])
+    state = CleanedTransactionMetadata([FIRST])
     assert state.marker(7, 20, ABORT)
     assert state.marker(9, 30, COMMIT)
     assert state.kept == []
@@ -39,13 +39,13 @@ def test_a_marker_whose_records_are_gone_may_go() -> None:
 
 
 def test_an_emptied_marker_may_go_and_an_unknown_kind_stays() -> None:
-    state = Transactions([])
+    state = CleanedTransactionMetadata([])
     assert state.marker(7, 1, None)
     assert not state.marker(7, 2, 5)
 
 
 def test_the_oldest_transaction_that_is_open() -> None:
-    state = Transactions([])
+    state = CleanedTransactionMetadata([])
     assert state.first_open is None
     state.batch(1, 10, 11)
     state.batch(2, 12, 13)

@@ -12,8 +12,8 @@ from moldau.core.log.versions.claims import (
     BAD_VERSION,
     NO_KEY,
     NO_VERSION,
-    Claim,
-    Claimed,
+    BatchWithClaims,
+    VersionClaim,
     claims_of,
     read_claims,
 )
@@ -24,13 +24,13 @@ from tests.support.versioned import versioned_batch
 @pytest.mark.parametrize("codec", ["none", "zstd"])
 def test_claims_are_read_from_any_codec(codec: str) -> None:
     batch = versioned_batch([("a", 1), ("ä", 12)], "id-1", compression=codec)
-    assert claims_of(batch) == [Claim(b"a", 1, b"id-1"), Claim("ä".encode(), 12, b"id-1")]
-    assert claims_of(versioned_batch([("a", 3)])) == [Claim(b"a", 3, b"")]
+    assert claims_of(batch) == [VersionClaim(b"a", 1, b"id-1"), VersionClaim("ä".encode(), 12, b"id-1")]
+    assert claims_of(versioned_batch([("a", 3)])) == [VersionClaim(b"a", 3, b"")]
 
 
 def test_what_was_read_is_not_read_again() -> None:
-    claims = [Claim(b"x", 9, b"")]
-    assert claims_of(Claimed.of(versioned_batch([("a", 1)]), claims)) is claims
+    claims = [VersionClaim(b"x", 9, b"")]
+    assert claims_of(BatchWithClaims.of(versioned_batch([("a", 1)]), claims)) is claims
 
 
 @pytest.mark.parametrize(

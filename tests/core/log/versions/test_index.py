@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 
 from moldau.core.base.errors import ErrorCode, Refusal
-from moldau.core.log.versions.claims import Claim
+from moldau.core.log.versions.claims import VersionClaim
 from moldau.core.log.versions.index import VersionIndex
 from moldau.core.protocol.partitioner import partition_of
 
 
-def claim(key: str, version: int, id: str = "") -> Claim:
-    return Claim(key.encode(), version, id.encode())
+def claim(key: str, version: int, id: str = "") -> VersionClaim:
+    return VersionClaim(key.encode(), version, id.encode())
 
 
 def text(outcome: Refusal | int | None) -> str:

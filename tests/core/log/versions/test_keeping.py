@@ -10,20 +10,20 @@ from moldau.core.log.versions import keeping
 from moldau.core.log.versions.index import VersionIndex
 from moldau.core.log.versions.saved import read_chunks
 from moldau.core.replication.conditional import ConditionalLog
-from tests.support.log_rig import Rig
+from tests.support.log_rig import LogRig
 from tests.support.versioned import versioned_batch
 
 CONFIG = LogConfig(append_condition=KEY_VERSION)
 
 
-def conditional(rig: Rig) -> ConditionalLog:
+def conditional(rig: LogRig) -> ConditionalLog:
     return ConditionalLog(rig.log(config=CONFIG), 1, lambda work, done: rig.chores.submit(work, done))
 
 
 def test_a_start_replays_what_was_written_since_the_last_round(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(keeping, "ROUND_BYTES", 20_000)
     monkeypatch.setattr(keeping, "SPARE_ENTRIES", 100)
-    rig = Rig()
+    rig = LogRig()
     appends, size, largest = conditional(rig), len(versioned_batch([("key-1", 100)])), 0
     for version in range(1, 401):
         for key in range(5):
@@ -34,27 +34,27 @@ def test_a_start_replays_what_was_written_since_the_last_round(monkeypatch: pyte
     assert len(expected) == 5
     assert largest < 10_000  # an entry a record would have taken 60 kB
     rig.kill()
-    keeper = keeping.VersionKeeper(log := rig.log(config=CONFIG), appends.index, rig.chores.submit)
+    keeper = keeping.VersionIndexStore(log := rig.log(config=CONFIG), appends.index, rig.chores.submit)
     assert 0 < keeper.load() * size < 25_000
     assert conditional(rig).index.entries() == expected
     rig.disk.unlink(path(rig))
-    assert keeping.VersionKeeper(log, appends.index, rig.chores.submit).load() == 2000
+    assert keeping.VersionIndexStore(log, appends.index, rig.chores.submit).load() == 2000
     assert conditional(rig).index.entries() == expected
 
 
 def test_compressed_records_make_a_slice_no_longer(monkeypatch: pytest.MonkeyPatch) -> None:
-    rig = Rig()
+    rig = LogRig()
     appends = conditional(rig)
     for number in range(4):
         claims = [("a", 100 * number + version) for version in range(1, 101)]
         assert appends.append(versioned_batch(claims, compression="gzip"), 1) == 100 * number
     rig.settle()
     monkeypatch.setattr(keeping, "SLICE_BYTES", 100 * keeping.RECORD_BYTES)
-    keeper = keeping.VersionKeeper(rig.log(), VersionIndex(0, 1), rig.chores.submit)
+    keeper = keeping.VersionIndexStore(rig.log(), VersionIndex(0, 1), rig.chores.submit)
     assert [keeper.offset for _ in keeper.load_slices()] == [100, 200, 300, 400]
 
 
-def path(rig: Rig) -> str:
+def path(rig: LogRig) -> str:
     return f"{rig.log().directory}/{VERSIONS_FILE}"
 
 
@@ -63,20 +63,20 @@ def test_a_file_is_read_in_pieces(monkeypatch: pytest.MonkeyPatch, window: int) 
     monkeypatch.setattr(keeping, "ROUND_KEYS", 1)
     monkeypatch.setattr(keeping, "CHUNK_KEYS", 3)
     monkeypatch.setattr(keeping, "WINDOW_BYTES", window)
-    rig = Rig()
+    rig = LogRig()
     appends = conditional(rig)
     for number in range(20):
         assert appends.append(versioned_batch([(f"key-{number}", 1)]), 1) == number
         rig.settle()
     rig.kill()
-    keeper = keeping.VersionKeeper(rig.log(config=CONFIG), index := VersionIndex(), rig.chores.submit)
+    keeper = keeping.VersionIndexStore(rig.log(config=CONFIG), index := VersionIndex(), rig.chores.submit)
     assert keeper.load() <= 1
     assert index.entries() == appends.index.entries()
 
 
 def test_a_file_that_cannot_be_written_is_written_later(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(keeping, "ROUND_KEYS", 1)
-    rig = Rig()
+    rig = LogRig()
     appends = conditional(rig)
     appends.append(versioned_batch([("a", 1)]), 1)
     rig.settle()
@@ -94,7 +94,7 @@ def test_a_file_that_cannot_be_written_is_written_later(monkeypatch: pytest.Monk
 
 def test_what_was_saved_of_records_that_are_gone_never_counts(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(keeping, "ROUND_KEYS", 1)
-    rig = Rig()
+    rig = LogRig()
     appends = conditional(rig)
     for version in (1, 2, 3, 4):
         appends.append(versioned_batch([("a", version)]), 1)
@@ -115,7 +115,7 @@ def test_what_was_saved_of_records_that_are_gone_never_counts(monkeypatch: pytes
 
 def test_a_log_that_moved_gets_a_file_where_it_is(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(keeping, "CHUNK_KEYS", 1)
-    rig = Rig()
+    rig = LogRig()
     appends = conditional(rig)
     appends.append(versioned_batch([("a", 1), ("b", 1)]), 1)
     rig.settle()

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from moldau.core.log.versions.index import ENTRY
-from moldau.core.log.versions.saved import Chunk, encode_chunk, read_chunks
+from moldau.core.log.versions.saved import IndexChunk, encode_chunk, read_chunks
 
-ONE = Chunk(10, 5, [(b"key", ENTRY.pack(1, 2, 3)), (b"", ENTRY.pack(4, 5, 6))])
-TWO = Chunk(20, 15, [])
+ONE = IndexChunk(10, 5, [(b"key", ENTRY.pack(1, 2, 3)), (b"", ENTRY.pack(4, 5, 6))])
+TWO = IndexChunk(20, 15, [])
 CONTENT = encode_chunk(ONE) + encode_chunk(TWO)
 
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from moldau.client.config import Connection
-from moldau.client.wire import Brokers
+from moldau.client.wire import BrokerPool
 from moldau.core.base.errors import ErrorCode, KafkaError, StorageError
 from moldau.core.protocol.batch import read_batches
 from moldau.core.protocol.messages.alter_user_scram_credentials import (
@@ -22,12 +22,12 @@ from moldau.core.protocol.messages.alter_user_scram_credentials import (
 from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest, CreateTopicsResponse
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from moldau.core.server.auditing.auditor import _append
-from moldau.security.acl import Operation, Resource
-from moldau.security.audit.journal import Write
-from moldau.security.audit.verifying import Verdict, verify
+from moldau.security.acl import AclOperation, AclResourceType
+from moldau.security.audit.journal import AuditWrite
+from moldau.security.audit.verifying import AuditVerification, verify
 from tests.support.asks import fetch_one, new_topic, produce, wait_for_topic
 from tests.support.guarded import ME, SETTINGS, STRANGER, allow
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.log_batches import make_batch
 from tests.support.members import wait_until
 from tests.support.scrape import samples
@@ -40,7 +40,7 @@ def events(directory: Path) -> list[dict[str, Any]]:
     return [json.loads(line) for line in lines if line.endswith(b"\n")]
 
 
-def checked(directory: Path) -> Verdict:
+def checked(directory: Path) -> AuditVerification:
     return verify((path.name, path.read_bytes().splitlines(keepends=True)) for path in sorted(directory.iterdir()))
 
 
@@ -60,10 +60,10 @@ def test_what_is_changed_and_denied_is_written_down(tmp_path: Path) -> None:
     audit = tmp_path / "audit"
     settings = {**SETTINGS, "moldau.audit.dir": str(audit), "moldau.audit.topic": "audit"}
     for run in range(2):
-        with InProcess(tmp_path / "data", settings) as broker:
+        with InProcessBroker(tmp_path / "data", settings) as broker:
             with Wire(broker.host, broker.port) as wire:
                 if run == 0:
-                    allow(wire, ME, Resource.TOPIC, "secret", Operation.ALL)
+                    allow(wire, ME, AclResourceType.TOPIC, "secret", AclOperation.ALL)
                 create(wire, "secret")
                 with Wire(broker.host, broker.port, source=STRANGER, client_id="curious") as stranger:
                     stranger.call(MetadataRequest(None), MetadataResponse, 12)  # a listing denies nothing
@@ -93,21 +93,21 @@ def test_what_is_changed_and_denied_is_written_down(tmp_path: Path) -> None:
 
 
 @pytest.fixture
-def strict(tmp_path: Path) -> Iterator[InProcess]:
+def strict(tmp_path: Path) -> Iterator[InProcessBroker]:
     settings = {"moldau.audit.dir": str(tmp_path / "audit"), "moldau.audit.when.full": "refuse"}
-    with InProcess(tmp_path / "data", settings) as broker:
+    with InProcessBroker(tmp_path / "data", settings) as broker:
         yield broker
         assert broker.errors == []
 
 
-def test_a_disk_that_fails(strict: InProcess, tmp_path: Path) -> None:
+def test_a_disk_that_fails(strict: InProcessBroker, tmp_path: Path) -> None:
     """Nothing administrative happens that nobody could tell of; records come and go."""
     auditor = strict.broker.auditor
     assert auditor is not None
     assert auditor._files is not None
-    write: Callable[[Sequence[Write]], None] = auditor._files.write
+    write: Callable[[Sequence[AuditWrite]], None] = auditor._files.write
 
-    def fail(_writes: Sequence[Write]) -> None:
+    def fail(_writes: Sequence[AuditWrite]) -> None:
         raise OSError(28, "No space left on device")
 
     auditor._files.write = fail  # type: ignore[method-assign]
@@ -130,11 +130,11 @@ def test_a_disk_that_fails(strict: InProcess, tmp_path: Path) -> None:
 def test_a_directory_that_cannot_be_used_stops_the_start(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with pytest.raises(StorageError, match="cannot write the audit log there"):
-        InProcess(tmp_path / "data", {"moldau.audit.dir": str(tmp_path / "file")}).start()
+        InProcessBroker(tmp_path / "data", {"moldau.audit.dir": str(tmp_path / "file")}).start()
 
 
 def test_nothing_stands_before_the_handlers_without_one(tmp_path: Path) -> None:
-    with InProcess(tmp_path) as broker:
+    with InProcessBroker(tmp_path) as broker:
         assert broker.broker.auditor is None
         assert broker.broker.table.handler(3).__module__ == "moldau.core.server.handlers.metadata"
 
@@ -156,13 +156,13 @@ def test_logins_are_written_down_without_any_secret(tmp_path: Path) -> None:
         login |= {"sasl.username": name, "sasl.password": password}
         user = ScramCredentialUpsertion("bob", 1, 4096, b"hunter-salt", b"hunter-salted".ljust(32))
         try:
-            with Brokers(Connection.build(f"127.0.0.1:{broker.port}", "", "", login)) as brokers:
+            with BrokerPool(Connection.build(f"127.0.0.1:{broker.port}", "", "", login)) as brokers:
                 brokers.any.ask(AlterUserScramCredentialsRequest([], [user]), AlterUserScramCredentialsResponse)
         except KafkaError:
             return False
         return True
 
-    with InProcess(tmp_path / "data", settings) as broker:
+    with InProcessBroker(tmp_path / "data", settings) as broker:
         assert ask("alice", "hunter-right")
         assert not ask("alice", "hunter-wrong")
         assert not ask("hunter-misplaced", "x")

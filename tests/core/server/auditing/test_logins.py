@@ -11,12 +11,12 @@ import pytest
 from moldau.core.base.clock import ManualClock
 from moldau.core.server.auditing import logins
 from moldau.security.audit.config import AuditConfig
-from moldau.security.audit.events import Maker
-from moldau.security.audit.trail import Trail
+from moldau.security.audit.events import AuditEventFactory
+from moldau.security.audit.trail import AuditEventQueue
 
 
 def test_who_came_and_who_did_not() -> None:
-    trail = Trail(AuditConfig(topic="t"), Maker("c", 1, "r"), ManualClock(), lambda: None)
+    trail = AuditEventQueue(AuditConfig(topic="t"), AuditEventFactory("c", 1, "r"), ManualClock(), lambda: None)
     ctx: Any = SimpleNamespace(
         principal="User:a", client_host="h", listener_name="L", client_id="c", services=SimpleNamespace(audit=trail)
     )
@@ -36,7 +36,7 @@ def test_who_came_and_who_did_not() -> None:
 
 def test_nobody_comes_by_a_certificate_that_nobody_could_tell_of() -> None:
     config = AuditConfig(topic="t", when_full="refuse")
-    trail = Trail(config, Maker("c", 1, "r"), ManualClock(), lambda: None)
+    trail = AuditEventQueue(config, AuditEventFactory("c", 1, "r"), ManualClock(), lambda: None)
     ctx: Any = SimpleNamespace(
         principal="", client_host="h", listener_name="L", client_id=None, services=SimpleNamespace(audit=trail)
     )

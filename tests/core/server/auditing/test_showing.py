@@ -21,9 +21,9 @@ from moldau.core.protocol.messages.incremental_alter_configs import (
     IncrementalAlterConfigsRequest,
 )
 from moldau.core.protocol.registry import APIS
-from moldau.core.protocol.schema import Field
-from moldau.core.server.auditing.showing import harmless, shown
-from moldau.core.server.auditing.watching import CHANGES, LOOKS
+from moldau.core.protocol.schema import FieldSpec
+from moldau.core.server.auditing.showing import is_safe_to_log, summarize_request
+from moldau.core.server.auditing.watching import MUTATING_APIS, READ_ONLY_APIS
 from moldau.security.audit.events import as_json
 from moldau.security.audit.journal import LINE_MAX
 from tests.support.messages import Values
@@ -40,7 +40,7 @@ def test_settings_are_shown_unless_they_may_be_secrets() -> None:
         "nobody.knows": SECRET,
     }
     values = [AlterableConfig(name, 0, value) for name, value in given.items()]
-    told = shown(IncrementalAlterConfigsRequest([AlterConfigsResource(4, "1", values)]))
+    told = summarize_request(IncrementalAlterConfigsRequest([AlterConfigsResource(4, "1", values)]))
     assert told["resources"][0]["resource_type"] == "broker"
     assert {row["name"]: row.get("value") for row in told["resources"][0]["configs"]} == {
         **dict.fromkeys(given),
@@ -50,7 +50,7 @@ def test_settings_are_shown_unless_they_may_be_secrets() -> None:
 
 
 def test_entries_are_shown_in_words() -> None:
-    told = shown(CreateAclsRequest([AclCreation(2, "orders", 4, "User:a", "*", 3, 2)]))
+    told = summarize_request(CreateAclsRequest([AclCreation(2, "orders", 4, "User:a", "*", 3, 2)]))
     assert told["creations"][0] == {
         "resource_type": "topic",
         "resource_name": "orders",
@@ -63,7 +63,7 @@ def test_entries_are_shown_in_words() -> None:
 
 
 def test_users_are_named_and_their_passwords_are_not() -> None:
-    told = shown(
+    told = summarize_request(
         AlterUserScramCredentialsRequest([], [ScramCredentialUpsertion("alice", 1, 4096, b"s", SECRET.encode())])
     )
     assert told == {"upsertions": [{"name": "alice", "mechanism": 1, "iterations": 4096}]}
@@ -73,24 +73,24 @@ def test_an_event_has_an_end() -> None:
     """Also where JSON writes each character as six."""
     topics = CreateTopicsRequest([CreatableTopic("t" * 30_000, 1, 1) for _ in range(5000)])
     for request in (topics, DeleteGroupsRequest(["\x01" * 30_000] * 5000)):
-        assert len(as_json(shown(request))) < LINE_MAX // 2
+        assert len(as_json(summarize_request(request))) < LINE_MAX // 2
 
 
 class Secretive(Values):
     """Puts a secret wherever nothing says that the field is harmless."""
 
-    def text(self, field: Field) -> str:
-        return "name" if harmless(field) else SECRET
+    def text(self, field: FieldSpec) -> str:
+        return "name" if is_safe_to_log(field) else SECRET
 
-    def present(self, field: Field) -> Any:
+    def present(self, field: FieldSpec) -> Any:
         if field.item is not None and field.item.type == "string":
             return [self.text(field)]
         return SECRET.encode() if field.type in ("bytes", "records") else super().present(field)
 
 
-@pytest.mark.parametrize("key", sorted((CHANGES | LOOKS) & set(APIS)))
+@pytest.mark.parametrize("key", sorted((MUTATING_APIS | READ_ONLY_APIS) & set(APIS)))
 def test_nothing_that_may_be_a_secret_is_shown(key: int) -> None:
     api = APIS[key]
     for seed in range(20):
         request = Secretive(api.max_version, Random(seed)).struct(api.request)
-        assert SECRET not in json.dumps(shown(request))
+        assert SECRET not in json.dumps(summarize_request(request))

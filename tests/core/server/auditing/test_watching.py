@@ -11,21 +11,21 @@ from moldau.core.base.clock import ManualClock
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.messages.describe_acls import DescribeAclsRequest
 from moldau.core.protocol.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
-from moldau.core.server.auditing.watching import CHANGES, LOOKS, watch
-from moldau.core.server.registry import Table
-from moldau.security.acl import Operation, Resource
+from moldau.core.server.auditing.watching import MUTATING_APIS, READ_ONLY_APIS, install_audit
+from moldau.core.server.registry import DispatchTable
+from moldau.security.acl import AclOperation, AclResourceType
 from moldau.security.audit.config import AuditConfig
-from moldau.security.audit.events import Maker
-from moldau.security.audit.trail import Trail
+from moldau.security.audit.events import AuditEventFactory
+from moldau.security.audit.trail import AuditEventQueue
 
 HEARTBEAT, DESCRIBE_ACLS = 12, 29
 
 
-def watched(config: AuditConfig, key: int, handler: Any) -> tuple[Table, Trail]:
-    table = Table()
+def watched(config: AuditConfig, key: int, handler: Any) -> tuple[DispatchTable, AuditEventQueue]:
+    table = DispatchTable()
     table.set_handler(key, handler)
-    trail = Trail(config, Maker("c", 1, "r"), ManualClock(), lambda: None)
-    watch(table, trail, config)
+    trail = AuditEventQueue(config, AuditEventFactory("c", 1, "r"), ManualClock(), lambda: None)
+    install_audit(table, trail, config)
     return table, trail
 
 
@@ -37,7 +37,7 @@ def test_a_denial_counts_if_the_answer_refuses() -> None:
     answers = [HeartbeatResponse(error_code=0), HeartbeatResponse(error_code=ErrorCode.GROUP_AUTHORIZATION_FAILED)]
 
     def handler(ctx: Any, _request: Any, _version: int) -> Any:
-        ctx.denials.append((Operation.READ, Resource.GROUP, "g"))
+        ctx.denials.append((AclOperation.READ, AclResourceType.GROUP, "g"))
         return answers.pop(0)
 
     table, trail = watched(AuditConfig(topic="t"), HEARTBEAT, handler)
@@ -51,7 +51,7 @@ def test_a_denial_counts_if_the_answer_refuses() -> None:
 
 def test_a_request_that_is_refused_as_a_whole() -> None:
     def handler(ctx: Any, _request: Any, _version: int) -> Any:
-        ctx.denials.append((Operation.DESCRIBE, Resource.CLUSTER, "kafka-cluster"))
+        ctx.denials.append((AclOperation.DESCRIBE, AclResourceType.CLUSTER, "kafka-cluster"))
         raise KafkaError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
 
     table, trail = watched(AuditConfig(topic="t", administration="all"), DESCRIBE_ACLS, handler)
@@ -63,10 +63,12 @@ def test_a_request_that_is_refused_as_a_whole() -> None:
 
 
 def test_levels_choose_the_apis() -> None:
-    plain = Table()
-    for level, keys in (("off", frozenset[int]()), ("changes", CHANGES), ("all", CHANGES | LOOKS)):
-        table = Table()
+    plain = DispatchTable()
+    for level, keys in (("off", frozenset[int]()), ("changes", MUTATING_APIS), ("all", MUTATING_APIS | READ_ONLY_APIS)):
+        table = DispatchTable()
         config = AuditConfig(topic="t", administration=level, authorization="off")
-        watch(table, Trail(config, Maker("c", 1, "r"), ManualClock(), lambda: None), config)
+        install_audit(
+            table, AuditEventQueue(config, AuditEventFactory("c", 1, "r"), ManualClock(), lambda: None), config
+        )
         changed = {key for key in table.apis if table.handler(key) is not plain.handler(key)}
         assert changed == keys & set(table.apis)

@@ -66,12 +66,12 @@ from moldau.core.protocol.messages.produce import (
     ProduceResponse,
     TopicProduceData,
 )
-from moldau.security.acl import CLUSTER_NAME, AclBinding, Operation, Pattern, Permission, Resource
+from moldau.security.acl import CLUSTER_NAME, AclBinding, AclOperation, AclPermissionType, AclResourceType, PatternType
 from tests.support import tools
 from tests.support.acl_model import operations
 from tests.support.batches import build
 from tests.support.guarded import ME, SETTINGS, allow
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.peer import ApacheKafka, run_tool
 from tests.support.scale import amount
 from tests.support.wire import Wire
@@ -79,7 +79,7 @@ from tests.support.wire import Wire
 pytestmark = pytest.mark.peer
 
 TOPICS = ["a", "ab", "abc", "b"]
-OPERATIONS = [*Operation][2:15]
+OPERATIONS = [*AclOperation][2:15]
 ANONYMOUS = "User:ANONYMOUS"
 QUICK = {**SETTINGS, "moldau.durability": "page-cache"}
 
@@ -100,14 +100,14 @@ class Pair:
 def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:
     tools.need_peer()
     theirs = ApacheKafka(Path(tmp_path_factory.mktemp("kafka")), SETTINGS)
-    with theirs, InProcess(tmp_path_factory.mktemp("moldau"), QUICK) as ours:
+    with theirs, InProcessBroker(tmp_path_factory.mktemp("moldau"), QUICK) as ours:
         both = Pair([(ours.host, ours.port), (theirs.host, theirs.port)])
         for admin in both.admins:
             made = admin.call(
                 CreateTopicsRequest([CreatableTopic(name, 1, 1) for name in TOPICS]), CreateTopicsResponse, 7
             )
             assert [row.error_code for row in made.topics] == [0] * len(TOPICS)
-            allow(admin, ME, Resource.CLUSTER, "kafka-cluster", Operation.ALL)
+            allow(admin, ME, AclResourceType.CLUSTER, "kafka-cluster", AclOperation.ALL)
             wait_for(admin, 1)
         yield both
         both.close()
@@ -115,16 +115,24 @@ def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:
 
 def entry(seed: random.Random, host: str) -> AclBinding:
     """One that counts for somebody who comes from `host`, or for everybody."""
-    kind = seed.choice([Resource.TOPIC, Resource.TOPIC, Resource.GROUP, Resource.CLUSTER, Resource.TRANSACTIONAL_ID])
-    cluster = kind == Resource.CLUSTER
+    kind = seed.choice(
+        [
+            AclResourceType.TOPIC,
+            AclResourceType.TOPIC,
+            AclResourceType.GROUP,
+            AclResourceType.CLUSTER,
+            AclResourceType.TRANSACTIONAL_ID,
+        ]
+    )
+    cluster = kind == AclResourceType.CLUSTER
     return AclBinding(
         kind,
         CLUSTER_NAME if cluster else seed.choice([*TOPICS, "*"]),
-        Pattern.LITERAL if cluster else seed.choice([Pattern.LITERAL, Pattern.PREFIXED]),
+        PatternType.LITERAL if cluster else seed.choice([PatternType.LITERAL, PatternType.PREFIXED]),
         seed.choice(["User:*", ANONYMOUS, ANONYMOUS, "User:bob"]),
         host if cluster or seed.random() < 0.99 else "*",
         seed.choice(OPERATIONS),
-        seed.choice([Permission.ALLOW, Permission.ALLOW, Permission.DENY]),
+        seed.choice([AclPermissionType.ALLOW, AclPermissionType.ALLOW, AclPermissionType.DENY]),
     )
 
 
@@ -234,7 +242,7 @@ QUESTIONS: list[Callable[[Wire], Any]] = [
 
 def relevant(entries: list[AclBinding], host: str) -> list[AclBinding]:
     """The entries of topics that count for an address, and one for each resource, which shows that it has some."""
-    topics = [acl for acl in entries if acl.resource == Resource.TOPIC]
+    topics = [acl for acl in entries if acl.resource == AclResourceType.TOPIC]
     one_each = {(acl.name, acl.pattern): acl for acl in topics}
     return [*one_each.values(), *(acl for acl in topics if acl.host in (host, "*"))]
 
@@ -268,8 +276,8 @@ def test_the_same_entries_decide_the_same(pair: Pair, worlds: list[tuple[int, in
                 for question in seed.sample(QUESTIONS, ASKED):
                     assert question(ours) == question(theirs), (question.__name__, host, entries)
                 about = relevant(entries, host)
-                allowed = [operations(about, ANONYMOUS, host, Resource.TOPIC, name) for name in TOPICS]
-                assert bits(told) == [found if found & 1 << Operation.DESCRIBE else 0 for found in allowed]
+                allowed = [operations(about, ANONYMOUS, host, AclResourceType.TOPIC, name) for name in TOPICS]
+                assert bits(told) == [found if found & 1 << AclOperation.DESCRIBE else 0 for found in allowed]
         for admin in pair.admins:
             meant = [delete_acls.DeleteAclsFilter(1, None, 1, None, host, 1, 1) for host in [*hosts, "*"]]
             removed = admin.call(delete_acls.DeleteAclsRequest(meant), delete_acls.DeleteAclsResponse, 3)
@@ -277,12 +285,14 @@ def test_the_same_entries_decide_the_same(pair: Pair, worlds: list[tuple[int, in
             wait_for(admin, 1)
 
 
-GOOD = AclBinding(Resource.TOPIC, "odd", Pattern.LITERAL, "User:odd", "*", Operation.READ, Permission.ALLOW)
+GOOD = AclBinding(
+    AclResourceType.TOPIC, "odd", PatternType.LITERAL, "User:odd", "*", AclOperation.READ, AclPermissionType.ALLOW
+)
 ANY, MATCH, NOBODY_KNOWS = 1, 2, 99
 ODD_ENTRIES: list[dict[str, Any]] = [
     {"resource": NOBODY_KNOWS},
     {"resource": ANY},
-    {"resource": Resource.CLUSTER},
+    {"resource": AclResourceType.CLUSTER},
     {"name": ""},
     {"pattern": NOBODY_KNOWS},
     {"pattern": ANY},
@@ -297,7 +307,7 @@ ODD_ENTRIES: list[dict[str, Any]] = [
 
 def test_entries_and_filters_that_cannot_be(pair: Pair) -> None:
     """Each beside a good one, and some together: who fails alone, and who takes the others along."""
-    unnamed, meant = GOOD._replace(name=""), GOOD._replace(operation=Operation.ANY)
+    unnamed, meant = GOOD._replace(name=""), GOOD._replace(operation=AclOperation.ANY)
     requests = [[GOOD._replace(**odd), GOOD] for odd in ODD_ENTRIES]
     requests.append([unnamed, GOOD, GOOD._replace(principal="odd"), meant])
     requests.append([GOOD._replace(resource=NOBODY_KNOWS, pattern=ANY), GOOD])
@@ -376,7 +386,7 @@ def test_our_own_tool_keeps_entries_on_both(pair: Pair, tmp_path: Path, capsys: 
 
 def test_kafkas_own_tool_keeps_entries(tmp_path: Path) -> None:
     tools.need_peer()
-    with InProcess(tmp_path, {**SETTINGS, "super.users": "User:ANONYMOUS"}) as broker:
+    with InProcessBroker(tmp_path, {**SETTINGS, "super.users": "User:ANONYMOUS"}) as broker:
 
         def acl(*arguments: str) -> str:
             return run_tool(

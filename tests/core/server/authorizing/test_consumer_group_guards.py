@@ -11,7 +11,7 @@ from moldau.core.protocol.messages.consumer_group_heartbeat import (
     ConsumerGroupHeartbeatResponse,
 )
 from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
-from moldau.security.acl import Operation, Resource
+from moldau.security.acl import AclOperation, AclResourceType
 from tests.support.guarded import STRANGER, TOPIC_DENIED, allow
 from tests.support.wire import Wire
 
@@ -23,7 +23,7 @@ def join(wire: Wire, group: str, topic: str) -> int:
 
 
 def test_who_may_join_and_who_may_look(me: Wire, stranger: Wire) -> None:
-    allow(me, STRANGER, Resource.GROUP, "new", Operation.READ)
+    allow(me, STRANGER, AclResourceType.GROUP, "new", AclOperation.READ)
     assert join(stranger, "other", "open") == 30
     assert join(stranger, "new", "secret") == TOPIC_DENIED
     assert join(me, "new", "secret") == 0

@@ -15,13 +15,13 @@ from moldau.core.protocol.messages.offset_fetch import (
     OffsetFetchRequestGroup,
     OffsetFetchResponse,
 )
-from moldau.security.acl import Operation, Resource
+from moldau.security.acl import AclOperation, AclResourceType
 from tests.support.guarded import STRANGER, TOPIC_DENIED, allow
 from tests.support.wire import Wire
 
 
 def test_groups(me: Wire, stranger: Wire) -> None:
-    allow(me, STRANGER, Resource.GROUP, "mine", Operation.READ)
+    allow(me, STRANGER, AclResourceType.GROUP, "mine", AclOperation.READ)
     assert stranger.call(HeartbeatRequest("theirs", 1, "m"), HeartbeatResponse, 4).error_code == 30
     assert stranger.call(HeartbeatRequest("mine", 1, "m"), HeartbeatResponse, 4).error_code != 30
     found = stranger.call(FindCoordinatorRequest("", 0, ["theirs", "mine"]), FindCoordinatorResponse, 4)

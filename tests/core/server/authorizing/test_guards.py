@@ -7,37 +7,45 @@ from pathlib import Path
 import pytest
 
 from moldau.core.base.errors import ErrorCode, KafkaError
-from moldau.core.metadata.image import ClusterImage
+from moldau.core.metadata.image import MetadataImage
 from moldau.core.protocol.messages import describe_acls
 from moldau.core.protocol.messages.describe_cluster import DescribeClusterRequest
 from moldau.core.protocol.registry import APIS, ListenerKind
-from moldau.core.server.authorizing.guards import GUARDS, authorizer_of, guard
+from moldau.core.server.authorizing.guards import GUARDS, create_authorizer, install_guards
 from moldau.core.server.config import STANDARD_AUTHORIZER, BrokerConfig
-from moldau.core.server.registry import Table
-from moldau.security.acl import CLUSTER_NAME, AclBinding, Authorizer, Operation, Pattern, Permission, Resource
+from moldau.core.server.registry import DispatchTable
+from moldau.security.acl import (
+    CLUSTER_NAME,
+    AclBinding,
+    AclOperation,
+    AclPermissionType,
+    AclResourceType,
+    Authorizer,
+    PatternType,
+)
 from tests.support.guarded import ME, SETTINGS, STRANGER, allow
 from tests.support.handler_context import context, started
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.wire import Wire
 
 
 def test_every_api_has_a_guard() -> None:
-    assert {*Table().apis, *Table(ListenerKind.CONTROLLER).apis} - set(GUARDS) == set()
+    assert {*DispatchTable().apis, *DispatchTable(ListenerKind.CONTROLLER).apis} - set(GUARDS) == set()
 
 
 @pytest.mark.parametrize("key", [1, 52, 53, 54, 56, 58, 59, 62, 63, 67, 70, 73, 82], ids=lambda key: APIS[key].name)
 def test_what_nodes_ask_of_controllers_needs_cluster_action(key: int) -> None:
     """No other right on the cluster will do."""
-    table, asked = Table(ListenerKind.CONTROLLER), []
+    table, asked = DispatchTable(ListenerKind.CONTROLLER), []
     table.set_handler(key, lambda ctx, _request, _version: asked.append(ctx.principal) or APIS[key].response())
-    guard(table)
+    install_guards(table)
     ctx = context(started())
     ctx.services.authorizer = Authorizer(
-        AclBinding(Resource.CLUSTER, CLUSTER_NAME, Pattern.LITERAL, user, "*", operation, permission)
+        AclBinding(AclResourceType.CLUSTER, CLUSTER_NAME, PatternType.LITERAL, user, "*", operation, permission)
         for user, operation, permission in (
-            ("User:node", Operation.CLUSTER_ACTION, Permission.ALLOW),
-            ("User:admin", Operation.ALL, Permission.ALLOW),
-            ("User:admin", Operation.CLUSTER_ACTION, Permission.DENY),
+            ("User:node", AclOperation.CLUSTER_ACTION, AclPermissionType.ALLOW),
+            ("User:admin", AclOperation.ALL, AclPermissionType.ALLOW),
+            ("User:admin", AclOperation.CLUSTER_ACTION, AclPermissionType.DENY),
         )
     )
     ctx.principal = "User:admin"
@@ -51,19 +59,27 @@ def test_what_nodes_ask_of_controllers_needs_cluster_action(key: int) -> None:
 
 def test_what_has_no_guard_is_not_served(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delitem(GUARDS, 3)
-    table = Table()
+    table = DispatchTable()
     served = set(table.apis)
-    guard(table)
+    install_guards(table)
     assert set(table.apis) == served - {3}
     assert table.resolve(3, 12) is None
 
 
 def test_controllers_are_named_to_administrators_only() -> None:
     """Brokers are named to everybody, as in Kafka."""
-    table = Table(ListenerKind.CONTROLLER)
-    guard(table)
+    table = DispatchTable(ListenerKind.CONTROLLER)
+    install_guards(table)
     ctx = context(started())
-    entry = Resource.CLUSTER, CLUSTER_NAME, Pattern.LITERAL, "User:admin", "*", Operation.ALTER, Permission.ALLOW
+    entry = (
+        AclResourceType.CLUSTER,
+        CLUSTER_NAME,
+        PatternType.LITERAL,
+        "User:admin",
+        "*",
+        AclOperation.ALTER,
+        AclPermissionType.ALLOW,
+    )
     ctx.services.authorizer = Authorizer([AclBinding(*entry)])
     request = DescribeClusterRequest(endpoint_type=2)
     ctx.principal = "User:alice"
@@ -75,22 +91,22 @@ def test_controllers_are_named_to_administrators_only() -> None:
 
 
 def test_none_is_made_where_none_is_asked_for() -> None:
-    assert authorizer_of(BrokerConfig(), ClusterImage()) is None
+    assert create_authorizer(BrokerConfig(), MetadataImage()) is None
 
 
 def test_super_users_are_parted_by_semicolons() -> None:
     config = BrokerConfig(authorizer_class_name=STANDARD_AUTHORIZER, super_users="User:a; User:b,c ;")
-    made = authorizer_of(config, ClusterImage())
+    made = create_authorizer(config, MetadataImage())
     assert made is not None
     assert made.super_users == {"User:a", "User:b,c"}
 
 
 def test_entries_survive_a_restart(tmp_path: Path) -> None:
     for visit in range(2):
-        with InProcess(tmp_path, SETTINGS) as started:
+        with InProcessBroker(tmp_path, SETTINGS) as started:
             with Wire(started.host, started.port) as wire:
                 if visit == 0:
-                    allow(wire, ME, Resource.CLUSTER, "kafka-cluster", Operation.ALL)
+                    allow(wire, ME, AclResourceType.CLUSTER, "kafka-cluster", AclOperation.ALL)
             with Wire(started.host, started.port, source=STRANGER) as wire:
                 listing = describe_acls.DescribeAclsRequest(1, None, 1, None, None, 1, 1)
                 assert wire.call(listing, describe_acls.DescribeAclsResponse, 3).error_code == 31

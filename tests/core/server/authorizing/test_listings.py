@@ -9,9 +9,9 @@ from moldau.core.protocol.messages.describe_topic_partitions import (
     TopicRequest,
 )
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
-from moldau.security.acl import Operation, Pattern, Permission, Resource
+from moldau.security.acl import AclOperation, AclPermissionType, AclResourceType, PatternType
 from tests.support.guarded import STRANGER, allow, topic_id
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.wire import Wire
 
 
@@ -34,7 +34,7 @@ def test_topics_are_hidden_or_refused(me: Wire, stranger: Wire) -> None:
     assert {topic.name: topic.error_code for topic in parts.topics} == {"open": 0, "secret": 29}
 
 
-def test_answers_are_kept_for_all_who_see_the_same(broker: InProcess, me: Wire, stranger: Wire) -> None:
+def test_answers_are_kept_for_all_who_see_the_same(broker: InProcessBroker, me: Wire, stranger: Wire) -> None:
     def names(wire: Wire) -> list[str | None]:
         return [topic.name for topic in wire.call(MetadataRequest(None), MetadataResponse, 13).topics]
 
@@ -47,12 +47,18 @@ def test_answers_are_kept_for_all_who_see_the_same(broker: InProcess, me: Wire, 
     assert broker.on_loop(lambda: len(cache)) == 4, "for each of them, and what each of them sees"
     open_only = MetadataRequest([MetadataRequestTopic(bytes(16), "open")])
     assert stranger.call(open_only, MetadataResponse, 13) == me.call(open_only, MetadataResponse, 13)
-    allow(me, STRANGER, Resource.TOPIC, "secret", Operation.DESCRIBE)
+    allow(me, STRANGER, AclResourceType.TOPIC, "secret", AclOperation.DESCRIBE)
     assert names(stranger) == ["open", "secret"], "rights that change are heard of"
     nothing = MetadataRequest([])
     assert stranger.call(nothing, MetadataResponse, 13).topics == []
     deny = create_acls.AclCreation(
-        Resource.TOPIC, "secret", Pattern.LITERAL, "User:ANONYMOUS", STRANGER, Operation.DESCRIBE, Permission.DENY
+        AclResourceType.TOPIC,
+        "secret",
+        PatternType.LITERAL,
+        "User:ANONYMOUS",
+        STRANGER,
+        AclOperation.DESCRIBE,
+        AclPermissionType.DENY,
     )
     me.call(create_acls.CreateAclsRequest([deny]), create_acls.CreateAclsResponse, 3)
     assert names(stranger) == ["open"]

@@ -13,7 +13,7 @@ from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTo
 from moldau.core.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicsResponse, DeleteTopicState
 from moldau.core.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic, ReplicaState
 from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
-from moldau.security.acl import Operation, Pattern, Resource
+from moldau.security.acl import AclOperation, AclResourceType, PatternType
 from tests.support.guarded import STRANGER, TOPIC_DENIED, allow, topic_id
 from tests.support.wire import Wire
 
@@ -35,9 +35,9 @@ def test_fetching_in_a_session_that_loses_and_gains_rights(me: Wire, stranger: W
     assert codes(first) == {"secret": 29, "open": 0}
     assert first.session_id
     assert codes(fetch(first.session_id, 1, [])).get("secret") == TOPIC_DENIED
-    allow(me, STRANGER, Resource.TOPIC, "secret", Operation.READ)
+    allow(me, STRANGER, AclResourceType.TOPIC, "secret", AclOperation.READ)
     assert codes(fetch(first.session_id, 2, [])).get("secret", 0) == 0
-    meant = delete_acls.DeleteAclsFilter(Resource.TOPIC, "secret", Pattern.LITERAL, None, STRANGER, 1, 1)
+    meant = delete_acls.DeleteAclsFilter(AclResourceType.TOPIC, "secret", PatternType.LITERAL, None, STRANGER, 1, 1)
     gone = me.call(delete_acls.DeleteAclsRequest([meant]), delete_acls.DeleteAclsResponse, 3)
     assert len(gone.filter_results[0].matching_acls) == 1
     assert codes(fetch(0, 0, rows)) == {"secret": 29, "open": 0}
@@ -68,7 +68,7 @@ def test_a_session_does_not_tell_a_stranger_that_a_topic_went(me: Wire, stranger
 
 def test_a_regular_expression_matches_what_its_sender_may_describe(me: Wire, stranger: Wire) -> None:
     me.call(FindCoordinatorRequest("by-pattern"), FindCoordinatorResponse, 3)
-    allow(me, STRANGER, Resource.GROUP, "by-pattern", Operation.READ)
+    allow(me, STRANGER, AclResourceType.GROUP, "by-pattern", AclOperation.READ)
     beat = ConsumerGroupHeartbeatRequest("by-pattern", "m", 0, subscribed_topic_regex=".*", topic_partitions=[])
     beat.rebalance_timeout_ms = 1000
     joined = stranger.call(beat, ConsumerGroupHeartbeatResponse, 1)

@@ -47,12 +47,12 @@ from moldau.core.protocol.registry import APIS
 from moldau.core.server.authorizing.guards import GUARDS
 from moldau.core.server.authorizing.redaction import with_redaction
 from moldau.core.server.quota_rates import QuotaConfig
-from moldau.core.server.quotas import Client, ClientQuotas
-from moldau.core.server.registry import Handler, Table
-from moldau.security.acl import CLUSTER_NAME, Operation, Pattern, Resource
+from moldau.core.server.quotas import ClientMeters, ClientQuotaManager
+from moldau.core.server.registry import DispatchTable, Handler
+from moldau.security.acl import CLUSTER_NAME, AclOperation, AclResourceType, PatternType
 from tests.support.curious import Asked, Leak, served
 from tests.support.guarded import ME, SETTINGS, STRANGER, allow, withdraw
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.scale import amount
 from tests.support.scrape import ask, samples
 from tests.support.wire import Wire
@@ -134,11 +134,11 @@ class Failures(logging.Handler):
 
 
 @pytest.fixture(scope="module")
-def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcess]:
+def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcessBroker]:
     """Full of names that the stranger may not see."""
     failures = Failures()
     logging.getLogger("moldau").addHandler(failures)
-    with InProcess(tmp_path_factory.mktemp("redaction"), {**SETTINGS, **LIMITS}) as started:
+    with InProcessBroker(tmp_path_factory.mktemp("redaction"), {**SETTINGS, **LIMITS}) as started:
         with Wire(started.host, started.port) as wire:
             made = [CreatableTopic(name, 1, 1) for name in (*HIDDEN_TOPICS, SHOWN)]
             answer = wire.call(CreateTopicsRequest(made), CreateTopicsResponse, 7)
@@ -150,21 +150,26 @@ def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcess]:
             transact(wire, TRANSACTION, HIDDEN_TOPICS[1])
             user = ScramCredentialUpsertion(HIDDEN[4], 1, 4096, b"salt", b"x" * 32)
             wire.call(AlterUserScramCredentialsRequest([], [user]), AlterUserScramCredentialsResponse, 0)
-            allow(wire, ME, Resource.CLUSTER, "kafka-cluster", Operation.ALL)
-            for kind in (Resource.TOPIC, Resource.GROUP, Resource.TRANSACTIONAL_ID, Resource.USER):
-                allow(wire, ME, kind, "*", Operation.ALL)
-            allow(wire, STRANGER, Resource.TOPIC, SHOWN, Operation.READ)
-            allow(wire, STRANGER, Resource.TOPIC, COLLIDING, Operation.CREATE)
-            allow(wire, STRANGER, Resource.GROUP, GROUP, Operation.DESCRIBE, Pattern.PREFIXED)
-            allow(wire, STRANGER, Resource.TRANSACTIONAL_ID, TRANSACTION, Operation.DESCRIBE)
-            allow(wire, STRANGER, Resource.GROUP, "own", Operation.ALL, Pattern.PREFIXED)
+            allow(wire, ME, AclResourceType.CLUSTER, "kafka-cluster", AclOperation.ALL)
+            for kind in (
+                AclResourceType.TOPIC,
+                AclResourceType.GROUP,
+                AclResourceType.TRANSACTIONAL_ID,
+                AclResourceType.USER,
+            ):
+                allow(wire, ME, kind, "*", AclOperation.ALL)
+            allow(wire, STRANGER, AclResourceType.TOPIC, SHOWN, AclOperation.READ)
+            allow(wire, STRANGER, AclResourceType.TOPIC, COLLIDING, AclOperation.CREATE)
+            allow(wire, STRANGER, AclResourceType.GROUP, GROUP, AclOperation.DESCRIBE, PatternType.PREFIXED)
+            allow(wire, STRANGER, AclResourceType.TRANSACTIONAL_ID, TRANSACTION, AclOperation.DESCRIBE)
+            allow(wire, STRANGER, AclResourceType.GROUP, "own", AclOperation.ALL, PatternType.PREFIXED)
         yield started
         assert started.errors == []
     logging.getLogger("moldau").removeHandler(failures)
     assert failures.found == []
 
 
-def look(broker: InProcess, keys: set[int], rounds: int) -> tuple[Asked, list[Leak]]:
+def look(broker: InProcessBroker, keys: set[int], rounds: int) -> tuple[Asked, list[Leak]]:
     with Wire(broker.host, broker.port) as wire:
         ids = [topic.topic_id for topic in wire.call(MetadataRequest(None), MetadataResponse, 12).topics]
         apis = [api for api in served(wire) if api.key in keys]
@@ -172,18 +177,18 @@ def look(broker: InProcess, keys: set[int], rounds: int) -> tuple[Asked, list[Le
     return asked, list(asked.leaks(apis, HIDDEN, rounds, Random(6)))
 
 
-def test_no_answer_names_what_its_reader_may_not_see(broker: InProcess) -> None:
+def test_no_answer_names_what_its_reader_may_not_see(broker: InProcessBroker) -> None:
     asked, leaks = look(broker, set(APIS), amount("curious_rounds", test=8, prove=500))
     assert leaks == []
     assert asked.answers > 1000
 
 
 @pytest.mark.parametrize("name", ["ListGroups", "CreateTopics"])
-def test_what_a_guard_forgets_is_redacted(broker: InProcess, name: str) -> None:
+def test_what_a_guard_forgets_is_redacted(broker: InProcessBroker, name: str) -> None:
     """The check itself: a listing without its guard, and the text of a refusal, which no guard looks at."""
     table = broker.broker.table
     (api,) = (api for api in APIS.values() if api.name == name)
-    plain = Table().handler(api.key)
+    plain = DispatchTable().handler(api.key)
     forgetful = GUARDS[api.key](plain) if name == "CreateTopics" else plain
     whole = table.handler(api.key)
 
@@ -198,7 +203,7 @@ def test_what_a_guard_forgets_is_redacted(broker: InProcess, name: str) -> None:
         broker.on_loop(lambda: table.set_handler(api.key, whole))
 
 
-def test_what_members_say_is_left_out_for_strangers_to_their_topics(broker: InProcess) -> None:
+def test_what_members_say_is_left_out_for_strangers_to_their_topics(broker: InProcessBroker) -> None:
     def described(source: str) -> tuple[bytes, bytes]:
         with Wire(broker.host, broker.port, source=source) as wire:
             (group,) = wire.call(DescribeGroupsRequest([GROUP]), DescribeGroupsResponse, 5).groups
@@ -209,22 +214,22 @@ def test_what_members_say_is_left_out_for_strangers_to_their_topics(broker: InPr
     assert described(STRANGER) == (b"", b"")
 
 
-def test_metrics_name_what_their_reader_may_see(broker: InProcess) -> None:
+def test_metrics_name_what_their_reader_may_see(broker: InProcessBroker) -> None:
     endpoint = broker.broker.monitoring.endpoint
     assert endpoint is not None
-    quotas = ClientQuotas(QuotaConfig())
+    quotas = ClientQuotaManager(QuotaConfig())
     quotas.update({frozenset({("user", None)}): {PRODUCE: 1.0}})
     clock = broker.broker.monitoring._services.clock
-    Client(quotas, clock, f"User:{HIDDEN[4]}", "").begin(ProduceRequest(), 100, 0)
+    ClientMeters(quotas, clock, f"User:{HIDDEN[4]}", "").begin(ProduceRequest(), 100, 0)
     broker.on_loop(lambda: setattr(broker.broker.monitoring._services, "quotas", quotas))
     page = ask(endpoint.host, endpoint.port, "/metrics").body
     assert not [name for name in HIDDEN if name in page]
     with Wire(broker.host, broker.port) as wire:
-        allow(wire, "*", Resource.TOPIC, "hidden.", Operation.DESCRIBE, Pattern.PREFIXED)
-        allow(wire, "*", Resource.GROUP, "hidden", Operation.DESCRIBE, Pattern.PREFIXED)
+        allow(wire, "*", AclResourceType.TOPIC, "hidden.", AclOperation.DESCRIBE, PatternType.PREFIXED)
+        allow(wire, "*", AclResourceType.GROUP, "hidden", AclOperation.DESCRIBE, PatternType.PREFIXED)
         labels = samples(broker).labels_of("kafka_consumergroup_lag")
         assert samples(broker).labels_of("kafka_server_quota_byte_rate") == []
-        allow(wire, "*", Resource.CLUSTER, CLUSTER_NAME, Operation.DESCRIBE)
+        allow(wire, "*", AclResourceType.CLUSTER, CLUSTER_NAME, AclOperation.DESCRIBE)
         users = [each["user"] for each in samples(broker).labels_of("kafka_server_quota_byte_rate")]
         withdraw(wire, "*")  # other tests go on with the stranger
     broker.on_loop(lambda: setattr(broker.broker.monitoring._services, "quotas", None))

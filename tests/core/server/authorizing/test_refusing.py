@@ -15,7 +15,7 @@ from moldau.core.protocol.messages.delete_records import (
     DeleteRecordsTopic,
 )
 from moldau.core.protocol.messages.heartbeat import HeartbeatRequest
-from moldau.core.server.authorizing.refusing import add_refused, place_of, take_out
+from moldau.core.server.authorizing.refusing import add_denied_topics, remove_denied_topics, topic_fields
 
 
 def test_rows_go_from_the_request_into_the_answer() -> None:
@@ -23,10 +23,10 @@ def test_rows_go_from_the_request_into_the_answer() -> None:
         [DeleteRecordsTopic(name, [DeleteRecordsPartition(0, 5), DeleteRecordsPartition(3, 5)]) for name in "ab"]
     )
     ctx: Any = SimpleNamespace()
-    refused = take_out(ctx, request, lambda name: name == "b")
+    refused = remove_denied_topics(ctx, request, lambda name: name == "b")
     assert [topic.name for topic in request.topics] == ["b"]
     answer = DeleteRecordsResponse()
-    add_refused(answer, DeleteRecordsRequest, refused, ErrorCode.TOPIC_AUTHORIZATION_FAILED, low_watermark=-1)
+    add_denied_topics(answer, DeleteRecordsRequest, refused, ErrorCode.TOPIC_AUTHORIZATION_FAILED, low_watermark=-1)
     assert [topic.name for topic in answer.topics] == ["a"]
     parts = answer.topics[0].partitions
     assert [(part.partition_index, part.error_code, part.low_watermark) for part in parts] == [(0, 29, -1), (3, 29, -1)]
@@ -34,4 +34,4 @@ def test_rows_go_from_the_request_into_the_answer() -> None:
 
 def test_a_message_without_topics() -> None:
     with pytest.raises(InvariantBroken):
-        place_of(HeartbeatRequest)
+        topic_fields(HeartbeatRequest)

@@ -23,12 +23,12 @@ from moldau.core.protocol.messages.produce import (
     TopicProduceData,
 )
 from moldau.core.protocol.registry import ListenerKind
-from moldau.core.protocol.single_batch import SingleBatch
+from moldau.core.protocol.single_batch import SingleBatchProduce
 from moldau.core.server import registry
-from moldau.core.server.authorizing.topic_guards import WRITABLE_MAX, go_straight
-from moldau.core.server.context import Context
-from moldau.core.server.registry import PRODUCE, Table
-from moldau.security.acl import AclBinding, Authorizer, Operation, Pattern, Permission, Resource
+from moldau.core.server.authorizing.topic_guards import WRITABLE_MAX, install_produce_fast_path
+from moldau.core.server.context import RequestContext
+from moldau.core.server.registry import PRODUCE, DispatchTable
+from moldau.security.acl import AclBinding, AclOperation, AclPermissionType, AclResourceType, Authorizer, PatternType
 from tests.support.batches import build
 from tests.support.guarded import STRANGER, TOPIC_DENIED, allow, topic_id
 from tests.support.wire import Closed, Wire
@@ -55,10 +55,16 @@ def test_a_right_that_was_used_and_is_taken_away_is_gone_at_once(me: Wire, stran
         answer = stranger.call(ProduceRequest(None, -1, 1000, [topic]), ProduceResponse, version)
         return answer.responses[0].partition_responses[0].error_code
 
-    allow(me, STRANGER, Resource.TOPIC, "secret", Operation.WRITE)
+    allow(me, STRANGER, AclResourceType.TOPIC, "secret", AclOperation.WRITE)
     assert [codes(12), codes(13), codes(12), codes(13)] == [0, 0, 0, 0]
     entry = delete_acls.DeleteAclsFilter(
-        Resource.TOPIC, "secret", Pattern.LITERAL, None, STRANGER, Operation.WRITE, Permission.ALLOW
+        AclResourceType.TOPIC,
+        "secret",
+        PatternType.LITERAL,
+        None,
+        STRANGER,
+        AclOperation.WRITE,
+        AclPermissionType.ALLOW,
     )
     me.call(delete_acls.DeleteAclsRequest([entry]), delete_acls.DeleteAclsResponse, 3)
     assert [codes(12), codes(13)] == [TOPIC_DENIED, TOPIC_DENIED]
@@ -66,21 +72,27 @@ def test_a_right_that_was_used_and_is_taken_away_is_gone_at_once(me: Wire, stran
 
 def test_only_what_is_plainly_allowed_goes_past_the_guards(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(registry._HANDLERS[ListenerKind.BROKER], PRODUCE, lambda *_: "straight")
-    table = Table()
+    table = DispatchTable()
     table.set_handler(PRODUCE, lambda *_: "guarded")
-    go_straight(table)
+    install_produce_fast_path(table)
     entry = AclBinding(
-        Resource.TOPIC, "t", Pattern.PREFIXED, "User:a", "*", Operation.WRITE, permission=Permission.ALLOW
+        AclResourceType.TOPIC,
+        "t",
+        PatternType.PREFIXED,
+        "User:a",
+        "*",
+        AclOperation.WRITE,
+        permission=AclPermissionType.ALLOW,
     )
     services = SimpleNamespace(authorizer=Authorizer([entry]))
-    ctx = Context(cast(Any, services), "PLAINTEXT", "h", ("h", 1))
+    ctx = RequestContext(cast(Any, services), "PLAINTEXT", "h", ("h", 1))
 
     def way(*names: str, attributes: int = 0) -> Any:
         records = bytes(22) + bytes([attributes]) + bytes(38)
         rows = [TopicProduceData(name, partition_data=[PartitionProduceData(0, records)]) for name in names]
         request = ProduceRequest(None, -1, 1000, rows)
         produce = table.handler(PRODUCE)
-        alone = SingleBatch(-1, 1000, names[0], names[0].encode(), 0, records)
+        alone = SingleBatchProduce(-1, 1000, names[0], names[0].encode(), 0, records)
         assert len(names) > 1 or produce(ctx, alone, 12) == produce(ctx, request, 12)
         return produce(ctx, request, 12)
 

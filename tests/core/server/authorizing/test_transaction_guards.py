@@ -9,7 +9,7 @@ from moldau.core.protocol.messages.describe_transactions import (
 )
 from moldau.core.protocol.messages.list_transactions import ListTransactionsRequest, ListTransactionsResponse
 from moldau.core.protocol.messages.write_txn_markers import WriteTxnMarkersRequest, WriteTxnMarkersResponse
-from moldau.security.acl import Operation, Resource
+from moldau.security.acl import AclOperation, AclResourceType
 from tests.support.guarded import STRANGER, TOPIC_DENIED, allow
 from tests.support.transactional import Producer, errors
 from tests.support.wire import Closed, Wire
@@ -33,8 +33,8 @@ def test_another_ones_transaction(me: Wire, stranger: Wire) -> None:
 
 
 def test_what_a_transaction_may_touch(me: Wire, stranger: Wire) -> None:
-    allow(me, STRANGER, Resource.TRANSACTIONAL_ID, "theirs", Operation.ALL)
-    allow(me, STRANGER, Resource.GROUP, "allowed", Operation.READ)
+    allow(me, STRANGER, AclResourceType.TRANSACTIONAL_ID, "theirs", AclOperation.ALL)
+    allow(me, STRANGER, AclResourceType.GROUP, "allowed", AclOperation.READ)
     theirs = Producer(stranger.call, "theirs")
     theirs.begin()
     assert errors(theirs.add("secret")) == [TOPIC_DENIED]

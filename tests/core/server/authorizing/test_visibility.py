@@ -2,24 +2,34 @@
 
 from __future__ import annotations
 
-from moldau.core.server.authorizing.visibility import Visibility
-from moldau.security.acl import CLUSTER_NAME, AclBinding, Authorizer, Operation, Pattern, Permission, Resource
+from moldau.core.server.authorizing.visibility import NameVisibility
+from moldau.security.acl import (
+    CLUSTER_NAME,
+    AclBinding,
+    AclOperation,
+    AclPermissionType,
+    AclResourceType,
+    Authorizer,
+    PatternType,
+)
 
 
 def test_who_may_describe_it_or_the_cluster() -> None:
-    def entry(user: str, kind: Resource, name: str, operation: Operation) -> AclBinding:
-        return AclBinding(kind, name, Pattern.LITERAL, f"User:{user}", "*", operation, Permission.ALLOW)
+    def entry(user: str, kind: AclResourceType, name: str, operation: AclOperation) -> AclBinding:
+        return AclBinding(kind, name, PatternType.LITERAL, f"User:{user}", "*", operation, AclPermissionType.ALLOW)
 
     authorizer = Authorizer(
         [
-            entry("reader", Resource.TOPIC, "t", Operation.READ),
-            entry("watcher", Resource.CLUSTER, CLUSTER_NAME, Operation.DESCRIBE),
-            entry("tuner", Resource.CLUSTER, CLUSTER_NAME, Operation.ALTER_CONFIGS),
-            entry("maker", Resource.CLUSTER, CLUSTER_NAME, Operation.CREATE),
+            entry("reader", AclResourceType.TOPIC, "t", AclOperation.READ),
+            entry("watcher", AclResourceType.CLUSTER, CLUSTER_NAME, AclOperation.DESCRIBE),
+            entry("tuner", AclResourceType.CLUSTER, CLUSTER_NAME, AclOperation.ALTER_CONFIGS),
+            entry("maker", AclResourceType.CLUSTER, CLUSTER_NAME, AclOperation.CREATE),
         ]
     )
     seen = {
-        user: [Visibility(authorizer, f"User:{user}", "h").sees(Resource.TOPIC, name) for name in ("t", "other")]
+        user: [
+            NameVisibility(authorizer, f"User:{user}", "h").sees(AclResourceType.TOPIC, name) for name in ("t", "other")
+        ]
         for user in ("reader", "watcher", "tuner", "maker")
     }
     assert seen == {

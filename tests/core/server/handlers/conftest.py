@@ -9,7 +9,7 @@ from typing import Protocol
 import pytest
 
 from tests.support.brokers import chosen, chosen_name
-from tests.support.inprocess import HeldFiles, InProcess
+from tests.support.inprocess import HeldFiles, InProcessBroker
 from tests.support.logins import SETTINGS
 from tests.support.wire import Wire
 
@@ -24,7 +24,7 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Reachable]:
     """One broker for all tests that only send requests: in this process, or the oracle."""
     directory = tmp_path_factory.mktemp("broker")
     if chosen_name() == "moldau":
-        with InProcess(directory) as broker:
+        with InProcessBroker(directory) as broker:
             yield broker
             assert broker.errors == []
     else:
@@ -55,7 +55,7 @@ class Held:
 
     def __init__(self, directory: Path, settings: dict[str, str] | None = None) -> None:
         self.files = HeldFiles()
-        self.broker = InProcess(directory, settings, files=self.files)
+        self.broker = InProcessBroker(directory, settings, files=self.files)
 
     @property
     def wire(self) -> Wire:
@@ -82,8 +82,8 @@ def held(tmp_path: Path) -> Iterator[Held]:
 
 
 @pytest.fixture(scope="session")
-def tokens_broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcess]:
+def tokens_broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcessBroker]:
     """A broker with SASL and delegation tokens."""
-    with InProcess(tmp_path_factory.mktemp("tokens"), SETTINGS) as broker:
+    with InProcessBroker(tmp_path_factory.mktemp("tokens"), SETTINGS) as broker:
         yield broker
         assert broker.errors == []

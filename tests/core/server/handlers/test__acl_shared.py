@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from moldau.core.protocol.messages.delete_acls import DeleteAclsFilter
-from moldau.core.server.handlers._acl_shared import filter_of, known
+from moldau.core.server.handlers._acl_shared import filter_of, has_no_unknown
 from moldau.security.acl import AclFilter
 
 
 def test_zero_is_no_number() -> None:
-    assert known(2, 3, 3, 3)
-    assert known(99, 3, 3, 3)
-    assert not any([known(0, 3, 3, 3), known(2, 0, 3, 3), known(2, 3, 0, 3), known(2, 3, 3, 0)])
+    assert has_no_unknown(2, 3, 3, 3)
+    assert has_no_unknown(99, 3, 3, 3)
+    assert not any(
+        [has_no_unknown(0, 3, 3, 3), has_no_unknown(2, 0, 3, 3), has_no_unknown(2, 3, 0, 3), has_no_unknown(2, 3, 3, 0)]
+    )
 
 
 def test_a_filter() -> None:

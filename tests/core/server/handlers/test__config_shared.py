@@ -6,10 +6,10 @@ import logging
 
 import pytest
 
-from moldau.core.metadata.altering import Alteration, Change, Op
+from moldau.core.metadata.altering import AlterConfigOp, ConfigAlteration, ConfigChange
 from moldau.core.metadata.creation import NewTopic
 from moldau.core.protocol.messages.alter_configs import AlterableConfig, AlterConfigsRequest, AlterConfigsResource
-from moldau.core.server.handlers._config_shared import alter, answered
+from moldau.core.server.handlers._config_shared import alter, result_fields
 from moldau.core.server.handlers.alter_configs import alter_configs
 from tests.support.direct_channel import DirectChannel
 from tests.support.handler_context import answer, context, started
@@ -22,18 +22,18 @@ def test_answers_come_in_the_order_asked_when_all_is_committed(caplog: pytest.Lo
     node.controller.create_topics([NewTopic("t")])
     node.log.sync()
     asked = [
-        Alteration(3, "x", []),
-        Alteration(TOPIC, "t", [Change("preallocate", Op.SET, "true")]),
-        Alteration(BROKER, "9", []),
-        Alteration(LOGGER, "1", [Change("no.such", Op.SET, "INFO")]),
-        Alteration(BROKER, "1", [Change("num.io.threads", Op.SET, "9")]),
-        Alteration(LOGGER, "2", [], whole=True),
+        ConfigAlteration(3, "x", []),
+        ConfigAlteration(TOPIC, "t", [ConfigChange("preallocate", AlterConfigOp.SET, "true")]),
+        ConfigAlteration(BROKER, "9", []),
+        ConfigAlteration(LOGGER, "1", [ConfigChange("no.such", AlterConfigOp.SET, "INFO")]),
+        ConfigAlteration(BROKER, "1", [ConfigChange("num.io.threads", AlterConfigOp.SET, "9")]),
+        ConfigAlteration(LOGGER, "2", [], whole=True),
     ]
     with caplog.at_level(logging.WARNING, "moldau.server"):
         pending = alter(context(node), AlterConfigsRequest(), asked, 2)
         assert not pending.done
         outcomes = answer(node, pending)
-    assert [answered(*pair) for pair in zip(asked, outcomes, strict=True)] == [
+    assert [result_fields(*pair) for pair in zip(asked, outcomes, strict=True)] == [
         (42, "Unknown resource type 3", 3, "x"),
         (0, None, TOPIC, "t"),
         (42, "Unexpected broker id, expected 1, but received 9", BROKER, "9"),
@@ -52,12 +52,14 @@ def test_nobody_is_warned_of_defaults_and_of_what_is_removed(caplog: pytest.LogC
     node.controller.create_topics([NewTopic("t")])
     node.log.sync()
     changes = [
-        Change("preallocate", Op.DELETE, "true"),
-        Change("remote.storage.enable", Op.SET, "false"),
-        Change("leader.replication.throttled.replicas", Op.SET, ""),
+        ConfigChange("preallocate", AlterConfigOp.DELETE, "true"),
+        ConfigChange("remote.storage.enable", AlterConfigOp.SET, "false"),
+        ConfigChange("leader.replication.throttled.replicas", AlterConfigOp.SET, ""),
     ]
     with caplog.at_level(logging.WARNING, "moldau.server"):
-        assert answer(node, alter(context(node), AlterConfigsRequest(), [Alteration(TOPIC, "t", changes)], 2)) == [None]
+        assert answer(
+            node, alter(context(node), AlterConfigsRequest(), [ConfigAlteration(TOPIC, "t", changes)], 2)
+        ) == [None]
     assert caplog.records == []
 
 
@@ -65,7 +67,7 @@ def test_validation_changes_nothing() -> None:
     node = started()
     node.controller.create_topics([NewTopic("t")])
     node.log.sync()
-    asked = [Alteration(TOPIC, "t", [Change("retention.ms", Op.SET, "7")])]
+    asked = [ConfigAlteration(TOPIC, "t", [ConfigChange("retention.ms", AlterConfigOp.SET, "7")])]
     assert answer(node, alter(context(node), AlterConfigsRequest(validate_only=True), asked, 2)) == [None]
     assert node.controller.image.config(TOPIC, "t") == {}
 
@@ -74,7 +76,7 @@ def test_a_log_that_cannot_be_written_refuses_what_was_left_to_it() -> None:
     node = started()
     node.controller.create_topics([NewTopic("t")])
     node.log.sync()
-    asked = [Alteration(TOPIC, "t", [Change("retention.ms", Op.SET, "7")])]
+    asked = [ConfigAlteration(TOPIC, "t", [ConfigChange("retention.ms", AlterConfigOp.SET, "7")])]
     pending = alter(context(node), AlterConfigsRequest(), asked, 2)
     node.controller.writer.failed(0)
     (outcome,) = pending.value

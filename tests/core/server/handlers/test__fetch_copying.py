@@ -98,15 +98,15 @@ def _watermark(simulation: Simulation) -> int:
 def test_it_answers_as_the_long_way_does(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(_fetch_copying, "COPY_MAX", 300)  # more is too large for it
     taken: list[int] = []
-    make = _fetch_copying.fetched
+    make = _fetch_copying.encode_response
 
     def counted(*given: Any) -> Any:
         taken.append(1)
         return make(*given)
 
-    monkeypatch.setattr(_fetch_copying, "fetched", counted)
+    monkeypatch.setattr(_fetch_copying, "encode_response", counted)
     short = [told(seed) for seed in range(20)]
     assert len(taken) > 200
-    monkeypatch.setattr(fetch, "go_on", lambda *_: None)
+    monkeypatch.setattr(fetch, "try_follower_fast_path", lambda *_: None)
     for seed, found in enumerate(short):
         assert found == told(seed), f"seed {seed}"

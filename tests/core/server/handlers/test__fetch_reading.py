@@ -13,10 +13,16 @@ from moldau.core.protocol.messages.fetch import FetchPartition, FetchRequest, Fe
 from moldau.core.replication.config import RACK_AWARE
 from moldau.core.replication.partition import Partition
 from moldau.core.replication.throttle import LEADER_RATE
-from moldau.core.server.handlers._fetch_reading import READ_COMMITTED, Reading, ends_wait, name_once, refused
+from moldau.core.server.handlers._fetch_reading import (
+    READ_COMMITTED,
+    FetchReader,
+    deduplicate_partitions,
+    ends_wait,
+    partition_error,
+)
 from moldau.core.server.handlers.fetch import fetch
 from tests.support.log_batches import Sender, make_batch
-from tests.support.log_rig import Rig
+from tests.support.log_rig import LogRig
 from tests.support.replica_simulation import TOPIC, TOPIC_ID, Simulation
 
 
@@ -26,7 +32,7 @@ def test_each_partition_is_named_once_with_its_last_position() -> None:
 
     topics = [FetchTopic("a", partitions=asked((0, 1), (1, 1), (0, 2))), FetchTopic("b", partitions=asked((0, 3)))]
     request = FetchRequest(topics=[*topics, FetchTopic("a", partitions=asked((1, 4)))])
-    name_once(request)
+    deduplicate_partitions(request)
     assert [
         (topic.topic, [(part.partition, part.fetch_offset) for part in topic.partitions]) for topic in request.topics
     ] == [("a", [(0, 2), (1, 4)]), ("b", [(0, 3)])]
@@ -35,7 +41,7 @@ def test_each_partition_is_named_once_with_its_last_position() -> None:
 def test_a_topic_that_comes_in_pieces_stays_in_pieces() -> None:
     names = [("a", 1), ("b", 0), ("b", 2), ("a", 0), ("a", 1), ("a", 2)]
     request = FetchRequest(topics=[FetchTopic(name, partitions=[FetchPartition(index)]) for name, index in names])
-    name_once(request)
+    deduplicate_partitions(request)
     assert [(topic.topic, [part.partition for part in topic.partitions]) for topic in request.topics] == [
         ("a", [1]),
         ("b", [0, 2]),
@@ -59,13 +65,13 @@ def test_what_ends_a_wait(closed: bool, offline: bool, epoch: int, ends: bool) -
 
 
 def test_a_refusal_knows_no_offsets() -> None:
-    part = refused(3, ErrorCode.OFFSET_OUT_OF_RANGE)
+    part = partition_error(3, ErrorCode.OFFSET_OUT_OF_RANGE)
     assert (part.partition_index, part.error_code, part.high_watermark, part.log_start_offset) == (3, 1, -1, -1)
     assert (part.records, part.aborted_transactions) == (b"", None)
 
 
 def test_what_is_read_of_transactions() -> None:
-    rig = Rig()
+    rig = LogRig()
     partition = Partition(rig.log(), 0, internal=False)
     for batch in (
         make_batch(sender=Sender(7, 0, 0), attributes=0x10),
@@ -78,7 +84,7 @@ def test_what_is_read_of_transactions() -> None:
 
     def read(level: int, offset: int = 0) -> tuple[int, int, int, Any]:
         request = FetchRequest(max_bytes=1 << 20, isolation_level=level)
-        reading = Reading(cast(Any, SimpleNamespace(services=services)), request, 12)
+        reading = FetchReader(cast(Any, SimpleNamespace(services=services)), request, 12)
         answer = reading.read_partition(partition, FetchPartition(0, fetch_offset=offset, partition_max_bytes=1 << 20))
         size = len(answer.records)
         if size:

@@ -21,11 +21,11 @@ from moldau.core.protocol.messages.fetch import (
     ForgottenTopic,
     ReplicaState,
 )
-from moldau.core.server.handlers._fetch_reading import Reading
+from moldau.core.server.handlers._fetch_reading import FetchReader
 from moldau.core.server.handlers._fetch_session import ALONE_MAX, ALONE_TRIES
 from tests.core.server.handlers.conftest import Held
 from tests.support.asks import Place, Topic, fetch_partition, fetch_request, new_topic, produce
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.log_batches import make_batch
 from tests.support.logins import SETTINGS, by_password
 from tests.support.replica_simulation import TOPIC, TOPIC_ID, Simulation
@@ -341,13 +341,13 @@ def test_who_is_gone_waits_no_more(held: Held) -> None:
 def test_quiet_partitions_are_not_looked_at(held: Held, monkeypatch: pytest.MonkeyPatch) -> None:
     topic = new_topic(held.wire, 50)
     looked: list[int] = []
-    before = Reading.read_partition
+    before = FetchReader.read_partition
 
-    def read(self: Reading, partition: Any, part: Any) -> Any:
+    def read(self: FetchReader, partition: Any, part: Any) -> Any:
         looked.append(part.partition)
         return before(self, partition, part)
 
-    monkeypatch.setattr(Reading, "read_partition", read)
+    monkeypatch.setattr(FetchReader, "read_partition", read)
     with held.broker.connect() as connection:
         reader = Reader(connection, topic, *[0] * 50)
         assert reader.ask() == []
@@ -453,7 +453,7 @@ def test_an_id_that_becomes_known_later(held: Held) -> None:
 
 def test_another_user_does_not_find_a_session(tmp_path: Path) -> None:
     """Ids are few enough to try them all, and an answer would name the topics that somebody else reads."""
-    with InProcess(tmp_path, SETTINGS) as broker, broker.connect() as of_alice, broker.connect() as of_bob:
+    with InProcessBroker(tmp_path, SETTINGS) as broker, broker.connect() as of_alice, broker.connect() as of_bob:
         by_password(of_alice, "alice", "secret")
         by_password(of_bob, "bob", "b")
         reader = Reader(of_alice, new_topic(of_alice))

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.server.handlers._group_shared import GROUP_OPERATIONS, answered, client_host
+from moldau.core.server.handlers._group_shared import GROUP_OPERATIONS, client_host, to_response
 
 
 def respond(answer: int | ErrorCode | Pending[int | ErrorCode]) -> str | Pending[str]:
-    return answered(answer, str, lambda error: error.name)
+    return to_response(answer, str, lambda error: error.name)
 
 
 def test_an_answer_and_a_refusal_become_a_response_each() -> None:

@@ -13,11 +13,11 @@ from moldau.core.protocol.messages import (
     describe_transactions,
     offset_fetch,
 )
-from moldau.core.server.handlers._repeats import REPEATS_MAX, refuse_repeats
+from moldau.core.server.handlers._repeats import DUPLICATES_MAX, limit_duplicates
 from moldau.core.server.session import CloseConnection
 from tests.support.wire import Closed, Wire
 
-MANY = REPEATS_MAX + 2
+MANY = DUPLICATES_MAX + 2
 
 ASKED: dict[str, tuple[Any, Any, int]] = {
     "groups": (describe_groups.DescribeGroupsRequest(["g"] * MANY), describe_groups.DescribeGroupsResponse, 5),
@@ -45,10 +45,10 @@ ASKED: dict[str, tuple[Any, Any, int]] = {
 
 
 def test_only_repeats_count() -> None:
-    refuse_repeats(range(100_000))
-    refuse_repeats(["a"] * (REPEATS_MAX + 1))
+    limit_duplicates(range(100_000))
+    limit_duplicates(["a"] * (DUPLICATES_MAX + 1))
     with pytest.raises(CloseConnection, match="12 names, 1 distinct"):
-        refuse_repeats(["a"] * MANY)
+        limit_duplicates(["a"] * MANY)
 
 
 @pytest.mark.parametrize("what", ASKED)

@@ -7,7 +7,7 @@ import struct
 import pytest
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.metadata.features import FINALIZED
+from moldau.core.metadata.features import DEFAULT_LEVELS
 from moldau.core.protocol.codec import decoder
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from moldau.core.protocol.registry import APIS, ListenerKind
@@ -44,7 +44,7 @@ def test_features_from_version_3_on(wire: Wire, oracle: bool) -> None:
     assert {"metadata.version", "kraft.version"} <= names
     finalized = {feature.name: feature.max_version_level for feature in third.finalized_features}
     assert finalized["metadata.version"] == 30
-    assert oracle or finalized == {**FINALIZED, "kraft.version": 1}  # the oracle has static voters
+    assert oracle or finalized == {**DEFAULT_LEVELS, "kraft.version": 1}  # the oracle has static voters
     assert third.finalized_features_epoch > 0
     assert not third.zk_migration_ready
     assert ask(wire, 2).supported_features == []

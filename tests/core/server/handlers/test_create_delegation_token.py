@@ -9,12 +9,12 @@ from moldau.core.protocol.messages.create_delegation_token import (
     CreateDelegationTokenRequest,
     CreateDelegationTokenResponse,
 )
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.logins import SETTINGS, by_password, by_token, new_token
 from tests.support.wire import Wire
 
 
-def test_for_oneself_and_for_others(tokens_broker: InProcess) -> None:
+def test_for_oneself_and_for_others(tokens_broker: InProcessBroker) -> None:
     with tokens_broker.connect() as wire:
         by_password(wire, "alice", "secret")
         mine = new_token(wire, renewers=[CreatableRenewers("User", "bob")], max_lifetime_ms=5000)
@@ -28,7 +28,7 @@ def test_for_oneself_and_for_others(tokens_broker: InProcess) -> None:
         assert (old.error_code, old.principal_name) == (0, "alice")
 
 
-def test_a_token_makes_no_tokens(tokens_broker: InProcess) -> None:
+def test_a_token_makes_no_tokens(tokens_broker: InProcessBroker) -> None:
     with tokens_broker.connect() as wire, tokens_broker.connect() as other:
         by_password(wire, "alice", "secret")
         made = new_token(wire)
@@ -43,6 +43,6 @@ def test_nobody_knows_who_asks(wire: Wire) -> None:
 
 def test_there_are_none_without_a_secret_key(tmp_path: Path) -> None:
     settings = {key: text for key, text in SETTINGS.items() if key != "delegation.token.secret.key"}
-    with InProcess(tmp_path, settings) as broker, broker.connect() as wire:
+    with InProcessBroker(tmp_path, settings) as broker, broker.connect() as wire:
         by_password(wire, "alice", "secret")
         assert new_token(wire).error_code == 61

@@ -11,15 +11,15 @@ from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.delete_groups import DeleteGroupsRequest, DeleteGroupsResponse
 from tests.core.server.handlers.conftest import Reachable
 from tests.support.asks import new_topic
-from tests.support.group_transcript import Teller
+from tests.support.group_transcript import TranscriptRecorder
 from tests.support.wire import Wire
 
 
 @pytest.fixture
-def teller(shared: Reachable, wire: Wire) -> Iterator[Teller]:
+def teller(shared: Reachable, wire: Wire) -> Iterator[TranscriptRecorder]:
     """Somebody who commits and joins, on a topic of their own."""
     topic = new_topic(wire, 2)
-    made = Teller(shared.host, shared.port, topic.name, topic.id)
+    made = TranscriptRecorder(shared.host, shared.port, topic.name, topic.id)
     made.find(4, "any")
     made.wait_for_all_shards()
     yield made
@@ -38,7 +38,7 @@ def delete(wire: Wire, *groups: str, version: int = 2) -> dict[str, int]:
 
 
 @pytest.mark.parametrize("version", range(3))
-def test_groups_go_with_their_offsets(wire: Wire, teller: Teller, version: int) -> None:
+def test_groups_go_with_their_offsets(wire: Wire, teller: TranscriptRecorder, version: int) -> None:
     simple, left = new_group(), new_group()
     teller.commit(8, simple, (teller.topic, 0, 5, "m"), (teller.topic, 1, 6, ""))
     member = teller.enter(5, left).member_id
@@ -55,13 +55,13 @@ def test_groups_go_with_their_offsets(wire: Wire, teller: Teller, version: int) 
         assert teller.transcript[-1][1]["topics"] == []
 
 
-def test_every_name_is_answered_once(wire: Wire, teller: Teller) -> None:
+def test_every_name_is_answered_once(wire: Wire, teller: TranscriptRecorder) -> None:
     nobody = new_group()
     assert delete(wire, nobody, "", nobody) == {nobody: ErrorCode.GROUP_ID_NOT_FOUND, "": ErrorCode.GROUP_ID_NOT_FOUND}
     assert delete(wire) == {}
 
 
-def test_a_member_that_was_about_to_join_has_to_begin_anew(wire: Wire, teller: Teller) -> None:
+def test_a_member_that_was_about_to_join_has_to_begin_anew(wire: Wire, teller: TranscriptRecorder) -> None:
     group = new_group()
     member = teller.join(5, group).member_id
     assert delete(wire, group) == {group: 0}

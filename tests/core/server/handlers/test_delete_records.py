@@ -22,7 +22,7 @@ from moldau.core.protocol.messages.find_coordinator import FindCoordinatorReques
 from moldau.core.server.handlers import delete_records as handler
 from tests.core.server.handlers.conftest import Held
 from tests.support.asks import Topic, fetch_one, new_name, new_topic, produce
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.log_batches import make_batch
 from tests.support.replica_simulation import TOPIC, Simulation
 from tests.support.wire import Wire
@@ -105,12 +105,12 @@ def test_a_topic_that_is_compacted_and_aged_may_lose_its_beginning(wire: Wire) -
 
 def test_what_was_deleted_stays_away_after_a_crash(tmp_path: Path) -> None:
     """The answer came, so the disk knows: nothing but the files of that moment is needed."""
-    with InProcess(tmp_path) as broker, broker.connect() as wire:
+    with InProcessBroker(tmp_path) as broker, broker.connect() as wire:
         topic = filled(wire, 4)
         assert delete(wire, topic, 3) == (3, 0)
         starts = decode_offsets((tmp_path / START_OFFSETS_FILE).read_bytes())
         assert starts == {(topic.name, 0): 3}
-    with InProcess(tmp_path) as broker, broker.connect() as wire:
+    with InProcessBroker(tmp_path) as broker, broker.connect() as wire:
         assert fetch_one(wire, topic, 3).log_start_offset == 3
         assert fetch_one(wire, topic, 2).error_code == ErrorCode.OFFSET_OUT_OF_RANGE
 

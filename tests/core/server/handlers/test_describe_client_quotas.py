@@ -16,7 +16,7 @@ from moldau.core.protocol.messages.describe_client_quotas import (
     DescribeClientQuotasRequest,
     DescribeClientQuotasResponse,
 )
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.wire import Wire
 
 
@@ -26,7 +26,7 @@ def test_the_order_is_kafkas(tmp_path: Path) -> None:
     keys = ("consumer_byte_rate", "request_percentage", "controller_mutation_rate")
     asked = [AlterEntryData([AlterEntityData("user", user)], [OpData("producer_byte_rate", 5.0)]) for user in users]
     asked.append(AlterEntryData([AlterEntityData("user", "alice")], [OpData(key, 6.0) for key in keys]))
-    with InProcess(tmp_path) as broker, broker.connect() as wire:
+    with InProcessBroker(tmp_path) as broker, broker.connect() as wire:
         for entry in asked:
             wire.call(AlterClientQuotasRequest([entry]), AlterClientQuotasResponse, 1)
         entries = wire.call(DescribeClientQuotasRequest([]), DescribeClientQuotasResponse, 1).entries or []

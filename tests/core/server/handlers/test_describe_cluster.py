@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.metadata.image import ClusterImage
+from moldau.core.metadata.image import MetadataImage
 from moldau.core.protocol.messages.describe_cluster import DescribeClusterRequest, DescribeClusterResponse
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataResponse
 from moldau.core.protocol.stored.metadata import FenceBrokerRecord
@@ -43,7 +43,7 @@ def test_only_brokers_are_here(wire: Wire, version: int) -> None:
         assert (answer.cluster_id, answer.controller_id, answer.brokers) == ("", -1, [])
 
 
-def three() -> ClusterImage:
+def three() -> MetadataImage:
     image = with_brokers((1, 2, 3))
     return replayed(image, [FenceBrokerRecord(id=3, epoch=image.brokers[3].epoch)])
 

@@ -12,8 +12,8 @@ from moldau.core.protocol.messages.describe_delegation_token import (
     DescribeDelegationTokenResponse,
 )
 from moldau.core.server.config import STANDARD_AUTHORIZER
-from moldau.security.acl import Operation, Pattern, Permission, Resource
-from tests.support.inprocess import InProcess
+from moldau.security.acl import AclOperation, AclPermissionType, AclResourceType, PatternType
+from tests.support.inprocess import InProcessBroker
 from tests.support.logins import SETTINGS, by_password, new_token
 from tests.support.wire import Wire
 
@@ -29,7 +29,11 @@ def seen(wire: Wire, *owners: str, everybody: bool = False) -> list[tuple[str, s
 
 def test_only_what_concerns_oneself(tmp_path: Path) -> None:
     guarded = {"authorizer.class.name": STANDARD_AUTHORIZER, "super.users": "User:alice"}
-    with InProcess(tmp_path, {**SETTINGS, **guarded}) as broker, broker.connect() as alice, broker.connect() as bob:
+    with (
+        InProcessBroker(tmp_path, {**SETTINGS, **guarded}) as broker,
+        broker.connect() as alice,
+        broker.connect() as bob,
+    ):
         by_password(alice, "alice", "secret")
         by_password(bob, "bob", "b")
         new_token(alice)
@@ -44,9 +48,15 @@ def test_only_what_concerns_oneself(tmp_path: Path) -> None:
         assert seen(alice, "bob") == [("alice", "alice"), ("bob", "bob")]
         assert seen(bob, "carol") == []
         assert seen(alice) == []
-        for operation in (Operation.CREATE_TOKENS, Operation.DESCRIBE_TOKENS):
+        for operation in (AclOperation.CREATE_TOKENS, AclOperation.DESCRIBE_TOKENS):
             entry = AclCreation(
-                Resource.USER, "User:carol", Pattern.LITERAL, "User:bob", "*", operation, Permission.ALLOW
+                AclResourceType.USER,
+                "User:carol",
+                PatternType.LITERAL,
+                "User:bob",
+                "*",
+                operation,
+                AclPermissionType.ALLOW,
             )
             assert alice.call(CreateAclsRequest([entry]), CreateAclsResponse, 3).results[0].error_code == 0
         assert new_token(bob, owner_principal_type="User", owner_principal_name="carol").error_code == 0

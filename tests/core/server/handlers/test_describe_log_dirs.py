@@ -15,7 +15,7 @@ from moldau.core.protocol.messages.describe_log_dirs import (
 )
 from tests.core.server.handlers.conftest import Held
 from tests.support.asks import new_name, new_topic, produce
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.log_batches import make_batch
 from tests.support.wire import Wire
 
@@ -75,7 +75,7 @@ def test_a_directory_that_failed(held: Held) -> None:
 
 def test_several_directories(tmp_path: Path) -> None:
     paths = [tmp_path / "one", tmp_path / "two"]
-    with InProcess(tmp_path, {"log.dirs": ",".join(map(str, paths))}) as broker, broker.connect() as wire:
+    with InProcessBroker(tmp_path, {"log.dirs": ",".join(map(str, paths))}) as broker, broker.connect() as wire:
         topic = new_topic(wire, 4)
         answer = wire.call(DescribeLogDirsRequest(None), DescribeLogDirsResponse, 5)
         assert [result.log_dir for result in answer.results] == list(map(str, paths))

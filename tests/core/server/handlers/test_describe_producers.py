@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 
-from moldau.core.log.producers import Marker, ProducerStates
+from moldau.core.log.producers import EndTxnMarker, ProducerStateManager
 from moldau.core.protocol.messages.describe_producers import (
     DescribeProducersRequest,
     DescribeProducersResponse,
@@ -60,8 +60,8 @@ def test_what_is_not_there(wire: Wire) -> None:
 
 
 def test_transactions_that_came_with_a_directory() -> None:
-    states = ProducerStates()
+    states = ProducerStateManager()
     states.replay(1, 0, 0, 1, 10, 500)
     states.replay_txn_begin(1, 0, 10, 500)
-    states.replay_txn_end(2, 7, Marker(20, 600))
+    states.replay_txn_end(2, 7, EndTxnMarker(20, 600))
     assert _producers(states) == [ProducerState(1, 0, 1, 500, -1, 10), ProducerState(2, 7, -1, 600, -1, -1)]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.metadata.scram import Upsertion
+from moldau.core.metadata.scram import ScramUpsertion
 from moldau.core.protocol.messages.describe_user_scram_credentials import (
     DescribeUserScramCredentialsRequest,
     DescribeUserScramCredentialsResponse,
@@ -16,7 +16,7 @@ from tests.support.manual_log import Node
 
 def node_with_users() -> Node:
     node = started()
-    wanted = [Upsertion("alice", 1, 4096, b"salt", b"x" * 32), Upsertion("bob", 2, 8192, b"salt", b"x" * 64)]
+    wanted = [ScramUpsertion("alice", 1, 4096, b"salt", b"x" * 32), ScramUpsertion("bob", 2, 8192, b"salt", b"x" * 64)]
     answer(node, node.controller.alter_scram_credentials([], wanted))
     return node
 

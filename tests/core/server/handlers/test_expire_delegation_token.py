@@ -6,13 +6,13 @@ from moldau.core.protocol.messages.expire_delegation_token import (
     ExpireDelegationTokenRequest,
     ExpireDelegationTokenResponse,
 )
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.logins import by_password, by_token, new_token
 
 HOUR_MS = 3_600_000
 
 
-def test_after_a_while_and_at_once(tokens_broker: InProcess) -> None:
+def test_after_a_while_and_at_once(tokens_broker: InProcessBroker) -> None:
     with tokens_broker.connect() as wire:
         by_password(wire, "alice", "secret")
         made = new_token(wire)

@@ -10,7 +10,7 @@ import pytest
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicsResponse, DeleteTopicState
 from moldau.core.protocol.messages.fetch import FetchRequest, FetchResponse, FetchTopic, PartitionData, ReplicaState
-from moldau.core.server.handlers._fetch_reading import Reading
+from moldau.core.server.handlers._fetch_reading import FetchReader
 from tests.core.server.handlers.conftest import Held
 from tests.support.asks import (
     Place,
@@ -23,7 +23,7 @@ from tests.support.asks import (
     produce,
     produce_request,
 )
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.log_batches import make_batch
 from tests.support.wire import Wire
 
@@ -258,13 +258,13 @@ def test_a_waiting_fetch_keeps_no_slice_and_says_what_it_weighs(held: Held) -> N
 def test_only_partitions_that_moved_are_looked_at_again(held: Held, monkeypatch: pytest.MonkeyPatch) -> None:
     topic = new_topic(held.wire, 50)
     looked: list[int] = []
-    before = Reading.read_partition
+    before = FetchReader.read_partition
 
-    def read(self: Reading, partition: Any, part: Any) -> PartitionData:
+    def read(self: FetchReader, partition: Any, part: Any) -> PartitionData:
         looked.append(part.partition)
         return before(self, partition, part)
 
-    monkeypatch.setattr(Reading, "read_partition", read)
+    monkeypatch.setattr(FetchReader, "read_partition", read)
     with held.broker.connect() as reader:
         asked = [fetch_partition(index, 0) for index in range(50)]
         sent = reader.send(fetch_request(topic, *asked, max_wait_ms=LONG_MS, min_bytes=2 * len(SMALL)), 12)
@@ -372,12 +372,12 @@ def test_a_reader_of_the_same_log_does_not_diverge(wire: Wire, topic: Topic) -> 
 def test_a_restart_fences_older_epochs_and_says_who_leads(tmp_path: Path, oracle: bool) -> None:
     if oracle:
         pytest.skip("restarts a broker of ours")
-    with InProcess(tmp_path) as broker, broker.connect() as wire:
+    with InProcessBroker(tmp_path) as broker, broker.connect() as wire:
         topic = new_topic(wire)
         produce(wire, topic, SMALL)
         (part,) = fetch(wire, topic, fetch_partition(0, 0, current_leader_epoch=0))
         assert part.error_code == 0
-    with InProcess(tmp_path) as broker, broker.connect() as wire:
+    with InProcessBroker(tmp_path) as broker, broker.connect() as wire:
         old = fetch_partition(0, 0, current_leader_epoch=0)
         (part,) = fetch(wire, topic, old, max_wait_ms=LONG_MS)
         assert seen(part) == refused(0, ErrorCode.FENCED_LEADER_EPOCH)

@@ -11,7 +11,7 @@ from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
 from tests.core.server.handlers.conftest import Held
 from tests.support.asks import new_name, new_topic
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.transactional import Producer
 from tests.support.wire import Wire
 
@@ -86,7 +86,7 @@ def test_ids_are_not_given_twice_across_restarts(tmp_path: Path, oracle: bool) -
         pytest.skip("restarts a broker of ours")
     ids = []
     for _ in range(2):
-        with InProcess(tmp_path) as broker, broker.connect() as wire:
+        with InProcessBroker(tmp_path) as broker, broker.connect() as wire:
             ids += [ask(wire).producer_id for _ in range(3)]
     assert len(set(ids)) == 6
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.coordinators.group.states import GroupState
+from moldau.core.coordinators.group.states import ClassicGroupState
 from moldau.core.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
 from moldau.core.server.handlers.leave_group import leave_group
 from tests.support.group_context import Broker
@@ -17,7 +17,7 @@ def test_one_member_goes(version: int) -> None:
     [member] = broker.groups.stable(1)
     request = LeaveGroupRequest("g", member)
     assert broker.ask(leave_group, request, version).error_code == 0
-    assert broker.groups.state() is GroupState.EMPTY
+    assert broker.groups.state() is ClassicGroupState.EMPTY
     assert broker.ask(leave_group, request, version).error_code == ErrorCode.UNKNOWN_MEMBER_ID
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.core.metadata.altering import Alteration, Change
+from moldau.core.metadata.altering import ConfigAlteration, ConfigChange
 from moldau.core.metadata.creation import NewTopic
 from moldau.core.protocol import codec
 from moldau.core.protocol.messages.list_config_resources import (
@@ -21,8 +21,8 @@ def node() -> Node:
     node = started()
     node.controller.create_topics([NewTopic("t"), NewTopic("s")])
     wanted = [
-        Alteration(16, "m", [Change("metrics", 0, "a")]),
-        Alteration(32, "g", [Change("consumer.session.timeout.ms", 0, "50000")]),
+        ConfigAlteration(16, "m", [ConfigChange("metrics", 0, "a")]),
+        ConfigAlteration(32, "g", [ConfigChange("consumer.session.timeout.ms", 0, "50000")]),
     ]
     node.controller.alter_configs(wanted, {})
     node.log.sync()

@@ -27,7 +27,7 @@ from moldau.core.server.handlers.list_offsets import (
 )
 from tests.core.server.handlers.conftest import Held
 from tests.support.asks import Topic, new_topic, produce, produce_request
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.log_batches import make_batch
 from tests.support.replica_simulation import TOPIC, Simulation
 from tests.support.wire import Wire
@@ -264,10 +264,10 @@ def test_a_log_that_cannot_be_searched(held: Held) -> None:
 def test_a_restart_raises_the_epoch_before_any_append(tmp_path: Path, oracle: bool) -> None:
     if oracle:
         pytest.skip("restarts a broker of ours")
-    with InProcess(tmp_path) as broker, broker.connect() as wire:
+    with InProcessBroker(tmp_path) as broker, broker.connect() as wire:
         full, empty = new_topic(wire), new_topic(wire)
         produce(wire, full, make_batch())
-    with InProcess(tmp_path) as broker, broker.connect() as wire:
+    with InProcessBroker(tmp_path) as broker, broker.connect() as wire:
         epoch = offset_at(wire, full, LATEST).epoch
         assert epoch > 0
         assert offset_at(wire, full, LATEST) == Seen(1, -1, epoch)

@@ -18,7 +18,7 @@ from moldau.core.protocol.messages.metadata import (
 from moldau.core.server.handlers import metadata as handler
 from tests.core.server.handlers.conftest import Held, Reachable
 from tests.support.asks import Topic, fetch_one, new_name, new_topic, produce, wait_for_topic
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.log_batches import make_batch
 from tests.support.wire import Wire
 
@@ -250,7 +250,7 @@ def test_so_many_topics_at_once(held: Held, monkeypatch: pytest.MonkeyPatch) -> 
 def test_a_broker_that_makes_no_topics(tmp_path: Path, oracle: bool) -> None:
     if oracle:
         pytest.skip("needs a broker of its own")
-    with InProcess(tmp_path, {"auto.create.topics.enable": "false"}) as broker, broker.connect() as wire:
+    with InProcessBroker(tmp_path, {"auto.create.topics.enable": "false"}) as broker, broker.connect() as wire:
         name = new_name()
         for _ in range(2):
             assert ask(wire, named(name), allow_auto_topic_creation=True) == [Seen(3, name)]
@@ -267,7 +267,7 @@ def test_clients_are_told_the_advertised_address_or_the_one_they_came_by(tmp_pat
         "listener.security.protocol.map": "ONE:PLAINTEXT,TWO:PLAINTEXT",
         "advertised.listeners": "TWO://broker.example:19092",
     }
-    with InProcess(tmp_path, settings) as broker:
+    with InProcessBroker(tmp_path, settings) as broker:
         ports = [endpoint.port for endpoint in broker.broker.endpoints]
         addresses = []
         for port in ports:

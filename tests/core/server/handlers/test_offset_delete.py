@@ -17,7 +17,7 @@ from moldau.core.protocol.messages.offset_delete import (
 )
 from tests.core.server.handlers.conftest import Reachable
 from tests.support.asks import new_name, new_topic
-from tests.support.group_transcript import Teller
+from tests.support.group_transcript import TranscriptRecorder
 from tests.support.wire import Wire
 
 READ, UNKNOWN = ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
@@ -28,7 +28,7 @@ Told = tuple[int, list[tuple[str, list[tuple[int, int]]]]]
 class Story(NamedTuple):
     """Somebody who commits and joins, and two topics."""
 
-    teller: Teller
+    teller: TranscriptRecorder
     wire: Wire
     t: str
     u: str
@@ -61,7 +61,7 @@ class Story(NamedTuple):
 @pytest.fixture
 def story(shared: Reachable, wire: Wire) -> Iterator[Story]:
     t, u = new_topic(wire, 2), new_topic(wire, 1)
-    teller = Teller(shared.host, shared.port, t.name, t.id)
+    teller = TranscriptRecorder(shared.host, shared.port, t.name, t.id)
     teller.find(4, "any")
     teller.wait_for_all_shards()
     yield Story(teller, wire, t.name, u.name)

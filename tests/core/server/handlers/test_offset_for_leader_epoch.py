@@ -15,7 +15,7 @@ from moldau.core.protocol.messages.offset_for_leader_epoch import (
 )
 from tests.core.server.handlers.conftest import Held
 from tests.support.asks import Topic, new_topic, produce
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.log_batches import make_batch
 from tests.support.wire import Wire
 
@@ -73,10 +73,10 @@ def test_every_mention_is_answered(wire: Wire, topic: Topic) -> None:
 def test_epochs_across_restarts(tmp_path: Path, oracle: bool) -> None:
     if oracle:
         pytest.skip("restarts a broker of ours")
-    with InProcess(tmp_path) as broker, broker.connect() as wire:
+    with InProcessBroker(tmp_path) as broker, broker.connect() as wire:
         topic = new_topic(wire)
         produce(wire, topic, make_batch([b"a", b"b"]))
-    with InProcess(tmp_path) as broker, broker.connect() as wire:
+    with InProcessBroker(tmp_path) as broker, broker.connect() as wire:
         partition = broker.broker.replicas.by_name[topic.name][0]
         assert partition is not None
         epoch = partition.leader_epoch

@@ -7,7 +7,7 @@ from typing import NamedTuple
 import pytest
 
 from moldau.core.base.errors import ErrorCode, Refusal
-from moldau.core.protocol.batch import Producer
+from moldau.core.protocol.batch import ProducerSequence
 from moldau.core.protocol.messages.produce import (
     PartitionProduceData,
     PartitionProduceResponse,
@@ -467,11 +467,13 @@ def test_conditional_topics_ask_for_all_acknowledgements(wire: Wire, versioned: 
 def test_a_producer_goes_on_after_a_conflict(wire: Wire, versioned: Topic) -> None:
     topic = versioned
     answers = [
-        sent(wire, topic, versioned_batch([("a", version)], producer=Producer(9, 0, sequence))).code
+        sent(wire, topic, versioned_batch([("a", version)], producer=ProducerSequence(9, 0, sequence))).code
         for sequence, version in enumerate([1, 1, 2, 2, 3])
     ]
     assert answers == [0, 87, 0, 87, 0]
-    assert sent(wire, topic, versioned_batch([("a", 2)], producer=Producer(9, 0, 2))).base_offset == 1  # sent again
+    assert (
+        sent(wire, topic, versioned_batch([("a", 2)], producer=ProducerSequence(9, 0, 2))).base_offset == 1
+    )  # sent again
 
 
 def test_a_conflict_is_told_once_its_cause_can_be_read(held: Held) -> None:

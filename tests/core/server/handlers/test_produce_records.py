@@ -10,7 +10,7 @@ import time
 import pytest
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.protocol.batch import Producer, Record, RecordBatch, build_batch, checksum, read_batches
+from moldau.core.protocol.batch import ProducerSequence, Record, RecordBatch, build_batch, checksum, read_batches
 from moldau.core.protocol.messages.incremental_alter_configs import (
     AlterableConfig,
     AlterConfigsResource,
@@ -30,7 +30,7 @@ CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 
 
 def batch(*values: bytes, key: bytes | None = b"k", codec: str = "none", sequence: int = -1, at: int = NOW) -> bytes:
-    producer = Producer(77, 0, sequence) if sequence >= 0 else Producer(-1, -1, -1)
+    producer = ProducerSequence(77, 0, sequence) if sequence >= 0 else ProducerSequence(-1, -1, -1)
     records = [Record(n, at, key, value) for n, value in enumerate(values)]
     return build_batch(records, compression=codec, producer=producer)
 

@@ -6,25 +6,25 @@ from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.remove_raft_voter import RemoveRaftVoterRequest, RemoveRaftVoterResponse
 from moldau.core.protocol.registry import APIS, ListenerKind
 from moldau.core.quorum import wire
-from moldau.core.quorum.raft import Ask, LogEnd, Sending
+from moldau.core.quorum.raft import LogEnd, RaftRequest, RaftRequestType
 from moldau.core.quorum.voters import ReplicaKey, Voter
-from moldau.core.server.handlers.quorum import answer_replica
-from moldau.core.server.registry import Table
+from moldau.core.server.handlers.quorum import raft_request
+from moldau.core.server.registry import DispatchTable
 from tests.support.handler_context import context, started
 from tests.support.wire import Wire
 
 
 def test_a_vote() -> None:
     node = started()
-    asked = Sending(Ask.VOTE, Voter(node.me), 7)
-    request = wire.question(asked, None, ReplicaKey(2, b"x" * 16), LogEnd(0, 0), ())
-    answer = answer_replica(context(node), request, 2)
+    asked = RaftRequest(RaftRequestType.VOTE, Voter(node.me), 7)
+    request = wire.election_request(asked, None, ReplicaKey(2, b"x" * 16), LogEnd(0, 0), ())
+    answer = raft_request(context(node), request, 2)
     (partition,) = answer.topics[0].partitions
     assert (partition.leader_epoch, partition.vote_granted) == (7, False)  # the other log is shorter
 
 
 def test_controllers_serve_them_all() -> None:
-    served = Table(ListenerKind.CONTROLLER).apis
+    served = DispatchTable(ListenerKind.CONTROLLER).apis
     names = ("Vote", "BeginQuorumEpoch", "EndQuorumEpoch", "Fetch", "FetchSnapshot", "UpdateRaftVoter")
     assert {*names, "AddRaftVoter", "RemoveRaftVoter"} <= {api.name for api in served.values()}
     assert served[1] is APIS[1]

@@ -7,7 +7,7 @@ from moldau.core.protocol.messages.renew_delegation_token import (
     RenewDelegationTokenRequest,
     RenewDelegationTokenResponse,
 )
-from tests.support.inprocess import InProcess
+from tests.support.inprocess import InProcessBroker
 from tests.support.logins import by_password, new_token
 from tests.support.wire import Wire
 
@@ -16,7 +16,7 @@ def answered(wire: Wire, secret: bytes, period_ms: int, version: int = 2) -> Ren
     return wire.call(RenewDelegationTokenRequest(secret, period_ms), RenewDelegationTokenResponse, version)
 
 
-def test_by_who_may(tokens_broker: InProcess) -> None:
+def test_by_who_may(tokens_broker: InProcessBroker) -> None:
     with tokens_broker.connect() as alice, tokens_broker.connect() as bob:
         by_password(alice, "alice", "secret")
         by_password(bob, "bob", "b")

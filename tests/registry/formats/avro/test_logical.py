@@ -7,11 +7,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from moldau.registry.formats.avro.logical import conversion
-from moldau.registry.formats.avro.types import Fixed, Name, Type
+from moldau.registry.formats.avro.types import AvroFixed, AvroName, AvroType
 
 
 def logical(kind: str, name: str, **more: int):
-    found = conversion(Type(kind=kind, properties={"logicalType": name, **more}))
+    found = conversion(AvroType(kind=kind, properties={"logicalType": name, **more}))
     assert found is not None
     return found
 
@@ -60,7 +60,7 @@ def test_texts() -> None:
     assert logical("long", "local-timestamp-micros").show(-1) == "1969-12-31T23:59:59.999999"
     assert logical("int", "time-millis").show(3_600_000) == "01:00:00.000"
     assert logical("bytes", "decimal", precision=4, scale=2).show(b"\xfb") == "-0.05"
-    identity = conversion(Fixed(name=Name("U", ""), size=16, properties={"logicalType": "uuid"}))
+    identity = conversion(AvroFixed(name=AvroName("U", ""), size=16, properties={"logicalType": "uuid"}))
     assert identity is not None
     assert identity.store(identity.show(bytes(range(16)))) == bytes(range(16))
 

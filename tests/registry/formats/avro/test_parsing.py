@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from moldau.registry.formats import Named, parse
+from moldau.registry.formats import ReferencedText, parse
 from moldau.registry.formats.errors import SchemaError
 
 
@@ -57,8 +57,8 @@ def test_stored_schemas_may_have_wrong_defaults() -> None:
 
 
 def test_types_come_from_references() -> None:
-    street = Named("Street", '{"type":"record","name":"Street","namespace":"geo","fields":[]}')
-    city = Named("City", '{"type":"record","name":"geo.City","fields":[{"name":"main","type":"Street"}]}')
+    street = ReferencedText("Street", '{"type":"record","name":"Street","namespace":"geo","fields":[]}')
+    city = ReferencedText("City", '{"type":"record","name":"geo.City","fields":[{"name":"main","type":"Street"}]}')
     person = parse("AVRO", record(field("geo.City")), [street, city])
     assert person.text == '{"type":"record","name":"R","fields":[{"name":"f","type":"geo.City"}]}'
     assert person.formatted("resolved") == (
@@ -69,7 +69,7 @@ def test_types_come_from_references() -> None:
 
 def test_a_broken_reference_is_named() -> None:
     with pytest.raises(SchemaError, match='in the reference City: the schema has no "type"'):
-        parse("AVRO", '"int"', [Named("City", "{}")])
+        parse("AVRO", '"int"', [ReferencedText("City", "{}")])
 
 
 def test_a_definition_may_stand_there_twice() -> None:

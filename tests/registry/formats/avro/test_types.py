@@ -2,13 +2,13 @@
 
 import pytest
 
-from moldau.registry.formats.avro.types import Fixed, Name, Type
+from moldau.registry.formats.avro.types import AvroFixed, AvroName, AvroType
 
 
 def test_a_dot_in_a_name_overrides_the_namespace() -> None:
-    assert Name.of("Order", "shop").full == "shop.Order"
-    assert Name.of("other.Order", "shop").full == "other.Order"
-    assert Name.of(".Order", "shop").full == "Order"
+    assert AvroName.of("Order", "shop").full == "shop.Order"
+    assert AvroName.of("other.Order", "shop").full == "other.Order"
+    assert AvroName.of(".Order", "shop").full == "Order"
 
 
 @pytest.mark.parametrize(
@@ -24,12 +24,12 @@ def test_a_dot_in_a_name_overrides_the_namespace() -> None:
     ],
 )
 def test_logical_types_count_only_where_they_are_valid(kind: str, properties: dict, logical: str | None) -> None:
-    assert Type(kind=kind, properties=properties).logical == logical
+    assert AvroType(kind=kind, properties=properties).logical == logical
 
 
 def test_a_fixed_decimal_must_have_room_for_its_digits() -> None:
     decimal = {"logicalType": "decimal", "precision": 9}
-    assert Fixed(name=Name("D", ""), size=4, properties=decimal).logical == "decimal"
-    assert Fixed(name=Name("D", ""), size=3, properties=decimal).logical is None
-    assert Fixed(name=Name("D", ""), size=12, properties={"logicalType": "duration"}).logical == "duration"
-    assert Fixed(name=Name("D", ""), size=11, properties={"logicalType": "duration"}).logical is None
+    assert AvroFixed(name=AvroName("D", ""), size=4, properties=decimal).logical == "decimal"
+    assert AvroFixed(name=AvroName("D", ""), size=3, properties=decimal).logical is None
+    assert AvroFixed(name=AvroName("D", ""), size=12, properties={"logicalType": "duration"}).logical == "duration"
+    assert AvroFixed(name=AvroName("D", ""), size=11, properties={"logicalType": "duration"}).logical is None

@@ -4,10 +4,10 @@ import json
 
 import pytest
 
-from moldau.registry.formats import Named, parse
+from moldau.registry.formats import ReferencedText, parse
 from moldau.registry.formats.errors import SchemaError
 
-PRODUCT = Named("product.json", '{"type":"object","properties":{"price":{"type":"number"}}}')
+PRODUCT = ReferencedText("product.json", '{"type":"object","properties":{"price":{"type":"number"}}}')
 
 
 @pytest.mark.parametrize(
@@ -60,4 +60,4 @@ def test_what_is_no_schema_is_refused(text: str, message: str) -> None:
 
 def test_a_broken_reference_is_named() -> None:
     with pytest.raises(SchemaError, match=r"in the reference product.json: invalid JSON"):
-        parse("JSON", "{}", [Named("product.json", "{")])
+        parse("JSON", "{}", [ReferencedText("product.json", "{")])

@@ -1,11 +1,11 @@
 """What schemas say of values."""
 
 from moldau.registry.formats.json_schema import facts
-from moldau.registry.formats.json_schema.documents import Node
+from moldau.registry.formats.json_schema.documents import SchemaNode
 
 
-def nodes(*schemas: dict) -> list[Node]:
-    return [Node(schema, None, False) for schema in schemas]
+def nodes(*schemas: dict) -> list[SchemaNode]:
+    return [SchemaNode(schema, None, False) for schema in schemas]
 
 
 def test_types_and_listed_values() -> None:

@@ -2,8 +2,8 @@
 
 import pytest
 
-from moldau.registry.formats.json_schema.documents import Document
-from moldau.registry.formats.json_schema.sameness import Sameness
+from moldau.registry.formats.json_schema.documents import SchemaDocument
+from moldau.registry.formats.json_schema.sameness import SchemaEquivalence
 
 
 @pytest.mark.parametrize(
@@ -22,4 +22,4 @@ from moldau.registry.formats.json_schema.sameness import Sameness
     ],
 )
 def test_references_count_by_what_they_lead_to(one: dict, other: dict, same: bool) -> None:
-    assert Sameness().same(Document(one).root, Document(other).root) == same
+    assert SchemaEquivalence().same(SchemaDocument(one).root, SchemaDocument(other).root) == same

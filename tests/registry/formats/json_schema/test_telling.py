@@ -3,13 +3,13 @@
 import pytest
 
 from moldau.registry.formats.json_schema import telling
-from moldau.registry.formats.json_schema.documents import Node
+from moldau.registry.formats.json_schema.documents import SchemaNode
 
 PAID = {"type": "object", "properties": {"type": {"const": "paid"}}}
 
 
-def nodes(*schemas: dict) -> list[Node]:
-    return [Node(schema, None, False) for schema in schemas]
+def nodes(*schemas: dict) -> list[SchemaNode]:
+    return [SchemaNode(schema, None, False) for schema in schemas]
 
 
 @pytest.mark.parametrize(
@@ -30,20 +30,20 @@ def nodes(*schemas: dict) -> list[Node]:
     ],
 )
 def test_a_property_tells(data: dict, reader: dict, differs: bool) -> None:
-    marks = telling.written(nodes({"type": "object", "properties": {"p": data}}))
-    assert telling.differ(marks, telling.read(nodes({"properties": {"p": reader}}))) is differs
+    marks = telling.of_writer(nodes({"type": "object", "properties": {"p": data}}))
+    assert telling.differ(marks, telling.of_reader(nodes({"properties": {"p": reader}}))) is differs
 
 
 def test_where_more_may_hold_nothing_is_told() -> None:
-    assert telling.written(nodes(PAID, {"type": "object", "required": ["type"]})).properties
+    assert telling.of_writer(nodes(PAID, {"type": "object", "required": ["type"]})).properties
     for other in ({"properties": {}}, {"patternProperties": {}}, {"type": "string"}, {"not": {}}):
-        assert telling.written(nodes(PAID, other)) == ({}, None)
-    assert telling.written(nodes({**PAID, "type": "array"})) == ({}, None)
-    assert telling.written(nodes({**PAID, "minProperties": 2})) == ({}, None)
+        assert telling.of_writer(nodes(PAID, other)) == ({}, None)
+    assert telling.of_writer(nodes({**PAID, "type": "array"})) == ({}, None)
+    assert telling.of_writer(nodes({**PAID, "minProperties": 2})) == ({}, None)
 
 
 def test_a_required_property_tells() -> None:
-    data = telling.written(nodes({**PAID, "required": ["a"]}, {"required": ["b"]}))
-    assert not telling.differ(data, telling.read(nodes({"required": ["a", "b"]})))
-    assert telling.differ(data, telling.read(nodes({"required": ["a", "c"]})))
-    assert not telling.differ(data, telling.read(nodes({"required": ["c"], "properties": {"c": {"default": 1}}})))
+    data = telling.of_writer(nodes({**PAID, "required": ["a"]}, {"required": ["b"]}))
+    assert not telling.differ(data, telling.of_reader(nodes({"required": ["a", "b"]})))
+    assert telling.differ(data, telling.of_reader(nodes({"required": ["a", "c"]})))
+    assert not telling.differ(data, telling.of_reader(nodes({"required": ["c"], "properties": {"c": {"default": 1}}})))

@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from moldau.registry.formats import Named, limits, parse
+from moldau.registry.formats import ReferencedText, limits, parse
 from moldau.registry.formats.errors import SchemaError
 from tests.support import protobuf_schemas
 
@@ -70,7 +70,9 @@ def test_required_fields_can_neither_be_added_nor_removed() -> None:
 
 def test_a_package_change_is_incompatible_and_imported_messages_count() -> None:
     def order(package: str, kind: str) -> object:
-        other = Named("other.proto", f'syntax = "proto3"; package {package}.o; message Line {{ {kind} n = 1; }}')
+        other = ReferencedText(
+            "other.proto", f'syntax = "proto3"; package {package}.o; message Line {{ {kind} n = 1; }}'
+        )
         text = f'syntax = "proto3"; package {package}; import "other.proto"; message Order {{ o.Line line = 1; }}'
         return parse("PROTOBUF", text, [other])
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from moldau.registry.formats import Named, parse
+from moldau.registry.formats import ReferencedText, parse
 from moldau.registry.formats.errors import SchemaError
 
 HEAD = 'syntax = "proto3"; '
@@ -21,9 +21,9 @@ HEAD = 'syntax = "proto3"; '
 )
 def test_what_cannot_be_resolved_is_named(text: str, message: str) -> None:
     files = [
-        Named("a.proto", HEAD + 'import "b.proto";'),
-        Named("b.proto", HEAD + 'import "a.proto";'),
-        Named("broken.proto", HEAD + "message B { X x = 1; }"),
+        ReferencedText("a.proto", HEAD + 'import "b.proto";'),
+        ReferencedText("b.proto", HEAD + 'import "a.proto";'),
+        ReferencedText("broken.proto", HEAD + "message B { X x = 1; }"),
     ]
     with pytest.raises(SchemaError) as refused:
         parse("PROTOBUF", HEAD + text, files)
@@ -46,7 +46,7 @@ def test_files_that_everybody_has_need_no_reference(file: str, name: str) -> Non
 
 def test_a_broken_reference_is_named() -> None:
     with pytest.raises(SchemaError, match=r"in the reference a.proto: invalid Protobuf schema: line 1"):
-        parse("PROTOBUF", HEAD, [Named("a.proto", "message {")])
+        parse("PROTOBUF", HEAD, [ReferencedText("a.proto", "message {")])
 
 
 @pytest.mark.parametrize("text", ["", " \n", "hello", "AAAA"])

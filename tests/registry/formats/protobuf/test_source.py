@@ -9,9 +9,9 @@ import pytest
 from google.protobuf import descriptor_pb2 as pb
 
 from moldau.registry.formats.errors import SchemaError
-from moldau.registry.formats.protobuf.linking import Linked
+from moldau.registry.formats.protobuf.linking import LinkedFile
 from moldau.registry.formats.protobuf.source import entry_name, escaped, read
-from moldau.registry.formats.protobuf.text import written
+from moldau.registry.formats.protobuf.text import print_file
 
 PROTO3 = 'syntax = "proto3"; '
 
@@ -93,8 +93,8 @@ def test_descriptors_are_those_of_the_compiler() -> None:
         module.DESCRIPTOR.CopyToProto(theirs)
         theirs.name = "default"
         source = (Path(module.__file__ or "").parent / path.name).read_text(encoding="utf-8")
-        for text in (source, written(read(source, "default"))):
-            assert plain(Linked(read(text, "default"), []).file) == plain(theirs), path
+        for text in (source, print_file(read(source, "default"))):
+            assert plain(LinkedFile(read(text, "default"), []).file) == plain(theirs), path
 
 
 def test_names_that_the_compiler_makes() -> None:

@@ -2,10 +2,10 @@
 
 import pytest
 
-from moldau.registry.formats import Named, parse
+from moldau.registry.formats import ReferencedText, parse
 from moldau.registry.formats.protobuf.text import json_name
 
-OTHER = Named("other.proto", 'syntax = "proto3"; package shop; message Thing { int32 a = 1; }')
+OTHER = ReferencedText("other.proto", 'syntax = "proto3"; package shop; message Thing { int32 a = 1; }')
 PROTO3 = """syntax = "proto3";
 package shop;
 

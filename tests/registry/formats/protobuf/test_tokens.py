@@ -3,20 +3,20 @@
 import pytest
 
 from moldau.registry.formats.errors import SchemaError
-from moldau.registry.formats.protobuf.tokens import Tokens
+from moldau.registry.formats.protobuf.tokens import ProtoTokens
 
 
 def test_strings_belong_together_and_have_escapes() -> None:
-    assert Tokens(r""""a\n" /* x */ 'b\x41\101\u00fc' // end""").data() == b"a\nbAA\xc3\xbc"
+    assert ProtoTokens(r""""a\n" /* x */ 'b\x41\101\u00fc' // end""").data() == b"a\nbAA\xc3\xbc"
 
 
 def test_numbers_have_three_bases() -> None:
-    tokens = Tokens("10 0x1F 017 -5 0")
+    tokens = ProtoTokens("10 0x1F 017 -5 0")
     assert [tokens.integer() for _ in range(5)] == [10, 31, 15, -5, 0]
 
 
 def test_a_block_is_taken_whole() -> None:
-    tokens = Tokens('{ a { b: "}" }\n c: 1 } x')
+    tokens = ProtoTokens('{ a { b: "}" }\n c: 1 } x')
     assert tokens.block() == 'a { b: "}" } c: 1'
     assert tokens.name() == "x"
 
@@ -31,10 +31,10 @@ def test_a_block_is_taken_whole() -> None:
 )
 def test_mistakes_are_named_with_their_line(text: str, message: str) -> None:
     with pytest.raises(SchemaError, match=message):
-        Tokens(text).integer()
+        ProtoTokens(text).integer()
 
 
 def test_comments_end_with_any_kind_of_line() -> None:
     for end in ("\n", "\r\n", "\r"):
-        tokens = Tokens(f"// a{end}message")
+        tokens = ProtoTokens(f"// a{end}message")
         assert tokens.name() == "message"

@@ -15,7 +15,7 @@ Partitions: TypeAlias = Mapping[bytes, frozenset[int]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Subscriber:
+class AssignorMember:
     """A member as an assignor sees it. `topics` are the ids of existing topics; `owned` is its last target."""
 
     topics: frozenset[bytes]
@@ -24,14 +24,14 @@ class Subscriber:
     rack_id: str | None = None
 
 
-class Assignor(Protocol):
+class PartitionAssignor(Protocol):
     """Spreads the partitions of the subscribed topics over the members."""
 
     @property
     def name(self) -> str:
         """The name that members and `group.consumer.assignors` use."""
 
-    def assign(self, members: Mapping[str, Subscriber], topics: Mapping[bytes, int]) -> dict[str, Partitions]:
+    def assign(self, members: Mapping[str, AssignorMember], topics: Mapping[bytes, int]) -> dict[str, Partitions]:
         """Return partitions by member id, for every member. `topics` holds partition counts by topic id.
 
         Every partition of a subscribed topic goes to exactly one member that subscribes to the topic.

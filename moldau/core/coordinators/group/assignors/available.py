@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from moldau.core.coordinators.group.assignors import Assignor
+from moldau.core.coordinators.group.assignors import PartitionAssignor
 from moldau.core.coordinators.group.assignors.ranges import RangeAssignor
 from moldau.core.coordinators.group.assignors.uniform import UniformAssignor
 
-ASSIGNORS: Mapping[str, Assignor] = {each.name: each for each in (UniformAssignor(), RangeAssignor())}
+ASSIGNORS: Mapping[str, PartitionAssignor] = {each.name: each for each in (UniformAssignor(), RangeAssignor())}

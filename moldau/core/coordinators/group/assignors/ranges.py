@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from moldau.core.coordinators.group.assignors import Partitions, Subscriber
+from moldau.core.coordinators.group.assignors import AssignorMember, Partitions
 
 
 class RangeAssignor:
@@ -12,7 +12,7 @@ class RangeAssignor:
 
     name = "range"
 
-    def assign(self, members: Mapping[str, Subscriber], topics: Mapping[bytes, int]) -> dict[str, Partitions]:
+    def assign(self, members: Mapping[str, AssignorMember], topics: Mapping[bytes, int]) -> dict[str, Partitions]:
         assigned: dict[str, dict[bytes, frozenset[int]]] = {member_id: {} for member_id in members}
         ordered = sorted(members, key=lambda member_id: _place(member_id, members[member_id]))
         for topic_id, count in topics.items():
@@ -28,6 +28,6 @@ class RangeAssignor:
         return dict(assigned)
 
 
-def _place(member_id: str, member: Subscriber) -> tuple[bool, str]:
+def _place(member_id: str, member: AssignorMember) -> tuple[bool, str]:
     # A static member keeps its position, and so its range, when its member id changes.
     return (member.instance_id is None, member.instance_id or member_id)

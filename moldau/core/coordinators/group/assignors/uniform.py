@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from heapq import heapify, heappop, heapreplace
 
-from moldau.core.coordinators.group.assignors import Partitions, Subscriber
+from moldau.core.coordinators.group.assignors import AssignorMember, Partitions
 
 # Subscriptions that overlap like a chain converge slowly: each round about halves the remaining imbalance.
 ROUNDS_MAX = 16
@@ -21,21 +21,21 @@ class UniformAssignor:
 
     name = "uniform"
 
-    def assign(self, members: Mapping[str, Subscriber], topics: Mapping[bytes, int]) -> dict[str, Partitions]:
+    def assign(self, members: Mapping[str, AssignorMember], topics: Mapping[bytes, int]) -> dict[str, Partitions]:
         if not members:
             return {}
-        hands = _Hands(members, topics)
+        hands = _AssignmentBuilder(members, topics)
         if len({member.topics for member in members.values()}) == 1:
-            _share_evenly(hands)
+            _balance_homogeneous(hands)
         else:
-            _Levelling(hands, members).run()
+            _HeterogeneousBalancer(hands, members).run()
         return hands.assignment()
 
 
-class _Hands:
+class _AssignmentBuilder:
     """The assignment under construction. It starts with each member's previous partitions of subscribed topics."""
 
-    def __init__(self, members: Mapping[str, Subscriber], topics: Mapping[bytes, int]) -> None:
+    def __init__(self, members: Mapping[str, AssignorMember], topics: Mapping[bytes, int]) -> None:
         self._members = members
         read = frozenset[bytes]().union(*{member.topics for member in members.values()})
         self.counts = {topic_id: topics[topic_id] for topic_id in sorted(read & topics.keys())}
@@ -72,7 +72,7 @@ class _Hands:
         return result
 
 
-def _share_evenly(hands: _Hands) -> None:
+def _balance_homogeneous(hands: _AssignmentBuilder) -> None:
     """Homogeneous subscriptions: the members that own most get the larger shares, so that they revoke less."""
     share, larger_shares = divmod(sum(hands.counts.values()), len(hands.held))
     shares = dict.fromkeys(hands.held, share)
@@ -93,10 +93,10 @@ def _share_evenly(hands: _Hands) -> None:
         first += missing
 
 
-class _Levelling:
+class _HeterogeneousBalancer:
     """Balances members with heterogeneous subscriptions."""
 
-    def __init__(self, hands: _Hands, members: Mapping[str, Subscriber]) -> None:
+    def __init__(self, hands: _AssignmentBuilder, members: Mapping[str, AssignorMember]) -> None:
         self._hands = hands
         self._readers: dict[bytes, list[str]] = {topic_id: [] for topic_id in hands.counts}
         for member_id in hands.held:

@@ -12,7 +12,7 @@ from moldau.core.coordinators.group.states import ConsumerGroupState
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ConsumerHeartbeat:
+class ConsumerHeartbeatParams:
     """A ConsumerGroupHeartbeat request. Unchanged fields are None, or -1 for the timeout."""
 
     group_id: str
@@ -37,7 +37,7 @@ class ConsumerHeartbeat:
         return reads and self.rebalance_timeout_ms != -1 and self.owned is not None
 
 
-class HeartbeatAnswer(NamedTuple):
+class ConsumerHeartbeatResult(NamedTuple):
     """The member's epoch and, if it needs it, its assignment; or an error."""
 
     error: ErrorCode = ErrorCode.NONE
@@ -48,7 +48,7 @@ class HeartbeatAnswer(NamedTuple):
     assignment: Partitions | None = None
 
 
-class DescribedConsumer(NamedTuple):
+class ConsumerMemberDescription(NamedTuple):
     member_id: str
     instance_id: str | None
     rack_id: str | None
@@ -62,10 +62,10 @@ class DescribedConsumer(NamedTuple):
     is_classic: bool
 
 
-class DescribedConsumerGroup(NamedTuple):
+class ConsumerGroupDescription(NamedTuple):
     group_id: str
     state: ConsumerGroupState
     epoch: int
     target_epoch: int
     assignor: str
-    members: tuple[DescribedConsumer, ...]
+    members: tuple[ConsumerMemberDescription, ...]

@@ -9,23 +9,28 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
-from moldau.core.coordinators.group.asks import NO_MEMBER, Join, JoinAnswer, Leaver, Sync, SyncAnswer
+from moldau.core.coordinators.group.asks import NO_MEMBER, JoinParams, JoinResult, LeavingMember, SyncParams, SyncResult
 from moldau.core.coordinators.group.consumer import embedded
-from moldau.core.coordinators.group.consumer.group import NO_PARTITIONS, ConsumerGroup, Draft
-from moldau.core.coordinators.group.consumer.heartbeats import Rules, advance, may_assign, take_place
+from moldau.core.coordinators.group.consumer.group import NO_PARTITIONS, ConsumerGroup, ConsumerGroupDraft
+from moldau.core.coordinators.group.consumer.heartbeats import (
+    HeartbeatContext,
+    advance,
+    may_assign,
+    replace_static_member,
+)
 from moldau.core.coordinators.group.consumer.member import (
-    ClassicMember,
+    ClassicMemberInfo,
     MemberState,
-    Subscription,
+    MemberSubscription,
     only_partitions,
 )
 from moldau.core.coordinators.group.consumer.targets import topics_hash
 from moldau.core.coordinators.group.subscription import CONSUMER
-from moldau.core.metadata.image import ClusterImage
+from moldau.core.metadata.image import MetadataImage
 from moldau.core.protocol.messages.consumer_protocol import ConsumerProtocolSubscription
 
 
-def supports(group: ConsumerGroup, request: Join) -> bool:
+def supports(group: ConsumerGroup, request: JoinParams) -> bool:
     """Whether a joining member offers a protocol that all classic members offer."""
     if request.protocol_type != CONSUMER or not request.protocols:
         return False
@@ -44,7 +49,9 @@ def check_instance(group: ConsumerGroup, member_id: str, instance_id: str | None
     return ErrorCode.NONE if member_id in group.subscriptions else ErrorCode.UNKNOWN_MEMBER_ID
 
 
-def join(group: ConsumerGroup, request: Join, member_id: str, rules: Rules) -> Draft | ErrorCode:
+def join(
+    group: ConsumerGroup, request: JoinParams, member_id: str, rules: HeartbeatContext
+) -> ConsumerGroupDraft | ErrorCode:
     """The group after a join whose protocols it supports."""
     if request.instance_id is not None and request.member_id != NO_MEMBER:
         error = check_instance(group, request.member_id, request.instance_id)
@@ -58,24 +65,24 @@ def join(group: ConsumerGroup, request: Join, member_id: str, rules: Rules) -> D
     if owned and member_id not in group.subscriptions and request.instance_id is None:
         # Its session expired and its partitions may have a new owner, so it must drop them first.
         return ErrorCode.UNKNOWN_MEMBER_ID
-    draft = Draft(group)
-    before = take_place(draft, member_id, request.instance_id)
-    after = Subscription(
+    draft = ConsumerGroupDraft(group)
+    before = replace_static_member(draft, member_id, request.instance_id)
+    after = MemberSubscription(
         instance_id=request.instance_id or before.instance_id,
         rack_id=wanted.rack_id or before.rack_id,
         client_id=request.client_id,
         client_host=request.client_host,
         rebalance_timeout_ms=request.rebalance_timeout_ms,
         topics=frozenset(wanted.topics),
-        classic=ClassicMember(request.session_timeout_ms, request.protocols),
+        classic=ClassicMemberInfo(request.session_timeout_ms, request.protocols),
     )
     refusal = advance(draft, member_id, (before, after), owned, rules)
     return refusal.code if isinstance(refusal, Refusal) else draft
 
 
-def joined(group: ConsumerGroup, member_id: str) -> JoinAnswer:
+def joined(group: ConsumerGroup, member_id: str) -> JoinResult:
     """A join result with the member's epoch as the generation, and no leader."""
-    return JoinAnswer(
+    return JoinResult(
         member_id=member_id,
         generation=group.current_assignment(member_id).epoch,
         protocol_type=CONSUMER,
@@ -93,7 +100,7 @@ def check_member(group: ConsumerGroup, member_id: str, instance_id: str | None, 
     return error
 
 
-def sync(group: ConsumerGroup, request: Sync, image: ClusterImage) -> SyncAnswer | ErrorCode:
+def sync(group: ConsumerGroup, request: SyncParams, image: MetadataImage) -> SyncResult | ErrorCode:
     """The member's assignment, encoded for the classic consumer protocol."""
     error = check_member(group, request.member_id, request.instance_id, request.generation)
     if error is not ErrorCode.NONE:
@@ -108,10 +115,10 @@ def sync(group: ConsumerGroup, request: Sync, image: ClusterImage) -> SyncAnswer
     assert subscription.classic is not None
     version = embedded.version_of(subscription.classic.protocols[0][1])
     assignment = embedded.write_assignment(only_partitions(current.assigned), image, version)
-    return SyncAnswer(CONSUMER, protocol, assignment)
+    return SyncResult(CONSUMER, protocol, assignment)
 
 
-def must_join(group: ConsumerGroup, member_id: str, rules: Rules) -> bool:
+def must_join(group: ConsumerGroup, member_id: str, rules: HeartbeatContext) -> bool:
     """Whether a classic member must rejoin, to reconcile or to trigger a new target assignment."""
     current = group.current_assignment(member_id)
     if current.state is MemberState.UNREVOKED_PARTITIONS or current.epoch < group.target_epoch.epoch:
@@ -126,13 +133,13 @@ def must_join(group: ConsumerGroup, member_id: str, rules: Rules) -> bool:
     )
 
 
-def _has_other_topics(group: ConsumerGroup, image: ClusterImage) -> bool:
+def _has_other_topics(group: ConsumerGroup, image: MetadataImage) -> bool:
     if group.seen_topics is image.topics_by_name:
         return False
     return topics_hash(group.topics(), image) != group.topics_hash
 
 
-def leaving(group: ConsumerGroup, leavers: Iterable[Leaver]) -> list[tuple[str, ErrorCode]]:
+def leaving(group: ConsumerGroup, leavers: Iterable[LeavingMember]) -> list[tuple[str, ErrorCode]]:
     """The member id and error code of each leaving member, of either protocol."""
     found = []
     for who in leavers:
@@ -146,5 +153,5 @@ def leaving(group: ConsumerGroup, leavers: Iterable[Leaver]) -> list[tuple[str, 
     return found
 
 
-def _protocol(subscription: Subscription) -> str | None:
+def _protocol(subscription: MemberSubscription) -> str | None:
     return subscription.classic.protocols[0][0] if subscription.classic is not None else None

@@ -10,7 +10,7 @@ from typing import TypeVar
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.coordinators.group.assignors import Partitions
-from moldau.core.metadata.image import ClusterImage
+from moldau.core.metadata.image import MetadataImage
 from moldau.core.protocol import codec
 from moldau.core.protocol.messages.consumer_protocol import (
     AssignedPartitions,
@@ -39,17 +39,17 @@ def read(kind: type[M], data: bytes) -> M:
     return message
 
 
-def owned_of(subscription: ConsumerProtocolSubscription, image: ClusterImage) -> Partitions:
+def owned_of(subscription: ConsumerProtocolSubscription, image: MetadataImage) -> Partitions:
     """The partitions that a member reports as owned."""
     return _by_id([(each.topic, each.partitions) for each in subscription.owned_partitions], image)
 
 
-def assigned_of(assignment: ConsumerProtocolAssignment, image: ClusterImage) -> Partitions:
+def assigned_of(assignment: ConsumerProtocolAssignment, image: MetadataImage) -> Partitions:
     """The partitions that the leader assigned to a member."""
     return _by_id([(each.topic, each.partitions) for each in assignment.assigned_partitions], image)
 
 
-def write_assignment(partitions: Partitions, image: ClusterImage, version: int) -> bytes:
+def write_assignment(partitions: Partitions, image: MetadataImage, version: int) -> bytes:
     """Encode an assignment in `version`, without deleted topics."""
     topics = [(image.topics_by_id.get(topic_id), each) for topic_id, each in partitions.items()]
     named = sorted((topic.name, sorted(each)) for topic, each in topics if topic is not None)
@@ -57,7 +57,7 @@ def write_assignment(partitions: Partitions, image: ClusterImage, version: int) 
     return _VERSION.pack(version) + codec.encoder(ConsumerProtocolAssignment, version)(message)
 
 
-def _by_id(topics: list[tuple[str, list[int]]], image: ClusterImage) -> Partitions:
+def _by_id(topics: list[tuple[str, list[int]]], image: MetadataImage) -> Partitions:
     found: dict[bytes, frozenset[int]] = {}
     for name, partitions in topics:
         topic = image.topics_by_name.get(name)

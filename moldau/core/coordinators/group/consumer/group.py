@@ -14,20 +14,25 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from moldau.core.coordinators.group.assignors import Partitions
-from moldau.core.coordinators.group.consumer.member import MemberState, PartitionEpochs, Standing, Subscription
+from moldau.core.coordinators.group.consumer.member import (
+    CurrentAssignment,
+    MemberState,
+    MemberSubscription,
+    PartitionEpochs,
+)
 from moldau.core.coordinators.group.consumer.records import (
-    Change,
+    ConsumerGroupChange,
+    ConsumerGroupRecordType,
     GroupEpoch,
-    Kind,
     ResolvedRegex,
     TargetEpoch,
     encode,
 )
 from moldau.core.coordinators.group.states import ConsumerGroupState
-from moldau.core.coordinators.shard import StoredRecord
+from moldau.core.coordinators.shard import CoordinatorRecord
 
 FIRST_EPOCH = 1
-NEWCOMER = Standing()
+NO_ASSIGNMENT = CurrentAssignment()
 NO_PARTITIONS: Partitions = {}
 
 
@@ -53,8 +58,8 @@ class ConsumerGroup:
         self.group_id = group_id
         self.epoch = FIRST_EPOCH
         self.topics_hash = 0
-        self.subscriptions: dict[str, Subscription] = {}
-        self.assignments: dict[str, Standing] = {}
+        self.subscriptions: dict[str, MemberSubscription] = {}
+        self.assignments: dict[str, CurrentAssignment] = {}
         self.target: dict[str, Partitions] = {}
         self.target_epoch = TargetEpoch(FIRST_EPOCH)
         self.regexes: dict[str, ResolvedRegex] = {}
@@ -77,14 +82,14 @@ class ConsumerGroup:
                 return ConsumerGroupState.RECONCILING
         return ConsumerGroupState.STABLE
 
-    def current_assignment(self, member_id: str) -> Standing:
-        return self.assignments.get(member_id, NEWCOMER)
+    def current_assignment(self, member_id: str) -> CurrentAssignment:
+        return self.assignments.get(member_id, NO_ASSIGNMENT)
 
     def is_free_for(self, member_id: str, topic_id: bytes, partition: int) -> bool:
         """Whether no other member owns the partition."""
         return self.owners.get((topic_id, partition), member_id) == member_id
 
-    def topics_of(self, subscription: Subscription) -> frozenset[str]:
+    def topics_of(self, subscription: MemberSubscription) -> frozenset[str]:
         """The names of the topics that a member subscribes to, existing or not."""
         resolved = self.regexes.get(subscription.regex) if subscription.regex else None
         return subscription.topics if resolved is None else subscription.topics | resolved.topics
@@ -95,25 +100,25 @@ class ConsumerGroup:
         patterns = {each.regex for each in self.subscriptions.values()} & self.regexes.keys()
         return frozenset().union(*named, *(self.regexes[pattern].topics for pattern in patterns))
 
-    def apply(self, change: Change) -> None:
+    def apply(self, change: ConsumerGroupChange) -> None:
         """Replay one change."""
         kind, name, value = change.kind, change.name, change.value
-        if kind is Kind.ASSIGNMENT:
+        if kind is ConsumerGroupRecordType.ASSIGNMENT:
             self._set_assignment(name, value)
-        elif kind is Kind.MEMBER:
+        elif kind is ConsumerGroupRecordType.MEMBER:
             self._subscribe(name, value)
-        elif kind is Kind.TARGET_OF_MEMBER:
+        elif kind is ConsumerGroupRecordType.TARGET_OF_MEMBER:
             _put(self.target, name, value)
-        elif kind is Kind.REGEX:
+        elif kind is ConsumerGroupRecordType.REGEX:
             _put(self.regexes, name, value)
-        elif kind is Kind.TARGET:
+        elif kind is ConsumerGroupRecordType.TARGET:
             self.target_epoch = value or TargetEpoch(FIRST_EPOCH)
-        elif kind is Kind.GROUP:
+        elif kind is ConsumerGroupRecordType.GROUP:
             self.epoch, self.topics_hash = value or GroupEpoch(FIRST_EPOCH)
         else:
             self.has_topics_record = value is not None
 
-    def _subscribe(self, member_id: str, subscription: Subscription | None) -> None:
+    def _subscribe(self, member_id: str, subscription: MemberSubscription | None) -> None:
         before = self.subscriptions.get(member_id)
         if before is not None and before.instance_id and self.instances.get(before.instance_id) == member_id:
             del self.instances[before.instance_id]
@@ -121,7 +126,7 @@ class ConsumerGroup:
         if subscription is not None and subscription.instance_id:
             self.instances[subscription.instance_id] = member_id
 
-    def _set_assignment(self, member_id: str, current: Standing | None) -> None:
+    def _set_assignment(self, member_id: str, current: CurrentAssignment | None) -> None:
         before = self.assignments.get(member_id)
         if before is not None:
             for place in _places(before.assigned, before.revoking):
@@ -132,7 +137,7 @@ class ConsumerGroup:
             self.owners.update(dict.fromkeys(_places(current.assigned, current.revoking), member_id))
 
 
-class Draft(ConsumerGroup):
+class ConsumerGroupDraft(ConsumerGroup):
     """A group as it will be once `records` are in the log."""
 
     __slots__ = ("records",)
@@ -147,17 +152,21 @@ class Draft(ConsumerGroup):
         self.instances = dict(group.instances)
         self.owners = dict(group.owners)
         self.has_topics_record, self.seen_topics = group.has_topics_record, group.seen_topics
-        self.records: list[StoredRecord] = []
+        self.records: list[CoordinatorRecord] = []
 
-    def put(self, kind: Kind, value: object, name: str = "") -> None:
+    def put(self, kind: ConsumerGroupRecordType, value: object, name: str = "") -> None:
         """Apply a change and collect its record."""
-        change = Change(self.group_id, kind, name, value)
+        change = ConsumerGroupChange(self.group_id, kind, name, value)
         self.apply(change)
         self.records.append(encode(change))
 
     def remove_member(self, member_id: str) -> None:
         """Delete a member's records, its assignment first, so that no partition is owned by an unknown member."""
-        for kind in (Kind.ASSIGNMENT, Kind.TARGET_OF_MEMBER, Kind.MEMBER):
+        for kind in (
+            ConsumerGroupRecordType.ASSIGNMENT,
+            ConsumerGroupRecordType.TARGET_OF_MEMBER,
+            ConsumerGroupRecordType.MEMBER,
+        ):
             self.put(kind, None, member_id)
 
 

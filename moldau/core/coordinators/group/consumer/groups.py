@@ -8,37 +8,41 @@ from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.coordinators.group.asks import (
     CONSUMER_TYPE,
     NO_MEMBER,
-    Commit,
-    Join,
-    JoinAnswer,
-    Leaver,
-    Left,
-    ListedGroup,
-    Sync,
+    GroupOverview,
+    JoinParams,
+    JoinResult,
+    LeaveResult,
+    LeavingMember,
+    OffsetCommitParams,
+    SyncParams,
 )
 from moldau.core.coordinators.group.assignors.available import ASSIGNORS
 from moldau.core.coordinators.group.classic import ClassicGroup, TimerKey, TimerKind
 from moldau.core.coordinators.group.config import GroupConfig
 from moldau.core.coordinators.group.consumer import classic_members, migration
-from moldau.core.coordinators.group.consumer.asks import ConsumerHeartbeat, DescribedConsumerGroup, HeartbeatAnswer
-from moldau.core.coordinators.group.consumer.group import ConsumerGroup, Draft
-from moldau.core.coordinators.group.consumer.heartbeats import Rules, check_member, heartbeat
+from moldau.core.coordinators.group.consumer.asks import (
+    ConsumerGroupDescription,
+    ConsumerHeartbeatParams,
+    ConsumerHeartbeatResult,
+)
+from moldau.core.coordinators.group.consumer.group import ConsumerGroup, ConsumerGroupDraft
+from moldau.core.coordinators.group.consumer.heartbeats import HeartbeatContext, check_member, heartbeat
 from moldau.core.coordinators.group.consumer.member import (
     JOINING_EPOCH,
     STATIC_LEAVING_EPOCH,
     MemberState,
     only_partitions,
 )
-from moldau.core.coordinators.group.consumer.offsets import why_not_committed, why_not_read
-from moldau.core.coordinators.group.consumer.records import Change, GroupEpoch, Kind
+from moldau.core.coordinators.group.consumer.offsets import validate_offset_commit, validate_offset_fetch
+from moldau.core.coordinators.group.consumer.records import ConsumerGroupChange, ConsumerGroupRecordType, GroupEpoch
 from moldau.core.coordinators.group.consumer.targets import preferred_assignor, topics_hash
-from moldau.core.coordinators.group.consumer.views import described
+from moldau.core.coordinators.group.consumer.views import describe_consumer_group
 from moldau.core.coordinators.group.member import Waiter
 from moldau.core.coordinators.group.records import group_tombstone
 from moldau.core.coordinators.group.subscription import CONSUMER
-from moldau.core.coordinators.shard import Decision, Moment
-from moldau.core.coordinators.timers import Timers
-from moldau.core.metadata.image import ClusterImage, ResourceType
+from moldau.core.coordinators.shard import ClockReading, CoordinatorResult
+from moldau.core.coordinators.timers import CoordinatorTimers
+from moldau.core.metadata.image import MetadataImage, ResourceType
 
 SESSION_TIMEOUT = "consumer.session.timeout.ms"
 HEARTBEAT_INTERVAL = "consumer.heartbeat.interval.ms"
@@ -48,23 +52,27 @@ ASSIGNMENT_INTERVAL = "consumer.assignment.interval.ms"
 _MEMBER_TIMERS = (TimerKind.SESSION, TimerKind.REVOKE, TimerKind.JOIN, TimerKind.SYNC)
 
 
-class World:
+class GroupEnvironment:
     """The inputs of all groups that change at run time: the committed metadata and one dynamic setting."""
 
     __slots__ = ("assignment_interval_ms", "image")
 
     def __init__(self, assignment_interval_ms: int = 0) -> None:
-        self.image = ClusterImage()
+        self.image = MetadataImage()
         self.assignment_interval_ms = assignment_interval_ms
 
 
-class ConsumerGroups:
+class ConsumerGroupManager:
     """Consumer groups by id."""
 
     __slots__ = ("_assignors", "_config", "_new_uuid", "_timers", "_world", "by_id")
 
     def __init__(
-        self, config: GroupConfig, world: World, timers: Timers[TimerKey], new_uuid: Callable[[], str]
+        self,
+        config: GroupConfig,
+        world: GroupEnvironment,
+        timers: CoordinatorTimers[TimerKey],
+        new_uuid: Callable[[], str],
     ) -> None:
         self.by_id: dict[str, ConsumerGroup] = {}
         self._config = config
@@ -74,15 +82,15 @@ class ConsumerGroups:
         self._assignors = [ASSIGNORS[name] for name in config.consumer_assignors]
 
     @property
-    def image(self) -> ClusterImage:
+    def image(self) -> MetadataImage:
         """The committed metadata."""
         return self._world.image
 
     # Members
 
     def heartbeat(
-        self, request: ConsumerHeartbeat, classic: ClassicGroup | None, now: Moment, out: Decision
-    ) -> HeartbeatAnswer:
+        self, request: ConsumerHeartbeatParams, classic: ClassicGroup | None, now: ClockReading, out: CoordinatorResult
+    ) -> ConsumerHeartbeatResult:
         """Handle a heartbeat. A join upgrades the `classic` group of the same id, if there is one."""
         group = self.by_id.get(request.group_id)
         if group is not None:
@@ -90,14 +98,14 @@ class ConsumerGroups:
         if request.epoch != JOINING_EPOCH:
             why = "not found" if classic is None else "is not a consumer group"
             what = "Consumer group" if classic is None and request.epoch > 0 else "Group"  # Kafka's words
-            return HeartbeatAnswer(ErrorCode.GROUP_ID_NOT_FOUND, f"{what} {request.group_id} {why}.")
+            return ConsumerHeartbeatResult(ErrorCode.GROUP_ID_NOT_FOUND, f"{what} {request.group_id} {why}.")
         if classic is None:
             return self._decide(ConsumerGroup(request.group_id), request, now, out)
-        made = Draft(ConsumerGroup(request.group_id))
+        made = ConsumerGroupDraft(ConsumerGroup(request.group_id))
         if classic.members:
             upgraded = migration.upgraded(classic, self._config, self.image)
             if isinstance(upgraded, Refusal):
-                return HeartbeatAnswer(upgraded.code, upgraded.message)
+                return ConsumerHeartbeatResult(upgraded.code, upgraded.message)
             made = upgraded
         answer = self._decide(made, request, now, out)
         if answer.error is ErrorCode.NONE:
@@ -109,23 +117,27 @@ class ConsumerGroups:
                 self._reset_session(made, member_id, now)
         return answer
 
-    def _decide(self, group: ConsumerGroup, request: ConsumerHeartbeat, now: Moment, out: Decision) -> HeartbeatAnswer:
+    def _decide(
+        self, group: ConsumerGroup, request: ConsumerHeartbeatParams, now: ClockReading, out: CoordinatorResult
+    ) -> ConsumerHeartbeatResult:
         refusal = check_member(group, request)
         if refusal is None and request.epoch == JOINING_EPOCH:
             refusal = self._check_capacity(group, request.member_id, request.instance_id)
         if refusal is not None:
-            return HeartbeatAnswer(refusal.code, refusal.message)
+            return ConsumerHeartbeatResult(refusal.code, refusal.message)
         if request.epoch >= JOINING_EPOCH:
             return self._join_or_heartbeat(group, request, now, out)
         if request.epoch == STATIC_LEAVING_EPOCH:
-            draft = Draft(group)
+            draft = ConsumerGroupDraft(group)
             draft.put(
-                Kind.ASSIGNMENT, group.current_assignment(request.member_id).left_temporarily(), request.member_id
+                ConsumerGroupRecordType.ASSIGNMENT,
+                group.current_assignment(request.member_id).left_temporarily(),
+                request.member_id,
             )
             out.records += draft.records
         else:
             self._remove(group, [request.member_id], now, out)
-        return HeartbeatAnswer(member_id=request.member_id, epoch=request.epoch)
+        return ConsumerHeartbeatResult(member_id=request.member_id, epoch=request.epoch)
 
     def _check_capacity(self, group: ConsumerGroup, member_id: str, instance_id: str | None) -> Refusal | None:
         """The error if the group has no room for this member. A returning static member keeps its place."""
@@ -136,13 +148,13 @@ class ConsumerGroups:
         return Refusal(ErrorCode.GROUP_MAX_SIZE_REACHED, message)
 
     def _join_or_heartbeat(
-        self, group: ConsumerGroup, request: ConsumerHeartbeat, now: Moment, out: Decision
-    ) -> HeartbeatAnswer:
+        self, group: ConsumerGroup, request: ConsumerHeartbeatParams, now: ClockReading, out: CoordinatorResult
+    ) -> ConsumerHeartbeatResult:
         member_id = request.member_id
         before = group.current_assignment(member_id)
         after = heartbeat(group, request, self._rules(group.group_id, now)._replace(may_describe=request.may_describe))
         if isinstance(after, Refusal):
-            return HeartbeatAnswer(after.code, after.message)
+            return ConsumerHeartbeatResult(after.code, after.message)
         if after is not None:
             out.records += after.records
         current = (after or group).current_assignment(member_id)
@@ -154,11 +166,15 @@ class ConsumerGroups:
             assignment = only_partitions(current.assigned)
             out.after_commit = True  # else a restart could assign the same partitions to another member
         interval_ms = self._setting(group.group_id, HEARTBEAT_INTERVAL, self._config.consumer_heartbeat_interval_ms)
-        return HeartbeatAnswer(member_id=member_id, epoch=current.epoch, interval_ms=interval_ms, assignment=assignment)
+        return ConsumerHeartbeatResult(
+            member_id=member_id, epoch=current.epoch, interval_ms=interval_ms, assignment=assignment
+        )
 
-    def _remove(self, group: ConsumerGroup, member_ids: Iterable[str], now: Moment, out: Decision) -> None:
+    def _remove(
+        self, group: ConsumerGroup, member_ids: Iterable[str], now: ClockReading, out: CoordinatorResult
+    ) -> None:
         """Remove members. The next heartbeat computes the target assignment that redistributes their partitions."""
-        draft = Draft(group)
+        draft = ConsumerGroupDraft(group)
         for member_id in member_ids:
             draft.remove_member(member_id)
             self._forget_timers(group.group_id, member_id)
@@ -168,11 +184,11 @@ class ConsumerGroups:
             return
         used = {each.regex for each in draft.subscriptions.values()}
         for regex in draft.regexes.keys() - used:
-            draft.put(Kind.REGEX, None, regex)
-        draft.put(Kind.GROUP, GroupEpoch(draft.epoch + 1, topics_hash(draft.topics(), self.image)))
+            draft.put(ConsumerGroupRecordType.REGEX, None, regex)
+        draft.put(ConsumerGroupRecordType.GROUP, GroupEpoch(draft.epoch + 1, topics_hash(draft.topics(), self.image)))
         out.records += draft.records
 
-    def _downgrade(self, group: ConsumerGroup, now: Moment, out: Decision) -> None:
+    def _downgrade(self, group: ConsumerGroup, now: ClockReading, out: CoordinatorResult) -> None:
         """Only classic members are left: they join the next generation of a classic group."""
         out.records += migration.downgraded(group, self.image, now.wall_ms)
         for member_id in group.subscriptions:
@@ -183,7 +199,7 @@ class ConsumerGroups:
 
     # Members of the classic protocol
 
-    def join(self, request: Join, now: Moment, out: Decision) -> JoinAnswer:
+    def join(self, request: JoinParams, now: ClockReading, out: CoordinatorResult) -> JoinResult:
         """Handle a classic member's JoinGroup: it joins a non-empty group or takes a reconciliation step."""
         group = self.by_id[request.group_id]
         member_id = request.member_id or self._new_uuid()
@@ -195,12 +211,12 @@ class ConsumerGroups:
         elif not classic_members.supports(group, request):
             error = ErrorCode.INCONSISTENT_GROUP_PROTOCOL
         elif request.member_id == NO_MEMBER and request.instance_id is None and request.needs_member_id:
-            return JoinAnswer(error=ErrorCode.MEMBER_ID_REQUIRED, member_id=member_id)
+            return JoinResult(error=ErrorCode.MEMBER_ID_REQUIRED, member_id=member_id)
         if error is not ErrorCode.NONE:
-            return JoinAnswer(error=error, member_id=request.member_id)
+            return JoinResult(error=error, member_id=request.member_id)
         after = classic_members.join(group, request, member_id, self._rules(request.group_id, now))
         if isinstance(after, ErrorCode):
-            return JoinAnswer(error=after, member_id=request.member_id)
+            return JoinResult(error=after, member_id=request.member_id)
         out.records += after.records
         self._timers.cancel((TimerKind.JOIN, request.group_id, member_id))
         self._timers.set((TimerKind.SYNC, request.group_id, member_id), now.monotonic_ms + request.rebalance_timeout_ms)
@@ -209,7 +225,7 @@ class ConsumerGroups:
             self._downgrade(after, now, out)  # the last KIP-848 member rejoined as a classic one
         return classic_members.joined(after, member_id)
 
-    def sync(self, request: Sync, waiter: Waiter, now: Moment, out: Decision) -> None:
+    def sync(self, request: SyncParams, waiter: Waiter, now: ClockReading, out: CoordinatorResult) -> None:
         """Handle a classic member's SyncGroup. Replies with a `SyncResult`."""
         group = self.by_id[request.group_id]
         answer = classic_members.sync(group, request, self.image)
@@ -220,7 +236,7 @@ class ConsumerGroups:
         out.reply(waiter, answer)
 
     def classic_heartbeat(
-        self, group_id: str, member_id: str, instance_id: str | None, generation: int, now: Moment
+        self, group_id: str, member_id: str, instance_id: str | None, generation: int, now: ClockReading
     ) -> ErrorCode:
         """Handle a classic member's Heartbeat, and tell it to rejoin if it has to reconcile."""
         group = self.by_id[group_id]
@@ -235,41 +251,45 @@ class ConsumerGroups:
             self._timers.set(key, now.monotonic_ms + group.subscriptions[member_id].rebalance_timeout_ms)
         return ErrorCode.REBALANCE_IN_PROGRESS
 
-    def leave(self, group_id: str, leavers: Sequence[Leaver], now: Moment, out: Decision) -> list[Left]:
+    def leave(
+        self, group_id: str, leavers: Sequence[LeavingMember], now: ClockReading, out: CoordinatorResult
+    ) -> list[LeaveResult]:
         """Remove members of either protocol, at their own request or an admin client's."""
         group = self.by_id[group_id]
         found = classic_members.leaving(group, leavers)
         gone = dict.fromkeys(member_id for member_id, error in found if error is ErrorCode.NONE)
         if gone:
             self._remove(group, gone, now, out)
-        return [Left(*who, error) for who, (_, error) in zip(leavers, found, strict=True)]
+        return [LeaveResult(*who, error) for who, (_, error) in zip(leavers, found, strict=True)]
 
     # Offsets
 
-    def check_commit(self, request: Commit, now: Moment) -> ErrorCode:
+    def check_commit(self, request: OffsetCommitParams, now: ClockReading) -> ErrorCode:
         """Whether offsets may be committed."""
         group = self.by_id[request.group_id]
-        error = why_not_committed(group, request)
+        error = validate_offset_commit(group, request)
         if error is ErrorCode.NONE and request.member_id in group.subscriptions:
             self._reset_session(group, request.member_id, now)
         return error
 
     def check_fetch(self, group_id: str, member_id: str | None, epoch: int) -> ErrorCode:
         """Validate an offset fetch. Requests that name no member are allowed."""
-        return why_not_read(self.by_id[group_id], member_id, epoch)
+        return validate_offset_fetch(self.by_id[group_id], member_id, epoch)
 
     # Describing
 
-    def describe(self, group_id: str) -> DescribedConsumerGroup | None:
+    def describe(self, group_id: str) -> ConsumerGroupDescription | None:
         group = self.by_id.get(group_id)
-        return None if group is None else described(group, preferred_assignor(group, self._assignors).name)
+        return (
+            None if group is None else describe_consumer_group(group, preferred_assignor(group, self._assignors).name)
+        )
 
-    def listed(self) -> list[ListedGroup]:
-        return [ListedGroup(group_id, CONSUMER, group.state, CONSUMER_TYPE) for group_id, group in self.by_id.items()]
+    def listed(self) -> list[GroupOverview]:
+        return [GroupOverview(group_id, CONSUMER, group.state, CONSUMER_TYPE) for group_id, group in self.by_id.items()]
 
     # Time
 
-    def expire(self, kind: TimerKind, group_id: str, member_id: str, now: Moment, out: Decision) -> None:
+    def expire(self, kind: TimerKind, group_id: str, member_id: str, now: ClockReading, out: CoordinatorResult) -> None:
         """Remove a member that missed its session, revocation, join or sync deadline."""
         group = self.by_id.get(group_id)
         if group is None or member_id not in group.subscriptions:
@@ -280,7 +300,7 @@ class ConsumerGroups:
         ):
             self._remove(group, [member_id], now, out)
 
-    def _watch_revocation(self, group: ConsumerGroup, member_id: str, now: Moment) -> None:
+    def _watch_revocation(self, group: ConsumerGroup, member_id: str, now: ClockReading) -> None:
         key = (TimerKind.REVOKE, group.group_id, member_id)
         subscription = group.subscriptions[member_id]
         if (
@@ -291,7 +311,7 @@ class ConsumerGroups:
         else:
             self._timers.cancel(key)
 
-    def _reset_session(self, group: ConsumerGroup, member_id: str, now: Moment) -> None:
+    def _reset_session(self, group: ConsumerGroup, member_id: str, now: ClockReading) -> None:
         classic = group.subscriptions[member_id].classic
         timeout_ms = (
             self._setting(group.group_id, SESSION_TIMEOUT, self._config.consumer_session_timeout_ms)
@@ -306,19 +326,19 @@ class ConsumerGroups:
 
     # The log
 
-    def replay(self, change: Change) -> None:
+    def replay(self, change: ConsumerGroupChange) -> None:
         """Apply one record."""
         group = self.by_id.get(change.group_id)
         if group is None:
             if change.value is None:
                 return
             group = self.by_id[change.group_id] = ConsumerGroup(change.group_id)
-        if change.kind is Kind.GROUP and change.value is None:
+        if change.kind is ConsumerGroupRecordType.GROUP and change.value is None:
             del self.by_id[change.group_id]
         else:
             group.apply(change)
 
-    def loaded(self, now: Moment) -> None:
+    def loaded(self, now: ClockReading) -> None:
         """Loading is complete: restart each member's session and revocation timers."""
         for group in self.by_id.values():
             for member_id in group.subscriptions:
@@ -327,9 +347,9 @@ class ConsumerGroups:
 
     # Helpers
 
-    def _rules(self, group_id: str, now: Moment) -> Rules:
+    def _rules(self, group_id: str, now: ClockReading) -> HeartbeatContext:
         interval_ms = self._setting(group_id, ASSIGNMENT_INTERVAL, self._world.assignment_interval_ms)
-        return Rules(self.image, self._assignors, interval_ms, now.wall_ms)
+        return HeartbeatContext(self.image, self._assignors, interval_ms, now.wall_ms)
 
     def _setting(self, group_id: str, key: str, default: int) -> int:
         own = self.image.config(ResourceType.GROUP, group_id).get(key)

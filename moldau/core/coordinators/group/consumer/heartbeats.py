@@ -13,46 +13,46 @@ from functools import partial
 from typing import NamedTuple
 
 from moldau.core.base.errors import ErrorCode, Refusal
-from moldau.core.coordinators.group.assignors import Assignor, Partitions
-from moldau.core.coordinators.group.consumer.asks import ConsumerHeartbeat
-from moldau.core.coordinators.group.consumer.group import NO_PARTITIONS, ConsumerGroup, Draft
+from moldau.core.coordinators.group.assignors import PartitionAssignor, Partitions
+from moldau.core.coordinators.group.consumer.asks import ConsumerHeartbeatParams
+from moldau.core.coordinators.group.consumer.group import NO_PARTITIONS, ConsumerGroup, ConsumerGroupDraft
 from moldau.core.coordinators.group.consumer.member import (
     JOINING_EPOCH,
     STATIC_LEAVING_EPOCH,
+    CurrentAssignment,
     MemberState,
-    Standing,
-    Subscription,
+    MemberSubscription,
     holds,
 )
-from moldau.core.coordinators.group.consumer.reconciling import Goal, is_there, step
-from moldau.core.coordinators.group.consumer.records import GroupEpoch, Kind, ResolvedRegex
+from moldau.core.coordinators.group.consumer.reconciling import MemberTarget, is_reconciled, reconcile
+from moldau.core.coordinators.group.consumer.records import ConsumerGroupRecordType, GroupEpoch, ResolvedRegex
 from moldau.core.coordinators.group.consumer.targets import assign, preferred_assignor, topic_ids, topics_hash
-from moldau.core.coordinators.group.regex import InvalidPattern, matching_topics
-from moldau.core.metadata.image import ClusterImage
+from moldau.core.coordinators.group.regex import InvalidPattern, matching_names
+from moldau.core.metadata.image import MetadataImage
 
-NOBODY = Subscription()
+NO_SUBSCRIPTION = MemberSubscription()
 # Distinct regular expressions per group. One heartbeat matches all of them again when topics change.
 PATTERNS_MAX = 50
 
 
-class Rules(NamedTuple):
+class HeartbeatContext(NamedTuple):
     """A heartbeat's inputs besides the group: the committed metadata, the settings and the time."""
 
-    image: ClusterImage
-    assignors: Sequence[Assignor]
+    image: MetadataImage
+    assignors: Sequence[PartitionAssignor]
     assignment_interval_ms: int
     wall_ms: int
     # Limits regular expressions to the topics that the client may describe. None: all topics.
     may_describe: Callable[[str], bool] | None = None
 
 
-def check_member(group: ConsumerGroup, request: ConsumerHeartbeat) -> Refusal | None:
+def check_member(group: ConsumerGroup, request: ConsumerHeartbeatParams) -> Refusal | None:
     """Validate the member id, instance id and epoch; None for a valid member or one that may join."""
     member_id = request.member_id
     if request.instance_id is not None:
         known_as = group.instances.get(request.instance_id)
         if request.epoch == JOINING_EPOCH:
-            return None if known_as is None else _why_unreleased(group, request, known_as)
+            return None if known_as is None else _check_instance_released(group, request, known_as)
         if known_as is None:
             return Refusal(ErrorCode.UNKNOWN_MEMBER_ID, f"Instance id {request.instance_id} is unknown.")
         if known_as != member_id:
@@ -65,10 +65,10 @@ def check_member(group: ConsumerGroup, request: ConsumerHeartbeat) -> Refusal | 
     if member_id not in group.subscriptions:
         message = f"Member {member_id} is not a member of group {group.group_id}."
         return Refusal(ErrorCode.UNKNOWN_MEMBER_ID, message)
-    return None if request.epoch < 0 else _why_fenced(group.current_assignment(member_id), request)
+    return None if request.epoch < 0 else _check_member_epoch(group.current_assignment(member_id), request)
 
 
-def _why_unreleased(group: ConsumerGroup, request: ConsumerHeartbeat, known_as: str) -> Refusal | None:
+def _check_instance_released(group: ConsumerGroup, request: ConsumerHeartbeatParams, known_as: str) -> Refusal | None:
     is_classic = group.subscriptions[known_as].classic is not None  # a classic member may switch protocols
     if is_classic or group.current_assignment(known_as).epoch == STATIC_LEAVING_EPOCH:
         return None
@@ -79,7 +79,7 @@ def _why_unreleased(group: ConsumerGroup, request: ConsumerHeartbeat, known_as: 
     )
 
 
-def _why_fenced(current: Standing, request: ConsumerHeartbeat) -> Refusal | None:
+def _check_member_epoch(current: CurrentAssignment, request: ConsumerHeartbeatParams) -> Refusal | None:
     if current.state is MemberState.UNKNOWN and request.owned != NO_PARTITIONS:
         message = (
             "The consumer group member is in a unknown state. The member must abandon all its partitions and rejoin."
@@ -101,9 +101,9 @@ def _why_fenced(current: Standing, request: ConsumerHeartbeat) -> Refusal | None
     )
 
 
-def subscription_after(before: Subscription, request: ConsumerHeartbeat) -> Subscription:
+def subscription_after(before: MemberSubscription, request: ConsumerHeartbeatParams) -> MemberSubscription:
     """What the member subscribes to after this heartbeat, which only names what has changed."""
-    after = Subscription(
+    after = MemberSubscription(
         instance_id=before.instance_id if request.instance_id is None else request.instance_id,
         rack_id=before.rack_id if request.rack_id is None else request.rack_id,
         client_id=request.client_id,
@@ -118,20 +118,22 @@ def subscription_after(before: Subscription, request: ConsumerHeartbeat) -> Subs
     return before if after == before else after
 
 
-def heartbeat(group: ConsumerGroup, request: ConsumerHeartbeat, rules: Rules) -> Draft | Refusal | None:
+def heartbeat(
+    group: ConsumerGroup, request: ConsumerHeartbeatParams, rules: HeartbeatContext
+) -> ConsumerGroupDraft | Refusal | None:
     """The group after a validated member's heartbeat; None if nothing changes."""
     before = group.subscriptions.get(request.member_id)
-    after = subscription_after(before or NOBODY, request)
+    after = subscription_after(before or NO_SUBSCRIPTION, request)
     if (
         after is before
         and group.seen_topics is rules.image.topics_by_name
         and group.epoch == group.target_epoch.epoch
-        and is_there(group.current_assignment(request.member_id), group.epoch)
+        and is_reconciled(group.current_assignment(request.member_id), group.epoch)
     ):
         return None
-    draft = Draft(group)
+    draft = ConsumerGroupDraft(group)
     if before is None:
-        before = take_place(draft, request.member_id, request.instance_id)
+        before = replace_static_member(draft, request.member_id, request.instance_id)
         after = subscription_after(before, request)
     refusal = advance(draft, request.member_id, (before, after), request.owned, rules)
     if refusal is not None:
@@ -140,61 +142,65 @@ def heartbeat(group: ConsumerGroup, request: ConsumerHeartbeat, rules: Rules) ->
     return draft if draft.records else None
 
 
-def take_place(draft: Draft, member_id: str, instance_id: str | None) -> Subscription:
+def replace_static_member(draft: ConsumerGroupDraft, member_id: str, instance_id: str | None) -> MemberSubscription:
     """Move a returning static member's state to its new member id, and return its subscription."""
     old_id = draft.instances.get(instance_id) if instance_id is not None else None
     if old_id is None or old_id == member_id:
-        return draft.subscriptions.get(member_id, NOBODY)
+        return draft.subscriptions.get(member_id, NO_SUBSCRIPTION)
     subscription, current = draft.subscriptions[old_id], draft.current_assignment(old_id)
     target = draft.target.get(old_id, NO_PARTITIONS)
     draft.remove_member(old_id)
-    draft.put(Kind.MEMBER, subscription, member_id)
-    draft.put(Kind.TARGET_OF_MEMBER, target, member_id)
-    draft.put(Kind.ASSIGNMENT, replace(current, epoch=JOINING_EPOCH, previous_epoch=JOINING_EPOCH), member_id)
+    draft.put(ConsumerGroupRecordType.MEMBER, subscription, member_id)
+    draft.put(ConsumerGroupRecordType.TARGET_OF_MEMBER, target, member_id)
+    draft.put(
+        ConsumerGroupRecordType.ASSIGNMENT,
+        replace(current, epoch=JOINING_EPOCH, previous_epoch=JOINING_EPOCH),
+        member_id,
+    )
     return subscription
 
 
 def advance(
-    draft: Draft,
+    draft: ConsumerGroupDraft,
     member_id: str,
-    subscriptions: tuple[Subscription, Subscription],
+    subscriptions: tuple[MemberSubscription, MemberSubscription],
     owned: Partitions | None,
-    rules: Rules,
+    rules: HeartbeatContext,
 ) -> Refusal | None:
     """Apply a member's (old, new) `subscriptions`, update epoch and target, and take one reconciliation step."""
     before, after = subscriptions
     if draft.subscriptions.get(member_id) != after:
-        draft.put(Kind.MEMBER, after, member_id)
+        draft.put(ConsumerGroupRecordType.MEMBER, after, member_id)
     problem = _resolve(draft, before.regex, rules)
     if problem is not None:
         return problem
     changed = (after.topics, after.regex) != (before.topics, before.regex)
-    _renew_epoch(draft, rules.image, changed=changed)
+    _bump_group_epoch(draft, rules.image, changed=changed)
     if may_assign(draft, rules):
         assign(draft, rules.image, preferred_assignor(draft, rules.assignors), rules.wall_ms)
     current = draft.current_assignment(member_id)
     readable = topic_ids(draft.topics_of(after), rules.image)
-    goal = Goal(draft.target_epoch.epoch, draft.target.get(member_id, NO_PARTITIONS), readable)
-    moved = step(current, goal, owned, partial(draft.is_free_for, member_id), changed=changed)
+    goal = MemberTarget(draft.target_epoch.epoch, draft.target.get(member_id, NO_PARTITIONS), readable)
+    moved = reconcile(current, goal, owned, partial(draft.is_free_for, member_id), changed=changed)
     if moved != current:
-        draft.put(Kind.ASSIGNMENT, moved, member_id)
+        draft.put(ConsumerGroupRecordType.ASSIGNMENT, moved, member_id)
     return None
 
 
-def may_assign(group: ConsumerGroup, rules: Rules) -> bool:
+def may_assign(group: ConsumerGroup, rules: HeartbeatContext) -> bool:
     """Whether the target is outdated and the assignment interval, which batches joins, has passed."""
     age_ms = rules.wall_ms - group.target_epoch.made_ms
     return group.epoch > group.target_epoch.epoch and not 0 <= age_ms < rules.assignment_interval_ms
 
 
-def _resolve(draft: Draft, regex_before: str, rules: Rules) -> Refusal | None:
+def _resolve(draft: ConsumerGroupDraft, regex_before: str, rules: HeartbeatContext) -> Refusal | None:
     """Resolve regular expressions that are new or older than the topic list, and drop unused ones."""
     used = {each.regex for each in draft.subscriptions.values() if each.regex}
     if len(used) > PATTERNS_MAX and used - draft.regexes.keys():
         text = f"Group {draft.group_id} already has the maximum of {PATTERNS_MAX} regular expressions."
         return Refusal(ErrorCode.INVALID_REGULAR_EXPRESSION, text)
     if regex_before in draft.regexes and regex_before not in used:
-        draft.put(Kind.REGEX, None, regex_before)
+        draft.put(ConsumerGroupRecordType.REGEX, None, regex_before)
     is_stale = draft.seen_topics is not rules.image.topics_by_name
     wanted = sorted(used if is_stale else used - draft.regexes.keys())
     if not wanted:
@@ -204,21 +210,21 @@ def _resolve(draft: Draft, regex_before: str, rules: Rules) -> Refusal | None:
         names = list(filter(rules.may_describe, names))
     for pattern in wanted:
         try:
-            topics = matching_topics(pattern, names)
+            topics = matching_names(pattern, names)
         except InvalidPattern as error:
             return Refusal(error.code, error.message)
         known = draft.regexes.get(pattern)
         if known is None or known.topics != topics:
-            draft.put(Kind.REGEX, ResolvedRegex(topics, rules.image.offset, rules.wall_ms), pattern)
+            draft.put(ConsumerGroupRecordType.REGEX, ResolvedRegex(topics, rules.image.offset, rules.wall_ms), pattern)
     return None
 
 
-def _renew_epoch(draft: Draft, image: ClusterImage, *, changed: bool) -> None:
+def _bump_group_epoch(draft: ConsumerGroupDraft, image: MetadataImage, *, changed: bool) -> None:
     """Bump the group epoch if subscriptions or topics have changed."""
     if not changed and draft.seen_topics is image.topics_by_name:
         return
     new_hash = topics_hash(draft.topics(), image)
     if changed or new_hash != draft.topics_hash:
-        draft.put(Kind.GROUP, GroupEpoch(draft.epoch + 1, new_hash))
+        draft.put(ConsumerGroupRecordType.GROUP, GroupEpoch(draft.epoch + 1, new_hash))
         if draft.has_topics_record:
-            draft.put(Kind.TOPICS, None)
+            draft.put(ConsumerGroupRecordType.TOPICS, None)

@@ -27,7 +27,7 @@ class MemberState(IntEnum):
     UNKNOWN = 127
 
 
-class ClassicMember(NamedTuple):
+class ClassicMemberInfo(NamedTuple):
     """Additional metadata of a classic-protocol member; protocols are (name, metadata)."""
 
     session_timeout_ms: int
@@ -35,7 +35,7 @@ class ClassicMember(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Subscription:
+class MemberSubscription:
     """A member's metadata from its heartbeats. An empty `regex` means none."""
 
     instance_id: str | None = None
@@ -46,11 +46,11 @@ class Subscription:
     topics: frozenset[str] = frozenset()
     regex: str = ""
     assignor: str | None = None
-    classic: ClassicMember | None = None
+    classic: ClassicMemberInfo | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Standing:
+class CurrentAssignment:
     """A member's epoch and partitions. Invariant: `assigned` and `revoking` are disjoint."""
 
     epoch: int = JOINING_EPOCH
@@ -59,7 +59,7 @@ class Standing:
     assigned: PartitionEpochs = field(default_factory=dict)
     revoking: PartitionEpochs = field(default_factory=dict)
 
-    def left_temporarily(self) -> Standing:
+    def left_temporarily(self) -> CurrentAssignment:
         """After a static member left temporarily: pending revocations are released, the rest stays reserved."""
         return replace(self, epoch=STATIC_LEAVING_EPOCH, state=MemberState.STABLE, revoking={})
 
@@ -69,7 +69,7 @@ def only_partitions(epochs: PartitionEpochs) -> Partitions:
     return {topic_id: frozenset(partitions) for topic_id, partitions in epochs.items()}
 
 
-def held_by(current: Standing) -> Partitions:
+def owned_partitions(current: CurrentAssignment) -> Partitions:
     """The partitions that a member may be consuming: assigned, or not yet revoked."""
     held = dict(only_partitions(current.assigned))
     for topic_id, epochs in current.revoking.items():

@@ -11,27 +11,27 @@ from dataclasses import replace
 
 from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
 from moldau.core.coordinators.group import records
-from moldau.core.coordinators.group.asks import JoinAnswer
+from moldau.core.coordinators.group.asks import JoinResult
 from moldau.core.coordinators.group.assignors import Partitions
 from moldau.core.coordinators.group.classic import ClassicGroup
 from moldau.core.coordinators.group.config import GroupConfig
 from moldau.core.coordinators.group.consumer import embedded
-from moldau.core.coordinators.group.consumer.group import NO_PARTITIONS, ConsumerGroup, Draft
+from moldau.core.coordinators.group.consumer.group import NO_PARTITIONS, ConsumerGroup, ConsumerGroupDraft
 from moldau.core.coordinators.group.consumer.member import (
-    ClassicMember,
+    ClassicMemberInfo,
+    CurrentAssignment,
     MemberState,
+    MemberSubscription,
     PartitionEpochs,
-    Standing,
-    Subscription,
-    held_by,
+    owned_partitions,
 )
-from moldau.core.coordinators.group.consumer.records import GroupEpoch, Kind, TargetEpoch
+from moldau.core.coordinators.group.consumer.records import ConsumerGroupRecordType, GroupEpoch, TargetEpoch
 from moldau.core.coordinators.group.consumer.targets import topics_hash
-from moldau.core.coordinators.group.member import Member
-from moldau.core.coordinators.group.states import GroupState
+from moldau.core.coordinators.group.member import ClassicGroupMember
+from moldau.core.coordinators.group.states import ClassicGroupState
 from moldau.core.coordinators.group.subscription import CONSUMER
-from moldau.core.coordinators.shard import Decision, StoredRecord
-from moldau.core.metadata.image import ClusterImage
+from moldau.core.coordinators.shard import CoordinatorRecord, CoordinatorResult
+from moldau.core.metadata.image import MetadataImage
 from moldau.core.protocol.messages.consumer_protocol import ConsumerProtocolAssignment, ConsumerProtocolSubscription
 from moldau.core.protocol.stored.groups import GroupMetadataValue, MemberMetadata
 
@@ -42,12 +42,12 @@ DOWNGRADING = frozenset({"downgrade", "bidirectional"})
 _WITHOUT_STATE_OF_THEIR_OWN = frozenset({"sticky", "cooperative-sticky"})
 
 
-def upgraded(classic: ClassicGroup, config: GroupConfig, image: ClusterImage) -> Draft | Refusal:
+def upgraded(classic: ClassicGroup, config: GroupConfig, image: MetadataImage) -> ConsumerGroupDraft | Refusal:
     """Convert a non-empty classic group; its generation becomes the group epoch."""
     problem = _why_not_upgraded(classic, config)
     if problem is not None:
         return _refused(classic, problem)
-    group = Draft(ConsumerGroup(classic.group_id))
+    group = ConsumerGroupDraft(ConsumerGroup(classic.group_id))
     generation = max(classic.generation, 1)
     targets: dict[str, Partitions] = {}
     owned: dict[str, Partitions] = {}
@@ -57,7 +57,7 @@ def upgraded(classic: ClassicGroup, config: GroupConfig, image: ClusterImage) ->
                 ConsumerProtocolSubscription, member.metadata(classic.protocol) or member.protocols[0][1]
             )
             owned[member.member_id] = embedded.owned_of(metadata, image)
-            group.put(Kind.MEMBER, _subscription(member, metadata), member.member_id)
+            group.put(ConsumerGroupRecordType.MEMBER, _subscription(member, metadata), member.member_id)
             targets[member.member_id] = _assigned(member, classic.protocol, image)
     except CorruptData:
         return _refused(classic, "the embedded consumer protocol is malformed")
@@ -68,14 +68,20 @@ def upgraded(classic: ClassicGroup, config: GroupConfig, image: ClusterImage) ->
             "assignor before re-attempting the upgrade",
         )
     # During a rebalance members may have no assignment yet: a hash of 0 forces a new target assignment.
-    is_stable = classic.state is GroupState.STABLE
-    group.put(Kind.GROUP, GroupEpoch(generation, topics_hash(group.topics(), image) if is_stable else 0))
+    is_stable = classic.state is ClassicGroupState.STABLE
+    group.put(
+        ConsumerGroupRecordType.GROUP, GroupEpoch(generation, topics_hash(group.topics(), image) if is_stable else 0)
+    )
     for member_id, partitions in targets.items():
-        group.put(Kind.TARGET_OF_MEMBER, partitions, member_id)
-    group.put(Kind.TARGET, TargetEpoch(generation))
+        group.put(ConsumerGroupRecordType.TARGET_OF_MEMBER, partitions, member_id)
+    group.put(ConsumerGroupRecordType.TARGET, TargetEpoch(generation))
     for member_id, partitions in targets.items():
         assigned = _free_for_member(group, member_id, partitions, generation)
-        group.put(Kind.ASSIGNMENT, Standing(epoch=generation, previous_epoch=generation, assigned=assigned), member_id)
+        group.put(
+            ConsumerGroupRecordType.ASSIGNMENT,
+            CurrentAssignment(epoch=generation, previous_epoch=generation, assigned=assigned),
+            member_id,
+        )
     for member_id, partitions in owned.items():
         # A cooperative member keeps consuming the partitions that it joined with until it learns its generation.
         current = group.current_assignment(member_id)
@@ -83,7 +89,7 @@ def upgraded(classic: ClassicGroup, config: GroupConfig, image: ClusterImage) ->
         revoking = _free_for_member(group, member_id, others, generation)
         if revoking:
             state = MemberState.UNREVOKED_PARTITIONS
-            group.put(Kind.ASSIGNMENT, replace(current, state=state, revoking=revoking), member_id)
+            group.put(ConsumerGroupRecordType.ASSIGNMENT, replace(current, state=state, revoking=revoking), member_id)
     return group
 
 
@@ -107,11 +113,11 @@ def _refused(classic: ClassicGroup, why: str) -> Refusal:
     return Refusal(ErrorCode.GROUP_ID_NOT_FOUND, message)
 
 
-def dismiss(classic: ClassicGroup, out: Decision) -> None:
+def dismiss(classic: ClassicGroup, out: CoordinatorResult) -> None:
     """Tell the waiting members of an upgraded group to rejoin."""
     again = ErrorCode.REBALANCE_IN_PROGRESS
     for member in classic.members:
-        classic.members.complete_join(member, JoinAnswer(error=again, member_id=member.member_id), out)
+        classic.members.complete_join(member, JoinResult(error=again, member_id=member.member_id), out)
         classic.members.complete_sync(member, again, out)
 
 
@@ -119,19 +125,19 @@ class _CustomAssignorData(Exception):
     """An assignment has user data, which an upgrade would lose."""
 
 
-def _subscription(member: Member, wanted: ConsumerProtocolSubscription) -> Subscription:
-    return Subscription(
+def _subscription(member: ClassicGroupMember, wanted: ConsumerProtocolSubscription) -> MemberSubscription:
+    return MemberSubscription(
         instance_id=member.instance_id,
         rack_id=wanted.rack_id,
         client_id=member.client_id,
         client_host=member.client_host,
         rebalance_timeout_ms=member.rebalance_timeout_ms,
         topics=frozenset(wanted.topics),
-        classic=ClassicMember(member.session_timeout_ms, member.protocols),
+        classic=ClassicMemberInfo(member.session_timeout_ms, member.protocols),
     )
 
 
-def _assigned(member: Member, protocol: str | None, image: ClusterImage) -> Partitions:
+def _assigned(member: ClassicGroupMember, protocol: str | None, image: MetadataImage) -> Partitions:
     if not member.assignment:
         return NO_PARTITIONS
     assignment = embedded.read(ConsumerProtocolAssignment, member.assignment)
@@ -150,7 +156,7 @@ def may_downgrade(group: ConsumerGroup, config: GroupConfig) -> bool:
     )
 
 
-def downgraded(group: ConsumerGroup, image: ClusterImage, wall_ms: int) -> list[StoredRecord]:
+def downgraded(group: ConsumerGroup, image: MetadataImage, wall_ms: int) -> list[CoordinatorRecord]:
     """The records that replace a KIP-848 group by a classic one. It has no leader, so it has to rebalance."""
     offers = Counter(name for each in group.subscriptions.values() for name in _offered(each))
     common = [name for name, count in offers.items() if count == len(group.subscriptions)]
@@ -161,7 +167,7 @@ def downgraded(group: ConsumerGroup, image: ClusterImage, wall_ms: int) -> list[
         assert classic is not None
         metadata = _offered(subscription).get(protocol or "", classic.protocols[0][1])
         # The owned partitions, not the target: it consumes them until it rejoins, and an upgrade may come first.
-        held = held_by(group.current_assignment(member_id))
+        held = owned_partitions(group.current_assignment(member_id))
         members.append(
             MemberMetadata(
                 member_id=member_id,
@@ -180,19 +186,19 @@ def downgraded(group: ConsumerGroup, image: ClusterImage, wall_ms: int) -> list[
     return [*tombstones(group), records.group_metadata(group.group_id, value)]
 
 
-def _offered(subscription: Subscription) -> dict[str, bytes]:
+def _offered(subscription: MemberSubscription) -> dict[str, bytes]:
     return dict(subscription.classic.protocols) if subscription.classic is not None else {}
 
 
-def tombstones(group: ConsumerGroup) -> list[StoredRecord]:
+def tombstones(group: ConsumerGroup) -> list[CoordinatorRecord]:
     """The tombstones of a group and its members; the group's own comes last."""
-    draft = Draft(group)
+    draft = ConsumerGroupDraft(group)
     for member_id in group.subscriptions:
         draft.remove_member(member_id)
     for pattern in group.regexes:
-        draft.put(Kind.REGEX, None, pattern)
+        draft.put(ConsumerGroupRecordType.REGEX, None, pattern)
     if group.has_topics_record:
-        draft.put(Kind.TOPICS, None)
-    draft.put(Kind.TARGET, None)
-    draft.put(Kind.GROUP, None)
+        draft.put(ConsumerGroupRecordType.TOPICS, None)
+    draft.put(ConsumerGroupRecordType.TARGET, None)
+    draft.put(ConsumerGroupRecordType.GROUP, None)
     return draft.records

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.coordinators.group.asks import NO_MEMBER, Commit
+from moldau.core.coordinators.group.asks import NO_MEMBER, OffsetCommitParams
 from moldau.core.coordinators.group.consumer.group import ConsumerGroup
 
 
-def why_not_committed(group: ConsumerGroup, request: Commit) -> ErrorCode:
+def validate_offset_commit(group: ConsumerGroup, request: OffsetCommitParams) -> ErrorCode:
     """NONE for a member's current epoch, an older epoch in which it owned the partitions, or an empty group.
 
     A transactional commit that names no member is allowed too.
@@ -33,7 +33,7 @@ def why_not_committed(group: ConsumerGroup, request: Commit) -> ErrorCode:
     return ErrorCode.ILLEGAL_GENERATION if request.transactional else ErrorCode.STALE_MEMBER_EPOCH
 
 
-def _held_since(group: ConsumerGroup, request: Commit) -> bool:
+def _held_since(group: ConsumerGroup, request: OffsetCommitParams) -> bool:
     """Whether the member already had all partitions in the epoch that it commits in (KIP-1251)."""
     current = group.current_assignment(request.member_id)
     for offset in request.offsets:
@@ -45,7 +45,7 @@ def _held_since(group: ConsumerGroup, request: Commit) -> bool:
     return True
 
 
-def why_not_read(group: ConsumerGroup, member_id: str | None, epoch: int) -> ErrorCode:
+def validate_offset_fetch(group: ConsumerGroup, member_id: str | None, epoch: int) -> ErrorCode:
     """NONE for a member at its current epoch, and for a request that names no member."""
     if epoch < 0 and not member_id:
         return ErrorCode.NONE

@@ -14,7 +14,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from moldau.core.coordinators.group.assignors import Partitions
-from moldau.core.coordinators.group.consumer.member import MemberState, PartitionEpochs, Standing, overlaps
+from moldau.core.coordinators.group.consumer.member import CurrentAssignment, MemberState, PartitionEpochs, overlaps
 
 _STABLE = MemberState.STABLE
 _UNREVOKED = MemberState.UNREVOKED_PARTITIONS
@@ -23,7 +23,7 @@ _UNRELEASED = MemberState.UNRELEASED_PARTITIONS
 _NOTHING: frozenset[int] = frozenset()
 
 
-class Goal(NamedTuple):
+class MemberTarget(NamedTuple):
     """A member's target assignment. Partitions of topics outside `readable` (unsubscribed) are not assigned."""
 
     epoch: int
@@ -31,14 +31,19 @@ class Goal(NamedTuple):
     readable: Container[bytes]
 
 
-def is_there(current: Standing, epoch: int) -> bool:
+def is_reconciled(current: CurrentAssignment, epoch: int) -> bool:
     """Whether a member has reached the target of `epoch`."""
     return current.state is _STABLE and current.epoch == epoch
 
 
-def step(
-    current: Standing, goal: Goal, owned: Partitions | None, is_free: Callable[[bytes, int], bool], *, changed: bool
-) -> Standing:
+def reconcile(
+    current: CurrentAssignment,
+    goal: MemberTarget,
+    owned: Partitions | None,
+    is_free: Callable[[bytes, int], bool],
+    *,
+    changed: bool,
+) -> CurrentAssignment:
     """The member's current assignment after this heartbeat.
 
     `owned` is what it reports (None: not reported), `is_free` tells whether no other member owns a partition, and
@@ -52,16 +57,20 @@ def step(
             return _without_unsubscribed(current, goal, owned) if changed else current
         # If it revoked only because it unsubscribed, there may be no newer target epoch.
         epoch = min(epoch + 1, goal.epoch)
-    return _next_towards_goal(current, goal, owned, is_free, epoch)
+    return _next_assignment(current, goal, owned, is_free, epoch)
 
 
 def _still_owns(revoking: PartitionEpochs, owned: Partitions | None) -> bool:
     return owned is None or overlaps(revoking, owned)
 
 
-def _next_towards_goal(
-    current: Standing, goal: Goal, owned: Partitions | None, is_free: Callable[[bytes, int], bool], epoch: int
-) -> Standing:
+def _next_assignment(
+    current: CurrentAssignment,
+    goal: MemberTarget,
+    owned: Partitions | None,
+    is_free: Callable[[bytes, int], bool],
+    epoch: int,
+) -> CurrentAssignment:
     kept: dict[bytes, dict[int, int]] = {}
     revoking: dict[bytes, dict[int, int]] = {}
     for topic_id, epochs in current.assigned.items():
@@ -82,7 +91,9 @@ def _next_towards_goal(
     return _moved(current, goal.epoch, state, kept, {})
 
 
-def _without_unsubscribed(current: Standing, goal: Goal, owned: Partitions | None) -> Standing:
+def _without_unsubscribed(
+    current: CurrentAssignment, goal: MemberTarget, owned: Partitions | None
+) -> CurrentAssignment:
     """Revoke the partitions of unsubscribed topics without waiting for a new target assignment."""
     unsubscribed = {topic_id: epochs for topic_id, epochs in current.assigned.items() if topic_id not in goal.readable}
     if not unsubscribed:
@@ -97,8 +108,10 @@ def _without_unsubscribed(current: Standing, goal: Goal, owned: Partitions | Non
 
 
 def _moved(
-    current: Standing, epoch: int, state: MemberState, assigned: PartitionEpochs, revoking: PartitionEpochs
-) -> Standing:
+    current: CurrentAssignment, epoch: int, state: MemberState, assigned: PartitionEpochs, revoking: PartitionEpochs
+) -> CurrentAssignment:
     # If the response with a new epoch is lost, the member sends the previous epoch. That is accepted until the next
     # step, even one within the same epoch.
-    return Standing(epoch=epoch, previous_epoch=current.epoch, state=state, assigned=assigned, revoking=revoking)
+    return CurrentAssignment(
+        epoch=epoch, previous_epoch=current.epoch, state=state, assigned=assigned, revoking=revoking
+    )

@@ -14,13 +14,13 @@ from moldau.core.base.errors import CorruptData
 from moldau.core.coordinators.group.assignors import Partitions
 from moldau.core.coordinators.group.consumer.member import (
     NO_EPOCH,
-    ClassicMember,
+    ClassicMemberInfo,
+    CurrentAssignment,
     MemberState,
+    MemberSubscription,
     PartitionEpochs,
-    Standing,
-    Subscription,
 )
-from moldau.core.coordinators.shard import StoredRecord
+from moldau.core.coordinators.shard import CoordinatorRecord
 from moldau.core.protocol import codec
 from moldau.core.protocol.stored import consumer_groups as stored
 
@@ -28,7 +28,7 @@ _INT16 = struct.Struct(">h")
 _VERSION = _INT16.pack(0)
 
 
-class Kind(IntEnum):
+class ConsumerGroupRecordType(IntEnum):
     """Kafka's record type numbers."""
 
     GROUP = 3
@@ -62,58 +62,62 @@ class ResolvedRegex(NamedTuple):
     resolved_ms: int = 0
 
 
-class Change(NamedTuple):
+class ConsumerGroupChange(NamedTuple):
     """One record."""
 
     group_id: str
-    kind: Kind
+    kind: ConsumerGroupRecordType
     name: str
     value: Any
 
 
-_KEYS: Mapping[Kind, type[Any]] = {
-    Kind.GROUP: stored.ConsumerGroupMetadataKey,
-    Kind.TOPICS: stored.ConsumerGroupPartitionMetadataKey,
-    Kind.MEMBER: stored.ConsumerGroupMemberMetadataKey,
-    Kind.TARGET: stored.ConsumerGroupTargetAssignmentMetadataKey,
-    Kind.TARGET_OF_MEMBER: stored.ConsumerGroupTargetAssignmentMemberKey,
-    Kind.ASSIGNMENT: stored.ConsumerGroupCurrentMemberAssignmentKey,
-    Kind.REGEX: stored.ConsumerGroupRegularExpressionKey,
+_KEYS: Mapping[ConsumerGroupRecordType, type[Any]] = {
+    ConsumerGroupRecordType.GROUP: stored.ConsumerGroupMetadataKey,
+    ConsumerGroupRecordType.TOPICS: stored.ConsumerGroupPartitionMetadataKey,
+    ConsumerGroupRecordType.MEMBER: stored.ConsumerGroupMemberMetadataKey,
+    ConsumerGroupRecordType.TARGET: stored.ConsumerGroupTargetAssignmentMetadataKey,
+    ConsumerGroupRecordType.TARGET_OF_MEMBER: stored.ConsumerGroupTargetAssignmentMemberKey,
+    ConsumerGroupRecordType.ASSIGNMENT: stored.ConsumerGroupCurrentMemberAssignmentKey,
+    ConsumerGroupRecordType.REGEX: stored.ConsumerGroupRegularExpressionKey,
 }
-_OF_GROUPS = frozenset({Kind.GROUP, Kind.TOPICS, Kind.TARGET})  # their keys hold only the group id
+_OF_GROUPS = frozenset(
+    {ConsumerGroupRecordType.GROUP, ConsumerGroupRecordType.TOPICS, ConsumerGroupRecordType.TARGET}
+)  # their keys hold only the group id
 _TYPES = frozenset(_KEYS)
 
 
-def encode(change: Change) -> StoredRecord:
+def encode(change: ConsumerGroupChange) -> CoordinatorRecord:
     """The record of a change."""
     kind = change.kind
     cls = _KEYS[kind]
     message = cls(change.group_id) if kind in _OF_GROUPS else cls(change.group_id, change.name)
     key = _INT16.pack(kind) + codec.encoder(cls, 0)(message)
     if change.value is None:
-        return StoredRecord(key, None)
+        return CoordinatorRecord(key, None)
     value = _WRITERS[kind](change.value)
-    return StoredRecord(key, _VERSION + codec.encoder(type(value), 0)(value))
+    return CoordinatorRecord(key, _VERSION + codec.encoder(type(value), 0)(value))
 
 
-def parse(record: StoredRecord) -> Change | None:
+def parse(record: CoordinatorRecord) -> ConsumerGroupChange | None:
     """Decode a record; None for the record types of other group types. Raises CorruptData."""
     number = _INT16.unpack_from(record.key)[0] if len(record.key) >= _INT16.size else 0
     if number not in _TYPES:
         return None
-    kind = Kind(number)
+    kind = ConsumerGroupRecordType(number)
     key, _ = codec.decoder(_KEYS[kind], 0)(record.key, 2, len(record.key))
-    name = "" if kind in _OF_GROUPS else key.regular_expression if kind is Kind.REGEX else key.member_id
+    name = (
+        "" if kind in _OF_GROUPS else key.regular_expression if kind is ConsumerGroupRecordType.REGEX else key.member_id
+    )
     if record.value is None:
-        return Change(key.group_id, kind, name, None)
+        return ConsumerGroupChange(key.group_id, kind, name, None)
     if record.value[:2] != _VERSION:
         raise CorruptData(f"a record of type {number} has an unknown version: {record.value[:2].hex()}")
     cls, read = _READERS[kind]
     value, _ = codec.decoder(cls, 0)(record.value, 2, len(record.value))
-    return Change(key.group_id, kind, name, read(value))
+    return ConsumerGroupChange(key.group_id, kind, name, read(value))
 
 
-def _write_subscription(value: Subscription) -> stored.ConsumerGroupMemberMetadataValue:
+def _write_subscription(value: MemberSubscription) -> stored.ConsumerGroupMemberMetadataValue:
     classic = None
     if value.classic is not None:
         protocols = [stored.ClassicProtocol(name, metadata) for name, metadata in value.classic.protocols]
@@ -131,13 +135,13 @@ def _write_subscription(value: Subscription) -> stored.ConsumerGroupMemberMetada
     )
 
 
-def _read_subscription(value: stored.ConsumerGroupMemberMetadataValue) -> Subscription:
+def _read_subscription(value: stored.ConsumerGroupMemberMetadataValue) -> MemberSubscription:
     classic = None
     if value.classic_member_metadata is not None:
         offered = value.classic_member_metadata.supported_protocols
         protocols = tuple((protocol.name, protocol.metadata) for protocol in offered)
-        classic = ClassicMember(value.classic_member_metadata.session_timeout_ms, protocols)
-    return Subscription(
+        classic = ClassicMemberInfo(value.classic_member_metadata.session_timeout_ms, protocols)
+    return MemberSubscription(
         instance_id=value.instance_id,
         rack_id=value.rack_id,
         client_id=value.client_id,
@@ -160,7 +164,7 @@ def _read_target(value: stored.ConsumerGroupTargetAssignmentMemberValue) -> Part
     return {topic.topic_id: frozenset(topic.partitions) for topic in value.topic_partitions if topic.partitions}
 
 
-def _write_standing(value: Standing) -> stored.ConsumerGroupCurrentMemberAssignmentValue:
+def _write_assignment(value: CurrentAssignment) -> stored.ConsumerGroupCurrentMemberAssignmentValue:
     return stored.ConsumerGroupCurrentMemberAssignmentValue(
         member_epoch=value.epoch,
         previous_member_epoch=value.previous_epoch,
@@ -179,9 +183,9 @@ def _write_epochs(epochs: PartitionEpochs) -> list[stored.TopicPartitions]:
     return written
 
 
-def _read_standing(value: stored.ConsumerGroupCurrentMemberAssignmentValue) -> Standing:
+def _read_assignment(value: stored.ConsumerGroupCurrentMemberAssignmentValue) -> CurrentAssignment:
     state = MemberState(value.state) if value.state in _STATES else MemberState.UNKNOWN
-    return Standing(
+    return CurrentAssignment(
         epoch=value.member_epoch,
         previous_epoch=value.previous_member_epoch,
         state=state,
@@ -204,27 +208,32 @@ def _read_epochs(topics: list[stored.TopicPartitions], member_epoch: int) -> Par
 
 _STATES = frozenset(MemberState)
 
-_WRITERS: Mapping[Kind, Callable[[Any], Any]] = {
-    Kind.GROUP: lambda value: stored.ConsumerGroupMetadataValue(value.epoch, value.topics_hash),
-    Kind.MEMBER: _write_subscription,
-    Kind.TARGET: lambda value: stored.ConsumerGroupTargetAssignmentMetadataValue(value.epoch, value.made_ms),
-    Kind.TARGET_OF_MEMBER: _write_target,
-    Kind.ASSIGNMENT: _write_standing,
-    Kind.REGEX: lambda value: stored.ConsumerGroupRegularExpressionValue(
+_WRITERS: Mapping[ConsumerGroupRecordType, Callable[[Any], Any]] = {
+    ConsumerGroupRecordType.GROUP: lambda value: stored.ConsumerGroupMetadataValue(value.epoch, value.topics_hash),
+    ConsumerGroupRecordType.MEMBER: _write_subscription,
+    ConsumerGroupRecordType.TARGET: lambda value: stored.ConsumerGroupTargetAssignmentMetadataValue(
+        value.epoch, value.made_ms
+    ),
+    ConsumerGroupRecordType.TARGET_OF_MEMBER: _write_target,
+    ConsumerGroupRecordType.ASSIGNMENT: _write_assignment,
+    ConsumerGroupRecordType.REGEX: lambda value: stored.ConsumerGroupRegularExpressionValue(
         sorted(value.topics), value.version, value.resolved_ms
     ),
 }
-_READERS: Mapping[Kind, tuple[type[Any], Callable[[Any], Any]]] = {
-    Kind.GROUP: (stored.ConsumerGroupMetadataValue, lambda value: GroupEpoch(value.epoch, value.metadata_hash)),
-    Kind.TOPICS: (stored.ConsumerGroupPartitionMetadataValue, lambda value: value),
-    Kind.MEMBER: (stored.ConsumerGroupMemberMetadataValue, _read_subscription),
-    Kind.TARGET: (
+_READERS: Mapping[ConsumerGroupRecordType, tuple[type[Any], Callable[[Any], Any]]] = {
+    ConsumerGroupRecordType.GROUP: (
+        stored.ConsumerGroupMetadataValue,
+        lambda value: GroupEpoch(value.epoch, value.metadata_hash),
+    ),
+    ConsumerGroupRecordType.TOPICS: (stored.ConsumerGroupPartitionMetadataValue, lambda value: value),
+    ConsumerGroupRecordType.MEMBER: (stored.ConsumerGroupMemberMetadataValue, _read_subscription),
+    ConsumerGroupRecordType.TARGET: (
         stored.ConsumerGroupTargetAssignmentMetadataValue,
         lambda value: TargetEpoch(value.assignment_epoch, value.assignment_timestamp),
     ),
-    Kind.TARGET_OF_MEMBER: (stored.ConsumerGroupTargetAssignmentMemberValue, _read_target),
-    Kind.ASSIGNMENT: (stored.ConsumerGroupCurrentMemberAssignmentValue, _read_standing),
-    Kind.REGEX: (
+    ConsumerGroupRecordType.TARGET_OF_MEMBER: (stored.ConsumerGroupTargetAssignmentMemberValue, _read_target),
+    ConsumerGroupRecordType.ASSIGNMENT: (stored.ConsumerGroupCurrentMemberAssignmentValue, _read_assignment),
+    ConsumerGroupRecordType.REGEX: (
         stored.ConsumerGroupRegularExpressionValue,
         lambda value: ResolvedRegex(frozenset(value.topics), value.version, value.timestamp),
     ),

@@ -6,19 +6,19 @@ import hashlib
 from collections import Counter
 from collections.abc import Iterable, Sequence
 
-from moldau.core.coordinators.group.assignors import Assignor, Partitions, Subscriber
-from moldau.core.coordinators.group.consumer.group import NO_PARTITIONS, ConsumerGroup, Draft
-from moldau.core.coordinators.group.consumer.records import Kind, TargetEpoch
-from moldau.core.metadata.image import ClusterImage
+from moldau.core.coordinators.group.assignors import AssignorMember, PartitionAssignor, Partitions
+from moldau.core.coordinators.group.consumer.group import NO_PARTITIONS, ConsumerGroup, ConsumerGroupDraft
+from moldau.core.coordinators.group.consumer.records import ConsumerGroupRecordType, TargetEpoch
+from moldau.core.metadata.image import MetadataImage
 
 
-def topic_ids(names: Iterable[str], image: ClusterImage) -> frozenset[bytes]:
+def topic_ids(names: Iterable[str], image: MetadataImage) -> frozenset[bytes]:
     """The ids of those topics that exist."""
     topics = image.topics_by_name
     return frozenset(topics[name].id for name in names if name in topics)
 
 
-def topics_hash(names: Iterable[str], image: ClusterImage) -> int:
+def topics_hash(names: Iterable[str], image: MetadataImage) -> int:
     """64 signed bits that change with the topics' ids and numbers of partitions; 0 where none of them exists.
 
     Kafka uses a different hash, so a group migrated from Kafka is reassigned once.
@@ -32,17 +32,17 @@ def topics_hash(names: Iterable[str], image: ClusterImage) -> int:
     return int.from_bytes(digest.digest(), "big", signed=True)
 
 
-def preferred_assignor(group: ConsumerGroup, assignors: Sequence[Assignor]) -> Assignor:
+def preferred_assignor(group: ConsumerGroup, assignors: Sequence[PartitionAssignor]) -> PartitionAssignor:
     """The assignor that most members request, or the first configured one if none does."""
     votes = Counter(each.assignor for each in group.subscriptions.values() if each.assignor is not None)
     return max(assignors, key=lambda assignor: votes[assignor.name])
 
 
-def assign(draft: Draft, image: ClusterImage, assignor: Assignor, wall_ms: int) -> None:
+def assign(draft: ConsumerGroupDraft, image: MetadataImage, assignor: PartitionAssignor, wall_ms: int) -> None:
     """Compute the target assignment of the current epoch. Members whose target is unchanged get no record."""
     readable = {each: topic_ids(each, image) for each in {draft.topics_of(s) for s in draft.subscriptions.values()}}
     members = {
-        member_id: Subscriber(
+        member_id: AssignorMember(
             topics=readable[draft.topics_of(subscription)],
             owned=draft.target.get(member_id, NO_PARTITIONS),
             instance_id=subscription.instance_id,
@@ -55,5 +55,5 @@ def assign(draft: Draft, image: ClusterImage, assignor: Assignor, wall_ms: int) 
     for member_id in members:
         partitions = target.get(member_id, NO_PARTITIONS)
         if draft.target.get(member_id) != partitions:
-            draft.put(Kind.TARGET_OF_MEMBER, partitions, member_id)
-    draft.put(Kind.TARGET, TargetEpoch(draft.epoch, wall_ms))
+            draft.put(ConsumerGroupRecordType.TARGET_OF_MEMBER, partitions, member_id)
+    draft.put(ConsumerGroupRecordType.TARGET, TargetEpoch(draft.epoch, wall_ms))

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from moldau.core.coordinators.group.consumer.asks import DescribedConsumer, DescribedConsumerGroup
+from moldau.core.coordinators.group.consumer.asks import ConsumerGroupDescription, ConsumerMemberDescription
 from moldau.core.coordinators.group.consumer.group import NO_PARTITIONS, ConsumerGroup
-from moldau.core.coordinators.group.consumer.member import held_by
+from moldau.core.coordinators.group.consumer.member import owned_partitions
 
 
-def described(group: ConsumerGroup, assignor: str) -> DescribedConsumerGroup:
+def describe_consumer_group(group: ConsumerGroup, assignor: str) -> ConsumerGroupDescription:
     members = []
     for member_id, subscription in group.subscriptions.items():
         current = group.current_assignment(member_id)
         members.append(
-            DescribedConsumer(
+            ConsumerMemberDescription(
                 member_id=member_id,
                 instance_id=subscription.instance_id,
                 rack_id=subscription.rack_id,
@@ -21,11 +21,11 @@ def described(group: ConsumerGroup, assignor: str) -> DescribedConsumerGroup:
                 client_host=subscription.client_host,
                 topics=sorted(subscription.topics),
                 regex=subscription.regex,
-                assigned=held_by(current),
+                assigned=owned_partitions(current),
                 target=group.target.get(member_id, NO_PARTITIONS),
                 is_classic=subscription.classic is not None,
             )
         )
-    return DescribedConsumerGroup(
+    return ConsumerGroupDescription(
         group.group_id, group.state, group.epoch, group.target_epoch.epoch, assignor, tuple(members)
     )

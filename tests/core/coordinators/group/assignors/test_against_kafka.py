@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from moldau.core.coordinators.group.assignors import Partitions, Subscriber
+from moldau.core.coordinators.group.assignors import AssignorMember, Partitions
 from moldau.core.coordinators.group.assignors.ranges import RangeAssignor
 from moldau.core.coordinators.group.assignors.uniform import UniformAssignor
 from tests.support import tools
@@ -20,7 +20,7 @@ CASES = 1500
 TOPICS = [number.to_bytes(16, "big") for number in range(1, 9)]
 ASSIGNORS = {each.name: each for each in (UniformAssignor(), RangeAssignor())}
 
-Case = tuple[str, dict[str, Subscriber], dict[bytes, int]]
+Case = tuple[str, dict[str, AssignorMember], dict[bytes, int]]
 
 
 def group(seed: random.Random) -> Case:
@@ -28,14 +28,14 @@ def group(seed: random.Random) -> Case:
     topics = {topic: seed.randint(1, 20) for topic in seed.sample(TOPICS, seed.randint(1, len(TOPICS)))}
     alike = seed.random() < 0.5
 
-    def member(number: int) -> Subscriber:
+    def member(number: int) -> AssignorMember:
         some = topics if alike else seed.sample(sorted(topics), seed.randint(1, len(topics)))
-        return Subscriber(topics=frozenset(some), instance_id=f"i{number}" if seed.random() < 0.2 else None)
+        return AssignorMember(topics=frozenset(some), instance_id=f"i{number}" if seed.random() < 0.2 else None)
 
     members = {f"{seed.getrandbits(40):x}": member(number) for number in range(seed.randint(1, 12))}
     before = ASSIGNORS["uniform"].assign(members, topics) if seed.random() < 0.8 else {}
     staying = {
-        name: Subscriber(topics=each.topics, owned=before.get(name, {}), instance_id=each.instance_id)
+        name: AssignorMember(topics=each.topics, owned=before.get(name, {}), instance_id=each.instance_id)
         for name, each in members.items()
         if seed.random() < 0.8
     }
@@ -75,7 +75,7 @@ def unevenness(assigned: dict[str, Partitions]) -> int:
     return sum(size * size for size in sizes(assigned))
 
 
-def moved(members: dict[str, Subscriber], assigned: dict[str, Partitions]) -> int:
+def moved(members: dict[str, AssignorMember], assigned: dict[str, Partitions]) -> int:
     """How many partitions members lose."""
     return sum(
         len(partitions - assigned[name].get(topic, frozenset()))

@@ -5,14 +5,14 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from moldau.core.coordinators.group.assignors import Subscriber
+from moldau.core.coordinators.group.assignors import AssignorMember
 from moldau.core.coordinators.group.assignors.ranges import RangeAssignor
 
 TOPICS = [bytes([number]) * 16 for number in range(1, 5)]
 members = st.dictionaries(
     st.text("abcdef", min_size=1, max_size=3),
     st.builds(
-        Subscriber, topics=st.frozensets(st.sampled_from(TOPICS)), instance_id=st.none() | st.sampled_from("xyz")
+        AssignorMember, topics=st.frozensets(st.sampled_from(TOPICS)), instance_id=st.none() | st.sampled_from("xyz")
     ),
     max_size=8,
 )
@@ -21,7 +21,7 @@ topics = st.dictionaries(st.sampled_from(TOPICS), st.integers(1, 12))
 
 @given(members, topics)
 def test_every_partition_that_is_read_has_one_reader(
-    subscribers: dict[str, Subscriber], counts: dict[bytes, int]
+    subscribers: dict[str, AssignorMember], counts: dict[bytes, int]
 ) -> None:
     assigned = RangeAssignor().assign(subscribers, counts)
     assert assigned.keys() == subscribers.keys()
@@ -35,7 +35,7 @@ def test_every_partition_that_is_read_has_one_reader(
 
 def test_the_first_members_take_what_is_left() -> None:
     topic = TOPICS[0]
-    subscribers = {name: Subscriber(topics=frozenset({topic})) for name in ("b", "a", "c")}
+    subscribers = {name: AssignorMember(topics=frozenset({topic})) for name in ("b", "a", "c")}
     assigned = RangeAssignor().assign(subscribers, {topic: 5})
     assert assigned == {"a": {topic: {0, 1}}, "b": {topic: {2, 3}}, "c": {topic: {4}}}
 
@@ -43,8 +43,8 @@ def test_the_first_members_take_what_is_left() -> None:
 def test_a_static_member_keeps_its_range_under_a_new_id() -> None:
     topic = TOPICS[0]
     before = {
-        "m1": Subscriber(topics=frozenset({topic}), instance_id="one"),
-        "m2": Subscriber(topics=frozenset({topic})),
+        "m1": AssignorMember(topics=frozenset({topic}), instance_id="one"),
+        "m2": AssignorMember(topics=frozenset({topic})),
     }
     after = {"m2": before["m2"], "z9": before["m1"]}
     assigned = RangeAssignor().assign

@@ -7,7 +7,7 @@ from dataclasses import replace
 from hypothesis import given
 from hypothesis import strategies as st
 
-from moldau.core.coordinators.group.assignors import Partitions, Subscriber
+from moldau.core.coordinators.group.assignors import AssignorMember, Partitions
 from moldau.core.coordinators.group.assignors.uniform import UniformAssignor
 
 TOPICS = [bytes([number]) * 16 for number in range(1, 6)]
@@ -19,9 +19,11 @@ mixed = st.dictionaries(ids, subscriptions, max_size=8)
 assign = UniformAssignor().assign
 
 
-def joined(topics_of: dict[str, frozenset[bytes]], last: dict[str, Partitions] | None = None) -> dict[str, Subscriber]:
+def joined(
+    topics_of: dict[str, frozenset[bytes]], last: dict[str, Partitions] | None = None
+) -> dict[str, AssignorMember]:
     owned = last or {}
-    return {name: Subscriber(topics=topics, owned=owned.get(name, {})) for name, topics in topics_of.items()}
+    return {name: AssignorMember(topics=topics, owned=owned.get(name, {})) for name, topics in topics_of.items()}
 
 
 def places(assigned: dict[str, Partitions]) -> dict[tuple[bytes, int], str]:
@@ -35,7 +37,7 @@ def sizes(assigned: dict[str, Partitions]) -> dict[str, int]:
     return {name: sum(map(len, each.values())) for name, each in assigned.items()}
 
 
-def check(subscribers: dict[str, Subscriber], topics: dict[bytes, int], assigned: dict[str, Partitions]) -> None:
+def check(subscribers: dict[str, AssignorMember], topics: dict[bytes, int], assigned: dict[str, Partitions]) -> None:
     assert assigned.keys() == subscribers.keys()
     read = {topic for each in subscribers.values() for topic in each.topics} & topics.keys()
     assert places(assigned).keys() == {(topic, p) for topic in read for p in range(topics[topic])}
@@ -87,13 +89,16 @@ def test_where_all_read_the_same_nothing_moves_that_need_not(
 
 def test_a_partition_that_two_claim_goes_to_one() -> None:
     topic = TOPICS[0]
-    both = Subscriber(topics=frozenset({topic}), owned={topic: frozenset({0, 1, 7})})
+    both = AssignorMember(topics=frozenset({topic}), owned={topic: frozenset({0, 1, 7})})
     assert places(assign({"a": both, "b": replace(both)}, {topic: 2})).keys() == {(topic, 0), (topic, 1)}
 
 
 def test_an_unchanged_member_gets_the_same_object_back() -> None:
     topic = TOPICS[0]
     owned = {topic: frozenset({1, 2})}
-    members = {"a": Subscriber(topics=frozenset({topic}), owned=owned), "b": Subscriber(topics=frozenset({topic}))}
+    members = {
+        "a": AssignorMember(topics=frozenset({topic}), owned=owned),
+        "b": AssignorMember(topics=frozenset({topic})),
+    }
     assert assign(members, {topic: 4})["a"] is owned
     assert assign({}, {topic: 4}) == {}

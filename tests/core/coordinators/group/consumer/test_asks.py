@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from moldau.core.coordinators.group.consumer.asks import ConsumerHeartbeat
+from moldau.core.coordinators.group.consumer.asks import ConsumerHeartbeatParams
 
 
 def test_a_full_heartbeat_has_subscription_timeout_and_partitions() -> None:
     def is_full(**how: object) -> bool:
         said = {"topics": frozenset[str](), "rebalance_timeout_ms": 5, "owned": {}, **how}
-        return ConsumerHeartbeat(group_id="g", member_id="m", epoch=1, **said).is_full  # type: ignore[arg-type]
+        return ConsumerHeartbeatParams(group_id="g", member_id="m", epoch=1, **said).is_full  # type: ignore[arg-type]
 
     assert is_full()
     assert is_full(topics=None, regex="x")

@@ -2,9 +2,15 @@
 
 from __future__ import annotations
 
-from moldau.core.coordinators.group.consumer.group import ConsumerGroup, Draft
-from moldau.core.coordinators.group.consumer.member import Standing, Subscription
-from moldau.core.coordinators.group.consumer.records import GroupEpoch, Kind, ResolvedRegex, TargetEpoch, parse
+from moldau.core.coordinators.group.consumer.group import ConsumerGroup, ConsumerGroupDraft
+from moldau.core.coordinators.group.consumer.member import CurrentAssignment, MemberSubscription
+from moldau.core.coordinators.group.consumer.records import (
+    ConsumerGroupRecordType,
+    GroupEpoch,
+    ResolvedRegex,
+    TargetEpoch,
+    parse,
+)
 from moldau.core.coordinators.group.states import ConsumerGroupState
 
 T = b"t" * 16
@@ -12,11 +18,13 @@ T = b"t" * 16
 
 def test_a_draft_changes_the_group_by_its_records_only() -> None:
     group = ConsumerGroup("g")
-    draft = Draft(group)
-    draft.put(Kind.MEMBER, Subscription(instance_id="i", topics=frozenset({"t"}), regex="x"), "m")
-    draft.put(Kind.REGEX, ResolvedRegex(frozenset({"x"})), "x")
-    draft.put(Kind.ASSIGNMENT, Standing(epoch=1, assigned={T: {0: 1}}), "m")
-    draft.put(Kind.GROUP, GroupEpoch(2, 9))
+    draft = ConsumerGroupDraft(group)
+    draft.put(
+        ConsumerGroupRecordType.MEMBER, MemberSubscription(instance_id="i", topics=frozenset({"t"}), regex="x"), "m"
+    )
+    draft.put(ConsumerGroupRecordType.REGEX, ResolvedRegex(frozenset({"x"})), "x")
+    draft.put(ConsumerGroupRecordType.ASSIGNMENT, CurrentAssignment(epoch=1, assigned={T: {0: 1}}), "m")
+    draft.put(ConsumerGroupRecordType.GROUP, GroupEpoch(2, 9))
     assert (group.subscriptions, group.owners, group.epoch) == ({}, {}, 1)
     for record in draft.records:
         change = parse(record)
@@ -29,23 +37,23 @@ def test_a_draft_changes_the_group_by_its_records_only() -> None:
 
 
 def test_states_follow_from_epochs() -> None:
-    group = Draft(ConsumerGroup("g"))
+    group = ConsumerGroupDraft(ConsumerGroup("g"))
     assert group.state is ConsumerGroupState.EMPTY
-    group.put(Kind.MEMBER, Subscription(), "m")
-    group.put(Kind.GROUP, GroupEpoch(2))
+    group.put(ConsumerGroupRecordType.MEMBER, MemberSubscription(), "m")
+    group.put(ConsumerGroupRecordType.GROUP, GroupEpoch(2))
     assert group.state is ConsumerGroupState.ASSIGNING
-    group.put(Kind.TARGET, TargetEpoch(2))
+    group.put(ConsumerGroupRecordType.TARGET, TargetEpoch(2))
     assert group.state is ConsumerGroupState.RECONCILING
-    group.put(Kind.ASSIGNMENT, Standing(epoch=2), "m")
+    group.put(ConsumerGroupRecordType.ASSIGNMENT, CurrentAssignment(epoch=2), "m")
     assert group.state is ConsumerGroupState.STABLE
 
 
 def test_a_partition_is_free_when_its_last_owner_says_so() -> None:
-    group = Draft(ConsumerGroup("g"))
-    group.put(Kind.ASSIGNMENT, Standing(revoking={T: {0: 1}}), "a")
+    group = ConsumerGroupDraft(ConsumerGroup("g"))
+    group.put(ConsumerGroupRecordType.ASSIGNMENT, CurrentAssignment(revoking={T: {0: 1}}), "a")
     assert not group.is_free_for("b", T, 0)
-    group.put(Kind.ASSIGNMENT, Standing(assigned={T: {0: 2}}), "b")
-    group.put(Kind.ASSIGNMENT, None, "a")  # too late to free what is another's by now
+    group.put(ConsumerGroupRecordType.ASSIGNMENT, CurrentAssignment(assigned={T: {0: 2}}), "b")
+    group.put(ConsumerGroupRecordType.ASSIGNMENT, None, "a")  # too late to free what is another's by now
     assert not group.is_free_for("a", T, 0)
     group.remove_member("b")
     assert group.is_free_for("a", T, 0)

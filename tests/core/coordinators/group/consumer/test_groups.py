@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.coordinators.group.config import GroupConfig
-from moldau.core.coordinators.group.states import GroupState
+from moldau.core.coordinators.group.states import ClassicGroupState
 from moldau.core.metadata.creation import NewTopic
 from tests.support.consumer_groups import Consumers, Member
 from tests.support.groups import Asked
@@ -160,7 +160,7 @@ def test_an_empty_classic_group_gives_way_and_its_offsets_stay() -> None:
     member.beat()
     for _ in range(2):
         assert consumers.committed() == {("t", 0): 7}
-        assert consumers.state() is GroupState.DEAD  # of the classic kind there is none any more
+        assert consumers.state() is ClassicGroupState.DEAD  # of the classic kind there is none any more
         assert consumers.described().members[0].member_id == "one"
         consumers.restart()
 

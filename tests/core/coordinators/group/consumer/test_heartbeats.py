@@ -6,9 +6,9 @@ import pytest
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.coordinators.group.consumer import heartbeats
-from moldau.core.coordinators.group.consumer.asks import ConsumerHeartbeat
+from moldau.core.coordinators.group.consumer.asks import ConsumerHeartbeatParams
 from moldau.core.coordinators.group.consumer.heartbeats import subscription_after
-from moldau.core.coordinators.group.consumer.member import Subscription
+from moldau.core.coordinators.group.consumer.member import MemberSubscription
 from tests.support.consumer_groups import Consumers, Member
 
 
@@ -100,8 +100,8 @@ def test_a_group_has_so_many_patterns_and_no_more(monkeypatch: pytest.MonkeyPatc
 @pytest.mark.parametrize("field", ["topics", "regex", "rack_id", "assignor", "instance_id"])
 def test_what_is_not_said_has_not_changed(field: str) -> None:
     value = frozenset({"t"}) if field == "topics" else "x"
-    before = Subscription(**{field: value}, rebalance_timeout_ms=5)
-    ask = ConsumerHeartbeat(group_id="g", member_id="one", epoch=1)
+    before = MemberSubscription(**{field: value}, rebalance_timeout_ms=5)
+    ask = ConsumerHeartbeatParams(group_id="g", member_id="one", epoch=1)
     assert subscription_after(before, ask) is before
-    changed = ConsumerHeartbeat(group_id="g", member_id="one", epoch=1, rebalance_timeout_ms=6)
-    assert subscription_after(before, changed) == Subscription(**{field: value}, rebalance_timeout_ms=6)
+    changed = ConsumerHeartbeatParams(group_id="g", member_id="one", epoch=1, rebalance_timeout_ms=6)
+    assert subscription_after(before, changed) == MemberSubscription(**{field: value}, rebalance_timeout_ms=6)

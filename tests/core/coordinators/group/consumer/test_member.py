@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from moldau.core.coordinators.group.consumer.member import (
+    CurrentAssignment,
     MemberState,
-    Standing,
     holds,
     only_partitions,
     overlaps,
@@ -25,5 +25,7 @@ def test_comparing_what_is_held() -> None:
 
 
 def test_who_is_away_keeps_what_it_did_not_have_to_give_up() -> None:
-    standing = Standing(epoch=4, state=MemberState.UNREVOKED_PARTITIONS, assigned={T: {0: 1}}, revoking={U: {0: 1}})
-    assert standing.left_temporarily() == Standing(epoch=-2, assigned={T: {0: 1}})
+    standing = CurrentAssignment(
+        epoch=4, state=MemberState.UNREVOKED_PARTITIONS, assigned={T: {0: 1}}, revoking={U: {0: 1}}
+    )
+    assert standing.left_temporarily() == CurrentAssignment(epoch=-2, assigned={T: {0: 1}})

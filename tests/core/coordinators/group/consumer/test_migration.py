@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.coordinators.group.states import GroupState
+from moldau.core.coordinators.group.states import ClassicGroupState
 from tests.support.classic_consumer import ClassicConsumer
 from tests.support.consumer_groups import Consumers, Member
 from tests.support.groups import Asked
@@ -16,7 +16,7 @@ def test_there_and_back() -> None:
     consumers.commit(7)
     old = ClassicConsumer(consumers)
     old.live()
-    assert (consumers.state(), len(old.partitions)) == (GroupState.STABLE, 4)
+    assert (consumers.state(), len(old.partitions)) == (ClassicGroupState.STABLE, 4)
     new = Member(consumers, "new")
     assert new.beat().epoch == old.generation + 1
     assert new.partitions == []  # the classic member has still everything
@@ -27,11 +27,11 @@ def test_there_and_back() -> None:
     consumers.restart()
     assert consumers.described().state.value == "Stable"
     new.leave()
-    assert consumers.state() is GroupState.PREPARING_REBALANCE
+    assert consumers.state() is ClassicGroupState.PREPARING_REBALANCE
     consumers.restart()  # the group still knows that it has to rebalance
-    assert consumers.state() is GroupState.PREPARING_REBALANCE
+    assert consumers.state() is ClassicGroupState.PREPARING_REBALANCE
     old.live()
-    assert (consumers.state(), len(old.partitions)) == (GroupState.STABLE, 4)
+    assert (consumers.state(), len(old.partitions)) == (ClassicGroupState.STABLE, 4)
     assert consumers.committed() == {("t", 0): 7}
 
 
@@ -98,7 +98,7 @@ def test_an_instance_goes_over_with_what_it_has() -> None:
     back = ClassicConsumer(consumers, instance="i")
     for _ in range(3):
         back.live()
-    assert (consumers.state(), len(back.partitions)) == (GroupState.STABLE, 4)
+    assert (consumers.state(), len(back.partitions)) == (ClassicGroupState.STABLE, 4)
 
 
 @pytest.mark.parametrize(
@@ -118,7 +118,7 @@ def test_groups_that_stay_classic(policy: str, kind: str, why: str) -> None:
         ErrorCode.GROUP_ID_NOT_FOUND,
         f"Cannot upgrade classic group g to consumer group because {why}.",
     )
-    assert consumers.state() is GroupState.COMPLETING_REBALANCE
+    assert consumers.state() is ClassicGroupState.COMPLETING_REBALANCE
 
 
 def test_without_downgrades_classic_members_stay_among_themselves() -> None:
@@ -140,5 +140,5 @@ def test_an_empty_group_gives_way_to_a_classic_member() -> None:
     assert consumers.leave("new") == [ErrorCode.NONE]
     old = ClassicConsumer(consumers)
     old.live()
-    assert (consumers.state(), old.generation, len(old.partitions)) == (GroupState.STABLE, 1, 4)
+    assert (consumers.state(), old.generation, len(old.partitions)) == (ClassicGroupState.STABLE, 1, 4)
     assert Asked(consumers.coordinator.describe_consumers("g")).answer is ErrorCode.INCONSISTENT_GROUP_PROTOCOL

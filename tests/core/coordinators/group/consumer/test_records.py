@@ -5,22 +5,27 @@ from __future__ import annotations
 import pytest
 
 from moldau.core.base.errors import CorruptData
-from moldau.core.coordinators.group.consumer.member import ClassicMember, MemberState, Standing, Subscription
+from moldau.core.coordinators.group.consumer.member import (
+    ClassicMemberInfo,
+    CurrentAssignment,
+    MemberState,
+    MemberSubscription,
+)
 from moldau.core.coordinators.group.consumer.records import (
-    Change,
+    ConsumerGroupChange,
+    ConsumerGroupRecordType,
     GroupEpoch,
-    Kind,
     ResolvedRegex,
     TargetEpoch,
     encode,
     parse,
 )
-from moldau.core.coordinators.shard import StoredRecord
+from moldau.core.coordinators.shard import CoordinatorRecord
 from moldau.core.protocol import codec
 from moldau.core.protocol.stored import consumer_groups as stored
 
 T = b"t" * 16
-SUBSCRIPTION = Subscription(
+SUBSCRIPTION = MemberSubscription(
     instance_id="i",
     rack_id="r",
     client_id="c",
@@ -29,21 +34,26 @@ SUBSCRIPTION = Subscription(
     topics=frozenset({"b", "a"}),
     regex="x.*",
     assignor="range",
-    classic=ClassicMember(9, (("range", b"m"),)),
+    classic=ClassicMemberInfo(9, (("range", b"m"),)),
 )
 CHANGES = [
-    Change("g", Kind.GROUP, "", GroupEpoch(3, -5)),
-    Change("g", Kind.MEMBER, "m", SUBSCRIPTION),
-    Change("g", Kind.MEMBER, "m", Subscription()),
-    Change("g", Kind.TARGET, "", TargetEpoch(3, 1000)),
-    Change("g", Kind.TARGET_OF_MEMBER, "m", {T: frozenset({0, 2})}),
-    Change("g", Kind.ASSIGNMENT, "m", Standing(epoch=3, previous_epoch=2, assigned={T: {0: 2}}, revoking={T: {1: 3}})),
-    Change("g", Kind.REGEX, "x.*", ResolvedRegex(frozenset({"xy"}), 12, 1000)),
+    ConsumerGroupChange("g", ConsumerGroupRecordType.GROUP, "", GroupEpoch(3, -5)),
+    ConsumerGroupChange("g", ConsumerGroupRecordType.MEMBER, "m", SUBSCRIPTION),
+    ConsumerGroupChange("g", ConsumerGroupRecordType.MEMBER, "m", MemberSubscription()),
+    ConsumerGroupChange("g", ConsumerGroupRecordType.TARGET, "", TargetEpoch(3, 1000)),
+    ConsumerGroupChange("g", ConsumerGroupRecordType.TARGET_OF_MEMBER, "m", {T: frozenset({0, 2})}),
+    ConsumerGroupChange(
+        "g",
+        ConsumerGroupRecordType.ASSIGNMENT,
+        "m",
+        CurrentAssignment(epoch=3, previous_epoch=2, assigned={T: {0: 2}}, revoking={T: {1: 3}}),
+    ),
+    ConsumerGroupChange("g", ConsumerGroupRecordType.REGEX, "x.*", ResolvedRegex(frozenset({"xy"}), 12, 1000)),
 ]
 
 
 @pytest.mark.parametrize("change", CHANGES, ids=lambda change: change.kind.name)
-def test_there_and_back(change: Change) -> None:
+def test_there_and_back(change: ConsumerGroupChange) -> None:
     assert parse(encode(change)) == change
     assert parse(encode(change._replace(value=None))) == change._replace(value=None)
 
@@ -53,11 +63,13 @@ def test_partitions_without_epochs_count_from_now() -> None:
     value = b"\0\0" + codec.encoder(type(message), 0)(message)
     change = parse(encode(CHANGES[5])._replace(value=value))
     assert change is not None
-    assert change.value == Standing(epoch=5, previous_epoch=4, state=MemberState.UNKNOWN, assigned={T: {0: 5, 1: 5}})
+    assert change.value == CurrentAssignment(
+        epoch=5, previous_epoch=4, state=MemberState.UNKNOWN, assigned={T: {0: 5, 1: 5}}
+    )
 
 
 def test_other_records() -> None:
-    assert parse(StoredRecord(b"\0\x0bxxxx", b"")) is None
-    assert parse(StoredRecord(b"", b"")) is None
+    assert parse(CoordinatorRecord(b"\0\x0bxxxx", b"")) is None
+    assert parse(CoordinatorRecord(b"", b"")) is None
     with pytest.raises(CorruptData):
         parse(encode(CHANGES[0])._replace(value=b"\0\x09"))

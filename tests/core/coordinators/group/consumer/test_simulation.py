@@ -9,9 +9,9 @@ import pytest
 
 from moldau.core.coordinators.group.consumer import groups, heartbeats, reconciling
 from moldau.core.coordinators.group.consumer.group import ConsumerGroup
-from moldau.core.coordinators.group.consumer.groups import ConsumerGroups
-from moldau.core.coordinators.group.consumer.records import Change, Kind
-from moldau.core.coordinators.runtime import Runtime
+from moldau.core.coordinators.group.consumer.groups import ConsumerGroupManager
+from moldau.core.coordinators.group.consumer.records import ConsumerGroupChange, ConsumerGroupRecordType
+from moldau.core.coordinators.runtime import CoordinatorRuntime
 from tests.conftest import Result
 from tests.support.consumer_simulation import simulate
 from tests.support.seeds import Seeds
@@ -50,7 +50,7 @@ def do_not_wait_for_revocations(patch: pytest.MonkeyPatch) -> None:
 
 def answer_before_the_commit(patch: pytest.MonkeyPatch) -> None:
     """Answers leave at append, and a crash forgets what they said."""
-    original = Runtime._apply_result
+    original = CoordinatorRuntime._apply_result
 
     def carry_out(self: Any, slot: Any, decision: Any, now: Any) -> None:
         replies, decision.replies = decision.replies, []
@@ -58,30 +58,30 @@ def answer_before_the_commit(patch: pytest.MonkeyPatch) -> None:
         for waiter, answer in replies:
             waiter.complete(answer)
 
-    patch.setattr(Runtime, "_apply_result", carry_out)
+    patch.setattr(CoordinatorRuntime, "_apply_result", carry_out)
 
 
 def forget_who_left(patch: pytest.MonkeyPatch) -> None:
     """A departure makes no new epoch: nobody gets what is free."""
 
-    def remove(self: ConsumerGroups, group: ConsumerGroup, member_ids: Any, now: Any, out: Any) -> None:
+    def remove(self: ConsumerGroupManager, group: ConsumerGroup, member_ids: Any, now: Any, out: Any) -> None:
         for member_id in member_ids:
-            draft = groups.Draft(group)
+            draft = groups.ConsumerGroupDraft(group)
             draft.remove_member(member_id)
             out.records += draft.records
 
-    patch.setattr(ConsumerGroups, "_remove", remove)
+    patch.setattr(ConsumerGroupManager, "_remove", remove)
 
 
 def lose_targets_in_a_replay(patch: pytest.MonkeyPatch) -> None:
     """What a member shall have is not in the state that is made from the log."""
-    original = ConsumerGroups.replay
+    original = ConsumerGroupManager.replay
 
-    def replay(self: ConsumerGroups, change: Change) -> None:
-        if change.kind is not Kind.TARGET_OF_MEMBER:
+    def replay(self: ConsumerGroupManager, change: ConsumerGroupChange) -> None:
+        if change.kind is not ConsumerGroupRecordType.TARGET_OF_MEMBER:
             original(self, change)
 
-    patch.setattr(ConsumerGroups, "replay", replay)
+    patch.setattr(ConsumerGroupManager, "replay", replay)
 
 
 def never_look_at_topics_again(patch: pytest.MonkeyPatch) -> None:

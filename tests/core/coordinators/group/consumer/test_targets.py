@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from moldau.core.coordinators.group.assignors.ranges import RangeAssignor
-from moldau.core.coordinators.group.consumer.group import ConsumerGroup, Draft
-from moldau.core.coordinators.group.consumer.member import Subscription
-from moldau.core.coordinators.group.consumer.records import Kind
+from moldau.core.coordinators.group.consumer.group import ConsumerGroup, ConsumerGroupDraft
+from moldau.core.coordinators.group.consumer.member import MemberSubscription
+from moldau.core.coordinators.group.consumer.records import ConsumerGroupRecordType
 from moldau.core.coordinators.group.consumer.targets import assign, preferred_assignor, topic_ids, topics_hash
 from moldau.core.metadata.creation import NewTopic
 from tests.support.images import created, with_topics
@@ -28,13 +28,13 @@ def test_the_hash_changes_with_the_topics_that_are_read() -> None:
 def test_most_members_choose_the_assignor() -> None:
     group, assignors = ConsumerGroup("g"), [RangeAssignor(), Other()]
     assert preferred_assignor(group, assignors).name == "range"
-    group.subscriptions = {str(n): Subscription(assignor=name) for n, name in enumerate((None, "other", None))}
+    group.subscriptions = {str(n): MemberSubscription(assignor=name) for n, name in enumerate((None, "other", None))}
     assert preferred_assignor(group, assignors).name == "other"
 
 
 def test_only_members_whose_target_changes_are_written() -> None:
-    draft = Draft(ConsumerGroup("g"))
-    draft.put(Kind.MEMBER, Subscription(topics=frozenset({"t"})), "a")
+    draft = ConsumerGroupDraft(ConsumerGroup("g"))
+    draft.put(ConsumerGroupRecordType.MEMBER, MemberSubscription(topics=frozenset({"t"})), "a")
     assign(draft, IMAGE, RangeAssignor(), 1000)
     assert draft.target == {"a": {IMAGE.topics_by_name["t"].id: {0, 1}}}
     written = len(draft.records)
