@@ -29,7 +29,7 @@ from bench.sides import ClientFailed, Side
 from bench.streams import streams_rows
 from bench.transactional import transactional_rows
 from tests.support import peer
-from tests.support.process import StartFailed
+from tests.support.brokers.process import StartFailed
 
 # These end a row and not the run: the other figures are kept. AssertionError: something did not come in time.
 FAILURES = (ClientFailed, StartFailed, KafkaException, AssertionError)

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from bench.sides import ClientFailed, Usage
-from tests.support.process import CLOCK_TICKS
+from tests.support.brokers.process import CLOCK_TICKS
 
 ROOT = Path(__file__).parent.parent
 PATIENCE_S = 600.0

@@ -12,9 +12,9 @@ from pathlib import Path
 
 from bench.rows import BulkProduce, Row, SmallProduce
 from bench.sides import BENCH_CONFIGS, Side, Usage
-from tests.support.admin import make_topic
-from tests.support.cluster import CLUSTER_ID, SHARED_FEATURES, Cluster, KafkaCluster
+from tests.support.brokers.cluster import CLUSTER_ID, SHARED_FEATURES, Cluster, KafkaCluster
 from tests.support.peer import SERVER_JVM, ApacheKafka
+from tests.support.wire.topic_admin import make_topic
 
 NODES = 3
 

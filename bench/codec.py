@@ -13,6 +13,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from moldau.core.protocol import codec
+from moldau.core.protocol.api_keys import APIS
 from moldau.core.protocol.batch import Record, build_batch
 from moldau.core.protocol.framing import HeaderReader, request_frame, response_chunks, response_frame
 from moldau.core.protocol.messages.fetch import (
@@ -31,7 +32,6 @@ from moldau.core.protocol.messages.produce import (
     TopicProduceData,
     TopicProduceResponse,
 )
-from moldau.core.protocol.registry import APIS
 
 RUNS = 200
 REQUESTS_PER_RUN = 500

@@ -25,10 +25,10 @@ from bench.figures import Better, Figure
 from bench.rows import Measured, Row, Scale
 from bench.sides import ClientFailed, Side, Usage
 from tests.support import foreign
-from tests.support.admin import make_topic
-from tests.support.broker import MoldauBroker
-from tests.support.ports import free_port
-from tests.support.postgresql import PostgreSQL
+from tests.support.apps.postgresql import PostgreSQL
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.ports import free_port
+from tests.support.wire.topic_admin import make_topic
 
 LINE_BYTES = 200
 BEGIN_S = 1_700_000_000

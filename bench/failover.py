@@ -24,10 +24,10 @@ from moldau.core.protocol.messages.produce import (
     ProduceResponse,
     TopicProduceData,
 )
-from tests.support.batches import build
-from tests.support.cluster import Nodes
-from tests.support.process import BrokerProcess
-from tests.support.wire import Closed, Wire
+from tests.support.brokers.cluster import Nodes
+from tests.support.brokers.process import BrokerProcess
+from tests.support.wire.batches import build
+from tests.support.wire.connection import Closed, Wire
 
 PRODUCE_VERSION = 9
 PATIENCE_S = 60.0  # for a partition that nobody leads, or an answer

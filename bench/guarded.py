@@ -15,10 +15,10 @@ from statistics import median
 
 from bench.rows import Scale, SmallProduce
 from bench.sides import Side
-from moldau.client.acls import create_acls
+from moldau.client.admin.acls import create_acls
+from moldau.client.admin.quotas import alter_quotas
 from moldau.client.config import Connection
-from moldau.client.quotas import alter_quotas
-from moldau.core.server.config import STANDARD_AUTHORIZER
+from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
 from moldau.security.acl_text import parse
 
 CONNECTIONS = 10

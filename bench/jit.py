@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from tests.support.process import CLOCK_TICKS
+from tests.support.brokers.process import CLOCK_TICKS
 
 WARM_BELOW_CORES = 0.04
 ROUNDS_MAX = 25

@@ -12,12 +12,12 @@ from collections.abc import Callable
 from typing import Any
 
 from moldau.core.base.clock import SystemClock
+from moldau.core.base.executors import InlineExecutor
 from moldau.core.base.files import OsFiles
-from moldau.core.base.workers import InlineExecutor
 from moldau.core.log.config import PAGE_CACHE, DirectoryConfig, LogConfig
-from moldau.core.log.directory import DirectoryExecutors, LogDirectory
-from moldau.core.log.headers import BatchScan
-from tests.support.log_batches import Sender, make_batch
+from moldau.core.log.log_dirs.log_directory import DirectoryExecutors, LogDirectory
+from moldau.core.log.segments.batch_scan import BatchScan
+from tests.support.log.log_batches import Sender, make_batch
 
 ROUNDS = 7
 APPENDS = 5_000

@@ -9,12 +9,14 @@ import sys
 import time
 from collections.abc import Callable
 
-from moldau.core.metadata import brokers, creation, records
-from moldau.core.metadata.brokers import LocalRegistration
-from moldau.core.metadata.creation import NewTopic, TopicDefaults
+from moldau.core.metadata import record_serde
+from moldau.core.metadata.brokers import broker_records
+from moldau.core.metadata.brokers.broker_records import LocalRegistration
 from moldau.core.metadata.features import SUPPORTED
-from moldau.core.metadata.image import MetadataImage
+from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.metadata.loader import MetadataLoader, dump
+from moldau.core.metadata.topics import topic_creation
+from moldau.core.metadata.topics.topic_creation import NewTopic, TopicDefaults
 from moldau.core.quorum import snapshot
 from moldau.core.quorum.entries import data_batch, read_entries
 from moldau.core.quorum.snapshot import SnapshotId
@@ -42,15 +44,15 @@ def make(topics: int, partitions: int) -> list[bytes]:
 
     def append(image: MetadataImage, new: list[object]) -> MetadataImage:
         base = image.offset + 1
-        batches.append(data_batch([records.encode(record) for record in new], base, 1, 1000))
+        batches.append(data_batch([record_serde.encode(record) for record in new], base, 1, 1000))
         loader = MetadataLoader(image)
         loader.replay(new, base + len(new) - 1, 1, 1000)
         return loader.image()
 
-    image = append(image, brokers.decide_registration(registration, 0).records)
+    image = append(image, broker_records.decide_registration(registration, 0).records)
     for number in range(topics):
         topic = NewTopic(f"topic-{number}", partitions, 1)
-        image = append(image, creation.decide_creation(image, [topic], TopicDefaults(), random).records)
+        image = append(image, topic_creation.decide_creation(image, [topic], TopicDefaults(), random).records)
     return batches
 
 
@@ -58,7 +60,7 @@ def replay(batches: list[bytes]) -> MetadataImage:
     loader = MetadataLoader(MetadataImage())
     for batch in batches:
         for entry in read_entries(batch):
-            values = [records.decode(value) for value in entry.values]
+            values = [record_serde.decode(value) for value in entry.values]
             loader.replay(values, entry.last_offset, entry.epoch, entry.timestamp_ms)
     return loader.image()
 
@@ -72,8 +74,10 @@ def main() -> None:
     image = timed("replay the log", count, "record", lambda: replay(batches))
     assert isinstance(image, MetadataImage)
     id = SnapshotId(image.offset + 1, 1)
-    values = [records.encode(record) for record in dump(image)]
-    timed("encode a snapshot's records", count, "record", lambda: [records.encode(record) for record in dump(image)])
+    values = [record_serde.encode(record) for record in dump(image)]
+    timed(
+        "encode a snapshot's records", count, "record", lambda: [record_serde.encode(record) for record in dump(image)]
+    )
     content = timed(
         "make its batches",
         count,
@@ -86,7 +90,7 @@ def main() -> None:
         "claim every partition",
         topics * partitions,
         "partition",
-        lambda: list(brokers.decide_startup_leaders(image, 1)),
+        lambda: list(broker_records.decide_startup_leaders(image, 1)),
     )
     assert isinstance(claims, list)
 

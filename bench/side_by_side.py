@@ -12,9 +12,9 @@ from confluent_kafka.admin import AdminClient
 from bench.figures import Better, Figure
 from bench.rows import Measured, Row, Scale
 from bench.sides import BENCH_CONFIGS, Side, run_program
-from tests.support.admin import make_topic
-from tests.support.broker import MoldauBroker
-from tests.support.cluster import SideBySide
+from tests.support.brokers.cluster import SideBySide
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.wire.topic_admin import make_topic
 
 TOPICS = ("first", "second")
 CONNECTIONS = 100

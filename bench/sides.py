@@ -15,12 +15,12 @@ from pathlib import Path
 import confluent_kafka
 
 from bench.build import program
-from tests.support.admin import delete_topic, make_topic, make_topics
-from tests.support.broker import MoldauBroker
-from tests.support.certificates import Site
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.ports import free_port
+from tests.support.brokers.process import BrokerProcess
 from tests.support.peer import SERVER_JVM, ApacheKafka
-from tests.support.ports import free_port
-from tests.support.process import BrokerProcess
+from tests.support.security.certificates import Site
+from tests.support.wire.topic_admin import delete_topic, make_topic, make_topics
 
 # Deleted topics give their pages back soon, so that one row's data is not written to disk during the next.
 BENCH_CONFIGS = {"log.segment.delete.delay.ms": "100"}

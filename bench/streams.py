@@ -17,8 +17,8 @@ from bench.figures import Better, Figure
 from bench.rows import Measured, Row, Scale
 from bench.sides import ClientFailed, Side
 from tests.support import foreign
-from tests.support.admin import make_topic
-from tests.support.broker import MoldauBroker
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.wire.topic_admin import make_topic
 
 PEER = "Kafka Streams 4.3.1"
 RECORD_BYTES = 100

@@ -27,8 +27,8 @@ from moldau.core.base.clock import Clock, SystemClock
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.files import Files, OsFiles
 from moldau.core.server.broker import BrokerServer
-from moldau.core.server.configs import options, parse_node_config
-from moldau.core.server.settings import RawSetting, load
+from moldau.core.server.config.node_config import options, parse_node_config
+from moldau.core.server.config.sources import RawSetting, load
 
 log = logging.getLogger("moldau.embedded")
 

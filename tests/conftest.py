@@ -13,7 +13,8 @@ from collections.abc import Callable, Generator
 import pytest
 from hypothesis import HealthCheck, settings
 
-from tests.support import scale, seeds, tools
+from tests.support import requirements, scale
+from tests.support.simulation import seeds
 
 LONG, LONG_S = ("interop", "peer", "slow"), 400
 
@@ -71,7 +72,7 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     for report in terminalreporter.stats.get("skipped", []):
         reason = report.longrepr[2] if isinstance(report.longrepr, tuple) else str(report.longrepr)
         what = reason.removeprefix("Skipped: ")
-        if what.startswith(tools.MISSING):
+        if what.startswith(requirements.MISSING):
             missing[what] = missing.get(what, 0) + 1
     for what, count in sorted(missing.items()):
         terminalreporter.write_line(f"{count} skipped, {what}", yellow=True)

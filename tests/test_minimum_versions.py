@@ -11,8 +11,8 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.version import Version
 
-from tests.support import tools
-from tests.support.process import clean_environment
+from tests.support import requirements
+from tests.support.brokers.process import clean_environment
 
 ROOT = Path(__file__).parent.parent
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
@@ -20,11 +20,11 @@ MAIN_JOBS = [
     "tests/examples/test_log_pipeline.py",  # broker, file source, stream program, SQL sink
     "tests/examples/test_orders.py",  # event store and views
     "tests/examples/test_secured.py",  # certificates, logins, ACLs
-    "tests/connect/sql/test_postgresql.py",
-    "tests/registry/test_decoding.py",
+    "tests/connect/sql/postgresql/test_dialect.py",
+    "tests/registry/test_deserializer.py",
     "tests/console/pages/test_produce.py",
-    "tests/client/declared/test_documents.py",
-    "tests/security/test_signatures.py",
+    "tests/client/declarative/test_documents.py",
+    "tests/security/jwt/test_signatures.py",
     "tests/worker/test_tracing.py",
     "tests/cli/test_main.py",
 ]
@@ -47,7 +47,7 @@ def test_each_layer_works_with_the_minimum_versions(tmp_path: Path) -> None:
     install = [sys.executable, "-m", "pip", "install", "-q", "--no-compile", "--target", str(tmp_path), *pinned]
     done = subprocess.run(install, capture_output=True, text=True)
     if done.returncode != 0 and "(from versions: none)" in done.stderr:
-        tools.unavailable("a package index")
+        requirements.unavailable("a package index")
     assert done.returncode == 0, done.stderr
 
     # These packages come before the environment's own, also in the processes that the tests start.

@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support import earlier, public_surface
+from tests.support import public_surface
+from tests.support.brokers import earlier_releases
 
 ROOT = Path(__file__).parent.parent
 
@@ -31,7 +32,7 @@ def today():
 
 @pytest.fixture(scope="module", params=["e63c651", "e7dcdba1"])
 def released(request, tmp_path_factory):
-    return surface(earlier.source_of(request.param, tmp_path_factory.mktemp("released")))
+    return surface(earlier_releases.source_of(request.param, tmp_path_factory.mktemp("released")))
 
 
 def test_commands_and_flags_are_kept(released, today):

@@ -22,7 +22,7 @@ from packaging.metadata import Metadata
 from packaging.version import Version
 
 import moldau
-from tests.support.process import clean_environment
+from tests.support.brokers.process import clean_environment
 
 ROOT = Path(__file__).parent.parent
 PYPROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support import seeds
+from tests.support.simulation import seeds
 
 
 def test_proofs_continue_where_the_last_ones_ended(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

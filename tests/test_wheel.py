@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 
 import moldau
-from tests.support import tools
-from tests.support.process import clean_environment
+from tests.support import requirements
+from tests.support.brokers.process import clean_environment
 
 ROOT = Path(__file__).parent.parent
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
@@ -99,7 +99,7 @@ def installed(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     command = [*pip, "install", "-q", "--disable-pip-version-check", "-c", recorded, str(wheel)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=300, check=False)
     if done.returncode != 0 and "No matching distribution" in done.stderr:
-        tools.unavailable("a package index")
+        requirements.unavailable("a package index")
     assert done.returncode == 0, done.stderr
     return folder / "bin"
 

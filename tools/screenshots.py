@@ -17,9 +17,9 @@ from typing import Any
 import msgspec
 
 from moldau.client.config import Connection
-from tests.support.admin import make_topic
-from tests.support.broker import MoldauBroker
-from tests.support.browser import DESKTOP, PHONE, Chromium, Console, Tab
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.console.browser import DESKTOP, PHONE, Chromium, Console, Tab
+from tests.support.wire.topic_admin import make_topic
 
 IMAGES = Path(__file__).parent.parent / "docs" / "images"
 TOPICS = {"orders": 6, "payments": 6, "shipments": 3, "customers": 3, "clicks": 12}

@@ -8,12 +8,12 @@ from typing import Any
 
 import click
 
-from moldau.cli import profiles
-from moldau.cli.errors import CliError, Exit
-from moldau.cli.invocation import with_invocation
-from moldau.cli.options import KEY_VALUE, output_option, validate_text_params
-from moldau.cli.output import confirm, emit_object, emit_rows, message
-from moldau.cli.profiles import Profile, Profiles
+from moldau.cli.common import profile_files
+from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.invocation import with_invocation
+from moldau.cli.common.options import KEY_VALUE, output_option, validate_text_params
+from moldau.cli.common.output import confirm, emit_object, emit_rows, message
+from moldau.cli.common.profile_files import Profile, Profiles
 from moldau.client.config import split_address
 
 _SECRET = ("password", "secret", "key.pem", "jaas")
@@ -35,7 +35,7 @@ def _without_login(url: str) -> str:
 @output_option
 def list_profiles(output: str) -> None:
     """List the profiles."""
-    known = profiles.all_profiles(Path.cwd())
+    known = profile_files.all_profiles(Path.cwd())
     rows = [
         {"name": name, "bootstrap": each.bootstrap, "current": name == known.current}
         for name, each in sorted(known.named.items())
@@ -48,7 +48,7 @@ def list_profiles(output: str) -> None:
 @output_option
 def show(output: str, name: str | None) -> None:
     """Show a profile, or the current one. Secrets are hidden."""
-    known = profiles.all_profiles(Path.cwd())
+    known = profile_files.all_profiles(Path.cwd())
     chosen = name or known.current
     if not chosen:
         raise CliError("no profile is current", hint="`moldau profile use NAME`", code=Exit.NOT_FOUND)
@@ -86,17 +86,17 @@ def create(
     --command-config rather than in -X.
     """
     validate_text_params(click.get_current_context())
-    path = profiles.user_file()
-    known = profiles.read(path)
+    path = profile_files.user_file()
+    known = profile_files.read(path)
     if name in known.named and not replace:
         raise CliError(f"profile {name} already exists", hint="--replace overwrites it")
     file = str(Path(command_config).absolute()) if command_config else ""
     for server in bootstrap.split(","):
         split_address(server)
     made = Profile(bootstrap, file, dict(settings), registry)
-    profiles.write(path, Profiles(known.current, {**known.named, name: made}))
+    profile_files.write(path, Profiles(known.current, {**known.named, name: made}))
     message(f"saved in {path}")
-    if profiles.all_profiles(Path.cwd()).current != name:
+    if profile_files.all_profiles(Path.cwd()).current != name:
         message(with_invocation(f"`moldau profile use {shlex.quote(name)}` makes it the current profile"))
 
 
@@ -104,10 +104,10 @@ def create(
 @click.argument("name")
 def use(name: str) -> None:
     """Make NAME the current profile."""
-    path = profiles.user_file()
-    profiles.all_profiles(Path.cwd()).get(name)
-    known = profiles.read(path)
-    profiles.write(path, Profiles(name, known.named))
+    path = profile_files.user_file()
+    profile_files.all_profiles(Path.cwd()).get(name)
+    known = profile_files.read(path)
+    profile_files.write(path, Profiles(name, known.named))
 
 
 @profile.command()
@@ -115,17 +115,17 @@ def use(name: str) -> None:
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 def delete(name: str, yes: bool) -> None:
     """Delete a profile."""
-    path = profiles.user_file()
-    known = profiles.read(path)
+    path = profile_files.user_file()
+    known = profile_files.read(path)
     known.get(name)
     confirm(f"Delete profile {name}?", yes=yes)
     left = {each: held for each, held in known.named.items() if each != name}
-    profiles.write(path, Profiles("" if known.current == name else known.current, left))
+    profile_files.write(path, Profiles("" if known.current == name else known.current, left))
 
 
 @profile.command()
 def prompt() -> None:
     """Print the current profile's name, if any, for a shell prompt."""
-    current = profiles.all_profiles(Path.cwd()).current
+    current = profile_files.all_profiles(Path.cwd()).current
     if current:
         click.echo(current)

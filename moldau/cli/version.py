@@ -7,8 +7,8 @@ import platform
 import click
 
 from moldau import __version__
-from moldau.cli.options import output_option
-from moldau.cli.output import emit_object
+from moldau.cli.common.options import output_option
+from moldau.cli.common.output import emit_object
 
 # The Kafka release whose protocol and file formats this release follows.
 KAFKA = "4.3"

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any
 from moldau.client.errors import InvalidAddress, NotListening
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.properties import parse_properties
-from moldau.security.jaas import jaas_options
-from moldau.security.x509 import pem_lines
+from moldau.security.sasl.jaas import jaas_options
+from moldau.security.tls.x509 import pem_lines
 
 if TYPE_CHECKING:
     from confluent_kafka import Consumer, KafkaException, Producer
@@ -127,7 +127,7 @@ class Connection:
                 reasons.append(f"{server.strip()}: {error.strerror or error}")
                 continue
             if self.settings.get("security.protocol", "plaintext").lower() != "plaintext":
-                from moldau.client.link import try_login
+                from moldau.client.net.broker_connection import try_login
 
                 try_login(address, self.timeout_s, self.settings)
             return
@@ -176,7 +176,7 @@ class Connection:
         """Adds a callback for a given or file-based access token: librdkafka accepts one in no other way."""
         settings: dict[str, Any] = dict(self.settings)
         if "OAUTHBEARER" in (settings.get("sasl.mechanism"), settings.get("sasl.mechanisms")):
-            from moldau.client.access_token import access_token, is_in_file
+            from moldau.client.net.access_token import access_token, is_in_file
 
             if settings.get("sasl.password") or is_in_file(self.settings):
                 settings["oauth_cb"] = lambda _: tuple(access_token(self.settings))

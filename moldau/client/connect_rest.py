@@ -12,9 +12,9 @@ from urllib.parse import quote
 
 import msgspec
 
-from moldau.client.http_client import HttpClient, HttpFailure, parse_base_url
+from moldau.client.net.http_client import HttpClient, HttpFailure, parse_base_url
 from moldau.core.base.errors import ConfigError, MoldauError
-from moldau.security.trust import client_context
+from moldau.security.tls.trust import client_context
 
 RESPONSE_MAX = 64 << 20
 

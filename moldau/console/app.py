@@ -21,13 +21,13 @@ from starlette.types import Receive, Scope, Send
 
 from moldau.client.config import Connection
 from moldau.client.errors import LoginFailed
-from moldau.console.failures import PageError, describe_error
-from moldau.console.guard import RequestGuard
-from moldau.console.logins import BrowserSession, ClusterLogin
-from moldau.console.observing import BackgroundPoller
+from moldau.console.auth.clusters import TOKEN, ConsoleCluster, subject_of
+from moldau.console.auth.request_guard import RequestGuard
+from moldau.console.auth.sessions import BrowserSession, ClusterLogin
+from moldau.console.errors import PageError, describe_error
+from moldau.console.monitoring.poller import BackgroundPoller
 from moldau.console.page import ConsolePage, PageContext, PageHandler
 from moldau.console.site import Site
-from moldau.console.targets import TOKEN, ConsoleCluster, subject_of
 from moldau.core.base.errors import KafkaError, MoldauError
 
 log = logging.getLogger("moldau.console")

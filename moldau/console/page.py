@@ -14,9 +14,9 @@ from urllib.parse import urlencode
 
 from starlette.responses import HTMLResponse, RedirectResponse, Response
 
-from moldau.console.logins import BrowserSession, ClusterLogin
+from moldau.console.auth.sessions import BrowserSession, ClusterLogin
+from moldau.console.monitoring.cluster_monitor import is_allowed_on_cluster
 from moldau.console.site import Site
-from moldau.console.watching import is_allowed_on_cluster
 from moldau.security.acl import AclOperation
 
 PageHandler = Callable[["PageContext"], Response]

@@ -9,11 +9,11 @@ from collections.abc import Callable, Sequence
 import uvicorn
 
 from moldau.console.app import build
+from moldau.console.auth.clusters import TOKEN, ConsoleCluster
 from moldau.console.navigation import PAGES
 from moldau.console.site import ConsoleOptions, Site
-from moldau.console.targets import TOKEN, ConsoleCluster
 from moldau.core.base.errors import ConfigError, MoldauError
-from moldau.worker.http_server import listen
+from moldau.worker.rest_server import listen
 
 KEEP_ALIVE_S = 75  # longer than the keep-alive of proxies, which could otherwise reuse a closing connection
 SWITCH_S = 0.001  # a short GIL switch interval, so that background polling does not delay requests

@@ -9,14 +9,14 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from urllib.parse import urlsplit
 
-from moldau.client.cluster_state import ClusterState
+from moldau.client.admin.metadata import ClusterState
 from moldau.client.connect_rest import ConnectClient, ConnectorStatus
-from moldau.client.group_lag import SINK_GROUP_PREFIX
+from moldau.client.groups.lag import SINK_GROUP_PREFIX
 from moldau.client.model import is_authorized
-from moldau.console.cache import CachedValue
-from moldau.console.failures import PageError
+from moldau.console.auth.cache import CachedValue
+from moldau.console.errors import PageError
+from moldau.console.monitoring.cluster_monitor import latest_snapshot
 from moldau.console.page import PageContext
-from moldau.console.watching import latest_snapshot
 from moldau.core.base.errors import MoldauError
 from moldau.registry.client import RegistryClient, RegistryRejected
 from moldau.security.acl import AclOperation

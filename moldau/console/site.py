@@ -11,10 +11,10 @@ from urllib.parse import quote, urlencode
 import jinja2
 
 from moldau import __version__
-from moldau.console import filters
-from moldau.console.logins import BrowserSessions
-from moldau.console.masking import MaskingRules
-from moldau.console.targets import ConsoleCluster
+from moldau.console.auth.clusters import ConsoleCluster
+from moldau.console.auth.sessions import BrowserSessions
+from moldau.console.records.masking import MaskingRules
+from moldau.console.rendering import filters
 
 REFRESHERS = 4
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from moldau.client.errors import Unreachable
 from moldau.eventstore.decider import Decider
 from moldau.eventstore.errors import Conflict, EventsDeleted, InvalidEvent, StoreError, UnknownEvent
-from moldau.eventstore.memory import MemoryLog
+from moldau.eventstore.memory_log import MemoryLog
 from moldau.eventstore.positions import Position
 from moldau.eventstore.projection import Progress, Projection
 from moldau.eventstore.store import Appended, Batch, Recorded, Store

@@ -33,7 +33,7 @@ from moldau.worker.user_code import require_sync, sync_result
 if TYPE_CHECKING:
     from sqlalchemy import Connection, Engine, Table
 
-    from moldau.eventstore.views import ViewDatabase
+    from moldau.eventstore.view_database import ViewDatabase
 
 Handler = Callable[["Connection", Recorded], object]
 H = TypeVar("H", bound=Callable[..., None])
@@ -107,7 +107,7 @@ class Projection:
         Once the view has started, database and cluster outages are retried. Raises EventsDeleted if the events after
         the checkpoint were deleted from the topic; with `skip_deleted` it logs a warning and continues without them.
         """
-        from moldau.eventstore.views import CheckpointConflict, DatabaseUnavailable, ViewDatabase
+        from moldau.eventstore.view_database import CheckpointConflict, DatabaseUnavailable, ViewDatabase
 
         if progress is not None:
             require_sync(progress, "progress")

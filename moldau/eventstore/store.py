@@ -26,13 +26,13 @@ from moldau.core.base.errors import KafkaError, MoldauError
 from moldau.eventstore.codec import EventCodec, Upcast
 from moldau.eventstore.decider import Decider
 from moldau.eventstore.errors import Conflict, EventsDeleted, StoreError, UnknownEvent
-from moldau.eventstore.folded import CachedState, StateCache
-from moldau.eventstore.following import IndexUpdater
 from moldau.eventstore.index import StreamIndex
+from moldau.eventstore.index_updater import IndexUpdater
 from moldau.eventstore.log import EncodedEvent, EventLog, EventPage, StoredEvent
-from moldau.eventstore.native import TopicLog
 from moldau.eventstore.positions import Position
-from moldau.eventstore.turns import WriteQueues
+from moldau.eventstore.state_cache import CachedState, StateCache
+from moldau.eventstore.topic_log import TopicLog
+from moldau.eventstore.write_queues import WriteQueues
 from moldau.worker.tracing import Tracer, ambient_tracer
 from moldau.worker.user_code import sync_result
 

@@ -12,9 +12,9 @@ from urllib.parse import quote, urlencode
 
 import msgspec
 
-from moldau.client.http_client import HttpClient, HttpFailure, HttpResponse, basic_authorization, parse_base_url
+from moldau.client.net.http_client import HttpClient, HttpFailure, HttpResponse, basic_authorization, parse_base_url
 from moldau.core.base.errors import ConfigError, MoldauError
-from moldau.security.trust import client_context
+from moldau.security.tls.trust import client_context
 
 CONTENT_TYPE = "application/vnd.schemaregistry.v1+json"
 ACCEPTED = f"{CONTENT_TYPE}, application/vnd.schemaregistry+json; q=0.9, application/json; q=0.8"

@@ -11,15 +11,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from moldau.streams.aggregates import Aggregate, count, max, mean, min, sum
-from moldau.streams.app import App
+from moldau.streams.dsl.aggregates import Aggregate, count, max, mean, min, sum
+from moldau.streams.dsl.app import App
+from moldau.streams.dsl.expressions import Expr, col
+from moldau.streams.dsl.topology import Grouped, Stream, Table
+from moldau.streams.dsl.windows import Tumbling, tumbling
 from moldau.streams.errors import MissingExtra, StateMismatch, TaskFailed, need_engine
-from moldau.streams.expressions import Expr, col
-from moldau.streams.topology import Grouped, Stream, Table
-from moldau.streams.windows import Tumbling, tumbling
 
 if TYPE_CHECKING:
-    from moldau.streams.driver import TestDriver
+    from moldau.streams.testing import TestDriver
 
 __all__ = [
     "Aggregate",
@@ -46,7 +46,7 @@ __all__ = [
 def __getattr__(name: str) -> Any:
     if name == "TestDriver":
         need_engine()
-        from moldau.streams.driver import TestDriver
+        from moldau.streams.testing import TestDriver
 
         return TestDriver
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

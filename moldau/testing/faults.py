@@ -13,17 +13,17 @@ from typing import Any, NamedTuple, Protocol, Self, TypeVar, cast
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
+from moldau.core.protocol.api_keys import APIS, ApiSpec
 from moldau.core.protocol.messages.metadata import (
     MetadataResponse,
     MetadataResponseBroker,
     MetadataResponseTopic,
 )
-from moldau.core.protocol.registry import APIS, ApiSpec
 from moldau.core.replication.partition import Partition
-from moldau.core.server.context import RequestContext
-from moldau.core.server.refusals import error_response
-from moldau.core.server.registry import DispatchTable, Handler
-from moldau.core.server.session import NO_RESPONSE, CloseConnection
+from moldau.core.server.dispatch.api_registry import DispatchTable, Handler
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.dispatch.error_responses import error_response
+from moldau.core.server.network.session import NO_RESPONSE, CloseConnection
 from moldau.embedded import Broker
 from moldau.testing.full_disk import FullDisk
 from moldau.testing.moved_clock import MovedClock

@@ -9,8 +9,8 @@ import pytest
 
 from bench.cluster import NODES, ClusterSide, cluster_rows
 from bench.rows import Row, Scale
-from tests.support.members import wait_until
-from tests.support.process import CLOCK_TICKS
+from tests.support.brokers.process import CLOCK_TICKS
+from tests.support.clients.group_members import wait_until
 
 pytestmark = pytest.mark.slow
 

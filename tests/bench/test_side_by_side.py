@@ -9,7 +9,7 @@ import pytest
 from bench.rows import Scale
 from bench.side_by_side import TwoBrokers
 from bench.sides import Side
-from tests.support.process import children_of
+from tests.support.brokers.process import children_of
 
 pytestmark = pytest.mark.slow
 

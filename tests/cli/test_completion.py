@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from moldau.cli.errors import Exit
+from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
 
 

@@ -13,7 +13,7 @@ import pytest
 
 from moldau import __version__
 from moldau.cli import main
-from moldau.cli.errors import CliError, Exit
+from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.main import COMMANDS, cli, run
 from moldau.core.base.errors import ConfigError, StorageError
 
@@ -115,7 +115,7 @@ def test_a_bug_is_one_line_and_its_traceback_there_for_who_asks(
     assert "Traceback" in capsys.readouterr().err
 
     monkeypatch.delenv("MOLDAU_TRACEBACK")
-    monkeypatch.setitem(main.COMMANDS, "serve", ("moldau.cli.serve", "gone", ""))
+    monkeypatch.setitem(main.COMMANDS, "serve", ("moldau.cli.broker.serve", "gone", ""))
     run(["serve"])
     assert "Traceback" in capsys.readouterr().err, "a broker's log"
 

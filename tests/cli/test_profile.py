@@ -9,9 +9,9 @@ from typing import Any
 import click
 import pytest
 
-from moldau.cli.errors import Exit
+from moldau.cli.common.errors import Exit
+from moldau.cli.common.options import client_overrides, connection_options
 from moldau.cli.main import cli, run
-from moldau.cli.options import client_overrides, connection_options
 from moldau.client.config import Connection
 
 

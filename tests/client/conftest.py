@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from moldau.client.config import Connection
-from moldau.client.wire import BrokerPool
-from tests.support.inprocess import InProcessBroker
+from moldau.client.net.broker_pool import BrokerPool
+from tests.support.brokers.in_process import InProcessBroker
 
 
 @pytest.fixture(scope="session")

@@ -11,7 +11,7 @@ import pytest
 from moldau.client.config import Connection, from_java, split_address
 from moldau.client.errors import Unreachable
 from moldau.core.base.errors import KafkaError
-from tests.support.inprocess import InProcessBroker
+from tests.support.brokers.in_process import InProcessBroker
 
 OAUTH = {"sasl.mechanism": "OAUTHBEARER", "sasl.oauthbearer.token.endpoint.url": "https://login/token"}
 

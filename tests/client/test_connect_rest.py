@@ -1,4 +1,4 @@
-"""What a client makes of a worker's answers. `tests/connect/test_rest_client.py` runs it against `moldau connect`."""
+"""What a client makes of a worker's answers. `tests/connect/runtime/test_rest_client.py` runs it against `moldau connect`."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ import pytest
 
 from moldau.client.connect_rest import ConnectClient, ConnectRejected, ConnectUnreachable, TaskStatus
 from moldau.core.base.errors import ConfigError
-from moldau.worker.http import RestError, RestRequest, RestResponse, route
-from moldau.worker.http_server import RestServer
+from moldau.worker.rest import RestError, RestRequest, RestResponse, route
+from moldau.worker.rest_server import RestServer
 
 TRACE = "org.apache.kafka.connect.errors.ConnectException: <b>no</b>\n\tat java.lang.Thread.run"
 STATUS = {

@@ -38,7 +38,7 @@ from moldau.core.protocol.messages.produce import (
 )
 from tests.conformance.forge import several
 from tests.conformance.plain import Plainer
-from tests.support.wire import Closed, Wire
+from tests.support.wire.connection import Closed, Wire
 
 PATIENCE_S = 30.0
 SILENCE_S = 10.0

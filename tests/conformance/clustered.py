@@ -46,7 +46,7 @@ from moldau.core.protocol.messages.metadata import (
 )
 from moldau.core.protocol.messages.unregister_broker import UnregisterBrokerRequest, UnregisterBrokerResponse
 from tests.conformance.asking import Ask, Broker, Scenario, Topic
-from tests.support.wire import Wire
+from tests.support.wire.connection import Wire
 
 NODES = (1, 2, 3)
 # What a broker of this cluster has to understand.

@@ -20,11 +20,11 @@ from moldau.core.protocol.messages.update_features import (
 from tests.conformance.asking import Scenario
 from tests.conformance.clustered import CLUSTER_SCENARIOS, NODES, Asked, ClusterAsk, Place
 from tests.conformance.running import SETTINGS, SIDE_BY_SIDE, Told, now_ms, tell_with
-from tests.support.broker import MoldauBroker
-from tests.support.cluster import CLUSTER_ID, SHARED_FEATURES, Nodes
+from tests.support.brokers.cluster import CLUSTER_ID, SHARED_FEATURES, Nodes
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.ports import free_port
+from tests.support.brokers.process import BrokerProcess
 from tests.support.peer import ApacheKafka
-from tests.support.ports import free_port
-from tests.support.process import BrokerProcess
 
 ALL_SETTINGS = {
     **SETTINGS,

@@ -11,7 +11,7 @@ from tests.conformance.asking import Scenario
 from tests.conformance.clusters import load_cluster_scenarios
 from tests.conformance.report import Answers, run, run_on_clusters
 from tests.conformance.running import Told, load_scenarios
-from tests.support import tools
+from tests.support import requirements
 
 HERE = Path(__file__).parent
 FIXTURES = {"transcripts", "cluster_transcripts"}
@@ -46,7 +46,7 @@ def _told(
     known: dict[str, Scenario],
     run_them: Callable[[Path, list[Scenario]], Answers],
 ) -> dict[str, tuple[Told, Told]]:
-    tools.need_peer()
+    requirements.need_peer()
     wanted = {
         item.callspec.params["name"]: None
         for item in session.items

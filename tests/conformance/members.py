@@ -25,7 +25,7 @@ from moldau.core.protocol.messages.offset_fetch import (
 )
 from moldau.core.protocol.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse
 from tests.conformance.asking import Ask, Topic
-from tests.support.wire import Wire
+from tests.support.wire.connection import Wire
 
 RANGE = (("range", b"\0\0\0\0\0\1\0\1t\xff\xff\xff\xff"),)
 STICKY = (("sticky", b"\0\0\0\0\0\0\xff\xff\xff\xff"),)

@@ -18,11 +18,11 @@ from moldau.core.protocol.messages.describe_groups import DescribeGroupsRequest,
 from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
 from moldau.core.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
 from tests.conformance.asking import SCENARIOS, Ask, Broker, Scenario
-from tests.support.broker import MoldauBroker
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.process import BrokerProcess
 from tests.support.peer import ApacheKafka
-from tests.support.process import BrokerProcess
-from tests.support.sasl_listener import add_sasl, sasl_of
-from tests.support.wire import Wire
+from tests.support.security.sasl_listener import add_sasl, sasl_of
+from tests.support.wire.connection import Wire
 
 # Fewer partitions of the offsets topic: the peer takes a while to load fifty.
 # A short session may be asked for, so that one that runs out can be waited for; KIP-848 groups are assigned at once.

@@ -10,8 +10,8 @@ from tests.conformance.asking import Broker
 from tests.conformance.compare import differences, known, unlisted
 from tests.conformance.mutants import Alter, Mutant, leaves, mutated
 from tests.conformance.running import MOLDAU_SETTINGS, Told, load_scenarios, now_ms, tell, wait_until_loaded
-from tests.support.broker import MoldauBroker
-from tests.support.process import BrokerProcess
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.process import BrokerProcess
 
 SCENARIOS = load_scenarios()
 

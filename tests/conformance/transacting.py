@@ -20,7 +20,7 @@ from moldau.core.protocol.messages.write_txn_markers import (
     WriteTxnMarkersResponse,
 )
 from tests.conformance.asking import Ask, Topic
-from tests.support.transactional import Producer, codes
+from tests.support.wire.transactional_producer import Producer, codes
 
 READ_COMMITTED = 1
 

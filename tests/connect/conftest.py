@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from moldau.client.admin import Admin
+from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
-from tests.support.admin import make_topic
-from tests.support.connect_rig import ConnectRig
-from tests.support.inprocess import InProcessBroker
+from tests.support.apps.connect_rig import ConnectRig
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.wire.topic_admin import make_topic
 
 
 @pytest.fixture(scope="session")

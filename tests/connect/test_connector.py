@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from moldau.connect import BadRecords, BadSettings, SinkRecord, TopicPartition
-from tests.support.connectors import JsonLines, Lines, written
+from tests.support.apps.connectors import JsonLines, Lines, written
 
 
 class Picky(Lines):

@@ -10,7 +10,7 @@ import pytest
 
 from moldau.connect import Offsets, Positions, SinkRecord, SourceRecord
 from moldau.connect.testing import MemoryGroup, SinkContract, SourceContract
-from tests.support.connectors import JsonLines, Lines, written
+from tests.support.apps.connectors import JsonLines, Lines, written
 
 
 class TestLines(SourceContract):

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.support.browser import Chromium
-from tests.support.inprocess import InProcessBroker
-from tests.support.web import Web
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.console.asgi_client import Web
+from tests.support.console.browser import Chromium
 
 
 @pytest.fixture(scope="session")

@@ -11,12 +11,12 @@ import pytest
 from moldau.client.config import Connection
 from moldau.console.site import ConsoleOptions
 from moldau.core.base.errors import KafkaError
-from moldau.core.server.bearer_config import JWKS_URL_KEY
-from moldau.core.server.config import STANDARD_AUTHORIZER
-from tests.support.inprocess import InProcessBroker
-from tests.support.issuer import AUDIENCE, claims, key_set, token
-from tests.support.ports import refusing_port
-from tests.support.web import Web
+from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
+from moldau.core.server.config.oauth_config import JWKS_URL_KEY
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.brokers.ports import refusing_port
+from tests.support.console.asgi_client import Web
+from tests.support.security.token_issuer import AUDIENCE, claims, key_set, token
 
 
 def test_the_start_leads_to_the_first_page(web: Web) -> None:

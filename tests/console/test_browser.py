@@ -14,17 +14,17 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
+from moldau.client.admin.users import set_password
 from moldau.client.config import Connection
-from moldau.client.users import set_password
-from moldau.console.producing import send
-from moldau.security.scram import ScramMechanism
-from tests.support.admin import make_topic
-from tests.support.broker import MoldauBroker
-from tests.support.browser import DESKTOP, PHONE, Chromium, Tab
-from tests.support.members import wait_until
-from tests.support.ports import free_port
-from tests.support.sasl_listener import add_sasl
-from tests.support.visitor import Visitor
+from moldau.console.forms.produce_form import send
+from moldau.security.sasl.scram import ScramMechanism
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.ports import free_port
+from tests.support.clients.group_members import wait_until
+from tests.support.console.browser import DESKTOP, PHONE, Chromium, Tab
+from tests.support.console.browser_user import Visitor
+from tests.support.security.sasl_listener import add_sasl
+from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.interop
 

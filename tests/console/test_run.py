@@ -7,12 +7,12 @@ import socket
 import pytest
 
 from moldau.client.config import Connection
+from moldau.console.auth.clusters import ConsoleCluster
 from moldau.console.run import run, startup_notice
 from moldau.console.site import ConsoleOptions
-from moldau.console.targets import ConsoleCluster
 from moldau.core.base.errors import ConfigError
-from tests.support.inprocess import InProcessBroker
-from tests.support.ports import refusing_port
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.brokers.ports import refusing_port
 
 
 def test_a_cluster_without_logins_is_not_for_other_machines(broker: InProcessBroker) -> None:

@@ -8,18 +8,18 @@ from typing import Any
 
 import pytest
 
-from moldau.client.cluster_state import ClusterState
+from moldau.client.admin.metadata import ClusterState
 from moldau.client.connect_rest import ConnectorStatus
 from moldau.client.model import TopicDescription
-from moldau.console.failures import PageError
+from moldau.console.errors import PageError
 from moldau.console.services import credentials, registry, registry_client, visible_connectors
 from moldau.registry.client import RegistryRejected, RegistryUnreachable
 from moldau.security.acl import AclOperation
 from moldau.worker.certificate import ReloadingCertificate
-from moldau.worker.http import RestResponse, route
-from moldau.worker.http_server import RestServer
-from tests.support.certificates import Site
-from tests.support.web import Web
+from moldau.worker.rest import RestResponse, route
+from moldau.worker.rest_server import RestServer
+from tests.support.console.asgi_client import Web
+from tests.support.security.certificates import Site
 
 LOGIN = {"sasl.username": "alice", "sasl.password": "secret", "sasl.mechanism": "SCRAM-SHA-512"}
 TOKEN = {"sasl.mechanism": "OAUTHBEARER", "sasl.password": "abc"}

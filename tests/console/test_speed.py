@@ -15,16 +15,16 @@ from collections.abc import Iterator
 import pytest
 
 from moldau.client.config import Connection
-from moldau.client.group_state import commit
-from moldau.client.wire import BrokerPool
+from moldau.client.groups.group_admin import commit
+from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.protocol.messages.produce import ProduceResponse
 from tests.conftest import Result
 from tests.support import scale
-from tests.support.admin import make_topic, make_topics
-from tests.support.broker import MoldauBroker
-from tests.support.browser import Console
-from tests.support.load import produce_request
-from tests.support.wire import Wire
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.console.browser import Console
+from tests.support.wire.connection import Wire
+from tests.support.wire.topic_admin import make_topic, make_topics
+from tests.support.workloads.producer_load import produce_request
 
 pytestmark = pytest.mark.slow
 

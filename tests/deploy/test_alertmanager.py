@@ -16,10 +16,10 @@ from urllib.request import Request, urlopen
 import pytest
 import yaml
 
-from tests.support import tools
-from tests.support.deployment import DEPLOY
-from tests.support.members import wait_until
-from tests.support.ports import free_port
+from tests.support import requirements
+from tests.support.brokers.ports import free_port
+from tests.support.clients.group_members import wait_until
+from tests.support.deploy.deploy_files import DEPLOY
 
 CONFIG = DEPLOY / "alertmanager.yml"
 RULES = {
@@ -40,7 +40,7 @@ def test_it_is_valid_with_and_without_its_examples(tmp_path: Path) -> None:
     filled.write_text(with_examples())
     assert len(yaml.safe_load(filled.read_text())["receivers"][0]) == 5
     for path in (CONFIG, filled):
-        done = subprocess.run([tools.need("amtool"), "check-config", str(path)], capture_output=True, text=True)
+        done = subprocess.run([requirements.need("amtool"), "check-config", str(path)], capture_output=True, text=True)
         assert done.returncode == 0, done.stdout + done.stderr
 
 
@@ -70,7 +70,11 @@ def alertmanager(directory: Path) -> Iterator[tuple[str, list[dict[str, Any]]]]:
         path.write_text(yaml.safe_dump(config))
         address = f"127.0.0.1:{free_port()}"
         command = [
-            *(tools.need("prometheus-alertmanager"), f"--config.file={path}", f"--storage.path={directory}/state"),
+            *(
+                requirements.need("prometheus-alertmanager"),
+                f"--config.file={path}",
+                f"--storage.path={directory}/state",
+            ),
             *(f"--web.listen-address={address}", "--cluster.listen-address="),
         ]
         with (directory / "alertmanager.log").open("wb") as log:

@@ -10,9 +10,9 @@ from typing import Any, NamedTuple
 
 import yaml
 
-from moldau.core.server.metrics_names import ALL
-from tests.support import tools
-from tests.support.deployment import DEPLOY
+from moldau.core.server.metrics.definitions import ALL
+from tests.support import requirements
+from tests.support.deploy.deploy_files import DEPLOY
 
 ALERTS = DEPLOY / "alerts.yml"
 EVERY: list[dict[str, Any]] = [
@@ -160,7 +160,7 @@ def test_brokers_export_what_the_rules_name() -> None:
 
 def test_each_fires_and_stays_silent(tmp_path: Path) -> None:
     """Each situation is a job of its own, so that one run of the rules is enough for all."""
-    promtool = tools.need("promtool")
+    promtool = requirements.need("promtool")
     series: list[dict[str, str]] = []
     questions: list[dict[str, Any]] = []
 
@@ -185,7 +185,7 @@ def test_brokers_that_nobody_scrapes_are_noticed(tmp_path: Path) -> None:
     fired = {"labels": "{}", "value": 1}
     questions = [{**firing, "eval_time": "9m"}, {**firing, "eval_time": "20m", "exp_samples": [fired]}]
     series = [{"series": 'up{job="moldau",instance="broker:9644"}', "values": "1x9 _x20"}]
-    check(tools.need("promtool"), tmp_path, series, questions)
+    check(requirements.need("promtool"), tmp_path, series, questions)
 
 
 def check(promtool: str, folder: Path, series: list[dict[str, str]], questions: list[dict[str, Any]]) -> None:

@@ -15,11 +15,12 @@ import pytest
 import yaml
 
 from tests.deploy.test_compose import NO_SCHEMAS, console_page, get
-from tests.support import containers, foreign
-from tests.support.certificates import authority, issued
-from tests.support.containers import PATIENCE_S, Container, Network
-from tests.support.deployment import DEPLOY
-from tests.support.members import wait_until
+from tests.support import foreign
+from tests.support.clients.group_members import wait_until
+from tests.support.deploy import containers
+from tests.support.deploy.containers import PATIENCE_S, Container, Network
+from tests.support.deploy.deploy_files import DEPLOY
+from tests.support.security.certificates import authority, issued
 
 pytestmark = pytest.mark.prove  # Helm takes minutes to build
 

@@ -12,15 +12,16 @@ from typing import Any
 import pytest
 import yaml
 
-from moldau.cli import container
-from moldau.core.server.cluster_config import advertised_controllers, inter_broker_listener, is_multi_node
-from moldau.core.server.config import ListenerAddress
-from moldau.core.server.configs import options, parse_node_config
-from moldau.core.server.settings import load
-from tests.support import containers, foreign
-from tests.support.containers import PATIENCE_S, Container, Network
-from tests.support.deployment import DEPLOY, command, last_stage
-from tests.support.members import wait_until
+from moldau.cli.broker import container
+from moldau.core.server.config.broker_config import ListenerAddress
+from moldau.core.server.config.cluster_config import advertised_controllers, inter_broker_listener, is_multi_node
+from moldau.core.server.config.node_config import options, parse_node_config
+from moldau.core.server.config.sources import load
+from tests.support import foreign
+from tests.support.clients.group_members import wait_until
+from tests.support.deploy import containers
+from tests.support.deploy.containers import PATIENCE_S, Container, Network
+from tests.support.deploy.deploy_files import DEPLOY, command, last_stage
 
 FILES = ["apache-kafka.yaml", "cluster.yaml", "compose.yaml", "secure.yaml"]
 DATA = "/var/lib/moldau"

@@ -17,14 +17,14 @@ import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from tests.support import prometheus
-from tests.support.certificates import Site
-from tests.support.cluster import Cluster
-from tests.support.deployment import DEPLOY, ROOT
-from tests.support.members import wait_until
-from tests.support.ports import free_port
-from tests.support.process import clean_environment
-from tests.support.prometheus import Prometheus
+from tests.support.brokers.cluster import Cluster
+from tests.support.brokers.ports import free_port
+from tests.support.brokers.process import clean_environment
+from tests.support.clients.group_members import wait_until
+from tests.support.deploy import prometheus
+from tests.support.deploy.deploy_files import DEPLOY, ROOT
+from tests.support.deploy.prometheus import Prometheus
+from tests.support.security.certificates import Site
 
 BOARDS = {path.name: json.loads(path.read_text()) for path in (DEPLOY / "grafana" / "dashboards").glob("*.json")}
 EXPRESSIONS = [
@@ -149,7 +149,7 @@ def monitored(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Prometheus]:
     (directory / "lines.json").write_text(json.dumps({**source, "topic": "lines", "parser": "json"}))
     sink = {
         "name": "copy",
-        "connector.class": "tests.support.connectors:JsonLines",
+        "connector.class": "tests.support.apps.connectors:JsonLines",
         "file": str(directory / "copy"),
         "topics": "orders",
     }

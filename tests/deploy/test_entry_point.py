@@ -13,11 +13,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.deployment import command
-from tests.support.members import wait_until
-from tests.support.ports import free_port
-from tests.support.process import clean_environment
-from tests.support.wire import Wire
+from tests.support.brokers.ports import free_port
+from tests.support.brokers.process import clean_environment
+from tests.support.clients.group_members import wait_until
+from tests.support.deploy.deploy_files import command
+from tests.support.wire.connection import Wire
 
 pytestmark = pytest.mark.interop
 

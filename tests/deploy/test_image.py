@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support import tools
-from tests.support.deployment import DEPLOY, ROOT, command, dockerfile, last_stage
+from tests.support import requirements
+from tests.support.deploy.deploy_files import DEPLOY, ROOT, command, dockerfile, last_stage
 
 WORDS = {"ARG", "COPY", "ENTRYPOINT", "ENV", "EXPOSE", "FROM", "HEALTHCHECK", "LABEL", "RUN", "STOPSIGNAL", "USER"}
 
@@ -48,7 +48,7 @@ def test_hadolint_has_nothing_to_say() -> None:
         pytest.skip("hadolint is for x86 only")
     linter = Path(sys.executable).parent / "hadolint"
     if not linter.exists():
-        tools.unavailable("hadolint")
+        requirements.unavailable("hadolint")
     done = subprocess.run([linter, DEPLOY / "Dockerfile"], capture_output=True, text=True, timeout=100)
     assert (done.returncode, done.stdout) == (0, "")
 

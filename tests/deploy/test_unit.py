@@ -13,15 +13,15 @@ from pathlib import Path
 
 import pytest
 
-from moldau.cli.errors import Exit
+from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
-from tests.support import containers
-from tests.support.containers import PATIENCE_S, Container, Network
-from tests.support.deployment import DEPLOY
-from tests.support.inprocess import InProcessBroker
-from tests.support.members import wait_until
-from tests.support.ports import free_port
-from tests.support.process import clean_environment
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.brokers.ports import free_port
+from tests.support.brokers.process import clean_environment
+from tests.support.clients.group_members import wait_until
+from tests.support.deploy import containers
+from tests.support.deploy.containers import PATIENCE_S, Container, Network
+from tests.support.deploy.deploy_files import DEPLOY
 
 BROKER, BACKUP = DEPLOY / "moldau.service", DEPLOY / "moldau-backup.service"
 INSTANCE = DEPLOY / "moldau@.service"

@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest, CreateTopicsResponse
-from moldau.security.audit.verifying import verify
-from tests.support.broker import MoldauBroker
-from tests.support.members import wait_until
+from moldau.security.audit.verification import verify
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.clients.group_members import wait_until
 from tests.support.scale import amount
-from tests.support.wire import Wire
+from tests.support.wire.connection import Wire
 
 pytestmark = [pytest.mark.slow, pytest.mark.alone]
 

@@ -17,22 +17,27 @@ import confluent_kafka
 import pytest
 from confluent_kafka.admin import AdminClient
 
-from moldau.cli.errors import Exit
+from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
-from moldau.client.acls import acls, create_acls
+from moldau.client.admin.acls import acls, create_acls
+from moldau.client.admin.users import set_password, users
 from moldau.client.config import Connection
-from moldau.client.users import set_password, users
-from moldau.core.offline.topic_records import topic_records
-from moldau.core.server.config import STANDARD_AUTHORIZER
+from moldau.core.offline.topic_reader import topic_records
+from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
 from moldau.security import acl_text
-from moldau.security.scram import ScramMechanism
+from moldau.security.sasl.scram import ScramMechanism
 from tests.conftest import Result
-from tests.support import history, transaction_history
-from tests.support.admin import make_topic
-from tests.support.broker import MoldauBroker
-from tests.support.cluster import Cluster
-from tests.support.history import Commit, Send, group_problems
-from tests.support.load import (
+from tests.support.brokers.cluster import Cluster
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.ports import free_port
+from tests.support.clients.group_members import wait_until
+from tests.support.clients.transformer import GROUP, INPUT, OUTPUT, OUTPUT_PARTITIONS, attempts
+from tests.support.clients.transformer_processes import Transformer, programs, read_outputs
+from tests.support.scale import amount
+from tests.support.wire.topic_admin import make_topic
+from tests.support.workloads import log_history, transaction_history
+from tests.support.workloads.log_history import Commit, Send, group_problems
+from tests.support.workloads.producer_load import (
     PATIENCE_S,
     CommittingConsumer,
     IdempotentProducer,
@@ -40,12 +45,7 @@ from tests.support.load import (
     committed_offsets,
     read_all,
 )
-from tests.support.members import wait_until
-from tests.support.ports import free_port
-from tests.support.scale import amount
-from tests.support.transaction_history import Attempt, History, Outcome
-from tests.support.transformer import GROUP, INPUT, OUTPUT, OUTPUT_PARTITIONS, attempts
-from tests.support.transforming import Transformer, programs, read_outputs
+from tests.support.workloads.transaction_history import Attempt, History, Outcome
 
 pytestmark = pytest.mark.slow
 
@@ -191,7 +191,7 @@ def broken_promises(
     positions = committed_offsets(restored.bootstrap, INPUT, GROUP, PARTITIONS)
     resumed = committed_offsets(restored.bootstrap, INPUT, READERS, PARTITIONS)
     reads = [read for member in load.members for read in list(member.reads)]
-    broken = history.problems(sends, inputs)
+    broken = log_history.problems(sends, inputs)
     broken += transaction_history.problems(History(inputs, tried, outputs, positions))
     broken += group_problems(commits, resumed, inputs, reads)
     seen = {value.partition(b" ")[0] for log in outputs.values() for _, value in log}
@@ -226,7 +226,7 @@ def test_all_nodes_of_a_cluster_are_restored(tmp_path: Path) -> None:
             cluster.wait_in_sync(INPUT, partition)
         log = read_all(cluster.bootstrap, INPUT, PARTITIONS)
         later = [replace(send, offset=None) for send in producer.sends()[len(before) :]]
-        assert history.problems([*before, *later], log) == []
+        assert log_history.problems([*before, *later], log) == []
         resumed = committed_offsets(cluster.bootstrap, INPUT, READERS, PARTITIONS)
         known = {key: Commit(commits[key].acknowledged, tried[key].tried) for key in commits}
         assert group_problems(known, resumed, log, member.reads) == []

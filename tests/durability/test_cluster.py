@@ -10,11 +10,11 @@ import pytest
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from moldau.core.server.config import STANDARD_AUTHORIZER
-from tests.support.certificates import Site
-from tests.support.cluster import Cluster, SideBySide
-from tests.support.members import wait_until
-from tests.support.process import children_of
+from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
+from tests.support.brokers.cluster import Cluster, SideBySide
+from tests.support.brokers.process import children_of
+from tests.support.clients.group_members import wait_until
+from tests.support.security.certificates import Site
 
 pytestmark = [pytest.mark.slow, pytest.mark.alone]
 

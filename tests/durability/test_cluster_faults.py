@@ -3,7 +3,7 @@
 A node is killed, stopped, frozen, or cut off in one direction; it leads the metadata quorum or a partition, or only
 follows. What was acknowledged stays, once and in order, transactions are whole, groups go on, no live broker is
 given up, a Java consumer receives the next record within 5 s, and all replicas are equal in the end.
-Excused is what librdkafka stores twice after an answer of Apache Kafka's nodes (tests/support/new_epochs.py).
+Excused is what librdkafka stores twice after an answer of Apache Kafka's nodes (tests/support/workloads/epoch_bump_duplicates.py).
 
 The oracle is proven in test_history.py, test_new_epochs.py and test_payments.py.
 """
@@ -25,12 +25,18 @@ from confluent_kafka import Consumer, ElectionType, KafkaException, Producer, To
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from tests.conftest import Result
-from tests.support import payments, tools
-from tests.support.cluster import NODES, Cluster
-from tests.support.fault_cluster import FaultCluster, Fencing, fencings
-from tests.support.history import group_problems, problems
-from tests.support.java_consumer import JavaConsumer
-from tests.support.load import (
+from tests.support import requirements
+from tests.support.brokers.cluster import NODES, Cluster
+from tests.support.clients.group_members import wait_until
+from tests.support.clients.java_consumer import JavaConsumer
+from tests.support.clients.transformer_processes import StableReader, read_stable
+from tests.support.faults.fault_cluster import FaultCluster, Fencing, fencings
+from tests.support.scale import amount, proving
+from tests.support.workloads import payment_checker
+from tests.support.workloads.log_history import group_problems, problems
+from tests.support.workloads.other_client_loads import AiokafkaProducer
+from tests.support.workloads.payment_load import AiokafkaPayer, ConfluentPayer, JavaLoad, PayingWorker
+from tests.support.workloads.producer_load import (
     PATIENCE_S,
     CommittingConsumer,
     IdempotentProducer,
@@ -41,12 +47,7 @@ from tests.support.load import (
     read_all,
     unexplained,
 )
-from tests.support.members import wait_until
-from tests.support.other_loads import AiokafkaProducer
-from tests.support.payers import AiokafkaPayer, ConfluentPayer, JavaLoad, PayingWorker
-from tests.support.scale import amount, proving
-from tests.support.transaction_history import problems_of_reader
-from tests.support.transforming import StableReader, read_stable
+from tests.support.workloads.transaction_history import problems_of_reader
 
 pytestmark = [pytest.mark.slow, pytest.mark.alone, pytest.mark.peer]
 
@@ -231,7 +232,7 @@ def run(directory: Path, moments: random.Random, seconds: float, kafkas: int) ->
         resumed = committed_offsets(cluster.bootstrap, TOPIC, GROUP, PARTITIONS)
         broken += group_problems(commits_of(load.members), resumed, log, reads)
         payers = [payer.payer() for payer in load.payers]
-        broken += payments.problems(payers, paid) + problems_of_reader(paid, load.reader.reads)
+        broken += payment_checker.problems(payers, paid) + problems_of_reader(paid, load.reader.reads)
         broken += unequal_replicas(cluster)
         stopping = time.time()
     given_up = [each for each in fencings(cluster.nodes[1]) if each.at < stopping]
@@ -252,7 +253,7 @@ def run(directory: Path, moments: random.Random, seconds: float, kafkas: int) ->
 def test_nothing_acknowledged_is_lost_doubled_or_reordered_by_faults_of_nodes(
     tmp_path: Path, result: Result, nodes: str
 ) -> None:
-    tools.need_peer()
+    requirements.need_peer()
     spans = {"moldau": (120, 2400), "mixed": (60, 600)}[nodes]
     seconds = amount(f"cluster_faults_{nodes}", test=spans[0], prove=spans[1])
     drawn = random.randrange(1 << 32)
@@ -266,7 +267,7 @@ def test_nothing_acknowledged_is_lost_doubled_or_reordered_by_faults_of_nodes(
 
 def test_a_java_consumer_follows_each_change_of_leader(tmp_path: Path) -> None:
     """The record is sent while the old leader is still away, or while it runs and only leads no more."""
-    tools.need_peer()
+    requirements.need_peer()
     with ExitStack() as stack:
         cluster = stack.enter_context(Cluster(tmp_path, {"auto.leader.rebalance.enable": "false"}))
         admin = AdminClient({"bootstrap.servers": cluster.bootstrap})

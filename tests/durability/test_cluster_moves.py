@@ -17,9 +17,9 @@ from moldau.core.protocol.messages.alter_partition_reassignments import (
     ReassignablePartition,
     ReassignableTopic,
 )
-from tests.support.cluster import Cluster
-from tests.support.members import wait_until
-from tests.support.wire import Wire
+from tests.support.brokers.cluster import Cluster
+from tests.support.clients.group_members import wait_until
+from tests.support.wire.connection import Wire
 
 pytestmark = [pytest.mark.slow, pytest.mark.alone]
 

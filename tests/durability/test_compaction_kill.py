@@ -11,8 +11,8 @@ import pytest
 
 from tests.conftest import Result
 from tests.support import scale
-from tests.support.admin import make_topic
-from tests.support.broker import MoldauBroker
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.wire.topic_admin import make_topic
 
 pytestmark = [pytest.mark.slow, pytest.mark.alone]
 

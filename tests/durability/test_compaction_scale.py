@@ -15,8 +15,8 @@ from pathlib import Path
 import confluent_kafka
 import pytest
 
-from moldau.core.log.checkpoints import decode_offsets
-from moldau.core.log.cleaning.split import scan_records
+from moldau.core.log.cleaner.record_scan import scan_records
+from moldau.core.log.recovery.checkpoint_files import decode_offsets
 from moldau.core.protocol.batch import HEADER_SIZE, read_batches
 from moldau.core.protocol.compression import decompress
 from moldau.core.protocol.messages.produce import (
@@ -26,10 +26,11 @@ from moldau.core.protocol.messages.produce import (
     TopicProduceData,
 )
 from tests.conftest import Result
-from tests.support import batches, scale
-from tests.support.admin import make_topic
-from tests.support.broker import MoldauBroker
-from tests.support.wire import Wire
+from tests.support import scale
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.wire import batches
+from tests.support.wire.connection import Wire
+from tests.support.wire.topic_admin import make_topic
 
 pytestmark = [pytest.mark.slow, pytest.mark.alone, pytest.mark.timeout(3600)]
 

@@ -15,14 +15,14 @@ from pathlib import Path
 import pytest
 
 from moldau.client.config import Connection
-from moldau.client.fetching import BulkReader
+from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.model import EARLIEST, LATEST
 from tests.conftest import Result
-from tests.support.admin import make_topic
-from tests.support.brokers import chosen
-from tests.support.connectors import written
-from tests.support.members import wait_until
+from tests.support.apps.connectors import written
+from tests.support.brokers.broker_under_test import chosen
+from tests.support.clients.group_members import wait_until
 from tests.support.scale import amount
+from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.slow
 
@@ -30,7 +30,7 @@ ROOT = Path(__file__).parents[2]
 PARTITIONS = 3
 
 
-SOURCES = {"one by one": "tests.support.connectors:Lines", "in bulk": "FileStreamSource"}
+SOURCES = {"one by one": "tests.support.apps.connectors:Lines", "in bulk": "FileStreamSource"}
 
 
 @pytest.mark.timeout(7200)
@@ -87,7 +87,7 @@ def grow(log: Path, lines: int) -> int:
 
 def configured(directory: Path, source: str, log: Path, out: Path) -> list[str]:
     """Files for a worker with a source and a sink."""
-    kinds = "tests.support.connectors"
+    kinds = "tests.support.apps.connectors"
     settings = {
         "worker": {"listeners": "http://127.0.0.1:0", "moldau.restart.delay.max.ms": "2000"},
         "source": {"name": "in", "connector.class": source, "file": log, "topic": "lines", "batch.size": 100},

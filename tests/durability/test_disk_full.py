@@ -14,14 +14,14 @@ import pytest
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.produce import ProduceResponse
 from tests.conftest import Result
-from tests.support import tools
-from tests.support.admin import make_topic
-from tests.support.broker import MoldauBroker
-from tests.support.cluster import NODES, Cluster
-from tests.support.history import Send, problems
-from tests.support.load import IdempotentProducer, produce_request, read_all
-from tests.support.power import PowerCutDisk
-from tests.support.wire import Wire
+from tests.support import requirements
+from tests.support.brokers.cluster import NODES, Cluster
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.faults.power_cut_disk import PowerCutDisk
+from tests.support.wire.connection import Wire
+from tests.support.wire.topic_admin import make_topic
+from tests.support.workloads.log_history import Send, problems
+from tests.support.workloads.producer_load import IdempotentProducer, produce_request, read_all
 
 pytestmark = [pytest.mark.slow, pytest.mark.alone]
 
@@ -39,7 +39,7 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
         ["mount", "-t", "tmpfs", "-o", f"size={DISK_BYTES}", "tmpfs", str(disk)], capture_output=True, text=True
     )
     if mounted.returncode != 0:
-        tools.unavailable(f"mounting a tmpfs ({mounted.stderr.strip()})")
+        requirements.unavailable(f"mounting a tmpfs ({mounted.stderr.strip()})")
     yield disk
     subprocess.run(["umount", "--lazy", str(disk)], check=True)
 

@@ -15,10 +15,10 @@ from sqlalchemy import create_engine, select
 
 from moldau.eventstore import Recorded, Store
 from tests.conftest import Result
-from tests.support.account_views import BALANCES, balances
-from tests.support.accounts import EVENTS, Deposited
-from tests.support.broker import MoldauBroker
-from tests.support.members import wait_until
+from tests.support.apps.account_views import BALANCES, balances
+from tests.support.apps.accounts import EVENTS, Deposited
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.clients.group_members import wait_until
 from tests.support.scale import amount
 
 pytestmark = pytest.mark.slow
@@ -39,7 +39,7 @@ def test_acknowledged_events_survive_kill_9(tmp_path: Path, result: Result) -> N
         def start() -> subprocess.Popen[bytes]:
             nonlocal starts
             starts += 1
-            program = [sys.executable, "-m", "tests.support.event_writers", broker.bootstrap]
+            program = [sys.executable, "-m", "tests.support.workloads.event_writers", broker.bootstrap]
             return subprocess.Popen([*program, str(journal), str(database), f"run{starts}"], cwd=ROOT)
 
         writers = start()

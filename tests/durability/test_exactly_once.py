@@ -14,14 +14,20 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import Result
-from tests.support.admin import make_topic
-from tests.support.brokers import chosen
-from tests.support.load import IdempotentProducer, read_all
-from tests.support.process import BrokerProcess
+from tests.support.brokers.broker_under_test import chosen
+from tests.support.brokers.process import BrokerProcess
+from tests.support.clients.transformer import INPUT, OUTPUT, OUTPUT_PARTITIONS
+from tests.support.clients.transformer_processes import (
+    StableReader,
+    Transformer,
+    programs,
+    read_outputs,
+    wait_for_the_end,
+)
 from tests.support.scale import amount
-from tests.support.transaction_history import History, Outcome, problems
-from tests.support.transformer import INPUT, OUTPUT, OUTPUT_PARTITIONS
-from tests.support.transforming import StableReader, Transformer, programs, read_outputs, wait_for_the_end
+from tests.support.wire.topic_admin import make_topic
+from tests.support.workloads.producer_load import IdempotentProducer, read_all
+from tests.support.workloads.transaction_history import History, Outcome, problems
 
 pytestmark = pytest.mark.slow
 

@@ -19,14 +19,14 @@ from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVe
 from moldau.core.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from tests.conftest import Result
-from tests.support import scale, tools
-from tests.support.admin import make_topic
-from tests.support.asks import Place, Topic, fetch_one, new_topic, produce
-from tests.support.broker import MoldauBroker
-from tests.support.crowd import ConnectionStorm
-from tests.support.log_batches import make_batch
-from tests.support.neighbour import BackgroundClient
-from tests.support.wire import Wire, frame
+from tests.support import requirements, scale
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.log.log_batches import make_batch
+from tests.support.wire.connection import Wire, frame
+from tests.support.wire.simple_requests import Place, Topic, fetch_one, new_topic, produce
+from tests.support.wire.topic_admin import make_topic
+from tests.support.workloads.background_client import BackgroundClient
+from tests.support.workloads.connection_storm import ConnectionStorm
 
 pytestmark = [pytest.mark.slow, pytest.mark.alone]
 
@@ -41,7 +41,7 @@ def _many_descriptors() -> Iterator[None]:
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = scale.amount("idle_connections", test=2000, prove=9000) + 1000
     if hard != resource.RLIM_INFINITY and hard < wanted:
-        tools.unavailable(f"{wanted} descriptors (the hard limit is {hard})")
+        requirements.unavailable(f"{wanted} descriptors (the hard limit is {hard})")
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, wanted), hard))
     yield
     resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
@@ -54,7 +54,7 @@ class Limited(MoldauBroker):
 
     def command(self) -> list[str]:
         limit = f"--nofile={self.descriptors}:{self.descriptors}"
-        return [tools.need("prlimit"), limit, *super().command()]
+        return [requirements.need("prlimit"), limit, *super().command()]
 
     def open_descriptors(self) -> int:
         return len(os.listdir(f"/proc/{self.pid}/fd"))

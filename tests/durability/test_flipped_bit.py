@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
-from tests.support.admin import make_topic
-from tests.support.broker import MoldauBroker
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.wire.topic_admin import make_topic
 
 pytestmark = [pytest.mark.slow, pytest.mark.alone]
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.history import ANYWHERE, Commit, Send, group_problems, problems
+from tests.support.workloads.log_history import ANYWHERE, Commit, Send, group_problems, problems
 
 
 def sent(number: int, offset: int | None, *, idempotent: bool = True, producer: str = "p") -> Send:

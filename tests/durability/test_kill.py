@@ -9,10 +9,13 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import Result
-from tests.support.admin import make_topic
-from tests.support.brokers import chosen
-from tests.support.history import group_problems, problems
-from tests.support.load import (
+from tests.support.brokers.broker_under_test import chosen
+from tests.support.clients.group_members import wait_until
+from tests.support.scale import amount
+from tests.support.wire.topic_admin import make_topic
+from tests.support.workloads.log_history import group_problems, problems
+from tests.support.workloads.other_client_loads import AiokafkaProducer, KafkaPythonProducer, OtherProducer
+from tests.support.workloads.producer_load import (
     PATIENCE_S,
     CommittingConsumer,
     IdempotentProducer,
@@ -22,9 +25,6 @@ from tests.support.load import (
     committed_offsets,
     read_all,
 )
-from tests.support.members import wait_until
-from tests.support.other_loads import AiokafkaProducer, KafkaPythonProducer, OtherProducer
-from tests.support.scale import amount
 
 pytestmark = pytest.mark.slow
 

@@ -13,12 +13,12 @@ from moldau.core.protocol.messages.produce import (
     ProduceResponse,
     TopicProduceData,
 )
-from tests.support import batches
-from tests.support.admin import make_topic
-from tests.support.broker import MoldauBroker
-from tests.support.load import read_all
-from tests.support.thin_disk import ThinDisk
-from tests.support.wire import Closed, Wire
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.faults.thin_disk import ThinDisk
+from tests.support.wire import batches
+from tests.support.wire.connection import Closed, Wire
+from tests.support.wire.topic_admin import make_topic
+from tests.support.workloads.producer_load import read_all
 
 pytestmark = [pytest.mark.slow, pytest.mark.alone]
 

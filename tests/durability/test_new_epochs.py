@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.new_epochs import Copy, EndedEpoch, EpochLog, explains
+from tests.support.workloads.epoch_bump_duplicates import Copy, EndedEpoch, EpochLog, explains
 
 KAFKAS = (2, 3)
 SAID = (

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from tests.durability.test_cluster_faults import Fault
-from tests.support.fault_cluster import Fencing
-from tests.support.payments import EACH, Payer, problems, value
-from tests.support.transaction_history import Outcome
+from tests.support.faults.fault_cluster import Fencing
+from tests.support.workloads.payment_checker import EACH, Payer, problems, value
+from tests.support.workloads.transaction_history import Outcome
 
 COMMITTED, ABORTED, UNKNOWN = Outcome.COMMITTED, Outcome.ABORTED, Outcome.UNKNOWN
 PAYER = Payer("p", [COMMITTED, ABORTED, UNKNOWN, COMMITTED, UNKNOWN], 4)

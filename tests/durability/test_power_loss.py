@@ -10,13 +10,13 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import Result
-from tests.support.admin import make_topic
-from tests.support.broker import MoldauBroker
-from tests.support.history import problems
-from tests.support.load import PATIENCE_S, IdempotentProducer, RawProducer, read_all
-from tests.support.members import wait_until
-from tests.support.power import PowerCutDisk
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.clients.group_members import wait_until
+from tests.support.faults.power_cut_disk import PowerCutDisk
 from tests.support.scale import amount
+from tests.support.wire.topic_admin import make_topic
+from tests.support.workloads.log_history import problems
+from tests.support.workloads.producer_load import PATIENCE_S, IdempotentProducer, RawProducer, read_all
 
 pytestmark = pytest.mark.slow
 

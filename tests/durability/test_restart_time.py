@@ -17,11 +17,12 @@ from moldau.core.protocol.messages.produce import (
     TopicProduceData,
 )
 from tests.conftest import Result
-from tests.support import batches, scale, tools
-from tests.support.admin import end_offsets, make_topic
-from tests.support.brokers import chosen
-from tests.support.process import BrokerProcess
-from tests.support.wire import Wire, frame
+from tests.support import requirements, scale
+from tests.support.brokers.broker_under_test import chosen
+from tests.support.brokers.process import BrokerProcess
+from tests.support.wire import batches
+from tests.support.wire.connection import Wire, frame
+from tests.support.wire.topic_admin import end_offsets, make_topic
 
 pytestmark = [pytest.mark.slow, pytest.mark.alone]
 
@@ -80,7 +81,7 @@ def first_acknowledgement_s(broker: BrokerProcess, client: Path) -> float:
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("records", [1, 500], ids=["one record", "many records"])
 def test_the_first_acknowledgement_after_kill_9(records: int, tmp_path: Path, result: Result) -> None:
-    tools.need("cc")
+    requirements.need("cc")
     client = program("produce_load")
     with chosen(tmp_path) as broker:
         make_topic(broker.bootstrap, TOPIC, PARTITIONS, {"segment.bytes": str(256 << 20)})

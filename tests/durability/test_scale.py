@@ -11,13 +11,13 @@ import pytest
 
 from moldau.core.protocol.messages.produce import ProduceResponse
 from tests.conftest import Result
-from tests.support.admin import make_topic
-from tests.support.asks import new_topic
-from tests.support.broker import MoldauBroker
-from tests.support.load import CommittingConsumer, IdempotentProducer, RawProducer, produce_request
-from tests.support.log_batches import make_batch
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.log.log_batches import make_batch
 from tests.support.scale import amount
-from tests.support.wire import Wire
+from tests.support.wire.connection import Wire
+from tests.support.wire.simple_requests import new_topic
+from tests.support.wire.topic_admin import make_topic
+from tests.support.workloads.producer_load import CommittingConsumer, IdempotentProducer, RawProducer, produce_request
 
 pytestmark = [pytest.mark.slow, pytest.mark.alone, pytest.mark.timeout(7200)]
 

@@ -19,12 +19,12 @@ import psycopg
 import pytest
 
 from tests.conftest import Result
-from tests.support.admin import make_topic
-from tests.support.brokers import chosen
-from tests.support.members import wait_until
-from tests.support.ports import free_port
-from tests.support.postgresql import PostgreSQL
+from tests.support.apps.postgresql import PostgreSQL
+from tests.support.brokers.broker_under_test import chosen
+from tests.support.brokers.ports import free_port
+from tests.support.clients.group_members import wait_until
 from tests.support.scale import amount
+from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.slow
 

@@ -19,12 +19,12 @@ import pytest
 
 from tests.conftest import Result
 from tests.support import foreign
-from tests.support.admin import make_topic
-from tests.support.brokers import chosen
-from tests.support.load import PATIENCE_S, IdempotentProducer
-from tests.support.process import BrokerProcess, clean_environment
+from tests.support.brokers.broker_under_test import chosen
+from tests.support.brokers.process import BrokerProcess, clean_environment
+from tests.support.clients.transformer_processes import stable_consumer
 from tests.support.scale import amount
-from tests.support.transforming import stable_consumer
+from tests.support.wire.topic_admin import make_topic
+from tests.support.workloads.producer_load import PATIENCE_S, IdempotentProducer
 
 pytestmark = pytest.mark.slow
 

@@ -18,13 +18,13 @@ import msgspec
 import pytest
 
 from moldau.client.config import Connection
-from moldau.client.fetching import BulkReader
+from moldau.client.consumer.bulk_reader import BulkReader
 from tests.conftest import Result
-from tests.support.admin import make_topic
-from tests.support.broker import MoldauBroker
-from tests.support.counted_views import GRACE, WINDOW_MS, User, View
-from tests.support.load import PATIENCE_S, Worker
+from tests.support.apps.page_view_counter import GRACE, WINDOW_MS, User, View
+from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.scale import amount
+from tests.support.wire.topic_admin import make_topic
+from tests.support.workloads.producer_load import PATIENCE_S, Worker
 
 pytestmark = pytest.mark.slow
 
@@ -107,7 +107,7 @@ class Program:
     """One process of it, which a kill only interrupts."""
 
     def __init__(self, address: str, log: Path) -> None:
-        self._command = [sys.executable, "-m", "moldau", "streams", "run", "tests.support.counted_views:app"]
+        self._command = [sys.executable, "-m", "moldau", "streams", "run", "tests.support.apps.page_view_counter:app"]
         self._command += ["-b", address, *(part for pair in CLIENT.items() for part in ("-X", "=".join(pair)))]
         self._log = log
         self.start()

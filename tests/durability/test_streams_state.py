@@ -17,12 +17,12 @@ from pathlib import Path
 import pytest
 
 from moldau.client.config import Connection
-from moldau.client.fetching import BulkReader
+from moldau.client.consumer.bulk_reader import BulkReader
 from tests.conftest import Result
-from tests.support.admin import make_topic
-from tests.support.brokers import chosen
-from tests.support.load import PATIENCE_S
+from tests.support.brokers.broker_under_test import chosen
 from tests.support.scale import amount
+from tests.support.wire.topic_admin import make_topic
+from tests.support.workloads.producer_load import PATIENCE_S
 
 pytestmark = pytest.mark.slow
 

@@ -14,12 +14,12 @@ from moldau.core.protocol.messages.fetch import FetchPartition, FetchRequest, Fe
 from moldau.core.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
 from moldau.core.protocol.messages.produce import ProduceResponse
 from tests.conftest import Result
-from tests.support import batches
-from tests.support.admin import make_topic
-from tests.support.faults import FAULTY, FaultyBroker, TracedBroker
-from tests.support.history import Send, problems
-from tests.support.load import IdempotentProducer, RawProducer, produce_request, read_all
-from tests.support.wire import Closed, Wire
+from tests.support.faults.sync_faults import FAULTY, FaultyBroker, TracedBroker
+from tests.support.wire import batches
+from tests.support.wire.connection import Closed, Wire
+from tests.support.wire.topic_admin import make_topic
+from tests.support.workloads.log_history import Send, problems
+from tests.support.workloads.producer_load import IdempotentProducer, RawProducer, produce_request, read_all
 
 pytestmark = [pytest.mark.slow, pytest.mark.alone]
 

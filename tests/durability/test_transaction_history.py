@@ -11,7 +11,7 @@ from collections import defaultdict
 
 import pytest
 
-from tests.support.transaction_history import Attempt, History, Outcome, output_value, problems
+from tests.support.workloads.transaction_history import Attempt, History, Outcome, output_value, problems
 
 PARTITIONS = 2
 RECORDS = 60

@@ -14,11 +14,11 @@ from moldau.core.protocol.messages.offset_fetch import (
     OffsetFetchRequestTopics,
     OffsetFetchResponse,
 )
-from tests.support import batches
-from tests.support.asks import fetch_one, new_topic
-from tests.support.brokers import chosen
-from tests.support.transactional import Producer, errors
-from tests.support.wire import Wire
+from tests.support.brokers.broker_under_test import chosen
+from tests.support.wire import batches
+from tests.support.wire.connection import Wire
+from tests.support.wire.simple_requests import fetch_one, new_topic
+from tests.support.wire.transactional_producer import Producer, errors
 
 GROUP = "readers"
 SETTINGS = {"offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "1"}

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from moldau.eventstore import Decider, MemoryLog, Projection, Store
-from tests.support.accounts import ACCOUNTS, EVENTS, Opened
+from tests.support.apps.accounts import ACCOUNTS, EVENTS, Opened
 
 
 async def later(*_: Any) -> Any:

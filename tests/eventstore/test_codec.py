@@ -11,7 +11,7 @@ import pytest
 from moldau.eventstore.codec import EventCodec
 from moldau.eventstore.errors import InvalidEvent, UnknownEvent
 from moldau.eventstore.log import EncodedEvent, StoredEvent
-from tests.support.accounts import EVENTS, Deposited, Opened
+from tests.support.apps.accounts import EVENTS, Deposited, Opened
 
 
 class Untagged(msgspec.Struct):

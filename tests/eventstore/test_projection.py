@@ -16,10 +16,10 @@ from moldau.client.errors import Unreachable
 from moldau.eventstore import EventsDeleted, MemoryLog, Position, Progress, Projection, Recorded, Store, projection
 from moldau.eventstore.errors import UnknownEvent
 from moldau.eventstore.log import EncodedEvent, EventPage
-from moldau.eventstore.views import DatabaseUnavailable, ViewDatabase
-from tests.support.account_views import BALANCES, balances
-from tests.support.accounts import EVENTS, Deposited, Opened
-from tests.support.postgresql import PostgreSQL
+from moldau.eventstore.view_database import DatabaseUnavailable, ViewDatabase
+from tests.support.apps.account_views import BALANCES, balances
+from tests.support.apps.accounts import EVENTS, Deposited, Opened
+from tests.support.apps.postgresql import PostgreSQL
 
 
 @pytest.fixture(scope="module")

@@ -28,12 +28,12 @@ from moldau.eventstore import (
     UnknownEvent,
 )
 from moldau.eventstore.log import EncodedEvent, EventLog
-from moldau.eventstore.native import TopicLog
+from moldau.eventstore.topic_log import TopicLog
 from moldau.worker.tracing import Tracer
-from tests.support.account_views import BALANCES
-from tests.support.accounts import ACCOUNTS, EVENTS, Account, Deposit, Deposited, Opened, Refused
-from tests.support.inprocess import InProcessBroker
-from tests.support.stores import connection_to
+from tests.support.apps.account_views import BALANCES
+from tests.support.apps.accounts import ACCOUNTS, EVENTS, Account, Deposit, Deposited, Opened, Refused
+from tests.support.apps.event_store_connections import connection_to
+from tests.support.brokers.in_process import InProcessBroker
 
 Logs = Callable[[], EventLog]
 Case = Callable[[Logs], Awaitable[None]]

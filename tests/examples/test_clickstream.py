@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.ports import free_port
+from tests.support.brokers.ports import free_port
 
 ROOT = Path(__file__).parents[2]
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.inprocess import InProcessBroker
+from tests.support.brokers.in_process import InProcessBroker
 
 PAGE = Path(__file__).parents[2] / "docs" / "eventstore.md"
 

@@ -13,14 +13,14 @@ import pytest
 
 from moldau.core.base.errors import ConfigError, CorruptData, Refusal, StorageError
 from moldau.core.log.config import LogConfig
-from moldau.core.log.names import LOCK_FILE, METADATA_TOPIC
-from moldau.core.metadata.creation import NewTopic
+from moldau.core.log.file_names import LOCK_FILE, METADATA_TOPIC
+from moldau.core.metadata.topics.topic_creation import NewTopic
 from moldau.core.quorum.config import QuorumConfig
 from tests.conftest import Result
-from tests.support.disk_node import DiskNode
-from tests.support.images import Random
-from tests.support.log_batches import TIMESTAMP, Sender, make_batch
-from tests.support.memory_files import MemoryFiles
+from tests.support.faults.memory_files import MemoryFiles
+from tests.support.log.log_batches import TIMESTAMP, Sender, make_batch
+from tests.support.metadata.disk_node import DiskNode
+from tests.support.metadata.images import Random
 from tests.support.scale import amount
 
 CONFIG = QuorumConfig(snapshot_bytes=400)

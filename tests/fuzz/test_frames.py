@@ -10,14 +10,14 @@ import pytest
 
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from tests.conftest import Result
-from tests.support.admin import make_topic
-from tests.support.barrage import Barrage
-from tests.support.broker import MoldauBroker
-from tests.support.mutation import World, frames
-from tests.support.neighbour import BackgroundClient
-from tests.support.process import BrokerProcess
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.process import BrokerProcess
+from tests.support.fuzzing.connection_flood import Barrage
+from tests.support.fuzzing.request_mutation import World, frames
 from tests.support.scale import amount
-from tests.support.wire import Wire
+from tests.support.wire.connection import Wire
+from tests.support.wire.topic_admin import make_topic
+from tests.support.workloads.background_client import BackgroundClient
 
 pytestmark = pytest.mark.slow
 

@@ -10,18 +10,18 @@ import pytest
 
 from moldau.core.protocol.messages.sasl_authenticate import SaslAuthenticateRequest
 from moldau.core.protocol.messages.sasl_handshake import SaslHandshakeRequest
-from moldau.core.server.bearer_config import JWKS_URL_KEY
+from moldau.core.server.config.oauth_config import JWKS_URL_KEY
 from tests.conftest import Result
-from tests.support.admin import make_topic
-from tests.support.barrage import Barrage
-from tests.support.broker import MoldauBroker
-from tests.support.dialogues import QUESTION, dialogues
-from tests.support.issuer import AUDIENCE, ISSUER, REFUSED, key_set
-from tests.support.mutation import sized
-from tests.support.neighbour import BackgroundClient
-from tests.support.sasl_listener import add_sasl
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.fuzzing.connection_flood import Barrage
+from tests.support.fuzzing.request_mutation import sized
+from tests.support.fuzzing.sasl_dialogues import QUESTION, dialogues
 from tests.support.scale import amount
-from tests.support.wire import frame
+from tests.support.security.sasl_listener import add_sasl
+from tests.support.security.token_issuer import AUDIENCE, ISSUER, REFUSED, key_set
+from tests.support.wire.connection import frame
+from tests.support.wire.topic_admin import make_topic
+from tests.support.workloads.background_client import BackgroundClient
 
 pytestmark = pytest.mark.slow
 

@@ -10,15 +10,15 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import Result
-from tests.support.admin import make_topic
-from tests.support.barrage import Barrage
-from tests.support.broker import MoldauBroker
-from tests.support.certificates import OURS, Site, authority, issued
-from tests.support.dialogues import QUESTION
-from tests.support.neighbour import BackgroundClient
-from tests.support.ports import free_port
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.ports import free_port
+from tests.support.fuzzing.connection_flood import Barrage
+from tests.support.fuzzing.sasl_dialogues import QUESTION
+from tests.support.fuzzing.tls_mutation import shots, stumble
 from tests.support.scale import amount
-from tests.support.tls_noise import shots, stumble
+from tests.support.security.certificates import OURS, Site, authority, issued
+from tests.support.wire.topic_admin import make_topic
+from tests.support.workloads.background_client import BackgroundClient
 
 pytestmark = pytest.mark.slow
 

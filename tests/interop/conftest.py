@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.support import tools
-from tests.support.admin import make_topic
-from tests.support.brokers import chosen
+from tests.support import requirements
+from tests.support.brokers.broker_under_test import chosen
+from tests.support.brokers.process import BrokerProcess
 from tests.support.peer import ApacheKafka
-from tests.support.process import BrokerProcess
-from tests.support.sasl_listener import add_sasl
+from tests.support.security.sasl_listener import add_sasl
+from tests.support.wire.topic_admin import make_topic
 
 HERE = Path(__file__).parent
 
@@ -44,7 +44,7 @@ def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
 @pytest.fixture(scope="session")
 def apache_kafka(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
     """One Apache Kafka for all tests that do not stop it, with the same listeners."""
-    tools.need_peer()
+    requirements.need_peer()
     running = ApacheKafka(tmp_path_factory.mktemp("apache-kafka"), NO_RETENTION)
     add_sasl(running)
     with running:

@@ -21,10 +21,10 @@ from confluent_kafka import (
 from confluent_kafka.admin import NewPartitions as MorePartitions
 from confluent_kafka.admin import OffsetSpec
 
-from tests.support.admin import admin_client
-from tests.support.clients import Confluent
-from tests.support.members import ConfluentMember, wait_until
-from tests.support.process import BrokerProcess
+from tests.support.brokers.process import BrokerProcess
+from tests.support.clients.group_members import ConfluentMember, wait_until
+from tests.support.clients.libraries import Confluent
+from tests.support.wire.topic_admin import admin_client
 
 PATIENCE_S = 30.0
 

@@ -12,7 +12,7 @@ import pytest
 from moldau.registry.formats.avro import AvroSchema
 from moldau.registry.formats.errors import SchemaError
 from tests.support import foreign
-from tests.support.avro_schemas import Endless, SchemaMaker, ValueMaker, changed
+from tests.support.registry.avro_schemas import Endless, SchemaMaker, ValueMaker, changed
 
 PAIRS = 4000
 VALUES = 4

@@ -6,10 +6,10 @@ import pytest
 from confluent_kafka import Producer
 
 from moldau.client.config import Connection
-from moldau.client.fetching import BulkReader
+from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.model import LATEST
 from tests.interop.conftest import NewTopic
-from tests.support.process import BrokerProcess
+from tests.support.brokers.process import BrokerProcess
 
 
 @pytest.mark.parametrize("codec", ["none", "gzip", "snappy", "lz4", "zstd"])

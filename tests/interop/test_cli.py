@@ -13,10 +13,10 @@ from typing import Any
 import confluent_kafka
 import pytest
 
-from tests.support.admin import wait_until_served
-from tests.support.members import wait_until
-from tests.support.ports import free_port
-from tests.support.process import BrokerProcess
+from tests.support.brokers.ports import free_port
+from tests.support.brokers.process import BrokerProcess
+from tests.support.clients.group_members import wait_until
+from tests.support.wire.topic_admin import wait_until_served
 
 
 @pytest.fixture(params=["broker", pytest.param("apache_kafka", marks=pytest.mark.peer)], ids=["moldau", "apache-kafka"])

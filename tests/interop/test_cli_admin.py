@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 
 from tests.interop.test_cli import Shell, cluster, moldau, topic
-from tests.support.members import wait_until
+from tests.support.clients.group_members import wait_until
 
 __all__ = ["cluster", "moldau", "topic"]
 

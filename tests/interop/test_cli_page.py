@@ -14,9 +14,9 @@ from pathlib import Path
 
 import pytest
 
-from moldau.core.server.config import STANDARD_AUTHORIZER
-from tests.support.ports import free_port
-from tests.support.process import clean_environment
+from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
+from tests.support.brokers.ports import free_port
+from tests.support.brokers.process import clean_environment
 
 PAGE = Path(__file__).parents[2] / "docs" / "cli.md"
 CONSOLE = re.compile(r"^```console\n(.*?)^```", re.DOTALL | re.MULTILINE)

@@ -17,10 +17,10 @@ import confluent_kafka
 import pytest
 
 from tests.support import foreign
-from tests.support.admin import make_topic
-from tests.support.members import wait_until
-from tests.support.process import BrokerProcess
-from tests.support.sasl_listener import ALICE, sasl_of
+from tests.support.brokers.process import BrokerProcess
+from tests.support.clients.group_members import wait_until
+from tests.support.security.sasl_listener import ALICE, sasl_of
+from tests.support.wire.topic_admin import make_topic
 
 WORDS = ["whale", "sea", "whale", "ship", "whale", "sea"]
 COUNTED = {"whale 1", "whale 2", "whale 3", "sea 1", "sea 2", "ship 1"}

@@ -11,8 +11,8 @@ import uuid
 import pytest
 
 from tests.support import foreign
-from tests.support.clients import Confluent
-from tests.support.process import BrokerProcess
+from tests.support.brokers.process import BrokerProcess
+from tests.support.clients.libraries import Confluent
 
 COUNT = 200
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")

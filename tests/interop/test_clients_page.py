@@ -21,10 +21,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.support import peer, tools
-from tests.support.issuer import claims, key_set, token
-from tests.support.ports import free_port
-from tests.support.process import clean_environment
+from tests.support import peer, requirements
+from tests.support.brokers.ports import free_port
+from tests.support.brokers.process import clean_environment
+from tests.support.security.token_issuer import claims, key_set, token
 
 PAGE = Path(__file__).parents[2] / "docs" / "clients.md"
 EXAMPLE = re.compile(r"^```(\w+)\n(.*?)^```", re.DOTALL | re.MULTILINE)
@@ -147,8 +147,8 @@ def commands(text: str) -> str:
 @pytest.mark.interop
 @pytest.mark.peer
 def test_the_examples_run(tmp_path: Path) -> None:
-    tools.need("kcat")
-    tools.need_peer()
+    requirements.need("kcat")
+    requirements.need_peer()
     site = Site(tmp_path)
     (_, settings), (_, setup), *examples = site.blocks()
     site.follow("properties", settings)

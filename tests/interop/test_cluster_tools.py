@@ -14,10 +14,10 @@ import pytest
 from confluent_kafka import Producer
 
 from tests.conformance.clusters import kafka_nodes, moldau_nodes
-from tests.support import tools
-from tests.support.cluster import Nodes
+from tests.support import requirements
+from tests.support.brokers.cluster import Nodes
+from tests.support.brokers.process import BrokerProcess
 from tests.support.peer import ApacheKafka, run_source
-from tests.support.process import BrokerProcess
 
 pytestmark = [pytest.mark.peer, pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -142,7 +142,7 @@ STEPS = [*WITH_ALL, *WITHOUT_ONE]
 @pytest.fixture(scope="module")
 def printed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[list[str], list[str]]]:
     """What the tools printed on Apache Kafka's nodes and on Moldau's."""
-    tools.need_peer()
+    requirements.need_peer()
     directory = tmp_path_factory.mktemp("tools")
     with ThreadPoolExecutor(2) as pool:
         theirs = pool.submit(use, kafka_nodes(directory / "kafka"), directory / "kafka")

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.clients import CLIENTS, CODECS, Client, Confluent, Java, monotonic
-from tests.support.process import BrokerProcess
+from tests.support.brokers.process import BrokerProcess
+from tests.support.clients.libraries import CLIENTS, CODECS, Client, Confluent, Java, monotonic
 
 # Printable and without line ends, so that kcat can carry them; compressible; from nothing to several KB.
 VALUES = [b"record %d " % number + b"abcdefgh" * (number % 600) for number in range(300)]

@@ -10,10 +10,10 @@ from pathlib import Path
 import confluent_kafka
 import pytest
 
-from tests.support.admin import end_offsets, make_topic
-from tests.support.brokers import chosen
-from tests.support.clients import CODECS
-from tests.support.process import BrokerProcess
+from tests.support.brokers.broker_under_test import chosen
+from tests.support.brokers.process import BrokerProcess
+from tests.support.clients.libraries import CODECS
+from tests.support.wire.topic_admin import end_offsets, make_topic
 
 pytestmark = pytest.mark.slow
 

@@ -20,14 +20,14 @@ from confluent_kafka import IsolationLevel, TopicPartition
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, OffsetSpec, ResourceType
 
 from moldau.core.base.files import OsFiles
-from moldau.core.log.checkpoints import decode_offsets
-from moldau.core.log.cleaning.batches import LastRecord
-from moldau.core.log.cleaning.grouping import SourceSegment
+from moldau.core.log.cleaner.batch_filter import LastRecord
+from moldau.core.log.cleaner.segment_groups import SourceSegment
+from moldau.core.log.recovery.checkpoint_files import decode_offsets
 from moldau.core.protocol.batch import RecordBatch, read_batches
-from tests.support import peer, tools
-from tests.support.admin import admin_client, end_offsets, make_topic
-from tests.support.cleaning_rig import CleaningRig
-from tests.support.clients import CODECS
+from tests.support import peer, requirements
+from tests.support.clients.libraries import CODECS
+from tests.support.log.cleaning_rig import CleaningRig
+from tests.support.wire.topic_admin import admin_client, end_offsets, make_topic
 
 pytestmark = [pytest.mark.peer, pytest.mark.slow]
 
@@ -48,7 +48,7 @@ ROUNDS = {"created": 3, "appended": 1}  # tombstones and markers of one round go
 
 @pytest.fixture(scope="module")
 def kafka(tmp_path_factory: pytest.TempPathFactory) -> Iterator[peer.ApacheKafka]:
-    tools.need_peer()
+    requirements.need_peer()
     with peer.ApacheKafka(tmp_path_factory.mktemp("kafka"), {"log.cleaner.backoff.ms": "100"}) as running:
         for topic, configs in TOPICS.items():
             make_topic(running.bootstrap, topic, 1, {**CONFIGS, **configs})

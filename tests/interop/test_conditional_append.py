@@ -13,8 +13,8 @@ from confluent_kafka import KafkaException, Producer
 from kafka import KafkaProducer
 
 from tests.interop.conftest import NewTopic
-from tests.support.brokers import chosen_name
-from tests.support.process import BrokerProcess
+from tests.support.brokers.broker_under_test import chosen_name
+from tests.support.brokers.process import BrokerProcess
 
 CONDITION = {"moldau.append.condition": "key-version"}
 

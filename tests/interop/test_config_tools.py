@@ -11,9 +11,9 @@ import kafka.admin
 import pytest
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
 
-from tests.support import peer, tools
-from tests.support.admin import admin_client
-from tests.support.process import BrokerProcess
+from tests.support import peer, requirements
+from tests.support.brokers.process import BrokerProcess
+from tests.support.wire.topic_admin import admin_client
 
 TOOL = "kafka.admin.ConfigCommand"
 PATIENCE_S = 30
@@ -32,7 +32,7 @@ def settings(output: str) -> dict[str, str]:
 
 @pytest.fixture
 def configs_tool() -> None:
-    tools.need_peer()
+    requirements.need_peer()
 
 
 def confluent_value(broker: BrokerProcess, kind: ResourceType, name: str, key: str) -> tuple[str | None, int]:

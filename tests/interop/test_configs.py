@@ -10,9 +10,9 @@ from typing import Any, NamedTuple
 import pytest
 
 from moldau.core.base.options import READ_ONLY, Option
-from moldau.core.metadata.config_view import ConfigType
-from moldau.core.metadata.configs import topic_options
-from moldau.core.metadata.resource_configs import client_metrics_options, group_options
+from moldau.core.metadata.configs.config_records import topic_options
+from moldau.core.metadata.configs.config_view import ConfigType
+from moldau.core.metadata.configs.resource_configs import client_metrics_options, group_options
 from moldau.core.protocol.messages import alter_configs as whole
 from moldau.core.protocol.messages import incremental_alter_configs as single
 from moldau.core.protocol.messages.describe_configs import (
@@ -25,13 +25,13 @@ from moldau.core.protocol.messages.list_config_resources import (
     ListConfigResourcesRequest,
     ListConfigResourcesResponse,
 )
-from moldau.core.server.configs import options
-from tests.support import asks
-from tests.support.asks import Topic
-from tests.support.batches import build
-from tests.support.brokers import chosen, chosen_name
-from tests.support.process import BrokerProcess
-from tests.support.wire import Wire
+from moldau.core.server.config.node_config import options
+from tests.support.brokers.broker_under_test import chosen, chosen_name
+from tests.support.brokers.process import BrokerProcess
+from tests.support.wire import simple_requests
+from tests.support.wire.batches import build
+from tests.support.wire.connection import Wire
+from tests.support.wire.simple_requests import Topic
 
 TOPIC, BROKER, LOGGER, METRICS, GROUP = 2, 4, 8, 16, 32
 SET, DELETE, APPEND, SUBTRACT = range(4)
@@ -55,7 +55,7 @@ def wire(broker: BrokerProcess) -> Iterator[Wire]:
 
 @pytest.fixture
 def topic(wire: Wire) -> Topic:
-    return asks.new_topic(wire)
+    return simple_requests.new_topic(wire)
 
 
 def alter(wire: Wire, *asked: Asked, validate_only: bool = False, version: int = 1) -> list[tuple[int, str | None]]:
@@ -97,9 +97,9 @@ def eventually(holds: Callable[[], bool]) -> None:
 
 def test_a_topics_setting_is_in_force_at_once(wire: Wire, topic: Topic) -> None:
     big = build([b"x" * 1000])
-    assert asks.produce(wire, topic, big).error_code == 0
+    assert simple_requests.produce(wire, topic, big).error_code == 0
     assert set_one(wire, TOPIC, topic.name, "max.message.bytes", "500") == (0, None)
-    eventually(lambda: asks.produce(wire, topic, big).error_code == MESSAGE_TOO_LARGE)
+    eventually(lambda: simple_requests.produce(wire, topic, big).error_code == MESSAGE_TOO_LARGE)
     assert shown(described(wire, TOPIC, topic.name, "max.message.bytes")) == (
         "500",
         1,
@@ -107,16 +107,16 @@ def test_a_topics_setting_is_in_force_at_once(wire: Wire, topic: Topic) -> None:
         [("max.message.bytes", "500", 1), ("message.max.bytes", "1048588", 5)],
     )
     assert set_one(wire, TOPIC, topic.name, "max.message.bytes", None, DELETE) == (0, None)
-    eventually(lambda: asks.produce(wire, topic, big).error_code == 0)
+    eventually(lambda: simple_requests.produce(wire, topic, big).error_code == 0)
 
 
 def test_a_brokers_setting_reaches_topics_that_are_open(wire: Wire, topic: Topic) -> None:
     big = build([b"x" * 1000])
     try:
         assert set_one(wire, BROKER, "", "message.max.bytes", "600") == (0, None)
-        eventually(lambda: asks.produce(wire, topic, big).error_code == MESSAGE_TOO_LARGE)
+        eventually(lambda: simple_requests.produce(wire, topic, big).error_code == MESSAGE_TOO_LARGE)
         assert set_one(wire, BROKER, "1", "message.max.bytes", "70000") == (0, None)
-        eventually(lambda: asks.produce(wire, topic, big).error_code == 0)
+        eventually(lambda: simple_requests.produce(wire, topic, big).error_code == 0)
         assert shown(described(wire, BROKER, "1", "message.max.bytes")) == (
             "70000",
             2,
@@ -257,7 +257,7 @@ def test_refusals_are_kafkas_word_by_word(wire: Wire) -> None:
 
 
 def test_resources_are_listed(wire: Wire, topic: Topic) -> None:
-    named = {METRICS: asks.new_name(), GROUP: asks.new_name()}
+    named = {METRICS: simple_requests.new_name(), GROUP: simple_requests.new_name()}
     assert set_one(wire, METRICS, named[METRICS], "interval.ms", "5000") == (0, None)
     assert set_one(wire, GROUP, named[GROUP], "consumer.session.timeout.ms", "50000") == (0, None)
 
@@ -341,7 +341,7 @@ def test_levels_of_loggers(wire: Wire) -> None:
 def test_settings_outlive_a_restart(tmp_path: Path) -> None:
     with chosen(tmp_path, {"message.max.bytes": "900000"}) as broker:
         with Wire(broker.host, broker.port) as wire:
-            name = asks.new_topic(wire, retention_ms="5").name
+            name = simple_requests.new_topic(wire, retention_ms="5").name
             assert set_one(wire, TOPIC, name, "segment.ms", "6") == (0, None)
             assert set_one(wire, TOPIC, name, "retention.ms", None, DELETE) == (0, None)
             assert set_one(wire, BROKER, "", "message.max.bytes", "800000") == (0, None)
@@ -359,5 +359,5 @@ def test_settings_outlive_a_restart(tmp_path: Path) -> None:
 def test_durability_changes_while_producers_are_at_it(wire: Wire, topic: Topic) -> None:
     for mode in ("page-cache", "synced") * 3:
         assert set_one(wire, TOPIC, topic.name, "moldau.durability", mode) == (0, None)
-        assert [asks.produce(wire, topic, build([b"x"])).error_code for _ in range(5)] == [0] * 5
-    assert asks.fetch_one(wire, topic).high_watermark == 30
+        assert [simple_requests.produce(wire, topic, build([b"x"])).error_code for _ in range(5)] == [0] * 5
+    assert simple_requests.fetch_one(wire, topic).high_watermark == 30

@@ -14,19 +14,19 @@ import pytest
 from playwright.sync_api import expect
 
 from moldau.client.config import Connection
-from moldau.client.group_state import commit
-from moldau.client.wire import BrokerPool
+from moldau.client.groups.group_admin import commit
+from moldau.client.net.broker_pool import BrokerPool
 from moldau.console.navigation import PAGES
 from moldau.console.site import ConsoleOptions
-from tests.support.admin import make_topic
-from tests.support.broker import MoldauBroker
-from tests.support.browser import DESKTOP, LOOKS, PHONE, Chromium, Console, Tab
-from tests.support.cluster import Cluster
-from tests.support.connect_rig import until
-from tests.support.ports import free_port
-from tests.support.surroundings import BROKER, ORDER, fill, surroundings
-from tests.support.visitor import Visitor
-from tests.support.web import Web
+from tests.support.apps.connect_rig import until
+from tests.support.brokers.cluster import Cluster
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.ports import free_port
+from tests.support.console.asgi_client import Web
+from tests.support.console.browser import DESKTOP, LOOKS, PHONE, Chromium, Console, Tab
+from tests.support.console.browser_user import Visitor
+from tests.support.console.full_stack import BROKER, ORDER, fill, surroundings
+from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.interop
 

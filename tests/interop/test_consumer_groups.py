@@ -11,11 +11,11 @@ from collections.abc import Iterator
 import confluent_kafka
 import pytest
 
-from tests.support.admin import make_topic
-from tests.support.brokers import chosen
-from tests.support.members import wait_until
-from tests.support.process import BrokerProcess
-from tests.support.watched_members import Command, Host, Watch, java_client, librdkafka
+from tests.support.brokers.broker_under_test import chosen
+from tests.support.brokers.process import BrokerProcess
+from tests.support.clients.group_members import wait_until
+from tests.support.clients.watched_members import Command, Host, Watch, java_client, librdkafka
+from tests.support.wire.topic_admin import make_topic
 
 PARTITIONS = 6
 PATIENCE_S = 60

@@ -6,12 +6,12 @@ import json
 
 import pytest
 
-from moldau.cli.errors import Exit
+from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
-from moldau.client.admin import Admin
+from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
-from tests.support.members import wait_until
-from tests.support.process import BrokerProcess
+from tests.support.brokers.process import BrokerProcess
+from tests.support.clients.group_members import wait_until
 
 pytestmark = pytest.mark.interop
 

@@ -8,11 +8,11 @@ from pathlib import Path
 import confluent_kafka
 import pytest
 
-from tests.support import peer, tools
-from tests.support.admin import make_topic
-from tests.support.brokers import chosen
-from tests.support.clients import CODECS
-from tests.support.members import AiokafkaMember, wait_until
+from tests.support import peer, requirements
+from tests.support.brokers.broker_under_test import chosen
+from tests.support.clients.group_members import AiokafkaMember, wait_until
+from tests.support.clients.libraries import CODECS
+from tests.support.wire.topic_admin import make_topic
 
 DUMP = "org.apache.kafka.tools.DumpLogSegments"
 # What the tool says when something is wrong, rather than ending with an error.
@@ -29,7 +29,7 @@ pytestmark = pytest.mark.peer
 @pytest.fixture(scope="module")
 def data_dir(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Written by a broker that was used and then stopped: five codecs, several segments, a group with offsets."""
-    tools.need_peer()
+    requirements.need_peer()
     with chosen(tmp_path_factory.mktemp("dumped"), SNAPSHOTS) as broker:
         make_topic(broker.bootstrap, "dumped", 2, {"segment.bytes": "1048576", "index.interval.bytes": "4096"})
         for codec in CODECS:

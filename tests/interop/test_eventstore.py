@@ -7,9 +7,9 @@ import asyncio
 import pytest
 
 from moldau.eventstore import Store, StoreError
-from tests.support.accounts import EVENTS
-from tests.support.admin import make_topic
-from tests.support.process import BrokerProcess
+from tests.support.apps.accounts import EVENTS
+from tests.support.brokers.process import BrokerProcess
+from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.peer
 

@@ -10,9 +10,9 @@ from typing import Any
 import confluent_kafka
 import pytest
 
-from tests.support.clients import Java
-from tests.support.inprocess import InProcessBroker
-from tests.support.process import BrokerProcess
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.brokers.process import BrokerProcess
+from tests.support.clients.libraries import Java
 
 kafka = pytest.importorskip("kafka")
 

@@ -11,13 +11,13 @@ from moldau.core.coordinators.group.config import OFFSETS_TOPIC, GroupConfig
 from moldau.core.coordinators.group.shard import GroupShard
 from moldau.core.protocol.batch import read_batches
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
-from tests.support import tools
-from tests.support.admin import make_topic
-from tests.support.broker import MoldauBroker
-from tests.support.group_transcript import RANGE, STICKY, TranscriptRecorder
+from tests.support import requirements
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.process import BrokerProcess
 from tests.support.peer import ApacheKafka
-from tests.support.process import BrokerProcess
-from tests.support.wire import Wire
+from tests.support.wire.connection import Wire
+from tests.support.wire.group_transcript import RANGE, STICKY, TranscriptRecorder
+from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.peer
 
@@ -31,7 +31,7 @@ Transcript = list[tuple[str, Any]]
 @pytest.fixture(scope="module")
 def kafka(tmp_path_factory: pytest.TempPathFactory) -> tuple[Transcript, Path]:
     """What Apache Kafka said, and the data it left."""
-    tools.need_peer()
+    requirements.need_peer()
     broker = ApacheKafka(tmp_path_factory.mktemp("kafka"))
     return told(broker), broker.data_dir
 

@@ -9,15 +9,15 @@ import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
-from tests.support.admin import make_topic
-from tests.support.broker import MoldauBroker
-from tests.support.cluster import CLUSTER_ID, SHARED_FEATURES, Nodes
-from tests.support.members import wait_until
+from tests.support.brokers.cluster import CLUSTER_ID, SHARED_FEATURES, Nodes
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.ports import free_port
+from tests.support.brokers.process import BrokerProcess
+from tests.support.clients.group_members import wait_until
+from tests.support.deploy.metrics_scrape import Samples, ask
 from tests.support.peer import ApacheKafka
-from tests.support.ports import free_port
-from tests.support.process import BrokerProcess
-from tests.support.scrape import Samples, ask
-from tests.support.wire import Wire
+from tests.support.wire.connection import Wire
+from tests.support.wire.topic_admin import make_topic
 
 pytestmark = [pytest.mark.peer, pytest.mark.slow]
 

@@ -7,8 +7,8 @@ import uuid
 import confluent_kafka
 import pytest
 
-from tests.support.members import MEMBERS, SESSION_TIMEOUT_MS, Member, shared_out, wait_until
-from tests.support.process import BrokerProcess
+from tests.support.brokers.process import BrokerProcess
+from tests.support.clients.group_members import MEMBERS, SESSION_TIMEOUT_MS, Member, shared_out, wait_until
 
 PARTITIONS = 6
 

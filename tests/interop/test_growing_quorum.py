@@ -10,23 +10,29 @@ from pathlib import Path
 
 import pytest
 
-from moldau.cli.errors import Exit
+from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
+from moldau.client.admin.quorum import ClusterNodes, quorum
+from moldau.client.admin.quorum import nodes as nodes_of
 from moldau.client.config import Connection
-from moldau.client.wire_admin import ClusterNodes, quorum
-from moldau.client.wire_admin import nodes as nodes_of
 from moldau.core.base.properties import parse_properties
-from tests.support import history, payments
-from tests.support.admin import admin_client, make_topic
-from tests.support.broker import MoldauBroker
-from tests.support.load import CommittingConsumer, IdempotentProducer, commits_of, committed_offsets, read_all
-from tests.support.members import wait_until
-from tests.support.payers import ConfluentPayer
-from tests.support.ports import free_port
-from tests.support.transaction_history import Outcome
-from tests.support.transformer import EVERY_ABORT
-from tests.support.transforming import read_stable
-from tests.support.voters import wait_for_leader, wait_for_voters
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.ports import free_port
+from tests.support.brokers.quorum_status import wait_for_leader, wait_for_voters
+from tests.support.clients.group_members import wait_until
+from tests.support.clients.transformer import EVERY_ABORT
+from tests.support.clients.transformer_processes import read_stable
+from tests.support.wire.topic_admin import admin_client, make_topic
+from tests.support.workloads import log_history, payment_checker
+from tests.support.workloads.payment_load import ConfluentPayer
+from tests.support.workloads.producer_load import (
+    CommittingConsumer,
+    IdempotentProducer,
+    commits_of,
+    committed_offsets,
+    read_all,
+)
+from tests.support.workloads.transaction_history import Outcome
 
 pytestmark = pytest.mark.slow
 
@@ -102,9 +108,9 @@ class Load:
         return [
             *(f"refused: {error}" for error in self._producer.refused),
             *(f"read again: {place}" for place in self._member.rewinds),
-            *history.problems(self._producer.sends(), log, reads),
-            *history.group_problems(commits_of([self._member]), resumed, log, reads),
-            *payments.problems([self._payer.payer()], read_stable(bootstrap, PAYMENTS, PARTITIONS)),
+            *log_history.problems(self._producer.sends(), log, reads),
+            *log_history.group_problems(commits_of([self._member]), resumed, log, reads),
+            *payment_checker.problems([self._payer.payer()], read_stable(bootstrap, PAYMENTS, PARTITIONS)),
         ]
 
 

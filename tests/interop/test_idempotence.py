@@ -11,10 +11,10 @@ import aiokafka
 import confluent_kafka
 import pytest
 
-from tests.support.admin import make_topic
-from tests.support.brokers import chosen
-from tests.support.clients import Confluent
-from tests.support.process import BrokerProcess
+from tests.support.brokers.broker_under_test import chosen
+from tests.support.brokers.process import BrokerProcess
+from tests.support.clients.libraries import Confluent
+from tests.support.wire.topic_admin import make_topic
 
 COUNT = 3_000
 VALUES = [b"%d" % number for number in range(COUNT)]

@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from moldau.core.protocol.messages.describe_cluster import DescribeClusterRequest, DescribeClusterResponse
-from tests.support import peer, tools
-from tests.support.clients import Confluent
-from tests.support.members import ConfluentMember, wait_until
-from tests.support.process import BrokerProcess
-from tests.support.wire import Wire
+from tests.support import peer, requirements
+from tests.support.brokers.process import BrokerProcess
+from tests.support.clients.group_members import ConfluentMember, wait_until
+from tests.support.clients.libraries import Confluent
+from tests.support.wire.connection import Wire
 
 pytestmark = pytest.mark.peer
 
@@ -26,7 +26,7 @@ class Tools:
     """Runs a tool against one broker; its output without blank lines."""
 
     def __init__(self, broker: BrokerProcess) -> None:
-        tools.need_peer()
+        requirements.need_peer()
         self._bootstrap = broker.bootstrap
 
     def __call__(self, tool: str, *arguments: str) -> list[str]:

@@ -12,10 +12,10 @@ import confluent_kafka
 import pytest
 from confluent_kafka.admin import NewTopic
 
-from moldau.client import users
-from moldau.client.acls import create_acls
+from moldau.client.admin import users
+from moldau.client.admin.acls import create_acls
+from moldau.client.admin.users import DelegationTokenInfo
 from moldau.client.config import Connection
-from moldau.client.users import DelegationTokenInfo
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataResponse
 from moldau.core.protocol.messages.offset_for_leader_epoch import (
     OffsetForLeaderEpochRequest,
@@ -23,18 +23,19 @@ from moldau.core.protocol.messages.offset_for_leader_epoch import (
     OffsetForLeaderPartition,
     OffsetForLeaderTopic,
 )
-from moldau.core.server.config import STANDARD_AUTHORIZER
+from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
 from moldau.security.acl import ANY_HOST, AclBinding, AclOperation, AclPermissionType, AclResourceType, PatternType
-from tests.support import batches, tools
-from tests.support.admin import admin_client, delete_topic, end_offsets, make_topic
-from tests.support.asks import Topic, fetch_one, new_topic
-from tests.support.broker import MoldauBroker
-from tests.support.logins import SHA256, by_scram, by_token
+from tests.support import requirements
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.process import BrokerProcess
 from tests.support.peer import ApacheKafka
-from tests.support.process import BrokerProcess
-from tests.support.sasl_listener import add_sasl
-from tests.support.transactional import Producer
-from tests.support.wire import Wire
+from tests.support.security.sasl_listener import add_sasl
+from tests.support.security.sasl_logins import SHA256, by_scram, by_token
+from tests.support.wire import batches
+from tests.support.wire.connection import Wire
+from tests.support.wire.simple_requests import Topic, fetch_one, new_topic
+from tests.support.wire.topic_admin import admin_client, delete_topic, end_offsets, make_topic
+from tests.support.wire.transactional_producer import Producer
 
 pytestmark = pytest.mark.peer
 
@@ -243,7 +244,7 @@ class Pair:
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("end", ["stop", "kill"])
 def test_a_directory_goes_to_and_fro(tmp_path: Path, end: str) -> None:
-    tools.need_peer()
+    requirements.need_peer()
     pair = Pair(tmp_path, end)
     kafka, moldau = pair.kafka, pair.moldau
     topics = {"plain": {"segment.bytes": "1048576"}, "compacted": {"cleanup.policy": "compact"}}

@@ -6,12 +6,12 @@ import socket
 import sys
 from pathlib import Path
 
-from tests.support import asks
-from tests.support.broker import MoldauBroker
-from tests.support.cluster import CLUSTER_ID
-from tests.support.kafka_files import BROKER, CONTROLLER, SERVER, properties
-from tests.support.ports import free_port
-from tests.support.wire import Wire
+from tests.support.brokers.cluster import CLUSTER_ID
+from tests.support.brokers.kafka_properties import BROKER, CONTROLLER, SERVER, properties
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.ports import free_port
+from tests.support.wire import simple_requests
+from tests.support.wire.connection import Wire
 
 
 class FromFile(MoldauBroker):
@@ -40,7 +40,7 @@ def test_kafkas_server_properties_start_a_node(tmp_path: Path) -> None:
     controller_port = free_port()
     with FromFile(tmp_path, SERVER, controller_port) as node:
         with Wire(node.host, node.port) as wire:
-            assert asks.new_topic(wire)
+            assert simple_requests.new_topic(wire)
         assert listens(controller_port)
 
 
@@ -50,4 +50,4 @@ def test_kafkas_files_of_a_controller_and_a_broker_start_a_cluster(tmp_path: Pat
     controller = FromFile(tmp_path / "controller", {**CONTROLLER, **same}, controller_port)
     broker = FromFile(tmp_path / "broker", {**BROKER, **same}, controller_port)
     with controller, broker, Wire(broker.host, broker.port) as wire:
-        assert asks.new_topic(wire)
+        assert simple_requests.new_topic(wire)

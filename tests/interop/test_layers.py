@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from moldau.cli.errors import Exit
+from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
-from tests.support.certificates import Site
-from tests.support.inprocess import InProcessBroker
-from tests.support.process import BrokerProcess
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.brokers.process import BrokerProcess
+from tests.support.security.certificates import Site
 
 pytestmark = pytest.mark.interop
 

@@ -36,11 +36,11 @@ from moldau.core.protocol.messages.list_offsets import (
     ListOffsetsTopic,
 )
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
-from tests.support import peer, tools
-from tests.support.asks import Place, Topic, fetch, fetch_partition, new_name, new_topic, produce
-from tests.support.brokers import chosen
-from tests.support.log_batches import make_batch
-from tests.support.wire import Wire
+from tests.support import peer, requirements
+from tests.support.brokers.broker_under_test import chosen
+from tests.support.log.log_batches import make_batch
+from tests.support.wire.connection import Wire
+from tests.support.wire.simple_requests import Place, Topic, fetch, fetch_partition, new_name, new_topic, produce
 
 PARTITIONS = 4
 PATIENCE_S = 60
@@ -217,7 +217,7 @@ def refused(wire: Wire) -> int:
 @pytest.mark.peer
 def test_kafkas_tool_moves_a_partition(tmp_path: Path) -> None:
     """kafka-reassign-partitions.sh with log directories in its plan, unchanged."""
-    tools.need_peer()
+    requirements.need_peer()
     broker = chosen(tmp_path, {"log.dirs": f"{tmp_path}/a,{tmp_path}/b", "metadata.log.dir": f"{tmp_path}/data"})
     plan = tmp_path / "plan.json"
 

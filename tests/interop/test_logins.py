@@ -22,16 +22,16 @@ from aiokafka.helpers import create_ssl_context
 from confluent_kafka import Consumer, Producer
 from kafka.net.sasl.oauth import AbstractTokenProvider as OtherTokenProvider
 
-from moldau.client import users
+from moldau.client.admin import users
 from moldau.client.config import Connection
-from moldau.core.server.bearer_config import JWKS_URL_KEY
-from moldau.security.scram import ScramMechanism
-from tests.support import foreign, tools
-from tests.support.certificates import Site
-from tests.support.clients import run
-from tests.support.inprocess import InProcessBroker
-from tests.support.issuer import AUDIENCE, ISSUER, claims, key_set, token
-from tests.support.logins import USERS
+from moldau.core.server.config.oauth_config import JWKS_URL_KEY
+from moldau.security.sasl.scram import ScramMechanism
+from tests.support import foreign, requirements
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.clients.libraries import run
+from tests.support.security.certificates import Site
+from tests.support.security.sasl_logins import USERS
+from tests.support.security.token_issuer import AUDIENCE, ISSUER, claims, key_set, token
 
 PATIENCE_S = 60.0
 LISTENERS = {"PLAIN": "SASL_PLAINTEXT", "SCRAM-SHA-512": "SASL_SSL", "OAUTHBEARER": "SASL_SSL", "certificate": "SSL"}
@@ -141,7 +141,7 @@ def of_confluent(way: Way, topic: str, _: Path) -> list[str]:
 
 
 def of_kcat(way: Way, topic: str, _: Path) -> list[str]:
-    tools.need("kcat")
+    requirements.need("kcat")
     settings = [part for key, value in way.librdkafka().items() for part in ("-X", f"{key}={value}")]
     run(["kcat", "-P", "-t", topic, *settings], b"logged in\n")
     return run(["kcat", "-C", "-t", topic, "-o", "beginning", "-c", "1", "-q", *settings]).decode().splitlines()

@@ -17,7 +17,7 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
 from moldau.client.config import Connection
-from moldau.client.wire import BrokerPool
+from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
@@ -33,17 +33,18 @@ from moldau.core.protocol.messages.list_offsets import (
     ListOffsetsResponse,
     ListOffsetsTopic,
 )
-from moldau.core.server.config import STANDARD_AUTHORIZER
-from tests.support import batches, tools
-from tests.support.admin import make_topic
-from tests.support.broker import MoldauBroker
-from tests.support.certificates import Site
-from tests.support.cluster import CLUSTER_ID, SHARED_FEATURES, Nodes, segments
-from tests.support.members import wait_until
+from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
+from tests.support import requirements
+from tests.support.brokers.cluster import CLUSTER_ID, SHARED_FEATURES, Nodes, segments
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.ports import free_port
+from tests.support.brokers.process import BrokerProcess
+from tests.support.clients.group_members import wait_until
 from tests.support.peer import ApacheKafka, run_tool
-from tests.support.ports import free_port
-from tests.support.process import BrokerProcess
-from tests.support.wire import Wire
+from tests.support.security.certificates import Site
+from tests.support.wire import batches
+from tests.support.wire.connection import Wire
+from tests.support.wire.topic_admin import make_topic
 
 pytestmark = [pytest.mark.peer, pytest.mark.slow]
 
@@ -84,7 +85,7 @@ class Mixed(Nodes[BrokerProcess]):
     """Node 1 is the controller and a broker. Nodes 1 and 3 are of one system, node 2 is of the other."""
 
     def __init__(self, directory: Path, *, controlled_by_moldau: bool) -> None:
-        tools.need_peer()
+        requirements.need_peer()
         super().__init__({})
         self._site = Site(directory / "site")
         self._secure = {id: f"127.0.0.1:{free_port()}" for id in (CONTROLLER, OTHER, THIRD)}

@@ -10,25 +10,26 @@ from typing import Self
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from moldau.cli.errors import Exit
+from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
-from moldau.core.metadata.image import ResourceType
+from moldau.core.metadata.image.metadata_image import ResourceType
 from moldau.core.protocol.messages.update_features import (
     FeatureUpdateKey,
     UpdateFeaturesRequest,
     UpdateFeaturesResponse,
 )
 from tests.conformance.clustered import Asked, Place
-from tests.support import record_kinds, tools
-from tests.support.broker import MoldauBroker
-from tests.support.cluster import CLUSTER_ID
-from tests.support.kafka_files import properties
-from tests.support.members import wait_until
+from tests.support import requirements
+from tests.support.brokers.cluster import CLUSTER_ID
+from tests.support.brokers.kafka_properties import properties
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.ports import free_port
+from tests.support.brokers.quorum_status import described, ports_of_voters, wait_for_leader, wait_for_voters
+from tests.support.clients.group_members import wait_until
+from tests.support.metadata import record_kinds
+from tests.support.metadata.record_kinds import Stored, image_of, records_in
 from tests.support.peer import ApacheKafka, run_tool
-from tests.support.ports import free_port
-from tests.support.record_kinds import Stored, image_of, records_in
-from tests.support.voters import described, ports_of_voters, wait_for_leader, wait_for_voters
-from tests.support.wire import Wire
+from tests.support.wire.connection import Wire
 
 pytestmark = pytest.mark.peer
 
@@ -63,7 +64,7 @@ class Quorum:
     """
 
     def __init__(self, directory: Path, *, static: bool) -> None:
-        tools.need_peer()
+        requirements.need_peer()
         self.ports = ports = {id: free_port() for id in (1, 2, 3)}
         places = {id: f"127.0.0.1:{port}" for id, port in ports.items()}
         shared = {"controller.listener.names": "CONTROLLER", SNAPSHOT_BYTES: "2000"}

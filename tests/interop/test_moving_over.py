@@ -13,17 +13,17 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Consumer, Producer
 
-from moldau.cli.errors import Exit
+from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
-from tests.support import tools
-from tests.support.admin import make_topic
-from tests.support.broker import MoldauBroker
-from tests.support.cluster import CLUSTER_ID, SHARED_FEATURES
-from tests.support.members import wait_until
+from tests.support import requirements
+from tests.support.brokers.cluster import CLUSTER_ID, SHARED_FEATURES
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.ports import free_port
+from tests.support.brokers.process import BrokerProcess
+from tests.support.brokers.quorum_status import wait_for_voters
+from tests.support.clients.group_members import wait_until
 from tests.support.peer import ApacheKafka, run_tool
-from tests.support.ports import free_port
-from tests.support.process import BrokerProcess
-from tests.support.voters import wait_for_voters
+from tests.support.wire.topic_admin import make_topic
 
 pytestmark = [pytest.mark.peer, pytest.mark.slow]
 
@@ -124,7 +124,7 @@ class Nodes:
 
 @pytest.mark.parametrize("to_moldau", [True, False], ids=["to-moldau", "to-apache-kafka"])
 def test_a_cluster_in_use_goes_over(tmp_path: Path, to_moldau: bool) -> None:
-    tools.need_peer()
+    requirements.need_peer()
     nodes = Nodes(tmp_path, to_moldau=to_moldau)
     old = nodes.by_id[OLD]
     try:

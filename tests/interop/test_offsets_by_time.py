@@ -11,10 +11,10 @@ import kafka
 import pytest
 from confluent_kafka.admin import OffsetSpec
 
-from tests.support import peer, tools
-from tests.support.admin import admin_client
-from tests.support.clients import run
-from tests.support.process import BrokerProcess
+from tests.support import peer, requirements
+from tests.support.brokers.process import BrokerProcess
+from tests.support.clients.libraries import run
+from tests.support.wire.topic_admin import admin_client
 
 START_MS = 1_700_000_000_000
 STEP_MS = 1_000
@@ -67,14 +67,14 @@ def by_kafka_python(bootstrap: str, topic: str, moment: int) -> int | None:
 
 
 def by_kcat(bootstrap: str, topic: str, moment: int) -> int | None:
-    tools.need("kcat")
+    requirements.need("kcat")
     answer = run(["kcat", "-Q", "-b", bootstrap, "-t", f"{topic}:0:{moment}"]).decode()
     offset = int(answer.rpartition(" ")[2])
     return offset if offset >= 0 else None
 
 
 def by_java(bootstrap: str, topic: str, moment: int) -> int | None:
-    tools.need_peer()
+    requirements.need_peer()
     answer = peer.run_tool(
         "org.apache.kafka.tools.GetOffsetShell",
         *("--bootstrap-server", bootstrap, "--topic", topic, "--time", str(moment)),

@@ -12,16 +12,16 @@ import pytest
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from moldau.cli.errors import Exit
+from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
 from moldau.client.config import Connection
-from moldau.client.reassignments import encode_plan, list_reassignments, partition_sizes
-from moldau.client.replication_throttle import FOLLOWERS, LEADERS, rates, replica_lists
-from moldau.client.wire import BrokerPool
-from tests.support import scale, tools
-from tests.support.cluster import Cluster, KafkaCluster, Nodes
-from tests.support.commands import Commands
-from tests.support.members import wait_until
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.client.reassignment.reassignments import encode_plan, list_reassignments, partition_sizes
+from moldau.client.reassignment.throttle import FOLLOWERS, LEADERS, rates, replica_lists
+from tests.support import requirements, scale
+from tests.support.brokers.cluster import Cluster, KafkaCluster, Nodes
+from tests.support.cli.commands import Commands
+from tests.support.clients.group_members import wait_until
 
 SETTINGS = {"auto.leader.rebalance.enable": "false", "replica.fetch.max.bytes": "50000"}
 
@@ -33,7 +33,7 @@ def cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Nodes[An
     if request.param == "kafka":
         if not scale.proving():
             pytest.skip("three JVMs take too long: `make prove` runs this")
-        tools.need_peer()
+        requirements.need_peer()
     kind = KafkaCluster if request.param == "kafka" else Cluster
     nodes: Nodes[Any] = kind(tmp_path, SETTINGS)
     try:

@@ -22,7 +22,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.broker import MoldauBroker
+from tests.support.brokers.moldau_broker import MoldauBroker
 
 
 def environment() -> dict[str, str]:

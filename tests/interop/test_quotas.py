@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 from confluent_kafka import Producer
 
+from moldau.client.admin.quotas import alter_quotas, quotas
 from moldau.client.config import Connection
-from moldau.client.quotas import alter_quotas, quotas
-from tests.support import peer, tools
-from tests.support.process import BrokerProcess
+from tests.support import peer, requirements
+from tests.support.brokers.process import BrokerProcess
 
 TOOL = "kafka.admin.ConfigCommand"
 PATIENCE_S = 60
@@ -21,7 +21,7 @@ PATIENCE_S = 60
 
 @pytest.mark.peer
 def test_kafkas_tool_sets_and_shows_quotas(broker: BrokerProcess) -> None:
-    tools.need_peer()
+    requirements.need_peer()
     bob = ("--entity-type", "users", "--entity-name", "bob")
 
     def tool(*arguments: str) -> str:

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from moldau.cli.errors import Exit
+from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
-from tests.support.cluster import Cluster
-from tests.support.members import wait_until
+from tests.support.brokers.cluster import Cluster
+from tests.support.clients.group_members import wait_until
 
 pytestmark = pytest.mark.slow
 

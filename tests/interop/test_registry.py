@@ -27,14 +27,14 @@ from google.protobuf.descriptor_pb2 import FileDescriptorProto
 
 from moldau.core.base.errors import MoldauError
 from moldau.registry.client import RegistryClient
-from moldau.registry.decoding import SchemaDecoder
+from moldau.registry.deserializer import SchemaDecoder
 from tests.interop.conftest import NewTopic
 from tests.support import foreign
-from tests.support.clients import Confluent
-from tests.support.members import wait_until
-from tests.support.process import BrokerProcess
-from tests.support.registry_process import RegistryProcess
-from tests.support.sasl_listener import sasl_of
+from tests.support.brokers.process import BrokerProcess
+from tests.support.clients.group_members import wait_until
+from tests.support.clients.libraries import Confluent
+from tests.support.registry.registry_process import RegistryProcess
+from tests.support.security.sasl_listener import sasl_of
 
 FORMATS = ("AVRO", "JSON", "PROTOBUF")
 USER = {"id": 7, "name": "Ann"}

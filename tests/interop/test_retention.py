@@ -16,12 +16,12 @@ from moldau.core.protocol.messages.list_offsets import (
     ListOffsetsResponse,
     ListOffsetsTopic,
 )
-from tests.support.admin import admin_client
-from tests.support.asks import Topic, fetch, fetch_partition, new_topic, produce
-from tests.support.brokers import chosen
-from tests.support.log_batches import make_batch
-from tests.support.process import BrokerProcess
-from tests.support.wire import Wire
+from tests.support.brokers.broker_under_test import chosen
+from tests.support.brokers.process import BrokerProcess
+from tests.support.log.log_batches import make_batch
+from tests.support.wire.connection import Wire
+from tests.support.wire.simple_requests import Topic, fetch, fetch_partition, new_topic, produce
+from tests.support.wire.topic_admin import admin_client
 
 NOW = int(time.time() * 1000)
 SEGMENT = 1 << 20

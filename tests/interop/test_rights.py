@@ -10,21 +10,21 @@ from pathlib import Path
 import pytest
 from confluent_kafka import KafkaException
 
-from moldau.client.acls import create_acls
-from moldau.client.admin import Admin
+from moldau.client.admin.acls import create_acls
+from moldau.client.admin.admin_client import Admin
+from moldau.client.admin.users import set_password
 from moldau.client.config import Connection
-from moldau.client.users import set_password
 from moldau.eventstore import Store
 from moldau.security import acl_text
-from moldau.security.scram import ScramMechanism
+from moldau.security.sasl.scram import ScramMechanism
 from moldau.streams import App, count
-from moldau.streams import worker as streams
-from moldau.worker.stopping import ShutdownFlag
-from tests.support.accounts import EVENTS, Opened
-from tests.support.connect_rig import ConnectRig, until
-from tests.support.connectors import written
-from tests.support.inprocess import InProcessBroker
-from tests.support.logins import SETTINGS
+from moldau.streams.runtime import worker as streams
+from moldau.worker.shutdown import ShutdownFlag
+from tests.support.apps.accounts import EVENTS, Opened
+from tests.support.apps.connect_rig import ConnectRig, until
+from tests.support.apps.connectors import written
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.security.sasl_logins import SETTINGS
 
 PAGE = Path(__file__).parents[2] / "docs" / "security.md"
 RIGHT = re.compile(r"`([a-z,-]+ on [^`]+)`")

@@ -18,8 +18,8 @@ from confluent_kafka.admin import (
     UserScramCredentialUpsertion,
 )
 
-from tests.support.inprocess import InProcessBroker
-from tests.support.members import wait_until
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.clients.group_members import wait_until
 
 USERS = 'org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="secret";'
 SETTINGS = {

@@ -7,16 +7,16 @@ from typing import Any
 
 import pytest
 
-from moldau.cli.errors import Exit
+from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
 from moldau.core.base.files import OsFiles
 from moldau.core.base.properties import parse_properties
-from moldau.core.metadata.storage import METADATA_DIRECTORY, read_bootstrap
+from moldau.core.metadata.formatter import METADATA_DIRECTORY, read_bootstrap
 from moldau.core.quorum.entries import ControlType, read_entries
 from moldau.core.quorum.voters import from_record
-from tests.support import tools
-from tests.support.cluster import CLUSTER_ID
-from tests.support.kafka_files import CONTROLLER, properties
+from tests.support import requirements
+from tests.support.brokers.cluster import CLUSTER_ID
+from tests.support.brokers.kafka_properties import CONTROLLER, properties
 from tests.support.peer import run_tool
 
 pytestmark = [pytest.mark.peer, pytest.mark.slow]
@@ -44,7 +44,7 @@ def left_in(directory: Path) -> dict[str, Any]:
 
 
 def test_controllers_that_begin_together(tmp_path: Path) -> None:
-    tools.need_peer()
+    requirements.need_peer()
     run_tool("kafka.tools.StorageTool", *arguments(tmp_path / "theirs"))
     assert run(["storage", *arguments(tmp_path / "ours")]) == Exit.OK
     assert left_in(tmp_path / "ours") == left_in(tmp_path / "theirs")

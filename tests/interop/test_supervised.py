@@ -8,20 +8,20 @@ from pathlib import Path
 
 import pytest
 
-from tests.support import tools
-from tests.support.admin import admin_client, make_topic
-from tests.support.broker import MoldauBroker
-from tests.support.cluster import CLUSTER_ID, SHARED_FEATURES, SideBySide
-from tests.support.members import wait_until
+from tests.support import requirements
+from tests.support.brokers.cluster import CLUSTER_ID, SHARED_FEATURES, SideBySide
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.process import children_of
+from tests.support.clients.group_members import wait_until
 from tests.support.peer import ApacheKafka
-from tests.support.process import children_of
+from tests.support.wire.topic_admin import admin_client, make_topic
 
 pytestmark = [pytest.mark.peer, pytest.mark.slow]
 
 
 def test_it_is_told_by_the_supervisor_or_by_the_next_process(tmp_path: Path) -> None:
     """Its sessions outlast the test. Broker 2 is supervised; broker 3 is started again by hand, and only follows."""
-    tools.need_peer()
+    requirements.need_peer()
     kafka = ApacheKafka(tmp_path / "kafka", {"broker.session.timeout.ms": "3600000"})
     kafka.cluster_id, kafka.features = CLUSTER_ID, SHARED_FEATURES
     configs = {

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 from confluent_kafka import Consumer, Producer
 
-from tests.support.certificates import Site
-from tests.support.inprocess import InProcessBroker
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.security.certificates import Site
 
 USERS = 'org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="secret";'
 PATIENCE_S = 30.0

@@ -8,10 +8,10 @@ import confluent_kafka
 import pytest
 
 from moldau.core.protocol.batch import read_batches
-from tests.support.asks import Topic, fetch_one
-from tests.support.clients import Confluent, Java, KafkaPython, monotonic
-from tests.support.process import BrokerProcess
-from tests.support.wire import Wire
+from tests.support.brokers.process import BrokerProcess
+from tests.support.clients.libraries import Confluent, Java, KafkaPython, monotonic
+from tests.support.wire.connection import Wire
+from tests.support.wire.simple_requests import Topic, fetch_one
 
 VALUES = [b"record %d " % number + b"abcdefgh" * (number % 500) for number in range(1500)]
 NUMBERS = {"uncompressed": 0, "gzip": 1, "snappy": 2, "lz4": 3, "zstd": 4}

@@ -16,14 +16,14 @@ import pytest
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.end_txn import EndTxnRequest, EndTxnResponse
 from tests.support import foreign
-from tests.support.admin import make_topic
-from tests.support.asks import fetch_one, new_topic
-from tests.support.clients import Confluent
-from tests.support.process import BrokerProcess
-from tests.support.transactional import Producer
-from tests.support.transactors import PATIENCE_S, TRANSACTORS, tell
-from tests.support.transactors import Confluent as Committed
-from tests.support.wire import Wire
+from tests.support.brokers.process import BrokerProcess
+from tests.support.clients.libraries import Confluent
+from tests.support.clients.transactional_clients import PATIENCE_S, TRANSACTORS, tell
+from tests.support.clients.transactional_clients import Confluent as Committed
+from tests.support.wire.connection import Wire
+from tests.support.wire.simple_requests import fetch_one, new_topic
+from tests.support.wire.topic_admin import make_topic
+from tests.support.wire.transactional_producer import Producer
 
 # The protocol of KIP-890: Produce brings its partition into the transaction, EndTxn raises the epoch.
 ADDS_ITSELF, RAISES_EPOCH = 12, 5

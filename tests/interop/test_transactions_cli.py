@@ -14,11 +14,11 @@ from moldau.core.protocol.messages.incremental_alter_configs import (
     IncrementalAlterConfigsResponse,
 )
 from tests.interop.test_cli import Shell, cluster, moldau, topic
-from tests.support import peer, tools
-from tests.support.asks import Topic, fetch_one, new_topic
-from tests.support.process import BrokerProcess
-from tests.support.transactional import Producer, errors
-from tests.support.wire import Wire
+from tests.support import peer, requirements
+from tests.support.brokers.process import BrokerProcess
+from tests.support.wire.connection import Wire
+from tests.support.wire.simple_requests import Topic, fetch_one, new_topic
+from tests.support.wire.transactional_producer import Producer, errors
 
 __all__ = ["cluster", "moldau", "topic"]
 
@@ -80,7 +80,7 @@ def test_hanging_transactions_are_found_and_aborted(moldau: Shell, cluster: Brok
 
 @pytest.mark.peer
 def test_kafkas_tool_aborts_what_hangs(broker: BrokerProcess) -> None:
-    tools.need_peer()
+    requirements.need_peer()
     with Wire(broker.host, broker.port) as wire:
         topic = new_topic(wire)
         hang(wire, topic, f"id-{topic.name}")

@@ -9,16 +9,17 @@ from typing import Any
 import confluent_kafka
 import pytest
 
-from moldau.cli.errors import Exit
+from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
-from moldau.core.server.config import STANDARD_AUTHORIZER
+from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
 from tests.interop.test_cli import Shell
-from tests.support.admin import make_topic
-from tests.support.broker import MoldauBroker
-from tests.support.cluster import Cluster
-from tests.support.earlier import source_of
-from tests.support.history import group_problems, problems
-from tests.support.load import (
+from tests.support.brokers.cluster import Cluster
+from tests.support.brokers.earlier_releases import source_of
+from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.clients.group_members import wait_until
+from tests.support.wire.topic_admin import make_topic
+from tests.support.workloads.log_history import group_problems, problems
+from tests.support.workloads.producer_load import (
     PATIENCE_S,
     CommittingConsumer,
     IdempotentProducer,
@@ -26,7 +27,6 @@ from tests.support.load import (
     committed_offsets,
     read_all,
 )
-from tests.support.members import wait_until
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
 

@@ -10,10 +10,10 @@ import pytest
 from confluent_kafka.admin import AdminClient
 
 from tests.interop.test_cli import Shell, cluster
-from tests.support import peer, tools
-from tests.support.members import wait_until
-from tests.support.process import BrokerProcess
-from tests.support.sasl_listener import ALICE, SaslListener, sasl_of
+from tests.support import peer, requirements
+from tests.support.brokers.process import BrokerProcess
+from tests.support.clients.group_members import wait_until
+from tests.support.security.sasl_listener import ALICE, SaslListener, sasl_of
 
 __all__ = ["cluster"]
 
@@ -81,7 +81,7 @@ def test_a_token_from_its_making_to_its_end(place: Place) -> None:
 @pytest.mark.parametrize("cluster", ["broker"], indirect=True)
 def test_kafkas_tools(place: Place) -> None:
     """ConfigCommand makes a user, who makes a token with DelegationTokenCommand."""
-    tools.need_peer()
+    requirements.need_peer()
     listener, directory = place.listener, place.directory
     as_alice = listener.java(directory / "alice.properties")
     configs = ("--bootstrap-server", listener.bootstrap, "--command-config", as_alice, "--entity-type", "users")

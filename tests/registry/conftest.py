@@ -7,9 +7,9 @@ from collections.abc import Iterator
 import pytest
 
 from moldau.client.config import Connection
-from tests.support.inprocess import InProcessBroker
-from tests.support.registries import MemoryTopic
-from tests.support.registry_api import Api
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.registry.memory_registry import MemoryTopic
+from tests.support.registry.registry_api import Api
 
 
 @pytest.fixture(scope="session")

@@ -11,9 +11,9 @@ import pytest
 
 from moldau.core.base.errors import ConfigError
 from moldau.registry.client import RegistryClient, RegistryRejected, RegistryUnreachable, SchemaReference
-from moldau.worker.http import RestRequest, RestResponse, route
-from moldau.worker.http_server import RestServer
-from tests.support.ports import refusing_port
+from moldau.worker.rest import RestRequest, RestResponse, route
+from moldau.worker.rest_server import RestServer
+from tests.support.brokers.ports import refusing_port
 
 
 def refuse(status: int, code: int, message: str) -> RestResponse:

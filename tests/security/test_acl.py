@@ -14,7 +14,7 @@ from moldau.security.acl import (
     Authorizer,
     PatternType,
 )
-from tests.support.acl_model import IMPLIED, model
+from tests.support.security.acl_model import IMPLIED, model
 
 NAMES = ["*", "a", "ab", "abc", "b"]
 PRINCIPALS = ["User:*", "User:alice", "User:bob"]

@@ -17,7 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.support import tools
+from tests.support import requirements
 
 SOURCES = Path(__file__).parents[1] / "interop" / "clients"
 BUILD_TIMEOUT_S = 900.0
@@ -176,7 +176,7 @@ def command(name: str, *arguments: str) -> tuple[list[str], Path]:
     place = home(client)
     if not place.exists():
         target = "setup-prove" if name in RARELY_NEEDED else "setup"
-        tools.unavailable(f"{lacking(client) or name} (make {target} builds the {name} client)")
+        requirements.unavailable(f"{lacking(client) or name} (make {target} builds the {name} client)")
     return [*(client.others[program] if program else client.run), *arguments], place
 
 

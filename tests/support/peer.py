@@ -14,9 +14,9 @@ import tempfile
 from pathlib import Path
 
 from moldau.core.base.ids import random_uuid, uuid_text
-from tests.support.ports import free_port
-from tests.support.probe import serves
-from tests.support.process import BrokerProcess
+from tests.support.brokers.ports import free_port
+from tests.support.brokers.process import BrokerProcess
+from tests.support.brokers.readiness_probe import serves
 
 VERSION = "4.3.1"
 POM = Path(__file__).with_name("peer.pom.xml")

@@ -8,7 +8,7 @@ import pytest
 
 from moldau.testing.faults import Faults
 from moldau.testing.threaded import ThreadedBroker
-from tests.support.wire import Wire
+from tests.support.wire.connection import Wire
 
 
 @pytest.fixture(scope="module")

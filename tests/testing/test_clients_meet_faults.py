@@ -11,7 +11,7 @@ import pytest
 
 from moldau.testing.faults import Faults
 from moldau.testing.threaded import ThreadedBroker
-from tests.support.members import wait_until
+from tests.support.clients.group_members import wait_until
 
 pytestmark = pytest.mark.interop
 

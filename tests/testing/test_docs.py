@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.process import clean_environment
+from tests.support.brokers.process import clean_environment
 
 PAGE = Path(__file__).parents[2] / "docs" / "testing.md"
 EXAMPLE = re.compile(r"```(\w+)\n(.*?)```", re.DOTALL)

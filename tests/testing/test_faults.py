@@ -19,10 +19,10 @@ from moldau.embedded import Broker
 from moldau.testing.faults import Faults, _DelayedResponse
 from moldau.testing.moved_clock import MovedClock
 from moldau.testing.threaded import ThreadedBroker
-from tests.support.asks import Place, Topic, fetch_one, fetch_request, produce, produce_request
-from tests.support.log_batches import make_batch
-from tests.support.members import wait_until
-from tests.support.wire import Closed, Wire, frame
+from tests.support.clients.group_members import wait_until
+from tests.support.log.log_batches import make_batch
+from tests.support.wire.connection import Closed, Wire, frame
+from tests.support.wire.simple_requests import Place, Topic, fetch_one, fetch_request, produce, produce_request
 
 BATCH = make_batch()
 NOT_LEADER = ErrorCode.NOT_LEADER_OR_FOLLOWER

@@ -9,14 +9,14 @@ from pathlib import Path
 
 import pytest
 
-from moldau.core.server import registry
+from moldau.core.server.dispatch import api_registry
 from moldau.testing import clients, threaded  # noqa: F401
-from tests.support.process import clean_environment
+from tests.support.brokers.process import clean_environment
 
 pytest_plugins = ["pytester"]
 
 # A run in this process forgets what it imported, but for what was there before; handlers register only once.
-registry.load()
+api_registry.load()
 
 Run = Callable[..., dict[str, int]]
 

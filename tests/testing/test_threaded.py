@@ -13,9 +13,9 @@ import moldau
 import moldau.testing
 from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError, StorageError
 from moldau.testing.threaded import ThreadedBroker
-from tests.support.asks import Topic, fetch_one, produce
-from tests.support.log_batches import make_batch
-from tests.support.wire import Wire
+from tests.support.log.log_batches import make_batch
+from tests.support.wire.connection import Wire
+from tests.support.wire.simple_requests import Topic, fetch_one, produce
 
 
 def test_it_keeps_its_directory_over_a_restart(tmp_path: Path) -> None:

@@ -9,7 +9,7 @@ from cryptography.hazmat.primitives import serialization
 
 from moldau.core.base.errors import ConfigError
 from moldau.worker.certificate import ReloadingCertificate
-from tests.support.certificates import issued
+from tests.support.security.certificates import issued
 
 
 def test_files_that_change(tmp_path: Path) -> None:

@@ -24,13 +24,13 @@ import os
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 
-from moldau.connect.files.families import is_dated, oldest_first, original_path, without_numbers
-from moldau.connect.files.finding import FileFinder
+from moldau.connect.files.discovery import FileFinder
+from moldau.connect.files.file_system import SAMPLE_BYTES, UTF_16, FileId, FileStat, LogFiles, OsLogFiles, why_not_text
 from moldau.connect.files.generations import HEAD_BYTES, FileGenerations
-from moldau.connect.files.gzipped import GZIP, GzipFiles
+from moldau.connect.files.gzip_files import GZIP, GzipFiles
 from moldau.connect.files.listings import DirectoryListings
-from moldau.connect.files.log_files import SAMPLE_BYTES, UTF_16, FileId, FileStat, LogFiles, OsLogFiles, why_not_text
 from moldau.connect.files.positions import FilePosition, LineBlock, LineChunk, last_line_end, whole_characters
+from moldau.connect.files.rotation_names import is_dated, oldest_first, original_path, without_numbers
 from moldau.connect.files.rotations import RotationSearch, SearchContext, claim_copies
 from moldau.connect.files.trackers import TrackedFile, TrackedFiles, opened
 

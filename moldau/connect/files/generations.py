@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import zlib
 
-from moldau.connect.files.log_files import FileId, LogFiles
+from moldau.connect.files.file_system import FileId, LogFiles
 from moldau.connect.files.positions import CHECKSUM_BYTES, FilePosition
 
 HEAD_BYTES = 1024

@@ -6,8 +6,8 @@ import os
 import re
 from dataclasses import dataclass, field
 
-from moldau.connect.files.families import around_stem
-from moldau.connect.files.log_files import FileId, FileStat, LogFiles, resolved
+from moldau.connect.files.file_system import FileId, FileStat, LogFiles, resolved
+from moldau.connect.files.rotation_names import around_stem
 
 _MAX_FOLDERS = 200
 _TOKEN = re.compile(r"\d+|[^\W\d_]+")

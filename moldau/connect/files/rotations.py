@@ -15,11 +15,11 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 
-from moldau.connect.files import families
+from moldau.connect.files import rotation_names
+from moldau.connect.files.file_system import COMPRESSED_NAMES, FileId, FileStat, LogFiles, resolved
 from moldau.connect.files.generations import HEAD_BYTES, FileGenerations, has_head, head_of, inode_of
-from moldau.connect.files.gzipped import GZIP, LENGTH_MODULUS, peek_gzip
+from moldau.connect.files.gzip_files import GZIP, LENGTH_MODULUS, peek_gzip
 from moldau.connect.files.listings import DirectoryListing, DirectoryListings
-from moldau.connect.files.log_files import COMPRESSED_NAMES, FileId, FileStat, LogFiles, resolved
 from moldau.connect.files.trackers import TrackedFiles, opened, same_start
 
 _SHORTEST_HEAD = 128  # a shorter one is too likely to be a header that every rotation has
@@ -72,7 +72,7 @@ def _looks_archived(path: str, original: str) -> bool:
     if name == own:
         return False
     other_extension = os.path.splitext(name)[1] != os.path.splitext(own)[1]
-    return other_extension or families.is_dated(name) or families.around_stem(name, own) is not None
+    return other_extension or rotation_names.is_dated(name) or rotation_names.around_stem(name, own) is not None
 
 
 class RotationSearch:
@@ -121,11 +121,11 @@ class RotationSearch:
         last = self._located.get(self._names[-1]) if self._names else None
         if last is None or self._current is None or self._is_current(last):
             return
-        if self._has_usual_name(last) and not families.uncompressed(last).endswith(".old"):
+        if self._has_usual_name(last) and not rotation_names.uncompressed(last).endswith(".old"):
             return
         first_ns = max(self._since_ns + 1, watched_ms * 1_000_000, self._seen[last].modified_ns)
         last_ns = self._current.modified_ns + _CLOSING_NS
-        stems = [name for name in self._originals if families.around_stem(os.path.basename(last), name)]
+        stems = [name for name in self._originals if rotation_names.around_stem(os.path.basename(last), name)]
         listing = self._listings.of(os.path.dirname(last))
         others = {path: listing.files[path] for path in (listing.named_after(stems[0]) if stems else listing.files)}
         # Dated folders: 2026-11-24/app.log
@@ -263,7 +263,10 @@ class RotationSearch:
             self.suspects += [
                 path
                 for path, found in self._seen.items()
-                if (path.startswith(self._target) or (self.missing and self._target in families.without_numbers(path)))
+                if (
+                    path.startswith(self._target)
+                    or (self.missing and self._target in rotation_names.without_numbers(path))
+                )
                 and path not in history
                 and found.modified_ns > self._since_ns
                 and found.id not in self._sources.trackers.by_id
@@ -281,13 +284,13 @@ class RotationSearch:
         schemes = set()
         for path in known:
             name = os.path.basename(path)
-            original = next((each for each in self._originals if families.around_stem(name, each)), "\0")
+            original = next((each for each in self._originals if rotation_names.around_stem(name, each)), "\0")
             if self.path_exists or original != "\0":
-                schemes.add((os.path.dirname(path), original, families.scheme_of(name, original)))
+                schemes.add((os.path.dirname(path), original, rotation_names.scheme_of(name, original)))
         for folder, original, scheme in schemes:
             listing = self._listings.of(folder)
             for path in listing.files if original == "\0" else listing.named_after(original):
-                if scheme.fullmatch(families.uncompressed(os.path.basename(path))):
+                if scheme.fullmatch(rotation_names.uncompressed(os.path.basename(path))):
                     self._seen[path] = listing.files[path]
                     found.add(path)
         return {path for path in found if not self._is_current(path)}
@@ -296,8 +299,8 @@ class RotationSearch:
         paths = (self._key, self._target)
         if path in paths:
             return False
-        return families.original_path(families.uncompressed(path)) in paths or (
-            families.is_dated(path) and any(name in paths for name in families.without_numbers(path))
+        return rotation_names.original_path(rotation_names.uncompressed(path)) in paths or (
+            rotation_names.is_dated(path) and any(name in paths for name in rotation_names.without_numbers(path))
         )
 
     def _is_current(self, path: str) -> bool:
@@ -305,7 +308,7 @@ class RotationSearch:
 
     def _is_unread(self, path: str, *, was_rotated: bool) -> bool:
         sources = self._sources
-        if path.endswith(GZIP) and families.uncompressed(path) in self._seen:
+        if path.endswith(GZIP) and rotation_names.uncompressed(path) in self._seen:
             return False  # still being compressed
         with self._opened(path) as (handle, found):
             if self._is_copy_of_current(handle, found.size):
@@ -342,7 +345,7 @@ class RotationSearch:
 
     def _in_order(self, paths: list[str]) -> list[str]:
         times = {path: self._seen[path].modified_ns for path in paths if not self._is_current(path)}
-        return [*families.oldest_first(times, trust_times=True), *(path for path in paths if path not in times)]
+        return [*rotation_names.oldest_first(times, trust_times=True), *(path for path in paths if path not in times)]
 
     @contextmanager
     def _opened(self, path: str) -> Iterator[tuple[int, FileStat]]:
@@ -362,7 +365,7 @@ class RotationSearch:
             if quiet:
                 return
             self.incomplete |= not isinstance(error, PermissionError)
-            if not isinstance(error, FileNotFoundError) and families.uncompressed(path) not in self._seen.keys() - {
+            if not isinstance(error, FileNotFoundError) and rotation_names.uncompressed(
                 path
-            }:
+            ) not in self._seen.keys() - {path}:
                 self._sources.left_out[path] = error.strerror or "unreadable"

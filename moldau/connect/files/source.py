@@ -24,17 +24,18 @@ from typing import Any
 from zoneinfo import ZoneInfo
 
 from moldau.connect.connector import SourceConnector
-from moldau.connect.files import oversized, parsers
-from moldau.connect.files.events import MultilineAssembler, lines_of
+from moldau.connect.files import oversized
+from moldau.connect.files.file_system import OsLogFiles
 from moldau.connect.files.follower import MAX_OPEN_FILES, FileFollower
-from moldau.connect.files.log_files import OsLogFiles
-from moldau.connect.files.parsed import LineParser, ParsedLine, value_of
-from moldau.connect.files.patterns import alternatives, is_pattern, rejoined
+from moldau.connect.files.globs import alternatives, is_pattern, rejoined
+from moldau.connect.files.multiline import MultilineAssembler, lines_of
+from moldau.connect.files.parsing import parsers
+from moldau.connect.files.parsing.parsed_line import LineParser, ParsedLine, value_of
+from moldau.connect.files.parsing.timestamps import TimestampParser
 from moldau.connect.files.positions import CHECKSUM_BYTES, FilePosition, LineBlock
-from moldau.connect.files.times import TimestampParser
 from moldau.connect.records import TOPIC_NAME, Positions, SameKeyRecords, SourceBatch, SourceRecord
 from moldau.connect.settings import BadSettings, Setting
-from moldau.core.base.descriptors import soft_limit
+from moldau.core.base.file_descriptors import soft_limit
 
 logger = logging.getLogger("moldau.connect")
 

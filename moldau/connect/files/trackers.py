@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from moldau.connect.files.log_files import FileId, FileStat, LogFiles
+from moldau.connect.files.file_system import FileId, FileStat, LogFiles
 from moldau.connect.files.positions import CHECKSUM_BYTES, FilePosition
 
 

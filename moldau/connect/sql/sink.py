@@ -15,15 +15,15 @@ import sqlalchemy as sa
 
 from moldau.connect.connector import BadRecords, SinkConnector
 from moldau.connect.records import Offsets, RowRecords, Schema, SinkRecord, TopicPartition
+from moldau.connect.runtime.tasks import ConnectorTaskFailed
 from moldau.connect.settings import BadSettings, Secret, Setting
-from moldau.connect.sql import batching, debezium
+from moldau.connect.sql import debezium, statement_groups
 from moldau.connect.sql.address import parse_address
-from moldau.connect.sql.batching import RowChange
-from moldau.connect.sql.connecting import connect
 from moldau.connect.sql.database import Database, SqlTable, TableName
-from moldau.connect.sql.stored_offsets import SinkOffsetsTable
+from moldau.connect.sql.drivers import connect
+from moldau.connect.sql.offsets_table import SinkOffsetsTable
+from moldau.connect.sql.statement_groups import RowChange
 from moldau.connect.sql.values import column_type
-from moldau.connect.tasks import ConnectorTaskFailed
 
 _KAFKA_COLUMNS = ("__connect_topic", "__connect_partition", "__connect_offset")
 _TOPIC = "${topic}"
@@ -222,10 +222,10 @@ class SqlSink(SinkConnector):
         changes = self._with_named_types(table, changes, records)
         is_keyed = self.insert_mode == "upsert" or self.deletes
         key_columns = [table.column(key) or key for key in keys] if is_keyed else []
-        groups = batching.runs(changes)
+        groups = statement_groups.runs(changes)
         if len(groups) > 1 and table.traits.is_independent(key_columns):
             identities = table.identities(*self._keys(table, keys, changes)) if is_keyed else None
-            groups = batching.by_key(changes, identities)
+            groups = statement_groups.by_key(changes, identities)
         for group in groups:
             if group[0].fields is None:
                 self._db.delete(table, *self._keys(table, keys, group))

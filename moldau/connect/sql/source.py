@@ -10,9 +10,9 @@ from moldau.connect.connector import SourceConnector
 from moldau.connect.records import TOPIC_NAME, Positions, SourceBatch
 from moldau.connect.settings import BadSettings, Secret, Setting
 from moldau.connect.sql.address import parse_address
-from moldau.connect.sql.connecting import connect
 from moldau.connect.sql.database import Database, SqlTable, TableName
-from moldau.connect.sql.polling import PollerSettings, TablePoller, poller
+from moldau.connect.sql.drivers import connect
+from moldau.connect.sql.pollers import PollerSettings, TablePoller, poller
 
 logger = logging.getLogger("moldau.connect")
 

@@ -6,12 +6,12 @@ from typing import Any
 
 from starlette.responses import Response
 
-from moldau.client.acls import acls, authorizer_settings, create_acls, delete_acls
+from moldau.client.admin.acls import acls, authorizer_settings, create_acls, delete_acls
 from moldau.client.model import is_authorized
-from moldau.console.failures import PageError
+from moldau.console.errors import PageError
+from moldau.console.monitoring.cluster_monitor import latest_snapshot
 from moldau.console.page import ConsolePage, PageContext, get, post
-from moldau.console.tables import paginate
-from moldau.console.watching import latest_snapshot
+from moldau.console.rendering.tables import paginate
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.security.acl import (
     ANY_HOST,

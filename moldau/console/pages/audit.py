@@ -7,9 +7,9 @@ import json
 from starlette.responses import Response
 
 from moldau.client.errors import UnsupportedApi
-from moldau.client.wire import BrokerPool
-from moldau.console.audit_log import SETTING, AuditPage, audit_topic, newest
-from moldau.console.failures import PageError
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.console.errors import PageError
+from moldau.console.monitoring.audit_log import SETTING, AuditPage, audit_topic, newest
 from moldau.console.page import ConsolePage, PageContext, get
 from moldau.core.base.errors import KafkaError
 

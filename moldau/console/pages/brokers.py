@@ -7,14 +7,14 @@ from typing import Any
 
 from starlette.responses import Response
 
-from moldau.client.broker_settings import alter_broker_configs, describe_broker_configs
+from moldau.client.admin.configs import alter_broker_configs, describe_broker_configs
 from moldau.client.errors import NotFound
 from moldau.client.model import ConfigDescription, is_authorized
-from moldau.client.wire import BrokerPool
-from moldau.console.failures import PageError
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.console.errors import PageError
+from moldau.console.monitoring.cluster_monitor import ClusterSnapshot, latest_snapshot
 from moldau.console.page import ConsolePage, PageContext, get, post
-from moldau.console.tables import paginate
-from moldau.console.watching import ClusterSnapshot, latest_snapshot
+from moldau.console.rendering.tables import paginate
 from moldau.security.acl import AclOperation
 
 COLUMNS = ("id", "address", "rack", "leads", "replicas", "behind", "bytes")

@@ -16,13 +16,13 @@ from starlette.responses import Response
 from moldau.client.connect_rest import ConnectClient, ConnectorStatus, ConnectRejected
 from moldau.client.errors import NotFound
 from moldau.client.model import is_authorized
-from moldau.console.connector_form import config_of, fields, redacted_config
-from moldau.console.failures import PageError
+from moldau.console.errors import PageError
+from moldau.console.forms.connector_form import config_of, fields, redacted_config
+from moldau.console.monitoring.cluster_monitor import latest_snapshot
 from moldau.console.page import ConsolePage, PageContext, get, post
 from moldau.console.pages.topics import load_topics
+from moldau.console.rendering.tables import paginate
 from moldau.console.services import cached_connectors, connect, connector_topics, sink_group, visible_connectors
-from moldau.console.tables import paginate
-from moldau.console.watching import latest_snapshot
 from moldau.security.acl import AclOperation
 
 HIDDEN_TEXT = "the text is hidden, because it may hold data that you may not see. The worker's log has it."

@@ -6,10 +6,10 @@ from dataclasses import replace
 
 from starlette.responses import Response
 
+from moldau.console.monitoring.cluster_monitor import latest_snapshot
 from moldau.console.page import ConsolePage, PageContext, get
 from moldau.console.pages.topic import find, topic_page
-from moldau.console.tables import paginate
-from moldau.console.watching import latest_snapshot
+from moldau.console.rendering.tables import paginate
 
 COLUMNS = ("name", "members", "records", "seconds")
 

@@ -9,15 +9,15 @@ from contextlib import suppress
 from starlette.responses import JSONResponse, Response
 
 from moldau.client.errors import NotFound
-from moldau.client.group_lag import GroupLag
-from moldau.client.group_state import delete_group, delete_offsets_of_group, one_group
+from moldau.client.groups.group_admin import delete_group, delete_offsets_of_group, one_group
+from moldau.client.groups.lag import GroupLag
 from moldau.client.model import GroupDescription, is_authorized
-from moldau.console.failures import PageError
+from moldau.console.errors import PageError
+from moldau.console.forms.offset_reset import EACH, KINDS, apply, plan_reset, plan_text
+from moldau.console.monitoring.cluster_monitor import ClusterSnapshot, latest_snapshot, monitor_of
 from moldau.console.page import ConsolePage, PageContext, get, post
 from moldau.console.pages.groups import group_row
-from moldau.console.resetting import EACH, KINDS, apply, plan_reset, plan_text
-from moldau.console.tables import paginate
-from moldau.console.watching import ClusterSnapshot, latest_snapshot, monitor_of
+from moldau.console.rendering.tables import paginate
 from moldau.security.acl import AclOperation
 
 COLUMNS = ("topic", "partition", "committed", "end", "records", "seconds", "member")

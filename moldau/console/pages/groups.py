@@ -6,11 +6,11 @@ from typing import Any
 
 from starlette.responses import Response
 
-from moldau.client.group_lag import GroupLag
+from moldau.client.groups.lag import GroupLag
+from moldau.console.monitoring.cluster_monitor import ClusterMonitor, ClusterSnapshot, latest_snapshot, monitor_of
 from moldau.console.page import ConsolePage, PageContext, get
-from moldau.console.sparkline import polyline
-from moldau.console.tables import paginate
-from moldau.console.watching import ClusterMonitor, ClusterSnapshot, latest_snapshot, monitor_of
+from moldau.console.rendering.sparkline import polyline
+from moldau.console.rendering.tables import paginate
 
 COLUMNS = ("name", "state", "members", "records", "seconds")
 TREND_S = 3600.0

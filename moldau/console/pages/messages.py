@@ -14,14 +14,14 @@ import msgspec
 from starlette.concurrency import run_in_threadpool
 from starlette.responses import Response, StreamingResponse
 
-from moldau.console import searching
-from moldau.console.failures import PageError, describe_error
-from moldau.console.filters import plain
+from moldau.console.errors import PageError, describe_error
 from moldau.console.page import ConsolePage, PageContext, get
 from moldau.console.pages.topic import find, topic_page
-from moldau.console.records import DisplayContent, DisplayRecord, as_object, pretty
-from moldau.console.searching import SearchEnd, SearchProgress, SearchRequest, SearchRows
-from moldau.console.topic_reading import LIMIT_MAX, bulk_reader, int_field, parse_search, read_record, search
+from moldau.console.records import record_search
+from moldau.console.records.display import DisplayContent, DisplayRecord, as_object, pretty
+from moldau.console.records.record_query import LIMIT_MAX, bulk_reader, int_field, parse_search, read_record, search
+from moldau.console.records.record_search import SearchEnd, SearchProgress, SearchRequest, SearchRows
+from moldau.console.rendering.filters import plain
 from moldau.registry.formats import exact_json
 
 EXPORT_MAX = 100_000
@@ -68,7 +68,7 @@ def _events(context: PageContext, asked: SearchRequest) -> Iterator[str]:
             yield _event("end", {"reason": "Too many searches are open: close another tab.", "complete": False})
             return
         try:
-            with bulk_reader(context, live=asked.start == searching.LIVE) as reader:
+            with bulk_reader(context, live=asked.start == record_search.LIVE) as reader:
                 for each in search(context, asked, reader).run():
                     if isinstance(each, SearchRows):
                         yield _event("rows", context.site.render("message_rows.html", context=context, **_rows(each)))
@@ -162,7 +162,7 @@ def export(context: PageContext) -> Response:
     if form not in ("ndjson", "raw", "csv"):
         raise PageError("format must be ndjson, raw or csv")
     asked = parse_search(topic, context.query, EXPORT_MAX)
-    if asked.start == searching.LIVE:
+    if asked.start == record_search.LIVE:
         raise PageError("A live tail has no end: choose another start for an export.")
     asked = SearchRequest(
         **{**{name: getattr(asked, name) for name in SearchRequest.__slots__}, "seconds_max": EXPORT_S}
@@ -181,7 +181,7 @@ def export(context: PageContext) -> Response:
 def _found(context: PageContext, asked: SearchRequest) -> Iterator[list[DisplayRecord]]:
     with bulk_reader(context) as reader:
         for each in search(context, asked, reader).run():
-            if isinstance(each, SearchEnd) and not each.complete and each.reason != searching.MORE:
+            if isinstance(each, SearchEnd) and not each.complete and each.reason != record_search.MORE:
                 raise PageError(f"The export is not complete: {each.reason}")  # aborts the download
             yield each.rows if isinstance(each, SearchRows) else []
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from starlette.responses import JSONResponse, Response
 
-from moldau.console.findings import Severity, connector_findings, findings, service_findings
+from moldau.console.monitoring.cluster_monitor import latest_snapshot, monitor_of, observe
+from moldau.console.monitoring.findings import Severity, connector_findings, findings, service_findings
 from moldau.console.page import ConsolePage, PageContext, get
 from moldau.console.pages.groups import group_row
 from moldau.console.pages.schemas import subjects
 from moldau.console.services import cached_connectors
-from moldau.console.watching import latest_snapshot, monitor_of, observe
 from moldau.core.base.errors import MoldauError
 from moldau.registry.client import RegistryUnreachable
 

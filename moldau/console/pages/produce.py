@@ -6,40 +6,40 @@ from contextlib import suppress
 
 from starlette.responses import Response
 
-from moldau.client.cluster_state import describe_topic
+from moldau.client.admin.metadata import describe_topic
 from moldau.client.model import TopicDescription
-from moldau.console import producing
-from moldau.console.encoding import encode
-from moldau.console.failures import PageError, describe_error
+from moldau.console.errors import PageError, describe_error
+from moldau.console.forms import produce_form
+from moldau.console.forms.produce_form import RecordField
+from moldau.console.forms.schema_encoding import encode
 from moldau.console.page import ConsolePage, PageContext, get, post
 from moldau.console.pages.messages import MASKED
 from moldau.console.pages.schemas import subjects
 from moldau.console.pages.topic import find, topic_page
-from moldau.console.producing import RecordField
-from moldau.console.records import DisplayContent, DisplayRecord, pretty
+from moldau.console.records.display import DisplayContent, DisplayRecord, pretty
+from moldau.console.records.record_query import int_field, read_record
 from moldau.console.services import registry
-from moldau.console.topic_reading import int_field, read_record
 from moldau.core.base.errors import MoldauError
-from moldau.registry.decoding import frame
+from moldau.registry.deserializer import frame
 from moldau.registry.formats import exact_json
 from moldau.registry.formats.errors import SchemaError
 
 FORMS = (
-    (producing.TEXT, "Text or JSON"),
-    (producing.SCHEMA, "JSON, written with a schema"),
-    (producing.BASE64, "Bytes as Base64"),
-    (producing.NONE, "None (null)"),
+    (produce_form.TEXT, "Text or JSON"),
+    (produce_form.SCHEMA, "JSON, written with a schema"),
+    (produce_form.BASE64, "Bytes as Base64"),
+    (produce_form.NONE, "None (null)"),
 )
 
 
 def show(context: PageContext) -> Response:
     """The form: empty, or filled with the record that the query selects."""
     topic, _, _, _ = find(context)
-    key, value, headers = RecordField(producing.NONE, ""), RecordField(producing.TEXT, ""), ""
+    key, value, headers = RecordField(produce_form.NONE, ""), RecordField(produce_form.TEXT, ""), ""
     if "offset" in context.query:
         record = _given(context, topic.name)
         key, value = _field(record.key), _field(record.value)
-        headers = producing.headers_text([(name, _bytes(content)) for name, content in record.headers])
+        headers = produce_form.headers_text([(name, _bytes(content)) for name, content in record.headers])
     elif context.registry:
         key, value = (
             _usual(context, f"{topic.name}-{part}", usual) for part, usual in (("key", key), ("value", value))
@@ -66,7 +66,7 @@ def _form(
         value=value,
         headers=headers,
         partition=context.form.get("partition", ""),
-        forms=[each for each in FORMS if context.registry or each[0] != producing.SCHEMA],
+        forms=[each for each in FORMS if context.registry or each[0] != produce_form.SCHEMA],
         status=status,
         problem=problem,
     )
@@ -78,15 +78,15 @@ def _field(content: DisplayContent) -> RecordField:
     framed = frame(content.raw or b"")
     if framed is not None and content.schema.isdigit() and framed.schema == int(content.schema) and not content.problem:
         text = pretty(content) if content.structured else exact_json.dumps(content.value).decode()
-        return RecordField(producing.SCHEMA, text, content.schema)
-    return producing.as_field(_bytes(content))
+        return RecordField(produce_form.SCHEMA, text, content.schema)
+    return produce_form.as_field(_bytes(content))
 
 
 def _usual(context: PageContext, subject: str, usual: RecordField) -> RecordField:
     """Preselect the topic's subject if the registry has it."""
     with suppress(MoldauError):
         if subject in subjects(context).value.subjects:
-            return RecordField(producing.SCHEMA, "", subject)
+            return RecordField(produce_form.SCHEMA, "", subject)
     return usual._replace(schema=subject)
 
 
@@ -110,7 +110,7 @@ def produce(context: PageContext) -> Response:
     form = context.form
     key, value = (
         RecordField(
-            form.get(f"{name}_form", producing.TEXT), form.get(name, ""), form.get(f"{name}_schema", "").strip()
+            form.get(f"{name}_form", produce_form.TEXT), form.get(name, ""), form.get(f"{name}_schema", "").strip()
         )
         for name in ("key", "value")
     )
@@ -119,12 +119,12 @@ def produce(context: PageContext) -> Response:
         partition = int_field(form, "partition", -1, 1 << 31)
         if partition >= len(topic.partitions):
             raise PageError(f"{topic.name} has no partition {partition}, only 0 to {len(topic.partitions) - 1}.")
-        sent = producing.send(
+        sent = produce_form.send(
             context.login.connection,
             topic.name,
             _data(context, "key", key),
             _data(context, "value", value),
-            producing.headers_from(headers),
+            produce_form.headers_from(headers),
             partition,
         )
     except Exception as error:
@@ -136,8 +136,8 @@ def produce(context: PageContext) -> Response:
 
 
 def _data(context: PageContext, name: str, field: RecordField) -> bytes | None:
-    if field.form != producing.SCHEMA:
-        return producing.from_field(name, field.form, field.text)
+    if field.form != produce_form.SCHEMA:
+        return produce_form.from_field(name, field.form, field.text)
     with registry(context) as client:
         return encode(client, field.schema, field.text)
 
@@ -149,11 +149,11 @@ def resend(context: PageContext) -> Response:
     with context.login.brokers() as brokers:
         describe_topic(brokers, topic)  # fail here: a producer would auto-create a missing topic
     headers = [(name, _bytes(content)) for name, content in record.headers]
-    sent = producing.send(context.login.connection, topic, _bytes(record.key), _bytes(record.value), headers)
+    sent = produce_form.send(context.login.connection, topic, _bytes(record.key), _bytes(record.value), headers)
     return _done(context, topic, sent)
 
 
-def _done(context: PageContext, topic: str, sent: producing.ProducedAt) -> Response:
+def _done(context: PageContext, topic: str, sent: produce_form.ProducedAt) -> Response:
     return context.done(
         f"The record was written to {topic}, partition {sent.partition}, offset {sent.offset}.",
         context.url("topics", topic, "record", partition=str(sent.partition), offset=str(sent.offset)),

@@ -6,12 +6,12 @@ import math
 
 from starlette.responses import Response
 
+from moldau.client.admin.quotas import alter_quotas, quotas
 from moldau.client.model import is_authorized
-from moldau.client.quotas import alter_quotas, quotas
-from moldau.console.failures import PageError
+from moldau.console.errors import PageError
+from moldau.console.monitoring.cluster_monitor import latest_snapshot
 from moldau.console.page import ConsolePage, PageContext, get, post
-from moldau.console.tables import paginate
-from moldau.console.watching import latest_snapshot
+from moldau.console.rendering.tables import paginate
 from moldau.security.acl import AclOperation
 
 KINDS = ("user", "client-id", "ip")

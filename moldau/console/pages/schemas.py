@@ -8,12 +8,12 @@ from typing import Any, NamedTuple
 from starlette.responses import Response
 
 from moldau.client.config import Connection
-from moldau.console.cache import CachedValue
-from moldau.console.differences import differences, pretty
-from moldau.console.failures import PageError
+from moldau.console.auth.cache import CachedValue
+from moldau.console.errors import PageError
 from moldau.console.page import ConsolePage, PageContext, get, post
+from moldau.console.rendering.diffs import differences, pretty
+from moldau.console.rendering.tables import paginate
 from moldau.console.services import registry
-from moldau.console.tables import paginate
 from moldau.registry.client import RegisteredSchema, RegistryClient, RegistryRejected, SchemaReference
 
 USES_MAX = 50

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from starlette.responses import Response
 
-from moldau.client.broker_settings import describe_topic_configs
+from moldau.client.admin.configs import describe_topic_configs
 from moldau.client.model import ConfigDescription
-from moldau.console.failures import PageError
+from moldau.console.errors import PageError
 from moldau.console.page import ConsolePage, PageContext, get, post
 from moldau.console.pages.topic import find, topic_page
-from moldau.console.topic_reading import int_field
+from moldau.console.records.record_query import int_field
 
 PREFIX = "set."
 

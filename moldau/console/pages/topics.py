@@ -7,14 +7,14 @@ from typing import Any, NamedTuple
 
 from starlette.responses import Response
 
-from moldau.client.cluster_state import all_topics, cluster_operations
-from moldau.client.log_dirs import replica_sizes
+from moldau.client.admin.log_dirs import replica_sizes
+from moldau.client.admin.metadata import all_topics, cluster_operations
+from moldau.client.admin.offsets import topic_offsets
 from moldau.client.model import EARLIEST, LATEST, PartitionKey, TopicDescription
-from moldau.client.offsets_by_time import topic_offsets
-from moldau.client.wire import BrokerPool
-from moldau.console.failures import PageError
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.console.errors import PageError
 from moldau.console.page import ConsolePage, PageContext, get, post
-from moldau.console.tables import paginate
+from moldau.console.rendering.tables import paginate
 from moldau.core.base.errors import KafkaError
 from moldau.core.base.properties import parse_properties
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from starlette.responses import Response
 
-from moldau.client.broker_settings import describe_topic_configs
+from moldau.client.admin.configs import describe_topic_configs
+from moldau.client.admin.offsets import delete_records, topic_offsets
 from moldau.client.model import EARLIEST, LATEST, PartitionKey, TopicDescription
-from moldau.client.offsets_by_time import delete_records, topic_offsets
-from moldau.console.failures import PageError
+from moldau.console.errors import PageError
 from moldau.console.page import ConsolePage, PageContext, post
 from moldau.console.pages.topic import find, topic_page
-from moldau.console.topic_reading import int_field
+from moldau.console.records.record_query import int_field
 from moldau.core.base.errors import ErrorCode, KafkaError
 
 APPEND_CONDITION = "moldau.append.condition"

@@ -6,14 +6,14 @@ import secrets
 
 from starlette.responses import Response
 
+from moldau.client.admin.users import delete_user, set_password, users
 from moldau.client.model import is_authorized
-from moldau.client.users import delete_user, set_password, users
-from moldau.console.failures import PageError
+from moldau.console.errors import PageError
+from moldau.console.monitoring.cluster_monitor import latest_snapshot
 from moldau.console.page import ConsolePage, PageContext, get, post
-from moldau.console.tables import paginate
-from moldau.console.watching import latest_snapshot
+from moldau.console.rendering.tables import paginate
 from moldau.security.acl import AclOperation
-from moldau.security.scram import ScramMechanism
+from moldau.security.sasl.scram import ScramMechanism
 
 MECHANISMS = {each.sasl_name: each for each in reversed(ScramMechanism)}
 GENERATED_BYTES = 18

@@ -16,7 +16,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Protocol
 
-from moldau.core.base import descriptors
+from moldau.core.base import file_descriptors
 from moldau.core.base.mounts import file_system_of
 
 Buffer = bytes | bytearray | memoryview
@@ -136,11 +136,11 @@ class OsFiles:
 
     def __init__(self) -> None:
         self._libc = ctypes.CDLL(None, use_errno=True)
-        self._append_below = descriptors.segment_fd_limit(descriptors.soft_limit())
+        self._append_below = file_descriptors.segment_fd_limit(file_descriptors.soft_limit())
 
     def reserve_descriptors(self, reserve: int) -> None:
         """Set how many descriptors segments leave to connections."""
-        self._append_below = descriptors.segment_fd_limit(descriptors.soft_limit(), reserve)
+        self._append_below = file_descriptors.segment_fd_limit(file_descriptors.soft_limit(), reserve)
 
     def open_append(self, path: str) -> int:
         handle = os.open(path, os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o644)

@@ -14,7 +14,7 @@ from typing import NamedTuple
 from moldau.core.base.errors import CorruptData
 from moldau.core.base.options import KIB
 from moldau.core.coordinators.shard import CoordinatorRecord
-from moldau.core.log.headers import ATTRIBUTES, LENGTH, MAGIC_BYTE, RECORD_COUNT, BatchHeader
+from moldau.core.log.segments.batch_scan import ATTRIBUTES, LENGTH, MAGIC_BYTE, RECORD_COUNT, BatchHeader
 from moldau.core.protocol.batch import (
     CODEC_MASK,
     CONTROL,

@@ -16,19 +16,21 @@ from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ErrorCode, InvariantBroken, Refusal
 from moldau.core.base.files import IOV_MAX, Buffer, Files
 from moldau.core.base.options import INT_MAX, KIB, LONG_MAX, MIB
-from moldau.core.log import times, timestamps, transactions, validator
+from moldau.core.log import timestamp_lookup
 from moldau.core.log.config import LogConfig
-from moldau.core.log.epochs import LeaderEpochCache
-from moldau.core.log.fencing import FencedFiles
-from moldau.core.log.headers import HEAD, BatchHeader
-from moldau.core.log.index import OffsetIndex, TimeIndex
-from moldau.core.log.names import METADATA_TOPIC
-from moldau.core.log.producers import DuplicateBatch, ProducerStateManager
-from moldau.core.log.room import Preallocation
-from moldau.core.log.run import PendingWrite, SegmentWrite, WriteTarget, coalesce
-from moldau.core.log.segment import LogSegment
-from moldau.core.log.stored import LogReader
-from moldau.core.log.times import TimestampAndOffset
+from moldau.core.log.file_fencing import FencedFiles
+from moldau.core.log.file_names import METADATA_TOPIC
+from moldau.core.log.leader_epoch_cache import LeaderEpochCache
+from moldau.core.log.log_reader import LogReader
+from moldau.core.log.producer_state import transactions
+from moldau.core.log.producer_state.state_manager import DuplicateBatch, ProducerStateManager
+from moldau.core.log.segments.batch_scan import HEAD, BatchHeader
+from moldau.core.log.segments.indexes import OffsetIndex, TimeIndex
+from moldau.core.log.segments.log_segment import LogSegment
+from moldau.core.log.segments.preallocation import Preallocation
+from moldau.core.log.timestamp_lookup import TimestampAndOffset
+from moldau.core.log.validation import batch_validator, timestamp_validator
+from moldau.core.log.write_path.pending_write import PendingWrite, SegmentWrite, WriteTarget, coalesce
 from moldau.core.protocol.batch import APPEND_TIME, CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FROM, MAGIC, NO_TIMESTAMP
 
 # Codec 0 to 4, and none of the bits for timestamp type, transaction and control.
@@ -274,7 +276,7 @@ class PartitionLog(LogReader):
         self._max_bytes = min(config.max_message_bytes, config.segment_size)
         self._append_time = config.log_append_time
         self.producers.gaps = config.conditional
-        self._time_limit = timestamps.BELOW_ALL  # the next append recomputes it
+        self._time_limit = timestamp_validator.BELOW_ALL  # the next append recomputes it
         self._roll_at = config.segment_size
         if self.durable and self.synced_offset < self.written_offset:
             self.writer.request_sync(self)
@@ -390,12 +392,12 @@ class PartitionLog(LogReader):
     def offset_for_timestamp(self, timestamp: int, upto: int) -> TimestampAndOffset | None:
         """The first record below `upto` that is not older than `timestamp`. Raises OSError, CorruptData."""
         with self.recording_damage():
-            return times.find_by_timestamp(self, timestamp, upto)
+            return timestamp_lookup.find_by_timestamp(self, timestamp, upto)
 
     def max_timestamp(self, upto: int) -> TimestampAndOffset | None:
         """The first record below `upto` with the largest timestamp. Raises OSError, CorruptData."""
         with self.recording_damage():
-            return times.find_max_timestamp(self, upto)
+            return timestamp_lookup.find_max_timestamp(self, upto)
 
     def truncate_async(self, offset: int) -> None:
         """Like `truncate_to`, but a slow truncation continues in the background while `truncation` is set.
@@ -466,7 +468,7 @@ class PartitionLog(LogReader):
         return segment.file is None and segment.size == 0
 
     def _refuse(self, batch: Buffer, *, internal: bool) -> Refusal:
-        found = validator.validate_batch(
+        found = batch_validator.validate_batch(
             batch, self.config.max_message_bytes, self.config.segment_size, internal=internal
         )
         return found if isinstance(found, Refusal) else Refusal(ErrorCode.INVALID_RECORD)
@@ -484,7 +486,7 @@ class PartitionLog(LogReader):
         if self._refusal is not None:
             return self._refusal
         config = self.config
-        size = validator.validate_batch(
+        size = batch_validator.validate_batch(
             batch, config.max_message_bytes, config.segment_size, internal=internal, transactional=transactional
         )
         if isinstance(size, Refusal):
@@ -493,16 +495,16 @@ class PartitionLog(LogReader):
         _, _, _, _, crc, attributes, _, base_timestamp, max_timestamp, _, _, _, _ = _unpack_header(batch)
         self.append_time = NO_TIMESTAMP
         if not internal:
-            problem = timestamps.check_timestamps(
+            problem = timestamp_validator.check_timestamps(
                 self.config, self._clock, attributes, base_timestamp, max_timestamp, batch
             )
             if problem is not None:
                 return problem
         if self._append_time:
             max_timestamp = self.append_time = self._clock.wall_ms()
-            crc, tail = timestamps.rewrite_header(tail, attributes | APPEND_TIME, max_timestamp)
+            crc, tail = timestamp_validator.rewrite_header(tail, attributes | APPEND_TIME, max_timestamp)
         elif attributes & APPEND_TIME:
-            crc, tail = timestamps.rewrite_header(tail, attributes & ~APPEND_TIME, max_timestamp)
+            crc, tail = timestamp_validator.rewrite_header(tail, attributes & ~APPEND_TIME, max_timestamp)
         self._renew_time_limit(max_timestamp)
         return size - LENGTH_FROM, crc, max_timestamp, tail
 
@@ -515,7 +517,7 @@ class PartitionLog(LogReader):
             self._roll_at = 0
             first = max_timestamp
         if self._append_time or config.message_timestamp_before_max_ms != LONG_MAX:
-            self._time_limit = timestamps.BELOW_ALL  # check every batch
+            self._time_limit = timestamp_validator.BELOW_ALL  # check every batch
             return
         limit = self._clock.wall_ms() + config.message_timestamp_after_max_ms
         self._time_limit = limit if first == NO_TIMESTAMP else min(limit, first + segment_ms)
@@ -532,7 +534,7 @@ class PartitionLog(LogReader):
         segment, config = self._active, self.config
         if position == 0:
             segment.first_timestamp = max_timestamp
-            self._time_limit = timestamps.BELOW_ALL
+            self._time_limit = timestamp_validator.BELOW_ALL
         else:
             indexed = segment.offsets.last
             if position > (indexed[1] if indexed is not None else 0) + config.index_interval_bytes:
@@ -585,7 +587,7 @@ class PartitionLog(LogReader):
         self._epoch = self.leader_epochs.latest
         self._last_allowed = active.base_offset + INT_MAX
         self._roll_at = self.config.segment_size
-        self._time_limit = timestamps.BELOW_ALL
+        self._time_limit = timestamp_validator.BELOW_ALL
         last = active.offsets.last
         if active.size == 0:
             self._index_at = 0

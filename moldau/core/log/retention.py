@@ -16,7 +16,7 @@ from datetime import UTC, datetime
 
 from moldau.core.base.options import MS_PER_HOUR
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.segment import LogSegment
+from moldau.core.log.segments.log_segment import LogSegment
 from moldau.core.protocol.batch import NO_TIMESTAMP
 
 logger = logging.getLogger(__name__)

@@ -11,9 +11,9 @@ from typing import Any, NamedTuple
 
 from moldau.core.base.errors import ConfigError, CorruptData, ErrorCode, Refusal
 from moldau.core.metadata.decision import Decision
-from moldau.core.metadata.draft import MetadataDelta
-from moldau.core.metadata.image import FeatureRange, MetadataImage
-from moldau.core.metadata.kept import registered_controllers
+from moldau.core.metadata.image.metadata_delta import MetadataDelta
+from moldau.core.metadata.image.metadata_image import FeatureRange, MetadataImage
+from moldau.core.metadata.image.verbatim_records import registered_controllers
 from moldau.core.protocol.stored.metadata import FeatureLevelRecord
 
 METADATA_VERSION = "metadata.version"

@@ -9,13 +9,18 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from moldau.core.base.errors import CorruptData
-from moldau.core.metadata import acls, brokers, configs, features, kept, producer_ids, quotas, topics
+from moldau.core.metadata import features, producer_ids
+from moldau.core.metadata.brokers import broker_records
+from moldau.core.metadata.configs import config_records
 from moldau.core.metadata.decision import MetadataRecord
-from moldau.core.metadata.draft import MetadataDelta
-from moldau.core.metadata.image import MetadataImage
+from moldau.core.metadata.image import verbatim_records
+from moldau.core.metadata.image.metadata_delta import MetadataDelta
+from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.metadata.security import acls, client_quotas
+from moldau.core.metadata.topics import topic_records
 from moldau.core.protocol.stored.metadata import AbortTransactionRecord, BeginTransactionRecord, EndTransactionRecord
 
-_AREAS = (features, brokers, topics, configs, producer_ids, acls, quotas, kept)
+_AREAS = (features, broker_records, topic_records, config_records, producer_ids, acls, client_quotas, verbatim_records)
 
 _REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {
     record: replay for area in _AREAS for record, replay in area.REPLAY.items()

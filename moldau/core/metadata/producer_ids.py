@@ -8,8 +8,8 @@ from typing import Any
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.options import LONG_MAX
 from moldau.core.metadata.decision import Decision
-from moldau.core.metadata.draft import MetadataDelta
-from moldau.core.metadata.image import MetadataImage
+from moldau.core.metadata.image.metadata_delta import MetadataDelta
+from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.protocol.stored.metadata import ProducerIdsRecord
 
 BLOCK_SIZE = 1000

@@ -7,11 +7,11 @@ from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
 from moldau.core.base.errors import StorageError
-from moldau.core.log.checkpoints import decode_lines
-from moldau.core.log.names import EPOCHS_FILE, SNAPSHOT_SUFFIX
-from moldau.core.log.producers import ProducerStateManager
-from moldau.core.offline.internal_records import as_text, decoder_for
-from moldau.core.offline.partitions import batch_row, batches_of, index_entries
+from moldau.core.log.file_names import EPOCHS_FILE, SNAPSHOT_SUFFIX
+from moldau.core.log.producer_state.state_manager import ProducerStateManager
+from moldau.core.log.recovery.checkpoint_files import decode_lines
+from moldau.core.offline.record_decoders import as_text, decoder_for
+from moldau.core.offline.verify_repair import batch_row, batches_of, index_entries
 
 BATCH_COLUMNS = (
     *("position", "base_offset", "last_offset", "count", "size", "codec", "timestamp", "leader_epoch"),

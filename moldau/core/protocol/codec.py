@@ -16,8 +16,8 @@ from functools import cache
 from typing import Any, TypeVar, cast
 
 from moldau.core.base.errors import InvariantBroken
-from moldau.core.protocol.compile_decoder import DecoderSource
-from moldau.core.protocol.compile_encoder import EncoderSource
+from moldau.core.protocol.decoder_generator import DecoderSource
+from moldau.core.protocol.encoder_generator import EncoderSource
 from moldau.core.protocol.primitives import Buffer
 from moldau.core.protocol.schema import schema_of
 

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from typing import Any
 
 from moldau.core.base.errors import CorruptData
-from moldau.core.protocol.compile_decoder import text_readers
+from moldau.core.protocol.decoder_generator import text_readers
 from moldau.core.protocol.primitives import SHORT_LIMIT, Buffer, skip_tags
 
 SIZE = struct.Struct(">i")

@@ -14,20 +14,21 @@ from typing import Any
 from moldau.core.base.errors import CorruptData, ErrorCode, InvariantBroken, Refusal, StorageError
 from moldau.core.base.options import KIB
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.net.links import RequestFailure
+from moldau.core.net.node_client import RequestFailure
 from moldau.core.protocol.batch import RecordBatch
 from moldau.core.protocol.stored.raft import KRaftVersionRecord, LeaderChangeMessage
-from moldau.core.quorum import election, self_formatted, snapshot, wire
-from moldau.core.quorum.answering import QuorumRequestHandler
+from moldau.core.quorum import quorum_state, raft_messages, self_formatted, snapshot
 from moldau.core.quorum.config import QuorumConfig
-from moldau.core.quorum.election import ElectionState
 from moldau.core.quorum.entries import ControlType, LogEntry, data_batch, read_entries
-from moldau.core.quorum.following import QuorumFetcher
-from moldau.core.quorum.host import QuorumEnvironment, QuorumNodes, StateMachine
-from moldau.core.quorum.membership import VoterChangeHandler
+from moldau.core.quorum.environment import QuorumEnvironment, QuorumNodes, StateMachine
+from moldau.core.quorum.fetcher import QuorumFetcher
+from moldau.core.quorum.quorum_state import ElectionState
 from moldau.core.quorum.raft import NEVER_MS, RaftActions, RaftRequest, RaftRole
+from moldau.core.quorum.raft_messages import QuorumLeadership
 from moldau.core.quorum.replica import QuorumReplica, record_voters
+from moldau.core.quorum.request_handler import QuorumRequestHandler
 from moldau.core.quorum.snapshot import SnapshotId
+from moldau.core.quorum.voter_changes import VoterChangeHandler
 from moldau.core.quorum.voters import (
     DYNAMIC_VOTERS,
     ReplicaKey,
@@ -36,7 +37,6 @@ from moldau.core.quorum.voters import (
     leader_change_voters,
     to_record,
 )
-from moldau.core.quorum.wire import QuorumLeadership
 
 log = logging.getLogger("moldau.quorum")
 
@@ -240,7 +240,7 @@ class QuorumDriver(QuorumReplica):
         """In the order that `moldau.core.quorum.raft` requires."""
         if ready.election is not None:
             self.host.files.make_directory(self._directory)
-            self.host.files.write_file(f"{self._directory}/{election.FILE}", election.encode(ready.election))
+            self.host.files.write_file(f"{self._directory}/{quorum_state.FILE}", quorum_state.encode(ready.election))
         if ready.moved:
             self._roles_changed()
         if ready.opening is not None:
@@ -372,7 +372,9 @@ class QuorumDriver(QuorumReplica):
         if links is None or address is None:
             self.raft.on_request_failed(sending, self._now_ms())
             return
-        request = wire.election_request(sending, self.nodes.cluster_id, self.me, self.log_end(), self.nodes.endpoints)
+        request = raft_messages.election_request(
+            sending, self.nodes.cluster_id, self.me, self.log_end(), self.nodes.endpoints
+        )
         links.send(address, request, partial(self._on_response, sending), self.config.request_timeout_ms, "votes")
 
     def _on_response(self, sending: RaftRequest, answer: Any) -> None:
@@ -380,7 +382,7 @@ class QuorumDriver(QuorumReplica):
         raft = self.raft
         leads = None
         if not isinstance(answer, RequestFailure) and not answer.error_code:
-            leads = wire.leadership_of(answer, self.nodes.listener)
+            leads = raft_messages.leadership_of(answer, self.nodes.listener)
         if leads is None:
             unknown = answer is RequestFailure.UNSUPPORTED or (
                 not isinstance(answer, RequestFailure) and answer.error_code == ErrorCode.UNSUPPORTED_VERSION
@@ -388,7 +390,7 @@ class QuorumDriver(QuorumReplica):
             raft.on_request_failed(sending, now_ms, knows=not unknown)
         else:
             raft.observe_leader(*leads, now_ms)
-            partition = wire.partition_of(answer)
+            partition = raft_messages.partition_of(answer)
             if partition.error_code in (ErrorCode.UNKNOWN_LEADER_EPOCH, ErrorCode.BROKER_NOT_AVAILABLE):
                 raft.on_request_failed(sending, now_ms)
             elif hasattr(partition, "vote_granted"):
@@ -488,11 +490,11 @@ class QuorumDriver(QuorumReplica):
             raise StorageError(f"{self._directory}: {error}") from error
 
     def _stored_election(self) -> ElectionState:
-        path = f"{self._directory}/{election.FILE}"
+        path = f"{self._directory}/{quorum_state.FILE}"
         try:
             if not self.host.files.exists(path):
                 return ElectionState()
-            return election.decode(self.host.files.read_file(path))
+            return quorum_state.decode(self.host.files.read_file(path))
         except (CorruptData, OSError) as error:
             raise StorageError(f"{self._directory}: {error}") from error
 

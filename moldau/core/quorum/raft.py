@@ -21,8 +21,8 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import NamedTuple
 
-from moldau.core.quorum.election import NOBODY, ElectionState
-from moldau.core.quorum.progress import NEVER, LeaderState
+from moldau.core.quorum.leader_state import NEVER, LeaderState
+from moldau.core.quorum.quorum_state import NOBODY, ElectionState
 from moldau.core.quorum.voters import ReplicaKey, Voter, VoterEndpoint, VoterSet
 
 log = logging.getLogger("moldau.quorum")

@@ -9,20 +9,21 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from moldau.core.base.errors import CorruptData, ErrorCode, InvariantBroken, Refusal
-from moldau.core.base.recent import WindowedStat
+from moldau.core.base.windowed_stat import WindowedStat
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.net.links import NodeAddress
+from moldau.core.net.node_client import NodeAddress
 from moldau.core.protocol.batch import read_batches
 from moldau.core.protocol.stored.raft import KRaftVersionRecord, VotersRecord
 from moldau.core.quorum import self_formatted
-from moldau.core.quorum.committed import CommittedOffsetFile
+from moldau.core.quorum.committed_offset import CommittedOffsetFile
 from moldau.core.quorum.config import QuorumConfig
-from moldau.core.quorum.election import ElectionState
 from moldau.core.quorum.entries import ControlType, LogEntry, control_batch, read_entries
-from moldau.core.quorum.host import QuorumEnvironment, QuorumNodes
+from moldau.core.quorum.environment import QuorumEnvironment, QuorumNodes
+from moldau.core.quorum.quorum_state import ElectionState
 from moldau.core.quorum.raft import LogEnd, Raft, RaftRole
+from moldau.core.quorum.raft_messages import METADATA_TOPIC_ID, QuorumLeadership
 from moldau.core.quorum.snapshot import SnapshotId, SnapshotStore
-from moldau.core.quorum.snapshot_taker import SnapshotGenerator
+from moldau.core.quorum.snapshot_generator import SnapshotGenerator
 from moldau.core.quorum.voters import (
     STATIC_VOTERS,
     ReplicaKey,
@@ -32,7 +33,6 @@ from moldau.core.quorum.voters import (
     VoterSet,
     from_record,
 )
-from moldau.core.quorum.wire import METADATA_TOPIC_ID, QuorumLeadership
 
 log = logging.getLogger("moldau.quorum")
 

@@ -13,7 +13,7 @@ from moldau.core.base.ids import ZERO_UUID
 from moldau.core.protocol.messages.begin_quorum_epoch import BeginQuorumEpochRequest
 from moldau.core.protocol.messages.fetch import FetchRequest
 from moldau.core.protocol.messages.vote import VoteRequest
-from moldau.core.quorum import wire
+from moldau.core.quorum import raft_messages
 from moldau.core.quorum.voters import ReplicaKey
 
 FILE = "self-formatted"
@@ -24,7 +24,7 @@ def is_claim(request: Any, cluster_id: str, me: ReplicaKey, *, alone: bool, just
 
     `alone`: it is the only voter. `just_founded`: it also runs for the first time, and no node has joined it.
     """
-    asked = wire.partition_of(request)
+    asked = raft_messages.partition_of(request)
     if asked is None:
         return False
     foreign = request.cluster_id not in (None, cluster_id)

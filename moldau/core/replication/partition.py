@@ -16,17 +16,17 @@ from typing import Any, Protocol
 from moldau.core.base.errors import ErrorCode, KafkaError, Refusal
 from moldau.core.base.options import LONG_MAX
 from moldau.core.log.config import LogConfig
-from moldau.core.log.damage import DamageKind
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.producers import DuplicateBatch
-from moldau.core.log.record_rules import record_rules_for
-from moldau.core.log.run import PausedWrite
-from moldau.core.replication.conditional import ConditionalLog
-from moldau.core.replication.gate import ValidationQueue, ValidationQueues
-from moldau.core.replication.hosted import FAILED, LocalReplica
-from moldau.core.replication.insync import UNKNOWN, IsrChange, IsrState, IsrTimeouts
-from moldau.core.replication.refused import RejectedBatches
-from moldau.core.replication.waiters import CallbackWaiter, DelayedProduce, FetchWaiter, OffsetWaiter
+from moldau.core.log.producer_state.state_manager import DuplicateBatch
+from moldau.core.log.segments.damage import DamageKind
+from moldau.core.log.validation.record_validator import record_rules_for
+from moldau.core.log.write_path.pending_write import PausedWrite
+from moldau.core.replication.append.conditional_log import ConditionalLog
+from moldau.core.replication.append.rejected_batches import RejectedBatches
+from moldau.core.replication.append.validation_queue import ValidationQueue, ValidationQueues
+from moldau.core.replication.delayed_operations import CallbackWaiter, DelayedProduce, FetchWaiter, OffsetWaiter
+from moldau.core.replication.isr.isr_state import UNKNOWN, IsrChange, IsrState, IsrTimeouts
+from moldau.core.replication.replica import FAILED, LocalReplica
 
 log = logging.getLogger("moldau.replication")
 

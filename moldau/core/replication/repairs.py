@@ -17,16 +17,16 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 
-from moldau.core.log.damage import Damage, DamageKind
-from moldau.core.log.directories import LogManager
-from moldau.core.log.directory import LogDirectory
+from moldau.core.log.log_dirs.log_directory import LogDirectory
+from moldau.core.log.log_dirs.log_manager import LogManager
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.metadata.directories import directory_of
-from moldau.core.metadata.image import NO_LEADER, MetadataImage, PartitionImage
-from moldau.core.replication.follower import Follower
-from moldau.core.replication.insync import LOST_DIRECTORY
+from moldau.core.log.segments.damage import Damage, DamageKind
+from moldau.core.metadata.brokers.log_directories import directory_of
+from moldau.core.metadata.image.metadata_image import NO_LEADER, MetadataImage, PartitionImage
+from moldau.core.replication.fetcher.follower import Follower
+from moldau.core.replication.isr.isr_state import LOST_DIRECTORY
 from moldau.core.replication.partition import Partition
-from moldau.core.replication.peers import PeerBrokers
+from moldau.core.replication.peer_brokers import PeerBrokers
 
 log = logging.getLogger("moldau.replication")
 

@@ -17,39 +17,42 @@ from typing import TypeVar
 
 from moldau.core.base.clock import Clock, SystemClock
 from moldau.core.base.errors import ConfigError, ErrorCode, Refusal, StorageError
+from moldau.core.base.executors import ThreadExecutor
 from moldau.core.base.files import Files, OsFiles
 from moldau.core.base.ids import random_uuid
 from moldau.core.base.pending import Pending
-from moldau.core.base.workers import ThreadExecutor
-from moldau.core.coordinators.coordinator import GroupCoordinator
 from moldau.core.coordinators.group.config import OFFSETS_TOPIC
+from moldau.core.coordinators.group.coordinator import GroupCoordinator
 from moldau.core.coordinators.transaction.config import TRANSACTIONS_TOPIC
 from moldau.core.coordinators.transaction.coordinator import TransactionCoordinator
-from moldau.core.log.cleaning.manager import LogCleaner
-from moldau.core.log.directory import DirectoryExecutors, LogDirectory
-from moldau.core.log.moving import AlterLogDirsManager
-from moldau.core.log.solitude import InlineSyncPolicy
-from moldau.core.metadata import eligible, features, storage
-from moldau.core.metadata.brokers import LocalRegistration
-from moldau.core.metadata.config_view import ConfigView
-from moldau.core.metadata.controller import QuorumController
-from moldau.core.metadata.image import EndpointImage, MetadataImage
-from moldau.core.net.node_links import NetworkClient
+from moldau.core.log.cleaner.log_cleaner import LogCleaner
+from moldau.core.log.log_dirs.log_directory import DirectoryExecutors, LogDirectory
+from moldau.core.log.log_dirs.replica_moves import AlterLogDirsManager
+from moldau.core.log.write_path.inline_sync import InlineSyncPolicy
+from moldau.core.metadata import features, formatter
+from moldau.core.metadata.brokers.broker_records import LocalRegistration
+from moldau.core.metadata.configs.config_view import ConfigView
+from moldau.core.metadata.controller.quorum_controller import QuorumController
+from moldau.core.metadata.image.metadata_image import EndpointImage, MetadataImage
+from moldau.core.metadata.partitions import eligible_leader_replicas
+from moldau.core.net.network_client import NetworkClient
+from moldau.core.replication.append.time_budget import LoopTimeBudget
+from moldau.core.replication.append.validation_queue import ValidationQueues
 from moldau.core.replication.fetch_sessions import FetchSessionCache
-from moldau.core.replication.gate import ValidationQueues
 from moldau.core.replication.partition import Partition
-from moldau.core.replication.peers import PeerBrokers
-from moldau.core.replication.replicas import ReplicaManager
-from moldau.core.replication.turns import LoopTimeBudget
-from moldau.core.server import kafka_keys
-from moldau.core.server.admission import PartitionVerifier
-from moldau.core.server.answer_cache import ResponseCache
-from moldau.core.server.auditing.auditor import create_auditor
-from moldau.core.server.authorizing.guards import create_authorizer, install_guards
-from moldau.core.server.authorizing.topic_guards import install_produce_fast_path
-from moldau.core.server.cleaner_process import CleanerProcess
-from moldau.core.server.cluster_config import default_advertised_host, inter_broker_listener
-from moldau.core.server.config import (
+from moldau.core.replication.peer_brokers import PeerBrokers
+from moldau.core.replication.replica_manager import ReplicaManager
+from moldau.core.server.audit.auditor import create_auditor
+from moldau.core.server.authentication.inter_node_login import inter_node_logins
+from moldau.core.server.authentication.login_services import LoginServices
+from moldau.core.server.authorization.guards import create_authorizer, install_guards
+from moldau.core.server.authorization.topic_guards import install_produce_fast_path
+from moldau.core.server.cluster.directory_assignments import DirectoryAssignmentReporter
+from moldau.core.server.cluster.disk_full_fencing import DiskFullFencing
+from moldau.core.server.cluster.membership import ClusterMembership
+from moldau.core.server.cluster.metadata_replica import MetadataReplicaDependencies, make_controller
+from moldau.core.server.config import kafka_keys
+from moldau.core.server.config.broker_config import (
     BROKER,
     CONTROLLER,
     WILDCARDS,
@@ -57,32 +60,30 @@ from moldau.core.server.config import (
     metrics_endpoint,
     security_protocol_id,
 )
-from moldau.core.server.configs import NodeConfig, options, parse_node_config
-from moldau.core.server.connections import ConnectionManager, SessionFactory, listen_error
-from moldau.core.server.dynamic import DynamicBrokerConfig
-from moldau.core.server.forwarding import install_forwarding
-from moldau.core.server.logins import LoginServices
-from moldau.core.server.marking import TxnMarkerWriter
-from moldau.core.server.member import ClusterMembership
-from moldau.core.server.metadata_replica import MetadataReplicaDependencies, make_controller
-from moldau.core.server.monitoring import MonitoringEndpoints
-from moldau.core.server.node_logins import inter_node_logins
-from moldau.core.server.open_directories import create_formatter, open_directories, warn_about_missing_log_dirs
-from moldau.core.server.peer import BrokerServices
-from moldau.core.server.placements import DirectoryAssignmentReporter
-from moldau.core.server.producer_ids import ProducerIdManager
-from moldau.core.server.quotas import ClientQuotaManager
-from moldau.core.server.recoder import RecompressionPool
-from moldau.core.server.registry import DispatchTable
-from moldau.core.server.sasl_session import SaslSession
-from moldau.core.server.session import ClientSession
-from moldau.core.server.standing_aside import DiskFullFencing
-from moldau.core.server.state import process_diagnostics
-from moldau.core.server.status_log import BrokerStatus, StatusLog
+from moldau.core.server.config.cluster_config import default_advertised_host, inter_broker_listener
+from moldau.core.server.config.dynamic_config import DynamicBrokerConfig
+from moldau.core.server.config.node_config import NodeConfig, options, parse_node_config
+from moldau.core.server.config.tls_config import dynamic_tls_options
+from moldau.core.server.dispatch.api_registry import DispatchTable
+from moldau.core.server.dispatch.forwarding import install_forwarding
+from moldau.core.server.dispatch.response_cache import ResponseCache
+from moldau.core.server.dispatch.services import BrokerServices
+from moldau.core.server.log_directories import create_formatter, open_directories, warn_about_missing_log_dirs
+from moldau.core.server.monitoring.diagnostics import process_diagnostics
+from moldau.core.server.monitoring.http_endpoints import MonitoringEndpoints
+from moldau.core.server.monitoring.status_log import BrokerStatus, StatusLog
+from moldau.core.server.network.connections import ConnectionManager, SessionFactory, listen_error
+from moldau.core.server.network.sasl_session import SaslSession
+from moldau.core.server.network.session import ClientSession
+from moldau.core.server.network.tls_listeners import TlsListeners
+from moldau.core.server.quotas.client_quotas import ClientQuotaManager
+from moldau.core.server.subprocesses.cleaner_process import CleanerProcess
+from moldau.core.server.subprocesses.recompression_pool import RecompressionPool
 from moldau.core.server.ticker import Ticker
-from moldau.core.server.tls import TlsListeners
-from moldau.core.server.tls_config import dynamic_tls_options
-from moldau.core.server.transaction_partitions import AddPartitionsToTxnManager
+from moldau.core.server.transactions.add_partitions import AddPartitionsToTxnManager
+from moldau.core.server.transactions.marker_writer import TxnMarkerWriter
+from moldau.core.server.transactions.partition_verification import PartitionVerifier
+from moldau.core.server.transactions.producer_ids import ProducerIdManager
 
 log = logging.getLogger("moldau.server")
 
@@ -261,13 +262,19 @@ class BrokerServer:
         """With current metadata: set stray partitions aside; warn about missing ones and ignored settings."""
         self.directories.rename_strays(partial(self.replicas.belongs, self.controller.image))
         warn_about_missing_log_dirs(self.controller.image, self.configs.broker.node_id)
-        given = self.configs.given.get(eligible.MIN_ISR_CONFIG)
-        minimum = eligible.overriding_min_isr(self.controller.image, given)
+        given = self.configs.given.get(eligible_leader_replicas.MIN_ISR_CONFIG)
+        minimum = eligible_leader_replicas.overriding_min_isr(self.controller.image, given)
         if minimum is not None:
             log.warning(
                 "%s=%s has no effect: %s was set for the whole cluster, at its first start or later. To change it: "
                 "moldau cluster alter --default --set %s=%s",
-                *(eligible.MIN_ISR_CONFIG, given, minimum, eligible.MIN_ISR_CONFIG, given),
+                *(
+                    eligible_leader_replicas.MIN_ISR_CONFIG,
+                    given,
+                    minimum,
+                    eligible_leader_replicas.MIN_ISR_CONFIG,
+                    given,
+                ),
             )
 
     def _start_ticking(self) -> None:
@@ -323,10 +330,10 @@ class BrokerServer:
         directory.on_offline = lambda _problem: self._directory_lost(directory)
         return directory
 
-    def _formatter(self) -> storage.StorageFormatter:
+    def _formatter(self) -> formatter.StorageFormatter:
         return create_formatter(self.configs.broker, self._files, self._clock, self._random)
 
-    def _make_controller(self, identity: storage.StorageIdentity) -> QuorumController:
+    def _make_controller(self, identity: formatter.StorageIdentity) -> QuorumController:
         worker = self._worker("metadata")
         around = MetadataReplicaDependencies(
             self._files, self._clock, worker, self._links, self._soon, self._later, self._random, self._quorum_failed

@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from moldau.registry import contracts, deciding, errors
-from moldau.registry.rest.asking import RegistryRequest, submitted_schema
-from moldau.registry.rest.showing import version_json
-from moldau.registry.state import RegistryState, SchemaVersion
+from moldau.registry import errors
+from moldau.registry.changes import data_contracts, schema_changes
+from moldau.registry.rest.request_context import RegistryRequest, submitted_schema
+from moldau.registry.rest.schema_json import version_json
+from moldau.registry.store.state import RegistryState, SchemaVersion
 from moldau.registry.subjects import ANY_CONTEXT, matches
 from moldau.security.acl import AclOperation
 
@@ -47,7 +48,7 @@ def schemas(asked: RegistryRequest) -> Any:
         versions = asked.state.versions(name, deleted=deleted)
         found += versions[-1:] if only_latest else versions
     if rule_type:
-        found = [each for each in found if contracts.has_rule(each.rule_set, rule_type)]
+        found = [each for each in found if data_contracts.has_rule(each.rule_set, rule_type)]
     return [
         {**version_json(each, asked), **({"aliases": aliases[each.subject]} if each.subject in aliases else {})}
         for each in asked.page(found)
@@ -61,7 +62,7 @@ def parse_version(state: RegistryState, subject: str, text: str) -> int:
         if latest is None:
             raise errors.subject_not_found(subject)
         return latest.version
-    if not text.isdecimal() or not text.isascii() or not 0 < int(text[:11]) <= deciding.INT32_MAX:
+    if not text.isdecimal() or not text.isascii() or not 0 < int(text[:11]) <= schema_changes.INT32_MAX:
         raise errors.invalid_version(text)
     return int(text)
 
@@ -104,7 +105,7 @@ def by_metadata(asked: RegistryRequest) -> Any:
     if not found:
         raise errors.subject_not_found(subject)
     for version in reversed(found):
-        if all(contracts.property_of(version.metadata, name) == value for name, value in wanted.items()):
+        if all(data_contracts.property_of(version.metadata, name) == value for name, value in wanted.items()):
             return version_json(version, asked)
     raise errors.schema_not_found()
 
@@ -122,7 +123,7 @@ def find(asked: RegistryRequest) -> Any:
     for subject in asked.subjects:
         if asked.state.versions(subject, deleted=deleted):
             is_there = True
-            version = deciding.find(*asked.view, subject, wanted, deleted=deleted)
+            version = schema_changes.find(*asked.view, subject, wanted, deleted=deleted)
             if version is not None:
                 return version_json(version, asked)
     raise errors.schema_not_found() if is_there else errors.subject_not_found(asked.subject)

@@ -9,7 +9,7 @@ from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVe
 from moldau.core.protocol.messages.heartbeat import HeartbeatRequest
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataResponse
 from tests.conformance.asking import CLOSED, Ask, scenario
-from tests.support.wire import Closed, frame
+from tests.support.wire.connection import Closed, frame
 
 
 def versions(ask: Ask, request: ApiVersionsRequest, version: int) -> Any:

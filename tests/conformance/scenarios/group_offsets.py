@@ -19,7 +19,7 @@ from moldau.core.protocol.messages.offset_fetch import (
 )
 from tests.conformance.asking import Ask, Topic, scenario
 from tests.conformance.members import Group
-from tests.support.wire import frame
+from tests.support.wire.connection import frame
 
 UNKNOWN_ID = bytes(range(16))
 

@@ -27,9 +27,9 @@ from moldau.core.protocol.messages.renew_delegation_token import (
 )
 from moldau.core.protocol.messages.sasl_authenticate import SaslAuthenticateResponse
 from tests.conformance.asking import Ask, scenario
-from tests.support.logins import by_password, by_token, handshake
-from tests.support.sasl_listener import ALICE, BOB
-from tests.support.wire import Wire
+from tests.support.security.sasl_listener import ALICE, BOB
+from tests.support.security.sasl_logins import by_password, by_token, handshake
+from tests.support.wire.connection import Wire
 
 HOUR_MS = 3_600_000
 DAY_MS = 24 * HOUR_MS

@@ -6,7 +6,7 @@ from typing import Any
 
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from tests.conformance.asking import CLOSED, Ask, scenario
-from tests.support.wire import Closed, frame
+from tests.support.wire.connection import Closed, frame
 
 ANY_ID = bytes(range(16))
 

@@ -21,7 +21,7 @@ from tests.conformance.forge import (
     one,
     several,
 )
-from tests.support.wire import frame
+from tests.support.wire.connection import frame
 
 
 def data(topic: Topic, *parts: tuple[int, Any]) -> TopicProduceData:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.conformance.asking import Ask, Topic, scenario
 from tests.conformance.transacting import producer, read, show
-from tests.support.transactional import Producer
+from tests.support.wire.transactional_producer import Producer
 
 
 def written(ask: Ask, me: Producer, *values: bytes) -> Topic:

@@ -19,7 +19,7 @@ from moldau.core.protocol.messages.txn_offset_commit import (
 from tests.conformance.asking import Ask, Topic, scenario
 from tests.conformance.members import Group
 from tests.conformance.transacting import ALONE, position, producer, show
-from tests.support.transactional import Producer
+from tests.support.wire.transactional_producer import Producer
 
 
 def with_group(ask: Ask, suffix: str = "", *, added: bool = True) -> tuple[Producer, str, Topic]:

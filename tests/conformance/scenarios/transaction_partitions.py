@@ -12,7 +12,7 @@ from moldau.core.protocol.messages.add_partitions_to_txn import (
 )
 from tests.conformance.asking import Ask, scenario
 from tests.conformance.transacting import producer, show
-from tests.support.transactional import Producer
+from tests.support.wire.transactional_producer import Producer
 
 
 def several(me: Producer, topics: dict[str, list[int]], *, verify: bool) -> AddPartitionsToTxnTransaction:

@@ -15,10 +15,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from moldau.connect.files import follower as follow
+from moldau.connect.files.file_system import FileStat, OsLogFiles
 from moldau.connect.files.follower import MAX_LINE_BYTES, FileFollower
-from moldau.connect.files.log_files import FileStat, OsLogFiles
 from moldau.connect.files.positions import FilePosition, LineChunk, position_header, position_of
-from tests.support.counted_calls import calls_in
+from tests.support.call_counter import calls_in
 
 
 class MemoryFiles:

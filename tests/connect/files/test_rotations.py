@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from moldau.connect.files.file_system import OsLogFiles
 from moldau.connect.files.follower import FileFollower
-from moldau.connect.files.log_files import OsLogFiles
 from moldau.connect.files.positions import FilePosition
 from tests.support.scale import amount
 

@@ -12,9 +12,9 @@ import pytest
 from moldau.connect import BadSettings, Positions, SourceRecord
 from moldau.connect.files import follower
 from moldau.connect.files import source as file_source
-from moldau.connect.files.log_files import FileStat, OsLogFiles
+from moldau.connect.files.file_system import FileStat, OsLogFiles
 from moldau.connect.files.source import FileSource
-from moldau.connect.plugins import find
+from moldau.connect.runtime.plugins import find
 from moldau.connect.settings import declared
 from moldau.connect.testing import MemoryTopics, SourceContract
 

@@ -11,7 +11,7 @@ from typing import Any
 import psycopg
 import pytest
 
-from tests.support.postgresql import PostgreSQL
+from tests.support.apps.postgresql import PostgreSQL
 
 
 class Target:

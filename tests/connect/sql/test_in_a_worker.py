@@ -9,19 +9,20 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from moldau.client.admin import Admin
-from moldau.connect import BadRecords, sink_task, worker
-from moldau.connect.config import WorkerSettings
-from moldau.connect.sql.postgresql import PostgreSQL as Connection
+from moldau.client.admin.admin_client import Admin
+from moldau.connect import BadRecords
+from moldau.connect.runtime import sink_task, worker
+from moldau.connect.runtime.config import WorkerSettings
+from moldau.connect.runtime.tasks import WorkerTask
+from moldau.connect.sql.postgresql.dialect import PostgreSQL as Connection
 from moldau.connect.sql.sink import SqlSink
-from moldau.connect.tasks import WorkerTask
 from tests.connect.sql.conftest import Target
 from tests.connect.sql.test_sink import UPSERT, records, run
-from tests.support.admin import make_topic
-from tests.support.connect_rig import QUICK, ConnectRig, until
-from tests.support.ports import free_port
-from tests.support.postgresql import PostgreSQL
-from tests.support.tools import need
+from tests.support.apps.connect_rig import QUICK, ConnectRig, until
+from tests.support.apps.postgresql import PostgreSQL
+from tests.support.brokers.ports import free_port
+from tests.support.requirements import need
+from tests.support.wire.topic_admin import make_topic
 
 
 def _sink(target: Target, **more: str) -> dict[str, str]:

@@ -14,8 +14,8 @@ from hypothesis import strategies as st
 
 from moldau.connect import BadRecords, BadSettings, Schema, SinkRecord, TopicPartition
 from moldau.connect.converters import JsonConverter
-from moldau.connect.plugins import find
 from moldau.connect.records import RowRecords
+from moldau.connect.runtime.plugins import find
 from moldau.connect.sql.database import TableChanged
 from moldau.connect.sql.sink import SqlSink, UnusableTable
 from moldau.connect.testing import MemoryGroup, SinkContract

@@ -8,9 +8,9 @@ from typing import NamedTuple
 import pytest
 
 from moldau.console.site import ConsoleOptions
-from tests.support.inprocess import InProcessBroker
-from tests.support.surroundings import BROKER, Surroundings, fill, surroundings
-from tests.support.web import Web
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.console.asgi_client import Web
+from tests.support.console.full_stack import BROKER, Surroundings, fill, surroundings
 
 
 class Full(NamedTuple):

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from tests.console.pages.conftest import Full
-from tests.support.connect_rig import until
-from tests.support.web import Web
+from tests.support.apps.connect_rig import until
+from tests.support.console.asgi_client import Web
 
 
 def test_changes_are_there_and_can_be_found(full: Full) -> None:

@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 
 from moldau.client.connect_rest import ConnectClient
-from moldau.console.masking import read
 from moldau.console.pages.connectors import subscribed
+from moldau.console.records.masking import read
 from moldau.console.site import ConsoleOptions
 from tests.console.pages.conftest import Full
-from tests.support.connect_rig import until
-from tests.support.web import Web
+from tests.support.apps.connect_rig import until
+from tests.support.console.asgi_client import Web
 
 
 def test_failed_connectors_come_first(full: Full) -> None:

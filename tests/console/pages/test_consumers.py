@@ -5,9 +5,9 @@ from __future__ import annotations
 from confluent_kafka import TopicPartition
 
 from moldau.client.config import Connection
-from moldau.console.producing import send
-from tests.support.inprocess import InProcessBroker
-from tests.support.web import Web
+from moldau.console.forms.produce_form import send
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.console.asgi_client import Web
 
 
 def test_groups_with_their_lag_in_this_topic(web: Web, broker: InProcessBroker) -> None:

@@ -8,10 +8,10 @@ import uuid
 import pytest
 
 from moldau.client.config import Connection
-from moldau.client.group_state import commit, one_group
-from moldau.client.wire import BrokerPool
+from moldau.client.groups.group_admin import commit, one_group
+from moldau.client.net.broker_pool import BrokerPool
 from tests.console.pages.conftest import Full
-from tests.support.surroundings import HOSTILE, Surroundings
+from tests.support.console.full_stack import HOSTILE, Surroundings
 
 
 @pytest.fixture

@@ -10,12 +10,12 @@ from collections.abc import Iterator
 import pytest
 
 from moldau.client.config import Connection
-from moldau.console import producing
-from moldau.console.masking import MaskingRules, read
+from moldau.console.forms import produce_form
 from moldau.console.pages.messages import as_cell
+from moldau.console.records.masking import MaskingRules, read
 from moldau.console.site import ConsoleOptions
-from tests.support.inprocess import InProcessBroker
-from tests.support.web import Web
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.console.asgi_client import Web
 
 EVIL = "<img src=x onerror=alert(1)>"
 
@@ -26,9 +26,9 @@ def filled(broker: InProcessBroker) -> str:
     connection = Connection.build(address, "")
     with Web({"here": address}) as web:
         web.post("/topics", {"name": "filled", "partitions": "1", "replicas": ""})
-    producing.send(connection, "filled", b"=1+1", json.dumps({"email": "ann@x", "n": 1}).encode(), [(EVIL, b"\xff")])
-    producing.send(connection, "filled", EVIL.encode(), b"@SUM(A1)\x1b[31m", [])
-    producing.send(connection, "filled", b"gone", None, [])
+    produce_form.send(connection, "filled", b"=1+1", json.dumps({"email": "ann@x", "n": 1}).encode(), [(EVIL, b"\xff")])
+    produce_form.send(connection, "filled", EVIL.encode(), b"@SUM(A1)\x1b[31m", [])
+    produce_form.send(connection, "filled", b"gone", None, [])
     return address
 
 
@@ -108,8 +108,8 @@ def test_masked_records_cannot_be_sent_again(masked: Web) -> None:
 def test_csv_and_downloads_hold_the_whole_record(web: Web, broker: InProcessBroker) -> None:
     web.post("/topics", {"name": "exact", "partitions": "1"})
     connection, text = Connection.build(f"127.0.0.1:{broker.port}", ""), "a\u00a0b\r\nc\u200b"
-    producing.send(connection, "exact", b"=1", text.encode(), [("h", b"1"), ("h", b"\xff"), ("n", None)])
-    producing.send(connection, "exact", None, b"x" * 200_000 + b"end", [])
+    produce_form.send(connection, "exact", b"=1", text.encode(), [("h", b"1"), ("h", b"\xff"), ("n", None)])
+    produce_form.send(connection, "exact", None, b"x" * 200_000 + b"end", [])
     table = web.get("/topics/exact/export?format=csv&from=oldest&limit=1").source
     (row,) = csv.DictReader(io.StringIO(table, newline=""))
     assert (row["value"], row["value_base64"], row["key"], row["key_base64"]) == (text, "", "'=1", "PTE=")

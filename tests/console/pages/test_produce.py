@@ -5,11 +5,11 @@ from __future__ import annotations
 import html
 
 from moldau.client.config import Connection
-from moldau.console import producing
+from moldau.console.forms import produce_form
 from moldau.core.protocol.partitioner import partition_of
 from tests.console.pages.conftest import Full
-from tests.support.inprocess import InProcessBroker
-from tests.support.web import Web
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.console.asgi_client import Web
 
 
 def test_a_record_is_written_edited_and_sent_again(web: Web, broker: InProcessBroker) -> None:
@@ -28,7 +28,7 @@ def test_a_record_is_written_edited_and_sent_again(web: Web, broker: InProcessBr
     form = web.get("/topics/written/produce?partition=0&offset=0").source
     assert ">a\nb</textarea>" in form
     assert ">h: 1</textarea>" in form
-    producing.send(Connection.build(f"127.0.0.1:{broker.port}", ""), "written", b"\xff", b"\x00\r", [("x", b"\xfe")])
+    produce_form.send(Connection.build(f"127.0.0.1:{broker.port}", ""), "written", b"\xff", b"\x00\r", [("x", b"\xfe")])
     copied = web.post("/topics/written/resend", {"partition": "0", "offset": "1", "to": "copies"})
     assert "copies, partition 0, offset 0" in copied.text
     lines = [web.get(f"/topics/{name}/export").source.splitlines()[0] for name in ("written", "copies")]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import html
 
 from tests.console.pages.conftest import Full
-from tests.support.surroundings import LARGER, ORDER
+from tests.support.console.full_stack import LARGER, ORDER
 
 OTHER = ORDER.replace('"string"', '"int"')
 

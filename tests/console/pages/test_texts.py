@@ -12,17 +12,17 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from moldau.client.acls import create_acls, delete_acls
+from moldau.client.admin.acls import create_acls, delete_acls
+from moldau.client.admin.quotas import alter_quotas
+from moldau.client.admin.users import delete_user, set_password
 from moldau.client.config import Connection
 from moldau.client.connect_rest import ConnectClient
-from moldau.client.quotas import alter_quotas
-from moldau.client.users import delete_user, set_password
-from moldau.console import producing
+from moldau.console.forms import produce_form
 from moldau.registry.client import RegistryClient
 from moldau.security.acl import AclBinding, AclFilter, AclOperation, AclPermissionType, AclResourceType, PatternType
-from moldau.security.scram import ScramMechanism
+from moldau.security.sasl.scram import ScramMechanism
 from tests.console.pages.conftest import Full
-from tests.support.admin import make_topic
+from tests.support.wire.topic_admin import make_topic
 
 MARK = "<img src=x onerror=alert(1)>"
 EVIL = f"=1+1{MARK}\u202e\x1b[31m'\"</script>"
@@ -39,7 +39,7 @@ def evil(full: Full) -> Iterator[Full]:
     """Somebody wrote markup, control characters and formulas wherever a cluster takes them; in the end all is gone."""
     connection = Connection.build(full.around.bootstrap, "")
     make_topic(full.around.bootstrap, "evil", 1)
-    producing.send(connection, "evil", EVIL.encode(), EVIL.encode(), [(EVIL, EVIL.encode())])
+    produce_form.send(connection, "evil", EVIL.encode(), EVIL.encode(), [(EVIL, EVIL.encode())])
     set_password(connection, NAME, "pw", [ScramMechanism.SCRAM_SHA_512])
     acl = AclBinding(
         AclResourceType.GROUP,
@@ -54,7 +54,7 @@ def evil(full: Full) -> Iterator[Full]:
     entity = {"user": NAME, "client-id": NAME}
     alter_quotas(connection, entity, {"request_percentage": 10.0})
     connect, lines = ConnectClient(full.around.connect), {"topic": "lines", "file": f"/{MARK}"}
-    connect.change("evil", {"connector.class": "tests.support.connectors:Lines", **lines})
+    connect.change("evil", {"connector.class": "tests.support.apps.connectors:Lines", **lines})
     with closing(RegistryClient(full.around.registry)) as registry:
         registry.register(f"{NAME}-value", SCHEMA)
         yield full

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.support.web import Web
+from tests.support.console.asgi_client import Web
 
 
 def test_partitions_with_leaders_and_offsets(web: Web) -> None:

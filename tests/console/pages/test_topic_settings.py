@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.support.web import Web
+from tests.support.console.asgi_client import Web
 
 
 def test_a_change_shows_its_difference_first(web: Web) -> None:

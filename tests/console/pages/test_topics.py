@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.support.web import Web
+from tests.support.console.asgi_client import Web
 
 
 def test_topics_are_made_and_listed(web: Web) -> None:

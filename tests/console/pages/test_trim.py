@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 from moldau.client.config import Connection
-from moldau.console import producing
-from tests.support.admin import make_topic
-from tests.support.inprocess import InProcessBroker
-from tests.support.web import Web
+from moldau.console.forms import produce_form
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.console.asgi_client import Web
+from tests.support.wire.topic_admin import make_topic
 
 
 def test_the_oldest_records_or_all_are_deleted(web: Web, broker: InProcessBroker) -> None:
     web.post("/topics", {"name": "trimmed", "partitions": "2", "replicas": ""})
     connection = Connection.build(f"127.0.0.1:{broker.port}", "")
     for number in range(6):
-        producing.send(connection, "trimmed", None, b"x", [], number % 2)
+        produce_form.send(connection, "trimmed", None, b"x", [], number % 2)
     one = web.post("/topics/trimmed/trim", {"partition": "1", "before": "2"})
     assert "2 records of trimmed were deleted." in one.text
     assert "0 1 1 0 3 3 1 1 1 2 3 1" in one.text
@@ -39,7 +39,7 @@ def test_what_cannot_be_deleted(web: Web) -> None:
 def test_an_event_topic_needs_its_name(web: Web, broker: InProcessBroker) -> None:
     address = f"127.0.0.1:{broker.port}"
     make_topic(address, "history", 1, {"moldau.append.condition": "key-version"})
-    producing.send(Connection.build(address, ""), "history", b"k", b"x", [("moldau.version", b"1")])
+    produce_form.send(Connection.build(address, ""), "history", b"k", b"x", [("moldau.version", b"1")])
     for fields in ({}, {"name": "other"}):
         assert "This is an event topic" in web.post("/topics/history/trim", fields).text
     for what in ("records", "topics"):

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from moldau.core.base.files import IOV_MAX, Files, OsFiles
-from tests.support.memory_files import FaultyFiles, MemoryFiles
+from tests.support.faults.memory_files import FaultyFiles, MemoryFiles
 
 
 @pytest.fixture(params=["os", "memory"])
@@ -308,7 +308,7 @@ def test_chosen_calls_fail_or_are_watched() -> None:
 
 
 def test_the_last_descriptors_are_not_for_files_that_stay_open(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("moldau.core.base.descriptors.segment_fd_limit", lambda _limit: 3)
+    monkeypatch.setattr("moldau.core.base.file_descriptors.segment_fd_limit", lambda _limit: 3)
     files = OsFiles()
     with pytest.raises(OSError, match="Too many open files") as caught:
         files.open_append(str(tmp_path / "segment"))

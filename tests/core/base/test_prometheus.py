@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from prometheus_client.parser import text_string_to_metric_families
 
 from moldau.core.base.prometheus import Gauges, Histogram, Metric, Sample, labelled
-from tests.support.scrape import Samples
+from tests.support.deploy.metrics_scrape import Samples
 
 GAUGE = Metric("g", "gauge", ("a", "b"), "help, with \u00fcmlauts")
 

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from moldau.core.base.properties import decode_properties, parse_properties
 from moldau.core.base.text import TextDecodeError
-from tests.support.saved_text import saved
+from tests.support.text_encodings import saved
 
 
 def test_a_file_is_text_as_people_save_it_or_latin_1_as_java_has_it() -> None:

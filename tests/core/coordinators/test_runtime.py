@@ -19,7 +19,7 @@ from moldau.core.coordinators.runtime import (
     CoordinatorRuntime,
 )
 from moldau.core.coordinators.shard import ClockReading, CoordinatorRecord, CoordinatorResult
-from tests.support.memory_shard_log import MemoryShardLog
+from tests.support.coordinators.memory_shard_log import MemoryShardLog
 
 NONE, LOADING, NOT_HERE = ErrorCode.NONE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.NOT_COORDINATOR
 TIMEOUT_MS = 5000

@@ -8,7 +8,7 @@ from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators import batches
 from moldau.core.coordinators.shard import CoordinatorRecord, CoordinatorResult, ShardLog
-from tests.support.memory_shard_log import MemoryShardLog
+from tests.support.coordinators.memory_shard_log import MemoryShardLog
 
 BATCH = batches.build([CoordinatorRecord(b"k", b"v"), CoordinatorRecord(b"k", None)], 1)
 

@@ -11,10 +11,10 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from moldau.core.base.errors import Refusal
 from moldau.core.log.config import PAGE_CACHE, SYNCED, DirectoryConfig, LogConfig
-from moldau.core.log.producers import DuplicateBatch
+from moldau.core.log.producer_state.state_manager import DuplicateBatch
 from moldau.core.protocol.batch import HEADER
-from tests.support.log_batches import TIMESTAMP, Sender, make_batch
-from tests.support.log_rig import LogRig, append
+from tests.support.log.log_batches import TIMESTAMP, Sender, make_batch
+from tests.support.log.log_rig import LogRig, append
 
 TOPICS = ("orders", "bills")
 PRODUCER = 7

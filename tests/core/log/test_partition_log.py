@@ -11,10 +11,10 @@ from moldau.core.base.errors import ErrorCode, InvariantBroken, Refusal
 from moldau.core.base.options import INT_MAX
 from moldau.core.log.config import PAGE_CACHE, LogConfig
 from moldau.core.log.partition_log import PartitionLog
-from moldau.core.log.producers import DuplicateBatch, ProducerStateManager
+from moldau.core.log.producer_state.state_manager import DuplicateBatch, ProducerStateManager
 from moldau.core.protocol.batch import RecordBatch
-from tests.support.log_batches import TIMESTAMP, Sender, make_batch
-from tests.support.log_rig import Heard, LogRig, append, stored
+from tests.support.log.log_batches import TIMESTAMP, Sender, make_batch
+from tests.support.log.log_rig import Heard, LogRig, append, stored
 
 SIZE = len(make_batch([b"x" * 50]))
 SMALL = LogConfig(segment_bytes=400, index_interval_bytes=100)

@@ -1,6 +1,6 @@
 """Topics are deleted, made anew, cut and moved at every step of checkpoints, syncs, rolls, retention and compaction.
 
-Each seed is a schedule: `tests/support/partition_simulation.py` says what happens, `interleaving.py` beside it who goes
+Each seed is a schedule: `tests/support/simulation/partition_simulation.py` says what happens, `interleaving.py` beside it who goes
 on in the middle of whose work. The broker goes on, and every partition holds its records and no others.
 """
 
@@ -9,8 +9,8 @@ from __future__ import annotations
 import pytest
 
 from moldau.core.base.errors import MoldauError
-from moldau.core.log.fencing import FencedFiles
-from tests.support.partition_simulation import Simulation
+from moldau.core.log.file_fencing import FencedFiles
+from tests.support.simulation.partition_simulation import Simulation
 
 TURNS = 60
 QUICK = 200

@@ -11,9 +11,9 @@ from moldau.core.log.config import PAGE_CACHE, LogConfig
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.retention import FAR_MS, NAMED, SLICE, RetentionChecker, delete_old_segments
 from moldau.core.protocol.batch import NO_TIMESTAMP
-from tests.support.fuse import CrashTrigger, Stop
-from tests.support.log_batches import TIMESTAMP, Sender, make_batch
-from tests.support.log_rig import ROOT, Heard, LogRig, append, stored
+from tests.support.faults.crash_points import CrashTrigger, Stop
+from tests.support.log.log_batches import TIMESTAMP, Sender, make_batch
+from tests.support.log.log_rig import ROOT, Heard, LogRig, append, stored
 
 SIZE = len(make_batch([b"x" * 50]))
 DAY = 86_400_000

@@ -12,13 +12,13 @@ from pathlib import Path
 import pytest
 
 from moldau.core.base.errors import StorageError
-from moldau.core.metadata.creation import CreatedTopic, NewTopic
-from moldau.core.metadata.topics import TopicToDelete
+from moldau.core.metadata.topics.topic_creation import CreatedTopic, NewTopic
+from moldau.core.metadata.topics.topic_records import TopicToDelete
 from moldau.core.quorum.config import QuorumConfig
-from tests.support.disk_node import DiskNode
-from tests.support.fuse import CrashTrigger, Stop
-from tests.support.images import Random
-from tests.support.memory_files import FaultyFiles, MemoryFiles
+from tests.support.faults.crash_points import CrashTrigger, Stop
+from tests.support.faults.memory_files import FaultyFiles, MemoryFiles
+from tests.support.metadata.disk_node import DiskNode
+from tests.support.metadata.images import Random
 
 CONFIG = QuorumConfig(snapshot_bytes=400)
 

@@ -7,11 +7,13 @@ from typing import Any
 
 import pytest
 
-from moldau.core.metadata import in_sync, leadership, partition_change, registering, topics
-from moldau.core.metadata.image import NO_LEADER, PartitionImage
+from moldau.core.metadata.brokers import broker_registration
+from moldau.core.metadata.image.metadata_image import NO_LEADER, PartitionImage
+from moldau.core.metadata.partitions import isr_updates, leader_changes, partition_change
+from moldau.core.metadata.topics import topic_records
 from tests.conftest import Result
-from tests.support.election_simulation import Broken, Simulation
-from tests.support.seeds import Seeds
+from tests.support.simulation.election_simulation import Broken, Simulation
+from tests.support.simulation.seeds import Seeds
 
 SEEDS = Seeds("election_seeds", test=3_000, prove=750_000, piece=1000)
 STEPS = 200
@@ -46,17 +48,17 @@ def epoch_stays(old: PartitionImage, record: Any) -> PartitionImage:
     return REAL_CHANGED(old, record)._replace(leader_epoch=old.leader_epoch)
 
 
-REAL_CHANGED = topics.apply_partition_change
+REAL_CHANGED = topic_records.apply_partition_change
 
 
 @pytest.mark.parametrize(
     ("module", "name", "planted", "found"),
     [
         (partition_change, "_elect", elect_anybody, "not in sync|without acknowledged|is fenced"),
-        (registering, "restart_partition_changes", lambda *_: iter(()), "without acknowledged|is fenced"),
-        (in_sync, "_may_be_in_sync", lambda *_: True, "without acknowledged|is fenced|commits beside"),
-        (leadership, "remove_from_isrs", lambda *_, **_more: iter(()), "is fenced"),
-        (topics, "apply_partition_change", epoch_stays, "two leaders"),
+        (broker_registration, "restart_partition_changes", lambda *_: iter(()), "without acknowledged|is fenced"),
+        (isr_updates, "_may_be_in_sync", lambda *_: True, "without acknowledged|is fenced|commits beside"),
+        (leader_changes, "remove_from_isrs", lambda *_, **_more: iter(()), "is fenced"),
+        (topic_records, "apply_partition_change", epoch_stays, "two leaders"),
     ],
 )
 def test_each_planted_bug_is_found(

@@ -8,9 +8,9 @@ import pytest
 
 from moldau.core.metadata import features
 from moldau.core.metadata.features import SUPPORTED, FeatureUpdate, UpgradeType, decide_update, downgrade_hint
-from moldau.core.metadata.image import FeatureRange, MetadataImage
+from moldau.core.metadata.image.metadata_image import FeatureRange, MetadataImage
 from moldau.core.protocol.stored.metadata import ControllerFeature, FeatureLevelRecord, RegisterControllerRecord
-from tests.support.images import EMPTY, replayed, with_brokers
+from tests.support.metadata.images import EMPTY, replayed, with_brokers
 
 
 def test_a_new_cluster_gets_the_format_and_what_is_served() -> None:

@@ -7,18 +7,19 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from moldau.core.base.errors import CorruptData
-from moldau.core.metadata import brokers, topics
-from moldau.core.metadata.creation import NewTopic
-from moldau.core.metadata.image import MetadataImage
+from moldau.core.metadata.brokers import broker_records
+from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.metadata.loader import MetadataLoader, dump
-from moldau.core.metadata.topics import TopicToDelete
+from moldau.core.metadata.topics import topic_records
+from moldau.core.metadata.topics.topic_creation import NewTopic
+from moldau.core.metadata.topics.topic_records import TopicToDelete
 from moldau.core.protocol.stored.metadata import (
     AbortTransactionRecord,
     BeginTransactionRecord,
     EndTransactionRecord,
     FeatureLevelRecord,
 )
-from tests.support.images import EMPTY, created, replayed, with_brokers
+from tests.support.metadata.images import EMPTY, created, replayed, with_brokers
 
 LEVEL = FeatureLevelRecord(name="group.version", feature_level=1)
 
@@ -75,11 +76,11 @@ def test_topics_come_and_go_as_a_simple_model_says_and_any_dump_makes_the_same(d
                 model[name], epochs[name] = (count, factor), 0
         elif action == "delete":
             name = data.draw(names)
-            image = replayed(image, topics.decide_deletion(image, [TopicToDelete(name)]).records)
+            image = replayed(image, topic_records.decide_deletion(image, [TopicToDelete(name)]).records)
             model.pop(name, None)
             epochs.pop(name, None)
         else:
-            for claim in brokers.decide_startup_leaders(image, 1):
+            for claim in broker_records.decide_startup_leaders(image, 1):
                 image = replayed(image, claim.records)
         found = {
             name: (len(topic.partitions), len(topic.partitions[0].replicas))

@@ -9,14 +9,14 @@ from pathlib import Path
 import pytest
 
 from moldau.core.base.errors import ErrorCode, Refusal
-from moldau.core.metadata.creation import CreatedTopic, NewTopic
-from moldau.core.metadata.image import MetadataImage
-from moldau.core.metadata.topics import TopicToDelete
+from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.metadata.topics.topic_creation import CreatedTopic, NewTopic
+from moldau.core.metadata.topics.topic_records import TopicToDelete
 from moldau.core.quorum.config import QuorumConfig
 from tests.support import peer
-from tests.support.disk_node import DiskNode
-from tests.support.memory_files import MemoryFiles
-from tests.support.tools import need_peer
+from tests.support.faults.memory_files import MemoryFiles
+from tests.support.metadata.disk_node import DiskNode
+from tests.support.requirements import need_peer
 
 AREAS = ("topics_by_name", "topics_by_id", "configs", "features", "next_producer_id", "similar_names")
 

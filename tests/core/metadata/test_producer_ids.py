@@ -6,7 +6,7 @@ from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.options import LONG_MAX
 from moldau.core.metadata import producer_ids
 from moldau.core.protocol.stored.metadata import ProducerIdsRecord
-from tests.support.images import EMPTY, replayed, with_brokers
+from tests.support.metadata.images import EMPTY, replayed, with_brokers
 
 
 def test_blocks_follow_each_other() -> None:

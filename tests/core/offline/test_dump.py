@@ -1,4 +1,4 @@
-"""Files that cannot be shown, and batches that are broken. The rest: tests/cli/test_logs.py."""
+"""Files that cannot be shown, and batches that are broken. The rest: tests/cli/broker/test_log_tools.py."""
 
 from __future__ import annotations
 

@@ -12,26 +12,26 @@ from hypothesis import strategies as st
 from moldau.core.base.errors import InvariantBroken
 from moldau.core.protocol import codec
 from moldau.core.protocol.messages.produce import ProduceRequest
-from tests.support import messages
-from tests.support.sample import Point, Sample, full
+from tests.support.wire import message_values
+from tests.support.wire.sample_message import Point, Sample, full
 
 
-@pytest.mark.parametrize("cls", [*messages.ALL, Sample], ids=lambda cls: cls.__name__)
+@pytest.mark.parametrize("cls", [*message_values.ALL, Sample], ids=lambda cls: cls.__name__)
 @settings(max_examples=5, deadline=None)
 @given(seed=st.integers(0, 1 << 32))
 def test_round_trip_of_every_version(cls: type[Any], seed: int) -> None:
-    for version in messages.versions_of(cls):
-        made = messages.arbitrary(cls, version, Random(seed))
+    for version in message_values.versions_of(cls):
+        made = message_values.arbitrary(cls, version, Random(seed))
         encoded = codec.encoder(cls, version)(made)
         assert b"".join(codec.chunk_encoder(cls, version)(made)) == encoded
         decode = codec.decoder(cls, version)
         assert decode(encoded, 0, len(encoded)) == (made, len(encoded))
 
 
-@pytest.mark.parametrize("cls", messages.ALL, ids=lambda cls: cls.__name__)
+@pytest.mark.parametrize("cls", message_values.ALL, ids=lambda cls: cls.__name__)
 def test_decoding_starts_anywhere_in_any_buffer_and_leaves_what_is_behind(cls: type[Any]) -> None:
-    for version in messages.versions_of(cls):
-        made = messages.arbitrary(cls, version, Random(version))
+    for version in message_values.versions_of(cls):
+        made = message_values.arbitrary(cls, version, Random(version))
         encoded = codec.encoder(cls, version)(made)
         around = b"before" + encoded + b"behind"
         stop = 6 + len(encoded)

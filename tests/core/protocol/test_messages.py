@@ -7,19 +7,19 @@ from typing import Any
 
 import pytest
 
+from moldau.core.protocol.api_keys import APIS
 from moldau.core.protocol.messages.fetch import FetchResponse
-from moldau.core.protocol.registry import APIS
-from tests.support import definitions, messages
+from tests.support.wire import kafka_definitions, message_values
 
 
-@pytest.mark.parametrize("cls", messages.WIRE, ids=lambda cls: cls.__name__)
+@pytest.mark.parametrize("cls", message_values.WIRE, ids=lambda cls: cls.__name__)
 def test_is_what_kafka_defines(cls: type[Any]) -> None:
-    assert definitions.differences(cls, definitions.need()[cls.__name__]) == []
+    assert kafka_definitions.differences(cls, kafka_definitions.need()[cls.__name__]) == []
 
 
 def test_every_api_has_its_request_and_response_declared() -> None:
     spoken = {cls for api in APIS.values() for cls in (api.request, api.response)}
-    assert {cls for cls in messages.WIRE if cls.__name__.endswith(("Request", "Response"))} == spoken
+    assert {cls for cls in message_values.WIRE if cls.__name__.endswith(("Request", "Response"))} == spoken
 
 
 @pytest.mark.parametrize(
@@ -43,10 +43,10 @@ def test_every_api_has_its_request_and_response_declared() -> None:
     ],
 )
 def test_the_comparison_sees_a_change_anywhere(path: tuple[int, ...], key: str, value: Any) -> None:
-    changed = copy.deepcopy(definitions.need()["FetchResponse"])
+    changed = copy.deepcopy(kafka_definitions.need()["FetchResponse"])
     place = changed
     for index in path:
         place = place["fields"][index]
     assert place.get(key) != value
     place[key] = value
-    assert definitions.differences(FetchResponse, changed) != []
+    assert kafka_definitions.differences(FetchResponse, changed) != []

@@ -15,8 +15,8 @@ from kio.serial import entity_reader, entity_writer
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol import codec
+from moldau.core.protocol.api_keys import APIS
 from moldau.core.protocol.messages.consumer_protocol import ConsumerProtocolAssignment, ConsumerProtocolSubscription
-from moldau.core.protocol.registry import APIS
 from moldau.core.protocol.schema import FieldSpec, schema_of
 from moldau.core.protocol.stored.raft import (
     KRaftVersionRecord,
@@ -25,7 +25,7 @@ from moldau.core.protocol.stored.raft import (
     SnapshotHeaderRecord,
     VotersRecord,
 )
-from tests.support import messages
+from tests.support.wire import message_values
 
 SIDES = [
     pytest.param(side, load, id=side.__name__)
@@ -44,7 +44,7 @@ DATA = [
 ]
 
 
-class KioValues(messages.Values):
+class KioValues(message_values.Values):
     """kio makes enums of error codes and dates or durations of milliseconds: numbers within what those can hold."""
 
     def number(self, field: FieldSpec) -> int:
@@ -57,14 +57,14 @@ class KioValues(messages.Values):
 
 @pytest.mark.parametrize(("cls", "load"), SIDES)
 def test_kio_reads_and_writes_the_same_bytes(cls: type[Any], load: Any) -> None:
-    for version in messages.versions_of(cls):
+    for version in message_values.versions_of(cls):
         check(cls, version, load(schema_of(cls).key, version))
 
 
 @pytest.mark.parametrize("cls", DATA, ids=lambda cls: cls.__name__)
 def test_kio_agrees_on_what_is_neither_request_nor_response(cls: type[Any]) -> None:
     folder = re.sub(r"(?<=[a-z])(?=[A-Z])|(?<=K)(?=Raft)", "_", cls.__name__).lower()
-    for version in messages.versions_of(cls):
+    for version in message_values.versions_of(cls):
         check(cls, version, getattr(importlib.import_module(f"kio.schema.{folder}.v{version}.data"), cls.__name__))
 
 

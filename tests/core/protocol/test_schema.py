@@ -7,7 +7,7 @@ import pytest
 
 from moldau.core.base.errors import InvariantBroken
 from moldau.core.protocol.schema import NO_VERSIONS, Versions, int32, message, parse_versions, schema_of
-from tests.support.sample import Item, Point, Sample
+from tests.support.wire.sample_message import Item, Point, Sample
 
 
 @pytest.mark.parametrize(

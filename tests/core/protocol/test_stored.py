@@ -6,17 +6,17 @@ from typing import Any
 
 import pytest
 
-from tests.support import definitions, messages
+from tests.support.wire import kafka_definitions, message_values
 
 
-@pytest.mark.parametrize("cls", messages.STORED, ids=lambda cls: cls.__name__)
+@pytest.mark.parametrize("cls", message_values.STORED, ids=lambda cls: cls.__name__)
 def test_is_what_kafka_defines(cls: type[Any]) -> None:
-    assert definitions.differences(cls, definitions.need()[cls.__name__]) == []
+    assert kafka_definitions.differences(cls, kafka_definitions.need()[cls.__name__]) == []
 
 
 def test_all_metadata_records_of_kafka_are_declared() -> None:
-    kafkas = {name for name, definition in definitions.need().items() if definition["type"] == "metadata"}
+    kafkas = {name for name, definition in kafka_definitions.need().items() if definition["type"] == "metadata"}
     kafkas = {
         name for name in kafkas if not name.startswith("Remote")
     }  # tiered storage keeps these in a topic of its own
-    assert kafkas - {cls.__name__ for cls in messages.STORED} == set()
+    assert kafkas - {cls.__name__ for cls in message_values.STORED} == set()

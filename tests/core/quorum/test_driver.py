@@ -8,17 +8,17 @@ from typing import Any, cast
 import pytest
 
 from moldau.core.base.errors import ErrorCode, InvariantBroken, Refusal, StorageError
-from moldau.core.base.workers import DoneCallback, Work
+from moldau.core.base.executors import DoneCallback, Work
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.protocol.stored.raft import VotersRecord
-from moldau.core.quorum import election, snapshot
+from moldau.core.quorum import quorum_state, snapshot
 from moldau.core.quorum.config import QuorumConfig
 from moldau.core.quorum.driver import QuorumDriver
-from moldau.core.quorum.election import ElectionState
 from moldau.core.quorum.entries import ControlType, LogEntry, control_batch, read_entries
+from moldau.core.quorum.quorum_state import ElectionState
 from moldau.core.quorum.snapshot import SnapshotId
 from moldau.core.quorum.voters import ReplicaKey, Voter, VoterSet, to_record
-from tests.support.manual_log import DIRECTORY, Node
+from tests.support.metadata.manual_log import DIRECTORY, Node
 
 
 class Machine:
@@ -85,7 +85,7 @@ def leading(node: Node | None = None) -> tuple[Node, Machine]:
 def test_a_leader_opens_its_epoch_and_keeps_it() -> None:
     node, machine = leading()
     assert node.quorum.epoch == 1
-    stored = election.decode(node.files.read_file(f"{DIRECTORY}/quorum-state"))
+    stored = quorum_state.decode(node.files.read_file(f"{DIRECTORY}/quorum-state"))
     assert stored == ElectionState(1, 1)
     (entry,) = read_entries(node.log.stored[0])
     assert entry.has(ControlType.LEADER_CHANGE)
@@ -246,7 +246,7 @@ def test_a_snapshot_that_cannot_be_written_is_tried_again_later(caplog: pytest.L
 
 
 def test_starts_that_replay_ever_more_have_a_snapshot_written(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("moldau.core.quorum.snapshot_taker.REPLAY_BYTES", 500)
+    monkeypatch.setattr("moldau.core.quorum.snapshot_generator.REPLAY_BYTES", 500)
     node, _ = leading()
     due = []
     for _ in range(12):

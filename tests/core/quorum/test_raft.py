@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.core.quorum.election import ElectionState
+from moldau.core.quorum.quorum_state import ElectionState
 from moldau.core.quorum.raft import SUCCESSION_MS, LogEnd, Raft, RaftActions, RaftRequestType, RaftRole, RaftTimeouts
 from moldau.core.quorum.voters import ReplicaKey, Voter, VoterEndpoint, VoterSet
 

@@ -7,11 +7,11 @@ from typing import Any
 import pytest
 
 from moldau.core.base.errors import ErrorCode, StorageError
-from moldau.core.quorum import self_formatted, wire
+from moldau.core.quorum import raft_messages, self_formatted
 from moldau.core.quorum.raft import LogEnd, RaftRequest, RaftRequestType
 from moldau.core.quorum.voters import ReplicaKey, Voter
-from tests.core.quorum.test_committed import stopped_cluster, wipe
-from tests.support.quorum_simulation import CLUSTER, DIRECTORY, Broken, Node, World
+from tests.core.quorum.test_committed_offset import stopped_cluster, wipe
+from tests.support.simulation.quorum_simulation import CLUSTER, DIRECTORY, Broken, Node, World
 
 STRANGER = ReplicaKey(2, b"s" * 16)
 
@@ -65,13 +65,13 @@ def founder(*, by_itself: bool = True) -> Node:
 
 
 def asking(ask: RaftRequestType, cluster_id: str, to: int = 1) -> Any:
-    return wire.election_request(
+    return raft_messages.election_request(
         RaftRequest(ask, Voter(ReplicaKey(to, b"d" * 16)), 5), cluster_id, STRANGER, LogEnd(4, 9), ()
     )
 
 
 def fetching(cluster_id: str, offset: int) -> Any:
-    return wire.fetch_request(cluster_id, STRANGER, 1, LogEnd(1, offset), 0, 0, max_wait_ms=0, max_bytes=100)
+    return raft_messages.fetch_request(cluster_id, STRANGER, 1, LogEnd(1, offset), 0, 0, max_wait_ms=0, max_bytes=100)
 
 
 @pytest.mark.parametrize(

@@ -9,14 +9,14 @@ from typing import Any
 
 import pytest
 
-from moldau.core.quorum import election
+from moldau.core.quorum import quorum_state
 from moldau.core.quorum.driver import QuorumDriver
-from moldau.core.quorum.progress import LeaderState
+from moldau.core.quorum.leader_state import LeaderState
 from moldau.core.quorum.raft import Raft
 from moldau.core.quorum.voters import VoterSet
 from tests.conftest import Result
-from tests.support.quorum_simulation import Broken, RealDisk, run
-from tests.support.seeds import Seeds
+from tests.support.simulation.quorum_simulation import Broken, RealDisk, run
+from tests.support.simulation.seeds import Seeds
 
 SEEDS = Seeds("quorum_seeds", test=1_200, prove=200_000, piece=200)
 DISK_SEEDS = Seeds("quorum_disk_seeds", test=200, prove=50_000, piece=50)
@@ -49,7 +49,7 @@ def _vote_twice(patch: pytest.MonkeyPatch) -> None:
     vote: Any = Raft.vote
 
     def forgetful(raft: Raft, *asked: Any, **more: Any) -> bool:
-        raft.election = raft.election._replace(voted_id=election.NOBODY)
+        raft.election = raft.election._replace(voted_id=quorum_state.NOBODY)
         return bool(vote(raft, *asked, **more))
 
     patch.setattr(Raft, "vote", forgetful)

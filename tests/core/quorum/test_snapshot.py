@@ -11,7 +11,7 @@ from moldau.core.quorum import snapshot
 from moldau.core.quorum.entries import ControlType, data_batch
 from moldau.core.quorum.snapshot import SnapshotId, SnapshotStore, decode, encode
 from moldau.core.quorum.voters import STATIC_VOTERS, ReplicaKey, Voter, VoterSet, from_record
-from tests.support.memory_files import MemoryFiles
+from tests.support.faults.memory_files import MemoryFiles
 
 ID = SnapshotId(42, 3)
 VOTERS = VoterSet((Voter(ReplicaKey(1, bytes(range(16)))),))

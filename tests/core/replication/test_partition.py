@@ -9,12 +9,12 @@ import pytest
 
 from moldau.core.base.errors import ErrorCode, KafkaError, Refusal
 from moldau.core.log.config import LogConfig
-from moldau.core.metadata.image import PartitionImage
-from moldau.core.replication.insync import IsrChange, IsrState, IsrTimeouts
+from moldau.core.metadata.image.metadata_image import PartitionImage
+from moldau.core.replication.append.rejected_batches import RejectedBatches
+from moldau.core.replication.isr.isr_state import IsrChange, IsrState, IsrTimeouts
 from moldau.core.replication.partition import Partition
-from moldau.core.replication.refused import RejectedBatches
-from tests.support.log_batches import Sender, make_batch
-from tests.support.log_rig import LogRig, append
+from tests.support.log.log_batches import Sender, make_batch
+from tests.support.log.log_rig import LogRig, append
 
 
 class Log:

@@ -9,11 +9,11 @@ import pytest
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.base.files import remove_tree, unlink_all
-from moldau.core.log import names
-from moldau.core.log.names import segment_paths
+from moldau.core.log import file_names
+from moldau.core.log.file_names import segment_paths
 from moldau.core.protocol.batch import Record, build_batch
-from tests.support.cluster_simulation import World
-from tests.support.virtual_clients import TOPIC, Client
+from tests.support.virtual_cluster.clients import TOPIC, Client
+from tests.support.virtual_cluster.cluster_simulation import World
 
 DIRECTORY = f"/data/{TOPIC}-0"
 
@@ -220,7 +220,7 @@ def test_a_leader_that_lost_its_tail_in_a_crash_hands_over(cluster: Cluster, los
     machines[others[1]].stop(power=False)
     machines[id].stop(power=False)
     disk = machines[id].disk
-    unlink_all(disk, [f"/data/{names.RECOVERY_POINTS_FILE}", f"/data/{names.WRITTEN_POINTS_FILE}"])
+    unlink_all(disk, [f"/data/{file_names.RECOVERY_POINTS_FILE}", f"/data/{file_names.WRITTEN_POINTS_FILE}"])
     if loss == "bytes":
         handle = disk.open_write(segment_paths(DIRECTORY, cluster.bases[-1])[0])
         disk.truncate(handle, 100)

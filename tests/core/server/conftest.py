@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.sessions import LOOPS, SessionServer, server_on
+from tests.support.brokers.session_server import LOOPS, SessionServer, server_on
 
 
 @pytest.fixture(scope="module", params=LOOPS)

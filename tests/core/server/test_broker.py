@@ -15,9 +15,9 @@ import pytest
 from moldau.core.base.errors import ConfigError, ErrorCode, StorageError
 from moldau.core.base.files import OsFiles
 from moldau.core.base.pending import Pending
-from moldau.core.metadata.altering import AlterConfigOp, ConfigAlteration, ConfigChange
-from moldau.core.metadata.controller import QuorumController
-from moldau.core.metadata.image import ResourceType
+from moldau.core.metadata.configs.config_alteration import AlterConfigOp, ConfigAlteration, ConfigChange
+from moldau.core.metadata.controller.quorum_controller import QuorumController
+from moldau.core.metadata.image.metadata_image import ResourceType
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from moldau.core.protocol.messages.fetch import FetchResponse
 from moldau.core.protocol.messages.incremental_alter_configs import (
@@ -29,14 +29,14 @@ from moldau.core.protocol.messages.incremental_alter_configs import (
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from moldau.core.protocol.messages.produce import ProduceResponse
 from moldau.core.server.broker import wait_for_pending
-from moldau.core.server.config import STANDARD_AUTHORIZER
+from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
 from moldau.security.acl import CLUSTER_NAME, AclBinding, AclOperation, AclPermissionType, AclResourceType, PatternType
-from tests.support.asks import fetch_one, fetch_request, new_topic, produce, produce_request
-from tests.support.inprocess import HeldFiles, InProcessBroker
-from tests.support.log_batches import make_batch
-from tests.support.members import wait_until
-from tests.support.ports import free_port
-from tests.support.wire import Closed, Wire
+from tests.support.brokers.in_process import HeldFiles, InProcessBroker
+from tests.support.brokers.ports import free_port
+from tests.support.clients.group_members import wait_until
+from tests.support.log.log_batches import make_batch
+from tests.support.wire.connection import Closed, Wire
+from tests.support.wire.simple_requests import fetch_one, fetch_request, new_topic, produce, produce_request
 
 CLEAN = ".kafka_cleanshutdown"
 BATCH = make_batch()

@@ -30,16 +30,16 @@ from moldau.core.protocol.messages.incremental_alter_configs import (
     IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
 )
-from moldau.core.server.bearer_config import CALLBACK_HANDLER_KEY, UNSIGNED_HANDLER
-from moldau.core.server.configs import options
-from moldau.core.server.security_config import is_secret, listener_options
-from moldau.security.scram import ScramMechanism, salted_password
-from tests.support.certificates import Site
-from tests.support.issuer import claims, token
-from tests.support.logins import by_bearer, by_password, by_scram, new_token
-from tests.support.ports import free_port
-from tests.support.process import clean_environment
-from tests.support.wire import Wire
+from moldau.core.server.config.node_config import options
+from moldau.core.server.config.oauth_config import CALLBACK_HANDLER_KEY, UNSIGNED_HANDLER
+from moldau.core.server.config.sasl_config import is_secret, listener_options
+from moldau.security.sasl.scram import ScramMechanism, salted_password
+from tests.support.brokers.ports import free_port
+from tests.support.brokers.process import clean_environment
+from tests.support.security.certificates import Site
+from tests.support.security.sasl_logins import by_bearer, by_password, by_scram, new_token
+from tests.support.security.token_issuer import claims, token
+from tests.support.wire.connection import Wire
 
 MARK = "hunter2"  # stands in every secret
 PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.support.registry_api import Api
+from tests.support.registry.registry_api import Api
 
 V1 = "application/vnd.schemaregistry.v1+json"
 

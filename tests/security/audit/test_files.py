@@ -9,8 +9,8 @@ import pytest
 from moldau.security.audit.events import AuditEventFactory, AuditEventType
 from moldau.security.audit.files import AuditFiles
 from moldau.security.audit.journal import AuditFileEnd, AuditJournal, file_name, first_sequence
-from moldau.security.audit.verifying import AuditVerification, verify
-from tests.support.memory_files import MemoryFiles
+from moldau.security.audit.verification import AuditVerification, verify
+from tests.support.faults.memory_files import MemoryFiles
 
 MAKER = AuditEventFactory("c", 1, "r")
 EVENT = MAKER.event(AuditEventType.ADMINISTRATION, 0, {"a": "b"})

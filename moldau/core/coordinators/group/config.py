@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import CLUSTER_WIDE, INT_MAX, MIB, option, table
-from moldau.core.coordinators.group.assignors.available import ASSIGNORS
+from moldau.core.coordinators.group.assignors.builtin import ASSIGNORS
 
 OFFSETS_TOPIC = "__consumer_offsets"
 MS_PER_MINUTE = 60_000

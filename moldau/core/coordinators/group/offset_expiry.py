@@ -11,14 +11,14 @@ from collections.abc import Mapping
 
 from moldau.core.base.ids import ZERO_UUID
 from moldau.core.coordinators.group import records
-from moldau.core.coordinators.group.classic import ClassicGroup
+from moldau.core.coordinators.group.classic.group import ClassicGroup
+from moldau.core.coordinators.group.classic.subscription import subscribed_topics
 from moldau.core.coordinators.group.config import GroupConfig
-from moldau.core.coordinators.group.consumer.groups import ConsumerGroupManager
+from moldau.core.coordinators.group.consumer.manager import ConsumerGroupManager
 from moldau.core.coordinators.group.consumer.migration import tombstones
 from moldau.core.coordinators.group.offsets import OffsetStore
 from moldau.core.coordinators.group.records import OffsetAndMetadata, OffsetKey
 from moldau.core.coordinators.group.states import ClassicGroupState
-from moldau.core.coordinators.group.subscription import subscribed_topics
 from moldau.core.coordinators.shard import CoordinatorRecord, CoordinatorResult
 
 # Offsets per step, and the pause between steps, so that a large check does not block the event loop.

@@ -15,7 +15,19 @@ from moldau.core.base.options import LONG_MAX
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.batches import ControlRecordType, read, read_plain, transaction_end
 from moldau.core.coordinators.group import records
-from moldau.core.coordinators.group.asks import (
+from moldau.core.coordinators.group.classic.description import describe_classic_group, group_overview
+from moldau.core.coordinators.group.classic.group import ClassicGroup, TimerKey, TimerKind
+from moldau.core.coordinators.group.classic.subscription import CONSUMER, subscribed_topics
+from moldau.core.coordinators.group.config import GroupConfig
+from moldau.core.coordinators.group.consumer.manager import ConsumerGroupManager, GroupEnvironment
+from moldau.core.coordinators.group.consumer.migration import tombstones
+from moldau.core.coordinators.group.consumer.records import ConsumerGroupChange
+from moldau.core.coordinators.group.consumer.records import parse as parse_change
+from moldau.core.coordinators.group.consumer.requests import ConsumerHeartbeatParams
+from moldau.core.coordinators.group.offset_expiry import OffsetExpiry
+from moldau.core.coordinators.group.offsets import OffsetStore
+from moldau.core.coordinators.group.records import GroupKey, OffsetAndMetadata, OffsetKey
+from moldau.core.coordinators.group.requests import (
     NO_MEMBER,
     WRONG_GROUP_TYPE,
     ClassicGroupDescription,
@@ -31,19 +43,7 @@ from moldau.core.coordinators.group.asks import (
     RequestedPartitions,
     SyncParams,
 )
-from moldau.core.coordinators.group.classic import ClassicGroup, TimerKey, TimerKind
-from moldau.core.coordinators.group.config import GroupConfig
-from moldau.core.coordinators.group.consumer.asks import ConsumerHeartbeatParams
-from moldau.core.coordinators.group.consumer.groups import ConsumerGroupManager, GroupEnvironment
-from moldau.core.coordinators.group.consumer.migration import tombstones
-from moldau.core.coordinators.group.consumer.records import ConsumerGroupChange
-from moldau.core.coordinators.group.consumer.records import parse as parse_change
-from moldau.core.coordinators.group.offset_expiry import OffsetExpiry
-from moldau.core.coordinators.group.offsets import OffsetStore
-from moldau.core.coordinators.group.records import GroupKey, OffsetAndMetadata, OffsetKey
 from moldau.core.coordinators.group.states import ClassicGroupState
-from moldau.core.coordinators.group.subscription import CONSUMER, subscribed_topics
-from moldau.core.coordinators.group.views import describe_classic_group, group_overview
 from moldau.core.coordinators.shard import ClockReading, CoordinatorRecord, CoordinatorResult
 from moldau.core.coordinators.timers import CoordinatorTimers
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from moldau.core.base.options import CLUSTER_WIDE, INT_MAX, MIB, option
-from moldau.core.metadata.names import TRANSACTION_STATE
+from moldau.core.metadata.topics.topic_names import TRANSACTION_STATE
 
 TRANSACTIONS_TOPIC = TRANSACTION_STATE
 

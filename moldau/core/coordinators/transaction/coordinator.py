@@ -13,21 +13,21 @@ from typing import Any, Protocol, TypeVar
 from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
+from moldau.core.coordinators.pending_results import gather_pending, map_pending, when_complete
 from moldau.core.coordinators.runtime import CoordinatorReply, CoordinatorRuntime
 from moldau.core.coordinators.shard import ClockReading, CoordinatorResult, ShardLog, java_hash, partition_of_hash
 from moldau.core.coordinators.transaction.config import TRANSACTIONS_TOPIC, TransactionConfig
-from moldau.core.coordinators.transaction.machine import (
+from moldau.core.coordinators.transaction.markers import MarkerWaiter, TxnMarkerSender, WriteMarker
+from moldau.core.coordinators.transaction.shard import PreparedTransaction, RetryWith, TransactionShard
+from moldau.core.coordinators.transaction.state_machine import (
     NO_EPOCH,
     NO_ID,
     ProducerIdAndEpoch,
     TopicPartition,
     TransactionMetadata,
 )
-from moldau.core.coordinators.transaction.markers import MarkerWaiter, TxnMarkerSender, WriteMarker
-from moldau.core.coordinators.transaction.shard import PreparedTransaction, RetryWith, TransactionShard
 from moldau.core.coordinators.transaction.states import STORED_STATES, TransactionState
-from moldau.core.coordinators.waiting import gather_pending, map_pending, when_complete
-from moldau.core.metadata.image import MetadataImage
+from moldau.core.metadata.image.metadata_image import MetadataImage
 
 T = TypeVar("T")
 

@@ -13,8 +13,8 @@ from typing import NamedTuple
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.transaction.machine import TopicPartition
 from moldau.core.coordinators.transaction.shard import PreparedTransaction
+from moldau.core.coordinators.transaction.state_machine import TopicPartition
 
 log = logging.getLogger("moldau.transactions")
 

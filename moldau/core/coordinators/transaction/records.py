@@ -10,7 +10,7 @@ import struct
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.coordinators.shard import CoordinatorRecord
-from moldau.core.coordinators.transaction.machine import TransactionMetadata
+from moldau.core.coordinators.transaction.state_machine import TransactionMetadata
 from moldau.core.coordinators.transaction.states import TransactionState
 from moldau.core.protocol import codec
 from moldau.core.protocol.stored.transactions import PartitionsSchema, TransactionLogKey, TransactionLogValue

@@ -18,15 +18,15 @@ from moldau.core.base.pending import Pending
 from moldau.core.coordinators.batches import read
 from moldau.core.coordinators.shard import ClockReading, CoordinatorRecord, CoordinatorResult
 from moldau.core.coordinators.timers import CoordinatorTimers
-from moldau.core.coordinators.transaction import machine
-from moldau.core.coordinators.transaction.machine import (
+from moldau.core.coordinators.transaction import state_machine
+from moldau.core.coordinators.transaction.records import parse_key, parse_value, record
+from moldau.core.coordinators.transaction.state_machine import (
     NO_ID,
     EndTxnResult,
     ProducerIdAndEpoch,
     TopicPartition,
     TransactionMetadata,
 )
-from moldau.core.coordinators.transaction.records import parse_key, parse_value, record
 from moldau.core.coordinators.transaction.states import IDLE_STATES, PREPARED, TransactionState
 
 log = logging.getLogger("moldau.transactions")
@@ -106,17 +106,17 @@ class TransactionShard:
         """Handle InitProducerId. Replies with a `ProducerIdAndEpoch`, an ErrorCode or `FRESH_ID`."""
         out = CoordinatorResult(only_records=True)
         old = self.transactions.get(name)
-        if fresh_id == NO_ID and machine.needs_id(old, caller):
+        if fresh_id == NO_ID and state_machine.needs_id(old, caller):
             out.reply(waiter, RetryWith.FRESH_ID)
             return out
-        outcome = machine.init(old, caller, timeout_ms, fresh_id, now.wall_ms)
+        outcome = state_machine.init(old, caller, timeout_ms, fresh_id, now.wall_ms)
         if isinstance(outcome, TransactionMetadata):
             self._store(name, outcome, out)
             out.reply(waiter, ProducerIdAndEpoch(outcome.producer_id, outcome.epoch))
             return out
         out.reply(waiter, outcome)
         if outcome is ErrorCode.CONCURRENT_TRANSACTIONS and old is not None and old.state is TransactionState.ONGOING:
-            self._store(name, machine.fence(old, now.wall_ms, fresh_id), out)
+            self._store(name, state_machine.fence(old, now.wall_ms, fresh_id), out)
         return out
 
     def add(
@@ -131,7 +131,7 @@ class TransactionShard:
         """Add partitions to the transaction. Replies with an ErrorCode."""
         out = CoordinatorResult(after_commit=True, only_records=True)
         old = self.transactions.get(name)
-        outcome = machine.add(old, caller, partitions, version, now.wall_ms)
+        outcome = state_machine.add(old, caller, partitions, version, now.wall_ms)
         if not isinstance(outcome, TransactionMetadata):
             out.reply(waiter, outcome)
             return out
@@ -149,7 +149,7 @@ class TransactionShard:
     ) -> CoordinatorResult:
         """Check whether partitions are in the transaction. Replies with an ErrorCode for each."""
         out = CoordinatorResult(after_commit=True)
-        out.reply(waiter, machine.verify(self.transactions.get(name), caller, partitions))
+        out.reply(waiter, state_machine.verify(self.transactions.get(name), caller, partitions))
         return out
 
     def end(
@@ -168,10 +168,10 @@ class TransactionShard:
         out = CoordinatorResult(after_commit=True, only_records=True)
         commit, version = outcome
         old = self.transactions.get(name)
-        if fresh_id == NO_ID and machine.end_needs_id(old, caller, version):
+        if fresh_id == NO_ID and state_machine.end_needs_id(old, caller, version):
             out.reply(waiter, RetryWith.FRESH_ID)
             return out
-        ended = machine.end(old, caller, commit=commit, version=version, fresh_id=fresh_id, now_ms=now.wall_ms)
+        ended = state_machine.end(old, caller, commit=commit, version=version, fresh_id=fresh_id, now_ms=now.wall_ms)
         if isinstance(ended, EndTxnResult):
             if ended.transaction is not None:
                 self._store(name, ended.transaction, out)
@@ -185,7 +185,7 @@ class TransactionShard:
         out = CoordinatorResult()
         old = self.transactions.get(prepared.transactional_id)
         if old is not None and old.state in PREPARED and _prepared(prepared.transactional_id, old) == prepared:
-            self._store(prepared.transactional_id, machine.completed(old, now.wall_ms), out)
+            self._store(prepared.transactional_id, state_machine.completed(old, now.wall_ms), out)
         return out
 
     def describe(self, name: str, waiter: Waiter) -> CoordinatorResult:
@@ -236,8 +236,8 @@ class TransactionShard:
         old = self.transactions.get(name)
         if old is not None and old.state is TransactionState.ONGOING:
             log.info("transaction %s of producer %d took longer than %d ms", name, old.producer_id, old.timeout_ms)
-            if old.epoch < machine.LAST_EPOCH:
-                self._store(name, machine.fence(old, now.wall_ms), out)
+            if old.epoch < state_machine.LAST_EPOCH:
+                self._store(name, state_machine.fence(old, now.wall_ms), out)
             else:
                 self._timers.set(name, now.monotonic_ms + FRESH_ID_RETRY_MS)
                 out.after_commit = True
@@ -249,7 +249,7 @@ class TransactionShard:
         out = CoordinatorResult()
         known = self.transactions.get(name)
         if known is not None and known.state is TransactionState.ONGOING and known.start_ms == late.start_ms:
-            self._store(name, machine.fence(known, now.wall_ms, fresh_id), out)
+            self._store(name, state_machine.fence(known, now.wall_ms, fresh_id), out)
         return out
 
     def _expire_ids(self, now: ClockReading, out: CoordinatorResult) -> None:

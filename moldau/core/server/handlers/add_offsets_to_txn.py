@@ -9,12 +9,12 @@ from __future__ import annotations
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.group.config import OFFSETS_TOPIC
-from moldau.core.coordinators.transaction.machine import TV1, ProducerIdAndEpoch
-from moldau.core.coordinators.waiting import map_pending
+from moldau.core.coordinators.pending_results import map_pending
+from moldau.core.coordinators.transaction.state_machine import TV1, ProducerIdAndEpoch
 from moldau.core.protocol.messages.add_offsets_to_txn import AddOffsetsToTxnRequest, AddOffsetsToTxnResponse
-from moldau.core.server.context import RequestContext
-from moldau.core.server.handlers._transaction_shared import error_for_client
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.handlers.common.transactions import error_for_client
 
 FENCED_SINCE = 2
 

@@ -12,9 +12,9 @@ from functools import partial
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.transaction.machine import TV1, TV2, ProducerIdAndEpoch, TopicPartition
-from moldau.core.coordinators.waiting import gather_pending, map_pending
-from moldau.core.metadata.names import INTERNAL_TOPICS
+from moldau.core.coordinators.pending_results import gather_pending, map_pending
+from moldau.core.coordinators.transaction.state_machine import TV1, TV2, ProducerIdAndEpoch, TopicPartition
+from moldau.core.metadata.topics.topic_names import INTERNAL_TOPICS
 from moldau.core.protocol.messages.add_partitions_to_txn import (
     AddPartitionsToTxnPartitionResult,
     AddPartitionsToTxnRequest,
@@ -24,10 +24,10 @@ from moldau.core.protocol.messages.add_partitions_to_txn import (
     AddPartitionsToTxnTopicResult,
     AddPartitionsToTxnTransaction,
 )
-from moldau.core.server.context import RequestContext
-from moldau.core.server.handlers._group_shared import to_response
-from moldau.core.server.handlers._transaction_shared import error_for_client
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.handlers.common.coordinators import to_response
+from moldau.core.server.handlers.common.transactions import error_for_client
 
 SEVERAL_SINCE = 4
 FENCED_SINCE = 2

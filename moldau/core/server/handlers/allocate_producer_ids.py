@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from moldau.core.base.pending import Pending
 from moldau.core.protocol.messages.allocate_producer_ids import AllocateProducerIdsRequest, AllocateProducerIdsResponse
-from moldau.core.server.context import RequestContext
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
 
 
 @handles(AllocateProducerIdsRequest)

@@ -9,17 +9,17 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.waiting import map_pending, with_weight
-from moldau.core.metadata.image import QuotaEntity
-from moldau.core.metadata.quotas import QuotaAlteration, parts_of
+from moldau.core.coordinators.pending_results import map_pending, with_weight
+from moldau.core.metadata.image.metadata_image import QuotaEntity
+from moldau.core.metadata.security.client_quotas import QuotaAlteration, parts_of
 from moldau.core.protocol.messages.alter_client_quotas import (
     AlterClientQuotasRequest,
     AlterClientQuotasResponse,
     AlterEntityData,
     AlterResponseEntryData,
 )
-from moldau.core.server.context import RequestContext
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
 
 
 @handles(AlterClientQuotasRequest)

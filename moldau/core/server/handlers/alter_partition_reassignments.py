@@ -10,16 +10,16 @@ from collections.abc import Sequence
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.waiting import ENTRY_WEIGHT
-from moldau.core.metadata.reassigning import ReassignmentTarget
+from moldau.core.coordinators.pending_results import ENTRY_WEIGHT
+from moldau.core.metadata.partitions.partition_reassignment import ReassignmentTarget
 from moldau.core.protocol.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
     AlterPartitionReassignmentsResponse,
     ReassignablePartitionResponse,
     ReassignableTopicResponse,
 )
-from moldau.core.server.context import RequestContext
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
 
 
 @handles(AlterPartitionReassignmentsRequest)

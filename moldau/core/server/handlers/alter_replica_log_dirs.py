@@ -7,15 +7,15 @@ the move in progress. Deviations: none known.
 from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.log.names import FUTURE_SUFFIX, NAME_MAX, moving_directory
+from moldau.core.log.file_names import FUTURE_SUFFIX, NAME_MAX, moving_directory
 from moldau.core.protocol.messages.alter_replica_log_dirs import (
     AlterReplicaLogDirPartitionResult,
     AlterReplicaLogDirsRequest,
     AlterReplicaLogDirsResponse,
     AlterReplicaLogDirTopicResult,
 )
-from moldau.core.server.context import RequestContext
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
 
 
 @handles(AlterReplicaLogDirsRequest)

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
-from moldau.core.metadata.scram import ScramDeletion, ScramResults, ScramUpsertion
+from moldau.core.metadata.security.scram import ScramDeletion, ScramResults, ScramUpsertion
 from moldau.core.protocol.messages.alter_user_scram_credentials import (
     AlterUserScramCredentialsRequest,
     AlterUserScramCredentialsResponse,
     AlterUserScramCredentialsResult,
 )
-from moldau.core.server.context import RequestContext
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
 
 
 @handles(AlterUserScramCredentialsRequest)

@@ -7,10 +7,10 @@ session to expire.
 from __future__ import annotations
 
 from moldau.core.base.pending import Pending
-from moldau.core.metadata.sessions import BrokerEpoch
+from moldau.core.metadata.brokers.heartbeat_manager import BrokerEpoch
 from moldau.core.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest, BrokerHeartbeatResponse
-from moldau.core.server.context import RequestContext
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
 
 
 @handles(BrokerHeartbeatRequest)

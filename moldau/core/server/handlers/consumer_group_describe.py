@@ -10,12 +10,12 @@ from functools import partial
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.group.asks import WRONG_GROUP_TYPE
 from moldau.core.coordinators.group.assignors import Partitions
-from moldau.core.coordinators.group.consumer.asks import ConsumerGroupDescription, ConsumerMemberDescription
-from moldau.core.coordinators.waiting import gather_pending, map_pending, with_weight
+from moldau.core.coordinators.group.consumer.requests import ConsumerGroupDescription, ConsumerMemberDescription
+from moldau.core.coordinators.group.requests import WRONG_GROUP_TYPE
+from moldau.core.coordinators.pending_results import gather_pending, map_pending, with_weight
 from moldau.core.metadata.features import GROUP_VERSION
-from moldau.core.metadata.image import MetadataImage
+from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.protocol.messages.consumer_group_describe import (
     Assignment,
     ConsumerGroupDescribeRequest,
@@ -24,10 +24,10 @@ from moldau.core.protocol.messages.consumer_group_describe import (
     Member,
     TopicPartitions,
 )
-from moldau.core.server.context import RequestContext
-from moldau.core.server.handlers._group_shared import GROUP_OPERATIONS, to_response
-from moldau.core.server.handlers._repeats import limit_duplicates
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.handlers.common.coordinators import GROUP_OPERATIONS, to_response
+from moldau.core.server.handlers.common.duplicates import limit_duplicates
 
 CLASSIC_MEMBER = 0
 CONSUMER_MEMBER = 1

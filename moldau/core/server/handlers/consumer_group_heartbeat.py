@@ -9,8 +9,8 @@ from __future__ import annotations
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.group.assignors import Partitions
-from moldau.core.coordinators.group.consumer.asks import ConsumerHeartbeatParams, ConsumerHeartbeatResult
 from moldau.core.coordinators.group.consumer.member import JOINING_EPOCH, LEAVING_EPOCH, STATIC_LEAVING_EPOCH
+from moldau.core.coordinators.group.consumer.requests import ConsumerHeartbeatParams, ConsumerHeartbeatResult
 from moldau.core.metadata.features import GROUP_VERSION
 from moldau.core.protocol.messages.consumer_group_heartbeat import (
     Assignment,
@@ -18,10 +18,10 @@ from moldau.core.protocol.messages.consumer_group_heartbeat import (
     ConsumerGroupHeartbeatResponse,
     TopicPartitions,
 )
-from moldau.core.server.authorizing.reading import describable
-from moldau.core.server.context import RequestContext
-from moldau.core.server.handlers._group_shared import client_host, to_response
-from moldau.core.server.registry import handles
+from moldau.core.server.authorization.handler_checks import describable
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.handlers.common.coordinators import client_host, to_response
 
 MEMBER_ID_REQUIRED_SINCE = 1
 

@@ -9,13 +9,13 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.waiting import map_pending, with_weight
-from moldau.core.metadata.acls import CreateAclOutcome
+from moldau.core.coordinators.pending_results import map_pending, with_weight
+from moldau.core.metadata.security.acls import CreateAclOutcome
 from moldau.core.protocol.messages.create_acls import AclCreationResult, CreateAclsRequest, CreateAclsResponse
-from moldau.core.server.context import RequestContext
-from moldau.core.server.handlers._acl_shared import NO_AUTHORIZER, has_no_unknown
-from moldau.core.server.registry import handles
-from moldau.core.server.session import CloseConnection
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.handlers.common.acls import NO_AUTHORIZER, has_no_unknown
+from moldau.core.server.network.session import CloseConnection
 from moldau.security.acl import AclBinding
 
 

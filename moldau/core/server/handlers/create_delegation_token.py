@@ -8,15 +8,20 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.waiting import map_pending
-from moldau.core.metadata.tokens import NewToken, Token, token_hmac
+from moldau.core.coordinators.pending_results import map_pending
+from moldau.core.metadata.security.delegation_tokens import NewToken, Token, token_hmac
 from moldau.core.protocol.messages.create_delegation_token import (
     CreateDelegationTokenRequest,
     CreateDelegationTokenResponse,
 )
-from moldau.core.server.context import RequestContext
-from moldau.core.server.handlers._token_shared import NO_TIME, requester, split_principal, token_request_error
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.handlers.common.delegation_tokens import (
+    NO_TIME,
+    requester,
+    split_principal,
+    token_request_error,
+)
 
 
 @handles(CreateDelegationTokenRequest)

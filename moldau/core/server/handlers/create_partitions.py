@@ -9,16 +9,16 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.waiting import ENTRY_WEIGHT
-from moldau.core.metadata.growth import NewPartitions, PartitionCreationResults
+from moldau.core.coordinators.pending_results import ENTRY_WEIGHT
+from moldau.core.metadata.topics.partition_creation import NewPartitions, PartitionCreationResults
 from moldau.core.protocol.messages.create_partitions import (
     CreatePartitionsRequest,
     CreatePartitionsResponse,
     CreatePartitionsTopic,
     CreatePartitionsTopicResult,
 )
-from moldau.core.server.context import RequestContext
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
 
 STRICT_SINCE = 3
 

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.waiting import ENTRY_WEIGHT
-from moldau.core.metadata.creation import CreatedTopic, NewTopic, TopicCreationResults
+from moldau.core.coordinators.pending_results import ENTRY_WEIGHT
+from moldau.core.metadata.topics.topic_creation import CreatedTopic, NewTopic, TopicCreationResults
 from moldau.core.protocol.messages.create_topics import (
     CreatableTopic,
     CreatableTopicConfigs,
@@ -18,8 +18,8 @@ from moldau.core.protocol.messages.create_topics import (
     CreateTopicsRequest,
     CreateTopicsResponse,
 )
-from moldau.core.server.context import RequestContext
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
 
 STRICT_SINCE = 6
 

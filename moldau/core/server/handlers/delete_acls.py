@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.waiting import map_pending, with_weight
-from moldau.core.metadata.acls import DeleteAclsOutcome
+from moldau.core.coordinators.pending_results import map_pending, with_weight
+from moldau.core.metadata.security.acls import DeleteAclsOutcome
 from moldau.core.protocol.messages.delete_acls import (
     DeleteAclsFilter,
     DeleteAclsFilterResult,
@@ -17,10 +17,10 @@ from moldau.core.protocol.messages.delete_acls import (
     DeleteAclsRequest,
     DeleteAclsResponse,
 )
-from moldau.core.server.context import RequestContext
-from moldau.core.server.handlers._acl_shared import NO_AUTHORIZER, filter_of, has_no_unknown
-from moldau.core.server.registry import handles
-from moldau.core.server.session import CloseConnection
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.handlers.common.acls import NO_AUTHORIZER, filter_of, has_no_unknown
+from moldau.core.server.network.session import CloseConnection
 
 
 @handles(DeleteAclsRequest)

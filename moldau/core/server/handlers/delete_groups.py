@@ -7,14 +7,14 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.waiting import gather_pending, map_pending, with_weight
+from moldau.core.coordinators.pending_results import gather_pending, map_pending, with_weight
 from moldau.core.protocol.messages.delete_groups import (
     DeletableGroupResult,
     DeleteGroupsRequest,
     DeleteGroupsResponse,
 )
-from moldau.core.server.context import RequestContext
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
 
 
 @handles(DeleteGroupsRequest)

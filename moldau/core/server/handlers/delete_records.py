@@ -12,18 +12,18 @@ import asyncio
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.waiting import gather_pending, map_pending, when_complete, with_weight
-from moldau.core.log.directory import LogDirectory
+from moldau.core.coordinators.pending_results import gather_pending, map_pending, when_complete, with_weight
+from moldau.core.log.log_dirs.log_directory import LogDirectory
 from moldau.core.protocol.messages.delete_records import (
     DeleteRecordsPartitionResult,
     DeleteRecordsRequest,
     DeleteRecordsResponse,
     DeleteRecordsTopicResult,
 )
+from moldau.core.replication.delayed_operations import CallbackWaiter
 from moldau.core.replication.partition import HIGH_WATERMARK, Partition
-from moldau.core.replication.waiters import CallbackWaiter
-from moldau.core.server.context import RequestContext
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
 
 NO_OFFSET = -1
 SHORTEST_MS = 500

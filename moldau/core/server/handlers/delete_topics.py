@@ -9,15 +9,15 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.waiting import ENTRY_WEIGHT
-from moldau.core.metadata.topics import TopicDeletionResult, TopicToDelete
+from moldau.core.coordinators.pending_results import ENTRY_WEIGHT
+from moldau.core.metadata.topics.topic_records import TopicDeletionResult, TopicToDelete
 from moldau.core.protocol.messages.delete_topics import (
     DeletableTopicResult,
     DeleteTopicsRequest,
     DeleteTopicsResponse,
 )
-from moldau.core.server.context import RequestContext
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
 
 DISABLED_SINCE = 3
 STRICT_SINCE = 5

@@ -13,10 +13,10 @@ from moldau.core.protocol.messages.describe_acls import (
     DescribeAclsResource,
     DescribeAclsResponse,
 )
-from moldau.core.server.context import RequestContext
-from moldau.core.server.handlers._acl_shared import filter_of, has_no_unknown
-from moldau.core.server.registry import handles
-from moldau.core.server.session import CloseConnection
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.handlers.common.acls import filter_of, has_no_unknown
+from moldau.core.server.network.session import CloseConnection
 
 
 @handles(DescribeAclsRequest)

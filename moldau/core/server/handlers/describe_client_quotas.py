@@ -9,8 +9,8 @@ from collections.abc import Iterable
 
 from moldau.core.base.errors import Refusal
 from moldau.core.base.java_order import java_order, map_hash, string_hash
-from moldau.core.metadata.image import QuotaEntity
-from moldau.core.metadata.quotas import parts_of, quota_filter
+from moldau.core.metadata.image.metadata_image import QuotaEntity
+from moldau.core.metadata.security.client_quotas import parts_of, quota_filter
 from moldau.core.protocol.messages.describe_client_quotas import (
     DescribeClientQuotasRequest,
     DescribeClientQuotasResponse,
@@ -18,8 +18,8 @@ from moldau.core.protocol.messages.describe_client_quotas import (
     EntryData,
     ValueData,
 )
-from moldau.core.server.context import RequestContext
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
 
 CHANGES_TABLE = 16
 

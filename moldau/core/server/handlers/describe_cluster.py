@@ -7,16 +7,16 @@ Deviations: this broker is reported as the controller; Kafka reports any live br
 from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.metadata.image import BrokerImage
+from moldau.core.metadata.image.metadata_image import BrokerImage
+from moldau.core.protocol.api_keys import ListenerKind
 from moldau.core.protocol.messages.describe_cluster import (
     DescribeClusterBroker,
     DescribeClusterRequest,
     DescribeClusterResponse,
 )
-from moldau.core.protocol.registry import ListenerKind
-from moldau.core.server.context import RequestContext
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.handlers.metadata import CLUSTER_OPERATIONS
-from moldau.core.server.registry import handles
 
 BROKERS = 1
 CONTROLLERS = 2

@@ -13,10 +13,10 @@ from __future__ import annotations
 import json
 
 from moldau.core.base.errors import ErrorCode, Refusal
-from moldau.core.metadata import resource_rows
-from moldau.core.metadata.config_view import ConfigEntry, ConfigSource
-from moldau.core.metadata.image import CLUSTER_DEFAULT, ResourceType
-from moldau.core.metadata.names import topic_name_problem
+from moldau.core.metadata.configs import resource_entries
+from moldau.core.metadata.configs.config_view import ConfigEntry, ConfigSource
+from moldau.core.metadata.image.metadata_image import CLUSTER_DEFAULT, ResourceType
+from moldau.core.metadata.topics.topic_names import topic_name_problem
 from moldau.core.protocol.messages.describe_configs import (
     DAMAGED_REPLICAS,
     DescribeConfigsRequest,
@@ -26,9 +26,9 @@ from moldau.core.protocol.messages.describe_configs import (
     DescribeConfigsResult,
     DescribeConfigsSynonym,
 )
-from moldau.core.server import loggers
-from moldau.core.server.context import RequestContext
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.monitoring import log_levels
 
 STRING_MAX = 32_767  # the protocol's limit
 
@@ -80,11 +80,11 @@ def _rows(ctx: RequestContext, resource: DescribeConfigsResource) -> list[Config
     if kind == ResourceType.CLIENT_METRICS:
         if not name:
             return _invalid("Client metrics subscription name must not be empty")
-        return resource_rows.client_metrics_entries(own)
+        return resource_entries.client_metrics_entries(own)
     if kind == ResourceType.GROUP:
         if not name:
             return _invalid("Group name must not be empty")
-        return resource_rows.group_entries(own, ctx.config_view.broker_rows(ctx.image))
+        return resource_entries.group_entries(own, ctx.config_view.broker_rows(ctx.image))
     return _invalid(f"Unexpected resource type UNKNOWN for resource {name}")
 
 
@@ -99,7 +99,7 @@ def _logger_rows(ctx: RequestContext, name: str) -> list[ConfigEntry] | Refusal:
     if not name:
         return _invalid("Broker id must not be empty")
     refusal = _other_node(ctx, name, "expected {}")
-    return resource_rows.logger_entries(loggers.levels()) if refusal is None else refusal
+    return resource_entries.logger_entries(log_levels.levels()) if refusal is None else refusal
 
 
 def _other_node(ctx: RequestContext, name: str, expected: str) -> Refusal | None:

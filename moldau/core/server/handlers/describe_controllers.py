@@ -7,18 +7,18 @@ rejected. Deviations: none known.
 from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.metadata.kept import registered_controllers
+from moldau.core.metadata.image.verbatim_records import registered_controllers
+from moldau.core.protocol.api_keys import ListenerKind
 from moldau.core.protocol.messages.describe_cluster import (
     DescribeClusterBroker,
     DescribeClusterRequest,
     DescribeClusterResponse,
 )
-from moldau.core.protocol.registry import ListenerKind
+from moldau.core.quorum.raft_messages import QuorumLeadership
 from moldau.core.quorum.voters import VoterEndpoint
-from moldau.core.quorum.wire import QuorumLeadership
-from moldau.core.server.context import RequestContext
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.handlers.describe_cluster import BROKERS, CONTROLLERS
-from moldau.core.server.registry import handles
 
 ENDPOINT_TYPES_SINCE = 1
 

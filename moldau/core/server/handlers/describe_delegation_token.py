@@ -7,17 +7,17 @@ owner; without an authorizer all are visible, as in Kafka. Deviations: none know
 from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.metadata.tokens import Token, is_owner_or_renewer, token_hmac, tokens
+from moldau.core.metadata.security.delegation_tokens import Token, is_owner_or_renewer, token_hmac, tokens
 from moldau.core.protocol.messages.describe_delegation_token import (
     DescribedDelegationToken,
     DescribedDelegationTokenRenewer,
     DescribeDelegationTokenRequest,
     DescribeDelegationTokenResponse,
 )
-from moldau.core.server.authorizing.asking import AccessCheck
-from moldau.core.server.context import RequestContext
-from moldau.core.server.handlers._token_shared import requester, split_principal, token_request_error
-from moldau.core.server.registry import handles
+from moldau.core.server.authorization.access_check import AccessCheck
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.handlers.common.delegation_tokens import requester, split_principal, token_request_error
 from moldau.security.acl import AclOperation, AclResourceType
 
 

@@ -9,19 +9,19 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.group import asks
+from moldau.core.coordinators.group import requests
 from moldau.core.coordinators.group.states import ClassicGroupState
-from moldau.core.coordinators.waiting import gather_pending, map_pending, with_weight
+from moldau.core.coordinators.pending_results import gather_pending, map_pending, with_weight
 from moldau.core.protocol.messages.describe_groups import (
     DescribedGroup,
     DescribedGroupMember,
     DescribeGroupsRequest,
     DescribeGroupsResponse,
 )
-from moldau.core.server.context import RequestContext
-from moldau.core.server.handlers._group_shared import GROUP_OPERATIONS, to_response
-from moldau.core.server.handlers._repeats import limit_duplicates
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.handlers.common.coordinators import GROUP_OPERATIONS, to_response
+from moldau.core.server.handlers.common.duplicates import limit_duplicates
 
 
 @handles(DescribeGroupsRequest)
@@ -44,19 +44,19 @@ def describe_groups(
 def _describe(ctx: RequestContext, group_id: str, version: int) -> DescribedGroup | Pending[DescribedGroup]:
     def refused(error: ErrorCode) -> DescribedGroup:
         group = DescribedGroup(error_code=error, group_id=group_id)
-        if error in (ErrorCode.GROUP_ID_NOT_FOUND, asks.WRONG_GROUP_TYPE):
+        if error in (ErrorCode.GROUP_ID_NOT_FOUND, requests.WRONG_GROUP_TYPE):
             group.group_state = ClassicGroupState.DEAD.value
             group.error_code = ErrorCode.NONE
             if version >= 6:
                 group.error_code = ErrorCode.GROUP_ID_NOT_FOUND
-                why = "is not a classic group" if error is asks.WRONG_GROUP_TYPE else "not found"
+                why = "is not a classic group" if error is requests.WRONG_GROUP_TYPE else "not found"
                 group.error_message = f"Group {group_id} {why}."
         return group
 
     return to_response(ctx.groups.describe(group_id), _described, refused)
 
 
-def _described(group: asks.ClassicGroupDescription) -> DescribedGroup:
+def _described(group: requests.ClassicGroupDescription) -> DescribedGroup:
     return DescribedGroup(
         group_id=group.group_id,
         group_state=group.state.value,

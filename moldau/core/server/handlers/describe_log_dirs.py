@@ -9,9 +9,9 @@ from __future__ import annotations
 import logging
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.log.directory import LogDirectory
-from moldau.core.log.moving import AlterLogDirsManager
-from moldau.core.metadata.names import CLUSTER_METADATA
+from moldau.core.log.log_dirs.log_directory import LogDirectory
+from moldau.core.log.log_dirs.replica_moves import AlterLogDirsManager
+from moldau.core.metadata.topics.topic_names import CLUSTER_METADATA
 from moldau.core.protocol.messages.describe_log_dirs import (
     DescribeLogDirsPartition,
     DescribeLogDirsRequest,
@@ -19,8 +19,8 @@ from moldau.core.protocol.messages.describe_log_dirs import (
     DescribeLogDirsResult,
     DescribeLogDirsTopic,
 )
-from moldau.core.server.context import RequestContext
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
 
 log = logging.getLogger("moldau.server")
 

@@ -6,8 +6,8 @@ Deviations: none known. Transactions in a log directory taken over from Apache K
 from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode, Refusal
-from moldau.core.log.producers import ProducerStateManager
-from moldau.core.metadata.names import topic_name_problem
+from moldau.core.log.producer_state.state_manager import ProducerStateManager
+from moldau.core.metadata.topics.topic_names import topic_name_problem
 from moldau.core.protocol.messages.describe_producers import (
     DescribeProducersRequest,
     DescribeProducersResponse,
@@ -16,9 +16,9 @@ from moldau.core.protocol.messages.describe_producers import (
     TopicRequest,
     TopicResponse,
 )
-from moldau.core.server.context import RequestContext
-from moldau.core.server.handlers._repeats import limit_duplicates
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.handlers.common.duplicates import limit_duplicates
 
 ELSEWHERE = "This server does not host this topic-partition."
 UNKNOWN = -1

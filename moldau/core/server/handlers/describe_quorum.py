@@ -8,7 +8,7 @@ from __future__ import annotations
 from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.ids import ZERO_UUID
-from moldau.core.metadata.names import CLUSTER_METADATA
+from moldau.core.metadata.topics.topic_names import CLUSTER_METADATA
 from moldau.core.protocol.messages.describe_quorum import (
     DescribeQuorumRequest,
     DescribeQuorumResponse,
@@ -19,10 +19,10 @@ from moldau.core.protocol.messages.describe_quorum import (
     TopicData,
 )
 from moldau.core.quorum.driver import QuorumDriver
-from moldau.core.quorum.progress import QuorumReplicaState
+from moldau.core.quorum.leader_state import QuorumReplicaState
 from moldau.core.quorum.voters import STATIC_VOTERS
-from moldau.core.server.context import RequestContext
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
 
 DIRECTORIES_SINCE = 2
 ELSEWHERE = "This server does not host this topic-partition."

@@ -9,9 +9,9 @@ Deviations: an empty name is an invalid topic; Kafka fails the whole request for
 from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.metadata.directories import offline_replicas
-from moldau.core.metadata.image import MetadataImage, PartitionImage, TopicImage
-from moldau.core.metadata.names import INTERNAL_TOPICS, topic_name_problem
+from moldau.core.metadata.brokers.log_directories import offline_replicas
+from moldau.core.metadata.image.metadata_image import MetadataImage, PartitionImage, TopicImage
+from moldau.core.metadata.topics.topic_names import INTERNAL_TOPICS, topic_name_problem
 from moldau.core.protocol.messages.describe_topic_partitions import (
     AskedCursor,
     DescribeTopicPartitionsRequest,
@@ -20,9 +20,9 @@ from moldau.core.protocol.messages.describe_topic_partitions import (
     DescribeTopicPartitionsResponseTopic,
     NextCursor,
 )
-from moldau.core.server.context import RequestContext
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.handlers.metadata import TOPIC_OPERATIONS
-from moldau.core.server.registry import handles
 
 
 @handles(DescribeTopicPartitionsRequest)

@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections import Counter
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.metadata import scram
+from moldau.core.metadata.security import scram
 from moldau.core.protocol.messages.describe_user_scram_credentials import (
     CredentialInfo,
     DescribeUserScramCredentialsRequest,
     DescribeUserScramCredentialsResponse,
     DescribeUserScramCredentialsResult,
 )
-from moldau.core.server.context import RequestContext
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
 
 
 @handles(DescribeUserScramCredentialsRequest)

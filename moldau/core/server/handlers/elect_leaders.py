@@ -8,16 +8,16 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.waiting import ENTRY_WEIGHT
-from moldau.core.metadata.elections import ElectionResults, ElectionType, PartitionElectionResult
+from moldau.core.coordinators.pending_results import ENTRY_WEIGHT
+from moldau.core.metadata.partitions.leader_elections import ElectionResults, ElectionType, PartitionElectionResult
 from moldau.core.protocol.messages.elect_leaders import (
     ElectLeadersRequest,
     ElectLeadersResponse,
     PartitionResult,
     ReplicaElectionResult,
 )
-from moldau.core.server.context import RequestContext
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
 
 KINDS = frozenset(ElectionType)
 WHOLE_ERROR_SINCE = 1

@@ -8,9 +8,9 @@ from __future__ import annotations
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
 from moldau.core.protocol.messages.envelope import EnvelopeRequest, EnvelopeResponse
-from moldau.core.server.context import RequestContext
-from moldau.core.server.forwarding import handle_envelope
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.dispatch.forwarding import handle_envelope
 
 
 @handles(EnvelopeRequest)

@@ -17,14 +17,14 @@ from __future__ import annotations
 from typing import Any
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.protocol import single_fetch
+from moldau.core.protocol import fetch_fast_path
+from moldau.core.protocol.api_keys import ListenerKind
+from moldau.core.protocol.fetch_fast_path import SinglePartitionFetch
 from moldau.core.protocol.messages.fetch import FetchableTopicResponse, FetchRequest, FetchResponse
-from moldau.core.protocol.registry import ListenerKind
-from moldau.core.protocol.single_fetch import SinglePartitionFetch
 from moldau.core.replication.fetch_sessions import FINAL_EPOCH, FULL_EPOCH, NO_SESSION
-from moldau.core.server.context import RequestContext
-from moldau.core.server.handlers._fetch_copying import try_follower_fast_path
-from moldau.core.server.handlers._fetch_reading import (
+from moldau.core.server.dispatch.api_registry import decodes_with, handles
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.handlers.common.fetch_reader import (
     READ_COMMITTED,
     TOPIC_IDS_SINCE,
     DelayedFetch,
@@ -32,14 +32,14 @@ from moldau.core.server.handlers._fetch_reading import (
     deduplicate_partitions,
     partition_error,
 )
-from moldau.core.server.handlers._fetch_session import fetch_in_session, open_session
-from moldau.core.server.registry import decodes_with, handles
+from moldau.core.server.handlers.common.follower_fetch import try_follower_fast_path
+from moldau.core.server.handlers.common.incremental_fetch import fetch_in_session, open_session
 
 ISOLATION_LEVELS = (0, READ_COMMITTED)
 
 
 @handles(FetchRequest, ListenerKind.BROKER)
-@decodes_with(single_fetch.decoder)
+@decodes_with(fetch_fast_path.decoder)
 def fetch(ctx: RequestContext, request: FetchRequest | SinglePartitionFetch, version: int) -> Any:
     if type(request) is SinglePartitionFetch:
         waiting = try_follower_fast_path(ctx, request, version)

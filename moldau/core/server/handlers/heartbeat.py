@@ -6,10 +6,10 @@ Succeeds while the group is still being loaded. Deviations: none known.
 from __future__ import annotations
 
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.waiting import map_pending
+from moldau.core.coordinators.pending_results import map_pending
 from moldau.core.protocol.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
-from moldau.core.server.context import RequestContext
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
 
 
 @handles(HeartbeatRequest)

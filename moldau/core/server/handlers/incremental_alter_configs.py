@@ -8,15 +8,15 @@ brokers).
 from __future__ import annotations
 
 from moldau.core.base.pending import Pending
-from moldau.core.metadata.altering import AlterConfigResult, ConfigAlteration, ConfigChange
+from moldau.core.metadata.configs.config_alteration import AlterConfigResult, ConfigAlteration, ConfigChange
 from moldau.core.protocol.messages.incremental_alter_configs import (
     AlterConfigsResourceResponse,
     IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
 )
-from moldau.core.server.context import RequestContext
-from moldau.core.server.handlers._config_shared import alter, result_fields
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.handlers.common.config_changes import alter, result_fields
 
 
 @handles(IncrementalAlterConfigsRequest)

@@ -10,12 +10,12 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.transaction.machine import ProducerIdAndEpoch
+from moldau.core.coordinators.transaction.state_machine import ProducerIdAndEpoch
 from moldau.core.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
-from moldau.core.server.context import RequestContext
-from moldau.core.server.handlers._group_shared import to_response
-from moldau.core.server.handlers._transaction_shared import error_for_client
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.handlers.common.coordinators import to_response
+from moldau.core.server.handlers.common.transactions import error_for_client
 
 NONE = -1  # no producer id, no epoch
 FENCED_SINCE = 4

@@ -12,11 +12,11 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.group.asks import JoinParams, JoinResult
+from moldau.core.coordinators.group.requests import JoinParams, JoinResult
 from moldau.core.protocol.messages.join_group import JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember
-from moldau.core.server.context import RequestContext
-from moldau.core.server.handlers._group_shared import client_host, to_response
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.handlers.common.coordinators import client_host, to_response
 
 
 @handles(JoinGroupRequest)

@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.group.asks import LeaveResult, LeavingMember
+from moldau.core.coordinators.group.requests import LeaveResult, LeavingMember
 from moldau.core.protocol.messages.leave_group import LeaveGroupRequest, LeaveGroupResponse, MemberResponse
-from moldau.core.server.context import RequestContext
-from moldau.core.server.handlers._group_shared import to_response
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.handlers.common.coordinators import to_response
 
 
 @handles(LeaveGroupRequest)

@@ -8,14 +8,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.metadata.image import MetadataImage, ResourceType
+from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType
 from moldau.core.protocol.messages.list_config_resources import (
     ConfigResource,
     ListConfigResourcesRequest,
     ListConfigResourcesResponse,
 )
-from moldau.core.server.context import RequestContext
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
 
 
 @handles(ListConfigResourcesRequest)

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.group import asks
+from moldau.core.coordinators.group import requests
 from moldau.core.protocol.messages.list_groups import ListedGroup, ListGroupsRequest, ListGroupsResponse
-from moldau.core.server.context import RequestContext
-from moldau.core.server.handlers._group_shared import to_response
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.handlers.common.coordinators import to_response
 
 
 @handles(ListGroupsRequest)
@@ -21,7 +21,7 @@ def list_groups(
     states = {state.strip().lower() for state in request.states_filter}
     types = {each.lower() for each in request.types_filter}
 
-    def accepted(groups: list[asks.GroupOverview]) -> ListGroupsResponse:
+    def accepted(groups: list[requests.GroupOverview]) -> ListGroupsResponse:
         listed = [
             ListedGroup(group.group_id, group.protocol_type, group.state.value, group.type)
             for group in groups

@@ -23,10 +23,10 @@ from moldau.core.protocol.messages.list_offsets import (
     ListOffsetsResponse,
     ListOffsetsTopicResponse,
 )
+from moldau.core.replication.delayed_operations import DelayedResponse
 from moldau.core.replication.partition import Partition
-from moldau.core.replication.waiters import DelayedResponse
-from moldau.core.server.context import RequestContext
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
 
 log = logging.getLogger("moldau.server")
 

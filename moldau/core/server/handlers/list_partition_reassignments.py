@@ -7,15 +7,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from moldau.core.metadata.image import MetadataImage, PartitionImage
+from moldau.core.metadata.image.metadata_image import MetadataImage, PartitionImage
 from moldau.core.protocol.messages.list_partition_reassignments import (
     ListPartitionReassignmentsRequest,
     ListPartitionReassignmentsResponse,
     OngoingPartitionReassignment,
     OngoingTopicReassignment,
 )
-from moldau.core.server.context import RequestContext
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
 
 
 @handles(ListPartitionReassignmentsRequest)

@@ -8,17 +8,17 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.group.regex import InvalidPattern, matching_names
-from moldau.core.coordinators.transaction.machine import TransactionMetadata
+from moldau.core.coordinators.group.regex.matcher import InvalidPattern, matching_names
+from moldau.core.coordinators.transaction.state_machine import TransactionMetadata
 from moldau.core.coordinators.transaction.states import TransactionState as State
 from moldau.core.protocol.messages.list_transactions import (
     ListTransactionsRequest,
     ListTransactionsResponse,
     TransactionState,
 )
-from moldau.core.server.context import RequestContext
-from moldau.core.server.handlers._group_shared import to_response
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.handlers.common.coordinators import to_response
 
 STATES = {state.shown: state for state in State}
 

@@ -15,10 +15,15 @@ from typing import Any
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.ids import ZERO_UUID
 from moldau.core.base.pending import Pending
-from moldau.core.metadata.directories import offline_replicas
-from moldau.core.metadata.image import MetadataImage, TopicImage
-from moldau.core.metadata.names import CONSUMER_OFFSETS, INTERNAL_TOPICS, TRANSACTION_STATE, topic_name_problem
-from moldau.core.metadata.remote import create_topics_request
+from moldau.core.metadata.brokers.log_directories import offline_replicas
+from moldau.core.metadata.controller.controller_client import create_topics_request
+from moldau.core.metadata.image.metadata_image import MetadataImage, TopicImage
+from moldau.core.metadata.topics.topic_names import (
+    CONSUMER_OFFSETS,
+    INTERNAL_TOPICS,
+    TRANSACTION_STATE,
+    topic_name_problem,
+)
 from moldau.core.protocol import codec
 from moldau.core.protocol.messages.metadata import (
     MetadataRequest,
@@ -28,9 +33,9 @@ from moldau.core.protocol.messages.metadata import (
     MetadataResponsePartition,
     MetadataResponseTopic,
 )
-from moldau.core.server.context import RequestContext
-from moldau.core.server.forwarding import forward_to_controller, is_active_controller
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.dispatch.forwarding import forward_to_controller, is_active_controller
 
 TOPIC_OPERATIONS = 3576  # all operations, without an authorizer (one bit per AclOperation code)
 CLUSTER_OPERATIONS = 8096

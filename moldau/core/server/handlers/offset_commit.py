@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.group.asks import OffsetCommitParams, OffsetToCommit
-from moldau.core.metadata.image import TopicImage
+from moldau.core.coordinators.group.requests import OffsetCommitParams, OffsetToCommit
+from moldau.core.metadata.image.metadata_image import TopicImage
 from moldau.core.protocol.messages.offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestTopic,
@@ -18,9 +18,9 @@ from moldau.core.protocol.messages.offset_commit import (
     OffsetCommitResponsePartition,
     OffsetCommitResponseTopic,
 )
-from moldau.core.server.context import RequestContext
-from moldau.core.server.handlers._group_shared import to_response
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.handlers.common.coordinators import to_response
 
 Parts = list[OffsetCommitResponsePartition]
 

@@ -9,16 +9,16 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.waiting import with_weight
+from moldau.core.coordinators.pending_results import with_weight
 from moldau.core.protocol.messages.offset_delete import (
     OffsetDeleteRequest,
     OffsetDeleteResponse,
     OffsetDeleteResponsePartition,
     OffsetDeleteResponseTopic,
 )
-from moldau.core.server.context import RequestContext
-from moldau.core.server.handlers._group_shared import to_response
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.handlers.common.coordinators import to_response
 
 Answers = dict[str, OffsetDeleteResponseTopic]
 

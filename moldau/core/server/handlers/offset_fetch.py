@@ -11,8 +11,8 @@ from __future__ import annotations
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.ids import ZERO_UUID
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.group.asks import FetchedOffset, FetchedTopic, RequestedPartitions
-from moldau.core.coordinators.waiting import gather_pending, map_pending
+from moldau.core.coordinators.group.requests import FetchedOffset, FetchedTopic, RequestedPartitions
+from moldau.core.coordinators.pending_results import gather_pending, map_pending
 from moldau.core.protocol.messages.offset_fetch import (
     OffsetFetchRequest,
     OffsetFetchRequestGroup,
@@ -23,10 +23,10 @@ from moldau.core.protocol.messages.offset_fetch import (
     OffsetFetchResponseTopic,
     OffsetFetchResponseTopics,
 )
-from moldau.core.server.context import RequestContext
-from moldau.core.server.handlers._group_shared import to_response
-from moldau.core.server.handlers._repeats import limit_duplicates
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.handlers.common.coordinators import to_response
+from moldau.core.server.handlers.common.duplicates import limit_duplicates
 
 
 @handles(OffsetFetchRequest)

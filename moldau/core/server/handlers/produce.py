@@ -19,9 +19,9 @@ from typing import Any
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.ids import ZERO_UUID
-from moldau.core.log.producers import DuplicateBatch
-from moldau.core.log.validator import single_batch_size
-from moldau.core.protocol import codec, single_batch
+from moldau.core.log.producer_state.state_manager import DuplicateBatch
+from moldau.core.log.validation.batch_validator import single_batch_size
+from moldau.core.protocol import codec, produce_fast_path
 from moldau.core.protocol.messages.produce import (
     BatchIndexAndErrorMessage,
     LeaderIdAndEpoch,
@@ -33,13 +33,18 @@ from moldau.core.protocol.messages.produce import (
     TopicProduceData,
     TopicProduceResponse,
 )
-from moldau.core.protocol.single_batch import SingleBatchProduce, encode_response
+from moldau.core.protocol.produce_fast_path import SingleBatchProduce, encode_response
+from moldau.core.replication.delayed_operations import DelayedProduce, LegacyDelayedProduce
 from moldau.core.replication.partition import Partition
-from moldau.core.replication.waiters import DelayedProduce, LegacyDelayedProduce
-from moldau.core.server.admission import AppendOutcome, CompletedAppend, TransactionalAppend, VerificationFailure
-from moldau.core.server.context import RequestContext
-from moldau.core.server.registry import decodes_with, handles
-from moldau.core.server.session import NO_RESPONSE, CloseConnection
+from moldau.core.server.dispatch.api_registry import decodes_with, handles
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.network.session import NO_RESPONSE, CloseConnection
+from moldau.core.server.transactions.partition_verification import (
+    AppendOutcome,
+    CompletedAppend,
+    TransactionalAppend,
+    VerificationFailure,
+)
 
 ATTRIBUTES_LOW_BYTE = 22  # of a batch header: the byte that holds the codec
 WEIGHT_EACH = 200  # bytes of memory for one partition's part of a response
@@ -69,7 +74,7 @@ _REFUSED = Refusal(ErrorCode.INVALID_RECORD)
 
 
 @handles(ProduceRequest)
-@decodes_with(single_batch.decoder)
+@decodes_with(produce_fast_path.decoder)
 def produce(ctx: RequestContext, request: ProduceRequest | SingleBatchProduce, version: int) -> Any:
     if type(request) is SingleBatchProduce:
         return _produce_single(ctx, request, version)

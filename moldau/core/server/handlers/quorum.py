@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from moldau.core.protocol.api_keys import ListenerKind
 from moldau.core.protocol.messages.add_raft_voter import AddRaftVoterRequest
 from moldau.core.protocol.messages.begin_quorum_epoch import BeginQuorumEpochRequest
 from moldau.core.protocol.messages.end_quorum_epoch import EndQuorumEpochRequest
@@ -24,9 +25,8 @@ from moldau.core.protocol.messages.fetch_snapshot import FetchSnapshotRequest
 from moldau.core.protocol.messages.remove_raft_voter import RemoveRaftVoterRequest
 from moldau.core.protocol.messages.update_raft_voter import UpdateRaftVoterRequest
 from moldau.core.protocol.messages.vote import VoteRequest
-from moldau.core.protocol.registry import ListenerKind
-from moldau.core.server.context import RequestContext
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
 
 
 @handles(VoteRequest)

@@ -11,9 +11,9 @@ from moldau.core.protocol.messages.renew_delegation_token import (
     RenewDelegationTokenRequest,
     RenewDelegationTokenResponse,
 )
-from moldau.core.server.context import RequestContext
-from moldau.core.server.handlers._token_shared import change_expiry
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.handlers.common.delegation_tokens import change_expiry
 
 
 @handles(RenewDelegationTokenRequest)

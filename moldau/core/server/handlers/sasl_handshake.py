@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.sasl_handshake import SaslHandshakeRequest, SaslHandshakeResponse
-from moldau.core.server.context import RequestContext
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
 from moldau.security.errors import IllegalSaslState
-from moldau.security.sasl import SaslState
+from moldau.security.sasl.authenticator import SaslState
 
 
 @handles(SaslHandshakeRequest)

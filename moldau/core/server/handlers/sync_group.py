@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.group.asks import SyncParams, SyncResult
+from moldau.core.coordinators.group.requests import SyncParams, SyncResult
 from moldau.core.protocol.messages.sync_group import SyncGroupRequest, SyncGroupResponse
-from moldau.core.server.context import RequestContext
-from moldau.core.server.handlers._group_shared import to_response
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.handlers.common.coordinators import to_response
 
 
 @handles(SyncGroupRequest)

@@ -10,21 +10,21 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.group.asks import OffsetCommitParams, OffsetToCommit
 from moldau.core.coordinators.group.config import OFFSETS_TOPIC
+from moldau.core.coordinators.group.requests import OffsetCommitParams, OffsetToCommit
+from moldau.core.coordinators.pending_results import when_complete
 from moldau.core.coordinators.runtime import CoordinatorReply
-from moldau.core.coordinators.transaction.machine import TV2, ProducerIdAndEpoch, TopicPartition
-from moldau.core.coordinators.waiting import when_complete
+from moldau.core.coordinators.transaction.state_machine import TV2, ProducerIdAndEpoch, TopicPartition
 from moldau.core.protocol.messages.txn_offset_commit import (
     TxnOffsetCommitRequest,
     TxnOffsetCommitResponse,
     TxnOffsetCommitResponsePartition,
     TxnOffsetCommitResponseTopic,
 )
-from moldau.core.server.context import RequestContext
-from moldau.core.server.handlers._group_shared import to_response
-from moldau.core.server.registry import handles
-from moldau.core.server.transaction_partitions import ended_since
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.handlers.common.coordinators import to_response
+from moldau.core.server.transactions.add_partitions import ended_since
 
 ABORTABLE_SINCE = 4
 ADDS_SINCE = 5

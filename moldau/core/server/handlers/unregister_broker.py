@@ -8,8 +8,8 @@ from __future__ import annotations
 from moldau.core.base.errors import Refusal
 from moldau.core.base.pending import Pending
 from moldau.core.protocol.messages.unregister_broker import UnregisterBrokerRequest, UnregisterBrokerResponse
-from moldau.core.server.context import RequestContext
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
 
 
 @handles(UnregisterBrokerRequest)

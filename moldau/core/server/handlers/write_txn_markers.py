@@ -11,8 +11,8 @@ from functools import partial
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
+from moldau.core.coordinators.pending_results import gather_pending, map_pending
 from moldau.core.coordinators.transaction.markers import TxnMarker
-from moldau.core.coordinators.waiting import gather_pending, map_pending
 from moldau.core.protocol.messages.write_txn_markers import (
     WritableTxnMarker,
     WritableTxnMarkerPartitionResult,
@@ -21,8 +21,8 @@ from moldau.core.protocol.messages.write_txn_markers import (
     WriteTxnMarkersRequest,
     WriteTxnMarkersResponse,
 )
-from moldau.core.server.context import RequestContext
-from moldau.core.server.registry import handles
+from moldau.core.server.dispatch.api_registry import handles
+from moldau.core.server.dispatch.context import RequestContext
 
 
 @handles(WriteTxnMarkersRequest)

@@ -7,11 +7,11 @@ from functools import cached_property
 from typing import Any
 
 from moldau.registry.formats import json_text
-from moldau.registry.formats.avro.parsing import AvroParser
+from moldau.registry.formats.avro.codec import AvroCodec
+from moldau.registry.formats.avro.parser import AvroParser
+from moldau.registry.formats.avro.printer import as_json
 from moldau.registry.formats.avro.resolution import incompatibilities
-from moldau.registry.formats.avro.text import as_json
 from moldau.registry.formats.avro.types import AvroRecord
-from moldau.registry.formats.avro.values import AvroCodec
 from moldau.registry.formats.errors import SchemaError, limit_recursion
 
 

@@ -14,10 +14,10 @@ from typing import Any, Final
 
 from moldau.registry.formats import limits
 from moldau.registry.formats.errors import SchemaError, excerpt
-from moldau.registry.formats.json_schema import facts, telling
+from moldau.registry.formats.json_schema import constraints, discriminators
 from moldau.registry.formats.json_schema.documents import REF_KEYWORDS, SchemaNode
+from moldau.registry.formats.json_schema.equivalence import SchemaEquivalence
 from moldau.registry.formats.json_schema.patterns import compiled
-from moldau.registry.formats.json_schema.sameness import SchemaEquivalence
 
 # Keywords that are compared as a whole: they hold where the writer has the same.
 _OPAQUE: Final = {
@@ -45,7 +45,7 @@ class _JsonSchemaComparison:
         self._sameness = SchemaEquivalence()
         # Derived schemas, cached per purpose so that their identity is stable.
         self._made: dict[tuple[int, str], dict[str, Any]] = {}
-        self._marks: dict[int, tuple[telling.Discriminators, telling.Discriminators]] = {}
+        self._marks: dict[int, tuple[discriminators.Discriminators, discriminators.Discriminators]] = {}
 
     def check(self, written: Iterable[SchemaNode], reader: SchemaNode, path: str) -> list[str]:
         """The differences between what all of `written` allow and `reader`. A pair that is met again inside itself has
@@ -68,7 +68,7 @@ class _JsonSchemaComparison:
         return found
 
     def _compare(self, leaves: list[SchemaNode], reader: SchemaNode, path: str) -> Iterator[str]:
-        if leaves and not facts.types(leaves):
+        if leaves and not constraints.types(leaves):
             return
         alternatives = list(self._alternatives(leaves))
         if alternatives:
@@ -100,7 +100,7 @@ class _JsonSchemaComparison:
             waiting += [node.at(schema) for schema in node.schema.get("allOf", ())]
             if refs or "allOf" in node.schema:
                 node = self._without(node, (*REF_KEYWORDS, "allOf"))
-            if node.schema.keys() != {facts.APPLIED}:
+            if node.schema.keys() != {constraints.APPLIED}:
                 found[id(node.schema)] = node
         return list(found.values())
 
@@ -123,17 +123,21 @@ class _JsonSchemaComparison:
         purpose = keys[-1]
         made = self._made.get((id(node.schema), purpose))
         if made is None:
-            made = {name: value for name, value in node.schema.items() if name not in keys} | {facts.APPLIED: True}
+            made = {name: value for name, value in node.schema.items() if name not in keys} | {
+                constraints.APPLIED: True
+            }
             self._made[id(node.schema), purpose] = made
             # The original must live as long as its id() is used as a key.
             self._made[id(made), "kept"] = node.schema
         return node.at(made)
 
-    def discriminators_of(self, branch: SchemaNode) -> tuple[telling.Discriminators, telling.Discriminators]:
+    def discriminators_of(
+        self, branch: SchemaNode
+    ) -> tuple[discriminators.Discriminators, discriminators.Discriminators]:
         """The discriminators of a branch, as a writer and as a reader."""
         if id(branch.schema) not in self._marks:
             leaves = self.flat([branch]) or []
-            self._marks[id(branch.schema)] = telling.of_writer(leaves), telling.of_reader(leaves)
+            self._marks[id(branch.schema)] = discriminators.of_writer(leaves), discriminators.of_reader(leaves)
         return self._marks[id(branch.schema)]
 
     def of_type(self, node: SchemaNode, name: str) -> SchemaNode:
@@ -175,11 +179,11 @@ class _ReaderConstraints:
         self._part = part
         self._schema: dict[str, Any] = part.schema
         self._path = path
-        self._values = facts.values(leaves) if leaves else None
-        self._types = facts.types(leaves) if leaves else facts.ALL_TYPES
+        self._values = constraints.values(leaves) if leaves else None
+        self._types = constraints.types(leaves) if leaves else constraints.ALL_TYPES
 
     def unmet(self) -> Iterator[str]:
-        refused = self._types - facts.named_types(self._schema)
+        refused = self._types - constraints.named_types(self._schema)
         if refused:
             allowed = self._schema["type"]
             shown = allowed if isinstance(allowed, str) else ", ".join(allowed)
@@ -206,19 +210,19 @@ class _ReaderConstraints:
         return f"{kind} at {self._path}{member}: {explanation}"
 
     def _listed(self) -> Iterator[str]:
-        allowed = facts.listed(self._schema)
+        allowed = constraints.listed(self._schema)
         if allowed is None:
             return
-        texts = set(map(facts.canonical, allowed))
+        texts = set(map(constraints.canonical, allowed))
         possible = self._values
         if possible is None and self._types <= {"null", "boolean"}:
-            possible = [value for value in (None, True, False) if facts.type_of(value) in self._types]
+            possible = [value for value in (None, True, False) if constraints.type_of(value) in self._types]
         if possible is None:
             yield self._difference(
                 "ENUM_ARRAY_ADDED", "the data may have any value, this schema takes listed ones only"
             )
             return
-        lost = [text for text in map(facts.canonical, possible) if text not in texts]
+        lost = [text for text in map(constraints.canonical, possible) if text not in texts]
         if lost:
             yield self._difference(
                 "ENUM_ARRAY_NARROWED", f"the data may have {excerpt(', '.join(lost), 200)}; keep them"
@@ -226,16 +230,16 @@ class _ReaderConstraints:
 
     def _numbers(self) -> Iterator[str]:
         schemas = [leaf.schema for leaf in self._leaves]
-        numbers = [value for value in self._values or () if facts.type_of(value) in ("integer", "fraction")]
-        least, most = facts.lower(self._schema), facts.upper(self._schema)
+        numbers = [value for value in self._values or () if constraints.type_of(value) in ("integer", "fraction")]
+        least, most = constraints.lower(self._schema), constraints.upper(self._schema)
         if least is not None:
-            bounds = [bound for bound in map(facts.lower, schemas) if bound] + (
+            bounds = [bound for bound in map(constraints.lower, schemas) if bound] + (
                 [(min(numbers), False)] if numbers else []
             )
             if not any(bound >= least for bound in bounds):
                 yield self._difference("MINIMUM_INCREASED", f"the data may have numbers below {least[0]}")
         if most is not None:
-            bounds = [bound for bound in map(facts.upper, schemas) if bound] + (
+            bounds = [bound for bound in map(constraints.upper, schemas) if bound] + (
                 [(max(numbers), False)] if numbers else []
             )
             if not any(bound[0] < most[0] or (bound[0] == most[0] and bound[1] >= most[1]) for bound in bounds):
@@ -261,10 +265,10 @@ class _ReaderConstraints:
             )
 
     def _sizes(self) -> Iterator[str]:
-        for name, (least, most) in facts.SIZES.items():
+        for name, (least, most) in constraints.SIZES.items():
             if name not in self._types:
                 continue
-            sizes = [len(value) for value in self._values or () if facts.type_of(value) == name]
+            sizes = [len(value) for value in self._values or () if constraints.type_of(value) == name]
             wanted = self._schema.get(least, 0)
             known = [leaf.schema.get(least, 0) for leaf in self._leaves] + ([min(sizes)] if sizes else [])
             if name == "object":
@@ -289,12 +293,12 @@ class _ReaderConstraints:
     def _has_same(self, key: str) -> bool:
         if key == "unevaluatedItems":
             # A plain tail is compared like "items". Any other depends on the whole schema, which is not the same.
-            return not self._part.ref_hides_siblings and facts.has_plain_tail(self._schema)
+            return not self._part.ref_hides_siblings and constraints.has_plain_tail(self._schema)
         if key == "contains":
             return self._contains_holds()
         if key == "unevaluatedProperties":
             # Else it is compared like additionalProperties.
-            return "additionalProperties" in self._schema or not facts.has_applicators(self._schema)
+            return "additionalProperties" in self._schema or not constraints.has_applicators(self._schema)
         if key in _BY_NAME:
             return self._comparison.same_entries(self._leaves, self._part, key)
         return self._comparison.same_keyword(self._leaves, self._part, key)
@@ -322,8 +326,10 @@ class _ReaderConstraints:
             excluded = self._schema["not"]
             simple = _is_type(excluded)
             before = [leaf.schema["not"] for leaf in self._leaves if _is_type(leaf.schema.get("not"))]
-            is_less = simple and any(facts.named_types(excluded) <= facts.named_types(each) for each in before)
-            if not is_less and (not simple or self._types & facts.named_types(excluded)):
+            is_less = simple and any(
+                constraints.named_types(excluded) <= constraints.named_types(each) for each in before
+            )
+            if not is_less and (not simple or self._types & constraints.named_types(excluded)):
                 yield self._difference("NOT_TYPE_NARROWED", 'the data may have what this schema excludes by "not"')
         if "if" in self._schema:
             for key in ("then", "else"):
@@ -332,8 +338,8 @@ class _ReaderConstraints:
 
     def _choice(self, key: str, leaves: list[SchemaNode], types: frozenset[str]) -> Iterator[str]:
         branches = [self._part.at(branch) for branch in self._schema[key]]
-        data = telling.of_writer(leaves)
-        near = [not telling.differ(data, self._comparison.discriminators_of(branch)[1]) for branch in branches]
+        data = discriminators.of_writer(leaves)
+        near = [not discriminators.differ(data, self._comparison.discriminators_of(branch)[1]) for branch in branches]
         reasons = [
             self._comparison.check(leaves, branch, f"{self._path}/{key}/{index}")
             if near[index] or not any(near)
@@ -361,8 +367,8 @@ class _ReaderConstraints:
         return any(
             index != fitting
             and isinstance(branch.schema, dict)
-            and types & facts.named_types(branch.schema)
-            and not telling.differ(
+            and types & constraints.named_types(branch.schema)
+            and not discriminators.differ(
                 self._comparison.discriminators_of(branch)[0], self._comparison.discriminators_of(branches[fitting])[1]
             )
             and any(
@@ -376,21 +382,21 @@ class _ReaderConstraints:
         yield (branch,)
         leaves = self._comparison.flat([branch]) or []
         if leaves and not any(key in leaf.schema for leaf in leaves for key in ("anyOf", "oneOf", "if")):
-            for name in sorted(types & facts.types(leaves)):
+            for name in sorted(types & constraints.types(leaves)):
                 yield branch, self._comparison.of_type(self._part, name)
 
     def _items(self) -> Iterator[str]:
         if self._schema.get("uniqueItems") and not any(leaf.schema.get("uniqueItems") for leaf in self._leaves):
             yield self._difference("UNIQUE_ITEMS_ADDED", "the data may have equal items")
-        first, _ = facts.items(self._schema)
-        described = max([len(first), *(len(facts.items(leaf.schema)[0]) for leaf in self._leaves)])
+        first, _ = constraints.items(self._schema)
+        described = max([len(first), *(len(constraints.items(leaf.schema)[0]) for leaf in self._leaves)])
         most = min(
             [leaf.schema["maxItems"] for leaf in self._leaves if "maxItems" in leaf.schema], default=described + 1
         )
         for index in [*range(min(described, most)), *([None] if most > described else [])]:
-            (reader,) = facts.item([self._part], index)
+            (reader,) = constraints.item([self._part], index)
             place = f"{self._path}/items" + ("" if index is None else f"/{index}")
-            yield from self._comparison.check(facts.item(self._leaves, index), reader, place)
+            yield from self._comparison.check(constraints.item(self._leaves, index), reader, place)
 
     # Objects.
 
@@ -402,17 +408,17 @@ class _ReaderConstraints:
             if self._comparison.lenient and (name not in named or (name not in ours and name not in always)):
                 continue
             yield from self._property(name, was_named=name in named, is_named=name in ours)
-        if not (self._comparison.lenient and facts.additional(self._schema) is False):
+        if not (self._comparison.lenient and constraints.additional(self._schema) is False):
             yield from self._other_properties()
         yield from self._required(ours)
 
     def _property(self, name: str, *, was_named: bool, is_named: bool) -> Iterator[str]:
-        written = facts.written_member(self._leaves, name)
+        written = constraints.written_member(self._leaves, name)
         shown = excerpt(name)
         path = f"{self._path}/properties/{shown}"
         reasons = [
             reason
-            for reader in facts.read_member(self._part, name)
+            for reader in constraints.read_member(self._part, name)
             for reason in self._comparison.check(written, reader, path)
         ]
         if not reasons:
@@ -430,7 +436,7 @@ class _ReaderConstraints:
                     f"as additionalProperties or patternProperties allowed it; {reasons[0]}"
                 )
         elif was_named and not is_named:
-            if facts.additional(self._schema) is False:
+            if constraints.additional(self._schema) is False:
                 yield (
                     f"PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL at {path}: the data may have {shown}, and this schema "
                     f"has {_CLOSED}; keep the property, or allow additional ones"
@@ -450,7 +456,7 @@ class _ReaderConstraints:
             written = [self._covering(leaf, source, ours) for leaf in self._leaves]
             path = f"{self._path}/patternProperties/{excerpt(source)}"
             yield from self._comparison.check(written, self._part.at(schema), path)
-        reader = facts.additional(self._schema)
+        reader = constraints.additional(self._schema)
         written = [self._covering(leaf, None, ours) for leaf in self._leaves]
         reasons = self._comparison.check(written, self._part.at(reader), f"{self._path}/additionalProperties")
         if reasons and reader is False:
@@ -468,7 +474,7 @@ class _ReaderConstraints:
         if source in patterns:
             return leaf.at(patterns[source])
         others = [schema for pattern, schema in patterns.items() if pattern not in ours]
-        rest = facts.additional(leaf.schema)
+        rest = constraints.additional(leaf.schema)
         if not others:
             return leaf.at(rest)
         # The reader's patterns are part of the purpose: they decide which of the writer's are left.

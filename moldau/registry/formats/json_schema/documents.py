@@ -19,7 +19,7 @@ from referencing.jsonschema import DRAFT7, specification_with
 
 from moldau.registry.formats import json_text
 from moldau.registry.formats.errors import SchemaError, excerpt
-from moldau.registry.formats.json_schema import shape
+from moldau.registry.formats.json_schema import syntax
 
 REF_KEYWORDS: Final = ("$ref", "$dynamicRef", "$recursiveRef")
 _NEWER: Final = ("2019-09", "2020-12")
@@ -49,7 +49,7 @@ class SchemaDocument:
     def __init__(self, contents: Any, references: Sequence[tuple[str, str]] = ()) -> None:
         if not isinstance(contents, dict | bool):
             raise SchemaError(f"a JSON Schema is an object, not {excerpt(contents)}")
-        shape.check(contents)
+        syntax.check(contents)
         self.contents = contents
         self.validator_class = _validator_class(contents)
         self.is_new = any(name in self._draft for name in _NEWER)

@@ -16,7 +16,7 @@ from jsonschema import exceptions, validators
 
 from moldau.registry.formats import limits
 from moldau.registry.formats.errors import SchemaError, excerpt
-from moldau.registry.formats.json_schema import facts
+from moldau.registry.formats.json_schema import constraints
 from moldau.registry.formats.json_schema.documents import REF_KEYWORDS, SchemaDocument
 from moldau.registry.formats.json_schema.patterns import compiled
 
@@ -92,7 +92,7 @@ def _additional_properties(
     if not validator.is_type(instance, "object"):
         return
     for name, value in instance.items():
-        found, unsure = facts.matching(schema, name)
+        found, unsure = constraints.matching(schema, name)
         if name in schema.get("properties", {}) or found or unsure:
             continue
         if additional is False:
@@ -102,7 +102,11 @@ def _additional_properties(
 
 
 def _unique_items(validator: Any, unique: Any, instance: Any, _schema: Any) -> Iterator[exceptions.ValidationError]:
-    if unique and validator.is_type(instance, "array") and len(set(map(facts.canonical, instance))) < len(instance):
+    if (
+        unique
+        and validator.is_type(instance, "array")
+        and len(set(map(constraints.canonical, instance))) < len(instance)
+    ):
         yield exceptions.ValidationError("it has equal items")
 
 

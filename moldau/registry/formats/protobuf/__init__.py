@@ -13,8 +13,8 @@ from google.protobuf.message import DecodeError
 
 from moldau.registry.formats import limits
 from moldau.registry.formats.errors import SchemaError, limit_recursion
-from moldau.registry.formats.protobuf import comparison, source, text, values
-from moldau.registry.formats.protobuf.linking import NAME, LinkedFile
+from moldau.registry.formats.protobuf import codec, comparison, parser, printer
+from moldau.registry.formats.protobuf.linker import NAME, LinkedFile
 
 _BASE64: Final = re.compile(r"[A-Za-z0-9+/\s]+={0,2}\s*")
 
@@ -28,7 +28,7 @@ class ProtobufSchema:
     def __init__(self, text_: str, references: Sequence[tuple[str, str]] = ()) -> None:
         self._written = _read(text_, NAME)
         self.linked = LinkedFile(self._written, [(name, _referred(name, referred)) for name, referred in references])
-        self.text = text.print_file(self._written)
+        self.text = printer.print_file(self._written)
 
     @property
     def fields(self) -> list[str]:
@@ -36,13 +36,13 @@ class ProtobufSchema:
 
     @limit_recursion
     def normalized(self) -> str:
-        return text.print_file(self.linked.file, sort=True)
+        return printer.print_file(self.linked.file, sort=True)
 
     @limit_recursion
     def formatted(self, form: str) -> str:
         if form == "serialized":
             return base64.b64encode(self.linked.file.SerializeToString()).decode()
-        return text.print_file(self._written, extensions=False) if form == "ignore_extensions" else self.text
+        return printer.print_file(self._written, extensions=False) if form == "ignore_extensions" else self.text
 
     @limit_recursion
     def incompatibilities(self, writer: ProtobufSchema, *, lenient: bool = False) -> list[str]:  # noqa: ARG002
@@ -50,11 +50,11 @@ class ProtobufSchema:
 
     @limit_recursion
     def decode(self, payload: bytes) -> Any:
-        return values.decode(self.linked, payload)
+        return codec.decode(self.linked, payload)
 
     @limit_recursion
     def encode(self, value: Any) -> bytes:
-        return values.encode(self.linked, value)
+        return codec.encode(self.linked, value)
 
 
 def _read(text_: str, name: str) -> Any:
@@ -63,7 +63,7 @@ def _read(text_: str, name: str) -> Any:
     if not text_.strip():
         raise SchemaError("the schema is empty")
     if not _BASE64.fullmatch(text_):
-        return source.read(text_.removeprefix("\ufeff"), name)
+        return parser.read(text_.removeprefix("\ufeff"), name)
     try:
         file = pb.FileDescriptorProto.FromString(base64.b64decode(text_))
     except (binascii.Error, DecodeError):

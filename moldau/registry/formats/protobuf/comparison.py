@@ -13,7 +13,7 @@ from google.protobuf import descriptor_pb2 as pb
 
 from moldau.registry.formats import limits
 from moldau.registry.formats.errors import SchemaError, excerpt
-from moldau.registry.formats.protobuf.linking import LinkedFile, messages
+from moldau.registry.formats.protobuf.linker import LinkedFile, messages
 
 Field = pb.FieldDescriptorProto
 

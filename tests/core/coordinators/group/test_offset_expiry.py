@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from moldau.core.coordinators.group.offset_expiry import STEP_OFFSETS, STEP_PAUSE_MS
 from moldau.core.coordinators.group.states import ClassicGroupState
-from moldau.core.metadata.image import MetadataImage, TopicImage
-from tests.core.coordinators.group.test_subscription import metadata
-from tests.support.groups import GROUP, Groups
+from moldau.core.metadata.image.metadata_image import MetadataImage, TopicImage
+from tests.core.coordinators.group.classic.test_subscription import metadata
+from tests.support.coordinators.classic_groups import GROUP, Groups
 
 MINUTE = 60_000
 RETENTION = 60 * MINUTE

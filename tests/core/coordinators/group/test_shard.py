@@ -10,14 +10,14 @@ from moldau.core.base.errors import ErrorCode
 from moldau.core.base.ids import ZERO_UUID
 from moldau.core.coordinators import batches
 from moldau.core.coordinators.group import records
-from moldau.core.coordinators.group.asks import FetchedOffset, FetchedTopic, RequestedPartitions
 from moldau.core.coordinators.group.config import GroupConfig
 from moldau.core.coordinators.group.records import OffsetAndMetadata, OffsetKey
+from moldau.core.coordinators.group.requests import FetchedOffset, FetchedTopic, RequestedPartitions
 from moldau.core.coordinators.group.shard import GroupShard
 from moldau.core.coordinators.group.states import ClassicGroupState
 from moldau.core.coordinators.shard import ClockReading, CoordinatorRecord
 from moldau.core.protocol.batch import ProducerSequence, Record, build_batch
-from tests.support.groups import GROUP, Asked, Groups
+from tests.support.coordinators.classic_groups import GROUP, Asked, Groups
 
 OLD_ID, NEW_ID = b"1" * 16, b"2" * 16
 

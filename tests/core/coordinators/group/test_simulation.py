@@ -6,14 +6,14 @@ from collections.abc import Callable
 
 import pytest
 
-from moldau.core.coordinators.group import stored_form
-from moldau.core.coordinators.group.member import ClassicGroupMember
-from moldau.core.coordinators.group.membership import ClassicMembership
+from moldau.core.coordinators.group.classic import metadata_record
+from moldau.core.coordinators.group.classic.member import ClassicGroupMember
+from moldau.core.coordinators.group.classic.membership import ClassicMembership
 from moldau.core.coordinators.group.offsets import OffsetStore
 from moldau.core.coordinators.runtime import CoordinatorRuntime
 from tests.conftest import Result
-from tests.support.group_simulation import Simulation
-from tests.support.seeds import Seeds
+from tests.support.simulation.group_simulation import Simulation
+from tests.support.simulation.seeds import Seeds
 
 SEEDS = Seeds("group_seeds", test=25, prove=2000, piece=25)
 PLANTED_SEEDS = 25
@@ -54,13 +54,13 @@ def answer_before_the_commit(patch: pytest.MonkeyPatch) -> None:
 
 def forget_the_assignment(patch: pytest.MonkeyPatch) -> None:
     """A replayed record does not say who reads what."""
-    original = stored_form._restore_member
+    original = metadata_record._restore_member
 
     def restore(members, stored, protocol):  # type: ignore[no-untyped-def]
         original(members, stored, protocol)
         members.by_id[stored.member_id].assignment = b""
 
-    patch.setattr(stored_form, "_restore_member", restore)
+    patch.setattr(metadata_record, "_restore_member", restore)
 
 
 def keep_a_leader_that_left(patch: pytest.MonkeyPatch) -> None:

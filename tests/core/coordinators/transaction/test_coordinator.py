@@ -7,9 +7,9 @@ import pytest
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.transaction.coordinator import MARKERS_WAIT_MS
-from moldau.core.coordinators.transaction.machine import LAST_EPOCH, TV2, ProducerIdAndEpoch, TransactionMetadata
 from moldau.core.coordinators.transaction.markers import TxnMarker
-from tests.support.transactions import Transactions, value
+from moldau.core.coordinators.transaction.state_machine import LAST_EPOCH, TV2, ProducerIdAndEpoch, TransactionMetadata
+from tests.support.coordinators.transaction_coordinator import Transactions, value
 
 P = ("orders", 0)
 NOBODY = ProducerIdAndEpoch()

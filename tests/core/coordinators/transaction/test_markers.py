@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.transaction.machine import TopicPartition
 from moldau.core.coordinators.transaction.markers import MarkerWaiter, TxnMarker, TxnMarkerSender
 from moldau.core.coordinators.transaction.shard import PreparedTransaction
+from moldau.core.coordinators.transaction.state_machine import TopicPartition
 
 A, B = ("t", 0), ("t", 1)
 END = PreparedTransaction("pay", 7, 1, True, frozenset({A, B}))

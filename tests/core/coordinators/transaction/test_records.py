@@ -7,8 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from moldau.core.base.errors import CorruptData
-from moldau.core.coordinators.transaction.machine import TransactionMetadata
 from moldau.core.coordinators.transaction.records import parse_key, parse_value, record
+from moldau.core.coordinators.transaction.state_machine import TransactionMetadata
 from moldau.core.coordinators.transaction.states import TransactionState
 from moldau.core.protocol import codec
 from moldau.core.protocol.stored.transactions import TransactionLogValue

@@ -14,7 +14,6 @@ from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.runtime import CoordinatorRuntime
 from moldau.core.coordinators.shard import ClockReading, CoordinatorResult
-from moldau.core.coordinators.transaction.machine import LAST_EPOCH, NO_ID, TV2, ProducerIdAndEpoch, TransactionMetadata
 from moldau.core.coordinators.transaction.records import record
 from moldau.core.coordinators.transaction.shard import (
     CHECK_PAUSE_MS,
@@ -23,8 +22,15 @@ from moldau.core.coordinators.transaction.shard import (
     RetryWith,
     TransactionShard,
 )
+from moldau.core.coordinators.transaction.state_machine import (
+    LAST_EPOCH,
+    NO_ID,
+    TV2,
+    ProducerIdAndEpoch,
+    TransactionMetadata,
+)
 from moldau.core.coordinators.transaction.states import TransactionState
-from tests.support.memory_shard_log import MemoryShardLog
+from tests.support.coordinators.memory_shard_log import MemoryShardLog
 
 P0, P1 = frozenset({("orders", 0)}), frozenset({("orders", 1)})
 NOBODY = ProducerIdAndEpoch()

@@ -10,17 +10,17 @@ import pytest
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.group import transactional
+from moldau.core.coordinators.group import transactional_offsets
 from moldau.core.coordinators.runtime import CoordinatorRuntime
-from moldau.core.coordinators.transaction import machine, shard
+from moldau.core.coordinators.transaction import shard, state_machine
 from moldau.core.coordinators.transaction.shard import TransactionShard
-from moldau.core.log.producers import DuplicateBatch, ProducerStateManager
+from moldau.core.log.producer_state.state_manager import DuplicateBatch, ProducerStateManager
 from moldau.core.replication.partition import Partition
-from moldau.core.server import marking
-from moldau.core.server.marking import TxnMarkerWriter
+from moldau.core.server.transactions import marker_writer
+from moldau.core.server.transactions.marker_writer import TxnMarkerWriter
 from tests.conftest import Result
-from tests.support.seeds import Seeds
-from tests.support.transaction_simulation import Simulation
+from tests.support.simulation.seeds import Seeds
+from tests.support.simulation.transaction_simulation import Simulation
 
 pytestmark = pytest.mark.usefixtures("quiet")
 
@@ -36,7 +36,7 @@ def test_what_must_hold_holds(first: int, result: Result) -> None:
 
 
 def test_what_must_hold_holds_where_epochs_run_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(machine, "LAST_EPOCH", 3)  # 32766 otherwise: no world lasts that long
+    monkeypatch.setattr(state_machine, "LAST_EPOCH", 3)  # 32766 otherwise: no world lasts that long
     for seed in range(max(200, SEEDS.count // 10)):
         run(seed)
 
@@ -53,19 +53,21 @@ def run(seed: int) -> None:
 
 def the_epoch_stays(patch: pytest.MonkeyPatch) -> None:
     """The end of a transaction does not raise the epoch: what is delayed reaches the next one."""
-    original = machine._prepared
-    patch.setattr(machine, "_prepared", lambda old, state, _version, *more: original(old, state, machine.TV1, *more))
+    original = state_machine._prepared
+    patch.setattr(
+        state_machine, "_prepared", lambda old, state, _version, *more: original(old, state, state_machine.TV1, *more)
+    )
 
 
 def nobody_is_fenced(patch: pytest.MonkeyPatch) -> None:
     """Who takes an id over gets the epoch of who had it."""
-    original = machine.init
+    original = state_machine.init
 
     def init(old: Any, *more: Any) -> Any:
         outcome = original(old, *more)
         return outcome if old is None or isinstance(outcome, ErrorCode) else replace(outcome, epoch=old.epoch)
 
-    patch.setattr(machine, "init", init)
+    patch.setattr(state_machine, "init", init)
 
 
 def a_partition_gets_no_marker(patch: pytest.MonkeyPatch) -> None:
@@ -82,8 +84,8 @@ def a_partition_gets_no_marker(patch: pytest.MonkeyPatch) -> None:
 
 
 def every_marker_commits(patch: pytest.MonkeyPatch) -> None:
-    original = marking.build_marker
-    patch.setattr(marking, "build_marker", lambda *what, commit: original(*what, commit=True))
+    original = marker_writer.build_marker
+    patch.setattr(marker_writer, "build_marker", lambda *what, commit: original(*what, commit=True))
 
 
 def answers_leave_at_append(patch: pytest.MonkeyPatch) -> None:
@@ -116,7 +118,9 @@ def time_never_ends(patch: pytest.MonkeyPatch) -> None:
 
 def positions_count_at_once(patch: pytest.MonkeyPatch) -> None:
     """A group moves though the transaction may be aborted."""
-    patch.setattr(transactional, "commit", lambda shard, ask, _producer, waiter, now: shard.commit(ask, waiter, now))
+    patch.setattr(
+        transactional_offsets, "commit", lambda shard, ask, _producer, waiter, now: shard.commit(ask, waiter, now)
+    )
 
 
 def a_record_leaves_something_out(patch: pytest.MonkeyPatch) -> None:

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from moldau.core.protocol.stored.principal import DefaultPrincipalData
-from tests.support import definitions
+from tests.support.wire import kafka_definitions
 
 
 def test_is_what_kafka_defines() -> None:
-    assert definitions.differences(DefaultPrincipalData, definitions.need()["DefaultPrincipalData"]) == []
+    assert kafka_definitions.differences(DefaultPrincipalData, kafka_definitions.need()["DefaultPrincipalData"]) == []

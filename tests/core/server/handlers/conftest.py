@@ -8,10 +8,10 @@ from typing import Protocol
 
 import pytest
 
-from tests.support.brokers import chosen, chosen_name
-from tests.support.inprocess import HeldFiles, InProcessBroker
-from tests.support.logins import SETTINGS
-from tests.support.wire import Wire
+from tests.support.brokers.broker_under_test import chosen, chosen_name
+from tests.support.brokers.in_process import HeldFiles, InProcessBroker
+from tests.support.security.sasl_logins import SETTINGS
+from tests.support.wire.connection import Wire
 
 
 class Reachable(Protocol):

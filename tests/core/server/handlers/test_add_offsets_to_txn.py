@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from moldau.core.base.errors import ErrorCode
-from tests.support.asks import new_name
-from tests.support.transactional import Producer
-from tests.support.wire import Wire
+from tests.support.wire.connection import Wire
+from tests.support.wire.simple_requests import new_name
+from tests.support.wire.transactional_producer import Producer
 
 
 @pytest.mark.parametrize("version", range(5))

@@ -11,9 +11,9 @@ from moldau.core.protocol.messages.add_partitions_to_txn import (
     AddPartitionsToTxnTopic,
     AddPartitionsToTxnTransaction,
 )
-from tests.support.asks import new_name, new_topic
-from tests.support.transactional import Producer, errors
-from tests.support.wire import Wire
+from tests.support.wire.connection import Wire
+from tests.support.wire.simple_requests import new_name, new_topic
+from tests.support.wire.transactional_producer import Producer, errors
 
 
 @pytest.mark.parametrize("version", range(4))

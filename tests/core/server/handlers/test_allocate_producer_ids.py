@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from moldau.core.protocol.messages.allocate_producer_ids import AllocateProducerIdsRequest
 from moldau.core.server.handlers.allocate_producer_ids import allocate_producer_ids
-from tests.support.handler_context import answer, context, started
+from tests.support.metadata.handler_context import answer, context, started
 
 
 def test_a_block() -> None:

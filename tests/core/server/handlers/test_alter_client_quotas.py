@@ -12,7 +12,7 @@ from moldau.core.protocol.messages.alter_client_quotas import (
     OpData,
 )
 from moldau.core.protocol.messages.list_groups import ListGroupsRequest, ListGroupsResponse
-from tests.support.wire import Wire
+from tests.support.wire.connection import Wire
 
 USER = [AlterEntityData("user", "ANONYMOUS")]
 

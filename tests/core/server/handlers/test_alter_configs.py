@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.core.metadata.creation import NewTopic
+from moldau.core.metadata.topics.topic_creation import NewTopic
 from moldau.core.protocol import codec
 from moldau.core.protocol.messages.alter_configs import (
     AlterableConfig,
@@ -13,8 +13,8 @@ from moldau.core.protocol.messages.alter_configs import (
     AlterConfigsResponse,
 )
 from moldau.core.server.handlers.alter_configs import alter_configs
-from tests.support.handler_context import answer, context, started
-from tests.support.manual_log import Node
+from tests.support.metadata.handler_context import answer, context, started
+from tests.support.metadata.manual_log import Node
 
 TOPIC, BROKER = 2, 4
 

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from moldau.core.metadata.creation import NewTopic
+from moldau.core.metadata.topics.topic_creation import NewTopic
 from moldau.core.protocol.messages.alter_partition import AlteredPartition, AlteredTopic, AlterPartitionRequest
 from moldau.core.server.handlers.alter_partition import alter_partition
-from tests.support.handler_context import answer, context, started
-from tests.support.member_requests import joined
+from tests.support.metadata.broker_requests import joined
+from tests.support.metadata.handler_context import answer, context, started
 
 
 def test_the_version_says_how_replicas_are_named() -> None:

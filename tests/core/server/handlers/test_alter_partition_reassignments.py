@@ -8,8 +8,8 @@ from moldau.core.protocol.messages.alter_partition_reassignments import (
     ReassignablePartition,
     ReassignableTopic,
 )
-from tests.support.asks import new_topic
-from tests.support.wire import Wire
+from tests.support.wire.connection import Wire
+from tests.support.wire.simple_requests import new_topic
 
 
 def test_every_partition_is_answered(wire: Wire) -> None:

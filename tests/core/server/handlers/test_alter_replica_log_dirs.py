@@ -11,8 +11,8 @@ from moldau.core.protocol.messages.alter_replica_log_dirs import (
     AlterReplicaLogDirTopic,
 )
 from moldau.core.protocol.messages.describe_log_dirs import DescribeLogDirsRequest, DescribeLogDirsResponse
-from tests.support.asks import new_topic
-from tests.support.wire import Wire
+from tests.support.wire.connection import Wire
+from tests.support.wire.simple_requests import new_topic
 
 
 def alter(wire: Wire, path: str, *topics: tuple[str, list[int]], version: int = 2) -> list[tuple[str, int, int]]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.metadata import scram
+from moldau.core.metadata.security import scram
 from moldau.core.protocol.messages.alter_user_scram_credentials import (
     AlterUserScramCredentialsRequest,
     AlterUserScramCredentialsResponse,
@@ -12,8 +12,8 @@ from moldau.core.protocol.messages.alter_user_scram_credentials import (
     ScramCredentialUpsertion,
 )
 from moldau.core.server.handlers.alter_user_scram_credentials import alter_user_scram_credentials
-from tests.support.handler_context import answer, context, started
-from tests.support.manual_log import Node
+from tests.support.metadata.handler_context import answer, context, started
+from tests.support.metadata.manual_log import Node
 
 
 def asked(node: Node, request: AlterUserScramCredentialsRequest) -> dict[str, int]:

@@ -8,10 +8,10 @@ import pytest
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.metadata.features import DEFAULT_LEVELS
+from moldau.core.protocol.api_keys import APIS, ListenerKind
 from moldau.core.protocol.codec import decoder
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
-from moldau.core.protocol.registry import APIS, ListenerKind
-from tests.support.wire import Wire
+from tests.support.wire.connection import Wire
 
 
 def ask(wire: Wire, version: int, name: str = "test", software: str = "1.0") -> ApiVersionsResponse:

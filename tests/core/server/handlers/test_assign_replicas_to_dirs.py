@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from moldau.core.metadata.creation import NewTopic
+from moldau.core.metadata.topics.topic_creation import NewTopic
 from moldau.core.protocol.messages.assign_replicas_to_dirs import (
     AssignReplicasToDirsRequest,
     PlacedDirectory,
@@ -10,7 +10,7 @@ from moldau.core.protocol.messages.assign_replicas_to_dirs import (
     PlacedTopic,
 )
 from moldau.core.server.handlers.assign_replicas_to_dirs import assign_replicas_to_dirs
-from tests.support.handler_context import answer, context, started
+from tests.support.metadata.handler_context import answer, context, started
 
 
 def test_a_replica_has_its_directory() -> None:

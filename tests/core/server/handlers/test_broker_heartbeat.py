@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from moldau.core.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest
 from moldau.core.server.handlers.broker_heartbeat import broker_heartbeat
-from tests.support.handler_context import answer, context, started
-from tests.support.member_requests import register
+from tests.support.metadata.broker_requests import register
+from tests.support.metadata.handler_context import answer, context, started
 
 
 def test_a_broker_that_has_the_metadata_is_unfenced() -> None:

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from moldau.core.server.handlers.broker_registration import broker_registration
-from tests.support.handler_context import answer, context, started
-from tests.support.member_requests import registration_of
+from tests.support.metadata.broker_requests import registration_of
+from tests.support.metadata.handler_context import answer, context, started
 
 
 def test_a_broker_gets_its_epoch() -> None:

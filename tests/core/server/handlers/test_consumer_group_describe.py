@@ -9,8 +9,8 @@ import pytest
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.consumer_group_describe import ConsumerGroupDescribeRequest
 from moldau.core.server.handlers.consumer_group_describe import consumer_group_describe
-from tests.support.consumer_groups import Consumers, Member
-from tests.support.group_context import Broker
+from tests.support.coordinators.consumer_groups import Consumers, Member
+from tests.support.coordinators.group_context import Broker
 
 
 @pytest.mark.parametrize("version", [0, 1])

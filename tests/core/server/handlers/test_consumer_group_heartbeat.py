@@ -14,8 +14,8 @@ from moldau.core.protocol.messages.consumer_group_heartbeat import (
     TopicPartitions,
 )
 from moldau.core.server.handlers.consumer_group_heartbeat import consumer_group_heartbeat
-from tests.support.consumer_groups import Consumers
-from tests.support.group_context import Broker
+from tests.support.coordinators.consumer_groups import Consumers
+from tests.support.coordinators.group_context import Broker
 
 JOIN: dict[str, Any] = {
     "group_id": "g",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from moldau.core.protocol.messages.controller_registration import ControllerRegistrationRequest
 from moldau.core.server.handlers.controller_registration import controller_registration
-from tests.support.handler_context import answer, context, started
+from tests.support.metadata.handler_context import answer, context, started
 
 
 def test_a_controller_is_registered() -> None:

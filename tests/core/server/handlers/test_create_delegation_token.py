@@ -9,9 +9,9 @@ from moldau.core.protocol.messages.create_delegation_token import (
     CreateDelegationTokenRequest,
     CreateDelegationTokenResponse,
 )
-from tests.support.inprocess import InProcessBroker
-from tests.support.logins import SETTINGS, by_password, by_token, new_token
-from tests.support.wire import Wire
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.security.sasl_logins import SETTINGS, by_password, by_token, new_token
+from tests.support.wire.connection import Wire
 
 
 def test_for_oneself_and_for_others(tokens_broker: InProcessBroker) -> None:

@@ -19,9 +19,9 @@ from moldau.core.protocol.messages.list_offsets import (
     ListOffsetsResponse,
     ListOffsetsTopic,
 )
-from tests.support.asks import Place, fetch, fetch_partition, new_name, new_topic, produce
-from tests.support.log_batches import make_batch
-from tests.support.wire import Wire
+from tests.support.log.log_batches import make_batch
+from tests.support.wire.connection import Wire
+from tests.support.wire.simple_requests import Place, fetch, fetch_partition, new_name, new_topic, produce
 
 Told = dict[str, tuple[int, str | None]]
 

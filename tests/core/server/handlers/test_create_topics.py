@@ -14,7 +14,7 @@ from moldau.core.protocol.messages.create_topics import (
     CreateTopicsResponse,
 )
 from moldau.core.server.handlers.create_topics import create_topics
-from tests.support.handler_context import answer, context, started
+from tests.support.metadata.handler_context import answer, context, started
 
 
 def wanted(name: str, count: int = -1, factor: int = -1) -> CreatableTopic:

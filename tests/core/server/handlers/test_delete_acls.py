@@ -1,4 +1,4 @@
-"""DeleteAcls without an authorizer; with one: tests/core/server/authorizing."""
+"""DeleteAcls without an authorizer; with one: tests/core/server/authorization."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import pytest
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest, DeleteAclsResponse
-from tests.support.wire import Closed, Wire
+from tests.support.wire.connection import Closed, Wire
 
 
 @pytest.mark.parametrize("version", [1, 2, 3])

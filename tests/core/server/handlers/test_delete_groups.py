@@ -10,9 +10,9 @@ import pytest
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.delete_groups import DeleteGroupsRequest, DeleteGroupsResponse
 from tests.core.server.handlers.conftest import Reachable
-from tests.support.asks import new_topic
-from tests.support.group_transcript import TranscriptRecorder
-from tests.support.wire import Wire
+from tests.support.wire.connection import Wire
+from tests.support.wire.group_transcript import TranscriptRecorder
+from tests.support.wire.simple_requests import new_topic
 
 
 @pytest.fixture

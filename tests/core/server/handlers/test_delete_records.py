@@ -10,8 +10,8 @@ import pytest
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.log.checkpoints import decode_offsets
-from moldau.core.log.names import START_OFFSETS_FILE
+from moldau.core.log.file_names import START_OFFSETS_FILE
+from moldau.core.log.recovery.checkpoint_files import decode_offsets
 from moldau.core.protocol.messages.delete_records import (
     DeleteRecordsPartition,
     DeleteRecordsRequest,
@@ -21,11 +21,11 @@ from moldau.core.protocol.messages.delete_records import (
 from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
 from moldau.core.server.handlers import delete_records as handler
 from tests.core.server.handlers.conftest import Held
-from tests.support.asks import Topic, fetch_one, new_name, new_topic, produce
-from tests.support.inprocess import InProcessBroker
-from tests.support.log_batches import make_batch
-from tests.support.replica_simulation import TOPIC, Simulation
-from tests.support.wire import Wire
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.log.log_batches import make_batch
+from tests.support.simulation.replica_simulation import TOPIC, Simulation
+from tests.support.wire.connection import Wire
+from tests.support.wire.simple_requests import Topic, fetch_one, new_name, new_topic, produce
 
 HIGH_WATERMARK = -1
 

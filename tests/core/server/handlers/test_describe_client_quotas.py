@@ -16,8 +16,8 @@ from moldau.core.protocol.messages.describe_client_quotas import (
     DescribeClientQuotasRequest,
     DescribeClientQuotasResponse,
 )
-from tests.support.inprocess import InProcessBroker
-from tests.support.wire import Wire
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.wire.connection import Wire
 
 
 def test_the_order_is_kafkas(tmp_path: Path) -> None:

@@ -5,15 +5,15 @@ from __future__ import annotations
 import pytest
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.metadata.image import MetadataImage
+from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.protocol.messages.describe_cluster import DescribeClusterRequest, DescribeClusterResponse
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataResponse
 from moldau.core.protocol.stored.metadata import FenceBrokerRecord
 from moldau.core.server.handlers.describe_cluster import describe_cluster
 from tests.core.server.handlers.conftest import Reachable
-from tests.support.group_context import Broker
-from tests.support.images import replayed, with_brokers
-from tests.support.wire import Wire
+from tests.support.coordinators.group_context import Broker
+from tests.support.metadata.images import replayed, with_brokers
+from tests.support.wire.connection import Wire
 
 NOT_ASKED = -(1 << 31)
 

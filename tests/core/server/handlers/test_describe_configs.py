@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.core.metadata.config_view import NOT_ACTED_ON
-from moldau.core.metadata.configs import topic_options
-from moldau.core.metadata.creation import NewTopic
+from moldau.core.metadata.configs.config_records import topic_options
+from moldau.core.metadata.configs.config_view import NOT_ACTED_ON
+from moldau.core.metadata.topics.topic_creation import NewTopic
 from moldau.core.protocol import codec
 from moldau.core.protocol.messages.describe_configs import (
     DescribeConfigsRequest,
@@ -14,10 +14,10 @@ from moldau.core.protocol.messages.describe_configs import (
     DescribeConfigsResponse,
     DescribeConfigsResult,
 )
-from moldau.core.server.configs import options
+from moldau.core.server.config.node_config import options
 from moldau.core.server.handlers.describe_configs import describe_configs
-from tests.support.handler_context import context, started
-from tests.support.manual_log import Node
+from tests.support.metadata.handler_context import context, started
+from tests.support.metadata.manual_log import Node
 
 TOPIC, BROKER = 2, 4
 

@@ -9,7 +9,7 @@ from moldau.core.protocol.messages.describe_cluster import DescribeClusterReques
 from moldau.core.protocol.stored.metadata import ControllerEndpoint, RegisterControllerRecord
 from moldau.core.server.handlers.describe_cluster import BROKERS, CONTROLLERS
 from moldau.core.server.handlers.describe_controllers import describe_controllers
-from tests.support.handler_context import context, started
+from tests.support.metadata.handler_context import context, started
 
 
 def test_the_voters_and_their_leader() -> None:

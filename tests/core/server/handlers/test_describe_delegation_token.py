@@ -11,11 +11,11 @@ from moldau.core.protocol.messages.describe_delegation_token import (
     DescribeDelegationTokenRequest,
     DescribeDelegationTokenResponse,
 )
-from moldau.core.server.config import STANDARD_AUTHORIZER
+from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
 from moldau.security.acl import AclOperation, AclPermissionType, AclResourceType, PatternType
-from tests.support.inprocess import InProcessBroker
-from tests.support.logins import SETTINGS, by_password, new_token
-from tests.support.wire import Wire
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.security.sasl_logins import SETTINGS, by_password, new_token
+from tests.support.wire.connection import Wire
 
 
 def seen(wire: Wire, *owners: str, everybody: bool = False) -> list[tuple[str, str]]:

@@ -6,7 +6,7 @@ import pytest
 
 from moldau.core.protocol.messages.describe_groups import DescribeGroupsRequest
 from moldau.core.server.handlers.describe_groups import describe_groups
-from tests.support.group_context import Broker
+from tests.support.coordinators.group_context import Broker
 
 NOT_ASKED = -0x80000000
 

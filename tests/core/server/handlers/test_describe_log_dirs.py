@@ -14,10 +14,10 @@ from moldau.core.protocol.messages.describe_log_dirs import (
     DescribeLogDirsResult,
 )
 from tests.core.server.handlers.conftest import Held
-from tests.support.asks import new_name, new_topic, produce
-from tests.support.inprocess import InProcessBroker
-from tests.support.log_batches import make_batch
-from tests.support.wire import Wire
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.log.log_batches import make_batch
+from tests.support.wire.connection import Wire
+from tests.support.wire.simple_requests import new_name, new_topic, produce
 
 Sizes = dict[tuple[str, int], int]
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 
-from moldau.core.log.producers import EndTxnMarker, ProducerStateManager
+from moldau.core.log.producer_state.state_manager import EndTxnMarker, ProducerStateManager
 from moldau.core.protocol.messages.describe_producers import (
     DescribeProducersRequest,
     DescribeProducersResponse,
@@ -13,9 +13,9 @@ from moldau.core.protocol.messages.describe_producers import (
     TopicRequest,
 )
 from moldau.core.server.handlers.describe_producers import _producers
-from tests.support.asks import new_name, new_topic, produce
-from tests.support.log_batches import Sender, make_batch
-from tests.support.wire import Wire
+from tests.support.log.log_batches import Sender, make_batch
+from tests.support.wire.connection import Wire
+from tests.support.wire.simple_requests import new_name, new_topic, produce
 
 ELSEWHERE = "This server does not host this topic-partition."
 

@@ -13,8 +13,8 @@ from moldau.core.protocol.messages.describe_quorum import (
     DescribeQuorumRequest,
     DescribeQuorumResponse,
 )
-from tests.support.asks import new_topic
-from tests.support.wire import Wire
+from tests.support.wire.connection import Wire
+from tests.support.wire.simple_requests import new_topic
 
 METADATA = "__cluster_metadata"
 ELSEWHERE = "This server does not host this topic-partition."

@@ -6,7 +6,7 @@ import uuid
 
 import pytest
 
-from moldau.core.metadata.creation import NewTopic
+from moldau.core.metadata.topics.topic_creation import NewTopic
 from moldau.core.protocol.messages.describe_topic_partitions import (
     AskedCursor,
     DescribeTopicPartitionsRequest,
@@ -16,10 +16,10 @@ from moldau.core.protocol.messages.describe_topic_partitions import (
 )
 from moldau.core.protocol.stored.metadata import FenceBrokerRecord, PartitionChangeRecord
 from moldau.core.server.handlers.describe_topic_partitions import describe_topic_partitions
-from tests.support.asks import Topic, new_topic
-from tests.support.group_context import Broker
-from tests.support.images import replayed, with_topics
-from tests.support.wire import Wire
+from tests.support.coordinators.group_context import Broker
+from tests.support.metadata.images import replayed, with_topics
+from tests.support.wire.connection import Wire
+from tests.support.wire.simple_requests import Topic, new_topic
 
 Cursor = tuple[str, int] | None
 

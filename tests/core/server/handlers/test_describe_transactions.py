@@ -10,9 +10,9 @@ from moldau.core.protocol.messages.describe_transactions import (
     DescribeTransactionsResponse,
     TopicData,
 )
-from tests.support.asks import new_name, new_topic
-from tests.support.transactional import Producer
-from tests.support.wire import Wire
+from tests.support.wire.connection import Wire
+from tests.support.wire.simple_requests import new_name, new_topic
+from tests.support.wire.transactional_producer import Producer
 
 
 def test_what_is_known_of_an_id(wire: Wire) -> None:

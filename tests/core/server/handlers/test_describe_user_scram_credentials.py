@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.metadata.scram import ScramUpsertion
+from moldau.core.metadata.security.scram import ScramUpsertion
 from moldau.core.protocol.messages.describe_user_scram_credentials import (
     DescribeUserScramCredentialsRequest,
     DescribeUserScramCredentialsResponse,
     UserName,
 )
 from moldau.core.server.handlers.describe_user_scram_credentials import describe_user_scram_credentials
-from tests.support.handler_context import answer, context, started
-from tests.support.manual_log import Node
+from tests.support.metadata.handler_context import answer, context, started
+from tests.support.metadata.manual_log import Node
 
 
 def node_with_users() -> Node:

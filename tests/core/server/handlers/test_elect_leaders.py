@@ -7,8 +7,8 @@ from collections.abc import Sequence
 import pytest
 
 from moldau.core.protocol.messages.elect_leaders import ElectLeadersRequest, ElectLeadersResponse, TopicPartitions
-from tests.support.asks import new_name, new_topic
-from tests.support.wire import Wire
+from tests.support.wire.connection import Wire
+from tests.support.wire.simple_requests import new_name, new_topic
 
 PREFERRED, UNCLEAN = 0, 1
 NOT_NEEDED = (84, "Leader election not needed for topic partition.")

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from moldau.core.base.errors import ErrorCode
-from tests.support import batches
-from tests.support.asks import Topic, fetch_one, new_name, new_topic
-from tests.support.transactional import Producer, errors
-from tests.support.wire import Wire
+from tests.support.wire import batches
+from tests.support.wire.connection import Wire
+from tests.support.wire.simple_requests import Topic, fetch_one, new_name, new_topic
+from tests.support.wire.transactional_producer import Producer, errors
 
 COMMITTED = 1
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.envelope import EnvelopeRequest
 from moldau.core.server.handlers.envelope import envelope
-from tests.support.handler_context import context, started
+from tests.support.metadata.handler_context import context, started
 
 
 def test_only_the_active_controller_opens_it() -> None:

@@ -6,8 +6,8 @@ from moldau.core.protocol.messages.expire_delegation_token import (
     ExpireDelegationTokenRequest,
     ExpireDelegationTokenResponse,
 )
-from tests.support.inprocess import InProcessBroker
-from tests.support.logins import by_password, by_token, new_token
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.security.sasl_logins import by_password, by_token, new_token
 
 HOUR_MS = 3_600_000
 

@@ -10,9 +10,12 @@ import pytest
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicsResponse, DeleteTopicState
 from moldau.core.protocol.messages.fetch import FetchRequest, FetchResponse, FetchTopic, PartitionData, ReplicaState
-from moldau.core.server.handlers._fetch_reading import FetchReader
+from moldau.core.server.handlers.common.fetch_reader import FetchReader
 from tests.core.server.handlers.conftest import Held
-from tests.support.asks import (
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.log.log_batches import make_batch
+from tests.support.wire.connection import Wire
+from tests.support.wire.simple_requests import (
     Place,
     Topic,
     fetch,
@@ -23,9 +26,6 @@ from tests.support.asks import (
     produce,
     produce_request,
 )
-from tests.support.inprocess import InProcessBroker
-from tests.support.log_batches import make_batch
-from tests.support.wire import Wire
 
 SMALL = make_batch([b"x" * 100])
 LARGE = make_batch([b"y" * 1000])

@@ -10,11 +10,11 @@ from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.group.config import OFFSETS_TOPIC
 from moldau.core.coordinators.transaction.config import TRANSACTIONS_TOPIC
-from moldau.core.metadata.creation import NewTopic
+from moldau.core.metadata.topics.topic_creation import NewTopic
 from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest
 from moldau.core.server.handlers.find_coordinator import find_coordinator
-from tests.support.group_context import Broker
-from tests.support.images import with_topics
+from tests.support.coordinators.group_context import Broker
+from tests.support.metadata.images import with_topics
 
 HERE = (1, "10.0.0.1", 9092)
 NOBODY = (-1, "", -1)

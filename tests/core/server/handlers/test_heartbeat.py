@@ -7,7 +7,7 @@ import pytest
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.heartbeat import HeartbeatRequest
 from moldau.core.server.handlers.heartbeat import heartbeat
-from tests.support.group_context import Broker
+from tests.support.coordinators.group_context import Broker
 
 
 @pytest.mark.parametrize("version", range(5))

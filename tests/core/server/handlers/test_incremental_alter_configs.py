@@ -6,7 +6,7 @@ import logging
 
 import pytest
 
-from moldau.core.metadata.creation import NewTopic
+from moldau.core.metadata.topics.topic_creation import NewTopic
 from moldau.core.protocol import codec
 from moldau.core.protocol.messages.incremental_alter_configs import (
     AlterableConfig,
@@ -15,8 +15,8 @@ from moldau.core.protocol.messages.incremental_alter_configs import (
     IncrementalAlterConfigsResponse,
 )
 from moldau.core.server.handlers.incremental_alter_configs import incremental_alter_configs
-from tests.support.handler_context import answer, context, started
-from tests.support.manual_log import Node
+from tests.support.metadata.handler_context import answer, context, started
+from tests.support.metadata.manual_log import Node
 
 TOPIC, BROKER, LOGGER, GROUP = 2, 4, 8, 32
 

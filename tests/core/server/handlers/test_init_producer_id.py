@@ -10,10 +10,10 @@ import pytest
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
 from tests.core.server.handlers.conftest import Held
-from tests.support.asks import new_name, new_topic
-from tests.support.inprocess import InProcessBroker
-from tests.support.transactional import Producer
-from tests.support.wire import Wire
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.wire.connection import Wire
+from tests.support.wire.simple_requests import new_name, new_topic
+from tests.support.wire.transactional_producer import Producer
 
 
 def ask(wire: Wire, version: int = 5, **more: Any) -> InitProducerIdResponse:

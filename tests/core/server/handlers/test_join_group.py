@@ -10,8 +10,8 @@ from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
 from moldau.core.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
 from moldau.core.server.handlers.join_group import join_group
-from tests.support.group_context import Broker
-from tests.support.groups import Asked, Groups
+from tests.support.coordinators.classic_groups import Asked, Groups
+from tests.support.coordinators.group_context import Broker
 
 
 def request(**how: Any) -> JoinGroupRequest:

@@ -8,7 +8,7 @@ from moldau.core.base.errors import ErrorCode
 from moldau.core.coordinators.group.states import ClassicGroupState
 from moldau.core.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
 from moldau.core.server.handlers.leave_group import leave_group
-from tests.support.group_context import Broker
+from tests.support.coordinators.group_context import Broker
 
 
 @pytest.mark.parametrize("version", range(3))

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.core.metadata.altering import ConfigAlteration, ConfigChange
-from moldau.core.metadata.creation import NewTopic
+from moldau.core.metadata.configs.config_alteration import ConfigAlteration, ConfigChange
+from moldau.core.metadata.topics.topic_creation import NewTopic
 from moldau.core.protocol import codec
 from moldau.core.protocol.messages.list_config_resources import (
     ListConfigResourcesRequest,
     ListConfigResourcesResponse,
 )
 from moldau.core.server.handlers.list_config_resources import list_config_resources
-from tests.support.handler_context import context, started
-from tests.support.manual_log import Node
+from tests.support.metadata.handler_context import context, started
+from tests.support.metadata.manual_log import Node
 
 
 @pytest.fixture

@@ -7,8 +7,8 @@ import pytest
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.list_groups import ListGroupsRequest
 from moldau.core.server.handlers.list_groups import list_groups
-from tests.support.group_context import Broker
-from tests.support.groups import Groups
+from tests.support.coordinators.classic_groups import Groups
+from tests.support.coordinators.group_context import Broker
 
 
 def made() -> Broker:

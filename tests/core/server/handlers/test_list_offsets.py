@@ -26,11 +26,11 @@ from moldau.core.server.handlers.list_offsets import (
     list_offsets,
 )
 from tests.core.server.handlers.conftest import Held
-from tests.support.asks import Topic, new_topic, produce, produce_request
-from tests.support.inprocess import InProcessBroker
-from tests.support.log_batches import make_batch
-from tests.support.replica_simulation import TOPIC, Simulation
-from tests.support.wire import Wire
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.log.log_batches import make_batch
+from tests.support.simulation.replica_simulation import TOPIC, Simulation
+from tests.support.wire.connection import Wire
+from tests.support.wire.simple_requests import Topic, new_topic, produce, produce_request
 
 
 class Seen(NamedTuple):

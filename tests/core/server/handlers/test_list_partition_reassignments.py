@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.core.metadata.creation import NewTopic
+from moldau.core.metadata.topics.topic_creation import NewTopic
 from moldau.core.protocol.messages.list_partition_reassignments import (
     ListPartitionReassignmentsRequest,
     ListPartitionReassignmentsResponse,
@@ -14,10 +14,10 @@ from moldau.core.protocol.messages.list_partition_reassignments import (
 )
 from moldau.core.protocol.stored.metadata import PartitionChangeRecord
 from moldau.core.server.handlers.list_partition_reassignments import list_partition_reassignments
-from tests.support.asks import new_topic
-from tests.support.group_context import Broker
-from tests.support.images import replayed, with_topics
-from tests.support.wire import Wire
+from tests.support.coordinators.group_context import Broker
+from tests.support.metadata.images import replayed, with_topics
+from tests.support.wire.connection import Wire
+from tests.support.wire.simple_requests import new_topic
 
 
 def test_nothing_moves(wire: Wire) -> None:

@@ -6,9 +6,9 @@ from typing import Any
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.list_transactions import ListTransactionsRequest, ListTransactionsResponse
-from tests.support.asks import new_name, new_topic
-from tests.support.transactional import Producer
-from tests.support.wire import Wire
+from tests.support.wire.connection import Wire
+from tests.support.wire.simple_requests import new_name, new_topic
+from tests.support.wire.transactional_producer import Producer
 
 
 def test_filters(wire: Wire) -> None:

@@ -17,10 +17,10 @@ from moldau.core.protocol.messages.metadata import (
 )
 from moldau.core.server.handlers import metadata as handler
 from tests.core.server.handlers.conftest import Held, Reachable
-from tests.support.asks import Topic, fetch_one, new_name, new_topic, produce, wait_for_topic
-from tests.support.inprocess import InProcessBroker
-from tests.support.log_batches import make_batch
-from tests.support.wire import Wire
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.log.log_batches import make_batch
+from tests.support.wire.connection import Wire
+from tests.support.wire.simple_requests import Topic, fetch_one, new_name, new_topic, produce, wait_for_topic
 
 UNSAID = -(1 << 31)
 ALLOW_SINCE = 4

@@ -14,8 +14,8 @@ from moldau.core.protocol.messages.offset_commit import (
     OffsetCommitRequestTopic,
 )
 from moldau.core.server.handlers.offset_commit import offset_commit
-from tests.support.group_context import Broker
-from tests.support.groups import Groups
+from tests.support.coordinators.classic_groups import Groups
+from tests.support.coordinators.group_context import Broker
 
 Wanted = list[tuple[str, list[int]]]
 

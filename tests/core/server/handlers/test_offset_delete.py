@@ -16,9 +16,9 @@ from moldau.core.protocol.messages.offset_delete import (
     OffsetDeleteResponse,
 )
 from tests.core.server.handlers.conftest import Reachable
-from tests.support.asks import new_name, new_topic
-from tests.support.group_transcript import TranscriptRecorder
-from tests.support.wire import Wire
+from tests.support.wire.connection import Wire
+from tests.support.wire.group_transcript import TranscriptRecorder
+from tests.support.wire.simple_requests import new_name, new_topic
 
 READ, UNKNOWN = ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 

@@ -15,8 +15,8 @@ from moldau.core.protocol.messages.offset_fetch import (
     OffsetFetchRequestTopics,
 )
 from moldau.core.server.handlers.offset_fetch import offset_fetch
-from tests.support.group_context import Broker
-from tests.support.groups import Asked, Groups
+from tests.support.coordinators.classic_groups import Asked, Groups
+from tests.support.coordinators.group_context import Broker
 
 
 def made() -> Broker:

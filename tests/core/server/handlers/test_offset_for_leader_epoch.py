@@ -14,10 +14,10 @@ from moldau.core.protocol.messages.offset_for_leader_epoch import (
     OffsetForLeaderTopic,
 )
 from tests.core.server.handlers.conftest import Held
-from tests.support.asks import Topic, new_topic, produce
-from tests.support.inprocess import InProcessBroker
-from tests.support.log_batches import make_batch
-from tests.support.wire import Wire
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.log.log_batches import make_batch
+from tests.support.wire.connection import Wire
+from tests.support.wire.simple_requests import Topic, new_topic, produce
 
 UNKNOWN = (0, -1, -1)
 

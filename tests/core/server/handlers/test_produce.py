@@ -16,10 +16,18 @@ from moldau.core.protocol.messages.produce import (
     TopicProduceData,
 )
 from tests.core.server.handlers.conftest import Held
-from tests.support.asks import Place, Topic, fetch_one, new_topic, produce, produce_request, wait_for_topic
-from tests.support.log_batches import TIMESTAMP, Sender, make_batch, with_crc
-from tests.support.versioned import versioned_batch
-from tests.support.wire import Wire
+from tests.support.log.log_batches import TIMESTAMP, Sender, make_batch, with_crc
+from tests.support.log.versioned_batches import versioned_batch
+from tests.support.wire.connection import Wire
+from tests.support.wire.simple_requests import (
+    Place,
+    Topic,
+    fetch_one,
+    new_topic,
+    produce,
+    produce_request,
+    wait_for_topic,
+)
 
 BATCH = make_batch()
 

@@ -19,10 +19,10 @@ from moldau.core.protocol.messages.incremental_alter_configs import (
 )
 from moldau.core.protocol.messages.produce import PartitionProduceResponse, ProduceResponse
 from tests.core.server.handlers.conftest import Held
-from tests.support.asks import Topic, fetch_one, new_topic, produce, produce_request
-from tests.support.log_batches import TIMESTAMP
-from tests.support.members import wait_until
-from tests.support.wire import Wire
+from tests.support.clients.group_members import wait_until
+from tests.support.log.log_batches import TIMESTAMP
+from tests.support.wire.connection import Wire
+from tests.support.wire.simple_requests import Topic, fetch_one, new_topic, produce, produce_request
 
 NOW = int(time.time() * 1000)
 LARGE = os.urandom(20_000).hex().encode()  # goes through another process

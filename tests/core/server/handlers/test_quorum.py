@@ -3,21 +3,21 @@
 from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
+from moldau.core.protocol.api_keys import APIS, ListenerKind
 from moldau.core.protocol.messages.remove_raft_voter import RemoveRaftVoterRequest, RemoveRaftVoterResponse
-from moldau.core.protocol.registry import APIS, ListenerKind
-from moldau.core.quorum import wire
+from moldau.core.quorum import raft_messages
 from moldau.core.quorum.raft import LogEnd, RaftRequest, RaftRequestType
 from moldau.core.quorum.voters import ReplicaKey, Voter
+from moldau.core.server.dispatch.api_registry import DispatchTable
 from moldau.core.server.handlers.quorum import raft_request
-from moldau.core.server.registry import DispatchTable
-from tests.support.handler_context import context, started
-from tests.support.wire import Wire
+from tests.support.metadata.handler_context import context, started
+from tests.support.wire.connection import Wire
 
 
 def test_a_vote() -> None:
     node = started()
     asked = RaftRequest(RaftRequestType.VOTE, Voter(node.me), 7)
-    request = wire.election_request(asked, None, ReplicaKey(2, b"x" * 16), LogEnd(0, 0), ())
+    request = raft_messages.election_request(asked, None, ReplicaKey(2, b"x" * 16), LogEnd(0, 0), ())
     answer = raft_request(context(node), request, 2)
     (partition,) = answer.topics[0].partitions
     assert (partition.leader_epoch, partition.vote_granted) == (7, False)  # the other log is shorter

@@ -7,9 +7,9 @@ from moldau.core.protocol.messages.renew_delegation_token import (
     RenewDelegationTokenRequest,
     RenewDelegationTokenResponse,
 )
-from tests.support.inprocess import InProcessBroker
-from tests.support.logins import by_password, new_token
-from tests.support.wire import Wire
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.security.sasl_logins import by_password, new_token
+from tests.support.wire.connection import Wire
 
 
 def answered(wire: Wire, secret: bytes, period_ms: int, version: int = 2) -> RenewDelegationTokenResponse:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.sasl_authenticate import SaslAuthenticateRequest, SaslAuthenticateResponse
 from moldau.core.server.handlers.sasl_authenticate import sasl_authenticate
-from tests.support.handler_context import context, started
+from tests.support.metadata.handler_context import context, started
 
 
 def test_nobody_asked() -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.sasl_handshake import SaslHandshakeRequest, SaslHandshakeResponse
 from moldau.core.server.handlers.sasl_handshake import sasl_handshake
-from tests.support.handler_context import context, started
+from tests.support.metadata.handler_context import context, started
 
 
 def test_nothing_to_choose_from() -> None:

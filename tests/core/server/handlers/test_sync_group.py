@@ -7,8 +7,8 @@ import pytest
 from moldau.core.base.pending import Pending
 from moldau.core.protocol.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
 from moldau.core.server.handlers.sync_group import sync_group
-from tests.support.group_context import Broker
-from tests.support.groups import Asked
+from tests.support.coordinators.classic_groups import Asked
+from tests.support.coordinators.group_context import Broker
 
 
 @pytest.mark.parametrize("version", range(6))

@@ -13,9 +13,9 @@ from moldau.core.protocol.messages.offset_fetch import (
     OffsetFetchRequestTopics,
     OffsetFetchResponse,
 )
-from tests.support.asks import new_name, new_topic
-from tests.support.transactional import Producer, errors
-from tests.support.wire import Wire
+from tests.support.wire.connection import Wire
+from tests.support.wire.simple_requests import new_name, new_topic
+from tests.support.wire.transactional_producer import Producer, errors
 
 
 def position(wire: Wire, group: str, topic: str, *, stable: bool = False) -> tuple[int, int]:

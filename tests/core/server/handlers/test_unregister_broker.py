@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from moldau.core.protocol.messages.unregister_broker import UnregisterBrokerRequest, UnregisterBrokerResponse
-from tests.support.wire import Wire
+from tests.support.wire.connection import Wire
 
 
 def test_nobody_there_and_itself(wire: Wire) -> None:

@@ -9,7 +9,7 @@ from moldau.core.protocol.messages.update_features import (
     UpdateFeaturesRequest,
     UpdateFeaturesResponse,
 )
-from tests.support.wire import Wire
+from tests.support.wire.connection import Wire
 
 
 @pytest.mark.parametrize("version", [0, 1, 2])

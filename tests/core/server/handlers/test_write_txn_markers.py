@@ -9,9 +9,9 @@ from moldau.core.protocol.messages.write_txn_markers import (
     WriteTxnMarkersRequest,
     WriteTxnMarkersResponse,
 )
-from tests.support.asks import fetch_one, new_name, new_topic
-from tests.support.transactional import Producer
-from tests.support.wire import Wire
+from tests.support.wire.connection import Wire
+from tests.support.wire.simple_requests import fetch_one, new_name, new_topic
+from tests.support.wire.transactional_producer import Producer
 
 
 def write(wire: Wire, me: Producer, topic: str, *partitions: int, coordinator: int = 0) -> list[int]:

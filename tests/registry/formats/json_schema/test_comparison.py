@@ -9,7 +9,7 @@ import pytest
 from moldau.registry.formats import limits, parse
 from moldau.registry.formats.errors import SchemaError
 from moldau.registry.formats.json_schema import JsonSchema
-from tests.support.json_schemas import SchemaMaker, ValueMaker, changed
+from tests.support.registry.json_schemas import SchemaMaker, ValueMaker, changed
 
 PAIRS, VALUES = 60, 12
 

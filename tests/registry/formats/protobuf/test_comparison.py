@@ -7,7 +7,7 @@ import pytest
 
 from moldau.registry.formats import ReferencedText, limits, parse
 from moldau.registry.formats.errors import SchemaError
-from tests.support import protobuf_schemas
+from tests.support.registry import protobuf_schemas
 
 PAIRS, VALUES = 60, 4
 

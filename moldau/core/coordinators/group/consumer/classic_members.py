@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
-from moldau.core.coordinators.group.asks import NO_MEMBER, JoinParams, JoinResult, LeavingMember, SyncParams, SyncResult
-from moldau.core.coordinators.group.consumer import embedded
+from moldau.core.coordinators.group.classic.subscription import CONSUMER
+from moldau.core.coordinators.group.consumer import consumer_protocol
 from moldau.core.coordinators.group.consumer.group import NO_PARTITIONS, ConsumerGroup, ConsumerGroupDraft
 from moldau.core.coordinators.group.consumer.heartbeats import (
     HeartbeatContext,
@@ -24,9 +24,16 @@ from moldau.core.coordinators.group.consumer.member import (
     MemberSubscription,
     only_partitions,
 )
-from moldau.core.coordinators.group.consumer.targets import topics_hash
-from moldau.core.coordinators.group.subscription import CONSUMER
-from moldau.core.metadata.image import MetadataImage
+from moldau.core.coordinators.group.consumer.target_assignment import topics_hash
+from moldau.core.coordinators.group.requests import (
+    NO_MEMBER,
+    JoinParams,
+    JoinResult,
+    LeavingMember,
+    SyncParams,
+    SyncResult,
+)
+from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.protocol.messages.consumer_protocol import ConsumerProtocolSubscription
 
 
@@ -58,10 +65,10 @@ def join(
         if error is not ErrorCode.NONE:
             return error
     try:
-        wanted = embedded.read(ConsumerProtocolSubscription, request.protocols[0][1])
+        wanted = consumer_protocol.read(ConsumerProtocolSubscription, request.protocols[0][1])
     except CorruptData:
         return ErrorCode.UNKNOWN_SERVER_ERROR
-    owned = embedded.owned_of(wanted, rules.image)
+    owned = consumer_protocol.owned_of(wanted, rules.image)
     if owned and member_id not in group.subscriptions and request.instance_id is None:
         # Its session expired and its partitions may have a new owner, so it must drop them first.
         return ErrorCode.UNKNOWN_MEMBER_ID
@@ -113,8 +120,8 @@ def sync(group: ConsumerGroup, request: SyncParams, image: MetadataImage) -> Syn
     if current.epoch < group.target_epoch.epoch and current.state is not MemberState.UNREVOKED_PARTITIONS:
         return ErrorCode.REBALANCE_IN_PROGRESS
     assert subscription.classic is not None
-    version = embedded.version_of(subscription.classic.protocols[0][1])
-    assignment = embedded.write_assignment(only_partitions(current.assigned), image, version)
+    version = consumer_protocol.version_of(subscription.classic.protocols[0][1])
+    assignment = consumer_protocol.write_assignment(only_partitions(current.assigned), image, version)
     return SyncResult(CONSUMER, protocol, assignment)
 
 

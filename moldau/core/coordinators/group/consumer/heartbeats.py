@@ -14,7 +14,6 @@ from typing import NamedTuple
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.coordinators.group.assignors import PartitionAssignor, Partitions
-from moldau.core.coordinators.group.consumer.asks import ConsumerHeartbeatParams
 from moldau.core.coordinators.group.consumer.group import NO_PARTITIONS, ConsumerGroup, ConsumerGroupDraft
 from moldau.core.coordinators.group.consumer.member import (
     JOINING_EPOCH,
@@ -24,11 +23,12 @@ from moldau.core.coordinators.group.consumer.member import (
     MemberSubscription,
     holds,
 )
-from moldau.core.coordinators.group.consumer.reconciling import MemberTarget, is_reconciled, reconcile
+from moldau.core.coordinators.group.consumer.reconciliation import MemberTarget, is_reconciled, reconcile
 from moldau.core.coordinators.group.consumer.records import ConsumerGroupRecordType, GroupEpoch, ResolvedRegex
-from moldau.core.coordinators.group.consumer.targets import assign, preferred_assignor, topic_ids, topics_hash
-from moldau.core.coordinators.group.regex import InvalidPattern, matching_names
-from moldau.core.metadata.image import MetadataImage
+from moldau.core.coordinators.group.consumer.requests import ConsumerHeartbeatParams
+from moldau.core.coordinators.group.consumer.target_assignment import assign, preferred_assignor, topic_ids, topics_hash
+from moldau.core.coordinators.group.regex.matcher import InvalidPattern, matching_names
+from moldau.core.metadata.image.metadata_image import MetadataImage
 
 NO_SUBSCRIPTION = MemberSubscription()
 # Distinct regular expressions per group. One heartbeat matches all of them again when topics change.

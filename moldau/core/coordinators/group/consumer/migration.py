@@ -11,11 +11,12 @@ from dataclasses import replace
 
 from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
 from moldau.core.coordinators.group import records
-from moldau.core.coordinators.group.asks import JoinResult
 from moldau.core.coordinators.group.assignors import Partitions
-from moldau.core.coordinators.group.classic import ClassicGroup
+from moldau.core.coordinators.group.classic.group import ClassicGroup
+from moldau.core.coordinators.group.classic.member import ClassicGroupMember
+from moldau.core.coordinators.group.classic.subscription import CONSUMER
 from moldau.core.coordinators.group.config import GroupConfig
-from moldau.core.coordinators.group.consumer import embedded
+from moldau.core.coordinators.group.consumer import consumer_protocol
 from moldau.core.coordinators.group.consumer.group import NO_PARTITIONS, ConsumerGroup, ConsumerGroupDraft
 from moldau.core.coordinators.group.consumer.member import (
     ClassicMemberInfo,
@@ -26,12 +27,11 @@ from moldau.core.coordinators.group.consumer.member import (
     owned_partitions,
 )
 from moldau.core.coordinators.group.consumer.records import ConsumerGroupRecordType, GroupEpoch, TargetEpoch
-from moldau.core.coordinators.group.consumer.targets import topics_hash
-from moldau.core.coordinators.group.member import ClassicGroupMember
+from moldau.core.coordinators.group.consumer.target_assignment import topics_hash
+from moldau.core.coordinators.group.requests import JoinResult
 from moldau.core.coordinators.group.states import ClassicGroupState
-from moldau.core.coordinators.group.subscription import CONSUMER
 from moldau.core.coordinators.shard import CoordinatorRecord, CoordinatorResult
-from moldau.core.metadata.image import MetadataImage
+from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.protocol.messages.consumer_protocol import ConsumerProtocolAssignment, ConsumerProtocolSubscription
 from moldau.core.protocol.stored.groups import GroupMetadataValue, MemberMetadata
 
@@ -53,10 +53,10 @@ def upgraded(classic: ClassicGroup, config: GroupConfig, image: MetadataImage) -
     owned: dict[str, Partitions] = {}
     try:
         for member in classic.members:
-            metadata = embedded.read(
+            metadata = consumer_protocol.read(
                 ConsumerProtocolSubscription, member.metadata(classic.protocol) or member.protocols[0][1]
             )
-            owned[member.member_id] = embedded.owned_of(metadata, image)
+            owned[member.member_id] = consumer_protocol.owned_of(metadata, image)
             group.put(ConsumerGroupRecordType.MEMBER, _subscription(member, metadata), member.member_id)
             targets[member.member_id] = _assigned(member, classic.protocol, image)
     except CorruptData:
@@ -140,10 +140,10 @@ def _subscription(member: ClassicGroupMember, wanted: ConsumerProtocolSubscripti
 def _assigned(member: ClassicGroupMember, protocol: str | None, image: MetadataImage) -> Partitions:
     if not member.assignment:
         return NO_PARTITIONS
-    assignment = embedded.read(ConsumerProtocolAssignment, member.assignment)
+    assignment = consumer_protocol.read(ConsumerProtocolAssignment, member.assignment)
     if assignment.user_data and protocol not in _WITHOUT_STATE_OF_THEIR_OWN:
         raise _CustomAssignorData
-    return embedded.assigned_of(assignment, image)
+    return consumer_protocol.assigned_of(assignment, image)
 
 
 def may_downgrade(group: ConsumerGroup, config: GroupConfig) -> bool:
@@ -177,7 +177,7 @@ def downgraded(group: ConsumerGroup, image: MetadataImage, wall_ms: int) -> list
                 rebalance_timeout=subscription.rebalance_timeout_ms,
                 session_timeout=classic.session_timeout_ms,
                 subscription=metadata,
-                assignment=embedded.write_assignment(held, image, embedded.version_of(metadata)),
+                assignment=consumer_protocol.write_assignment(held, image, consumer_protocol.version_of(metadata)),
             )
         )
     # The highest member epoch, so that members get REBALANCE_IN_PROGRESS rather than ILLEGAL_GENERATION.

@@ -11,7 +11,7 @@ import pytest
 from moldau.core.coordinators.group.assignors import AssignorMember, Partitions
 from moldau.core.coordinators.group.assignors.ranges import RangeAssignor
 from moldau.core.coordinators.group.assignors.uniform import UniformAssignor
-from tests.support import tools
+from tests.support import requirements
 from tests.support.peer import run_source
 
 pytestmark = pytest.mark.peer
@@ -85,8 +85,8 @@ def moved(members: dict[str, AssignorMember], assigned: dict[str, Partitions]) -
 
 
 def test_as_kafka_assigns() -> None:
-    tools.need_peer()
-    tools.need("javac")
+    requirements.need_peer()
+    requirements.need("javac")
     seed = random.Random(848)
     cases = [group(seed) for _ in range(CASES)]
     answers = json.loads(run_source("Assigning.java", stdin=json.dumps([written(case) for case in cases])))

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.metadata.creation import NewTopic
-from tests.support.classic_consumer import ClassicConsumer
-from tests.support.consumer_groups import Consumers, Member
-from tests.support.groups import RANGE
-from tests.support.images import created, with_topics
+from moldau.core.metadata.topics.topic_creation import NewTopic
+from tests.support.coordinators.classic_groups import RANGE
+from tests.support.coordinators.consumer_groups import Consumers, Member
+from tests.support.metadata.images import created, with_topics
+from tests.support.wire.classic_consumer import ClassicConsumer
 
 REBALANCE = ErrorCode.REBALANCE_IN_PROGRESS
 

@@ -6,10 +6,10 @@ import pytest
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.coordinators.group.consumer import heartbeats
-from moldau.core.coordinators.group.consumer.asks import ConsumerHeartbeatParams
 from moldau.core.coordinators.group.consumer.heartbeats import subscription_after
 from moldau.core.coordinators.group.consumer.member import MemberSubscription
-from tests.support.consumer_groups import Consumers, Member
+from moldau.core.coordinators.group.consumer.requests import ConsumerHeartbeatParams
+from tests.support.coordinators.consumer_groups import Consumers, Member
 
 
 def test_epochs_that_are_not_the_members_fence_it() -> None:

@@ -6,9 +6,9 @@ import pytest
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.coordinators.group.states import ClassicGroupState
-from tests.support.classic_consumer import ClassicConsumer
-from tests.support.consumer_groups import Consumers, Member
-from tests.support.groups import Asked
+from tests.support.coordinators.classic_groups import Asked
+from tests.support.coordinators.consumer_groups import Consumers, Member
+from tests.support.wire.classic_consumer import ClassicConsumer
 
 
 def test_there_and_back() -> None:

@@ -7,14 +7,14 @@ from typing import Any
 
 import pytest
 
-from moldau.core.coordinators.group.consumer import groups, heartbeats, reconciling
+from moldau.core.coordinators.group.consumer import heartbeats, manager, reconciliation
 from moldau.core.coordinators.group.consumer.group import ConsumerGroup
-from moldau.core.coordinators.group.consumer.groups import ConsumerGroupManager
+from moldau.core.coordinators.group.consumer.manager import ConsumerGroupManager
 from moldau.core.coordinators.group.consumer.records import ConsumerGroupChange, ConsumerGroupRecordType
 from moldau.core.coordinators.runtime import CoordinatorRuntime
 from tests.conftest import Result
-from tests.support.consumer_simulation import simulate
-from tests.support.seeds import Seeds
+from tests.support.simulation.consumer_group_simulation import simulate
+from tests.support.simulation.seeds import Seeds
 
 SEEDS = Seeds("consumer_seeds", test=100, prove=5_000, piece=50)
 PLANTED_SEEDS = 60
@@ -45,7 +45,7 @@ def give_what_others_have(patch: pytest.MonkeyPatch) -> None:
 
 def do_not_wait_for_revocations(patch: pytest.MonkeyPatch) -> None:
     """Who is told to give up is taken to have done so."""
-    patch.setattr(reconciling, "_still_owns", lambda *_: False)
+    patch.setattr(reconciliation, "_still_owns", lambda *_: False)
 
 
 def answer_before_the_commit(patch: pytest.MonkeyPatch) -> None:
@@ -66,7 +66,7 @@ def forget_who_left(patch: pytest.MonkeyPatch) -> None:
 
     def remove(self: ConsumerGroupManager, group: ConsumerGroup, member_ids: Any, now: Any, out: Any) -> None:
         for member_id in member_ids:
-            draft = groups.ConsumerGroupDraft(group)
+            draft = manager.ConsumerGroupDraft(group)
             draft.remove_member(member_id)
             out.records += draft.records
 

@@ -1,4 +1,4 @@
-// What tests/support/transformer.py does, on franz-go and so by the newer protocol of transactions (KIP-890).
+// What tests/support/clients/transformer.py does, on franz-go and so by the newer protocol of transactions (KIP-890).
 // PROGRAM BOOTSTRAP ID PARTITIONS JOURNAL
 package main
 

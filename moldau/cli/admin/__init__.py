@@ -1,0 +1,1 @@
+"""The commands for topics, consumer groups, transactions and declarative configuration."""

@@ -1,0 +1,208 @@
+"""`moldau apply`, `diff` and `export`: declarative cluster configuration, on top of `moldau.client.declarative`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, NamedTuple, TypeVar
+
+import click
+
+from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.options import client_overrides, connection_options
+from moldau.cli.common.output import confirm, message
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
+from moldau.client.connect_rest import ConnectClient
+from moldau.client.declarative.applier import Applier
+from moldau.client.declarative.current_state import current_state
+from moldau.client.declarative.export import FORMATS, render
+from moldau.client.declarative.items import ACL, CONNECTOR, QUOTA, SETTING, TOPIC, USER, DeclaredState, ItemKey
+from moldau.client.declarative.ledger import Ledger
+from moldau.client.declarative.loader import read
+from moldau.client.declarative.planner import ApplyPlan, PlannedChange, plan
+
+C = TypeVar("C", bound=Callable[..., Any])
+
+SECTIONS = {
+    "topics": (TOPIC, SETTING),
+    "users": (USER,),
+    "acls": (ACL,),
+    "quotas": (QUOTA,),
+    "connectors": (CONNECTOR,),
+}
+
+
+def connect_option(command: C) -> C:
+    return click.option("--connect", metavar="URL", help="The REST API of the Connect worker.")(command)
+
+
+def files_options(command: C) -> C:
+    """The options of both `apply` and `diff`."""
+    for decorate in (
+        client_overrides,
+        connect_option,
+        click.option("--new-passwords", is_flag=True, help="Also set the passwords of existing users."),
+        click.option(
+            "--set",
+            "own",
+            metavar="NAME",
+            default="default",
+            help="A name for this set of files; see --prune.",
+            show_default=True,
+        ),
+        click.option("--prune", is_flag=True, help="Delete what this --set created earlier and no file declares now."),
+        click.option("--replicas-max", type=click.IntRange(min=1), metavar="N", help="Cap replication factors at N."),
+        click.option(
+            "--strimzi-cluster",
+            metavar="NAME",
+            default="",
+            help="Only use Strimzi resources that have this cluster label.",
+        ),
+        click.option(
+            "-f",
+            "--file",
+            "paths",
+            multiple=True,
+            required=True,
+            type=click.Path(exists=True, allow_dash=True),
+            help="A file, a directory, or - for standard input; may be repeated.",
+        ),
+    ):
+        command = decorate(command)
+    return command
+
+
+class _Comparison(NamedTuple):
+    wanted: DeclaredState
+    plan: ApplyPlan
+    applier: Applier
+
+
+@click.command()
+@files_options
+@click.option("--dry-run", is_flag=True, help="Show what would change, and change nothing.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
+@connection_options
+def apply(connection: Connection, *, dry_run: bool, yes: bool, **options: Any) -> None:
+    """Create and update topics, users, ACLs, quotas and connectors from files.
+
+    Shows the changes and asks for confirmation. Files are YAML, JSON or TOML, and may contain Strimzi's KafkaTopic,
+    KafkaUser and KafkaConnector resources.
+
+    \b
+    Examples:
+      moldau apply -f cluster.toml --dry-run
+      moldau apply -f kafka/ --prune --yes
+      kustomize build | moldau apply -f - --yes
+    """
+    compared = _compare(connection, **options)
+    changes = compared.plan.changes
+    _show(compared)
+    if not changes:
+        message("nothing to change")
+        return
+    compared.applier.check(changes)
+    if dry_run:
+        message(f"{_change_summary(changes)}; nothing was changed")
+        return
+    confirm(f"{_change_summary(changes)}. Continue?", yes=yes)
+    done: list[PlannedChange] = []
+    try:
+        compared.applier.apply(changes, done.append)
+    finally:
+        message(f"{len(done)} of {len(changes)} changes made")
+
+
+@click.command()
+@files_options
+@connection_options
+def diff(connection: Connection, **options: Any) -> int:
+    """Show what `apply` would change. Exits with 6 if there are changes."""
+    compared = _compare(connection, **options)
+    _show(compared)
+    return Exit.CHECK_FAILED if compared.plan.changes else Exit.OK
+
+
+@click.command()
+@click.argument("sections", nargs=-1, type=click.Choice(list(SECTIONS)), metavar="[SECTION]...")
+@click.option("--format", "form", type=click.Choice(FORMATS), default="toml", show_default=True)
+@client_overrides
+@connect_option
+@connection_options
+def export(connection: Connection, sections: tuple[str, ...], form: str, connect: str | None) -> None:
+    """Print a cluster's configuration as input for `apply`, without passwords.
+
+    SECTION is topics, users, acls, quotas or connectors. The default is all of them.
+
+    \b
+    Example:
+      moldau export topics acls > cluster.toml
+    """
+    if "connectors" in sections and connect is None:
+        raise CliError("exporting connectors needs --connect URL, the REST API of their worker", code=Exit.USAGE)
+    kinds = [kind for section in sections or SECTIONS for kind in SECTIONS[section]]
+    found, _ = current_state(connection, Admin(connection), kinds, ConnectClient(connect) if connect else None)
+    click.echo(render(found, form), nl=False)
+    message("passwords are not exported")
+
+
+def _compare(
+    connection: Connection,
+    *,
+    paths: tuple[str, ...],
+    strimzi_cluster: str,
+    replicas_max: int | None,
+    prune: bool,
+    own: str,
+    new_passwords: bool,
+    connect: str | None,
+) -> _Comparison:
+    wanted = read(paths, strimzi_cluster)
+    if replicas_max is not None:
+        wanted.limit_replicas(replicas_max)
+    for note in wanted.notes:
+        message(note)
+    if prune and wanted.empty:
+        raise CliError(
+            f"{wanted.empty[0]} is empty: --prune would delete everything it declared",
+            hint="if that is intended, delete the file, or write {} (YAML, JSON) or topics = {} (TOML) into it",
+        )
+    cluster = Admin(connection)
+    ledger = Ledger(connection, cluster, own)
+    if prune:
+        ledger.load()
+    kinds = {key.kind for key in wanted.items}
+    if CONNECTOR in kinds and connect is None:
+        raise CliError(
+            "the files declare connectors: pass --connect URL, the REST API of their worker", code=Exit.USAGE
+        )
+    client = ConnectClient(connect) if connect else None
+    if prune:
+        kinds |= {key.kind for key in ledger.made} - ({CONNECTOR} if client is None else set())
+    named = {key.name for key in (*wanted.items, *ledger.made) if key.kind in (TOPIC, SETTING)}
+    current, topics = current_state(connection, cluster, kinds, client, named)
+    ids = {name: topic.id for name, topic in topics.items()}
+    ours = [key for key in ledger.made if prune and _is_ours(key, ledger.made, ids)]
+    found = plan(wanted.items, current, ours, new_passwords=new_passwords)
+    if found.problems:
+        raise CliError("nothing was changed:\n  " + "\n  ".join(found.problems))
+    return _Comparison(wanted, found, Applier(connection, cluster, ledger, client))
+
+
+def _is_ours(key: ItemKey, made: dict[ItemKey, str], ids: dict[str, str]) -> bool:
+    """Whether this set created the item. A recreated topic has a new id, so neither it nor its configs count."""
+    if key.kind not in (TOPIC, SETTING):
+        return True
+    id = made[key] or made.get(ItemKey(TOPIC, key.name), "")  # earlier releases stored the id for the topic only
+    return ids.get(key.name) == id or (not id and key.kind == SETTING)
+
+
+def _show(compared: _Comparison) -> None:
+    for change in compared.plan.changes:
+        click.echo(f"{change.sign} {change.text}")
+
+
+def _change_summary(changes: list[PlannedChange]) -> str:
+    words = {"+": "to create", "~": "to change", "-": "to delete"}
+    counts = {sign: sum(change.sign == sign for change in changes) for sign in words}
+    return ", ".join(f"{count} {words[sign]}" for sign, count in counts.items() if count)

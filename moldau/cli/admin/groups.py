@@ -1,0 +1,336 @@
+"""`moldau group`: consumer groups, their members, lag and committed offsets."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import click
+
+from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.offset_ranges import offset_ranges_of, warn_if_not_milliseconds
+from moldau.cli.common.options import client_overrides, connection_options, output_option
+from moldau.cli.common.output import confirm, emit_object, emit_rows, message, table
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
+from moldau.client.errors import NotFound
+from moldau.client.groups.offset_reset import (
+    OffsetBounds,
+    OffsetChange,
+    ResetStrategy,
+    parse_target,
+    parse_topics,
+    partitions_of,
+    plan,
+    read_plan,
+)
+from moldau.client.model import MemberDescription, PartitionKey
+from moldau.core.base.text import decode_text
+
+CONSUMER = "consumer"  # the type of KIP-848 groups
+UNKNOWN = "unknown"
+
+
+@click.group()
+def group() -> None:
+    """List, describe, reset and delete consumer groups."""
+
+
+@group.command("list")
+@client_overrides
+@connection_options
+@output_option
+def list_groups(connection: Connection, output: str) -> None:
+    """List consumer groups."""
+    from moldau.client.groups.group_admin import group_states
+
+    items = Admin(connection).groups()
+    # librdkafka has no names for some states of KIP-848 groups.
+    states = group_states(connection) if any(item.state == UNKNOWN for item in items) else {}
+    rows = [{"name": item.name, "state": states.get(item.name, item.state), "type": item.kind} for item in items]
+    emit_rows(output, ("name", "state", "type"), rows)
+
+
+@group.command()
+@click.argument("name")
+@client_overrides
+@connection_options
+@output_option
+def describe(connection: Connection, output: str, name: str) -> None:
+    """Show a group's members, assignments, offsets and lag."""
+    cluster = Admin(connection)
+    item = group_details(connection, cluster, name)
+    emit_object(output, item, lambda: _group_lines(item))
+
+
+@group.command("lag")
+@click.argument("names", metavar="[NAME...]", nargs=-1)
+@client_overrides
+@connection_options
+@output_option
+def show_lag(connection: Connection, output: str, names: tuple[str, ...]) -> None:
+    """Show the lag of each group, largest first."""
+    cluster = Admin(connection)
+    rows = []
+    for name in names or [item.name for item in cluster.groups()]:
+        item = group_details(connection, cluster, name)
+        behind = [row for row in item["offsets"] if row["lag"]]
+        rows.append(
+            {
+                "name": name,
+                "state": item["state"],
+                "members": len(item["members"]),
+                "lag": item["lag"],
+                "partitions_behind": len(behind),
+            }
+        )
+    rows.sort(key=lambda row: -row["lag"])
+    emit_rows(output, ("name", "state", "members", "lag", "partitions_behind"), rows)
+
+
+@group.command()
+@click.argument("name")
+@click.option("--to", "target", metavar="WHERE", help="The new offset (see above).")
+@click.option(
+    "--from-file",
+    type=click.Path(exists=True, dir_okay=False),
+    metavar="FILE",
+    help="Read the offsets from lines of TOPIC,PARTITION,OFFSET.",
+)
+@click.option(
+    "-t",
+    "--topic",
+    "topics",
+    multiple=True,
+    metavar="TOPIC[:P,...]",
+    help="Only this topic or these partitions; may be repeated.  [default: all with a committed offset]",
+)
+@click.option("--dry-run", is_flag=True, help="Show the plan and change nothing.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
+@client_overrides
+@connection_options
+@output_option
+def reset(connection: Connection, output: str, name: str, **given: Any) -> None:
+    """Reset a group's committed offsets. The group must have no members.
+
+    \b
+    WHERE is one of
+      earliest, latest   the log start offset, or the end offset
+      current            the committed offset, clamped to the partition's range
+      N                  offset N
+      +N, -N             the committed offset shifted by N
+      @TIME              the first record at or after this time (epoch ms or ISO-8601)
+      -PT1H, -P2D        the first record since this long ago (an ISO-8601 duration)
+
+    \b
+    Examples:
+      moldau group reset billing --to @2026-11-24T08:00 --dry-run
+      moldau group reset billing --to -100 -t orders:0,1 --yes
+    """
+    if (given["target"] is None) == (given["from_file"] is None):
+        raise CliError("give --to or --from-file", code=Exit.USAGE)
+    cluster = Admin(connection)
+    committed = cluster.committed(name)
+    try:
+        steps = _steps(cluster, committed, given)
+    except ValueError as error:
+        raise CliError(str(error), code=Exit.USAGE) from None
+    if not steps:
+        raise CliError(f"group {name} has no committed offsets", code=Exit.NOT_FOUND, hint="select topics with --topic")
+    rows = [_step_row(step) for step in steps]
+    if not given["dry_run"]:
+        changes = {(step.topic, step.partition): step.new for step in steps}
+        _check_no_members(cluster, name)
+        confirm(f"Set {len(changes)} offsets of group {name}?", yes=given["yes"])
+        cluster.commit(name, changes)
+    emit_rows(output, ("topic", "partition", "current", "new", "change"), rows)
+    if given["dry_run"]:
+        message("nothing was changed")
+
+
+@group.command()
+@click.argument("names", metavar="NAME...", nargs=-1, required=True)
+@click.option("--dry-run", is_flag=True, help="Show what would be deleted and delete nothing.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
+@client_overrides
+@connection_options
+@output_option
+def delete(connection: Connection, output: str, names: tuple[str, ...], **flags: bool) -> None:
+    """Delete empty groups and their committed offsets."""
+    cluster = Admin(connection)
+    items = [cluster.group(name) for name in names]
+    if flags["dry_run"]:
+        message(f"would delete {', '.join(names)}")
+    else:
+        confirm(f"Delete {', '.join(names)} and all committed offsets?", yes=flags["yes"])
+        for name in names:
+            cluster.delete_group(name)
+    emit_rows(output, ("name", "state"), [{"name": item.name, "state": item.state} for item in items])
+
+
+@group.command("delete-offsets")
+@click.argument("name")
+@click.option(
+    "-t",
+    "--topic",
+    "topics",
+    multiple=True,
+    required=True,
+    metavar="TOPIC[:P,...]",
+    help="A topic, or some of its partitions; may be repeated.",
+)
+@click.option("--dry-run", is_flag=True, help="Show what would be deleted and delete nothing.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
+@client_overrides
+@connection_options
+@output_option
+def delete_offsets(connection: Connection, output: str, name: str, **given: Any) -> None:
+    """Delete offsets of topics that a group no longer consumes."""
+    from moldau.client.groups.group_admin import delete_offsets_of_group
+
+    try:
+        wanted = parse_topics(given["topics"])
+    except ValueError as error:
+        raise CliError(str(error), code=Exit.USAGE) from None
+    committed = Admin(connection).committed(name)
+    to_delete = {
+        key: offset
+        for key, offset in sorted(committed.items())
+        if key[0] in wanted and (not wanted[key[0]] or key[1] in wanted[key[0]])
+    }
+    rows = [{"topic": key[0], "partition": key[1], "committed": offset} for key, offset in to_delete.items()]
+    if given["dry_run"]:
+        message(f"would delete {len(to_delete)} offsets")
+    elif to_delete:
+        confirm(f"Delete {len(to_delete)} committed offsets of group {name}?", yes=given["yes"])
+        delete_offsets_of_group(connection, name, list(to_delete))
+    emit_rows(output, ("topic", "partition", "committed"), rows)
+
+
+def _steps(cluster: Admin, committed: Mapping[PartitionKey, int], given: Mapping[str, Any]) -> list[OffsetChange]:
+    """The offset changes that the options request. Raises ValueError."""
+    if given["from_file"] is not None:
+        return _clamped(cluster, _steps_from_file(given["from_file"], committed))
+    target = parse_target(given["target"], time.time_ns() // 1_000_000)
+    warn_if_not_milliseconds(given["target"])
+    wanted = parse_topics(given["topics"])
+    keys = partitions_of(cluster.topics(sorted(wanted)), wanted) if wanted else sorted(committed)
+    starts, ends = offset_ranges_of(cluster, keys)
+    at_time = cluster.offsets_at(dict.fromkeys(keys, target.number)) if target.kind is ResetStrategy.TIME else {}
+    return plan(target, committed, {key: OffsetBounds(starts[key], ends[key], at_time.get(key, -1)) for key in keys})
+
+
+def _steps_from_file(path: str, committed: Mapping[PartitionKey, int]) -> list[OffsetChange]:
+    return read_plan(decode_text(Path(path).read_bytes(), path).splitlines(), committed)
+
+
+def _clamped(cluster: Admin, steps: Sequence[OffsetChange]) -> list[OffsetChange]:
+    """Clamp each new offset to its partition's range. Raises ValueError, NotFound."""
+    wanted: dict[str, frozenset[int]] = {}
+    for step in steps:
+        wanted[step.topic] = wanted.get(step.topic, frozenset()) | {step.partition}
+    keys = partitions_of(cluster.topics(sorted(wanted)), wanted)
+    starts, ends = offset_ranges_of(cluster, keys)
+    held = [(step, starts[step.topic, step.partition], ends[step.topic, step.partition]) for step in steps]
+    return [replace(step, new=min(max(start, step.new), end)) for step, start, end in held]
+
+
+def _step_row(step: OffsetChange) -> dict[str, Any]:
+    return {
+        "topic": step.topic,
+        "partition": step.partition,
+        "current": step.current,
+        "new": step.new,
+        "change": step.change,
+    }
+
+
+def _check_no_members(cluster: Admin, name: str) -> None:
+    try:
+        item = cluster.group(name)
+    except NotFound:
+        return  # the commit creates the group
+    if item.members:
+        raise CliError(
+            f"group {name} has {len(item.members)} members: offsets can only be reset while it is empty",
+            hint="stop them, then try again",
+        )
+
+
+def group_details(connection: Connection, cluster: Admin, name: str) -> dict[str, Any]:
+    """A group with its offsets, as `--output json` shows it. Raises NotFound."""
+    from moldau.client.groups.group_admin import describe_group
+
+    item = cluster.group(name)
+    if item.kind == CONSUMER:  # librdkafka omits the epochs and some states
+        item = describe_group(connection, name, CONSUMER)
+    committed = cluster.committed(item.name)
+    owners = item.owners
+    keys = sorted(set(committed) | set(owners))
+    ends = cluster.offsets(keys, latest=True)
+    offsets = [
+        {
+            "topic": key[0],
+            "partition": key[1],
+            "committed": committed.get(key),
+            "end": ends.get(key),
+            "lag": lag(committed.get(key), ends.get(key)),
+            "member": owners[key].id if key in owners else None,
+        }
+        for key in keys
+    ]
+    return {
+        "name": item.name,
+        "state": item.state,
+        "type": item.kind,
+        "assignor": item.assignor,
+        "coordinator": item.coordinator,
+        "epoch": item.epoch,
+        "assignment_epoch": item.assignment_epoch,
+        "members": [_member(member) for member in item.members],
+        "offsets": offsets,
+        "lag": sum(row["lag"] for row in offsets if isinstance(row["lag"], int)),
+    }
+
+
+def _member(member: MemberDescription) -> dict[str, Any]:
+    return {
+        "member": member.id,
+        "client_id": member.client_id,
+        "host": member.host,
+        "instance_id": member.instance_id,
+        "protocol": "classic" if member.classic else CONSUMER,
+        "epoch": member.epoch,
+        "pattern": member.pattern,
+        "assignment": [_text(key) for key in member.assignment],
+        "target": None if member.target is None else [_text(key) for key in member.target],
+    }
+
+
+def lag(committed: int | None, end: int | None) -> int | None:
+    """The end offset minus the committed offset; None if either is unknown."""
+    return None if committed is None or end is None else max(0, end - committed)
+
+
+def _text(key: PartitionKey) -> str:
+    return f"{key[0]}-{key[1]}"
+
+
+def _group_lines(item: dict[str, Any]) -> Iterator[str]:
+    epochs = "" if item["epoch"] is None else f"epoch {item['epoch']}  "
+    if item["assignment_epoch"] != item["epoch"]:
+        epochs += f"assignment of epoch {item['assignment_epoch']}  "
+    yield (
+        f"Group {item['name']}  {item['state']}  {item['type']}  assignor {item['assignor'] or '-'}  "
+        f"coordinator {item['coordinator']}  {epochs}lag {item['lag']}"
+    )
+    yield ""
+    if item["offsets"]:
+        yield from table(("topic", "partition", "committed", "end", "lag", "member"), item["offsets"])
+        yield ""
+    if item["members"]:
+        own = ("protocol", "epoch", "target") if item["type"] == CONSUMER else ()
+        yield from table(("member", "client_id", "host", "assignment", *own), item["members"])

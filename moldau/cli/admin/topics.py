@@ -1,0 +1,326 @@
+"""`moldau topic`: list, create, describe, alter, trim and delete topics."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+from typing import Any
+
+import click
+
+from moldau.cli.common.errors import CliError, Exit, kafka_error
+from moldau.cli.common.offset_ranges import offset_ranges_of, warn_if_not_milliseconds
+from moldau.cli.common.options import KEY_VALUE, client_overrides, connection_options, output_option
+from moldau.cli.common.output import confirm, emit_object, emit_rows, message, table
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
+from moldau.client.consumer.start_offset import StartKind, StartOffset, parse_start
+from moldau.client.errors import NotFound
+from moldau.client.groups.offset_reset import parse_topics, partitions_of
+from moldau.client.model import ConfigDescription, PartitionKey, TopicDescription
+
+PARTITIONS = click.IntRange(1, 100_000)  # librdkafka's limit
+_TOPIC_ALREADY_EXISTS = 36
+
+
+@click.group()
+def topic() -> None:
+    """List, create, describe, alter and delete topics."""
+
+
+@topic.command("list")
+@click.option("--internal", is_flag=True, help="Include internal topics.")
+@client_overrides
+@connection_options
+@output_option
+def list_topics(connection: Connection, output: str, internal: bool) -> None:
+    """List the topics."""
+    rows = [_topic_row(item) for item in Admin(connection).topics() if internal or not item.internal]
+    emit_rows(output, ("name", "partitions", "replication_factor"), rows)
+
+
+@topic.command()
+@click.argument("names", metavar="NAME...", nargs=-1, required=True)
+@click.option("-p", "--partitions", type=PARTITIONS, help="The number of partitions.  [default: the broker's]")
+@click.option(
+    "-r",
+    "--replication-factor",
+    type=click.IntRange(1, 10_000),
+    help="The number of replicas.  [default: the broker's]",
+)
+@click.option(
+    "-X", "configs", type=KEY_VALUE, multiple=True, metavar="KEY=VALUE", help="A topic config; may be repeated."
+)
+@click.option("--if-not-exists", is_flag=True, help="Skip topics that already exist.")
+@click.option("--dry-run", is_flag=True, help="Validate the request and create nothing.")
+@connection_options
+@output_option
+def create(
+    connection: Connection,
+    output: str,
+    names: tuple[str, ...],
+    partitions: int | None,
+    replication_factor: int | None,
+    configs: tuple[tuple[str, str], ...],
+    **flags: bool,
+) -> None:
+    """Create topics."""
+    cluster = Admin(connection)
+    dry_run = flags["dry_run"]
+    for name in names:
+        try:
+            cluster.create_topic(name, partitions or -1, replication_factor or -1, dict(configs), validate_only=dry_run)
+        except Exception as error:
+            if not (flags["if_not_exists"] and _already_exists(error)):
+                raise
+    if dry_run:
+        message(f"the broker would create {', '.join(names)}")
+        return
+    rows = [_topic_row(item) for item in cluster.new_topics(names)]
+    emit_rows(output, ("name", "partitions", "replication_factor", "id"), rows)
+
+
+@topic.command()
+@click.argument("names", metavar="NAME...", nargs=-1, required=True)
+@click.option("--all-configs", is_flag=True, help="Include default values.")
+@client_overrides
+@connection_options
+@output_option
+def describe(connection: Connection, output: str, names: tuple[str, ...], all_configs: bool) -> None:
+    """Show partitions, offsets and configs."""
+    cluster = Admin(connection)
+    described = []
+    for item in cluster.topics(names):
+        configs = [config for config in cluster.topic_configs(item.name) if all_configs or config.own]
+        described.append(_topic_details(cluster, item, configs))
+    if output == "table":
+        for page in described:
+            emit_object(output, page, partial(_topic_lines, page))
+    elif len(described) == 1:
+        emit_object(output, described[0], list)
+    else:
+        emit_rows(output, ("name",), described)
+
+
+@topic.command()
+@click.argument("names", metavar="NAME...", nargs=-1, required=True)
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
+@click.option("--if-exists", is_flag=True, help="Skip topics that do not exist.")
+@click.option("--dry-run", is_flag=True, help="Show what would be deleted and delete nothing.")
+@client_overrides
+@connection_options
+@output_option
+def delete(connection: Connection, output: str, names: tuple[str, ...], **flags: bool) -> None:
+    """Delete topics and all their records."""
+    cluster = Admin(connection)
+    there = []
+    for name in names:
+        try:
+            there += cluster.topics([name])
+        except NotFound:
+            if not flags["if_exists"]:
+                raise
+    rows = [_topic_row(item) for item in there]
+    if flags["dry_run"]:
+        message(f"would delete {', '.join(item.name for item in there) or 'nothing'}")
+    elif there:
+        confirm(f"Delete {', '.join(item.name for item in there)} and all records?", yes=flags["yes"])
+        for item in there:
+            cluster.delete_topic(item.name)
+    emit_rows(output, ("name", "partitions", "replication_factor"), rows)
+
+
+@topic.command()
+@click.argument("names", metavar="NAME...", nargs=-1, required=True)
+@click.option("-X", "--set", "setting", type=KEY_VALUE, multiple=True, metavar="KEY=VALUE", help="Set a config.")
+@click.option("--reset", "removing", multiple=True, metavar="KEY", help="Reset a config to its default.")
+@click.option("--dry-run", is_flag=True, help="Validate the request and change nothing.")
+@connection_options
+@output_option
+def alter(connection: Connection, output: str, names: tuple[str, ...], **given: Any) -> None:
+    """Change the configs of topics."""
+    setting, removing, dry_run = dict(given["setting"]), given["removing"], given["dry_run"]
+    if not setting and not removing:
+        raise CliError("give --set KEY=VALUE or --reset KEY", code=Exit.USAGE)
+    cluster = Admin(connection)
+    for name in names:
+        cluster.alter_topic(name, setting, removing, validate_only=dry_run)
+    if dry_run:
+        message(f"the broker would change {', '.join(names)}")
+        return
+    rows = [
+        {"topic": name, "name": key, "value": value}
+        for name in names
+        for key, value in sorted(_config_overrides(cluster, name, setting, removing).items())
+    ]
+    emit_rows(output, ("topic", "name", "value"), rows)
+
+
+def _config_overrides(
+    cluster: Admin, name: str, setting: dict[str, str], removing: tuple[str, ...]
+) -> dict[str, str | None]:
+    """A topic's config overrides after a change, which the responding broker may not have seen yet."""
+    known = {entry.name: entry.value for entry in cluster.topic_configs(name) if entry.own}
+    return {key: value for key, value in {**known, **setting}.items() if key not in removing}
+
+
+@topic.command("add-partitions")
+@click.argument("name")
+@click.option("-p", "--partitions", type=PARTITIONS, required=True, help="The new total number of partitions.")
+@click.option("--dry-run", is_flag=True, help="Validate the request and add nothing.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
+@client_overrides
+@connection_options
+@output_option
+def add_partitions(connection: Connection, output: str, name: str, **given: Any) -> None:
+    """Add partitions to a topic. This changes which partition a key maps to."""
+    cluster = Admin(connection)
+    (before,) = cluster.topics([name])
+    total = given["partitions"]
+    if given["dry_run"]:
+        cluster.add_partitions(name, total, validate_only=True)
+        message(f"the broker would give {name} {total} partitions instead of {len(before.partitions)}")
+        return
+    confirm(f"Give {name} {total} partitions? It cannot be undone, and keys change their partition.", yes=given["yes"])
+    cluster.add_partitions(name, total, validate_only=False)
+    emit_rows(output, ("name", "partitions"), [{"name": name, "partitions": total}])
+
+
+@topic.command()
+@click.argument("names", metavar="NAME[:P,...]...", nargs=-1, required=True)
+@click.option(
+    "--before",
+    required=True,
+    metavar="WHERE",
+    help="Delete records before: end (all), -N (keep the last N), an offset, or @TIME (epoch ms or ISO-8601).",
+)
+@click.option("--dry-run", is_flag=True, help="Show what would be deleted and delete nothing.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
+@client_overrides
+@connection_options
+@output_option
+def trim(connection: Connection, output: str, names: tuple[str, ...], **given: Any) -> None:
+    """Delete the oldest records of topics."""
+    cluster = Admin(connection)
+    keys = _partitions(cluster, names)
+    try:
+        where = parse_start(given["before"])
+    except ValueError as error:
+        raise CliError(f"--before: {error}", code=Exit.USAGE) from None
+    warn_if_not_milliseconds(given["before"])
+    starts, ends = offset_ranges_of(cluster, keys)
+    new_starts = _offsets(cluster, where, starts, ends)
+    trimmed = {key: new_start for key, new_start in new_starts.items() if new_start > starts[key]}
+    rows: list[dict[str, Any]] = [
+        {
+            "topic": key[0],
+            "partition": key[1],
+            "start": starts[key],
+            "new_start": new_start,
+            "records": new_start - starts[key],
+        }
+        for key, new_start in sorted(trimmed.items())
+    ]
+    if given["dry_run"]:
+        message("nothing was deleted")
+    elif trimmed:
+        total = sum(row["records"] for row in rows)
+        confirm(f"Delete {total} records of {len(trimmed)} partitions?", yes=given["yes"])
+        cluster.delete_records(trimmed)
+    emit_rows(output, ("topic", "partition", "start", "new_start", "records"), rows)
+
+
+@topic.command()
+@click.argument("names", metavar="NAME[:P,...]...", nargs=-1, required=True)
+@click.option("--at", metavar="TIME", help="Also show the first offset at or after this time (epoch ms or ISO-8601).")
+@client_overrides
+@connection_options
+@output_option
+def offsets(connection: Connection, output: str, names: tuple[str, ...], at: str | None) -> None:
+    """Show the start and end offset of each partition."""
+    cluster = Admin(connection)
+    keys = _partitions(cluster, names)
+    starts, ends = cluster.offsets(keys, latest=False), cluster.offsets(keys, latest=True)
+    columns = ["topic", "partition", "start", "end"]
+    rows: list[dict[str, Any]] = [
+        {"topic": key[0], "partition": key[1], "start": starts.get(key), "end": ends.get(key)} for key in keys
+    ]
+    if at is not None:
+        try:
+            where = parse_start(f"@{at}")
+        except ValueError as error:
+            raise CliError(f"--at: {error}", code=Exit.USAGE) from None
+        warn_if_not_milliseconds(f"@{at}")
+        found = _offsets(cluster, where, starts, ends)
+        columns.append("at")
+        rows = [{**row, "at": found.get((row["topic"], row["partition"]))} for row in rows]
+    emit_rows(output, columns, rows)
+
+
+def _partitions(cluster: Admin, names: tuple[str, ...]) -> list[PartitionKey]:
+    try:
+        wanted = parse_topics(names)
+    except ValueError as error:
+        raise CliError(str(error), code=Exit.USAGE) from None
+    topics = cluster.topics(sorted(wanted))
+    try:
+        return partitions_of(topics, wanted)
+    except ValueError as error:
+        raise NotFound(str(error)) from None
+
+
+def _offsets(
+    cluster: Admin, where: StartOffset, starts: dict[PartitionKey, int], ends: dict[PartitionKey, int]
+) -> dict[PartitionKey, int]:
+    """Resolve `where` to an offset in each partition: the end offset if no record is that recent."""
+    if where.kind is not StartKind.TIME:
+        return {key: where.offset(start, ends[key]) for key, start in starts.items()}
+    found = cluster.offsets_at(dict.fromkeys(starts, where.number))
+    return {key: at if at >= 0 else ends[key] for key, at in found.items()}
+
+
+def _already_exists(error: Exception) -> bool:
+    known = kafka_error(error)
+    return known is not None and known[0] == _TOPIC_ALREADY_EXISTS
+
+
+def _topic_row(item: TopicDescription) -> dict[str, Any]:
+    return {
+        "name": item.name,
+        "partitions": len(item.partitions),
+        "replication_factor": item.replication_factor,
+        "internal": item.internal,
+        "id": item.id,
+    }
+
+
+def _topic_details(cluster: Admin, item: TopicDescription, configs: list[ConfigDescription]) -> dict[str, Any]:
+    keys = [(item.name, partition.id) for partition in item.partitions]
+    starts, ends = cluster.offsets(keys, latest=False), cluster.offsets(keys, latest=True)
+    partitions = [
+        {
+            "partition": partition.id,
+            "leader": partition.leader,
+            "replicas": list(partition.replicas),
+            "isr": list(partition.isr),
+            "start": starts.get((item.name, partition.id)),
+            "end": ends.get((item.name, partition.id)),
+        }
+        for partition in item.partitions
+    ]
+    return {
+        "name": item.name,
+        "id": item.id,
+        "internal": item.internal,
+        "replication_factor": item.replication_factor,
+        "partitions": partitions,
+        "configs": {config.name: config.value for config in configs},
+    }
+
+
+def _topic_lines(item: dict[str, Any]) -> Iterator[str]:
+    yield f"Topic {item['name']}  id {item['id']}  replication factor {item['replication_factor']}"
+    for name, value in item["configs"].items():
+        yield f"  {name}={value}"
+    yield from table(("partition", "leader", "replicas", "isr", "start", "end"), item["partitions"])
+    yield ""

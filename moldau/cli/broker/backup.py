@@ -1,0 +1,160 @@
+"""`moldau backup` and `moldau restore`: point-in-time copies of a node's log directories."""
+
+from __future__ import annotations
+
+import os
+import sys
+import time
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from moldau.cli.broker.storage import settings_of, settings_options
+from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.options import output_option
+from moldau.cli.common.output import emit_object, message
+from moldau.core.base.errors import StorageError
+
+if TYPE_CHECKING:
+    from moldau.core.offline.backup.creation import BackupManifest
+
+STREAM = "-"
+
+
+@click.command()
+@click.argument("target", metavar="TARGET", type=click.Path(allow_dash=True))
+@click.option("--previous", metavar="FOLDER", help="An earlier backup to share unchanged segments with.")
+@click.option(
+    "--keep",
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="Create a timestamped directory in TARGET, and keep only the last N backups there.",
+)
+@settings_options
+@output_option
+def backup(output: str, target: str, previous: str | None, keep: int | None, **given: Any) -> None:
+    """Write a point-in-time backup of this node to TARGET. The broker may be running.
+
+    TARGET is a directory, an archive (FILE.tar), or - for a tar stream on standard output. A restore is like a restart
+    after a crash: it has all records, committed offsets, transactions, users and ACLs that were acknowledged before the
+    backup began.
+
+    \b
+    Examples:
+      moldau backup /backup/monday --data-dir /var/lib/moldau
+      moldau backup /backup/tuesday --previous /backup/monday -c /etc/moldau/moldau.toml
+      moldau backup /backup --keep 7 -c /etc/moldau/moldau.toml
+      moldau backup - | ssh archive 'cat > moldau.tar'
+    """
+    from moldau.core.offline.backup.series import BackupSeries
+    from moldau.core.offline.storage_tool import directories_of
+
+    paths = directories_of(settings_of(**given))
+    _check_outside(target, paths)
+    if target == STREAM or target.endswith(".tar"):
+        if previous is not None or keep is not None:
+            raise CliError("--previous and --keep need a directory as TARGET, not an archive", code=Exit.USAGE)
+        if target == STREAM and sys.stdout.isatty():
+            raise CliError("standard output is a terminal: redirect the archive to a file or a pipe", code=Exit.USAGE)
+        manifest = _to_archive(paths, target)
+        message(f"{manifest.partitions} partitions, {manifest.bytes} bytes, as of {manifest.taken}")
+        return
+    if keep is None:
+        shown, text = _to_folder(paths, target, previous)
+        emit_object(output, shown, lambda: [text])
+        return
+    with BackupSeries(target) as series:
+        series.remove_unfinished()
+        shown, text = _to_folder(paths, series.next(time.time()), previous or series.newest())
+        series.keep(keep)
+    emit_object(output, shown, lambda: [f"{shown['path']}: {text}"])
+
+
+def _to_folder(paths: list[str], target: str, previous: str | None) -> tuple[dict[str, Any], str]:
+    """Back up to a directory. Returns the result as a JSON object and as a line of text."""
+    from moldau.core.offline.backup.creation import back_up
+    from moldau.core.offline.backup.targets import FolderTarget
+
+    place = FolderTarget(target, previous)
+    try:
+        manifest = back_up(paths, place)
+    except OSError as error:
+        place.discard()
+        raise _failure(error, target) from error
+    except BaseException:
+        place.discard()
+        raise
+    shown = {"path": target, "taken": manifest.taken, "partitions": manifest.partitions, "bytes": manifest.bytes}
+    shown |= {"copied": place.copied, "node_id": manifest.node_id, "cluster_id": manifest.cluster_id}
+    text = f"{manifest.partitions} partitions, {manifest.bytes} bytes ({place.copied} copied), as of {manifest.taken}"
+    return shown, text
+
+
+def _to_archive(paths: list[str], target: str) -> BackupManifest:
+    from moldau.core.offline.backup.creation import back_up
+    from moldau.core.offline.backup.targets import TarTarget
+
+    if target == STREAM:
+        try:
+            return back_up(paths, TarTarget(sys.stdout.buffer))
+        except BrokenPipeError:
+            raise
+        except OSError as error:
+            raise StorageError(f"{error.filename or 'standard output'}: {error.strerror}") from error
+    try:
+        stream = open(target, "xb", opener=_private)  # noqa: SIM115
+    except FileExistsError:
+        raise StorageError(f"{target} already exists: choose a new file name") from None
+    except OSError as error:
+        raise StorageError(f"{target}: {error.strerror}") from error
+    try:
+        with stream:
+            return back_up(paths, TarTarget(stream))
+    except OSError as error:
+        os.unlink(target)
+        raise _failure(error, target) from error
+    except BaseException:
+        os.unlink(target)
+        raise
+
+
+def _check_outside(target: str, paths: list[str]) -> None:
+    """A backup in the data directory would be lost with it."""
+    place = os.path.realpath(target)
+    for path in paths:
+        if target != STREAM and f"{place}/".startswith(f"{os.path.realpath(path)}/"):
+            raise CliError(f"{target} is in the data directory {path}: choose another location", code=Exit.USAGE)
+
+
+def _failure(error: OSError, target: str) -> StorageError:
+    """Adds the file name, which failed writes do not report."""
+    return StorageError(f"{error.filename or target}: {error.strerror}. The incomplete backup was deleted")
+
+
+def _private(path: str, flags: int) -> int:
+    return os.open(path, flags, 0o600)
+
+
+@click.command()
+@click.argument("source", metavar="SOURCE", type=click.Path(allow_dash=True))
+@settings_options
+def restore(source: str, **given: Any) -> None:
+    """Restore the backup SOURCE into this node's empty data directories.
+
+    SOURCE is a directory, a .tar file, or - for standard input. Then start the broker with the settings of the node
+    that was backed up.
+    """
+    from moldau.core.offline.backup.restore import restore_folder, restore_stream
+    from moldau.core.offline.storage_tool import directories_of, metadata_directory_of
+
+    settings = settings_of(**given)
+    paths, metadata_path = directories_of(settings), metadata_directory_of(settings)
+    if source != STREAM and os.path.isdir(source):
+        manifest = restore_folder(source, paths, metadata_path)
+    elif source != STREAM and not os.path.exists(source):
+        raise CliError(f"there is no backup {source}", code=Exit.NOT_FOUND)
+    else:
+        with open(source, "rb") if source != STREAM else sys.stdin.buffer as stream:
+            manifest = restore_stream(stream, paths, metadata_path)
+    message(f"{manifest.partitions} partitions of node {manifest.node_id}, as of {manifest.taken}")
+    message("in a cluster, restore all nodes before you start any of them, so that all go back to the same state")

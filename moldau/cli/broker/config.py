@@ -1,0 +1,160 @@
+"""`moldau config`: show, validate and migrate broker settings offline.
+
+`moldau cluster config` and `moldau cluster alter` are for a running broker.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+import click
+
+from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.options import KEY_VALUE, output_option
+from moldau.cli.common.output import emit_rows, message
+from moldau.core.base.errors import ConfigError
+from moldau.core.server.config.sources import LoadedSettings, kafka_variables, read_file
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+COLUMNS = ("key", "value", "source")
+
+
+@click.group()
+def config() -> None:
+    """Show, validate and migrate broker settings, without a running broker."""
+
+
+def source_options(command: F) -> F:
+    """FILE..., -X and --no-environment, as `files`, `overrides` and `no_environment`."""
+    for decorate in (
+        click.option("--no-environment", is_flag=True, help="Ignore MOLDAU_... and KAFKA_... variables."),
+        click.option("-X", "overrides", type=KEY_VALUE, multiple=True, metavar="KEY=VALUE", help="Set a config."),
+        click.argument("files", metavar="[FILE]...", nargs=-1, type=click.Path(exists=True, dir_okay=False)),
+    ):
+        command = decorate(command)
+    return command
+
+
+@config.command()
+@source_options
+@click.option("-a", "--all", "everything", is_flag=True, help="Include default values.")
+@output_option
+def show(output: str, everything: bool, **sources: Any) -> None:
+    """Show the effective settings and the source of each.
+
+    These are the settings that `moldau serve -c FILE` would use.
+    """
+    from moldau.core.server.config.node_config import options
+    from moldau.core.server.config.sasl_config import is_secret
+
+    settings = load_settings(**sources)
+    rows: list[dict[str, str | None]] = [
+        {"key": key, "value": "[hidden]" if is_secret(key) else text, "source": settings.sources.get(key, "default")}
+        for key, text in settings.values.items()
+    ]
+    if everything:
+        rows += [
+            {"key": key, "value": None if option.nullable else option.text(option.default), "source": "default"}
+            for key, option in options().items()
+            if key not in settings.values and not option.internal
+        ]
+    emit_rows(output, COLUMNS, sorted(rows, key=lambda row: str(row["key"])))
+
+
+@config.command()
+@source_options
+def validate(**sources: Any) -> int:
+    """Validate settings as a broker does at startup.
+
+    Reports all errors and exits with 6 if there are any. Warns about settings that have no effect.
+    """
+    from moldau.core.server.authentication.inter_node_login import inter_node_logins
+    from moldau.core.server.config.node_config import config_warnings, parse_node_config
+
+    try:
+        settings = load_settings(**sources)
+        configs = parse_node_config(settings.values)
+        inter_node_logins(configs.given, configs.broker, configs.cluster)
+        notes = config_warnings(configs)
+    except ConfigError as error:
+        for line in str(error).splitlines():
+            message(f"error: {line}")
+        return Exit.CHECK_FAILED
+    for warning in (*settings.warnings, *notes):
+        message(f"warning: {warning}")
+    message(f"valid: {len(settings.sources)} settings")
+    return Exit.OK
+
+
+@config.command()
+@click.argument("file", metavar="[FILE]", required=False, type=click.Path(exists=True, dir_okay=False))
+@click.option("--environment", is_flag=True, help="Also read KAFKA_... variables; they override the file.")
+@click.option("--to", "form", type=click.Choice(("toml", "properties")), default="toml", show_default=True)
+@click.option("--report", is_flag=True, help="Only show how each setting is treated.")
+@output_option
+def migrate(output: str, file: str | None, environment: bool, form: str, report: bool) -> int:
+    """Convert Apache Kafka's server.properties for Moldau.
+
+    Prints the new file. Settings without effect are left out and listed in comments, with the reason.
+
+    \b
+    Examples:
+      moldau config migrate /etc/kafka/server.properties > moldau.toml
+      moldau config migrate server.properties --report
+      moldau config migrate --environment > moldau.toml
+    """
+    from moldau.core.server.config import migration
+
+    rows = migration.verdicts(_kafka_settings(file, environment=environment))
+    source = " and ".join([*([file] if file else []), *(["variables KAFKA_..."] if environment else [])])
+    if report:
+        emit_rows(output, ("key", "value", "verdict", "why"), [row._asdict() for row in rows])
+    else:
+        click.echo(migration.toml(rows, source) if form == "toml" else migration.properties(rows, source), nl=False)
+    broken = [row for row in rows if row.verdict == migration.WRONG]
+    for row in broken:
+        message(f"error: {row.key}: {row.why}")
+    return Exit.CHECK_FAILED if broken else Exit.OK
+
+
+def _kafka_settings(file: str | None, *, environment: bool) -> dict[str, str]:
+    """The settings in a file and in the KAFKA_... variables."""
+    from moldau.core.server.config.node_config import options
+
+    if file is None and not environment:
+        raise CliError("nothing to migrate", hint="give a FILE or --environment", code=Exit.USAGE)
+    found = read_file(file) if file is not None else {}
+    if environment:
+        variables, warnings = kafka_variables(options(), os.environ)
+        found |= variables
+        for warning in warnings:
+            message(f"warning: {warning}")
+    return found
+
+
+@config.command()
+def reference() -> None:
+    """Print the settings reference as Markdown."""
+    from moldau.core.server.config.reference_page import page
+
+    click.echo(page(), nl=False)
+
+
+def load_settings(
+    *, files: tuple[str, ...], overrides: tuple[tuple[str, str], ...], no_environment: bool
+) -> LoadedSettings:
+    """Merge all sources of settings as a broker does at startup. Raises ConfigError."""
+    from moldau.cli.common.data_dir import VARIABLE, default_data_dir
+    from moldau.core.server.config.node_config import options
+    from moldau.core.server.config.sources import RawSetting, load
+
+    environment = {} if no_environment else os.environ
+    flags = {key: RawSetting(text, f"-X {key}") for key, text in overrides}
+    if VARIABLE in environment:
+        flags.setdefault("log.dirs", RawSetting(environment[VARIABLE], f"variable {VARIABLE}"))
+    settings = load(options(), flags=flags, environment=environment, files=files, mode={}, offline=True)
+    settings.values.setdefault("log.dirs", default_data_dir())
+    return settings

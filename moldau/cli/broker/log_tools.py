@@ -1,0 +1,127 @@
+"""`moldau log`: dump, verify and repair the files of a log directory, without a broker."""
+
+from __future__ import annotations
+
+import os
+import sys
+from typing import Any
+
+import click
+
+from moldau.cli.common.errors import Exit
+from moldau.cli.common.options import output_option
+from moldau.cli.common.output import confirm, emit_pages, emit_rows, message
+from moldau.cli.records.formatters import JsonSink
+from moldau.core.base.files import OsFiles
+from moldau.core.offline import verify_repair
+from moldau.core.offline.dump import dump_file
+from moldau.core.offline.topic_reader import topic_records
+
+
+@click.group()
+def log() -> None:
+    """Dump, verify and repair log segments, without a running broker."""
+
+
+@log.command()
+@click.argument("paths", metavar="FILE...", nargs=-1, required=True, type=click.Path(exists=True, dir_okay=False))
+@click.option("-r", "--records", is_flag=True, help="Show each record, not only batches.")
+@output_option
+def dump(output: str, paths: tuple[str, ...], records: bool) -> None:
+    """Show the contents of log files, also Apache Kafka's.
+
+    FILE is a segment (.log), an index, a producer snapshot or a checkpoint. Records of __cluster_metadata and
+    __consumer_offsets are decoded.
+    """
+    for path in paths:
+        found = dump_file(path, records=records, complain=message)
+        if len(paths) > 1 and output == "table":
+            message(path)
+        emit_pages(output, found.columns, found.rows)
+
+
+@log.command()
+@click.argument("topic")
+@click.argument("paths", metavar="DIRECTORY...", nargs=-1, required=True, type=click.Path(exists=True, file_okay=False))
+def records(topic: str, paths: tuple[str, ...]) -> None:
+    """Print a topic's records from data directories or backups.
+
+    Prints the committed records as `consume --output ndjson` does. For a cluster, give the directories of all nodes:
+    the newest copy of each partition is used.
+
+    \b
+    Example: recover a deleted topic
+      moldau log records orders /backup/monday | moldau produce orders -i ndjson
+    """
+    sink = JsonSink(sys.stdout.buffer, as_list=False)
+    for batch in topic_records(topic, paths, message):
+        sink.write(batch)
+
+
+@log.command()
+@click.argument("paths", metavar="DIRECTORY...", nargs=-1, required=True, type=click.Path(exists=True, file_okay=False))
+@output_option
+def verify(output: str, paths: tuple[str, ...]) -> int:
+    """Verify every record batch and index in DIRECTORY.
+
+    DIRECTORY is a log directory or a partition's directory. Exits with 6 if anything is damaged. If the broker is
+    running, its newest, partly written batches may be reported as incomplete.
+    """
+    files = OsFiles()
+    found = [
+        verify_repair.verify_partition(each, files) for path in paths for each in verify_repair.partitions_below(path)
+    ]
+    emit_rows(output, _CHECKED_COLUMNS, [_checked_row(each) for each in found])
+    for each in found:
+        for problem in each.problems:
+            message(f"{problem.path}: {problem.what}")
+    return Exit.CHECK_FAILED if any(each.problems for each in found) else Exit.OK
+
+
+@log.command()
+@click.argument("paths", metavar="DIRECTORY...", nargs=-1, required=True, type=click.Path(exists=True, file_okay=False))
+@click.option("--dry-run", is_flag=True, help="Show the repairs and change nothing.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
+@output_option
+def repair(output: str, paths: tuple[str, ...], dry_run: bool, yes: bool) -> None:
+    """Repair the damage that `verify` finds.
+
+    Truncates the log after the last intact batch and rebuilds its indexes. All records after the damage are lost to
+    consumers; later segments are renamed to *.damaged. Use it for a damaged closed segment: a broker repairs an
+    incomplete tail and indexes by itself at startup.
+    """
+    files = OsFiles()
+    found = [
+        verify_repair.verify_partition(each, files) for path in paths for each in verify_repair.partitions_below(path)
+    ]
+    broken = [each for each in found if each.problems]
+    # Lock each log directory only once: a second attempt would conflict with our own lock.
+    for path in {os.path.dirname(os.path.abspath(each.path)): each.path for each in broken}.values():
+        verify_repair.lock_log_directory(path, files)
+    for each in broken:
+        for problem in each.problems:
+            message(f"{problem.path}: {problem.what}: {problem.mend or 'left alone'}")
+    if broken and not dry_run:
+        confirm(f"Repair {len(broken)} partitions?", yes=yes)
+        for each in broken:
+            verify_repair.repair_partition(each, files)
+    emit_rows(output, _CHECKED_COLUMNS, [_checked_row(each) for each in broken])
+    if dry_run:
+        message("nothing was changed")
+
+
+_CHECKED_COLUMNS = ("partition", "segments", "batches", "records", "bytes", "start", "end", "problems")
+
+
+def _checked_row(found: verify_repair.PartitionReport) -> dict[str, Any]:
+    return {
+        "partition": os.path.basename(found.path),
+        "path": found.path,
+        "segments": len(found.segments),
+        "batches": found.batches,
+        "records": found.records,
+        "bytes": found.bytes,
+        "start": found.start,
+        "end": found.end,
+        "problems": len(found.problems),
+    }

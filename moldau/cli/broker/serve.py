@@ -1,0 +1,135 @@
+"""`moldau serve`: collect the settings from all sources, then run the broker."""
+
+from __future__ import annotations
+
+import gc
+import os
+from typing import Any
+
+import click
+
+from moldau.cli.broker import container as of_container
+from moldau.cli.common.data_dir import data_dir_option, default_data_dir
+from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.options import KEY_VALUE
+from moldau.cli.common.output import message
+from moldau.core.server.config.sources import LoadedSettings, RawSetting, load
+from moldau.core.server.monitoring.log_format import json_line
+
+# The defaults of --dev, which every other source overrides.
+DEVELOPMENT = {"group.initial.rebalance.delay.ms": "0"}
+
+
+@click.command()
+@data_dir_option
+@click.option(
+    "--listener",
+    "listeners",
+    multiple=True,
+    metavar="HOST:PORT",
+    help="The listen address; may be repeated as NAME://HOST:PORT.  [default: 127.0.0.1:9092]",
+)
+@click.option(
+    "-c",
+    "--config",
+    "files",
+    multiple=True,
+    metavar="FILE",
+    help="A server.properties or .toml file; may be repeated, and the last one wins.",
+)
+@click.option(
+    "-X",
+    "overrides",
+    type=KEY_VALUE,
+    multiple=True,
+    metavar="KEY=VALUE",
+    help="Set a broker config, by its Kafka name.",
+)
+@click.option(
+    "--brokers",
+    type=click.IntRange(1),
+    metavar="N",
+    help="Run a cluster of N brokers on this machine, to use several cores.",
+)
+@click.option("--dev", is_flag=True, help="Development mode: consumer groups start without the initial delay.")
+@click.option(
+    "--container", is_flag=True, help="Behave like Apache Kafka's container image, and listen on all addresses."
+)
+@click.option("--list-settings", is_flag=True, help="Print every setting with its default and description, then exit.")
+def serve(*, list_settings: bool, brokers: int | None, **given: Any) -> int:
+    """Run a broker until SIGTERM or Ctrl-C.
+
+    It prints a line with the word `ready` to standard error when it accepts connections.
+
+    Settings have Kafka's names. In order of precedence they come from: -X and the other options, MOLDAU_... variables,
+    KAFKA_... variables (as in Kafka's container image), and the files of -c.
+
+    \b
+    Examples:
+      moldau serve
+      moldau serve --data-dir /var/lib/moldau --listener 0.0.0.0:9092 -X advertised.listeners=PLAINTEXT://host:9092
+      KAFKA_NUM_PARTITIONS=4 moldau serve -c server.properties
+    """
+    if list_settings:
+        _show_settings()
+        return Exit.OK
+    gc.disable()  # the imports create no garbage, and collecting would cost a tenth of the startup time
+    from moldau.core.server.process import runner
+
+    gc.enable()
+    settings = load_settings(**given)
+    as_json = settings.values.get("moldau.log.format") == "json"
+    for warning in settings.warnings:
+        message(json_line("WARN", warning) if as_json else f"warning: {warning}")
+    return runner.serve(settings.values) if brokers is None else runner.serve_multi_broker(settings.values, brokers)
+
+
+def load_settings(
+    *,
+    data_dir: str | None,
+    listeners: tuple[str, ...],
+    files: tuple[str, ...],
+    overrides: tuple[tuple[str, str], ...],
+    dev: bool,
+    container: bool = False,
+    offline: bool = False,
+) -> LoadedSettings:
+    """Merge all sources of settings. Raises ConfigError."""
+    from moldau.core.server.config.node_config import config_warnings, options, parse_node_config
+
+    flags = {key: RawSetting(text, f"-X {key}") for key, text in overrides}
+    if listeners:
+        flags["listeners"] = RawSetting(",".join(_endpoint(text) for text in listeners), "--listener")
+    if data_dir is not None:
+        # -X takes precedence, because this value may come from MOLDAU_DATA_DIR.
+        flags.setdefault("log.dirs", RawSetting(data_dir, "--data-dir"))
+    mode = dict(DEVELOPMENT) if dev else {}
+    if container:
+        mode |= of_container.defaults(os.environ)
+        files = of_container.files(files)
+    settings = load(options(), flags=flags, environment=os.environ, files=files, mode=mode, offline=offline)
+    settings.values.setdefault("log.dirs", default_data_dir())
+    settings.warnings.extend(config_warnings(parse_node_config(settings.values)))
+    return settings
+
+
+def _show_settings() -> None:
+    from moldau.core.server.config.node_config import options
+
+    known = options()
+    for key, option in sorted(known.items()):
+        if option.internal:
+            continue
+        spelled_in_ms = key.endswith((".hours", ".minutes")) and f"{key.rpartition('.')[0]}.ms" in known
+        if not spelled_in_ms:
+            click.echo(f"{key}={option.text(option.default)}")
+            click.echo(f"    {option.doc}" + ("" if option.acted_on else " (Accepted, not acted on yet.)"))
+
+
+def _endpoint(text: str) -> str:
+    name, separator, address = text.rpartition("://")
+    if not address.rpartition(":")[2].isdecimal():
+        raise CliError(f"--listener {text}: expected HOST:PORT or NAME://HOST:PORT", code=Exit.USAGE)
+    if ":" not in address:  # a port alone listens on loopback, like the default
+        address = f"127.0.0.1:{address}"
+    return f"{name if separator else 'PLAINTEXT'}://{address}"

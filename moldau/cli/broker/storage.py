@@ -1,0 +1,133 @@
+"""`moldau storage`: inspect and format data directories, without a broker."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from moldau.cli.common.data_dir import data_dir_option
+from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.options import KEY_VALUE, output_option
+from moldau.cli.common.output import emit_rows, message
+from moldau.cli.security.user import password_from
+
+
+def settings_options(command: Any) -> Any:
+    """--data-dir, -c and -X, as `serve` has them."""
+    command = click.option(
+        "-X", "overrides", type=KEY_VALUE, multiple=True, metavar="KEY=VALUE", help="Set a broker config."
+    )(command)
+    command = click.option(
+        "-c", "--config", "files", multiple=True, metavar="FILE", help="A server.properties or a .toml file."
+    )(command)
+    return data_dir_option(command)
+
+
+@click.group()
+def storage() -> None:
+    """Show and format data directories, also Apache Kafka's, without a running broker."""
+
+
+@storage.command()
+@settings_options
+@output_option
+def info(output: str, **given: Any) -> int:
+    """Show the cluster and node id of each data directory.
+
+    Exits with 3 if one is not formatted.
+    """
+    from moldau.core.offline.storage_tool import COLUMNS, FORMATTED, describe, directories_of
+
+    rows = [describe(path) for path in directories_of(settings_of(**given))]
+    emit_rows(output, COLUMNS, rows)
+    return Exit.OK if all(row["state"] == FORMATTED for row in rows) else Exit.NOT_FOUND
+
+
+@storage.command("format")
+@click.option("-t", "--cluster-id", metavar="ID", default="", help="The cluster id.  [default: a new one]")
+@click.option("--ignore-formatted", is_flag=True, help="Skip directories that are already formatted.")
+@click.option("--user", metavar="NAME", help="Create an initial SCRAM user.")
+@click.option(
+    "--password-file",
+    type=click.Path(exists=True, dir_okay=False, allow_dash=True),
+    metavar="FILE",
+    help="Read that user's password from the first line of FILE; - for standard input.  [default: prompt]",
+)
+@click.option("--standalone", is_flag=True, help="Start a controller quorum with this node as its only voter.")
+@click.option(
+    "--initial-controllers",
+    metavar="LIST",
+    default="",
+    help="The initial voters, the same on each of them: ID@HOST:PORT:DIRECTORY_ID, separated by commas.",
+)
+@click.option("--no-initial-controllers", is_flag=True, help="This node joins an existing controller quorum.")
+@click.option(
+    "--feature",
+    "levels",
+    type=KEY_VALUE,
+    multiple=True,
+    metavar="NAME=LEVEL",
+    help="The level of a feature in a new cluster; may be repeated.",
+)
+@settings_options
+@output_option
+def format_directories(
+    output: str,
+    cluster_id: str,
+    ignore_formatted: bool,
+    user: str | None,
+    password_file: str | None,
+    levels: tuple[tuple[str, str], ...],
+    standalone: bool,
+    initial_controllers: str,
+    no_initial_controllers: bool,
+    **given: Any,
+) -> None:
+    """Format new data directories for this node.
+
+    `serve` does this automatically. Use this command to choose the cluster id, an initial user or the initial
+    controllers.
+    """
+    from moldau.core.offline.storage_tool import (
+        COLUMNS,
+        FORMATTED,
+        InitialQuorum,
+        describe,
+        directories_of,
+        format_directories,
+    )
+
+    settings = settings_of(**given)
+    paths = directories_of(settings)
+    taken = [path for path in paths if describe(path)["state"] == FORMATTED]
+    if taken and (user or not ignore_formatted):
+        hint = "`moldau user create` adds more users" if user else "--ignore-formatted skips it"
+        raise CliError(f"{taken[0]} is formatted already", hint=hint)
+    users = {user: password_from(user, password_file=password_file, generate=False)} if user else {}
+    for name, level in levels:
+        if not level.isdecimal():
+            raise CliError(f"--feature {name}={level}: the level is not a number", code=Exit.USAGE)
+    quorum = InitialQuorum(standalone, initial_controllers, no_initial_controllers)
+    format_directories(settings, cluster_id, users, quorum=quorum, levels={name: int(level) for name, level in levels})
+    emit_rows(output, COLUMNS, [describe(path) for path in paths])
+
+
+@storage.command("random-uuid")
+def print_random_id() -> None:
+    """Print a random UUID for use as a cluster id."""
+    from moldau.core.offline.storage_tool import random_id
+
+    click.echo(random_id())
+
+
+def settings_of(
+    *, data_dir: str | None, files: tuple[str, ...], overrides: tuple[tuple[str, str], ...]
+) -> dict[str, str]:
+    """The broker settings that `settings_options` select, merged as `serve` does."""
+    from moldau.cli.broker.serve import load_settings
+
+    settings = load_settings(data_dir=data_dir, listeners=(), files=files, overrides=overrides, dev=False, offline=True)
+    for warning in settings.warnings:
+        message(f"warning: {warning}")
+    return settings.values

@@ -1,0 +1,1 @@
+"""The commands `moldau cluster` and `moldau reassign`: brokers, controllers, features and replicas."""

@@ -1,0 +1,134 @@
+"""`moldau cluster alter`: change the dynamic configs of one broker, or the cluster-wide defaults."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import click
+
+from moldau.cli.cluster.node_membership import NODE_ID
+from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.options import KEY_VALUE, connection_options, output_option
+from moldau.cli.common.output import emit_rows, message
+from moldau.client.admin.configs import alter_broker_configs, describe_broker_configs
+from moldau.client.admin.propagation import read_until
+from moldau.client.config import Connection
+from moldau.client.errors import Unreachable
+from moldau.client.model import ConfigDescription
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.client.reassignment.throttle import RATES
+from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.base.properties import decode_properties, parse_properties
+
+HIDDEN = "[hidden]"
+OWN, CLUSTER_WIDE = "DYNAMIC_BROKER_CONFIG", "DYNAMIC_DEFAULT_BROKER_CONFIG"
+# Valid settings that brokers describe only once they are set.
+_UNLISTED = ("listener.name.", *RATES, "replica.alter.log.dirs.io.max.bytes.per.second")
+# A broker may normalize a value, so that it never matches: keep the wait short.
+_PROPAGATION_S = 2.0
+
+
+@click.command()
+@click.argument("node", type=NODE_ID, required=False)
+@click.option("--default", is_flag=True, help="Change the default for all brokers instead of one broker.")
+@click.option("-X", "--set", "pairs", type=KEY_VALUE, multiple=True, metavar="KEY=VALUE", help="Set a config.")
+@click.option("--reset", "removing", multiple=True, metavar="KEY", help="Remove a dynamic config.")
+@click.option(
+    "--from-file",
+    "file",
+    type=click.Path(exists=True, dir_okay=False),
+    metavar="FILE",
+    help="Set all configs in a properties file. Use this for passwords.",
+)
+@click.option("--dry-run", is_flag=True, help="Validate the request and change nothing.")
+@connection_options
+@output_option
+def alter(connection: Connection, output: str, node: int | None, **given: Any) -> None:
+    """Change dynamic broker configs.
+
+    Changes broker NODE, or with --default the default for all brokers. No restart is needed.
+
+    \b
+    Examples:
+      moldau cluster alter --default --set min.insync.replicas=2
+      moldau cluster alter 1 --reset log.retention.ms
+    """
+    if given["default"] == (node is not None):
+        raise CliError("name either a broker or --default", code=Exit.USAGE, hint="`moldau cluster brokers` lists them")
+    setting, removing = _changes(given["file"], given["pairs"], given["removing"])
+    with BrokerPool(connection) as brokers:
+        if node is not None and node not in brokers.nodes():
+            hint = "`moldau cluster brokers` lists the running brokers"
+            raise CliError(f"broker {node} is not running", code=Exit.NOT_FOUND, hint=hint)
+        before = _broker_configs(brokers, brokers.nodes() if node is None else [node])
+        try:
+            alter_broker_configs(brokers, node, setting, removing, validate_only=given["dry_run"])
+        except KafkaError as error:
+            if error.code not in (ErrorCode.INVALID_CONFIG, ErrorCode.INVALID_REQUEST):
+                raise
+            raise CliError(error.message or error.code.name, code=Exit.USAGE) from None
+        if before and not given["dry_run"]:
+            _wait_until_applied(brokers, node, setting, removing)
+    public = {name for each in before.values() for name, entry in each.items() if not entry.sensitive}.union(RATES)
+    values = {name: value if name in public else HIDDEN for name, value in setting.items()} | dict.fromkeys(removing)
+    rows = [{"broker": "default" if node is None else node, "name": name, "value": values[name]} for name in values]
+    emit_rows(output, ("name", "value", "broker"), rows)
+    _warn(before, values, cluster_wide=node is None)
+    if given["dry_run"]:
+        message("nothing was changed")
+
+
+def cluster_defaults(connection: Connection) -> list[dict[str, Any]]:
+    """The rows of `cluster config --default`."""
+    with BrokerPool(connection) as brokers:
+        found = describe_broker_configs(brokers, None)
+    return [{"broker": "default", "name": each.name, "value": each.value, "source": each.source} for each in found]
+
+
+def _changes(
+    file: str | None, pairs: tuple[tuple[str, str], ...], removing: tuple[str, ...]
+) -> tuple[dict[str, str], list[str]]:
+    try:
+        setting = parse_properties(decode_properties(Path(file).read_bytes(), file)) if file else {}
+    except ValueError as error:
+        raise CliError(f"{file}: {error}", code=Exit.USAGE) from None
+    setting.update(pairs)
+    if not setting and not removing:
+        raise CliError("give --set KEY=VALUE, --reset KEY or a file with settings", code=Exit.USAGE)
+    if both := setting.keys() & removing:
+        raise CliError(f"{min(both)} is both set and reset", code=Exit.USAGE)
+    return setting, list(dict.fromkeys(removing))
+
+
+def _broker_configs(brokers: BrokerPool, ids: Collection[int]) -> dict[int, dict[str, ConfigDescription]]:
+    """The settings of those brokers that respond: the default can be changed while one is down."""
+    found = {}
+    for id in sorted(ids):
+        with suppress(Unreachable):
+            found[id] = {each.name: each for each in describe_broker_configs(brokers, id)}
+    return found
+
+
+def _wait_until_applied(brokers: BrokerPool, node: int | None, setting: dict[str, str], removing: list[str]) -> None:
+    """So that a `cluster config` right after this command shows the change."""
+    source = CLUSTER_WIDE if node is None else OWN
+
+    def is_applied(settings: list[ConfigDescription]) -> bool:
+        now = {each.name: each.value for each in settings if each.source == source}
+        return not now.keys() & removing and all(now.get(name, "") in (value, None) for name, value in setting.items())
+
+    read_until(lambda: describe_broker_configs(brokers, node), is_applied, _PROPAGATION_S)
+
+
+def _warn(before: dict[int, dict[str, ConfigDescription]], names: Collection[str], *, cluster_wide: bool) -> None:
+    """Warn about changes that brokers accept although they have no effect."""
+    for name in names:
+        entries = {id: settings[name] for id, settings in before.items() if name in settings}
+        if before and not entries and not name.startswith(_UNLISTED):
+            message(f"warning: no broker lists a setting {name}; check its spelling")
+        for id, entry in entries.items():
+            if cluster_wide and entry.source == OWN:
+                message(f"warning: broker {id} keeps its own {name}; `moldau cluster alter {id} --reset {name}`")

@@ -1,0 +1,281 @@
+"""`moldau cluster`: the command group, and its commands that show a cluster's state."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from dataclasses import asdict, replace
+from typing import Any
+
+import click
+
+from moldau.cli.cluster.broker_configs import alter, cluster_defaults
+from moldau.cli.cluster.feature_levels import downgrade, features, upgrade
+from moldau.cli.cluster.leader_election import elect
+from moldau.cli.cluster.node_membership import NODE_ID, join, leave
+from moldau.cli.common.errors import CliError, Exit, describe_error
+from moldau.cli.common.options import client_overrides, connection_options, output_option
+from moldau.cli.common.output import confirm, emit_object, emit_rows, message, table
+from moldau.client.admin.admin_client import Admin, ClusterDescription
+from moldau.client.admin.quorum import NO_CONTROLLER, QuorumInfo
+from moldau.client.config import Connection
+from moldau.client.diagnostics import replica_health
+from moldau.client.errors import NoQuorum
+from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
+
+_WATCH_S = 1.0
+LEADERLESS = QuorumInfo(-1, -1, -1, ())
+_VOTER_TIMEOUT_MS = 5000  # a controller fetches the metadata several times in this time
+
+
+@click.group()
+def cluster() -> None:
+    """Show and manage brokers, controllers, configs and features."""
+
+
+@cluster.command()
+@client_overrides
+@connection_options
+@output_option
+def info(connection: Connection, output: str) -> None:
+    """Show the cluster's id, its controller and its brokers."""
+    found = _description(connection)
+    item: dict[str, Any] = {
+        "id": found.id,
+        "controller": found.controller,
+        "brokers": [asdict(broker) for broker in found.brokers],
+    }
+
+    def page() -> Iterator[str]:
+        yield f"Cluster {item['id']}  controller {_controller_label(item['controller'])}"
+        yield ""
+        yield from table(("id", "host", "port", "rack"), item["brokers"])
+
+    emit_object(output, item, page)
+
+
+@cluster.command()
+@client_overrides
+@connection_options
+@output_option
+def brokers(connection: Connection, output: str) -> None:
+    """List the brokers."""
+    found = _description(connection)
+    rows = [{**asdict(broker), "controller": broker.id == found.controller} for broker in found.brokers]
+    emit_rows(output, ("id", "host", "port", "rack", "controller"), rows)
+
+
+@cluster.command()
+@click.option("-w", "--watch", is_flag=True, help="Repeat the check every second.")
+@click.option("--exit-when-healthy", is_flag=True, help="With --watch: exit once the cluster is healthy.")
+@client_overrides
+@connection_options
+@output_option
+def health(connection: Connection, output: str, watch: bool, exit_when_healthy: bool) -> int:
+    """Check the health of partitions and controllers.
+
+    Exits with 6 if a partition is leaderless or under-replicated, a replica is damaged, or a controller is unreachable.
+    """
+    while True:
+        item = _health_if_reached(connection) if watch else _health(connection)
+        if item is not None:
+            emit_object(output, item, lambda item=item: _health_lines(item))  # type: ignore[misc]
+            if not watch or (exit_when_healthy and item["healthy"]):
+                return Exit.OK if item["healthy"] else Exit.CHECK_FAILED
+        time.sleep(_WATCH_S)
+
+
+@cluster.command()
+@click.argument("node", type=click.IntRange(min=0), required=False)
+@click.option("--all", "everything", is_flag=True, help="Include default values.")
+@click.option("--default", is_flag=True, help="Show the cluster-wide defaults set with `cluster alter`.")
+@client_overrides
+@connection_options
+@output_option
+def config(connection: Connection, output: str, node: int | None, everything: bool, default: bool) -> None:
+    """Show the configs of broker NODE, or of every broker."""
+    if default:
+        if node is not None or everything:
+            raise CliError("--default cannot be combined with a broker or --all", code=Exit.USAGE)
+        emit_rows(output, ("broker", "name", "value", "source"), cluster_defaults(connection))
+        return
+    admin = Admin(connection)
+    nodes = [broker.id for broker in admin.description().brokers if node is None or node == broker.id]
+    if not nodes:
+        raise CliError(f"broker {node} was not found", code=Exit.NOT_FOUND, hint="`moldau cluster brokers` lists them")
+    rows = [
+        {"broker": each, "name": entry.name, "value": entry.value, "source": entry.source}
+        for each in nodes
+        for entry in admin.broker_configs(each)
+        if everything or entry.source != "DEFAULT_CONFIG"
+    ]
+    emit_rows(output, ("broker", "name", "value", "source"), rows)
+
+
+@cluster.command()
+@client_overrides
+@connection_options
+@output_option
+def logdirs(connection: Connection, output: str) -> None:
+    """List the log directories of every broker."""
+    from moldau.client.admin.log_dirs import log_directories
+
+    columns = ("broker", "path", "error", "partitions", "bytes", "usable_bytes", "total_bytes")
+    emit_rows(output, columns, [asdict(each) for each in log_directories(connection)])
+
+
+@cluster.command()
+@client_overrides
+@connection_options
+@output_option
+def quorum(connection: Connection, output: str) -> None:
+    """Show the controller quorum and the lag of each replica."""
+    from moldau.client.admin.quorum import quorum as ask
+
+    try:
+        item: dict[str, Any] = asdict(ask(connection))
+    except KafkaError as error:
+        if error.code in NO_CONTROLLER:
+            raise NoQuorum(connection.bootstrap) from None
+        raise
+
+    def page() -> Iterator[str]:
+        yield f"Leader {item['leader']}  epoch {item['epoch']}  high watermark {item['high_watermark']}"
+        yield ""
+        yield from table(("id", "role", "end_offset", "lag", "directory_id"), item["replicas"])
+
+    emit_object(output, item, page)
+
+
+@cluster.command()
+@client_overrides
+@connection_options
+@output_option
+def apis(connection: Connection, output: str) -> None:
+    """List the API versions that a broker supports."""
+    from moldau.client.admin.features import supported_apis
+
+    rows = [asdict(each) for each in supported_apis(connection)]
+    emit_rows(output, ("key", "name", "min_version", "max_version"), rows)
+
+
+@cluster.command()
+@click.argument("node", metavar="ID", type=NODE_ID)
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
+@client_overrides
+@connection_options
+def unregister(connection: Connection, node: int, yes: bool) -> None:
+    """Unregister a broker that is permanently gone.
+
+    If the broker is started again, it registers again.
+    """
+    from moldau.client.admin.quorum import unregister_broker
+
+    admin = Admin(connection)
+    if any(broker.id == node for broker in admin.description().brokers):
+        raise CliError(f"broker {node} is running: stop it first")
+    left = sum(node in partition.replicas for topic in admin.topics() for partition in topic.partitions)
+    said = f"{left} partitions still have a replica there (`moldau reassign plan --without {node}` moves them). "
+    confirm(f"{said if left else ''}Unregister broker {node}?", yes=yes)
+    unregister_broker(connection, node)
+
+
+cluster.add_command(join)
+cluster.add_command(leave)
+cluster.add_command(elect)
+cluster.add_command(alter)
+cluster.add_command(features)
+cluster.add_command(upgrade)
+cluster.add_command(downgrade)
+
+
+def _quorum(connection: Connection) -> QuorumInfo | None:
+    """The controller quorum; None if it may not be described. No broker can describe it while it has no leader."""
+    from moldau.client.admin.quorum import quorum as ask
+    from moldau.client.errors import UnsupportedApi
+
+    try:
+        return ask(connection)
+    except UnsupportedApi:
+        return None
+    except KafkaError as error:
+        return None if error.code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED else LEADERLESS
+    except (MoldauError, OSError):
+        return LEADERLESS
+
+
+def _description(connection: Connection) -> ClusterDescription:
+    """The cluster with its active controller. Metadata responses name an arbitrary broker as the controller."""
+    found = Admin(connection).description()
+    quorum = _quorum(connection)
+    return found if quorum is None else replace(found, controller=quorum.leader)
+
+
+def _health_if_reached(connection: Connection) -> dict[str, Any] | None:
+    """None if no broker responds: the bootstrap broker may be restarting."""
+    try:
+        return _health(connection)
+    except Exception as error:
+        found = describe_error(error)
+        if found is None or found.code is not Exit.TIMEOUT:
+            raise
+        message(f"{found.message}: trying again")
+        return None
+
+
+def _health(connection: Connection) -> dict[str, Any]:
+    admin, quorum = Admin(connection), _quorum(connection)
+    found = admin.description()
+    controller = found.controller if quorum is None else quorum.leader
+    # Voters that have not fetched from the leader recently.
+    voters = [] if quorum is None else [each for each in quorum.replicas if each.role != "observer"]
+    silent = [each.id for each in voters if not 0 <= each.silent_ms <= _VOTER_TIMEOUT_MS]
+    alive = {broker.id for broker in found.brokers}
+    leaderless, under_replicated, partitions = [], [], 0
+    not_eligible: list[dict[str, Any]] = []  # leaderless although a replica is running
+    damaged = replica_health.damaged_replicas(connection)
+    for topic in admin.topics():
+        for part in topic.partitions:
+            partitions += 1
+            name = f"{topic.name}-{part.id}"
+            if part.leader not in alive:
+                leaderless.append(name)
+                if part.leader < 0 and alive.intersection(part.replicas):
+                    not_eligible.append({"topic": topic.name, "partition": part.id})
+            elif len(part.isr) < len(part.replicas):
+                under_replicated.append(name)
+    return {
+        "healthy": not leaderless and not under_replicated and not damaged and not silent and controller >= 0,
+        "brokers": len(alive),
+        "controller": controller,
+        "partitions": partitions,
+        "leaderless": leaderless,
+        "under_replicated": under_replicated,
+        "silent_controllers": silent,
+        "damaged": [asdict(each) for each in damaged],
+        "no_eligible_leader": not_eligible,
+    }
+
+
+def _controller_label(controller: int) -> str:
+    return str(controller) if controller >= 0 else "none"
+
+
+def _health_lines(item: dict[str, Any]) -> Iterator[str]:
+    yield (
+        f"{'healthy' if item['healthy'] else 'NOT healthy'}  brokers {item['brokers']}  "
+        f"controller {_controller_label(item['controller'])}  partitions {item['partitions']}"
+    )
+    if item["controller"] < 0:
+        yield "  no active controller: more than half of the controllers must be running"
+    for name in item["leaderless"]:
+        yield f"  without a leader: {name}"
+    if not_eligible := item["no_eligible_leader"]:
+        only = not_eligible[0] if len(not_eligible) == 1 else {}
+        yield f"    -> {replica_health.unclean_election_hint(**only)}"
+    for each in item["damaged"]:
+        yield f"  damaged: {replica_health.DamagedReplica(**each)}"
+    for name in item["under_replicated"]:
+        yield f"  under-replicated: {name}"
+    for id in item["silent_controllers"]:
+        yield f"  no contact to controller {id}"

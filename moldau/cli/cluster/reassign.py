@@ -1,0 +1,179 @@
+"""`moldau reassign`: plan, start, watch and cancel partition reassignments."""
+
+from __future__ import annotations
+
+from collections import Counter
+from contextlib import suppress
+from dataclasses import asdict
+
+import click
+
+from moldau.cli.cluster.reassign_throttle import (
+    HINT_WAIT,
+    RATE,
+    release_idle,
+    report_throttle,
+    throttle,
+    throttle_plan,
+    wait,
+    wait_and_release,
+)
+from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.options import client_overrides, connection_options, output_option
+from moldau.cli.common.output import confirm, emit_rows, message
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
+from moldau.client.reassignment.planner import PlacementImpossible, copied_bytes, plan
+from moldau.client.reassignment.reassignments import (
+    constrained_topics,
+    decode_plan,
+    encode_plan,
+    list_reassignments,
+    names_log_dirs,
+    partition_sizes,
+    reassign,
+    target_replicas,
+)
+from moldau.core.base.errors import MoldauError
+
+
+@click.group("reassign")
+def reassign_group() -> None:
+    """Reassign partitions to other brokers."""
+
+
+@reassign_group.command("plan")
+@click.option("--topic", "topics", metavar="NAME", multiple=True, help="Only this topic; may be repeated.")
+@click.option("--without", type=int, multiple=True, metavar="ID", help="Move all replicas off this broker.")
+@click.option("--replication-factor", "factor", type=click.IntRange(min=1), help="The new replication factor.")
+@click.option("--save", type=click.File("w", lazy=True), metavar="FILE", help="Write the plan for `apply`.")
+@client_overrides
+@connection_options
+@output_option
+def make_plan(
+    connection: Connection,
+    output: str,
+    topics: tuple[str, ...],
+    without: tuple[int, ...],
+    factor: int | None,
+    save: click.utils.LazyFile | None,
+) -> None:
+    """Plan a reassignment that balances the brokers. It changes nothing.
+
+    \b
+    Example: retire broker 3
+      moldau reassign plan --without 3 --save plan.json
+      moldau reassign apply plan.json
+    """
+    admin = Admin(connection)
+    moving = list_reassignments(connection)  # read first, so that a reassignment that finishes meanwhile is not missed
+    now = {(topic.name, part.id): part.replicas for topic in admin.topics() for part in topic.partitions}
+    every = target_replicas(now, moving)
+    partitions = {key: replicas for key, replicas in every.items() if not topics or key[0] in topics}
+    names = sorted({name for name, _ in partitions})
+    missing = set(topics) - set(names)
+    if missing:
+        hint = "`moldau topic list` lists the topics"
+        raise CliError(f"topic {min(missing)} does not exist", code=Exit.NOT_FOUND, hint=hint)
+    brokers = admin.description().brokers
+    racks = {broker.id: broker.rack or "" for broker in brokers if broker.id not in without}
+    unknown = set(without).difference((broker.id for broker in brokers), *now.values())
+    if unknown:
+        hint = "`moldau cluster brokers` lists them"
+        raise CliError(f"broker {min(unknown)} was not found", code=Exit.NOT_FOUND, hint=hint)
+    for away in sorted({id for replicas in partitions.values() for id in replicas}.difference(racks, without)):
+        message(f"warning: broker {away} is not running: the plan moves all replicas off it")
+    besides = [replicas for key, replicas in every.items() if key not in partitions]
+    confined = constrained_topics(connection, names)
+    try:
+        moves = plan(partitions, racks, factor=factor, confined=confined, besides=besides)
+    except PlacementImpossible as error:
+        raise CliError(str(error), code=Exit.USAGE, hint="add brokers, or lower the replication factor") from None
+    rows = [
+        {"topic": move.topic, "partition": move.partition, "from": list(move.before), "to": list(move.after)}
+        for move in moves
+    ]
+    emit_rows(output, ("topic", "partition", "from", "to"), rows)
+    copied = copied_bytes(moves, partition_sizes(connection))
+    message(f"{len(moves)} of {len(partitions)} partitions change; {copied:,} bytes have to be copied")
+    if save is not None:  # also without moves: `apply` must not find an earlier plan there
+        save.write(encode_plan({(move.topic, move.partition): move.after for move in moves}) + "\n")
+
+
+@reassign_group.command()
+@click.argument("file", type=click.File())
+@click.option("--throttle", "rate", type=RATE, help="Limit replication, in bytes per second per broker, such as 50MB.")
+@click.option("--wait/--no-wait", "waiting", default=None, help="Wait until done.  [default: only with --throttle]")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
+@client_overrides
+@connection_options
+def apply(
+    connection: Connection, file: click.utils.LazyFile, rate: int | None, waiting: bool | None, yes: bool
+) -> None:
+    """Start the reassignments in a plan.
+
+    FILE is a plan from `reassign plan` or Apache Kafka's kafka-reassign-partitions; use - for standard input. With
+    --throttle the command waits until they finish, then removes the throttle.
+    """
+    try:
+        text = file.read()
+        targets = decode_plan(text)
+    except ValueError as error:
+        raise CliError(f"{file.name}: {error}", code=Exit.USAGE) from None
+    if not targets:
+        message("the plan moves nothing")
+        return
+    if names_log_dirs(text):
+        message("warning: log_dirs in the plan are ignored: each broker chooses the log directory")
+    confirm(f"Reassign {len(targets)} partitions to other brokers?", yes=yes)
+    try:
+        if rate is not None:
+            throttle_plan(connection, targets, rate)
+        reassign(connection, targets)
+    except MoldauError:
+        if rate is not None:
+            with suppress(MoldauError):  # the first error is the one to report
+                release_idle(connection, targets.__contains__)
+        raise
+    message(f"{len(targets)} partitions are being reassigned; `moldau reassign status` shows them")
+    if waiting or (waiting is None and rate is not None):
+        wait_and_release(connection, targets)
+    elif rate is not None:
+        message(HINT_WAIT)
+
+
+@reassign_group.command()
+@client_overrides
+@connection_options
+@output_option
+def status(connection: Connection, output: str) -> None:
+    """List the reassignments in progress."""
+    found = list_reassignments(connection)
+    emit_rows(output, ("topic", "partition", "replicas", "adding", "removing"), [asdict(each) for each in found])
+    report_throttle(connection, found)
+    if not found:
+        message("no reassignment is in progress")
+        return
+    busy = Counter(broker for each in found for broker in each.adding)
+    copying = ", ".join(f"broker {broker} copies {count}" for broker, count in sorted(busy.items()))
+    message(f"{len(found)} in progress: {copying or 'replicas are being removed'}")
+
+
+@reassign_group.command()
+@click.option("--topic", "topics", metavar="NAME", multiple=True, help="Only this topic; may be repeated.")
+@client_overrides
+@connection_options
+def cancel(connection: Connection, topics: tuple[str, ...]) -> None:
+    """Cancel the reassignments in progress.
+
+    Partitions keep their original replicas, and their throttle is removed.
+    """
+    found = [each for each in list_reassignments(connection) if not topics or each.topic in topics]
+    if found:
+        reassign(connection, {(each.topic, each.partition): None for each in found})
+    message(f"{len(found)} cancelled")
+    release_idle(connection, lambda key: not topics or key[0] in topics)
+
+
+reassign_group.add_command(throttle)
+reassign_group.add_command(wait)

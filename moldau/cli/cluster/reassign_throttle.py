@@ -1,0 +1,158 @@
+"""The throttle of `moldau reassign`: the commands `throttle` and `wait`, and the steps that other commands use."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Callable, Collection, Mapping, Sequence
+from decimal import Decimal
+from typing import Any
+
+import click
+
+from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.options import client_overrides, connection_options
+from moldau.cli.common.output import message
+from moldau.client.admin.metadata import all_topics
+from moldau.client.config import Connection
+from moldau.client.errors import Unreachable
+from moldau.client.model import PartitionKey
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.client.reassignment import throttle as throttling
+from moldau.client.reassignment.reassignments import PartitionReassignment, list_reassignments
+from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.base.options import LONG_MAX
+
+POLL_S = 0.5
+OFF = "off"
+HINT_WAIT = "`moldau reassign wait` removes the throttle when the moves have ended"
+_RATE = re.compile(r"([0-9]{1,19}(?:\.[0-9]{1,9})?) ?(?:([kKMG])(i?))?B?(?:/s)?")
+_RETRIABLE = (ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NOT_CONTROLLER)
+
+
+class ByteRateParam(click.ParamType):
+    """Bytes per second. `Mb` is rejected, because it may mean megabits."""
+
+    name = "RATE"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        rate = 0
+        if found := _RATE.fullmatch(str(value)):
+            number, prefix, binary = found.groups()
+            rate = int(Decimal(number) * (1024 if binary else 1000) ** " KMG".index((prefix or " ").upper()))
+        if not 0 < rate < LONG_MAX:
+            self.fail(f"{value!r} is not a rate: give bytes per second, such as 500000, 50MB or 1GiB", param, ctx)
+        return rate
+
+
+RATE = ByteRateParam()
+
+
+@click.command()
+@click.argument("rate", metavar="RATE|off")
+@client_overrides
+@connection_options
+def throttle(connection: Connection, rate: str) -> None:
+    """Change or remove the throttle of running reassignments.
+
+    RATE is bytes per second per broker, such as 50MB.
+    """
+    if rate == OFF:
+        if not release(connection, lambda _: True):
+            message("no partition is throttled")
+        return
+    limit = RATE.convert(rate, None, None)
+    moves = [move for move in list_reassignments(connection) if move.adding]
+    if not moves:
+        hint = "`moldau reassign apply --throttle RATE` starts moves with a throttle"
+        raise CliError("no partition is being copied", code=Exit.NOT_FOUND, hint=hint)
+    _set(connection, moves, limit)
+    message(HINT_WAIT)
+
+
+@click.command()
+@client_overrides
+@connection_options
+def wait(connection: Connection) -> None:
+    """Wait for all reassignments, then remove the throttle."""
+    wait_and_release(connection, None)
+
+
+def throttle_plan(connection: Connection, targets: Mapping[PartitionKey, Sequence[int]], rate: int) -> None:
+    """Throttle the moves of a plan. This comes before they start, so that nothing is copied at full speed."""
+    adding = {(move.topic, move.partition): move.adding for move in list_reassignments(connection)}
+    with BrokerPool(connection) as brokers:
+        replicas = {(name, p.id): p.replicas for name, topic in all_topics(brokers).items() for p in topic.partitions}
+    current = {key: [id for id in ids if id not in adding.get(key, ())] for key, ids in replicas.items()}
+    _set(connection, throttling.planned_moves(current, targets), rate)
+
+
+def _set(connection: Connection, moves: Sequence[PartitionReassignment], rate: int) -> None:
+    with BrokerPool(connection) as brokers:
+        unreachable = throttling.set_throttle(brokers, moves, rate, connection.timeout_s)
+    for id in unreachable:
+        message(f"warning: broker {id} does not respond and did not get the rate; `moldau reassign throttle` sets it")
+    message(f"{sum(bool(move.adding) for move in moves)} partitions are throttled to {rate:,} bytes/s per broker")
+
+
+def release(connection: Connection, is_finished: Callable[[PartitionKey], bool]) -> bool:
+    """Remove the throttle of finished partitions. Returns whether any had one."""
+    with BrokerPool(connection) as brokers:
+        released = throttling.remove_throttle(brokers, is_finished, connection.timeout_s)
+    if released:
+        message(f"removed the throttle of {len(released)} partitions")
+    return bool(released)
+
+
+def release_idle(connection: Connection, selected: Callable[[PartitionKey], bool]) -> None:
+    """Remove the throttle of the selected partitions that are not being moved."""
+    moving = _moving(connection)
+    release(connection, lambda key: selected(key) and key not in moving)
+
+
+def wait_and_release(connection: Connection, keys: Collection[PartitionKey] | None) -> None:
+    """Wait for the moves of these partitions, or of all, and remove their throttle."""
+
+    def selected(key: PartitionKey) -> bool:
+        return keys is None or key in keys
+
+    try:
+        left, reported = sum(map(selected, _moving(connection))), ""
+        while left:
+            time.sleep(POLL_S)
+            try:
+                left = sum(map(selected, _moving(connection)))
+                state = f"{left} partitions are still being moved"
+            except (Unreachable, KafkaError) as error:  # a long move outlasts restarts and controller elections
+                if isinstance(error, KafkaError) and error.code not in _RETRIABLE:
+                    raise
+                state = f"{error}: trying again"
+            if left and state != reported:
+                message(reported := state)
+        message("the moves have ended")
+        release_idle(connection, selected)
+    except KeyboardInterrupt:
+        message(f"\nthe moves continue; {HINT_WAIT}")
+        raise
+
+
+def report_throttle(connection: Connection, moves: Sequence[PartitionReassignment]) -> None:
+    """Print the throttle rate, and warn about throttled partitions that are no longer being reassigned."""
+    with BrokerPool(connection) as brokers:
+        throttled = throttling.partitions_of(throttling.replica_lists(brokers))
+        try:
+            rates = throttling.rates(brokers) if throttled else set()
+        except KafkaError as error:
+            if error.code != ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
+                raise
+            rates = set()
+    moving = {(move.topic, move.partition) for move in moves}
+    if active := throttled & moving:
+        shown = f" to {' or '.join(f'{rate:,}' for rate in sorted(rates))} bytes/s per broker" if rates else ""
+        message(f"{len(active)} partitions are throttled{shown}")
+    if idle := throttled - moving:
+        message(f"warning: {len(idle)} partitions are throttled but not being moved; {HINT_WAIT}")
+
+
+def _moving(connection: Connection) -> set[PartitionKey]:
+    return {(move.topic, move.partition) for move in list_reassignments(connection)}

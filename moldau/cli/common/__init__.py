@@ -1,0 +1,1 @@
+"""Options, output, errors and signal handling that the commands share."""

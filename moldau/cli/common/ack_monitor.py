@@ -1,0 +1,40 @@
+"""Detects that a producer's records are no longer acknowledged, and finds the cause."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+
+from confluent_kafka import KafkaError, KafkaException
+
+from moldau.client.diagnostics.connectivity import FailureWatch
+
+# Diagnose the cluster after this long without an acknowledgement: librdkafka reports no error for a full disk.
+_LOOK_S = 3.0
+
+
+class AckMonitor:
+    """Watches a producer's acknowledgements. Raises the cause, such as a full disk, when they stop."""
+
+    def __init__(self, trouble: FailureWatch, timeout_s: float, now_s: Callable[[], float] = time.monotonic) -> None:
+        self._trouble = trouble
+        self._timeout_s = timeout_s
+        self._now_s = now_s
+        self._count = 0
+        self._last_s = self._diagnosed_s = now_s()
+
+    def check(self, sent: int, missing: int, *, waiting: bool) -> None:
+        """Call this a few times a second with the numbers of sent and of unacknowledged records.
+
+        `waiting` means that the caller is blocked. Then `timeout_s` without an acknowledgement raises KafkaException.
+        """
+        self._trouble.check()
+        now_s = self._now_s()
+        if not missing or sent - missing > self._count:
+            self._count = sent - missing
+            self._last_s = self._diagnosed_s = now_s
+        elif waiting and now_s - self._last_s > self._timeout_s:
+            raise KafkaException(KafkaError(KafkaError._MSG_TIMED_OUT))
+        elif now_s - self._diagnosed_s > _LOOK_S:
+            self._trouble.look()
+            self._diagnosed_s = self._now_s()

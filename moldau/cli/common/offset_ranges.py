@@ -1,0 +1,38 @@
+"""Offset lookups and checks that the topic, group and consume commands share."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import UTC, datetime
+
+from moldau.cli.common.errors import CliError
+from moldau.cli.common.output import message
+from moldau.client.admin.admin_client import Admin
+from moldau.client.model import PartitionKey
+
+_NAMED = 5
+# Kafka was first released in 2011. Epoch seconds and dates without dashes are far below this value.
+_FIRST_MS = 1_293_840_000_000
+
+
+def offset_ranges_of(
+    cluster: Admin, keys: Sequence[PartitionKey]
+) -> tuple[dict[PartitionKey, int], dict[PartitionKey, int]]:
+    """The log start offset and end offset of each partition. Raises CliError if a partition has no leader."""
+    starts, ends = cluster.offsets(keys, latest=False), cluster.offsets(keys, latest=True)
+    unknown = [f"{topic}-{partition}" for topic, partition in keys if (topic, partition) not in starts.keys() & ends]
+    if unknown:
+        more = f" and {len(unknown) - _NAMED} more" if len(unknown) > _NAMED else ""
+        raise CliError(
+            f"no leader: {', '.join(unknown[:_NAMED])}{more}",
+            hint="start the brokers that host them, or select the other partitions with TOPIC:0,1",
+        )
+    return starts, ends
+
+
+def warn_if_not_milliseconds(text: str) -> None:
+    """Warn if `@NUMBER` is so early that it was probably meant as seconds or a date, not as milliseconds."""
+    _, at, number = text.partition("@")
+    if at and number.isascii() and number.isdigit() and 0 < int(number[:20]) < _FIRST_MS:
+        moment = datetime.fromtimestamp(int(number) / 1000, UTC)
+        message(f"warning: @{number} is {moment:%Y-%m-%dT%H:%M:%SZ}: numbers are milliseconds since 1970")

@@ -1,0 +1,156 @@
+"""Options that many commands share: the connection, client settings and the output format."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any, TypeVar
+
+import click
+
+from moldau.cli.common.errors import CliError, Exit, needs_diagnosis
+from moldau.cli.common.output import FORMATS
+from moldau.cli.common.profile_files import VARIABLE, Profile, active_profile
+from moldau.core.base.properties import decode_properties
+
+DEFAULT_BOOTSTRAP = "localhost:9092"
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+
+class NumberRange(click.FloatRange):
+    """A float range that rejects `nan`."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
+        number = float(super().convert(value, param, ctx))
+        if number != number:
+            self.fail(f"{value} is not a number", param, ctx)
+        return number
+
+
+class KeyValueParam(click.ParamType):
+    """KEY=VALUE on the command line; a pair in Python."""
+
+    name = "KEY=VALUE"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> tuple[str, str]:
+        if isinstance(value, tuple):
+            return value
+        key, separator, text = str(value).partition("=")
+        if not separator or not key.strip():
+            self.fail(f"{value!r} is not KEY=VALUE", param, ctx)
+        return key.strip(), text
+
+
+KEY_VALUE = KeyValueParam()
+
+
+def output_option(command: F) -> F:
+    """--output, as `output`."""
+    option = click.option(
+        "--output",
+        type=click.Choice(FORMATS),
+        default="table",
+        envvar="MOLDAU_OUTPUT",
+        show_default=True,
+        help="The output format.",
+    )
+    return option(command)
+
+
+def connection_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Turns -b, --profile, --command-config, --timeout and the -X of `client_overrides` into `connection`."""
+
+    @click.option("-b", "--bootstrap", envvar="MOLDAU_BOOTSTRAP", metavar="HOST:PORT", help=_BOOTSTRAP_HELP)
+    @click.option("--profile", envvar=VARIABLE, metavar="NAME", help="A connection profile (see `moldau profile`).")
+    @click.option(
+        "--command-config",
+        envvar="MOLDAU_COMMAND_CONFIG",
+        type=click.Path(exists=True, dir_okay=False),
+        metavar="FILE",
+        help="A properties file with client settings, as for Kafka's tools.",
+    )
+    @click.option(
+        "--timeout",
+        "timeout_s",
+        type=NumberRange(0.1, 3600.0),  # librdkafka's maximum
+        default=10.0,
+        show_default=True,
+        help="Seconds to wait for the broker.",
+    )
+    @functools.wraps(command)
+    def with_connection(
+        *args: Any,
+        bootstrap: str | None,
+        profile: str | None,
+        command_config: str | None,
+        timeout_s: float,
+        **kwargs: Any,
+    ) -> Any:
+        from moldau.client.config import Connection
+
+        validate_text_params(click.get_current_context())
+        chosen = Profile() if bootstrap and profile is None else active_profile(Path.cwd(), profile)
+        pairs = {**chosen.settings, **dict(kwargs.pop("client_settings", ()))}
+        command_config = command_config or chosen.command_config
+        try:
+            file = decode_properties(Path(command_config).read_bytes(), command_config) if command_config else ""
+            servers = bootstrap or chosen.bootstrap
+            connection = Connection.build(servers, DEFAULT_BOOTSTRAP, file, pairs, timeout_s)
+        except ValueError as error:
+            raise CliError(f"{command_config}: {error}", code=Exit.USAGE) from None
+        try:
+            return command(*args, connection=connection, **kwargs)
+        except Exception as error:
+            if not needs_diagnosis(error):
+                raise
+            from moldau.client.diagnostics.connectivity import find_cause
+
+            cause = find_cause(connection)
+            if cause is None:
+                raise
+            raise cause from None
+
+    return with_connection
+
+
+def validate_text_params(context: click.Context) -> None:
+    """Reject empty arguments, and values that are not UTF-8: C libraries crash on the resulting lone surrogates.
+
+    File names are exempt. Raises click.BadParameter.
+    """
+    for parameter in context.command.params:
+        if isinstance(parameter.type, click.Path):
+            continue
+        for text in _texts(context.params.get(parameter.name or "")):
+            if not text and isinstance(parameter, click.Argument):
+                raise click.BadParameter("it is empty", context, parameter)
+            try:
+                text.encode()
+            except UnicodeEncodeError:
+                raise click.BadParameter(f"{text!r} is not UTF-8 text", context, parameter) from None
+
+
+def _texts(value: Any) -> Iterator[str]:
+    if isinstance(value, str):
+        yield value
+    elif isinstance(value, tuple):
+        for each in value:
+            yield from _texts(each)
+
+
+def client_overrides(command: F) -> F:
+    """-X for client settings. Place it above `connection_options`, which consumes them."""
+    option = click.option(
+        "-X",
+        "client_settings",
+        type=KEY_VALUE,
+        multiple=True,
+        metavar="KEY=VALUE",
+        help="A client setting (librdkafka's names); may be repeated.",
+    )
+    return option(command)
+
+
+_BOOTSTRAP_HELP = f"The bootstrap servers.  [env: MOLDAU_BOOTSTRAP; default: {DEFAULT_BOOTSTRAP}]"

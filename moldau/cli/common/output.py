@@ -1,0 +1,145 @@
+"""Writes data to standard output in the requested format, and messages to standard error.
+
+Tables are plain aligned text, the same on a terminal and in a pipe, so they need no imports. `json` is one document,
+`ndjson` one object per line, and `name` only the first column.
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+import time
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import islice
+from typing import Any
+
+import click
+
+from moldau.cli.common.errors import CliError, Exit
+
+REPEAT_AFTER_S = 60.0
+ROWS_PER_PAGE = 1000
+WIDEST_CELL = 100
+FORMATS = ("table", "json", "ndjson", "name")
+
+OutputRow = Mapping[str, Any]
+
+
+def message(text: str) -> None:
+    """Print a message to standard error."""
+    click.echo(text, err=True)
+
+
+class ClientErrorPrinter:
+    """An `error_cb` that prints client errors as warnings: each code once a minute, since clients retry forever."""
+
+    def __init__(self, now_s: Callable[[], float] = time.monotonic) -> None:
+        self._now_s = now_s
+        self._shown_s: dict[int, float] = {}
+
+    def __call__(self, error: Any) -> None:
+        now_s = self._now_s()
+        if now_s >= self._shown_s.get(error.code(), -REPEAT_AFTER_S) + REPEAT_AFTER_S:
+            self._shown_s[error.code()] = now_s
+            message(f"warning: {error.str()}")
+
+
+def emit_rows(form: str, columns: Sequence[str], rows: Sequence[OutputRow]) -> None:
+    """Print a list. `columns` are the keys that a table shows, in order; json and ndjson show every key."""
+    if form == "json":
+        click.echo(json.dumps(list(rows), indent=2))
+    elif form == "ndjson":
+        for row in rows:
+            click.echo(json.dumps(row))
+    elif form == "name":
+        for row in rows:
+            click.echo(_cell(row[columns[0]]))
+    else:
+        for line in table(columns, rows):
+            click.echo(line)
+
+
+def emit_pages(form: str, columns: Sequence[str], rows: Iterable[OutputRow]) -> None:
+    """Like `emit_rows`, but streaming. A table is aligned page by page."""
+    remaining, separator = iter(rows), "["
+    page = list(islice(remaining, ROWS_PER_PAGE))
+    while page:
+        if form == "json":
+            click.echo(separator + ",\n".join(map(json.dumps, page)), nl=False)
+        elif form == "ndjson":
+            click.echo("\n".join(map(json.dumps, page)))
+        elif form == "name":
+            click.echo("\n".join(_cell(row[columns[0]]) for row in page))
+        else:
+            click.echo("\n".join(table(columns, page)[0 if separator == "[" else 1 :]))
+        separator = ",\n"
+        page = list(islice(remaining, ROWS_PER_PAGE))
+    if form == "json":
+        click.echo("[]" if separator == "[" else "]")
+    elif form == "table" and separator == "[":
+        click.echo(table(columns, [])[0])
+
+
+def emit_object(form: str, item: OutputRow, text: Callable[[], Iterable[str]]) -> None:
+    """Print one object. `text` returns the lines of its table form."""
+    if form == "json":
+        click.echo(json.dumps(item, indent=2))
+    elif form == "ndjson":
+        click.echo(json.dumps(item))
+    elif form == "name":
+        click.echo(_cell(next(iter(item.values()))))
+    else:
+        for line in text():
+            click.echo(line)
+
+
+def table(columns: Sequence[str], rows: Iterable[OutputRow]) -> list[str]:
+    """Aligned lines with a header. Numbers are right-aligned; very long cells do not widen their column."""
+    cells = [[_cell(row.get(column)) for column in columns] for row in rows]
+    widths = [
+        max([len(column), *(len(line[i]) for line in cells if len(line[i]) <= WIDEST_CELL)])
+        for i, column in enumerate(columns)
+    ]
+    right = [bool(cells) and all(_is_number(line[i]) for line in cells) for i in range(len(columns))]
+    head = [column.replace("_", " ").upper() for column in columns]
+    return [_aligned(line, widths, right) for line in [head, *cells]]
+
+
+def shorten_path(path: str, width: int) -> str:
+    """Shorten a path to `width`, keeping its end."""
+    return path if len(path) <= width else f"…{path[len(path) - width + 1 :]}"
+
+
+def confirm(question: str, *, yes: bool) -> None:
+    """Ask before an irreversible action. Raises CliError without a terminal, and click's Exit if the user declines."""
+    if yes:
+        return
+    if not sys.stdin.isatty():
+        raise CliError(f"{question} Not a terminal: pass --yes.", code=Exit.USAGE)
+    if not click.confirm(question, err=True):
+        message("Nothing was changed.")
+        raise click.exceptions.Exit(Exit.ERROR)
+
+
+def _aligned(cells: Sequence[str], widths: Sequence[int], right: Sequence[bool]) -> str:
+    parts = [
+        cell.rjust(width) if to_right else cell.ljust(width)
+        for cell, width, to_right in zip(cells, widths, right, strict=True)
+    ]
+    return "  ".join(parts).rstrip()
+
+
+def _cell(value: object) -> str:
+    if value is None:
+        return "-"
+    if isinstance(value, bool):
+        return "yes" if value else "no"
+    if isinstance(value, (list, tuple)):
+        return ",".join(map(str, value)) or "-"
+    if isinstance(value, dict):
+        return json.dumps(value, ensure_ascii=False)
+    return str(value)
+
+
+def _is_number(cell: str) -> bool:
+    return cell == "-" or cell.lstrip("-").isdigit()

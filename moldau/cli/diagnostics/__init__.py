@@ -1,0 +1,1 @@
+"""The commands `moldau doctor`, `check`, `debug bundle` and `bench`."""

@@ -1,0 +1,69 @@
+"""`moldau check`: a readiness probe for containers and scripts. It imports little, so that it starts quickly."""
+
+from __future__ import annotations
+
+import json
+import socket
+
+import click
+
+from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.options import output_option
+from moldau.cli.common.output import emit_object, message
+
+DEFAULT = "127.0.0.1:9644"
+RESPONSE_MAX = 64 * 1024
+_WILDCARDS = {"0.0.0.0": "127.0.0.1", "::": "::1", "": "127.0.0.1"}
+
+
+@click.command()
+@click.argument("address", envvar="MOLDAU_METRICS_LISTENER", default=DEFAULT, metavar="[HOST:PORT]")
+@click.option(
+    "--timeout", "timeout_s", type=click.FloatRange(min=0.1), default=5.0, show_default=True, help="Seconds to wait."
+)
+@output_option
+def check(address: str, timeout_s: float, output: str) -> int:
+    """Check whether the broker whose moldau.metrics.listener is HOST:PORT is ready.
+
+    Exits with 0 if it is ready, 6 if it is not, and 5 if it does not respond.
+
+    \b
+    [env: MOLDAU_METRICS_LISTENER; default: 127.0.0.1:9644]
+    """
+    host, port = _probe_address(address)
+    try:
+        status, body = _get(host, port, timeout_s)
+    except (OSError, ValueError) as error:
+        raise CliError(
+            f"no broker answers at http://{host}:{port}/readyz: {error}",
+            code=Exit.TIMEOUT,
+            hint="the broker needs the setting moldau.metrics.listener",
+        ) from None
+    facts = json.loads(body)
+    for reason in facts["reasons"]:
+        message(f"not ready: {reason}")
+    emit_object(output, facts, lambda: [f"broker {facts['node_id']} is {'' if facts['ready'] else 'not '}ready"])
+    return Exit.OK if status == 200 else Exit.CHECK_FAILED
+
+
+def _probe_address(address: str) -> tuple[str, int]:
+    """The host and port to connect to. A wildcard address becomes the loopback address."""
+    host, _, port = address.rpartition("://")[2].rpartition(":")
+    host = host.strip("[]")
+    if not port.isdecimal() or int(port) > 65535:
+        raise CliError(f"{address!r} is not HOST:PORT", code=Exit.USAGE)
+    return _WILDCARDS.get(host, host), int(port)
+
+
+def _get(host: str, port: int, timeout_s: float) -> tuple[int, str]:
+    """Status and body of /readyz. Raises OSError, or ValueError if the response is not from a broker."""
+    with socket.create_connection((host, port), timeout=timeout_s) as connection:
+        connection.sendall(f"GET /readyz HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n".encode())
+        said = b""
+        while len(said) < RESPONSE_MAX and (data := connection.recv(RESPONSE_MAX)):
+            said += data
+    head, _, body = said.partition(b"\r\n\r\n")
+    line = head.split(b"\r\n")[0].split(b" ")
+    if len(line) < 2 or not line[0].startswith(b"HTTP/1.") or b"application/json" not in head:
+        raise ValueError("the response is not from a Moldau broker")
+    return int(line[1]), body.decode()

@@ -1,0 +1,81 @@
+"""`moldau debug bundle`: write an archive of diagnostics for a bug report."""
+
+from __future__ import annotations
+
+import os
+import time
+from typing import Any
+
+import click
+
+from moldau.cli.broker.storage import settings_of, settings_options
+from moldau.cli.common.errors import CliError
+from moldau.cli.common.options import connection_options
+from moldau.cli.common.output import message
+from moldau.cli.diagnostics.debug_bundle import BundleSources, pack, parts
+from moldau.cli.diagnostics.redaction import Redactor, secrets_in
+from moldau.client.config import Connection
+from moldau.core.base.errors import ConfigError
+
+
+@click.group()
+def debug() -> None:
+    """Collect diagnostics for a bug report."""
+
+
+@debug.command()
+@click.argument("target", metavar="[FILE]", required=False, type=click.Path(dir_okay=False))
+@click.option(
+    "--log", "logs", multiple=True, type=click.Path(exists=True, dir_okay=False), help="A log file; may be repeated."
+)
+@click.option("--unit", default="", metavar="NAME", help="Include the journal of this systemd unit.")
+@click.option("--metrics", metavar="HOST:PORT", help="The broker's moldau.metrics.listener.")
+@settings_options
+@connection_options
+def bundle(
+    connection: Connection, target: str | None, logs: tuple[str, ...], unit: str, metrics: str | None, **given: Any
+) -> None:
+    """Write an archive of diagnostics for a bug report.
+
+    Run it on the broker's machine. It collects what it can reach: versions, settings, recent log lines, metrics,
+    threads, topics and groups, but no records. Passwords and keys are redacted. Addresses and the names of topics,
+    groups and users are not: review the archive before you send it.
+
+    \b
+    Example:
+      moldau debug bundle --data-dir /var/lib/moldau --unit moldau -b localhost:9092
+    """
+    settings = _settings(**given)
+    dirs = _directories(settings) or ["."]
+    path = target or time.strftime("moldau-debug-%Y%m%d-%H%M%S.tar.gz")
+    places = BundleSources(
+        dirs, logs, unit, metrics if metrics is not None else settings.get("moldau.metrics.listener", "")
+    )
+    redactor = Redactor(secrets_in({**os.environ, **settings, **connection.settings}))
+    try:
+        handle = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    except FileExistsError:
+        raise CliError(f"{path} already exists: choose another file name") from None
+    with open(handle, "wb") as stream:
+        said = pack(parts(connection, places), redactor, stream)
+    for name, outcome in said.items():
+        if outcome != "ok":
+            message(f"{name}: {redactor(outcome)}")
+    click.echo(
+        f"{path}: {sum(each == 'ok' for each in said.values())} of {len(said)} parts, {os.path.getsize(path)} bytes"
+    )
+
+
+def _settings(**given: Any) -> dict[str, str]:
+    """The broker's settings. Invalid ones do not stop the command: they may be the reason for the report."""
+    try:
+        return settings_of(**given)
+    except ConfigError as error:
+        message(f"the settings cannot be used: {error}")
+        return {"log.dirs": given["data_dir"]} if given["data_dir"] else {}
+
+
+def _directories(settings: dict[str, str]) -> list[str]:
+    from moldau.core.offline.storage_tool import directories_of
+
+    return directories_of(settings) if settings else []

@@ -1,0 +1,318 @@
+"""The cluster checks of `moldau doctor`: addresses, partitions and, with `--write`, a produce and a fetch.
+
+The most common problem is an advertised address that clients cannot reach, so each one is tried from here.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import time
+import uuid
+from collections.abc import Callable, Iterator, Mapping, Sequence, Set
+from dataclasses import replace
+from typing import Any, NamedTuple
+
+from moldau import __version__
+from moldau.cli.common.errors import kafka_error
+from moldau.cli.diagnostics.doctor_findings import CheckResult, CheckStatus, check_result
+from moldau.client.admin.admin_client import Admin
+from moldau.client.admin.log_dirs import log_directories
+from moldau.client.config import Connection, split_address
+from moldau.client.diagnostics.connectivity import PROBE_TIMEOUT_S, check_log_dirs, connect, tls_problem
+from moldau.client.diagnostics.replica_health import (
+    DamagedReplica,
+    compacted_topics,
+    damaged_replicas,
+    unclean_election_hint,
+)
+from moldau.client.errors import Unreachable
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.base.errors import MoldauError
+from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
+
+SKEW_WARN_MS, SKEW_FAIL_MS = 1_000, 60_000
+REPLICAS_WANTED = 3
+OFFSETS_TOPIC = "__consumer_offsets"
+PREFIX = "moldau-doctor-"
+
+Dial = Callable[[str, int, float], str]
+
+
+class AdvertisedAddress(NamedTuple):
+    """A broker's advertised address."""
+
+    id: int
+    host: str
+    port: int
+
+
+def cluster(connection: Connection, *, write: bool) -> Iterator[CheckResult]:
+    """Run all cluster checks. With `write`, a temporary topic is created and deleted."""
+    try:
+        connection.check()
+    except Unreachable as error:
+        yield CheckResult(
+            "bootstrap",
+            CheckStatus.FAIL,
+            str(error),
+            "is the broker running, and listening on an address other than localhost?",
+        )
+        return
+    except MoldauError as error:
+        yield CheckResult("bootstrap", CheckStatus.OK, connection.bootstrap)
+        yield CheckResult(
+            "login", CheckStatus.FAIL, str(error), "check sasl.mechanism, sasl.username and sasl.password"
+        )
+        return
+    yield CheckResult("bootstrap", CheckStatus.OK, connection.bootstrap)
+    try:
+        metadata = connection.admin().list_topics(timeout=connection.timeout_s)
+    except Exception as error:
+        known = kafka_error(error)
+        if known is None:
+            raise
+        yield CheckResult(
+            "metadata",
+            CheckStatus.FAIL,
+            known[1],
+            "the port is open, but Kafka requests get no response: check TLS, SASL and the address",
+        )
+        return
+    brokers = [AdvertisedAddress(each.id, each.host or "", each.port) for each in metadata.brokers.values()]
+    yield check_result(
+        "metadata",
+        f"cluster {metadata.cluster_id}, brokers: {len(brokers)}, topics: {len(metadata.topics)}",
+        None if brokers else CheckStatus.FAIL,
+        "no broker is available",
+    )
+    yield protocol(connection)
+    yield from addresses(brokers, connection.bootstrap, connection.timeout_s, settings=connection.settings)
+    yield from partitions(metadata.topics, len(brokers), {broker.id for broker in brokers})
+    yield from single_replicas(metadata.topics, len(brokers))
+    yield from damage(damaged_replicas(connection))
+    lagging = out_of_sync(metadata.topics)
+    yield from compaction(lagging, compacted_topics(connection, lagging))
+    yield log_dirs(connection)
+    if write:
+        yield from round_trip(connection)
+
+
+def protocol(connection: Connection) -> CheckResult:
+    """The APIs and finalized features of the bootstrap broker."""
+    try:
+        with BrokerPool(connection) as brokers:
+            request = ApiVersionsRequest("moldau-doctor", __version__)
+            answer = brokers.any.ask(request, ApiVersionsResponse)
+    except MoldauError as error:
+        return CheckResult("protocol", CheckStatus.SKIPPED, str(error))
+    levels = {feature.name: feature.max_version_level for feature in answer.finalized_features}
+    features = ", ".join(f"{name} {level}" for name, level in sorted(levels.items()))
+    return check_result(
+        "protocol",
+        f"{len(answer.api_keys)} APIs, {features or 'no features'}",
+        None if "metadata.version" in levels else CheckStatus.WARN,
+        "a cluster without metadata.version is older than Kafka 4: some commands will not work",
+    )
+
+
+# -- advertised addresses
+
+
+def addresses(
+    brokers: Sequence[AdvertisedAddress],
+    bootstrap: str,
+    timeout_s: float,
+    dial: Dial | None = None,
+    settings: Mapping[str, str] | None = None,
+) -> Iterator[CheckResult]:
+    """Connect to each broker's advertised address, with TLS if `settings` enable it."""
+    asked_here = all(is_local(split_address(server)[0]) for server in bootstrap.split(","))
+    for broker in sorted(brokers):
+        what = f"broker {broker.id} at {broker.host}:{broker.port}"
+        problem = (dial or connect)(broker.host, broker.port, timeout_s)
+        if problem:
+            hint = "clients use this address after bootstrap: set advertised.listeners to one that they can reach"
+            yield CheckResult("advertised", CheckStatus.FAIL, f"{what}: {problem}", hint)
+        elif problem := tls_problem(settings or {}, (broker.host, broker.port), timeout_s):
+            hint = (
+                "clients use this address after bootstrap: issue a certificate that contains it, or set "
+                "advertised.listeners to an address in the certificate"
+            )
+            yield CheckResult("advertised", CheckStatus.FAIL, f"{what}: {problem}", hint)
+        elif is_local(broker.host) and not asked_here:
+            hint = "the broker is on another machine, so clients here reach something else at this address"
+            yield CheckResult("advertised", CheckStatus.WARN, f"{what}: a loopback address", hint)
+        else:
+            yield CheckResult("advertised", CheckStatus.OK, what)
+
+
+def is_local(host: str) -> bool:
+    """Whether the host is a loopback name or address."""
+    if host.lower() == "localhost":
+        return True
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return False
+
+
+# -- partitions
+
+
+def partitions(topics: Any, brokers: int, running: Set[int] = frozenset()) -> Iterator[CheckResult]:
+    """Check leaders and ISRs in the cluster's metadata. `topics`: confluent-kafka's TopicMetadata by name."""
+    every = [(name, part) for name, topic in topics.items() for part in topic.partitions.values()]
+    leaderless = [f"{name}-{part.id}" for name, part in every if part.leader < 0]
+    behind = [f"{name}-{part.id}" for name, part in every if len(part.isrs) < len(part.replicas)]
+    if leaderless:
+        stuck = [(name, part.id) for name, part in every if part.leader < 0 and not running.isdisjoint(part.replicas)]
+        hint = "start the brokers that host them"
+        if stuck:
+            hint = unclean_election_hint(*stuck[0]) if len(stuck) == 1 else unclean_election_hint()
+        yield CheckResult("partitions", CheckStatus.FAIL, f"without a leader: {abbreviated(leaderless)}", hint)
+    if behind:
+        yield CheckResult(
+            "partitions",
+            CheckStatus.WARN,
+            f"replicas out of sync: {abbreviated(behind)}",
+            "check the brokers that host them",
+        )
+    if not leaderless and not behind:
+        yield CheckResult("partitions", CheckStatus.OK, f"{len(every)}, all with a leader and in sync")
+    offsets = topics.get(OFFSETS_TOPIC)
+    if offsets is not None and brokers >= REPLICAS_WANTED:
+        fewest = min((len(part.replicas) for part in offsets.partitions.values()), default=REPLICAS_WANTED)
+        yield check_result(
+            "replication",
+            f"{OFFSETS_TOPIC} has {fewest} replicas on {brokers} brokers",
+            None if fewest >= REPLICAS_WANTED else CheckStatus.WARN,
+            "one broker failure can stop consumer groups: raise the topic's replication factor",
+        )
+
+
+def single_replicas(topics: Any, brokers: int) -> Iterator[CheckResult]:
+    """Topics that have only one replica although the cluster has several brokers."""
+    single = [
+        name for name, topic in topics.items() if any(len(part.replicas) == 1 for part in topic.partitions.values())
+    ]
+    if single and brokers > 1:
+        hint = "they go offline with their broker and are lost with its disk: add replicas with `moldau reassign`"
+        yield CheckResult(
+            "replication",
+            CheckStatus.WARN,
+            f"topics with one replica on {brokers} brokers: {abbreviated(single)}",
+            hint,
+        )
+
+
+def damage(replicas: Sequence[DamagedReplica]) -> Iterator[CheckResult]:
+    """Replicas with a damaged or missing segment."""
+    if replicas:
+        hint = (
+            "a broker copies the partition again once another replica is in sync; if none has the records, stop the "
+            "broker and accept the loss with `moldau log repair`"
+        )
+        yield CheckResult("damaged replicas", CheckStatus.FAIL, abbreviated([str(each) for each in replicas]), hint)
+
+
+def out_of_sync(topics: Any) -> dict[str, set[int]]:
+    """The brokers with a replica that is out of sync, by topic."""
+    found = {
+        name: {id for part in topic.partitions.values() for id in part.replicas if id not in part.isrs}
+        for name, topic in topics.items()
+    }
+    return {name: ids for name, ids in found.items() if ids}
+
+
+def compaction(lagging: Mapping[str, set[int]], compacted: Set[str]) -> Iterator[CheckResult]:
+    """Compacted topics whose tombstones and transaction markers are kept for a replica that is out of sync."""
+    if compacted:
+        ids = ", ".join(map(str, sorted({id for name in compacted for id in lagging[name]})))
+        found = (
+            f"delayed in {abbreviated(list(compacted))}: tombstones and transaction markers stay until all are in sync"
+        )
+        hint = f"bring back broker {ids}, or move its replicas away with `moldau reassign plan --without ID`"
+        yield CheckResult("compaction", CheckStatus.WARN, found, hint)
+
+
+def log_dirs(connection: Connection) -> CheckResult:
+    """Check that the brokers can write. Skipped without the permission to describe the cluster."""
+    check = "log directories"
+    try:
+        found = log_directories(replace(connection, timeout_s=min(connection.timeout_s, PROBE_TIMEOUT_S)))
+    except (MoldauError, OSError) as error:
+        return CheckResult(check, CheckStatus.SKIPPED, str(error))
+    trouble = check_log_dirs(found)
+    if trouble is not None:
+        return CheckResult(
+            check, CheckStatus.FAIL, str(trouble), "free disk space, delete topics, or shorten retention"
+        )
+    return CheckResult(check, CheckStatus.OK, f"{len(found)}, all with free space")
+
+
+def abbreviated(names: Sequence[str], most: int = 5) -> str:
+    """The first few, and how many more."""
+    more = len(names) - most
+    return ", ".join(sorted(names)[:most]) + (f" and {more} more" if more > 0 else "")
+
+
+# -- round trip
+
+
+def round_trip(connection: Connection) -> Iterator[CheckResult]:
+    """Create a topic, produce and consume a record, and delete the topic. The record carries the broker's time."""
+    name = f"{PREFIX}{uuid.uuid4().hex[:12]}"
+    admin = Admin(connection)
+    try:
+        admin.create_topic(name, 1, -1, {"message.timestamp.type": "LogAppendTime"})
+        try:
+            yield from _produce_and_consume(connection, name)
+        finally:
+            admin.delete_topic(name)
+    except Exception as error:
+        known = kafka_error(error)
+        if known is None:
+            raise
+        yield CheckResult("round trip", CheckStatus.FAIL, known[1], "the broker's log may say more")
+
+
+def _produce_and_consume(connection: Connection, topic: str) -> Iterator[CheckResult]:
+    from confluent_kafka import TopicPartition
+
+    failures: list[Any] = []
+    producer = connection.producer({"acks": "all", "message.timeout.ms": int(connection.timeout_s * 1000)})
+    sent_ms = time.time() * 1000
+    producer.produce(topic, b"moldau doctor", partition=0, on_delivery=lambda error, _message: failures.append(error))
+    producer.flush(connection.timeout_s)
+    stored_ms = time.time() * 1000
+    if failures != [None]:
+        found = failures[0].str() if failures else "no response in time"
+        yield CheckResult("produce", CheckStatus.FAIL, found, "the broker's log may say more")
+        return
+    yield CheckResult("produce", CheckStatus.OK, f"acknowledged by all after {stored_ms - sent_ms:.1f} ms")
+    consumer = connection.consumer({"group.id": topic, "enable.auto.commit": False})
+    try:
+        consumer.assign([TopicPartition(topic, 0, 0)])
+        message = consumer.poll(connection.timeout_s)
+    finally:
+        consumer.close()
+    problem = None if message is None else message.error()
+    if message is None or problem is not None:
+        found = "no record arrived in time" if problem is None else problem.str()
+        yield CheckResult("consume", CheckStatus.FAIL, found, "the broker's log may say more")
+        return
+    yield CheckResult("consume", CheckStatus.OK, "the record came back")
+    yield skew(message.timestamp()[1] - sent_ms, stored_ms - sent_ms)
+
+
+def skew(after_ms: float, took_ms: float) -> CheckResult:
+    """Estimate clock skew: the broker's timestamp is `after_ms` after the start of a send that took `took_ms`."""
+    off_ms = after_ms if after_ms < 0 else max(0.0, after_ms - took_ms)
+    size_ms = abs(off_ms)
+    problem = CheckStatus.FAIL if size_ms > SKEW_FAIL_MS else CheckStatus.WARN if size_ms > SKEW_WARN_MS else None
+    found = f"within {max(took_ms, size_ms):.0f} ms of this machine's"
+    if problem is not None:
+        found = f"{size_ms / 1000:.1f} s {'behind' if off_ms < 0 else 'ahead of'} this machine's"
+    return check_result(
+        "broker's clock", found, problem, "this affects timestamp lookups and retention: synchronise the clocks"
+    )

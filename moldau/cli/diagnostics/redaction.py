@@ -1,0 +1,64 @@
+"""Redacts secrets from text: known secret values, and anything that looks like a secret."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+
+from moldau.core.base.errors import ConfigError
+from moldau.security.sasl.jaas import jaas_options
+
+HIDDEN = "[hidden]"
+
+# Redacting shorter values would remove much of the text and protect nothing.
+SHORTEST = 4
+
+_NAMES = r"pass(?:word|wd|phrase)|secret|token|credential|api[._-]?key|private[._-]?key|jaas|keystore\.key"
+_HARMLESS = (".ms", ".url", ".class", ".enable", ".name")
+_SECRET_NAME = re.compile(_NAMES, re.IGNORECASE)
+_VALUE = r"""(?:\\?"(?:[^"\\]|\\.)*"|'[^']*'|[^\s,;&"'<>]+)"""
+_SECRET_PATTERNS = [
+    (re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*PRIVATE KEY-----|\Z)", re.DOTALL), HIDDEN),
+    (re.compile(r"(LoginModule\b)[^\n]*"), rf"\1 {HIDDEN}"),
+    (re.compile(r"(\bauthorization\b\W{1,8}(?:basic|bearer)\s+)[^\s\"']+", re.IGNORECASE), rf"\1{HIDDEN}"),
+    (re.compile(r"(\bbearer\s+)[\w.~+/=-]+", re.IGNORECASE), rf"\1{HIDDEN}"),
+    (re.compile(r"\beyJ[\w-]{8,}\.[\w-]+\.[\w-]*"), HIDDEN),  # a JSON Web Token
+    (re.compile(r"(://[^\s/:@\"']*:)[^\s/@\"']+@"), rf"\1{HIDDEN}@"),
+    (re.compile(rf"""([\w.-]*(?:{_NAMES})[\w.-]*\\?["']?\s*[=:]\s*){_VALUE}""", re.IGNORECASE), rf"\1{HIDDEN}"),
+    (re.compile(rf"(--[\w-]*(?:{_NAMES})[\w-]*\s+)(?!-){_VALUE}", re.IGNORECASE), rf"\1{HIDDEN}"),
+]
+
+
+def is_secret_name(name: str) -> bool:
+    """Whether a setting or variable of this name may hold a secret."""
+    return _SECRET_NAME.search(name) is not None
+
+
+def secrets_in(named: Mapping[str, str]) -> set[str]:
+    """The secrets in settings or variables: whole values, and the passwords in JAAS configs."""
+    found: set[str] = set()
+    for name, text in named.items():
+        if not is_secret_name(name) or name.lower().endswith(_HARMLESS):
+            continue
+        found.update({text.strip(), *text.splitlines()})
+        try:
+            options = jaas_options(text)
+        except ConfigError:
+            continue
+        found.update(value for key, value in options.items() if is_secret_name(key) or key.startswith("user_"))
+    return found
+
+
+class Redactor:
+    """Replaces the known secrets, and text that matches a secret pattern."""
+
+    def __init__(self, known: Iterable[str]) -> None:
+        texts = sorted({each for each in known if len(each) >= SHORTEST}, key=len, reverse=True)
+        self._known = re.compile("|".join(map(re.escape, texts))) if texts else None
+
+    def __call__(self, text: str) -> str:
+        if self._known is not None:
+            text = self._known.sub(HIDDEN, text)
+        for pattern, instead in _SECRET_PATTERNS:
+            text = pattern.sub(instead, text)
+        return text

@@ -1,0 +1,1 @@
+"""The command `moldau quickstart`: a demo that streams and counts log files."""

@@ -1,0 +1,244 @@
+"""`moldau produce` and `moldau consume`: copy records between the shell and a topic.
+
+Both loops work on whole batches and do only the per-record work that the options require.
+"""
+
+from __future__ import annotations
+
+import sys
+from contextlib import nullcontext
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.options import KEY_VALUE, client_overrides, connection_options, output_option
+from moldau.cli.common.output import emit_object, message
+from moldau.cli.common.profile_files import REGISTRY_VARIABLE
+from moldau.cli.common.signals import ShutdownGuard, check_pipe_open
+from moldau.cli.records.input_lines import line_batches, prevalidate_file
+from moldau.client.config import Connection
+from moldau.core.base.errors import ConfigError
+
+if TYPE_CHECKING:
+    from moldau.cli.records.record_writer import CliProducer, ProduceOptions
+
+registry_option = click.option(
+    "--registry", "url", envvar=REGISTRY_VARIABLE, metavar="URL", help="The schema registry.  [default: the profile's]"
+)
+
+# How long to wait for in-flight records after Ctrl-C or an error.
+_ABORT_FLUSH_S = 0.4
+_CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
+
+
+@click.command()
+@click.argument("topic")
+@click.option("-k", "--key", help="The key of every record.")
+@click.option("-K", "--key-separator", metavar="TEXT", help="Split each line into key and value at this text.")
+@click.option(
+    "-H", "--header", "headers", type=KEY_VALUE, multiple=True, help="A header of every record; may be repeated."
+)
+@click.option("-p", "--partition", type=click.IntRange(min=0), help="The partition.  [default: by key]")
+@click.option("-z", "--compression", type=click.Choice(_CODECS), help="The compression codec.")
+@click.option(
+    "--acks",
+    type=click.Choice(["0", "1", "all"]),
+    default="all",
+    show_default=True,
+    help="The replica acknowledgements to wait for.",
+)
+@click.option(
+    "-Z", "--tombstones", is_flag=True, help="Send empty values as null, which deletes the key in a compacted topic."
+)
+@click.option(
+    "-i",
+    "--input",
+    "form",
+    type=click.Choice(["lines", "ndjson"]),
+    default="lines",
+    show_default=True,
+    help="The input format. ndjson reads key, value and headers as `consume --output ndjson` writes them.",
+)
+@click.option(
+    "-s",
+    "--schema",
+    metavar="WHICH",
+    help="Serialize JSON values with this schema: a file (it is registered for TOPIC), a schema id, or latest.",
+)
+@click.option("--key-schema", metavar="WHICH", help="Like --schema, for keys.")
+@registry_option
+@client_overrides
+@connection_options
+@output_option
+def produce(
+    connection: Connection,
+    output: str,
+    topic: str,
+    schema: str | None,
+    key_schema: str | None,
+    url: str | None,
+    **given: Any,
+) -> None:
+    """Produce each line of standard input as a record to TOPIC.
+
+    \b
+    Examples:
+      moldau produce events < events.txt
+      printf 'k1:first\\nk2:second\\n' | moldau produce events -K :
+      echo '{"id": 7}' | moldau produce orders --schema order.avsc
+    """
+    from moldau.cli.records.record_writer import ProduceOptions
+
+    if given["key"] is not None and given["key_separator"] is not None:
+        raise CliError("give --key or --key-separator, not both", code=Exit.USAGE)
+    if schema or key_schema:
+        from moldau.cli.records.schema_serde import serializer_for
+
+        given["encode_value"] = serializer_for(topic, schema, url, is_key=False)
+        given["encode_key"] = serializer_for(topic, key_schema, url, is_key=True)
+    with ShutdownGuard() as ending:
+        writer = _write(connection, topic, ProduceOptions(**given), ending)
+    summary = {"topic": topic, "records": writer.records, "bytes": writer.bytes}
+    if output == "table":
+        message(f"{writer.records} {'record' if writer.records == 1 else 'records'} to {topic}")
+    else:
+        emit_object(output, summary, list)
+
+
+@click.command()
+@click.argument("topics", metavar="TOPIC...", nargs=-1, required=True)
+@click.option(
+    "-o",
+    "--offset",
+    "start",
+    default="start",
+    show_default=True,
+    metavar="WHERE",
+    help="Where to start: start, end, -N (the last N per partition), an offset, or @TIME (epoch ms or ISO-8601).",
+)
+@click.option("--exit", "stop", is_flag=True, help="Exit at the end offsets that the partitions had at startup.")
+@click.option("-n", "--count", type=click.IntRange(min=1), help="Exit after this many records.")
+@click.option(
+    "-g", "--group", help="Join this consumer group and commit offsets. -o applies only without a committed offset."
+)
+@click.option(
+    "-f", "--format", "form", metavar="FORMAT", help=r"How to print a record, such as '%t %p %o %k %v\n' (see below)."
+)
+@click.option(
+    "-p",
+    "--partition",
+    "partitions",
+    type=click.IntRange(min=0),
+    multiple=True,
+    help="Only this partition; may be repeated.",
+)
+@click.option("--filter-key", "keys", multiple=True, metavar="GLOB", help="Only records whose key matches.")
+@click.option("--filter-value", "values", multiple=True, metavar="GLOB", help="Only records whose value matches.")
+@click.option(
+    "--filter-header",
+    "headers",
+    type=KEY_VALUE,
+    multiple=True,
+    metavar="NAME=GLOB",
+    help="Only records with a matching header. Repeated filters of one kind are alternatives; -n counts matches.",
+)
+@click.option("-d", "--decode", is_flag=True, help="Show keys and values that have a schema in the registry as JSON.")
+@registry_option
+@client_overrides
+@connection_options
+@output_option
+def consume(
+    connection: Connection,
+    output: str,
+    topics: tuple[str, ...],
+    form: str | None,
+    decode: bool,
+    url: str | None,
+    **given: Any,
+) -> None:
+    """Print the records of TOPIC, and follow new ones until Ctrl-C, --exit or -n.
+
+    \b
+    Fields and escapes of --format:
+      %t topic      %p partition   %o offset      %T timestamp, ms   %h headers
+      %k key        %v value       %K key length  %V value length    %% percent
+      \\n \\t \\r \\0 \\\\ \\xHH
+
+    \b
+    Examples:
+      moldau consume events -o start --exit -f '%p %o %k %v\\n'
+      moldau consume events -o -10 -n 10
+      moldau consume events -g billing --output ndjson
+      moldau consume orders --decode --registry http://localhost:8081
+      moldau consume events -o @2026-11-24T08:00 --filter-key 'user-*' --filter-value '*failed*'
+    """
+    from moldau.cli.records.record_filters import compile_filters
+    from moldau.cli.records.record_reader import CliConsumer
+
+    if form is not None and output != "table":
+        raise CliError("give --format or --output, not both", code=Exit.USAGE)
+    sink = _sink(output, form)
+    keep = compile_filters(given.pop("keys"), given.pop("values"), given.pop("headers"))
+    reader = CliConsumer(connection, topics, **given)
+    reader.keep = keep
+    decoding: Any = nullcontext()
+    if decode:
+        from moldau.cli.records.schema_serde import SchemaDeserializer, registry_of
+
+        decoding = reader.prepare = SchemaDeserializer(registry_of(url))
+    with ShutdownGuard() as ending, decoding, reader:
+
+        def between() -> None:
+            ending.check()
+            check_pipe_open(sys.stdout)
+
+        try:
+            for batch in reader.batches(between):
+                sink.write(batch)
+                # Write before storing the offsets: a record is committed only after it was printed.
+                reader.store_offsets()
+        except BrokenPipeError:
+            ending.begin()  # `| head` is done: do not let a slow broker delay the exit
+            raise
+        except KeyboardInterrupt:
+            sink.close()  # the usual way to stop: leave complete output, such as a closed JSON array
+            raise
+        sink.close()
+
+
+def _write(connection: Connection, topic: str, shape: ProduceOptions, ending: ShutdownGuard) -> CliProducer:
+    """Produce all of standard input to the topic."""
+    from moldau.cli.records.record_writer import CliProducer, InputLineParser
+
+    parser, descriptor = InputLineParser(shape), sys.stdin.fileno()
+    prevalidate_file(descriptor, None if parser.takes_every_line else parser.check)
+    writer = CliProducer(connection, topic, shape)
+    ending.exit_message, writer.check = writer.unacknowledged_warning, ending.check
+    if sys.stdin.isatty():
+        message(f"Each line becomes a record in {topic}. Ctrl-D ends.")
+    try:
+        for lines in line_batches(descriptor, writer.idle):
+            writer.write(lines)
+            ending.check()
+        writer.flush()
+    except BaseException as error:
+        # After an invalid line, let the earlier records arrive. After other errors, wait only briefly.
+        writer.flush_after_error(connection.timeout_s if isinstance(error, CliError | ConfigError) else _ABORT_FLUSH_S)
+        raise
+    return writer
+
+
+def _sink(output: str, form: str | None) -> Any:
+    from moldau.cli.records.formatters import FormatSink, JsonSink
+
+    if output == "name":
+        raise CliError("consume does not support --output name", code=Exit.USAGE)
+    if output == "table":
+        try:
+            return FormatSink(sys.stdout.buffer, form if form is not None else r"%v\n")
+        except ValueError as error:
+            raise CliError(
+                str(error), code=Exit.USAGE, hint="`moldau consume --help` lists the format fields"
+            ) from None
+    return JsonSink(sys.stdout.buffer, as_list=output == "json")

@@ -1,0 +1,295 @@
+"""The consumer of `moldau consume`: assignment, start offsets and stop conditions. It prints no records.
+
+Without a group, partitions are assigned manually and nothing is committed. With a group, a batch's offsets are stored
+only after it was processed, and are committed every few seconds and on close.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from types import TracebackType
+from typing import Any, Self
+
+from confluent_kafka import Consumer, KafkaError, KafkaException, Message, TopicPartition
+
+from moldau.cli.common.consumer_errors import matters_without_group
+from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.offset_ranges import warn_if_not_milliseconds
+from moldau.cli.common.output import ClientErrorPrinter
+from moldau.cli.records.last_records import Key, last_offsets
+from moldau.cli.records.record_filters import RecordFilter
+from moldau.client.config import Connection
+from moldau.client.consumer.start_offset import StartKind, StartOffset, parse_start
+from moldau.client.diagnostics.connectivity import FailureWatch
+from moldau.client.errors import LogDirUnwritable, NotFound
+
+# The most records per batch, and how long one poll blocks (which also delays Ctrl-C).
+_BATCH = 10_000
+_POLL_S = 0.2
+_UNKNOWN_TOPIC = frozenset({3, 100})
+# Errors that the client recovers from: COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR, and an
+# exceeded max.poll.interval.ms (when a pager blocks the output).
+_RECOVERABLE = frozenset({14, 15, 16, KafkaError._MAX_POLL_EXCEEDED})
+
+
+class CliConsumer:
+    """Yields batches of records. Use it as a context manager: exiting leaves the group."""
+
+    def __init__(
+        self,
+        connection: Connection,
+        topics: Sequence[str],
+        *,
+        start: str,
+        stop: bool,
+        count: int | None,
+        group: str | None,
+        partitions: Sequence[int],
+    ) -> None:
+        self._start = _parsed(start)
+        if group is not None:
+            _check_group_use(group, self._start, partitions)
+        self._connection = connection
+        self._topics = topics
+        self._partitions = frozenset(partitions)
+        self._group = group
+        self._left = count
+        self.prepare: Callable[[Message], None] | None = None  # called with each record before `keep` sees it
+        self.keep: RecordFilter | None = None  # the record filter; offsets of dropped records are committed too
+        self._warnings = ClientErrorPrinter()
+        self._trouble = FailureWatch(connection)
+        self._stop = stop
+        self._ends: dict[Key, int] = {}
+        # Partitions that have not reached their end; None until the group has assigned ours.
+        self._open: set[Key] | None = None
+        # From the last batch: its records before filtering, and the partition ends that it reached.
+        self._read: Sequence[Message] = ()
+        self._ended: dict[Key, int] = {}
+        self._revoked: set[Key] = set()  # partitions revoked while the last batch was collected
+
+    def __enter__(self) -> Self:
+        self._consumer = self._make_consumer()
+        try:
+            self._begin()
+        except BaseException:
+            self._consumer.close()
+            raise
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self._consumer.close()
+
+    def batches(self, between: Callable[[], None] = lambda: None) -> Iterator[list[Message]]:
+        """Yield batches until `count` is reached or, with `stop`, every partition is at its end.
+
+        `between` is called before each poll, several times a second. It may raise to stop the loop.
+        """
+        heard_s = time.monotonic()
+        while self._left != 0 and (not self._stop or self._open is None or self._open):
+            between()
+            first = self._consumer.poll(_POLL_S)
+            if first is None:
+                self._check_cluster(time.monotonic() - heard_s)
+                continue
+            self._revoked.clear()
+            room = _BATCH if self._left is None else min(_BATCH, self._left)
+            messages = [first, *self._consumer.consume(room - 1, 0)] if room > 1 else [first]
+            batch = self._read = self._records(messages)
+            if self.prepare is not None:
+                for record in batch:
+                    self.prepare(record)
+            if self.keep is not None:
+                batch = [record for record in batch if self.keep(record)]
+            if self._left is not None:
+                self._left -= len(batch)
+            if batch:
+                yield batch
+            else:
+                self.store_offsets()
+            heard_s = time.monotonic()
+
+    def store_offsets(self) -> None:
+        """Store the offsets of the last batch for commit, including those of records that were filtered out."""
+        if self._group is None:
+            return
+        nexts = {_key(record): (record.offset() or 0) + 1 for record in self._read}
+        # The end offset may be beyond the last record, because transaction markers take offsets too.
+        for key, end in self._ended.items():
+            nexts[key] = max(end, nexts.get(key, 0))
+        if not nexts:
+            return
+        offsets = [TopicPartition(topic, partition, offset) for (topic, partition), offset in nexts.items()]
+        try:
+            self._consumer.store_offsets(offsets=offsets)
+        except KafkaException as error:
+            # The partitions were revoked meanwhile: their next owner reads these records again.
+            if error.args[0].code() != KafkaError._STATE:
+                raise
+
+    def _check_cluster(self, silent_s: float) -> None:
+        """Raise if the cluster has a permanent problem, or if expected records have not arrived in time."""
+        with suppress(LogDirUnwritable):  # a full disk can be read
+            self._trouble.check()
+        if self._stop and self._open and silent_s > self._connection.timeout_s:
+            raise KafkaException(KafkaError(KafkaError._TIMED_OUT))
+
+    def _on_error(self, error: KafkaError) -> None:
+        self._warnings(error)
+        self._trouble(error)
+
+    def _make_consumer(self) -> Consumer:
+        settings: dict[str, Any] = {
+            "enable.partition.eof": True,
+            "enable.auto.offset.store": False,
+            "enable.auto.commit": self._group is not None,
+            "group.id": self._group or "moldau-consume",
+            "auto.offset.reset": "latest" if self._start.kind is StartKind.END else "earliest",
+            "error_cb": self._on_error,
+            # For throughput: a deep queue (still bounded by librdkafka's 64 MB), and a short backoff when it is full.
+            "queued.min.messages": 1_000_000,
+            "fetch.queue.backoff.ms": 10,
+        }
+        if self._stop:
+            # Closing waits for the fetch in flight.
+            settings["fetch.wait.max.ms"] = 50
+        return self._connection.consumer(settings)
+
+    def _begin(self) -> None:
+        keys = [key for topic in self._topics for key in self._keys(topic)]
+        bounds = {key: self._bounds(key) for key in keys} if self._stop or self._group is None else {}
+        if self._stop:
+            self._ends = {key: end for key, (_, end) in bounds.items()}
+        if self._group is not None:
+            self._consumer.subscribe(list(self._topics), on_assign=self._on_assign, on_revoke=self._on_revoke)
+            return
+        starts = self._starts(bounds)
+        self._open = {key for key in keys if starts[key] < self._ends.get(key, starts[key] + 1)}
+        self._consumer.assign(
+            [TopicPartition(topic, partition, starts[topic, partition]) for topic, partition in self._open]
+        )
+
+    def _keys(self, topic: str) -> list[Key]:
+        known = self._consumer.list_topics(topic, timeout=self._connection.timeout_s).topics[topic]
+        if known.error is not None:
+            if known.error.code() in _UNKNOWN_TOPIC:
+                raise NotFound(f"topic {topic} does not exist")
+            raise KafkaException(known.error)
+        missing = self._partitions - set(known.partitions)
+        if missing:
+            raise NotFound(f"topic {topic} has no partition {min(missing)}, only 0 to {len(known.partitions) - 1}")
+        return [(topic, partition) for partition in sorted(self._partitions or known.partitions)]
+
+    def _bounds(self, key: Key) -> tuple[int, int]:
+        try:
+            bounds: tuple[int, int] = self._consumer.get_watermark_offsets(
+                TopicPartition(*key), timeout=self._connection.timeout_s
+            )
+        except KafkaException as error:
+            if error.args[0].code() == KafkaError._UNKNOWN_PARTITION:
+                self._check_leader(*key)
+            raise
+        return bounds
+
+    def _check_leader(self, topic: str, partition: int) -> None:
+        """Raise CliError for a partition without a leader: librdkafka calls it unknown and does not name it."""
+        known = self._consumer.list_topics(topic, timeout=self._connection.timeout_s).topics[topic].partitions
+        if partition in known and known[partition].leader < 0:
+            raise CliError(
+                f"partition {partition} of topic {topic} has no leader: the brokers that host it are down",
+                code=Exit.TIMEOUT,
+                hint="start them, or read other partitions with -p; `moldau cluster health` lists all without a leader",
+            )
+
+    def _starts(self, bounds: Mapping[Key, tuple[int, int]]) -> dict[Key, int]:
+        if self._start.kind is StartKind.BEFORE_END:
+            return last_offsets(self._consumer, bounds, self._start.number, self._connection.timeout_s)
+        if self._start.kind is not StartKind.TIME:
+            return {key: self._start.offset(*bound) for key, bound in bounds.items()}
+        asked = [TopicPartition(topic, partition, self._start.number) for topic, partition in bounds]
+        found = self._consumer.offsets_for_times(asked, timeout=self._connection.timeout_s)
+        # The broker returns -1 if no record is at or after that time.
+        ats = {(at.topic, at.partition): at.offset for at in found}
+        return {key: ats[key] if ats[key] >= 0 else bounds[key][1] for key in bounds}
+
+    def _on_assign(self, _consumer: Consumer, partitions: list[TopicPartition]) -> None:
+        assigned = {(at.topic, at.partition) for at in partitions}
+        self._revoked -= assigned
+        self._open = (self._open or set()) | {key for key in assigned if self._ends.get(key, 1) > 0}
+
+    def _on_revoke(self, _consumer: Consumer, partitions: list[TopicPartition]) -> None:
+        revoked = {(at.topic, at.partition) for at in partitions}
+        self._revoked |= revoked
+        # An eager rebalance revokes everything, and the new assignment follows.
+        self._open = (self._open or set()) - revoked if self._keeps_partitions else None
+
+    @property
+    def _keeps_partitions(self) -> bool:
+        """Whether rebalances are incremental: they revoke only the partitions that move."""
+        settings = self._connection.settings
+        cooperative = "cooperative" in settings.get("partition.assignment.strategy", "")
+        return cooperative or settings.get("group.protocol") == "consumer"
+
+    def _records(self, messages: Sequence[Message]) -> list[Message]:
+        records = []
+        self._ended.clear()
+        if self._revoked:
+            messages = [each for each in messages if _key(each) not in self._revoked]
+        for each in messages:
+            if each.error() is not None:
+                self._handle_event(each)
+            elif not self._stop or self._before_end(each):
+                records.append(each)
+        return records
+
+    def _before_end(self, record: Message) -> bool:
+        """Whether the record is before the end offset noted at startup. The last such record finishes its partition."""
+        key, offset = _key(record), record.offset() or 0
+        end = self._ends.get(key, 0)  # a partition that was added later had no records
+        if offset >= end - 1:
+            self._close(key)
+        return offset < end
+
+    def _handle_event(self, event: Message) -> None:
+        """Handle a partition EOF or an error. Raises KafkaException."""
+        error, key = event.error(), _key(event)
+        if error is None or (self._group is None and not matters_without_group(error)):
+            return
+        if error.code() in _RECOVERABLE:
+            self._warnings(error)
+            return
+        if error.code() != KafkaError._PARTITION_EOF:
+            raise KafkaException(error)
+        # Ignore the EOF of a finished partition: it lies after newer records that were not printed.
+        if not self._stop or (self._open is not None and key in self._open):
+            self._ended[key] = event.offset() or 0
+        self._close(key)
+
+    def _close(self, key: Key) -> None:
+        if self._open is not None:
+            self._open.discard(key)
+
+
+def _key(message: Message) -> Key:
+    return message.topic() or "", message.partition() or 0
+
+
+def _parsed(start: str) -> StartOffset:
+    try:
+        parsed = parse_start(start)
+    except ValueError as error:
+        raise CliError(f"--offset: {error}", code=Exit.USAGE) from None
+    warn_if_not_milliseconds(start)
+    return parsed
+
+
+def _check_group_use(group: str, start: StartOffset, partitions: Sequence[int]) -> None:
+    if not group:
+        raise CliError("--group is empty", code=Exit.USAGE)
+    if partitions:
+        raise CliError("give --partition or --group, not both: the group assigns the partitions", code=Exit.USAGE)
+    if start.kind not in (StartKind.START, StartKind.END):
+        raise CliError("with --group, --offset must be start or end", code=Exit.USAGE)

@@ -1,0 +1,269 @@
+"""The producer of `moldau produce`: parses lines or JSON objects and sends them as records."""
+
+from __future__ import annotations
+
+import time
+from base64 import b64decode
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+
+import msgspec
+from confluent_kafka import KafkaError, KafkaException
+
+from moldau.cli.common.ack_monitor import AckMonitor
+from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.output import ClientErrorPrinter, message
+from moldau.client.config import Connection
+from moldau.client.diagnostics.connectivity import FailureWatch
+from moldau.client.errors import NotFound
+
+_UNKNOWN_TOPIC = frozenset({3, 5, 100})
+_ANY_PARTITION = -1
+# How long to wait for automatic topic creation.
+_CREATION_S = 5.0
+_WAIT_S = 0.1
+_RECORD = 'a record is like {"key": "k", "value": "v", "headers": [{"key": "h", "value": "x"}]}'
+# The fields that `consume` writes besides the value.
+_OTHER_FIELDS = frozenset({"topic", "partition", "offset", "timestamp", "key", "key_base64", "headers"})
+_ESCAPED = "--key-separator does not interpret escapes; for a tab, use -K $'\\t'"
+_RECODE = "save the input as UTF-8, or convert it with iconv -f WINDOWS-1252 -t UTF-8"
+
+JsonEncoder = Callable[[bytes], bytes]  # serializes JSON; raises ValueError if it does not match the schema
+
+# key, value, headers
+ParsedRecord = tuple[bytes | None, bytes | None, Any]
+
+
+@dataclass(frozen=True, slots=True)
+class ProduceOptions:
+    """The options of `produce`. `form` is lines, or ndjson as `consume` writes it."""
+
+    key: str | None = None
+    key_separator: str | None = None
+    headers: Sequence[tuple[str, str]] = ()
+    partition: int | None = None
+    compression: str | None = None
+    acks: str = "all"
+    tombstones: bool = False
+    form: str = "lines"
+    encode_key: JsonEncoder | None = None
+    encode_value: JsonEncoder | None = None
+
+
+class InvalidLine(ValueError):
+    """A line that cannot be parsed as a record, with an optional hint."""
+
+    def __init__(self, reason: str, hint: str | None = None) -> None:
+        super().__init__(reason)
+        self.hint = hint
+
+
+class InputLineParser:
+    """Parses lines into records. Line numbers in errors continue across calls."""
+
+    def __init__(self, shape: ProduceOptions) -> None:
+        if shape.key_separator == "":
+            raise CliError("--key-separator is empty", code=Exit.USAGE, hint="-K : splits lines at their first colon")
+        self._key = shape.key.encode() if shape.key is not None else None
+        self._separator = shape.key_separator.encode() if shape.key_separator is not None else None
+        self._headers = list(shape.headers) or None
+        self._tombstones = shape.tombstones
+        self._lines = 0
+        self._encode_key, self._encode_value = shape.encode_key, shape.encode_value
+        has_schema = shape.encode_key is not None or shape.encode_value is not None
+        self.takes_every_line = shape.form == "lines" and self._separator is None and not has_schema
+        read = self._from_json if shape.form == "ndjson" else self._from_line
+        self._parse: Callable[[bytes], ParsedRecord] = partial(self._encoded, read) if has_schema else read
+
+    def records(self, lines: Sequence[bytes], written: int = 0) -> Iterable[ParsedRecord]:
+        """Parse all lines, skipping blank ones that are not valid records.
+
+        Raises CliError for an invalid line; its message includes `written`, the number of records already sent.
+        """
+        if self.takes_every_line:
+            return map(self._parse, lines)
+        parse, records = self._parse, []
+        for number, line in enumerate(lines, self._lines + 1):
+            try:
+                records.append(parse(line))
+            except InvalidLine as error:
+                if line.strip():
+                    before = f"records written before it: {written}" if written else "nothing was written"
+                    raise CliError(f"line {number} {error} ({before})", code=Exit.USAGE, hint=error.hint) from None
+        self._lines += len(lines)
+        return records
+
+    def check(self, lines: Sequence[bytes]) -> None:
+        """Raise CliError for an invalid line."""
+        self.records(lines)
+
+    def _encoded(self, read: Callable[[bytes], ParsedRecord], line: bytes) -> ParsedRecord:
+        if not line.strip():
+            raise InvalidLine("is empty")
+        key, value, headers = read(line)
+        try:
+            key = key if key is None or self._encode_key is None else self._encode_key(key)
+            value = value if value is None or self._encode_value is None else self._encode_value(value)
+        except ValueError as error:
+            raise InvalidLine(f"does not match the schema: {error}") from None
+        return key, value, headers
+
+    def _from_line(self, line: bytes) -> ParsedRecord:
+        key, value = self._key, line
+        if self._separator is not None:
+            key, found, value = line.partition(self._separator)
+            if not found:
+                hint = _ESCAPED if self._separator.startswith(b"\\") else None  # kcat does interpret escapes
+                raise InvalidLine(f"has no {self._separator.decode()!r} in it", hint)
+        return key, value if value or not self._tombstones else None, self._headers
+
+    def _from_json(self, line: bytes) -> ParsedRecord:
+        try:
+            item = msgspec.json.decode(line)
+            if "value" not in item and "value_base64" not in item and not item.keys() <= _OTHER_FIELDS:
+                # Another format, such as kcat's or a bare value. Sending null would delete its key if compacted.
+                raise InvalidLine('has no "value" in it', f"{_RECORD}; to send each line as a value, omit -i ndjson")
+            headers = [_header(header) for header in item.get("headers") or ()]
+            key = _content(item, "key", as_json=self._encode_key is not None)
+            value = _content(item, "value", as_json=self._encode_value is not None)
+            return self._key if key is None else key, value, headers + (self._headers or []) or None
+        except InvalidLine:
+            raise
+        except msgspec.DecodeError as error:
+            raise InvalidLine(f"is not a record: {error}") from None
+        except UnicodeDecodeError:
+            raise InvalidLine("is not UTF-8 text", _RECODE) from None
+        except (ValueError, TypeError, AttributeError, KeyError, RecursionError):
+            raise InvalidLine("is not a record", _RECORD) from None
+
+
+class CliProducer:
+    """Produces records to one topic. `records` and `bytes` (of values) count what was queued."""
+
+    def __init__(self, connection: Connection, topic: str, shape: ProduceOptions) -> None:
+        self.records = 0
+        self.bytes = 0
+        self.check: Callable[[], None] = _nothing  # called while waiting for the cluster; may raise to stop
+        self._failed: KafkaError | None = None
+        self._warnings = ClientErrorPrinter()
+        self._trouble = FailureWatch(connection)
+        self._acknowledgements = AckMonitor(self._trouble, connection.timeout_s)
+        self._parser = InputLineParser(shape)
+        self._topic = topic
+        self._partition = shape.partition if shape.partition is not None else _ANY_PARTITION
+        self._producer = connection.producer(
+            {
+                "acks": shape.acks,
+                "enable.idempotence": shape.acks == "all",
+                "compression.type": shape.compression or "none",
+                "linger.ms": 20,
+                "partitioner": "murmur2_random",
+                "queue.buffering.max.messages": 500_000,
+                "delivery.report.only.error": True,
+                "on_delivery": self._on_delivery,
+                "error_cb": self._on_error,
+            }
+        )
+        self._check_topic(connection.timeout_s, shape.partition)
+
+    def write(self, lines: Sequence[bytes]) -> None:
+        """Produce all lines, or none if one is invalid.
+
+        Raises CliError for an invalid line, and KafkaException if the cluster rejected a record.
+        """
+        records = self._parser.records(lines, self.records)
+        produce = self._producer.produce
+        for key, value, headers in records:
+            while True:
+                try:
+                    produce(self._topic, value, key, self._partition, headers=headers)
+                    break
+                except BufferError:
+                    self._producer.poll(_WAIT_S)
+                    self._check(waiting=True)
+            self.records += 1
+            self.bytes += len(value or b"")
+        self._producer.poll(0)
+        self._raise_failed()
+
+    def idle(self) -> None:
+        """Call this a few times a second while there is no input. Raises if queued records cannot be delivered."""
+        self._producer.poll(0)
+        self._check(waiting=False)
+
+    def flush(self) -> None:
+        """Wait until every record is acknowledged or rejected. Raises KafkaException."""
+        while self._producer.flush(_WAIT_S):
+            self._check(waiting=True)
+        self._raise_failed()
+
+    def flush_after_error(self, timeout_s: float) -> None:
+        """After an error: wait up to `timeout_s` for queued records, then report the unacknowledged ones."""
+        self._producer.flush(timeout_s)
+        if left := self.unacknowledged_warning():
+            message(left)
+
+    def unacknowledged_warning(self) -> str:
+        """A warning about unacknowledged records; empty if there are none."""
+        left = len(self._producer)
+        return f"warning: {left} records were not acknowledged; they may or may not be written" if left else ""
+
+    def _check_topic(self, timeout_s: float, partition: int | None) -> None:
+        # A metadata request for one topic may auto-create it; a request for all topics does not.
+        was_there = self._topic in self._producer.list_topics(timeout=timeout_s).topics
+        deadline = time.monotonic() + min(timeout_s, _CREATION_S)
+        while True:
+            known = self._producer.list_topics(self._topic, timeout=timeout_s).topics[self._topic]
+            if known.error is None:
+                break
+            if known.error.code() not in _UNKNOWN_TOPIC:
+                raise KafkaException(known.error)
+            if time.monotonic() > deadline:
+                raise NotFound(f"topic {self._topic} does not exist, and the cluster does not auto-create it")
+            self._producer.poll(0.05)
+        if not was_there:
+            message(f"Topic {self._topic} did not exist: created it with {_partitions(len(known.partitions))}.")
+        if partition is not None and partition not in known.partitions:
+            raise NotFound(f"topic {self._topic} has no partition {partition}, only 0 to {len(known.partitions) - 1}")
+
+    def _on_error(self, error: KafkaError) -> None:
+        self._warnings(error)
+        self._trouble(error)
+
+    def _on_delivery(self, error: KafkaError | None, _record: object) -> None:
+        if error is not None and self._failed is None:
+            self._failed = error
+
+    def _check(self, *, waiting: bool) -> None:
+        self.check()
+        self._raise_failed()
+        self._acknowledgements.check(self.records, len(self._producer), waiting=waiting)
+
+    def _raise_failed(self) -> None:
+        if self._failed is not None:
+            raise KafkaException(self._failed)
+
+
+def _nothing() -> None:
+    pass
+
+
+def _partitions(number: int) -> str:
+    return "1 partition" if number == 1 else f"{number} partitions"
+
+
+def _header(item: dict[str, Any]) -> tuple[str, bytes | None]:
+    if not isinstance(item["key"], str):
+        raise TypeError("a header's key must be a string")
+    return item["key"], _content(item, "value")
+
+
+def _content(item: dict[str, Any], name: str, *, as_json: bool = False) -> bytes | None:
+    if f"{name}_base64" in item:
+        return b64decode(item[f"{name}_base64"], validate=True)
+    text = item.get(name)
+    if text is None:
+        return None
+    return text.encode() if isinstance(text, str) and not as_json else msgspec.json.encode(text)

@@ -1,0 +1,1 @@
+"""The commands for ACLs, users, quotas, certificates and the audit log."""

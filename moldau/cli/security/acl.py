@@ -1,0 +1,223 @@
+"""`moldau acl`: manage ACLs. The text form of an entry is defined in `moldau.security.acl_text`."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any, TypeVar
+
+import click
+
+from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.options import client_overrides, connection_options, output_option
+from moldau.cli.common.output import confirm, emit_object, emit_rows, message
+from moldau.client.admin.acls import acls, authorizer_settings, create_acls, delete_acls
+from moldau.client.config import Connection
+from moldau.core.base.text import decode_text
+from moldau.security import acl_text
+from moldau.security.acl import (
+    CLUSTER_NAME,
+    AclBinding,
+    AclFilter,
+    AclOperation,
+    AclPermissionType,
+    AclResourceType,
+    PatternType,
+)
+from moldau.security.acl_text import OPERATIONS, RESOURCE_TYPES, AclSyntaxError, format_acl, value_of, word
+
+C = TypeVar("C", bound=Callable[..., Any])
+
+ENTRIES_PER_REQUEST = 1000
+COLUMNS = ("permission", "principal", "host", "operation", "resource", "pattern", "name")
+
+
+@click.group()
+def acl() -> None:
+    """List, create, delete, explain, import and export ACLs."""
+
+
+def filter_options(command: C) -> C:
+    """The options that select ACLs."""
+    for name, text in (
+        ("--operation", "Only ACLs for this operation."),
+        ("--host", "Only ACLs for this client address."),
+        ("--principal", "Only ACLs for this principal, such as User:alice."),
+        ("--name", "Only ACLs for this resource name."),
+        ("--resource", f"Only ACLs for this resource type: {', '.join(map(word, RESOURCE_TYPES))}."),
+    ):
+        command = click.option(name, metavar=name[2:].upper(), help=text)(command)
+    return click.option("--match", is_flag=True, help="With --name: include matching prefixed and * ACLs.")(command)
+
+
+def _filter(options: dict[str, Any]) -> AclFilter:
+    try:
+        kind = (
+            AclResourceType.ANY
+            if options["resource"] is None
+            else value_of(options["resource"], RESOURCE_TYPES, "kind of resource")
+        )
+        asked = options["operation"]
+        operation = AclOperation.ANY if asked is None else value_of(asked, OPERATIONS, "operation")
+    except AclSyntaxError as error:
+        raise CliError(str(error), code=Exit.USAGE) from None
+    pattern = PatternType.MATCH if options["match"] else PatternType.ANY
+    return AclFilter(
+        kind, options["name"], pattern, options["principal"], options["host"], operation, AclPermissionType.ANY
+    )
+
+
+@acl.command("list")
+@filter_options
+@client_overrides
+@connection_options
+@output_option
+def list_acls(connection: Connection, output: str, **options: Any) -> None:
+    """List ACLs.
+
+    \b
+    Example:
+      moldau acl list --resource topic --name orders --match
+    """
+    emit_rows(output, COLUMNS, [_row(each) for each in acls(connection, _filter(options))])
+
+
+def _row(each: AclBinding) -> dict[str, str]:
+    values = (
+        word(AclPermissionType(each.permission)),
+        each.principal,
+        each.host,
+        word(AclOperation(each.operation)),
+        word(AclResourceType(each.resource)),
+        word(PatternType(each.pattern)),
+        each.name,
+    )
+    return dict(zip(COLUMNS, values, strict=True))
+
+
+@acl.command()
+@click.argument("words", metavar="allow|deny PRINCIPAL OPERATION[,...] on KIND [prefixed] NAME [from HOST]", nargs=-1)
+@client_overrides
+@connection_options
+def create(connection: Connection, words: tuple[str, ...]) -> None:
+    """Create one ACL for each of the given operations.
+
+    \b
+    Examples:
+      moldau acl create allow User:alice read,describe on topic orders
+      moldau acl create allow User:alice all on group prefixed team-a.
+      moldau acl create deny User:bob write on topic '*' from 10.0.0.7
+    """
+    try:
+        wanted = acl_text.entries(words)
+    except AclSyntaxError as error:
+        raise CliError(str(error), code=Exit.USAGE) from None
+    create_acls(connection, wanted)
+    message(f"{len(wanted)} created")
+
+
+@acl.command()
+@filter_options
+@client_overrides
+@connection_options
+@click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
+def delete(connection: Connection, yes: bool, **options: Any) -> None:
+    """Delete the ACLs that `list` shows for the same options."""
+    meant = _filter(options)
+    if meant == AclFilter():
+        raise CliError("select the ACLs with --principal, --resource, --name, --host or --operation", code=Exit.USAGE)
+    found = acls(connection, meant)
+    for each in found:
+        message(f"- {format_acl(each)}")
+    if found:
+        confirm(f"Delete {len(found)} entries?", yes=yes)
+        delete_acls(connection, [_filter_for(each) for each in found])
+    message(f"{len(found)} deleted")
+
+
+@acl.command()
+@click.argument("principal")
+@click.argument("operation")
+@click.argument("kind")
+@click.argument("name", default=CLUSTER_NAME)
+@click.option("--host", default="127.0.0.1", show_default=True, help="The client's address.")
+@client_overrides
+@connection_options
+@output_option
+def explain(connection: Connection, output: str, host: str, **asked: str) -> int:
+    """Show whether an operation is allowed, and by which ACL.
+
+    KIND is the resource type. Exits with 4 if the operation is denied.
+
+    \b
+    Example:
+      moldau acl explain User:alice write topic orders
+    """
+    try:
+        kind = value_of(asked["kind"], RESOURCE_TYPES, "kind of resource")
+        operation = value_of(asked["operation"], OPERATIONS, "operation")
+    except AclSyntaxError as error:
+        raise CliError(str(error), code=Exit.USAGE) from None
+    about = acls(connection, AclFilter(kind, asked["name"], PatternType.MATCH))
+    settings = authorizer_settings(connection)
+    found = settings.authorizer(about).explain(asked["principal"], host, operation, kind, asked["name"])
+    rule = None if found.acl is None else format_acl(found.acl)
+    if not found.allowed and settings.super_users is None:
+        message("the broker does not report super.users; super users are allowed every operation")
+    if not about and settings.allow_without_acl is None:
+        message("the broker does not report allow.everyone.if.no.acl.found")
+    row = {"allowed": found.allowed, "why": found.why, "entry": rule}
+    emit_object(output, row, lambda: [f"{'yes' if found.allowed else 'no'}: {found.why}{f': {rule}' if rule else ''}"])
+    return Exit.OK if found.allowed else Exit.DENIED
+
+
+@acl.command()
+@filter_options
+@client_overrides
+@connection_options
+def export(connection: Connection, **options: Any) -> None:
+    """Print ACLs in a stable order, as input for `import`."""
+    click.echo(acl_text.text(acls(connection, _filter(options))), nl=False)
+
+
+@acl.command("import")
+@click.argument("file", type=click.Path(exists=True, dir_okay=False, allow_dash=True))
+@click.option("--exact", is_flag=True, help="Delete every ACL that is not in the file.")
+@click.option("--dry-run", is_flag=True, help="Show what would change, and change nothing.")
+@click.option("--yes", "-y", is_flag=True, help="Do not ask before deleting.")
+@client_overrides
+@connection_options
+def import_acls(connection: Connection, file: str, *, exact: bool, dry_run: bool, yes: bool) -> None:
+    """Create the ACLs in FILE that do not exist yet.
+
+    Prints the changes. Use - for standard input.
+    """
+    try:
+        content = sys.stdin.buffer.read() if file == "-" else Path(file).read_bytes()
+        wanted = set(acl_text.parse(decode_text(content, file)))
+    except AclSyntaxError as error:
+        raise CliError(f"{file}: {error}", code=Exit.USAGE) from None
+    existing = set(acls(connection))
+    added, removed = sorted(wanted - existing), sorted(existing - wanted) if exact else []
+    for sign, changed in (("+", added), ("-", removed)):
+        for each in changed:
+            click.echo(f"{sign} {format_acl(each)}")
+    if dry_run:
+        message(f"{len(added)} to create, {len(removed)} to delete, {len(wanted & existing)} unchanged")
+        return
+    if removed:
+        confirm(f"Delete {len(removed)} entries?", yes=yes)
+    for chunk in _chunks(added):  # create first, so that no principal briefly loses access that it should keep
+        create_acls(connection, chunk)
+    for chunk in _chunks(removed):
+        delete_acls(connection, [_filter_for(each) for each in chunk])
+    message(f"{len(added)} created, {len(removed)} deleted")
+
+
+def _chunks(every: Sequence[AclBinding]) -> list[Sequence[AclBinding]]:
+    return [every[at : at + ENTRIES_PER_REQUEST] for at in range(0, len(every), ENTRIES_PER_REQUEST)]
+
+
+def _filter_for(each: AclBinding) -> AclFilter:
+    return AclFilter(*each)

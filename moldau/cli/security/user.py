@@ -1,0 +1,258 @@
+"""`moldau user`: manage SCRAM users and delegation tokens.
+
+No option takes a password or a token's secret, because other users of a machine can see command lines.
+"""
+
+from __future__ import annotations
+
+import base64
+import secrets
+import sys
+from collections.abc import Callable
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any, BinaryIO, TypeVar
+
+import click
+
+from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.options import client_overrides, connection_options, output_option
+from moldau.cli.common.output import confirm, emit_object, emit_rows, message
+from moldau.client.admin import users
+from moldau.client.admin.users import MAX_LIFETIME, DelegationTokenInfo, ScramUser
+from moldau.client.config import Connection
+from moldau.client.errors import NotFound
+from moldau.client.groups.offset_reset import duration_s
+from moldau.core.base.text import LineSplitter, decode_text
+from moldau.security.sasl.scram import ScramMechanism
+
+C = TypeVar("C", bound=Callable[..., Any])
+
+MECHANISMS = {each.sasl_name: each for each in ScramMechanism}
+GENERATED_BYTES = 24
+MS_PER_S = 1000
+STDIN = "-"
+
+
+@click.group()
+def user() -> None:
+    """Manage SCRAM users and delegation tokens."""
+
+
+def password_options(command: C) -> C:
+    """The options that select the source of a password."""
+    file = click.option(
+        "--password-file",
+        type=click.Path(exists=True, dir_okay=False, allow_dash=True),
+        metavar="FILE",
+        help="Read the password from the first line of FILE; - for standard input.  [default: prompt]",
+    )
+    made = click.option("--generate", is_flag=True, help="Generate a password and print it once.")
+    return file(made(command))
+
+
+def mechanism_option(text: str) -> Callable[[C], C]:
+    return click.option(
+        "--mechanism", "mechanisms", type=click.Choice(list(MECHANISMS), case_sensitive=False), multiple=True, help=text
+    )
+
+
+@user.command("list")
+@click.argument("names", metavar="[NAME]...", nargs=-1)
+@client_overrides
+@connection_options
+@output_option
+def list_users(connection: Connection, output: str, names: tuple[str, ...]) -> None:
+    """List SCRAM users.
+
+    PLAIN and OAUTHBEARER users are not listed: they are defined in the broker's settings or by an identity provider.
+    """
+    found = users.users(connection, names)
+    rows = [{"user": each.name, "mechanisms": list(each.mechanisms), "iterations": each.mechanisms} for each in found]
+    emit_rows(output, ("user", "mechanisms"), rows)
+
+
+@user.command()
+@click.argument("name")
+@mechanism_option("The SASL mechanism; may be repeated.  [default: SCRAM-SHA-512]")
+@password_options
+@client_overrides
+@connection_options
+def create(connection: Connection, name: str, mechanisms: tuple[str, ...], **source: Any) -> None:
+    """Create a user.
+
+    \b
+    Example:
+      moldau user create alice --generate
+    """
+    if _find_user(connection, name) is not None:
+        raise CliError(f"{name} already exists", hint=f"moldau user password {name}")
+    wanted = [MECHANISMS[each] for each in mechanisms] or [ScramMechanism.SCRAM_SHA_512]
+    users.set_password(connection, name, password_from(name, **source), wanted)
+    message(f"{name} created")
+
+
+@user.command()
+@click.argument("name")
+@password_options
+@client_overrides
+@connection_options
+def password(connection: Connection, name: str, **source: Any) -> None:
+    """Change a user's password. Open sessions are not closed."""
+    there = users.users(connection, [name])[0]
+    users.set_password(connection, name, password_from(name, **source), _mechanisms(there))
+    message(f"changed the password of {name}")
+
+
+@user.command()
+@click.argument("name")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@client_overrides
+@connection_options
+def delete(connection: Connection, name: str, yes: bool) -> None:
+    """Delete a user. Its ACLs, quotas and open sessions remain."""
+    there = users.users(connection, [name])[0]
+    confirm(f"Delete {name}?", yes=yes)
+    users.delete_user(connection, name, _mechanisms(there))
+    message(f"{name} deleted")
+
+
+# -- tokens
+
+
+@user.group()
+def token() -> None:
+    """Manage delegation tokens: temporary credentials of a user."""
+
+
+def lifetime_option(name: str, text: str) -> Callable[[C], C]:
+    return click.option(name, "lifetime", metavar="DURATION", help=f"{text}, such as PT12H or P2D.")
+
+
+@token.command("list")
+@click.option(
+    "--user", "names", metavar="NAME", multiple=True, help="Only tokens that involve this user; may be repeated."
+)
+@click.option("--secrets", "with_secrets", is_flag=True, help="Show the secrets too.")
+@client_overrides
+@connection_options
+@output_option
+def list_tokens(connection: Connection, output: str, names: tuple[str, ...], with_secrets: bool) -> None:
+    """List the tokens that you are allowed to see."""
+    columns = ["token", "owner", "requester", "renewers", "expires", "longest"]
+    rows = [_row(each, with_secrets) for each in users.tokens(connection, names)]
+    emit_rows(output, [*columns, "secret"] if with_secrets else columns, rows)
+
+
+@token.command("create")
+@click.option("--owner", metavar="NAME", help="The token's owner.  [default: you]")
+@click.option(
+    "--renewer", "renewers", metavar="NAME", multiple=True, help="Another user who may renew it; may be repeated."
+)
+@lifetime_option("--lifetime", "The maximum lifetime")
+@client_overrides
+@connection_options
+@output_option
+def create_token(
+    connection: Connection, output: str, owner: str | None, renewers: tuple[str, ...], lifetime: str | None
+) -> None:
+    """Create a token.
+
+    To log in with it, use SCRAM with its id as the user name, its secret as the password, and tokenauth=true.
+    """
+    row = _row(users.create_token(connection, owner, renewers, _ms(lifetime)), with_secret=True)
+    emit_object(output, row, lambda: [f"{name:<10} {value or '-'}" for name, value in row.items()])
+
+
+@token.command()
+@click.argument("token_id", metavar="TOKEN")
+@lifetime_option("--for", "The time from now until it expires")
+@client_overrides
+@connection_options
+def renew(connection: Connection, token_id: str, lifetime: str | None) -> None:
+    """Renew a token."""
+    message(f"{token_id} expires {_time(users.renew_token(connection, token_id, _ms(lifetime)))}")
+
+
+@token.command()
+@click.argument("token_id", metavar="TOKEN")
+@client_overrides
+@connection_options
+def expire(connection: Connection, token_id: str) -> None:
+    """Expire a token immediately."""
+    users.expire_token(connection, token_id)
+    message(f"{token_id} expired")
+
+
+# -- helpers
+
+
+def _find_user(connection: Connection, name: str) -> ScramUser | None:
+    try:
+        return users.users(connection, [name])[0]
+    except NotFound:
+        return None
+
+
+def _mechanisms(there: ScramUser) -> list[ScramMechanism]:
+    return [MECHANISMS[each] for each in there.mechanisms]
+
+
+def password_from(name: str, *, password_file: str | None, generate: bool) -> str:
+    """Generate or read the password as the options say. By default, prompt for it or read it from piped input."""
+    if generate and password_file:
+        raise CliError("give --generate or --password-file, not both", code=Exit.USAGE)
+    if generate:
+        made = secrets.token_urlsafe(GENERATED_BYTES)
+        click.echo(made)
+        return made
+    if password_file is None and sys.stdin.isatty():
+        typed: str = click.prompt(f"Password of {name}", hide_input=True, confirmation_prompt=True, err=True)
+        return typed
+    if password_file in (None, STDIN):
+        text = _first_line(sys.stdin.buffer)
+    else:
+        text = decode_text(Path(str(password_file)).read_bytes(), str(password_file))
+    found = text.partition("\n")[0]
+    if not found:
+        source = "standard input" if password_file in (None, STDIN) else password_file
+        raise CliError(
+            f"no password: the first line of {source} is empty",
+            hint="--password-file FILE reads it from a file",
+            code=Exit.USAGE,
+        )
+    return found
+
+
+def _first_line(file: BinaryIO) -> str:
+    """Read only one line: the writer may keep the pipe open."""
+    lines = LineSplitter("standard input")
+    found: list[bytes] = []
+    while not found and (content := file.readline()):
+        found = lines.feed(content)
+    return decode_text((found or lines.end() or [b""])[0], "standard input")
+
+
+def _ms(duration: str | None) -> int:
+    if duration is None:
+        return MAX_LIFETIME
+    try:
+        return duration_s(f"-{duration}") * MS_PER_S
+    except ValueError:
+        raise CliError(f"{duration!r} is not a duration like PT12H or P2D", code=Exit.USAGE) from None
+
+
+def _row(each: DelegationTokenInfo, with_secret: bool) -> dict[str, Any]:
+    row: dict[str, Any] = {
+        "token": each.id,
+        "owner": each.owner,
+        "requester": each.requester,
+        "renewers": list(each.renewers),
+        "expires": _time(each.expires_ms),
+        "longest": _time(each.longest_ms),
+    }
+    return {**row, "secret": base64.b64encode(each.secret).decode()} if with_secret else row
+
+
+def _time(ms: int) -> str:
+    return datetime.fromtimestamp(ms / MS_PER_S, UTC).isoformat(timespec="seconds")

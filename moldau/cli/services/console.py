@@ -1,0 +1,142 @@
+"""`moldau console`: run the web console."""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import signal
+import sys
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+from urllib.parse import urlsplit
+
+import click
+
+from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.options import NumberRange, client_overrides, connection_options
+from moldau.cli.common.output import message
+from moldau.cli.common.profile_files import Profile, all_profiles
+from moldau.core.base.extras import install_command
+from moldau.core.base.properties import decode_properties
+
+if TYPE_CHECKING:
+    from moldau.client.config import Connection
+
+PR_SET_PDEATHSIG = 1  # Linux: prctl.h
+_LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
+
+
+@click.command()
+@click.option("--listen", default="127.0.0.1:8080", show_default=True, metavar="HOST:PORT", help="The listen address.")
+@click.option("--url", default="", metavar="URL", help="The public URL, if the console is behind a reverse proxy.")
+@click.option(
+    "--registry", default="", envvar="MOLDAU_REGISTRY", metavar="URL", help="A schema registry, for decoding records."
+)
+@click.option("--connect", default="", metavar="URL", help="A Kafka Connect or `moldau connect` REST API.")
+@click.option(
+    "--masking",
+    type=click.Path(exists=True, dir_okay=False),
+    metavar="FILE",
+    help="A TOML file that lists record fields to hide.",
+)
+@click.option(
+    "--idle",
+    "idle_min",
+    type=NumberRange(1, 1440),
+    default=30.0,
+    show_default=True,
+    help="Session idle timeout in minutes.",
+)
+@click.option(
+    "--max-characters",
+    type=click.IntRange(1, 100_000_000),
+    default=200_000,
+    show_default=True,
+    metavar="N",
+    help="The most characters of a key or value that a record's page shows.",
+)
+@click.option("--with-parent", type=int, default=0, hidden=True, help="Exit when the parent process exits.")
+@client_overrides
+@connection_options
+def console(connection: Connection, listen: str, url: str, masking: str | None, idle_min: float, **given: Any) -> None:
+    """Run the web console for topics, records, consumer groups and configs.
+
+    Without -b or --profile it shows all clusters in `moldau profile list`, or localhost:9092 if there are none. If a
+    cluster requires SASL, users log in with their own credentials.
+
+    \b
+    Examples:
+      moldau console -b localhost:9092
+      moldau console --listen 0.0.0.0:8080 --url https://kafka.example.com/console
+    """
+    try:
+        from moldau.console.run import run
+    except ModuleNotFoundError as error:
+        raise CliError(f"the console needs the package {error.name}", hint=install_command("console")) from None
+    from moldau.console.auth.clusters import ConsoleCluster
+    from moldau.console.records.masking import MaskingRules
+    from moldau.console.records.masking import read as read_masking
+    from moldau.console.site import ConsoleOptions
+
+    exit_with_parent(given["with_parent"])
+    host, port = _address(listen)
+    public = urlsplit(url)
+    if url and (public.scheme not in ("http", "https") or not public.netloc):
+        raise CliError(f"--url {url} is not http://... or https://...", code=Exit.USAGE)
+    options = ConsoleOptions(
+        root=public.path.rstrip("/"),
+        public=public.netloc,
+        secure=public.scheme == "https",
+        registry=given["registry"].rstrip("/"),
+        connect=given["connect"].rstrip("/"),
+        idle_s=idle_min * 60,
+        shown_characters_max=given["max_characters"],
+        login_always=host not in _LOOPBACK,
+        masking=read_masking(masking) if masking else MaskingRules(),
+    )
+    targets = [ConsoleCluster(*each) for each in clusters(connection)]
+    run(targets, host, port, options, message)
+
+
+def exit_with_parent(parent: int) -> None:
+    """On Linux, receive SIGTERM when the process `parent` dies. 0 disables this."""
+    if not parent or sys.platform != "linux":
+        return
+    ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGTERM)
+    if os.getppid() != parent:
+        sys.exit(Exit.ERROR)
+
+
+def clusters(given: Connection) -> list[tuple[str, Connection, str]]:
+    """(name, connection, registry URL) for -b or --profile; otherwise for all profiles, or the default address."""
+    context = click.get_current_context()
+    known = all_profiles(Path.cwd())
+    named = context.params.get("profile")
+    if context.params.get("bootstrap") or named:
+        return [(named or given.bootstrap, given, known.get(named).registry if named else "")]
+    found = [(name, _connection(name, each, given), each.registry) for name, each in known.named.items()]
+    return found or [(given.bootstrap, given, "")]
+
+
+def _connection(name: str, profile: Profile, given: Connection) -> Connection:
+    from moldau.client.config import Connection
+
+    try:
+        path = profile.command_config
+        file = decode_properties(Path(path).read_bytes(), path) if path else ""
+        built = Connection.build(profile.bootstrap, given.bootstrap, file, profile.settings, given.timeout_s)
+    except (OSError, ValueError) as error:
+        raise CliError(f"profile {name}: {error}", code=Exit.USAGE) from None
+    return replace(built, timeout_s=given.timeout_s)
+
+
+def _address(listen: str) -> tuple[str, int]:
+    from moldau.client.config import split_address
+    from moldau.client.errors import InvalidAddress
+
+    try:
+        host, port = split_address(listen if ":" in listen else f"127.0.0.1:{listen}")
+    except InvalidAddress:
+        raise CliError(f"--listen {listen} is not HOST:PORT", code=Exit.USAGE) from None
+    return host, port

@@ -1,0 +1,134 @@
+"""`moldau registry`: run the schema registry."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import click
+
+from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.options import client_overrides, connection_options
+from moldau.cli.common.output import message
+
+if TYPE_CHECKING:
+    from moldau.client.config import Connection
+
+RETRY_S = 0.5
+
+
+@click.command()
+@click.option(
+    "--listener", default="127.0.0.1:8081", show_default=True, metavar="HOST:PORT", help="The listen address."
+)
+@click.option(
+    "--advertise",
+    default="",
+    metavar="URL",
+    help="The URL at which other instances reach this one.  [default: the listener's address]",
+)
+@click.option(
+    "--certificate",
+    default="",
+    metavar="PATH",
+    help="For https: a PEM file with key and certificate, or a directory with tls.key and tls.crt.",
+)
+@click.option(
+    "--name",
+    "names",
+    multiple=True,
+    metavar="HOST",
+    help="A host name that clients may use if the cluster has no authentication; may be repeated.",
+)
+@click.option("--topic", default="_schemas", show_default=True, help="The topic that stores the schemas.")
+@click.option("--group", default="moldau-registry", show_default=True, help="The group that elects the leader.")
+@click.option(
+    "--max-json-depth",
+    type=click.IntRange(10, 250),
+    default=100,
+    show_default=True,
+    metavar="N",
+    help="The maximum nesting depth of a request's JSON.",
+)
+@client_overrides
+@connection_options
+def registry(
+    connection: Connection,
+    listener: str,
+    advertise: str,
+    certificate: str,
+    names: tuple[str, ...],
+    topic: str,
+    group: str,
+    max_json_depth: int,
+) -> int:
+    """Run the schema registry until Ctrl-C or SIGTERM.
+
+    Its REST API is compatible with Confluent's registry, so serializers, Kafka Connect and consoles work unchanged.
+    Schemas are stored in the topic _schemas. With several instances, one is the leader and another takes over if it
+    stops.
+
+    \b
+    Example:
+      moldau registry -b localhost:9092
+    """
+    from moldau.core.base.memory import keep_freed_memory, reduce_gc_frequency
+    from moldau.registry.server import RegistryServer, RegistrySettings, parse_listener
+    from moldau.worker.shutdown import ShutdownFlag, shutdown_on_signals
+
+    keep_freed_memory()
+    reduce_gc_frequency()
+    _log()
+    host, port = parse_listener(listener)
+    if listener.startswith("https") and not certificate:
+        raise CliError("https needs a key and a certificate", code=Exit.USAGE, hint="pass them with --certificate PATH")
+    stopping = ShutdownFlag()
+    _wait_for_broker(connection)
+    settings = RegistrySettings(host, port, advertise.rstrip("/"), topic, group, names, certificate, max_json_depth)
+    try:
+        running = RegistryServer(connection, settings)
+    except OSError as error:
+        raise CliError(
+            f"the registry cannot listen on {listener}: {error.strerror or error}",
+            hint="--listener HOST:PORT selects another address",
+        ) from None
+    with shutdown_on_signals(stopping):
+        try:
+            running.start()
+            message(f"the schema registry serves {running.url}; Ctrl-C stops it")
+            if not running.asks_for_login and not _is_loopback(host):
+                message(
+                    "warning: the cluster has no authentication: anyone who reaches this address can change schemas"
+                )
+            while not stopping.wait(1.0):
+                pass
+        finally:
+            running.close()
+    return Exit.OK
+
+
+def _wait_for_broker(connection: Connection) -> None:
+    """The broker may still be starting. Raises NotListening after the timeout."""
+    import time
+
+    from moldau.client.errors import NotListening
+
+    ends_s = time.monotonic() + connection.timeout_s
+    while True:
+        try:
+            return connection.check()
+        except NotListening:
+            if time.monotonic() + RETRY_S > ends_s:
+                raise
+        time.sleep(RETRY_S)
+
+
+def _log() -> None:
+    """Log leader changes and write failures to standard error."""
+    import logging
+
+    logging.basicConfig(format="%(asctime)s %(levelname)s %(message)s", level=logging.WARNING)
+    logging.getLogger("moldau.registry").setLevel(logging.INFO)
+
+
+def _is_loopback(host: str) -> bool:
+    return host in ("localhost", "::1") or host.startswith("127.")

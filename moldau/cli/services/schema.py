@@ -1,0 +1,401 @@
+"""`moldau schema`: manage the schemas in a registry through its REST API."""
+
+from __future__ import annotations
+
+import difflib
+import functools
+import json
+import sys
+from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.options import KEY_VALUE, NumberRange, output_option, validate_text_params
+from moldau.cli.common.output import confirm, emit_object, emit_rows, message
+from moldau.cli.common.profile_files import REGISTRY_VARIABLE, VARIABLE, Profile, active_profile
+from moldau.core.base.text import decode_text
+
+if TYPE_CHECKING:
+    from moldau.registry.client import RegisteredSchema, RegistryClient, SchemaReference
+
+DEFAULT_URL = "http://localhost:8081"
+KINDS = {".avsc": "AVRO", ".json": "JSON", ".proto": "PROTOBUF"}
+LEVELS = ("NONE", "BACKWARD", "FORWARD", "FULL", "BACKWARD_TRANSITIVE", "FORWARD_TRANSITIVE", "FULL_TRANSITIVE")
+MODES = ("READWRITE", "READONLY", "READONLY_OVERRIDE", "IMPORT")
+
+_NOT_FOUND, _INCOMPATIBLE = 404, 409
+_DENIED = (401, 403)
+
+
+@click.group()
+def schema() -> None:
+    """Manage schemas in any registry that has Confluent's REST API."""
+
+
+def registry_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Turns the connection options into `client`, and the registry's errors into messages and exit codes."""
+
+    @click.option(
+        "--registry", "url", envvar=REGISTRY_VARIABLE, metavar="URL", help=f"The registry.  [default: {DEFAULT_URL}]"
+    )
+    @click.option("--profile", envvar=VARIABLE, metavar="NAME", help="A profile with a registry URL and credentials.")
+    @click.option(
+        "--command-config",
+        envvar="MOLDAU_COMMAND_CONFIG",
+        type=click.Path(exists=True, dir_okay=False),
+        metavar="FILE",
+        help="Client settings: sasl.username and sasl.password as credentials, ssl.ca.location for https.",
+    )
+    @click.option("-X", "settings", type=KEY_VALUE, multiple=True, metavar="KEY=VALUE", help="A client setting.")
+    @click.option(
+        "--timeout",
+        "timeout_s",
+        type=NumberRange(0.1, 3600.0),
+        default=10.0,
+        show_default=True,
+        help="Seconds to wait.",
+    )
+    @functools.wraps(command)
+    def with_client(
+        *args: Any,
+        url: str | None,
+        profile: str | None,
+        command_config: str | None,
+        settings: tuple[tuple[str, str], ...],
+        timeout_s: float,
+        **kwargs: Any,
+    ) -> Any:
+        from moldau.registry.client import RegistryRejected, RegistryUnreachable
+
+        validate_text_params(click.get_current_context())
+        client = client_of(url, profile, command_config, settings, timeout_s)
+        try:
+            return command(*args, client=client, **kwargs)
+        except RegistryUnreachable as error:
+            hint = "`moldau registry` starts one; --registry URL selects another address"
+            raise CliError(str(error), hint=hint, code=Exit.TIMEOUT) from None
+        except RegistryRejected as error:
+            raise registry_error(error) from None
+        finally:
+            client.close()
+
+    return with_client
+
+
+def client_of(
+    url: str | None,
+    profile: str | None,
+    command_config: str | None,
+    given: Iterable[tuple[str, str]],
+    timeout_s: float,
+) -> RegistryClient:
+    """A client for the registry that the options or the profile select."""
+    from moldau.client.config import from_java
+    from moldau.core.base.properties import decode_properties, parse_properties
+    from moldau.registry.client import RegistryClient
+
+    # Never send the current profile's credentials to a URL that was given explicitly.
+    chosen = Profile() if url and profile is None else active_profile(Path.cwd(), profile)
+    file = command_config or chosen.command_config
+    try:
+        read = from_java(parse_properties(decode_properties(Path(file).read_bytes(), file))) if file else {}
+    except ValueError as error:
+        raise CliError(f"{file}: {error}", code=Exit.USAGE) from None
+    settings = {**read, **chosen.settings, **dict(given)}
+    user, password = settings.get("sasl.username", ""), settings.get("sasl.password", "")
+    token = ""
+    if settings.get("sasl.mechanism", settings.get("sasl.mechanisms", "")) == "OAUTHBEARER":
+        from moldau.client.net.access_token import access_token, can_have_token
+
+        token, user, password = access_token(settings).text if can_have_token(settings) else "", "", ""
+    return RegistryClient(
+        url or chosen.registry or DEFAULT_URL,
+        user=user,
+        password=password,
+        token=token,
+        ca_file=settings.get("ssl.ca.location"),
+        timeout_s=timeout_s,
+    )
+
+
+def registry_error(error: Any) -> CliError:
+    """The message, hint and exit code for a registry's error response."""
+    if error.status == _NOT_FOUND:
+        return CliError(str(error), code=Exit.NOT_FOUND, hint="`moldau schema list` lists the subjects")
+    if error.status in _DENIED:
+        hint = "pass the credentials of a cluster user with --command-config FILE, a profile, or -X"
+        return CliError(str(error), code=Exit.DENIED, hint=hint)
+    if error.status == _INCOMPATIBLE:
+        from moldau.registry.changes.compatibility_messages import plain_lines
+
+        hint = "`moldau schema check` and `moldau schema diff` show the incompatible changes"
+        text = f"the schema is incompatible: {'; '.join(plain_lines([str(error)]))}"
+        return CliError(text, code=Exit.CHECK_FAILED, hint=hint)
+    return CliError(str(error))
+
+
+def schema_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """FILE, --type and --reference."""
+    for option in (
+        click.option(
+            "--reference",
+            "references",
+            type=KEY_VALUE,
+            multiple=True,
+            metavar="NAME=SUBJECT:VERSION",
+            help="A schema that this one references by NAME; may be repeated.",
+        ),
+        click.option(
+            "--type",
+            "kind",
+            type=click.Choice(tuple(KINDS.values()), case_sensitive=False),
+            help="The schema type.  [default: by file extension: .avsc, .json, .proto]",
+        ),
+        click.argument("file", type=click.Path(exists=True, dir_okay=False, allow_dash=True)),
+    ):
+        command = option(command)
+    return command
+
+
+def schema_type_of(file: str, kind: str | None = None) -> str:
+    """The schema type (AVRO, JSON or PROTOBUF): `kind`, or by file extension. Raises CliError."""
+    found = kind or KINDS.get(Path(file).suffix.lower())
+    if found is None:
+        raise CliError(f"{file}: unknown schema type", hint="--type AVRO, JSON or PROTOBUF", code=Exit.USAGE)
+    return found.upper()
+
+
+def _schema_in(file: str, kind: str | None, references: tuple[tuple[str, str], ...]) -> dict[str, Any]:
+    """The schema in a file, as keyword arguments for the registry client."""
+    content = sys.stdin.buffer.read() if file == "-" else Path(file).read_bytes()
+    found = schema_type_of(file, kind)
+    text = decode_text(content, file)
+    return {"text": text, "kind": found, "references": [_reference(*each) for each in references]}
+
+
+def _reference(name: str, place: str) -> SchemaReference:
+    from moldau.registry.client import SchemaReference
+
+    subject, colon, version = place.rpartition(":")
+    if not colon or not subject or not (version.isdecimal() or version == "latest"):
+        raise CliError(f"--reference {name}={place} is not NAME=SUBJECT:VERSION", code=Exit.USAGE)
+    return SchemaReference(name, subject, -1 if version == "latest" else int(version))
+
+
+@schema.command("list")
+@click.argument("prefix", required=False)
+@click.option("--deleted", is_flag=True, help="Include soft-deleted subjects.")
+@registry_options
+@output_option
+def list_schemas(client: RegistryClient, output: str, prefix: str | None, deleted: bool) -> None:
+    """List subjects and their latest versions.
+
+    PREFIX filters by name. Subjects in other contexts begin with `:.CONTEXT:`.
+    """
+    prefix = prefix or ""
+    others = [] if prefix.startswith(":") else [name for name in client.contexts() if name != "."]
+    query = {"latestOnly": "true", "deleted": str(deleted).lower()}
+    found = [
+        each
+        for start in (prefix, *(f":{name}:{prefix}" for name in others))
+        for each in client.request("GET", "/schemas", query={**query, "subjectPrefix": start})
+    ]
+    rows = [
+        {"subject": each["subject"], "version": each["version"], "id": each["id"], "type": _kind(each)}
+        for each in found
+    ]
+    emit_rows(output, ("subject", "version", "id", "type"), rows)
+
+
+def _kind(answer: dict[str, Any]) -> str:
+    return answer.get("schemaType") or "AVRO"
+
+
+@schema.command()
+@click.argument("subject", required=False)
+@click.argument("version", default="latest")
+@click.option("--id", "schema_id", type=click.IntRange(0), help="Look up a schema by its id.")
+@click.option("--deleted", is_flag=True, help="Include soft-deleted versions.")
+@registry_options
+@output_option
+def get(
+    client: RegistryClient, output: str, subject: str | None, version: str, schema_id: int | None, deleted: bool
+) -> None:
+    """Show a schema by SUBJECT and VERSION, or by --id.
+
+    The table format prints only the schema text.
+
+    \b
+    Examples:
+      moldau schema get orders-value > order.avsc
+      moldau schema get --id 12 --output json
+    """
+    if (subject is None) == (schema_id is None):
+        raise CliError("give a SUBJECT or an --id", code=Exit.USAGE)
+    if schema_id is not None:
+        found = client.schema(schema_id)
+    else:
+        assert subject is not None
+        found = client.version(subject, version, deleted=deleted)
+    emit_object(output, dict(found.fields), lambda: _pretty(found))
+
+
+def _pretty(found: RegisteredSchema) -> list[str]:
+    """The schema's lines, with JSON indented."""
+    if found.kind != "PROTOBUF":
+        try:
+            return json.dumps(json.loads(found.text), indent=2, ensure_ascii=False).splitlines()
+        except ValueError:
+            pass  # Avro's short form of a name
+    return found.text.splitlines()
+
+
+@schema.command()
+@click.argument("subject")
+@schema_options
+@click.option("--normalize", is_flag=True, help="Treat schemas that differ only in formatting as equal.")
+@registry_options
+@output_option
+def register(client: RegistryClient, output: str, subject: str, normalize: bool, **given: Any) -> None:
+    """Register the schema in FILE under SUBJECT.
+
+    If it is already registered, no new version is created.
+
+    \b
+    Example:
+      moldau schema register orders-value order.avsc
+    """
+    wanted = _schema_in(**given)
+    schema_id = client.register(subject, normalize=normalize, **wanted)
+    found = client.find(subject, normalize=normalize, **wanted)
+    item = {"id": schema_id, "subject": subject, "version": found.version}
+    emit_object(output, item, lambda: [f"{subject} version {found.version} has id {schema_id}"])
+
+
+@schema.command()
+@click.argument("subject")
+@schema_options
+@click.option("--version", metavar="VERSION", help="Compare with this version only: a number, or latest.")
+@registry_options
+@output_option
+def check(client: RegistryClient, output: str, subject: str, version: str | None, **given: Any) -> int:
+    """Check whether the schema in FILE is compatible with SUBJECT.
+
+    Exits with 6 if `register` would reject it.
+    """
+    from moldau.registry.changes.compatibility_messages import plain_lines
+
+    reasons = plain_lines(client.check(subject, version=version, **_schema_in(**given)))
+    item = {"compatible": not reasons, "reasons": reasons}
+    emit_object(output, item, lambda: reasons or ["compatible"])
+    return Exit.CHECK_FAILED if reasons else Exit.OK
+
+
+@schema.command()
+@click.argument("subject")
+@click.argument("old", required=False)
+@click.argument("new", default="latest")
+@click.option("--file", type=click.Path(exists=True, dir_okay=False), help="Compare with this file, not with NEW.")
+@registry_options
+def diff(client: RegistryClient, subject: str, old: str | None, new: str, file: str | None) -> int:
+    """Show the differences between two versions of SUBJECT.
+
+    By default it compares the last two versions. Exits with 1 if they differ, like `diff`.
+
+    \b
+    Examples:
+      moldau schema diff orders-value 1 3
+      moldau schema diff orders-value --file order.avsc
+    """
+    from moldau.registry.client import RegisteredSchema
+
+    if file is not None:
+        before = client.version(subject, old or "latest")
+        text = decode_text(Path(file).read_bytes(), file)
+        after, name = RegisteredSchema(0, before.kind, text), file
+    else:
+        after = client.version(subject, new)
+        before = client.version(subject, old or _before(client, subject, after.version))
+        name = f"{subject} version {after.version}"
+    changes = list(
+        difflib.unified_diff(
+            _pretty(before), _pretty(after), f"{subject} version {before.version}", name, lineterm="", n=3
+        )
+    )
+    for line in _coloured(changes) if sys.stdout.isatty() else changes:
+        click.echo(line)
+    return Exit.ERROR if changes else Exit.OK
+
+
+def _before(client: RegistryClient, subject: str, version: int) -> int:
+    """The previous version number, or `version` itself if it is the first."""
+    return max((number for number in client.versions(subject) if number < version), default=version)
+
+
+def _coloured(lines: list[str]) -> Iterator[str]:
+    for line in lines:
+        yield click.style(line, fg={"+": "green", "-": "red", "@": "cyan"}.get(line[:1]))
+
+
+@schema.command()
+@click.argument("subject")
+@click.argument("version", required=False)
+@click.option("--permanent", is_flag=True, help="Hard-delete a soft-deleted schema; its records become unreadable.")
+@click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
+@registry_options
+def delete(client: RegistryClient, subject: str, version: str | None, permanent: bool, yes: bool) -> None:
+    """Delete one VERSION of SUBJECT, or all versions.
+
+    Without --permanent this is a soft delete: records written with these schemas can still be decoded.
+    """
+    what = f"{subject} version {version}" if version else f"all versions of {subject}"
+    confirm(f"Delete {what}{' permanently' if permanent else ''}?", yes=yes)
+    numbers = client.delete(subject, version, permanent=permanent)
+    message(f"deleted: {subject} version {', '.join(map(str, numbers))}")
+
+
+@schema.command()
+@click.argument("subject", required=False)
+@click.option("--set", "level", type=click.Choice(LEVELS, case_sensitive=False), help="Set the level.")
+@click.option("--unset", is_flag=True, help="Make the subject use the global level.")
+@registry_options
+@output_option
+def compat(client: RegistryClient, output: str, subject: str | None, level: str | None, unset: bool) -> None:
+    """Show or set the compatibility level, globally or of SUBJECT.
+
+    \b
+    Example:
+      moldau schema compat orders-value --set FULL
+    """
+    _one_of(level, unset=unset)
+    if level or unset:
+        client.set_level(level, subject)
+    found = client.level(subject)
+    emit_object(output, {"subject": subject, "level": found}, lambda: [str(found)])
+
+
+@schema.command()
+@click.argument("subject", required=False)
+@click.option("--set", "mode", type=click.Choice(MODES, case_sensitive=False), help="Set the mode.")
+@click.option("--unset", is_flag=True, help="Make the subject use the global mode.")
+@click.option("--force", is_flag=True, help="Allow IMPORT even if schemas exist.")
+@registry_options
+@output_option
+def mode(client: RegistryClient, output: str, subject: str | None, mode: str | None, unset: bool, force: bool) -> None:
+    """Show or set the mode, globally or of SUBJECT.
+
+    In IMPORT mode, schemas keep the ids that they have in another registry.
+    """
+    _one_of(mode, unset=unset)
+    if mode or unset:
+        client.set_mode(mode, subject, force=force)
+    found = client.mode(subject)
+    emit_object(output, {"subject": subject, "mode": found}, lambda: [str(found)])
+
+
+def _one_of(value: str | None, *, unset: bool) -> None:
+    if value and unset:
+        raise CliError("give --set or --unset, not both", code=Exit.USAGE)

@@ -1,0 +1,103 @@
+"""`moldau streams`: run, describe and reset stream programs."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+import click
+
+from moldau.cli.common.errors import Exit
+from moldau.cli.common.options import DEFAULT_BOOTSTRAP, client_overrides, connection_options
+from moldau.cli.common.output import confirm, message
+from moldau.cli.services.user_objects import find_object
+
+if TYPE_CHECKING:
+    from moldau.client.config import Connection
+    from moldau.streams import App
+
+
+@click.group()
+def streams() -> None:
+    """Run, describe and reset stream programs. PROGRAM is MODULE:NAME, where NAME is the module's App."""
+
+
+@streams.command()
+@click.argument("program")
+@click.option(
+    "--http", metavar="HOST:PORT", help="The address for state queries.  [default: 127.0.0.1:8084, or a free port]"
+)
+@click.option("--once", is_flag=True, help="Process the available records, then exit.")
+@client_overrides
+@connection_options
+def run(program: str, connection: Connection, http: str | None, once: bool) -> int:
+    """Run a program until Ctrl-C or SIGTERM.
+
+    Several instances, on any machines, share the partitions.
+
+    \b
+    Example:
+      moldau streams run pages:app -b localhost:9092
+    """
+    from moldau.streams.errors import need_engine
+
+    app = load(program)
+    need_engine()
+    from moldau.streams.runtime.process import run as run_app
+
+    connection = app_connection(app, connection)
+    message(f"{app.name} runs on {connection.bootstrap}; Ctrl-C stops it")
+    run_app(app.plan(), app.attach, connection, http, once=once)
+    return Exit.OK
+
+
+@streams.command()
+@click.argument("program")
+def describe(program: str) -> int:
+    """Show a program's topology."""
+    click.echo(load(program).plan().describe())
+    return Exit.OK
+
+
+@streams.command()
+@click.argument("program")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@client_overrides
+@connection_options
+def reset(program: str, connection: Connection, yes: bool) -> int:
+    """Delete a program's state and committed offsets.
+
+    Its next run reads the input topics from the beginning.
+    """
+    app = load(program)
+    from moldau.client.admin.admin_client import Admin
+    from moldau.core.base.files import OsFiles
+    from moldau.streams.runtime import internal_topics
+    from moldau.streams.runtime.config import split_settings
+    from moldau.streams.state import state_dir
+
+    options, connection = split_settings(app_connection(app, connection))
+    confirm(f"Delete the state and committed offsets of {app.name}?", yes=yes)
+    for name in internal_topics.reset(Admin(connection), app.plan()):
+        message(f"deleted {name}")
+    if state_dir.remove(directory := options.directory(app.name), OsFiles()):
+        message(f"deleted the snapshots in {directory}")
+    return Exit.OK
+
+
+def app_connection(app: App, chosen: Connection) -> Connection:
+    """Merge the program's connection settings with the command line's, which take precedence."""
+    from moldau.client.config import from_java
+
+    servers = chosen.bootstrap
+    if servers == DEFAULT_BOOTSTRAP and click.get_current_context().params.get("bootstrap") is None:
+        servers = app.bootstrap_servers or servers
+    settings = {**from_java(app.settings), **chosen.settings, "bootstrap.servers": servers}
+    return replace(chosen, bootstrap=servers, settings=settings)
+
+
+def load(program: str) -> App:
+    """The App that MODULE:NAME means. Raises CliError."""
+    from moldau.streams import App
+
+    return find_object(program, App)

@@ -1,0 +1,1 @@
+"""Admin operations: topics, configs, offsets, ACLs, users, quotas, transactions, features and the quorum."""

@@ -1,0 +1,85 @@
+"""Describe, create and delete ACLs. Rejections are raised as KafkaError.
+
+This uses our own codec because confluent-kafka does not know every resource type.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from moldau.client.admin.configs import BROKER_RESOURCE, describe_configs
+from moldau.client.config import Connection
+from moldau.client.errors import raise_for_error
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.protocol.messages.create_acls import AclCreation, CreateAclsRequest, CreateAclsResponse
+from moldau.core.protocol.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest, DeleteAclsResponse
+from moldau.core.protocol.messages.describe_acls import DescribeAclsRequest, DescribeAclsResponse
+from moldau.security.acl import AclBinding, AclFilter, Authorizer
+
+SUPER_USERS, ALLOW_WITHOUT_ACL = "super.users", "allow.everyone.if.no.acl.found"
+
+
+class AuthorizerSettings(NamedTuple):
+    """The broker configs that affect authorization besides the ACLs. None: the broker does not reveal it."""
+
+    super_users: frozenset[str] | None
+    allow_without_acl: bool | None
+
+    def authorizer(self, acls: Sequence[AclBinding]) -> Authorizer:
+        """An authorizer that decides like the broker, as far as its configs are known."""
+        return Authorizer(
+            acls, super_users=self.super_users or frozenset(), allow_without_acl=bool(self.allow_without_acl)
+        )
+
+
+def acls(connection: Connection, wanted: AclFilter | None = None) -> list[AclBinding]:
+    """The ACLs that match a filter; all without one."""
+    with BrokerPool(connection) as brokers:
+        response = brokers.any.ask(DescribeAclsRequest(*(wanted or AclFilter())), DescribeAclsResponse)
+    raise_for_error(response.error_code, response.error_message)
+    return sorted(
+        AclBinding(
+            each.resource_type,
+            each.resource_name,
+            each.pattern_type,
+            acl.principal,
+            acl.host,
+            acl.operation,
+            acl.permission_type,
+        )
+        for each in response.resources
+        for acl in each.acls
+    )
+
+
+def create_acls(connection: Connection, wanted: Sequence[AclBinding]) -> None:
+    """Create ACLs; existing ones are kept. Raises the first rejection; the others are created."""
+    with BrokerPool(connection) as brokers:
+        response = brokers.any.ask(CreateAclsRequest([AclCreation(*each) for each in wanted]), CreateAclsResponse)
+    for result in response.results:
+        raise_for_error(result.error_code, result.error_message)
+
+
+def delete_acls(connection: Connection, filters: Sequence[AclFilter]) -> int:
+    """Delete the matching ACLs and return their number."""
+    with BrokerPool(connection) as brokers:
+        response = brokers.any.ask(DeleteAclsRequest([DeleteAclsFilter(*each) for each in filters]), DeleteAclsResponse)
+    for result in response.filter_results:
+        raise_for_error(result.error_code, result.error_message)
+        for acl in result.matching_acls:
+            raise_for_error(acl.error_code, acl.error_message)
+    return sum(len(result.matching_acls) for result in response.filter_results)
+
+
+def authorizer_settings(connection: Connection) -> AuthorizerSettings:
+    """Read them from one broker. A user who may not read its configs gets None values, not an error."""
+    with BrokerPool(connection) as brokers:
+        node = min(brokers.nodes())
+        results = describe_configs(brokers.node(node), BROKER_RESOURCE, [str(node)], [SUPER_USERS, ALLOW_WITHOUT_ACL])
+    values = {row.name: row.value for result in results for row in result.configs if not row.is_sensitive}
+    open_to_all = None if values.get(ALLOW_WITHOUT_ACL) is None else values[ALLOW_WITHOUT_ACL] == "true"
+    if SUPER_USERS not in values:
+        return AuthorizerSettings(None, open_to_all)
+    users = frozenset(each.strip() for each in (values[SUPER_USERS] or "").split(";") if each.strip())
+    return AuthorizerSettings(users, bool(open_to_all))

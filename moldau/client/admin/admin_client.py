@@ -1,0 +1,386 @@
+"""The admin client for topics and groups: a thin wrapper of confluent-kafka's AdminClient that returns plain values.
+
+Every call blocks for at most the connection's `timeout_s`, and retries while a coordinator is loading or moving.
+Rejections are raised as KafkaException, missing resources as NotFound.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import Future
+from contextlib import contextmanager
+from dataclasses import dataclass
+from operator import attrgetter
+from typing import Any, TypeVar
+
+from confluent_kafka import ConsumerGroupTopicPartitions, KafkaException, TopicCollection, TopicPartition
+from confluent_kafka.admin import (
+    AlterConfigOpType,
+    ConfigEntry,
+    ConfigResource,
+    ConfigSource,
+    NewPartitions,
+    NewTopic,
+    OffsetSpec,
+    ResourceType,
+)
+
+from moldau.client.admin.replication_factor import BROKER_DEFAULT, FACTOR_REJECTED, PREFERRED, factors_to_try
+from moldau.client.config import Connection
+from moldau.client.diagnostics.authorization_errors import CLUSTER, GROUP, TOPIC, explain_authorization
+from moldau.client.diagnostics.connectivity import FailureWatch
+from moldau.client.errors import NotFound
+from moldau.client.model import (
+    BrokerNode,
+    ConfigDescription,
+    GroupDescription,
+    MemberDescription,
+    PartitionInfo,
+    PartitionKey,
+    TopicDescription,
+)
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
+from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest, CreateTopicsResponse
+
+T = TypeVar("T")
+
+# COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR
+_RETRY = frozenset({14, 15, 16})
+_RETRY_S = 0.05
+# How often a call that waits polls the client's errors.
+_CHECK_EVERY_S = 0.25
+_UNKNOWN_TOPIC = frozenset({3, 100})
+_GROUP_ID_NOT_FOUND = 69
+# LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER
+_NO_LEADER = frozenset({5, 6})
+
+_EARLIEST = OffsetSpec.earliest()  # type: ignore[no-untyped-call]
+_LATEST = OffsetSpec.latest()  # type: ignore[no-untyped-call]
+
+_URL_SAFE = str.maketrans("+/", "-_")
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterDescription:
+    """`controller` is -1 if there is none. In KRaft it is a broker that forwards requests, not the quorum's leader."""
+
+    id: str
+    controller: int
+    brokers: tuple[BrokerNode, ...]
+
+
+class Admin:
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
+        self._timeout_s = connection.timeout_s
+        self._watch = FailureWatch(connection)
+        self._admin = connection.admin({"error_cb": self._watch})
+
+    def id(self) -> str:
+        return str(self._admin.list_topics(timeout=self._timeout_s).cluster_id or "")
+
+    def topics(self, names: Sequence[str] | None = None) -> list[TopicDescription]:
+        """The named topics, or all of them sorted by name. Raises NotFound for the first one that is missing."""
+        wanted = sorted(self._admin.list_topics(timeout=self._timeout_s).topics) if names is None else list(names)
+        if not wanted:
+            return []
+        found: list[TopicDescription] = []
+        futures = self._admin.describe_topics(TopicCollection(wanted), request_timeout=self._timeout_s)
+        for name, future in futures.items():
+            try:
+                found.append(_topic(self._topic_result(name, future)))
+            except NotFound:
+                if names is not None:
+                    raise  # else it was deleted after it was listed
+        return found
+
+    def new_topics(self, names: Sequence[str]) -> list[TopicDescription]:
+        """Wait for topics that were just created: brokers learn of them after the controller has responded."""
+        deadline = time.monotonic() + self._timeout_s
+        while True:
+            try:
+                return self.topics(names)
+            except NotFound:
+                if time.monotonic() > deadline:
+                    raise
+            time.sleep(_RETRY_S)
+
+    def create_topic(
+        self,
+        name: str,
+        partitions: int,
+        replication_factor: int,
+        configs: Mapping[str, str],
+        *,
+        validate_only: bool = False,
+    ) -> None:
+        """-1 partitions or replicas means the broker's default."""
+        with _changing("create", name, *configs, *configs.values()):
+            new = NewTopic(name, num_partitions=partitions, replication_factor=replication_factor, config=dict(configs))
+            self._with_retries(
+                lambda: self._admin.create_topics([new], validate_only=validate_only, **self._limits())[name]
+            )
+
+    def create_replicated_topic(
+        self, name: str, partitions: int, replication_factor: int, configs: Mapping[str, str]
+    ) -> None:
+        """Create a topic of our own layers. -1 replicas: three or the cluster's higher default, brokers permitting."""
+        factors = [replication_factor]
+        if replication_factor == BROKER_DEFAULT:
+            factors = factors_to_try(self._default_factor(name))
+        for factor in factors:
+            try:
+                self.create_topic(name, partitions, factor, configs)
+                return
+            except KafkaException as error:
+                if factor == factors[-1] or error.args[0].code() not in FACTOR_REJECTED:
+                    raise
+
+    def _default_factor(self, name: str) -> int:
+        """The factor that a dry run reports, or -1. It needs no cluster ACL, but librdkafka hides its result."""
+        if len(self.description().brokers) <= PREFERRED:
+            return BROKER_DEFAULT
+        request = CreateTopicsRequest([CreatableTopic(name, 1, BROKER_DEFAULT)], int(self._timeout_s * 1000), True)
+        try:
+            with BrokerPool(self._connection) as brokers:
+                return brokers.any.ask(request, CreateTopicsResponse).topics[0].replication_factor
+        except MoldauError:  # such as a login that only librdkafka supports; creating the topic reports real failures
+            return BROKER_DEFAULT
+
+    def delete_topic(self, name: str) -> None:
+        with _changing("delete", name):
+            self._with_retries(lambda: self._admin.delete_topics([name], **self._limits())[name])
+
+    def topic_configs(self, name: str) -> list[ConfigDescription]:
+        with explain_authorization("describe-configs", TOPIC, name):
+            return self._configs(ConfigResource(ResourceType.TOPIC, name))
+
+    def broker_configs(self, node_id: int) -> list[ConfigDescription]:
+        with explain_authorization("describe-configs", CLUSTER):
+            return self._configs(ConfigResource(ResourceType.BROKER, str(node_id)))
+
+    def alter_topic(
+        self, name: str, setting: Mapping[str, str], removing: Sequence[str], *, validate_only: bool
+    ) -> None:
+        """Set some configs of a topic and reset others to their defaults."""
+        resource = ConfigResource(ResourceType.TOPIC, name)
+        for key, value in setting.items():
+            resource.add_incremental_config(ConfigEntry(key, value, incremental_operation=AlterConfigOpType.SET))
+        for key in removing:
+            resource.add_incremental_config(ConfigEntry(key, None, incremental_operation=AlterConfigOpType.DELETE))
+        with _changing("alter-configs", name, *setting, *setting.values(), *removing):
+            self._with_retries(
+                lambda: self._admin.incremental_alter_configs(
+                    [resource], validate_only=validate_only, request_timeout=self._timeout_s
+                )[resource]
+            )
+
+    def add_partitions(self, name: str, total: int, *, validate_only: bool) -> None:
+        """Increase a topic's partition count to `total`."""
+        with _changing("alter", name):
+            new = NewPartitions(name, total)
+            self._with_retries(
+                lambda: self._admin.create_partitions([new], validate_only=validate_only, **self._limits())[name]
+            )
+
+    def delete_records(self, before: Mapping[PartitionKey, int]) -> dict[PartitionKey, int]:
+        """Delete the records before an offset (-1: all). Returns the new log start offsets."""
+        asked = [TopicPartition(topic, partition, offset) for (topic, partition), offset in before.items()]
+        if not asked:
+            return {}
+        answers = self._admin.delete_records(asked, **self._limits())
+        return {(at.topic, at.partition): self._result(future).low_watermark for at, future in answers.items()}
+
+    def description(self) -> ClusterDescription:
+        answer = self._with_retries(lambda: self._admin.describe_cluster(request_timeout=self._timeout_s))
+        nodes = tuple(
+            sorted(
+                (BrokerNode(node.id, node.host, node.port, node.rack) for node in answer.nodes), key=attrgetter("id")
+            )
+        )
+        return ClusterDescription(answer.cluster_id, answer.controller.id if answer.controller else -1, nodes)
+
+    def offsets(self, partitions: Iterable[PartitionKey], *, latest: bool) -> dict[PartitionKey, int]:
+        """The log start offset or the end offset of each partition. Leaderless partitions are omitted."""
+        spec: OffsetSpec = _LATEST if latest else _EARLIEST
+        wanted = {TopicPartition(topic, partition): spec for topic, partition in partitions}
+        if not wanted:
+            return {}
+        found: dict[PartitionKey, int] = {}
+        for key, future in self._admin.list_offsets(wanted, request_timeout=self._timeout_s).items():
+            try:
+                found[key.topic, key.partition] = self._result(future).offset
+            except KafkaException as error:
+                if error.args[0].code() not in _NO_LEADER:
+                    raise
+        return found
+
+    def groups(self) -> list[GroupDescription]:
+        """Every group, sorted by name, without members. Raises the first error of any broker."""
+        listing = self._with_retries(lambda: self._admin.list_consumer_groups(request_timeout=self._timeout_s))
+        if listing.errors:
+            raise KafkaException(listing.errors[0])
+        found = [
+            GroupDescription(group.group_id, _lower_name(group.state), _lower_name(group.type))
+            for group in listing.valid
+        ]
+        return sorted(found, key=lambda group: group.name)
+
+    def group(self, name: str) -> GroupDescription:
+        """Raises NotFound. Older brokers report an unknown group as dead."""
+        try:
+            with explain_authorization("describe", GROUP, name):
+                answer = self._with_retries(
+                    lambda: self._admin.describe_consumer_groups([name], request_timeout=self._timeout_s)[name]
+                )
+        except KafkaException as error:
+            if error.args[0].code() == _GROUP_ID_NOT_FOUND:
+                raise NotFound(f"group {name} does not exist") from None
+            raise
+        group = _group(answer)
+        if group.state == "dead":
+            raise NotFound(f"group {name} does not exist")
+        return group
+
+    def committed(self, group: str) -> dict[PartitionKey, int]:
+        """Every offset the group has committed."""
+        asked = ConsumerGroupTopicPartitions(group)
+        with explain_authorization("describe", GROUP, group):
+            answer = self._with_retries(
+                lambda: self._admin.list_consumer_group_offsets([asked], request_timeout=self._timeout_s)[group]
+            )
+        return {(item.topic, item.partition): item.offset for item in answer.topic_partitions if item.offset >= 0}
+
+    def offsets_at(self, times: Mapping[PartitionKey, int]) -> dict[PartitionKey, int]:
+        """The first offset at or after a timestamp (ms) in each partition; -1 if no record is that new."""
+        wanted = {TopicPartition(*key): OffsetSpec.for_timestamp(ms) for key, ms in times.items()}
+        if not wanted:
+            return {}
+        answers = self._admin.list_offsets(wanted, request_timeout=self._timeout_s)
+        return {(key.topic, key.partition): self._result(future).offset for key, future in answers.items()}
+
+    def commit(self, group: str, offsets: Mapping[PartitionKey, int]) -> None:
+        """Set committed offsets of a group without members. Raises the first error of a partition."""
+        wanted = [TopicPartition(topic, partition, offset) for (topic, partition), offset in offsets.items()]
+        asked = [ConsumerGroupTopicPartitions(group, wanted)]
+
+        def check(answer: ConsumerGroupTopicPartitions) -> None:
+            for part in answer.topic_partitions or ():
+                if part.error is not None:
+                    raise KafkaException(part.error)
+
+        with explain_authorization("read", GROUP, group):
+            self._with_retries(
+                lambda: self._admin.alter_consumer_group_offsets(asked, request_timeout=self._timeout_s)[group], check
+            )
+
+    def delete_group(self, name: str) -> None:
+        """Delete a group that has no members, and its offsets."""
+        with explain_authorization("delete", GROUP, name):
+            self._with_retries(
+                lambda: self._admin.delete_consumer_groups([name], request_timeout=self._timeout_s)[name]
+            )
+
+    def _configs(self, resource: ConfigResource) -> list[ConfigDescription]:
+        entries = self._with_retries(
+            lambda: self._admin.describe_configs([resource], request_timeout=self._timeout_s)[resource]
+        )
+        return [
+            ConfigDescription(key, entry.value, ConfigSource(entry.source).name)
+            for key, entry in sorted(entries.items())
+        ]
+
+    def _limits(self) -> dict[str, float]:
+        return {"request_timeout": self._timeout_s, "operation_timeout": self._timeout_s}
+
+    def _topic_result(self, name: str, future: Future[Any]) -> Any:
+        try:
+            with explain_authorization("describe", TOPIC, name):
+                return self._result(future)
+        except KafkaException as error:
+            if error.args[0].code() in _UNKNOWN_TOPIC:
+                raise NotFound(f"topic {name} does not exist") from None
+            raise
+
+    def _result(self, future: Future[T]) -> T:
+        """The future's result. Raises AdvertisedUnreachable or DiskTrouble if further waiting cannot help."""
+        began_s = time.monotonic()
+        while True:
+            try:
+                return future.result(_CHECK_EVERY_S)
+            except TimeoutError:
+                self._admin.poll(0)
+                self._watch.check(time.monotonic() - began_s)
+
+    def _with_retries(self, ask: Callable[[], Future[T]], check: Callable[[T], None] = lambda _: None) -> T:
+        """`check` raises the errors that a response contains."""
+        began_s = time.monotonic()
+        while True:
+            try:
+                answer = self._result(ask())
+                check(answer)
+                return answer
+            except KafkaException as error:
+                waited_s = time.monotonic() - began_s
+                if error.args[0].code() not in _RETRY or waited_s > self._timeout_s:
+                    raise
+            self._watch.check(waited_s)
+            time.sleep(_RETRY_S)
+
+
+@contextmanager
+def _changing(operation: str, topic: str, *texts: str) -> Iterator[None]:
+    """Guard a change to a topic: librdkafka truncates text at NUL, and raises ValueError for counts out of range."""
+    if any("\0" in text for text in (topic, *texts)):
+        raise KafkaError(ErrorCode.INVALID_REQUEST, "topic names and configs must not contain NUL characters")
+    try:
+        with explain_authorization(operation, TOPIC, topic):
+            yield
+    except UnicodeError:
+        raise
+    except ValueError as error:
+        raise KafkaError(ErrorCode.INVALID_REQUEST, str(error)) from None
+
+
+def _topic(answer: Any) -> TopicDescription:
+    partitions = tuple(
+        PartitionInfo(
+            id=part.id,
+            leader=part.leader.id if part.leader is not None else -1,
+            replicas=tuple(node.id for node in part.replicas),
+            isr=tuple(node.id for node in part.isr),
+        )
+        for part in sorted(answer.partitions, key=lambda part: part.id)
+    )
+    # librdkafka prints ids in plain base64, Kafka in URL-safe base64.
+    topic_id = str(answer.topic_id).translate(_URL_SAFE)
+    return TopicDescription(answer.name, topic_id, answer.is_internal, partitions)
+
+
+def _group(answer: Any) -> GroupDescription:
+    members = tuple(
+        MemberDescription(
+            id=member.member_id,
+            client_id=member.client_id,
+            host=member.host,
+            instance_id=member.group_instance_id,
+            assignment=tuple(sorted((part.topic, part.partition) for part in member.assignment.topic_partitions)),
+        )
+        for member in answer.members
+    )
+    return GroupDescription(
+        name=answer.group_id,
+        state=_lower_name(answer.state),
+        kind=_lower_name(answer.type),
+        assignor=answer.partition_assignor,
+        coordinator=answer.coordinator.id if answer.coordinator is not None else -1,
+        members=tuple(sorted(members, key=lambda member: member.id)),
+    )
+
+
+def _lower_name(value: Any) -> str:
+    """ConsumerGroupState.PREPARING_REBALANCING -> preparing-rebalancing"""
+    name: str = value.name
+    return name.lower().replace("_", "-")

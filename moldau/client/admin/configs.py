@@ -1,0 +1,128 @@
+"""DescribeConfigs and IncrementalAlterConfigs in our own codec. Rejections are raised as KafkaError."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from moldau.client.errors import NotFound, raise_for_error
+from moldau.client.model import ConfigDescription
+from moldau.client.net.broker_connection import BrokerConnection
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.base.errors import ErrorCode
+from moldau.core.protocol.messages.describe_configs import (
+    DescribeConfigsRequest,
+    DescribeConfigsResource,
+    DescribeConfigsResponse,
+    DescribeConfigsResult,
+)
+from moldau.core.protocol.messages.incremental_alter_configs import (
+    AlterableConfig,
+    AlterConfigsResource,
+    IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse,
+)
+
+TOPIC_RESOURCE, BROKER_RESOURCE = 2, 4
+_SET, _DELETE = 0, 1
+TOPIC_SOURCE = 1
+_SOURCES = {
+    TOPIC_SOURCE: "DYNAMIC_TOPIC_CONFIG",
+    2: "DYNAMIC_BROKER_CONFIG",
+    3: "DYNAMIC_DEFAULT_BROKER_CONFIG",
+    4: "STATIC_BROKER_CONFIG",
+    5: "DEFAULT_CONFIG",
+    6: "DYNAMIC_BROKER_LOGGER_CONFIG",
+    7: "DYNAMIC_CLIENT_METRICS_CONFIG",
+    8: "DYNAMIC_GROUP_CONFIG",
+}
+
+
+def describe_configs(
+    link: BrokerConnection,
+    resource_type: int,
+    names: Iterable[str],
+    keys: Iterable[str] | None = None,
+    *,
+    details: bool = False,
+) -> list[DescribeConfigsResult]:
+    """All configs of the named resources, or only `keys`. The caller checks the error codes.
+
+    `details`: include the documentation and, for topics, the synonyms.
+    """
+    wanted = None if keys is None else list(keys)
+    request = DescribeConfigsRequest(
+        [DescribeConfigsResource(resource_type, name, wanted) for name in names],
+        include_synonyms=details and resource_type == TOPIC_RESOURCE,
+        include_documentation=details,
+    )
+    return link.ask(request, DescribeConfigsResponse).results
+
+
+def describe_topic_configs(brokers: BrokerPool, name: str) -> list[ConfigDescription]:
+    """Every config of a topic, sorted by name. Raises NotFound."""
+    (result,) = describe_configs(brokers.any, TOPIC_RESOURCE, [name], details=True)
+    if result.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+        raise NotFound(f"topic {name} does not exist")
+    return _configs(result)
+
+
+def describe_broker_configs(
+    brokers: BrokerPool, node_id: int | None, names: Iterable[str] | None = None
+) -> list[ConfigDescription]:
+    """The configs of one broker, or with None the cluster-wide defaults, sorted by name: all, or only `names`."""
+    link, resource = _broker_resource(brokers, node_id)
+    (result,) = describe_configs(link, BROKER_RESOURCE, [resource], names, details=True)
+    return _configs(result)
+
+
+def alter_configs(
+    link: BrokerConnection,
+    resource_type: int,
+    name: str,
+    setting: Mapping[str, str],
+    removing: Iterable[str],
+    *,
+    validate_only: bool = False,
+) -> None:
+    """Set some configs of a resource and delete others."""
+    changes = [AlterableConfig(key, _SET, value) for key, value in setting.items()]
+    changes += [AlterableConfig(key, _DELETE, None) for key in removing]
+    request = IncrementalAlterConfigsRequest([AlterConfigsResource(resource_type, name, changes)], validate_only)
+    (result,) = link.ask(request, IncrementalAlterConfigsResponse).responses
+    raise_for_error(result.error_code, result.error_message)
+
+
+def alter_broker_configs(
+    brokers: BrokerPool,
+    node_id: int | None,
+    setting: Mapping[str, str],
+    removing: Iterable[str] = (),
+    *,
+    validate_only: bool = False,
+) -> None:
+    """Set or delete dynamic configs of one broker, or with None the cluster-wide defaults."""
+    link, resource = _broker_resource(brokers, node_id)
+    alter_configs(link, BROKER_RESOURCE, resource, setting, removing, validate_only=validate_only)
+
+
+def _broker_resource(brokers: BrokerPool, node_id: int | None) -> tuple[BrokerConnection, str]:
+    """Only a broker itself handles requests for its configs."""
+    return (brokers.any, "") if node_id is None else (brokers.node(node_id), str(node_id))
+
+
+def _configs(result: DescribeConfigsResult) -> list[ConfigDescription]:
+    raise_for_error(result.error_code, result.error_message)
+    found = []
+    for each in sorted(result.configs, key=lambda config: config.name):
+        inherited = (one for one in each.synonyms if one.source != TOPIC_SOURCE)
+        # A synonym in hours or minutes is not the default of a config in milliseconds.
+        default = next((one.value for one in inherited if not one.name.endswith((".hours", ".minutes"))), None)
+        if default is None and each.config_source != TOPIC_SOURCE:
+            default = each.value
+        source = _SOURCES.get(each.config_source, "")
+        found.append(
+            ConfigDescription(
+                each.name, each.value, source, default, each.read_only, each.is_sensitive, each.documentation or ""
+            )
+        )
+    return found

@@ -1,0 +1,40 @@
+"""Leader elections on an operator's request: which partitions need one, and the ElectLeaders request."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+
+from moldau.client.errors import raise_for_error
+from moldau.client.model import PartitionInfo, PartitionKey
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.protocol.messages.elect_leaders import ElectLeadersRequest, ElectLeadersResponse, TopicPartitions
+
+PREFERRED, UNCLEAN = 0, 1
+# A controller limits the number of records that one request may write.
+PARTITIONS_PER_REQUEST = 1000
+
+
+def needs_election(partition: PartitionInfo, alive: Collection[int], *, unclean: bool) -> bool:
+    """Unclean elections are for partitions without a leader, preferred ones for those not led by the first replica."""
+    return partition.leader not in alive if unclean else partition.leader != partition.replicas[0]
+
+
+def elect_leaders(
+    brokers: BrokerPool, keys: Sequence[PartitionKey], *, unclean: bool, timeout_s: float
+) -> dict[PartitionKey, KafkaError]:
+    """Run the elections, and return the errors by partition. Raises KafkaError if a whole request is rejected."""
+    errors: dict[PartitionKey, KafkaError] = {}
+    for first in range(0, len(keys), PARTITIONS_PER_REQUEST):
+        topics: dict[str, list[int]] = {}
+        for topic, index in keys[first : first + PARTITIONS_PER_REQUEST]:
+            topics.setdefault(topic, []).append(index)
+        wanted = [TopicPartitions(*each) for each in topics.items()]
+        request = ElectLeadersRequest(UNCLEAN if unclean else PREFERRED, wanted, int(timeout_s * 1000))
+        response = brokers.any.ask(request, ElectLeadersResponse)
+        raise_for_error(response.error_code)
+        for result in response.replica_election_results:
+            for part in result.partition_result:
+                if part.error_code:
+                    errors[result.topic, part.partition_id] = KafkaError(ErrorCode(part.error_code), part.error_message)
+    return errors

@@ -1,0 +1,68 @@
+"""A cluster's feature levels and API versions. Rejections are raised as KafkaError."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from moldau.client.config import Connection
+from moldau.client.errors import raise_for_error
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.protocol.api_keys import APIS
+from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
+from moldau.core.protocol.messages.update_features import (
+    FeatureUpdateKey,
+    UpdateFeaturesRequest,
+    UpdateFeaturesResponse,
+)
+
+UPGRADE, SAFE_DOWNGRADE, UNSAFE_DOWNGRADE = 1, 2, 3
+
+
+@dataclass(frozen=True, slots=True)
+class FeatureInfo:
+    """`level` is the cluster's finalized level (0: disabled). The range is that of the broker that responded."""
+
+    name: str
+    level: int
+    min_supported: int
+    max_supported: int
+
+
+def describe_features(brokers: BrokerPool) -> list[FeatureInfo]:
+    """All features that are supported or finalized, sorted by name."""
+    response = brokers.any.ask(ApiVersionsRequest("moldau", "1"), ApiVersionsResponse)
+    raise_for_error(response.error_code)
+    levels = {each.name: each.max_version_level for each in response.finalized_features}
+    ranges = {each.name: (each.min_version, each.max_version) for each in response.supported_features}
+    return [FeatureInfo(name, levels.get(name, 0), *ranges.get(name, (0, 0))) for name in sorted({*levels, *ranges})]
+
+
+def update_features(
+    brokers: BrokerPool, levels: Mapping[str, int], upgrade_type: int, *, timeout_s: float, validate_only: bool = False
+) -> None:
+    """Finalize new levels."""
+    updates = [FeatureUpdateKey(name, level, upgrade_type=upgrade_type) for name, level in levels.items()]
+    request = UpdateFeaturesRequest(int(timeout_s * 1000), updates, validate_only)
+    response = brokers.any.ask(request, UpdateFeaturesResponse)
+    raise_for_error(response.error_code, response.error_message)
+    for result in response.results:  # before version 2, each feature has its own result
+        raise_for_error(result.error_code, f"{result.feature}: {result.error_message}")
+
+
+@dataclass(frozen=True, slots=True)
+class ApiVersionRange:
+    key: int
+    name: str
+    min_version: int
+    max_version: int
+
+
+def supported_apis(connection: Connection) -> list[ApiVersionRange]:
+    """The APIs that the first responding broker supports, sorted by key."""
+    with BrokerPool(connection) as brokers:
+        versions = brokers.any.versions()
+    return [
+        ApiVersionRange(key, APIS[key].name if key in APIS else "", low, high)
+        for key, (low, high) in sorted(versions.items())
+    ]

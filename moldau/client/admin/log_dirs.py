@@ -1,0 +1,66 @@
+"""DescribeLogDirs: the brokers' log directories and the sizes of their replicas."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+
+from moldau.client.config import Connection
+from moldau.client.errors import raise_for_error
+from moldau.client.model import PartitionKey
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.protocol.messages.describe_log_dirs import (
+    DescribeLogDirsRequest,
+    DescribeLogDirsResponse,
+    DescribeLogDirsResult,
+)
+
+
+@dataclass(frozen=True, slots=True)
+class LogDirDescription:
+    """One log directory of a broker. Sizes are in bytes, -1 if the broker does not report them."""
+
+    broker: int
+    path: str
+    error: int
+    partitions: int
+    bytes: int
+    total_bytes: int
+    usable_bytes: int
+
+
+def log_directories(connection: Connection) -> list[LogDirDescription]:
+    """Every log directory of every broker."""
+    with BrokerPool(connection) as brokers:
+        return [found for node_id in sorted(brokers.nodes()) for found in broker_directories(brokers, node_id)]
+
+
+def broker_directories(brokers: BrokerPool, node_id: int) -> list[LogDirDescription]:
+    """The log directories of one broker."""
+    found = []
+    for result in _describe(brokers, node_id):
+        parts = [part for topic in result.topics for part in topic.partitions]
+        size = sum(part.partition_size for part in parts)
+        found.append(
+            LogDirDescription(
+                *(node_id, result.log_dir, result.error_code, len(parts), size),
+                *(result.total_bytes, result.usable_bytes),
+            )
+        )
+    return found
+
+
+def replica_sizes(brokers: BrokerPool, node_ids: Iterable[int] | None = None) -> Iterator[tuple[PartitionKey, int]]:
+    """The bytes of each replica on these brokers, or on all. Future replicas are skipped."""
+    for node_id in sorted(brokers.nodes() if node_ids is None else node_ids):
+        for result in _describe(brokers, node_id):
+            for topic in result.topics:
+                for part in topic.partitions:
+                    if not part.is_future_key:
+                        yield (topic.name, part.partition_index), part.partition_size
+
+
+def _describe(brokers: BrokerPool, node_id: int) -> list[DescribeLogDirsResult]:
+    response = brokers.node(node_id).ask(DescribeLogDirsRequest(topics=None), DescribeLogDirsResponse)
+    raise_for_error(response.error_code)
+    return response.results

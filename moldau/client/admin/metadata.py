@@ -1,0 +1,132 @@
+"""Metadata and DescribeCluster in our own codec: brokers, topics and the user's authorized operations.
+
+Rejections are raised as KafkaError.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import cached_property
+
+from moldau.client.errors import NotFound, UnsupportedApi, raise_for_error
+from moldau.client.model import (
+    OPERATIONS_OMITTED,
+    BrokerNode,
+    PartitionInfo,
+    PartitionKey,
+    TopicDescription,
+    operation_names,
+)
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.base.errors import ErrorCode
+from moldau.core.base.ids import uuid_text
+from moldau.core.protocol.messages.describe_cluster import DescribeClusterRequest, DescribeClusterResponse
+from moldau.core.protocol.messages.metadata import (
+    MetadataRequest,
+    MetadataRequestTopic,
+    MetadataResponse,
+)
+
+
+@dataclass(frozen=True)
+class ClusterState:
+    """`fenced`: registered brokers that are down, starting or stopping."""
+
+    id: str
+    controller: int
+    brokers: tuple[BrokerNode, ...]
+    topics: tuple[TopicDescription, ...]
+    fenced: frozenset[int] = frozenset()
+    operations: int = OPERATIONS_OMITTED
+
+    @cached_property
+    def alive(self) -> frozenset[int]:
+        return frozenset(broker.id for broker in self.brokers)
+
+    @cached_property
+    def leaders(self) -> dict[PartitionKey, int]:
+        """The leader of each partition that has one."""
+        return {(name, part.id): part.leader for name, part in self.partitions() if part.leader in self.alive}
+
+    @cached_property
+    def missing(self) -> frozenset[int]:
+        """Brokers that are registered or hold replicas, and are not alive."""
+        named = {replica for _, part in self.partitions() for replica in part.replicas}
+        return (self.fenced | named) - self.alive
+
+    def partitions(self) -> Iterator[tuple[str, PartitionInfo]]:
+        for topic in self.topics:
+            for part in topic.partitions:
+                yield topic.name, part
+
+
+def cluster_state(brokers: BrokerPool) -> ClusterState:
+    """Everything that the user may describe. Raises Unreachable, LoginFailed, KafkaError."""
+    metadata = topic_metadata(brokers, None)
+    raise_for_error(metadata.error_code)
+    try:
+        cluster = describe_cluster(brokers, fenced=True)
+    except UnsupportedApi:  # an older broker
+        cluster = DescribeClusterResponse(cluster_authorized_operations=OPERATIONS_OMITTED)
+    nodes = sorted(metadata.brokers, key=lambda node: node.node_id)
+    return ClusterState(
+        metadata.cluster_id or "",
+        metadata.controller_id,
+        tuple(BrokerNode(node.node_id, node.host, node.port, node.rack) for node in nodes),
+        _topics(metadata),
+        frozenset(each.broker_id for each in cluster.brokers if each.is_fenced),
+        cluster.cluster_authorized_operations,
+    )
+
+
+def all_topics(brokers: BrokerPool) -> dict[str, TopicDescription]:
+    """Every topic that the user may describe, sorted by name."""
+    return {topic.name: topic for topic in _topics(topic_metadata(brokers, None))}
+
+
+def describe_topic(brokers: BrokerPool, name: str) -> TopicDescription:
+    """Raises NotFound."""
+    metadata = topic_metadata(brokers, name)
+    code = metadata.topics[0].error_code
+    if code in (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.INVALID_TOPIC_EXCEPTION):
+        raise NotFound(f"topic {name} does not exist")
+    raise_for_error(code, f"topic {name}")
+    return _topics(metadata)[0]
+
+
+def cluster_operations(brokers: BrokerPool) -> frozenset[str]:
+    """The user's authorized operations on the cluster: CREATE, ALTER, ..."""
+    return operation_names(describe_cluster(brokers).cluster_authorized_operations)
+
+
+def topic_metadata(brokers: BrokerPool, name: str | None) -> MetadataResponse:
+    """The metadata of one topic or of all, with authorized operations. Creates no topic."""
+    topics = None if name is None else [MetadataRequestTopic(name=name)]
+    request = MetadataRequest(topics, allow_auto_topic_creation=False, include_topic_authorized_operations=True)
+    return brokers.any.ask(request, MetadataResponse)
+
+
+def describe_cluster(brokers: BrokerPool, *, fenced: bool = False) -> DescribeClusterResponse:
+    """`fenced`: include fenced brokers."""
+    request = DescribeClusterRequest(include_cluster_authorized_operations=True, include_fenced_brokers=fenced)
+    response = brokers.any.ask(request, DescribeClusterResponse)
+    raise_for_error(response.error_code, response.error_message)
+    return response
+
+
+def _topics(metadata: MetadataResponse) -> tuple[TopicDescription, ...]:
+    return tuple(
+        TopicDescription(
+            topic.name or "",
+            uuid_text(topic.topic_id),
+            topic.is_internal,
+            tuple(
+                PartitionInfo(part.partition_index, part.leader_id, tuple(part.replica_nodes), tuple(part.isr_nodes))
+                for part in sorted(topic.partitions, key=lambda part: part.partition_index)
+            ),
+            topic.topic_authorized_operations,
+        )
+        for topic in sorted(metadata.topics, key=lambda topic: topic.name or "")
+        if topic.error_code in (ErrorCode.NONE, ErrorCode.LEADER_NOT_AVAILABLE)
+    )

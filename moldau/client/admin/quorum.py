@@ -1,0 +1,136 @@
+"""The metadata quorum and the cluster's nodes: describe them, remove a voter, unregister a broker."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from moldau.client.admin.features import describe_features
+from moldau.client.admin.metadata import describe_cluster
+from moldau.client.config import Connection
+from moldau.client.errors import raise_for_error
+from moldau.client.model import Address
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.base.errors import ErrorCode
+from moldau.core.base.ids import uuid_from_text, uuid_text
+from moldau.core.protocol.messages.describe_quorum import (
+    AskedPartition,
+    AskedTopic,
+    DescribeQuorumRequest,
+    DescribeQuorumResponse,
+)
+from moldau.core.protocol.messages.remove_raft_voter import RemoveRaftVoterRequest, RemoveRaftVoterResponse
+from moldau.core.protocol.messages.unregister_broker import UnregisterBrokerRequest, UnregisterBrokerResponse
+
+METADATA_TOPIC = "__cluster_metadata"
+# A broker's errors for a forwarded request while no controller is active.
+NO_CONTROLLER = frozenset({ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.NOT_CONTROLLER, ErrorCode.REQUEST_TIMED_OUT})
+
+
+@dataclass(frozen=True, slots=True)
+class QuorumNodeInfo:
+    """A voter or observer of the metadata quorum.
+
+    `silent_ms`: the time since its last fetch; -1 if it never fetched, 0 if the broker does not report it.
+    """
+
+    id: int
+    directory_id: str
+    role: str
+    end_offset: int
+    lag: int
+    silent_ms: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class QuorumInfo:
+    leader: int
+    epoch: int
+    high_watermark: int
+    replicas: tuple[QuorumNodeInfo, ...]
+
+
+def quorum(connection: Connection) -> QuorumInfo:
+    with BrokerPool(connection) as brokers:
+        return quorum_state(brokers)
+
+
+def quorum_state(brokers: BrokerPool) -> QuorumInfo:
+    """Like `quorum`, over an open pool."""
+    part = describe_quorum(brokers).topics[0].partitions[0]
+    raise_for_error(part.error_code, part.error_message)
+    ahead = max((state.log_end_offset for state in part.current_voters), default=0)
+    now_ms = max((state.last_fetch_timestamp for state in part.current_voters), default=-1)
+    replicas = [
+        QuorumNodeInfo(
+            state.replica_id,
+            uuid_text(state.replica_directory_id),
+            "leader" if state.replica_id == part.leader_id and role == "voter" else role,
+            state.log_end_offset,
+            max(0, ahead - state.log_end_offset),
+            _silent_ms(now_ms, state.last_fetch_timestamp),
+        )
+        for role, states in (("voter", part.current_voters), ("observer", part.observers))
+        for state in states
+    ]
+    return QuorumInfo(part.leader_id, part.leader_epoch, part.high_watermark, tuple(replicas))
+
+
+def describe_quorum(brokers: BrokerPool) -> DescribeQuorumResponse:
+    request = DescribeQuorumRequest([AskedTopic(METADATA_TOPIC, [AskedPartition(0)])])
+    response = brokers.any.ask(request, DescribeQuorumResponse)
+    raise_for_error(response.error_code, response.error_message)
+    return response
+
+
+def _silent_ms(now_ms: int, heard_ms: int) -> int:
+    """The leader's own fetch timestamp is always current, so the newest timestamp serves as now."""
+    if now_ms < 0:
+        return 0
+    return now_ms - heard_ms if heard_ms >= 0 else -1
+
+
+def unregister_broker(connection: Connection, node_id: int) -> None:
+    """Unregister a broker that will not return."""
+    with BrokerPool(connection) as brokers:
+        response = brokers.any.ask(UnregisterBrokerRequest(node_id), UnregisterBrokerResponse)
+    raise_for_error(response.error_code, response.error_message)
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterNodes:
+    """`levels`: the finalized features. `brokers` includes the fenced brokers, whose ids are in `away`.
+
+    `controllers`: the voters, with their addresses on `listener`.
+    """
+
+    cluster_id: str
+    levels: dict[str, int]
+    brokers: dict[int, Address]
+    away: frozenset[int]
+    controllers: dict[int, Address]
+    listener: str
+
+
+def nodes(connection: Connection) -> ClusterNodes:
+    """All nodes that the cluster knows."""
+    with BrokerPool(connection) as brokers:
+        known = describe_cluster(brokers, fenced=True)
+        levels = {each.name: each.level for each in describe_features(brokers) if each.level}
+        voters = describe_quorum(brokers).nodes
+    listeners = {node.node_id: node.listeners[0] for node in voters if node.listeners}
+    return ClusterNodes(
+        known.cluster_id,
+        levels,
+        {each.broker_id: (each.host, each.port) for each in known.brokers},
+        frozenset(each.broker_id for each in known.brokers if each.is_fenced),
+        {id: (listener.host, listener.port) for id, listener in listeners.items()},
+        next((listener.name for listener in listeners.values()), "CONTROLLER"),
+    )
+
+
+def remove_voter(connection: Connection, node_id: int, directory_id: str) -> None:
+    """Remove a controller from the voters."""
+    with BrokerPool(connection) as brokers:
+        request = RemoveRaftVoterRequest(None, node_id, uuid_from_text(directory_id))
+        response = brokers.any.ask(request, RemoveRaftVoterResponse)
+    raise_for_error(response.error_code, response.error_message)

@@ -1,0 +1,53 @@
+"""Describe and alter client quotas. Rejections are raised as KafkaError."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from moldau.client.config import Connection
+from moldau.client.errors import raise_for_error
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.protocol.messages.alter_client_quotas import (
+    AlterClientQuotasRequest,
+    AlterClientQuotasResponse,
+    AlterEntityData,
+    AlterEntryData,
+    OpData,
+)
+from moldau.core.protocol.messages.describe_client_quotas import (
+    DescribeClientQuotasRequest,
+    DescribeClientQuotasResponse,
+)
+
+Entity = Mapping[str, str | None]  # names by type (user, client-id, ip); None: the default entity
+
+
+@dataclass(frozen=True, slots=True)
+class ClientQuota:
+    """One limit of one entity."""
+
+    entity: Entity
+    key: str
+    value: float
+
+
+def quotas(connection: Connection) -> list[ClientQuota]:
+    with BrokerPool(connection) as brokers:
+        response = brokers.any.ask(DescribeClientQuotasRequest(), DescribeClientQuotasResponse)
+    raise_for_error(response.error_code, response.error_message)
+    return [
+        ClientQuota({part.entity_type: part.entity_name for part in entry.entity}, value.key, value.value)
+        for entry in response.entries or ()
+        for value in entry.values
+    ]
+
+
+def alter_quotas(connection: Connection, entity: Entity, changes: Mapping[str, float | None]) -> None:
+    """Set quotas of an entity (a value), or remove them (None)."""
+    parts = [AlterEntityData(kind, name) for kind, name in entity.items()]
+    ops = [OpData(key, value or 0.0, value is None) for key, value in changes.items()]
+    with BrokerPool(connection) as brokers:
+        response = brokers.any.ask(AlterClientQuotasRequest([AlterEntryData(parts, ops)]), AlterClientQuotasResponse)
+    for entry in response.entries:
+        raise_for_error(entry.error_code, entry.error_message)

@@ -1,0 +1,229 @@
+"""List, describe and abort transactions. Rejections are raised as KafkaError.
+
+A transaction is hanging (KIP-664) if it is open in a partition but unknown to its coordinator. It blocks read_committed
+consumers forever.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from moldau.client.config import Connection
+from moldau.client.errors import NotFound, raise_for_error
+from moldau.client.model import PartitionKey
+from moldau.client.net.broker_connection import BrokerConnection
+from moldau.client.net.broker_pool import TRANSACTION_KEY, BrokerPool, find_coordinator
+from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.protocol.messages.describe_producers import (
+    DescribeProducersRequest,
+    DescribeProducersResponse,
+    TopicRequest,
+)
+from moldau.core.protocol.messages.describe_transactions import (
+    DescribeTransactionsRequest,
+    DescribeTransactionsResponse,
+    TransactionState,
+)
+from moldau.core.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
+from moldau.core.protocol.messages.list_transactions import ListTransactionsRequest, ListTransactionsResponse
+from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataResponse
+from moldau.core.protocol.messages.write_txn_markers import (
+    WritableTxnMarker,
+    WritableTxnMarkerTopic,
+    WriteTxnMarkersRequest,
+    WriteTxnMarkersResponse,
+)
+
+ENDED_BY_COORDINATOR = ("Ongoing", "PrepareCommit", "PrepareAbort")
+RETRIABLE = (ErrorCode.CONCURRENT_TRANSACTIONS, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
+RETRY_S = 0.1
+
+
+@dataclass(frozen=True, slots=True)
+class TransactionListing:
+    """A transactional id, and the broker that coordinates it."""
+
+    transactional_id: str
+    producer_id: int
+    state: str
+    coordinator: int
+
+
+@dataclass(frozen=True, slots=True)
+class TransactionDescription:
+    """The coordinator's view. Times are in milliseconds; `started_ms` is -1 if no transaction is open."""
+
+    transactional_id: str
+    producer_id: int
+    epoch: int
+    state: str
+    timeout_ms: int
+    started_ms: int
+    coordinator: int
+    partitions: tuple[PartitionKey, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class OpenTransaction:
+    """An open transaction in one partition, as the leader sees it."""
+
+    partition: PartitionKey
+    leader: int
+    start_offset: int
+    producer_id: int
+    epoch: int
+    coordinator_epoch: int
+    last_ms: int
+
+
+def transactions(connection: Connection, states: Sequence[str] = (), longer_ms: int = -1) -> list[TransactionListing]:
+    """All transactional ids, optionally filtered by state and by duration."""
+    with BrokerPool(connection) as brokers:
+        return _list(brokers, ListTransactionsRequest(list(states), duration_filter=longer_ms))
+
+
+def _list(brokers: BrokerPool, request: ListTransactionsRequest) -> list[TransactionListing]:
+    found: list[TransactionListing] = []
+    for node_id in sorted(brokers.nodes()):
+        response = brokers.node(node_id).ask(request, ListTransactionsResponse)
+        raise_for_error(response.error_code)
+        if response.unknown_state_filters:
+            raise KafkaError(ErrorCode.INVALID_REQUEST, f"no such state: {', '.join(response.unknown_state_filters)}")
+        found += [
+            TransactionListing(each.transactional_id, each.producer_id, each.transaction_state, node_id)
+            for each in response.transaction_states
+        ]
+    return found
+
+
+def transaction(connection: Connection, transactional_id: str) -> TransactionDescription:
+    """One transaction. Raises NotFound."""
+    with BrokerPool(connection) as brokers:
+        node_id, state = _describe(brokers, transactional_id)
+    return TransactionDescription(
+        transactional_id,
+        state.producer_id,
+        state.producer_epoch,
+        state.transaction_state,
+        state.transaction_timeout_ms,
+        state.transaction_start_time_ms,
+        node_id,
+        tuple(sorted((topic.topic, index) for topic in state.topics for index in topic.partitions)),
+    )
+
+
+def _describe(brokers: BrokerPool, transactional_id: str) -> tuple[int, TransactionState]:
+    node_id = coordinator(brokers, transactional_id)
+    request = DescribeTransactionsRequest([transactional_id])
+    (state,) = brokers.node(node_id).ask(request, DescribeTransactionsResponse).transaction_states
+    if state.error_code == ErrorCode.TRANSACTIONAL_ID_NOT_FOUND:
+        raise NotFound(f"transactional id {transactional_id} does not exist")
+    raise_for_error(state.error_code)
+    return node_id, state
+
+
+def coordinator(brokers: BrokerPool, transactional_id: str) -> int:
+    """The id of the broker that coordinates it. Raises KafkaError."""
+    found = find_coordinator(brokers, TRANSACTION_KEY, transactional_id)
+    raise_for_error(found.error_code, found.error_message)
+    return found.node_id
+
+
+def find_hanging(connection: Connection, older_ms: int) -> list[OpenTransaction]:
+    """Hanging transactions that have written nothing for `older_ms`."""
+    latest_ms = time.time_ns() // 1_000_000 - older_ms
+    with BrokerPool(connection) as brokers:
+        return _without_coordinator(
+            brokers, [each for each in _open_transactions(brokers) if each.last_ms <= latest_ms]
+        )
+
+
+def _without_coordinator(brokers: BrokerPool, found: Sequence[OpenTransaction]) -> list[OpenTransaction]:
+    """Those that no coordinator is going to end."""
+    if not found:
+        return []
+    ids = sorted({each.producer_id for each in found})
+    names = {
+        each.producer_id: each.transactional_id
+        for each in _list(brokers, ListTransactionsRequest(producer_id_filters=ids))
+    }
+    return [each for each in found if not _is_known(brokers, names.get(each.producer_id), each.partition)]
+
+
+def _is_known(brokers: BrokerPool, name: str | None, partition: PartitionKey) -> bool:
+    """Whether a coordinator is going to end the transaction in that partition."""
+    if name is None:
+        return False
+    _, state = _describe(brokers, name)
+    in_transaction = {(topic.topic, index) for topic in state.topics for index in topic.partitions}
+    return state.transaction_state in ENDED_BY_COORDINATOR and partition in in_transaction
+
+
+def _open_transactions(brokers: BrokerPool) -> Iterator[OpenTransaction]:
+    """The open transactions of all partitions."""
+    by_leader: dict[int, dict[str, list[int]]] = {}
+    for topic in brokers.any.ask(MetadataRequest(topics=None), MetadataResponse).topics:
+        for part in topic.partitions:
+            if topic.name is not None and part.leader_id >= 0:
+                by_leader.setdefault(part.leader_id, {}).setdefault(topic.name, []).append(part.partition_index)
+    for leader, topics in sorted(by_leader.items()):
+        yield from _open_on(brokers.node(leader), leader, topics)
+
+
+def _open_on(link: BrokerConnection, leader: int, topics: dict[str, list[int]]) -> Iterator[OpenTransaction]:
+    request = DescribeProducersRequest([TopicRequest(name, indexes) for name, indexes in topics.items()])
+    for topic in link.ask(request, DescribeProducersResponse).topics:
+        for part in topic.partitions:
+            for each in part.active_producers:
+                if each.current_txn_start_offset >= 0:
+                    yield OpenTransaction(
+                        (topic.name, part.partition_index),
+                        leader,
+                        each.current_txn_start_offset,
+                        each.producer_id,
+                        each.producer_epoch,
+                        max(0, each.coordinator_epoch),
+                        each.last_timestamp,
+                    )
+
+
+def abort_hanging(connection: Connection, partition: PartitionKey, start_offset: int) -> OpenTransaction:
+    """Abort the hanging transaction that starts at an offset of one partition. Raises NotFound, KafkaError.
+
+    One that its coordinator knows is rejected: its producer may still commit it, and would lose these records.
+    """
+    with BrokerPool(connection) as brokers:
+        wanted = partition, start_offset
+        found = next(
+            (each for each in _open_transactions(brokers) if (each.partition, each.start_offset) == wanted), None
+        )
+        if found is None:
+            raise NotFound(f"no open transaction in {partition[0]}-{partition[1]} starts at offset {start_offset}")
+        if not _without_coordinator(brokers, [found]):
+            raise KafkaError(
+                ErrorCode.INVALID_TXN_STATE, "the transaction is not hanging: abort it by its transactional id"
+            )
+        marker_topics = [WritableTxnMarkerTopic(partition[0], [partition[1]])]
+        marker = WritableTxnMarker(found.producer_id, found.epoch, False, marker_topics, found.coordinator_epoch)
+        response = brokers.node(found.leader).ask(WriteTxnMarkersRequest([marker]), WriteTxnMarkersResponse)
+    for result in response.markers:
+        for topic in result.topics:
+            for part in topic.partitions:
+                raise_for_error(part.error_code)
+    return found
+
+
+def fence(connection: Connection, transactional_id: str) -> None:
+    """Fence the producer of a transactional id, which aborts its open transaction. Raises NotFound, KafkaError."""
+    deadline = time.monotonic() + connection.timeout_s
+    with BrokerPool(connection) as brokers:
+        node_id, state = _describe(brokers, transactional_id)
+        request = InitProducerIdRequest(transactional_id, state.transaction_timeout_ms)
+        while True:
+            response = brokers.node(node_id).ask(request, InitProducerIdResponse)
+            if response.error_code not in RETRIABLE or time.monotonic() >= deadline:
+                break
+            time.sleep(RETRY_S)  # the abort is in progress
+    raise_for_error(response.error_code)

@@ -1,0 +1,1 @@
+"""Reading records: the bulk reader, and helpers for confluent-kafka's consumer."""

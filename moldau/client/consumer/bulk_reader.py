@@ -1,0 +1,347 @@
+"""Bulk reading: fetches whole record batches of many partitions with our own codec.
+
+For readers that process records as columns or by the million. Group membership and commits stay with confluent-kafka.
+One request to each leader is always in flight while the caller processes the last response.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Iterator, Mapping
+from selectors import EVENT_READ, DefaultSelector
+from typing import NamedTuple
+
+from moldau.client.config import Connection
+from moldau.client.consumer.read_committed import committed_batches
+from moldau.client.errors import Unreachable, raise_for_error
+from moldau.client.model import Address, PartitionKey
+from moldau.client.net.broker_connection import BrokerConnection
+from moldau.client.net.client_protocol import PendingResponse
+from moldau.client.net.leader_cache import LeaderCache, PartitionLeader
+from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError, MoldauError
+from moldau.core.protocol.batch import Record, RecordBatch, read_batches
+from moldau.core.protocol.messages.fetch import (
+    FetchPartition,
+    FetchRequest,
+    FetchResponse,
+    FetchTopic,
+    PartitionData,
+)
+from moldau.core.protocol.messages.list_offsets import (
+    ListOffsetsPartition,
+    ListOffsetsRequest,
+    ListOffsetsResponse,
+    ListOffsetsTopic,
+)
+
+_RETRY_S = 0.1
+
+# The leader changed, or does not know yet that it leads: refresh the metadata and retry.
+_LEADER_CHANGED = frozenset(
+    {
+        ErrorCode.NOT_LEADER_OR_FOLLOWER,
+        ErrorCode.LEADER_NOT_AVAILABLE,
+        ErrorCode.FENCED_LEADER_EPOCH,
+        ErrorCode.UNKNOWN_LEADER_EPOCH,
+        ErrorCode.REPLICA_NOT_AVAILABLE,
+        ErrorCode.KAFKA_STORAGE_ERROR,
+        ErrorCode.OFFSET_NOT_AVAILABLE,
+        ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+        ErrorCode.UNKNOWN_TOPIC_ID,
+        ErrorCode.INCONSISTENT_TOPIC_ID,
+    }
+)
+
+
+class OffsetOutOfRange(KafkaError):
+    """The offset is not in the log: retention deleted it, or the log was truncated."""
+
+    def __init__(self, key: PartitionKey, offset: int) -> None:
+        super().__init__(ErrorCode.OFFSET_OUT_OF_RANGE, f"{key[0]}-{key[1]} has no offset {offset}")
+        self.key = key
+        self.offset = offset
+
+
+class FetchedPartition(NamedTuple):
+    """One partition's data from one Fetch response."""
+
+    topic: str
+    partition: int
+    position: int  # the first batch may begin before it
+    next_position: int
+    batches: list[RecordBatch]  # data batches only, with verified checksums
+    end: int  # the last stable offset or the high watermark, by isolation level
+
+    def records(self) -> Iterator[Record]:
+        """Record by record, from `position` on. Raises CorruptData."""
+        for batch in self.batches:
+            for record in batch.records():
+                if record.offset >= self.position:
+                    yield record
+
+
+class _InFlightFetch(NamedTuple):
+    link: BrokerConnection
+    awaited: PendingResponse
+    positions: dict[PartitionKey, int]
+    names: dict[bytes, str]
+    sent_ms: int
+
+
+class BulkReader:
+    """Reads partitions from given offsets. Not thread-safe. Use as a context manager.
+
+    While a broker is down, `problem` says why nothing arrives. The reader resumes by itself.
+    """
+
+    def __init__(
+        self,
+        connection: Connection,
+        *,
+        read_committed: bool = True,
+        max_bytes: int = 16 << 20,
+        partition_max_bytes: int = 4 << 20,
+        min_bytes: int = 1,
+        max_wait_ms: int = 500,
+    ) -> None:
+        self._leaders = LeaderCache(connection)
+        self._isolation = int(read_committed)
+        self._max_bytes = max_bytes
+        self._partition_max_bytes = partition_max_bytes
+        self._min_bytes = min_bytes
+        self._max_wait_ms = max_wait_ms
+        self._positions: dict[PartitionKey, int] = {}
+        self._ends: dict[PartitionKey, int] = {}  # as of the last response
+        self._topic_ids: dict[str, bytes] = {}
+        self._in_flight: dict[Address, _InFlightFetch] = {}
+        self._stale = True  # the leaders must be refreshed
+        self._retry_at = 0.0
+        self._failure: MoldauError | None = None  # raised once the parts that came with it are handed out
+        self.problem = ""
+        # When the last fetch of a partition was sent, if it was at the high watermark and brought nothing.
+        self.empty_at_ms: dict[PartitionKey, int] = {}
+
+    def __enter__(self) -> BulkReader:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        self._in_flight.clear()
+        self._leaders.close()
+
+    @property
+    def positions(self) -> Mapping[PartitionKey, int]:
+        """The next offset of each assigned partition."""
+        return self._positions
+
+    def seek(self, positions: Mapping[PartitionKey, int]) -> None:
+        """Add partitions, or move to other offsets."""
+        self._stale = self._stale or any(self._leaders.of(key) is None for key in positions)
+        self._positions.update(positions)
+        for key in positions:
+            self._ends.pop(key, None)
+            self.empty_at_ms.pop(key, None)
+
+    def forget(self, keys: Iterable[PartitionKey]) -> None:
+        """Stop reading these partitions."""
+        for key in list(keys):
+            self._positions.pop(key, None)
+            self._ends.pop(key, None)
+            self.empty_at_ms.pop(key, None)
+
+    def forget_finished(self, ends: Mapping[PartitionKey, int]) -> bool:
+        """Stop reading the partitions that have reached `ends`. Returns whether any are left."""
+        self.forget([key for key, position in self._positions.items() if position >= ends[key]])
+        return bool(self._positions)
+
+    def drained(self) -> set[PartitionKey]:
+        """The partitions that were read to the end, as of their last responses."""
+        return {key for key, end in self._ends.items() if self._positions[key] >= end}
+
+    def partitions(self, topic: str) -> int:
+        """How many partitions a topic has. Raises Unreachable, LoginFailed, KafkaError."""
+        self._leaders.refresh({topic, *(name for name, _ in self._positions)})
+        return self._leaders.partitions[topic]
+
+    def topic_id(self, topic: str) -> bytes:
+        """The id of a topic that `offsets` or `read` has used. It changes when the topic is recreated."""
+        return next((leader.topic_id for leader in self._leaders.all(topic)), bytes(16))
+
+    def offsets(
+        self, keys: Iterable[PartitionKey], timestamp: int, *, with_open: bool = False
+    ) -> dict[PartitionKey, int]:
+        """The first offset at or after `timestamp` (ms, EARLIEST or LATEST) of each partition; -1 if there is none.
+
+        In read_committed, LATEST is the last stable offset. `with_open` returns the high watermark instead, which
+        `read` reaches when the open transactions have ended. Raises Unreachable, KafkaError.
+        """
+        wanted = dict.fromkeys(keys)
+        self._leaders.refresh({topic for topic, _ in [*wanted, *self._positions]})
+        asked: dict[Address, dict[str, list[ListOffsetsPartition]]] = {}
+        for topic, partition in wanted:
+            leader = self._leaders.of((topic, partition))
+            if leader is None:
+                raise KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, f"{topic}-{partition} has no leader")
+            part = ListOffsetsPartition(partition, leader.epoch, timestamp)
+            asked.setdefault(leader.address, {}).setdefault(topic, []).append(part)
+        found: dict[PartitionKey, int] = {}
+        for address, topics in asked.items():
+            self._in_flight.pop(address, None)
+            self._leaders.drop(address)  # it may have a request in flight
+            isolation = 0 if with_open else self._isolation
+            request = ListOffsetsRequest(
+                -1, isolation, [ListOffsetsTopic(name, parts) for name, parts in topics.items()]
+            )
+            for response in self._leaders.link(address).ask(request, ListOffsetsResponse).topics:
+                for each in response.partitions:
+                    raise_for_error(each.error_code, f"{response.name}-{each.partition_index}")
+                    found[response.name, each.partition_index] = each.offset
+        return found
+
+    def read(self, timeout_s: float) -> list[FetchedPartition]:
+        """The data that has arrived, or nothing after `timeout_s`.
+
+        Raises OffsetOutOfRange, CorruptData, LoginFailed, and KafkaError for what a retry does not fix: a topic that
+        was deleted or recreated, or missing authorization.
+        """
+        deadline = time.monotonic() + timeout_s
+        while True:
+            if self._failure is not None:
+                failure, self._failure = self._failure, None
+                raise failure
+            try:
+                self._send()
+                parts = self._receive(max(0.0, deadline - time.monotonic()))
+                if parts:
+                    self.problem = ""
+                    self._send()  # the next responses arrive while the caller works
+                    return parts
+            except Unreachable as error:
+                self.problem = str(error)
+                self._retry_later()
+            if time.monotonic() >= deadline:
+                return []
+
+    def _retry_later(self) -> None:
+        self._stale = True
+        self._retry_at = time.monotonic() + _RETRY_S
+
+    def _send(self) -> None:
+        """Send a request to each leader that has none in flight."""
+        if not self._positions or time.monotonic() < self._retry_at:
+            return
+        if self._stale:
+            self._refresh_leaders()
+        wanted: dict[Address, list[tuple[PartitionKey, PartitionLeader]]] = {}
+        for key in self._positions:
+            leader = self._leaders.of(key)
+            if leader is None:
+                self._retry_later()
+            elif leader.address not in self._in_flight:
+                wanted.setdefault(leader.address, []).append((key, leader))
+        for address, partitions in wanted.items():
+            link = self._leaders.link(address)
+            try:
+                awaited = link.send(self._request(partitions))
+            except Unreachable:
+                self._leaders.drop(address)
+                raise
+            positions = {key: self._positions[key] for key, _ in partitions}
+            names = {leader.topic_id: topic for (topic, _), leader in partitions}
+            self._in_flight[address] = _InFlightFetch(link, awaited, positions, names, time.time_ns() // 1_000_000)
+
+    def _refresh_leaders(self) -> None:
+        topics = {topic for topic, _ in self._positions}
+        self._leaders.refresh(topics)
+        for key in self._positions:
+            leader = self._leaders.of(key)
+            if leader is not None and self._topic_ids.setdefault(key[0], leader.topic_id) != leader.topic_id:
+                # The same offsets now refer to other records.
+                raise KafkaError(ErrorCode.UNKNOWN_TOPIC_ID, f"topic {key[0]} was deleted and recreated")
+        self._stale = False
+
+    def _request(self, partitions: list[tuple[PartitionKey, PartitionLeader]]) -> FetchRequest:
+        topics: dict[str, FetchTopic] = {}
+        for (topic, partition), leader in partitions:
+            asked = topics.setdefault(topic, FetchTopic(topic, leader.topic_id, []))
+            position = self._positions[topic, partition]
+            asked.partitions.append(
+                FetchPartition(partition, leader.epoch, position, partition_max_bytes=self._partition_max_bytes)
+            )
+        return FetchRequest(
+            max_wait_ms=self._max_wait_ms,
+            min_bytes=self._min_bytes,
+            max_bytes=self._max_bytes,
+            isolation_level=self._isolation,
+            topics=list(topics.values()),
+        )
+
+    def _receive(self, timeout_s: float) -> list[FetchedPartition]:
+        """Wait for the first response, and process all that have arrived."""
+        if not self._in_flight:
+            time.sleep(min(timeout_s, _RETRY_S))
+            return []
+        links = {flight.link: address for address, flight in self._in_flight.items()}
+        ready = [link for link in links if link.has_bytes()] or _readable(links, timeout_s)
+        parts: list[FetchedPartition] = []
+        for link in ready:
+            flight = self._in_flight.pop(links[link])
+            try:
+                response = link.receive(flight.awaited, FetchResponse)
+            except Unreachable:
+                self._leaders.drop(links[link])
+                if not parts:
+                    raise
+                self._stale = True
+                continue
+            raise_for_error(response.error_code)
+            for topic in response.responses:
+                name = topic.topic or flight.names.get(topic.topic_id, "")
+                for data in topic.partitions:
+                    try:
+                        part = self._part((name, data.partition_index), data, flight)
+                    except (KafkaError, CorruptData) as error:
+                        self._failure = self._failure or error
+                        continue
+                    if part is not None:
+                        parts.append(part)
+        return parts
+
+    def _part(self, key: PartitionKey, data: PartitionData, flight: _InFlightFetch) -> FetchedPartition | None:
+        position = flight.positions.get(key)
+        if position is None or self._positions.get(key) != position:
+            return None  # the caller has moved to another offset
+        if data.error_code in _LEADER_CHANGED:
+            self.problem = f"{key[0]}-{key[1]}: {ErrorCode(data.error_code).name}"
+            self._retry_later()
+            return None
+        if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
+            raise OffsetOutOfRange(key, position)
+        raise_for_error(data.error_code, f"{key[0]}-{key[1]}")
+        end = self._ends[key] = data.last_stable_offset if self._isolation else data.high_watermark
+        if not data.records and position >= data.high_watermark:
+            self.empty_at_ms[key] = flight.sent_ms
+        else:
+            self.empty_at_ms.pop(key, None)
+        if not data.records:
+            return None
+        batches = [batch for batch in read_batches(data.records, cut_tail=True) if batch.next_offset > position]
+        if not batches:
+            return None
+        # Move it to the end of the next request. A broker fills a response in request order, so a partition that always
+        # has more data would starve the others.
+        del self._positions[key]
+        self._positions[key] = next_position = batches[-1].next_offset
+        return FetchedPartition(
+            *key, position, next_position, list(committed_batches(batches, data.aborted_transactions or [])), end
+        )
+
+
+def _readable(links: Iterable[BrokerConnection], timeout_s: float) -> list[BrokerConnection]:
+    """The connections with incoming data. `select` is avoided: it handles only the first 1024 descriptors."""
+    with DefaultSelector() as selector:
+        for link in links:
+            selector.register(link, EVENT_READ, link)
+        return [key.data for key, _ in selector.select(timeout_s)]

@@ -1,0 +1,226 @@
+"""Applies a plan's changes in dependency order, and reads or generates passwords without showing them."""
+
+from __future__ import annotations
+
+import os
+import secrets
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
+
+from confluent_kafka import KafkaException
+
+from moldau.client.admin.acls import acls, create_acls, delete_acls
+from moldau.client.admin.admin_client import Admin
+from moldau.client.admin.quotas import alter_quotas
+from moldau.client.admin.users import delete_user, set_password
+from moldau.client.config import Connection
+from moldau.client.connect_rest import ConnectClient
+from moldau.client.declarative.items import (
+    ACL,
+    CONNECTOR,
+    QUOTA,
+    SETTING,
+    TOPIC,
+    USER,
+    InvalidDeclaration,
+    ItemKey,
+    PasswordSource,
+    PlanRejected,
+    TopicSize,
+)
+from moldau.client.declarative.ledger import Ledger
+from moldau.client.declarative.native_format import DEFAULT_ENTITY, MECHANISMS, entity_of
+from moldau.client.declarative.planner import CREATE, DELETE, PlannedChange
+from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.base.text import decode_text
+from moldau.security import acl_text
+from moldau.security.acl import AclBinding, AclFilter
+
+PASSWORD_BYTES = 24
+
+_INVALID_REPLICATION_FACTOR = 38
+# Errors that concern one topic: INVALID_TOPIC_EXCEPTION, TOPIC_ALREADY_EXISTS, INVALID_PARTITIONS,
+# INVALID_REPLICATION_FACTOR, INVALID_REPLICA_ASSIGNMENT, INVALID_CONFIG, INVALID_REQUEST, POLICY_VIOLATION.
+_TOPIC_ERRORS = frozenset({17, 36, 37, _INVALID_REPLICATION_FACTOR, 39, 40, 42, 44})
+
+
+class Applier:
+    def __init__(self, connection: Connection, cluster: Admin, ledger: Ledger, connect: ConnectClient | None) -> None:
+        self._connection = connection
+        self._cluster = cluster
+        self._ledger = ledger
+        self._connect = connect
+
+    def check(self, changes: Sequence[PlannedChange]) -> None:
+        """Validate the topic changes on the broker, and check the authorizer and the passwords. Changes nothing.
+
+        Raises PlanRejected with all problems that were found.
+        """
+        problems: list[str] = []
+        for part in _steps([each for each in changes if each.key.kind in (TOPIC, SETTING)]):
+            try:
+                self._topics(part, validate_only=True)
+            except KafkaException as error:
+                if error.args[0].code() not in _TOPIC_ERRORS:
+                    raise
+                problems.append(f"topic {part[0].key.name}: {error.args[0].str()}")
+                if error.args[0].code() == _INVALID_REPLICATION_FACTOR:
+                    problems[-1] += " For a smaller cluster, --replicas-max gives topics fewer replicas"
+        if any(change.key.kind == ACL and change.sign == CREATE for change in changes) and not self._has_authorizer():
+            problems.append(
+                "acls: the cluster has no authorizer, so nothing would be denied. Set authorizer.class.name on every "
+                "broker, or leave the ACLs out"
+            )
+        if problems:
+            raise PlanRejected("\n  ".join(["nothing was changed:", *problems]))
+        for change in changes:
+            if change.key.kind == USER and isinstance(change.value, PasswordSource):
+                password(change.value, dry=True)
+
+    def apply(self, changes: Sequence[PlannedChange], done: Callable[[PlannedChange], None]) -> None:
+        """Make the changes, record each in the ledger before the next, and call `done`. Raises the first rejection."""
+        if any(change.sign == CREATE for change in changes):
+            self._ledger.prepare()  # fail first if the changes could not be recorded
+        steps: list[tuple[Sequence[PlannedChange], Callable[[Sequence[PlannedChange]], None]]] = [
+            ([each for each in changes if each.key.kind in (TOPIC, SETTING)], self._topics),
+            ([each for each in changes if each.key.kind == USER], self._users),
+            ([each for each in changes if each.key.kind == ACL], self._acls),
+            ([each for each in changes if each.key.kind == QUOTA], self._quotas),
+            ([each for each in changes if each.key.kind == CONNECTOR], self._connectors),
+        ]
+        for some, carry_out in steps:
+            for part in _steps(some):
+                carry_out(part)
+                self._record(part)
+                for change in part:
+                    done(change)
+
+    def _has_authorizer(self) -> bool:
+        try:
+            acls(self._connection)
+        except KafkaError as error:
+            if error.code != ErrorCode.SECURITY_DISABLED:
+                raise
+            return False
+        return True
+
+    def _record(self, changes: Sequence[PlannedChange]) -> None:
+        noted: dict[ItemKey, str | None] = {}
+        made = {change.key.name for change in changes if change.sign == CREATE and change.key.kind in (TOPIC, SETTING)}
+        ids = {topic.name: topic.id for topic in self._cluster.new_topics(list(made))} if made else {}
+        for change in changes:
+            if change.sign == CREATE:
+                noted[change.key] = ids[change.key.name] if change.key.kind in (TOPIC, SETTING) else ""
+            elif change.sign == DELETE:
+                noted[change.key] = None
+                if change.key.kind == TOPIC:  # its configs are deleted with it
+                    noted |= dict.fromkeys(
+                        key for key in self._ledger.made if key.kind == SETTING and key.name == change.key.name
+                    )
+        self._ledger.record(noted)
+
+    def _topics(self, changes: Sequence[PlannedChange], *, validate_only: bool = False) -> None:
+        """A new topic is created together with its configs."""
+        made: dict[str, TopicSize] = {}
+        setting: defaultdict[str, dict[str, str]] = defaultdict(dict)
+        removing: defaultdict[str, list[str]] = defaultdict(list)
+        for change in changes:
+            kind, name, part = change.key
+            if kind == SETTING and change.sign == DELETE:
+                removing[name].append(part)
+            elif kind == SETTING:
+                setting[name][part] = str(change.value)
+            elif kind == TOPIC and change.sign == DELETE:
+                if not validate_only:
+                    self._cluster.delete_topic(name)
+            elif kind == TOPIC and isinstance(change.value, TopicSize) and change.sign == CREATE:
+                made[name] = change.value
+            elif kind == TOPIC and isinstance(change.value, TopicSize):
+                self._cluster.add_partitions(name, change.value.partitions or 1, validate_only=validate_only)
+        for name, size in made.items():
+            configs = setting.pop(name, {})
+            partitions, replicas = size.partitions or -1, size.replicas or -1
+            self._cluster.create_topic(name, partitions, replicas, configs, validate_only=validate_only)
+        for name in {**setting, **removing}:
+            self._cluster.alter_topic(name, setting[name], removing[name], validate_only=validate_only)
+
+    def _users(self, changes: Sequence[PlannedChange]) -> None:
+        for change in changes:
+            name, mechanism = change.key.name, MECHANISMS[change.key.part]
+            if isinstance(change.value, PasswordSource):
+                set_password(self._connection, name, password(change.value), [mechanism])
+            else:
+                delete_user(self._connection, name, [mechanism])
+
+    def _acls(self, changes: Sequence[PlannedChange]) -> None:
+        create = [each for change in changes if change.sign == CREATE for each in _bindings(change.key)]
+        delete = [AclFilter(*each) for change in changes if change.sign == DELETE for each in _bindings(change.key)]
+        if create:
+            create_acls(self._connection, create)
+        if delete:
+            delete_acls(self._connection, delete)
+
+    def _quotas(self, changes: Sequence[PlannedChange]) -> None:
+        for change in changes:
+            names = entity_of(change.key.name)
+            entity = {kind: None if name == DEFAULT_ENTITY else name for kind, name in names.items()}
+            value = change.value if isinstance(change.value, float) else None
+            alter_quotas(self._connection, entity, {change.key.part: value})
+
+    def _connectors(self, changes: Sequence[PlannedChange]) -> None:
+        assert self._connect is not None
+        for change in changes:
+            if isinstance(change.value, Mapping):
+                self._connect.change(change.key.name, change.value)
+            else:
+                self._connect.delete(change.key.name)
+
+
+def _bindings(key: ItemKey) -> list[AclBinding]:
+    return acl_text.parse(key.name)
+
+
+def _steps(changes: Sequence[PlannedChange]) -> list[list[PlannedChange]]:
+    """Group the changes into steps: a topic with its configs, or up to a hundred other items."""
+    if changes and changes[0].key.kind not in (TOPIC, SETTING):
+        return [list(changes[at : at + 100]) for at in range(0, len(changes), 100)]
+    by_topic: defaultdict[str, list[PlannedChange]] = defaultdict(list)
+    for change in changes:
+        by_topic[change.key.name].append(change)
+    return list(by_topic.values())
+
+
+def password(source: PasswordSource, *, dry: bool = False) -> str:
+    """Read the password, or generate it into a file that only its owner can read. Raises InvalidDeclaration.
+
+    `dry`: only check that it is available.
+    """
+    if source.text:
+        return source.text
+    if source.variable:
+        found = os.environ.get(source.variable, "")
+        if not found:
+            raise InvalidDeclaration(f"the password variable {source.variable} is not set")
+        return found
+    path = source.file or source.made
+    if source.made and not os.path.exists(path):
+        if dry:
+            return ""
+        return _generate_password(path)
+    try:
+        with open(path, "rb") as file:
+            found = decode_text(file.read(), path).partition("\n")[0]
+    except OSError as error:
+        raise InvalidDeclaration(f"cannot read the password file {path}: {error.strerror}") from None
+    if not found:
+        raise InvalidDeclaration(f"the first line of the password file {path} is empty")
+    return found
+
+
+def _generate_password(path: str) -> str:
+    made = secrets.token_urlsafe(PASSWORD_BYTES)
+    with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
+        file.write(f"{made}\n")
+        file.flush()
+        os.fsync(file.fileno())
+    return made

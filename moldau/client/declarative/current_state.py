@@ -1,0 +1,83 @@
+"""Reads a cluster's current state, as the same items that files declare."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from moldau.client.admin.acls import acls
+from moldau.client.admin.admin_client import Admin
+from moldau.client.admin.quotas import quotas
+from moldau.client.admin.users import users
+from moldau.client.config import Connection
+from moldau.client.connect_rest import ConnectClient
+from moldau.client.declarative.items import (
+    ACL,
+    CONNECTOR,
+    QUOTA,
+    SETTING,
+    TOPIC,
+    USER,
+    ItemKey,
+    ItemValue,
+    PasswordSource,
+    TopicSize,
+)
+from moldau.client.declarative.ledger import NAME
+from moldau.client.declarative.native_format import DEFAULT_ENTITY, ENTITIES, entity_text
+from moldau.client.model import TopicDescription
+from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.security import acl_text
+
+_NOT_THERE = (ErrorCode.SECURITY_DISABLED, ErrorCode.UNSUPPORTED_VERSION)
+
+
+def current_state(
+    connection: Connection,
+    cluster: Admin,
+    kinds: Collection[str],
+    connect: ConnectClient | None,
+    names: Collection[str] | None = None,
+) -> tuple[dict[ItemKey, ItemValue], dict[str, TopicDescription]]:
+    """All items of these kinds, and the topics by name.
+
+    `names`: the topics whose configs are needed (one request each); by default all. Internal topics are skipped unless
+    they are named.
+    """
+    found: dict[ItemKey, ItemValue] = {}
+    topics: dict[str, TopicDescription] = {}
+    if TOPIC in kinds or SETTING in kinds:
+        topics = {each.name: each for each in cluster.topics() if not is_internal(each) or each.name in (names or ())}
+    for name, topic in topics.items():
+        found[ItemKey(TOPIC, name)] = TopicSize(len(topic.partitions), topic.replication_factor)
+        for config in cluster.topic_configs(name) if names is None or name in names else ():
+            if config.own and config.value is not None:
+                found[ItemKey(SETTING, name, config.name)] = config.value
+    if USER in kinds:
+        for user in users(connection):
+            for mechanism in user.mechanisms:
+                found[ItemKey(USER, user.name, mechanism)] = PasswordSource()
+    if ACL in kinds:
+        found.update(dict.fromkeys(_entries(connection)))
+    if QUOTA in kinds:
+        for quota in quotas(connection):
+            if set(quota.entity) <= set(ENTITIES):
+                entity = {kind: DEFAULT_ENTITY if name is None else name for kind, name in quota.entity.items()}
+                found[ItemKey(QUOTA, entity_text(entity), quota.key)] = quota.value
+    if CONNECTOR in kinds and connect is not None:
+        for connector in connect.connectors():
+            found[ItemKey(CONNECTOR, connector.name)] = {"name": connector.name, **connector.config}
+    return found, topics
+
+
+def is_internal(topic: TopicDescription) -> bool:
+    """Whether it is one of the cluster's internal topics or a ledger topic."""
+    return topic.internal or topic.name.startswith("__") or topic.name == NAME or topic.name.startswith(f"{NAME}-")
+
+
+def _entries(connection: Connection) -> list[ItemKey]:
+    try:
+        return [ItemKey(ACL, acl_text.format_acl(each)) for each in acls(connection)]
+    except KafkaError as error:
+        if error.code not in _NOT_THERE:
+            raise
+        return []  # no authorizer: `Applier.check` rejects new ones

@@ -1,0 +1,198 @@
+"""Parses YAML (with several documents), JSON and TOML into plain values. Opens no files.
+
+YAML scalars stay strings: `012`, `1_000`, `yes` and `12:30` are not converted as YAML 1.1 would. YAML needs PyYAML.
+"""
+
+from __future__ import annotations
+
+import json
+import tomllib
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from moldau.client.declarative.items import InvalidDeclaration
+from moldau.core.base.extras import install_command
+from moldau.core.base.text import decode_text
+
+STDIN = "-"  # the name of standard input, which has no file extension
+EXTENSIONS = ("yaml", "yml", "json", "toml")
+SIZE_MAX = 16 << 20
+VALUES_MAX = 1_000_000  # YAML aliases can multiply the values
+DEPTH_MAX = 50
+
+
+def documents(name: str, content: bytes) -> Iterator[dict[str, Any]]:
+    """The documents of a file. Raises InvalidDeclaration."""
+    if len(content) > SIZE_MAX:
+        raise InvalidDeclaration(f"{name} has {len(content)} bytes, more than {SIZE_MAX}: split it")
+    text = decode_text(content, name)
+    ending = _detect_format(text) if name == STDIN else name.lower().rpartition(".")[2]
+    found = _toml(name, text) if ending == "toml" else _json(name, text) if ending == "json" else _yaml(name, text)
+    for document in found:
+        if document in (None, "", {}):
+            continue
+        if not isinstance(document, dict):
+            raise InvalidDeclaration(f"{name}: a document must be a mapping, not {type(document).__name__}")
+        _check_size(name, document)
+        yield document
+
+
+def _detect_format(text: str) -> str:
+    """Detect the format of a text."""
+    for ending, loads in (("json", json.loads), ("toml", tomllib.loads)):
+        try:
+            loads(text)
+        except (ValueError, RecursionError):
+            continue
+        return ending
+    return "yaml"
+
+
+def _toml(name: str, text: str) -> list[Any]:
+    try:
+        return [tomllib.loads(text)]
+    except tomllib.TOMLDecodeError as error:
+        raise InvalidDeclaration(
+            f'{name}: {error} (a name with dots, spaces or accents needs quotes: "retention.ms" = 1)'
+        ) from None
+
+
+def _json(name: str, text: str) -> list[Any]:
+    try:
+        found = json.loads(text, object_pairs_hook=_without_duplicates)
+    except (ValueError, RecursionError) as error:
+        raise InvalidDeclaration(f"{name} is not valid JSON: {error}") from None
+    return found if isinstance(found, list) else [found]
+
+
+def _without_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    found = dict(pairs)
+    if len(found) < len(pairs):
+        names = [name for name, _ in pairs]
+        raise ValueError(f"{next(name for name in names if names.count(name) > 1)} is defined twice")
+    return found
+
+
+def _yaml(name: str, text: str) -> list[Any]:
+    try:
+        import yaml
+    except ImportError:
+        raise InvalidDeclaration(
+            f"{name} is YAML, which needs PyYAML: use JSON or TOML, or run {install_command('apply')}"
+        ) from None
+
+    class Loader(yaml.SafeLoader):  # type: ignore[misc]
+        """Keeps scalars as strings, and rejects duplicate keys."""
+
+        yaml_implicit_resolvers = {
+            first: [(tag, pattern) for tag, pattern in resolvers if tag.endswith((":null", ":merge"))]
+            for first, resolvers in yaml.SafeLoader.yaml_implicit_resolvers.items()
+        }
+
+        def construct_mapping(self, node: Any, deep: bool = False) -> Any:
+            names = [key.value for key, _ in node.value if isinstance(key, yaml.ScalarNode) and key.value != "<<"]
+            for number, each in enumerate(names):
+                if each in names[:number]:
+                    raise yaml.constructor.ConstructorError(None, None, f"{each} is defined twice", node.start_mark)
+            return super().construct_mapping(node, deep)
+
+    try:
+        return list(yaml.load_all(text, Loader))
+    except yaml.MarkedYAMLError as error:
+        mark = error.problem_mark
+        place = f"{name}, line {mark.line + 1}, column {mark.column + 1}" if mark else name
+        hint = " ({{ ... }} is template syntax: render the file first with `helm template`)" if "{{" in text else ""
+        raise InvalidDeclaration(f"{place}: {error.problem}{hint}") from None
+    except (yaml.YAMLError, ValueError, RecursionError, TypeError) as error:
+        raise InvalidDeclaration(f"{name} is not valid YAML: {error}") from None
+
+
+def _check_size(name: str, document: Any) -> None:
+    """Raises InvalidDeclaration if a document is nested too deeply or expands too far through aliases."""
+    left, level = VALUES_MAX, [document]
+    for _ in range(DEPTH_MAX):
+        following: list[Any] = []
+        for value in level:
+            inner = list(value.values()) if isinstance(value, dict) else value if isinstance(value, list) else ()
+            left -= len(inner)
+            if left < 0:
+                raise InvalidDeclaration(f"{name} has more than {VALUES_MAX} values")
+            following += [each for each in inner if isinstance(each, dict | list)]
+        if not following:
+            return
+        level = following
+    raise InvalidDeclaration(f"{name} is nested deeper than {DEPTH_MAX}")
+
+
+# -- taking values out of documents
+
+
+class DocumentTable:
+    """One table of a document. Reading a key consumes it, and `end` rejects the keys that are left."""
+
+    def __init__(self, content: Any, where: str) -> None:
+        if content is None:
+            content = {}
+        if not isinstance(content, dict):
+            raise InvalidDeclaration(f"{where}: a mapping is expected, not {json.dumps(content)}")
+        self.where = where
+        self.left: dict[str, Any] = {str(name): value for name, value in content.items()}
+
+    def take(self, name: str) -> Any:
+        return self.left.pop(name, None)
+
+    def table(self, name: str) -> DocumentTable:
+        return DocumentTable(self.take(name), f"{self.where}: {name}")
+
+    def tables(self, name: str) -> Iterator[tuple[str, DocumentTable]]:
+        """The named subtables of the table `name`."""
+        for each, content in self.table(name).left.items():
+            yield each, DocumentTable(content, f"{self.where}: {name}: {each}")
+
+    def rows(self, name: str) -> list[Any]:
+        found = self.take(name)
+        if found is None:
+            return []
+        if not isinstance(found, list):
+            raise InvalidDeclaration(f"{self.where}: {name} must be a list")
+        return found
+
+    def text(self, name: str, default: str = "") -> str:
+        found = self.take(name)
+        return default if found is None else text_of(found, f"{self.where}: {name}")
+
+    def positive_int(self, name: str) -> int | None:
+        """A positive integer, or None if the key is missing."""
+        text = self.text(name)
+        if not text:
+            return None
+        if not text.isascii() or not text.isdecimal() or not 0 < int(text) < 1 << 31:
+            raise InvalidDeclaration(f"{self.where}: {name}: {text} is not a positive integer")
+        return int(text)
+
+    def end(self, known: str) -> None:
+        """Raises InvalidDeclaration for keys that were not read."""
+        if self.left:
+            raise InvalidDeclaration(f"{self.where}: {next(iter(self.left))} is unknown; valid keys are {known}")
+
+
+def text_of(value: Any, where: str) -> str:
+    """A scalar or list as a config value."""
+    if isinstance(value, bool):
+        return "true" if value else "false"
+    if isinstance(value, str | int | float):
+        return str(value)
+    if isinstance(value, list) and all(isinstance(each, str | int | float) for each in value):
+        return ",".join(text_of(each, where) for each in value)
+    raise InvalidDeclaration(f"{where}: a string or a number is expected, not {json.dumps(value, default=str)}")
+
+
+def texts(table: Mapping[str, Any], where: str, start: str = "") -> dict[str, str]:
+    """Flatten configs: nested tables become dotted names, which is how TOML parses unquoted keys."""
+    found: dict[str, str] = {}
+    for name, value in table.items():
+        if isinstance(value, dict):
+            found |= texts(value, where, f"{start}{name}.")
+        elif value is not None:
+            found[start + name] = text_of(value, f"{where}: {start}{name}")
+    return found

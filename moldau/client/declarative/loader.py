@@ -1,0 +1,61 @@
+"""Loads files and directories into one declared state."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import nullcontext
+
+from moldau.client.declarative import native_format, strimzi
+from moldau.client.declarative.documents import EXTENSIONS, STDIN, documents
+from moldau.client.declarative.items import DeclaredState, InvalidDeclaration
+
+
+def read(paths: Sequence[str], strimzi_cluster: str = "") -> DeclaredState:
+    """Load files, directories (recursively) and standard input (-). Raises InvalidDeclaration, OSError.
+
+    `strimzi_cluster`: the cluster to select if the files have resources of several.
+    """
+    wanted = DeclaredState()
+    resources: list[strimzi.Document] = []
+    for path in _files(paths):
+        with open(path, "rb") if path != STDIN else nullcontext(sys.stdin.buffer) as file:
+            content = file.read()
+        if not content.strip():
+            wanted.empty.append(path)
+        for document in documents(path, content):
+            if strimzi.is_resource(document):
+                resources.append((path, document))
+            else:
+                native_format.declare(document, path, wanted)
+    strimzi.declare(resources, wanted, strimzi_cluster)
+    return wanted
+
+
+def _files(paths: Sequence[str]) -> Iterator[str]:
+    for path in paths:
+        if path == STDIN:
+            yield path
+            continue
+        if not os.path.isdir(path):
+            if path.lower().rpartition(".")[2] not in EXTENSIONS:
+                raise InvalidDeclaration(f"{path}: unknown file extension; use one of .{', .'.join(EXTENSIONS)}")
+            yield path
+            continue
+        found = [
+            os.path.join(folder, name)
+            for folder, folders, names in os.walk(path)
+            if _visible(folders)
+            for name in names
+            if name.lower().rpartition(".")[2] in EXTENSIONS and not name.startswith(".")
+        ]
+        if not found:
+            raise InvalidDeclaration(f"{path} has no file that ends with .{', .'.join(EXTENSIONS)}")
+        yield from sorted(found)
+
+
+def _visible(folders: list[str]) -> bool:
+    """Have `os.walk` leave out hidden folders, such as .git."""
+    folders[:] = sorted(each for each in folders if not each.startswith("."))
+    return True

@@ -1,0 +1,137 @@
+"""Moldau's native format for a cluster's declared state, the same in YAML, JSON and TOML.
+
+topics:      {orders: {partitions: 6, replicas: 3, config: {retention.ms: 604800000}}}
+users:       {alice: {password: {file: alice.password}, mechanisms: [SCRAM-SHA-512]}}
+acls:        [allow User:alice read,describe on topic prefixed team-a.]
+quotas:      [{user: alice, producer_byte_rate: 1048576}]
+connectors:  {logs: {connector.class: ..., ...}}
+x-...:       anything, for YAML's anchors
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import os
+import re
+from typing import Any
+
+from moldau.client.declarative.documents import DocumentTable, text_of, texts
+from moldau.client.declarative.items import (
+    ACL,
+    CONNECTOR,
+    QUOTA,
+    SETTING,
+    TOPIC,
+    USER,
+    DeclaredState,
+    InvalidDeclaration,
+    ItemKey,
+    PasswordSource,
+    TopicSize,
+)
+from moldau.security import acl_text
+from moldau.security.acl_text import AclSyntaxError
+from moldau.security.sasl.scram import ScramMechanism
+
+SECTIONS = ("topics", "users", "acls", "quotas", "connectors")
+ENTITIES = ("user", "client-id", "ip")
+DEFAULT_ENTITY = "<default>"  # the default entity
+MECHANISMS = {each.sasl_name: each for each in ScramMechanism}
+_PASSWORD = ("file", "env", "generate")
+_ENTITY = re.compile(r'([a-z-]+)=("(?:[^"\\]|\\.)*"|[^,]*)(?:,|$)', re.DOTALL)
+
+
+def declare(document: dict[str, Any], source: str, wanted: DeclaredState) -> None:
+    """Add the items of one document. Raises InvalidDeclaration."""
+    whole = DocumentTable({name: part for name, part in document.items() if not str(name).startswith("x-")}, source)
+    for name, topic in whole.tables("topics"):
+        wanted.add(
+            ItemKey(TOPIC, name), TopicSize(topic.positive_int("partitions"), topic.positive_int("replicas")), source
+        )
+        config = topic.table("config")
+        for setting, text in texts(config.left, config.where).items():
+            wanted.add(ItemKey(SETTING, name, setting), text, source)
+        topic.end("partitions, replicas, config")
+    for name, user in whole.tables("users"):
+        password = _password(user, source)
+        for mechanism in user.rows("mechanisms") or [ScramMechanism.SCRAM_SHA_512.sasl_name]:
+            if mechanism not in MECHANISMS:
+                raise InvalidDeclaration(f"{user.where}: mechanisms: valid values are {', '.join(MECHANISMS)}")
+            wanted.add(ItemKey(USER, name, mechanism), password, source)
+        user.end("password, mechanisms")
+    for line in whole.rows("acls"):
+        for key in acl_keys(text_of(line, f"{source}: acls"), source):
+            wanted.add(key, None, source)
+    for row in whole.rows("quotas"):
+        _quota(DocumentTable(row, f"{source}: quotas"), source, wanted)
+    for name, connector in whole.tables("connectors"):
+        settings = {"name": name, **texts(connector.left, connector.where)}
+        wanted.add(ItemKey(CONNECTOR, name), settings, source)
+    whole.end(", ".join(SECTIONS))
+
+
+def _password(user: DocumentTable, source: str) -> PasswordSource:
+    where = user.table("password")
+    found = [(kind, where.text(kind)) for kind in _PASSWORD if kind in where.left]
+    where.end(", ".join(_PASSWORD))
+    if len(found) > 1:
+        raise InvalidDeclaration(f"{where.where}: give only one of {', '.join(_PASSWORD)}")
+    kind, text = found[0] if found else ("", "")
+    place = relative_to_source(source, text)
+    return PasswordSource(
+        file=place if kind == "file" else "",
+        variable=text if kind == "env" else "",
+        made=place if kind == "generate" else "",
+    )
+
+
+def relative_to_source(source: str, name: str) -> str:
+    """Resolve a path relative to the file that names it."""
+    return os.path.join(os.path.dirname(source), name)
+
+
+def acl_keys(line: str, where: str) -> list[ItemKey]:
+    """The ACLs of one line. Raises InvalidDeclaration."""
+    try:
+        return [ItemKey(ACL, acl_text.format_acl(each)) for each in acl_text.parse(line)]
+    except AclSyntaxError as error:
+        raise InvalidDeclaration(f"{where}: acls: {line}: {error}") from None
+
+
+def _quota(row: DocumentTable, source: str, wanted: DeclaredState) -> None:
+    entity = {kind: row.text(kind) for kind in ENTITIES if kind in row.left}
+    if not entity or "" in entity.values():
+        raise InvalidDeclaration(f"{row.where}: the quota has no entity: give one of {', '.join(ENTITIES)}")
+    for key in list(row.left):
+        wanted.add(ItemKey(QUOTA, entity_text(entity), key), number(row.text(key), f"{row.where}: {key}"), source)
+
+
+def entity_text(entity: dict[str, str]) -> str:
+    """A quota entity as one word: user=alice,client-id=a
+
+    A name with a comma is quoted, such as the certificate principal CN=alice,O=Moldau.
+    """
+    return ",".join(f"{kind}={_written(entity[kind])}" for kind in ENTITIES if kind in entity)
+
+
+def _written(name: str) -> str:
+    return json.dumps(name, ensure_ascii=False) if "," in name or name.startswith('"') else name
+
+
+def entity_of(text: str) -> dict[str, str]:
+    """The inverse of `entity_text`."""
+    return {
+        found[1]: json.loads(found[2]) if found[2].startswith('"') else found[2] for found in _ENTITY.finditer(text)
+    }
+
+
+def number(text: str, where: str) -> float:
+    """Raises InvalidDeclaration."""
+    try:
+        found = float(text)
+    except ValueError:
+        found = math.nan
+    if not math.isfinite(found) or found < 0:
+        raise InvalidDeclaration(f"{where}: {text} is not a non-negative number")
+    return found

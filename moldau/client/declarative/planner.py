@@ -1,0 +1,170 @@
+"""Compares the declared state with the current one, and plans the changes. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from decimal import Decimal, InvalidOperation
+from typing import NamedTuple
+
+from moldau.client.declarative.items import (
+    CONNECTOR,
+    HIDDEN,
+    KINDS,
+    SETTING,
+    TOPIC,
+    USER,
+    ItemKey,
+    ItemValue,
+    PasswordSource,
+    TopicSize,
+)
+
+CREATE, CHANGE, DELETE = "+", "~", "-"
+SECRET_WORDS = (
+    "password",
+    "secret",
+    "token",
+    "credential",
+    "jaas",
+    "private",
+    ".key",
+    "apikey",
+    "api.key",
+    "passphrase",
+)
+
+
+class PlannedChange(NamedTuple):
+    """`sign`: CREATE, CHANGE or DELETE. `text`: the line that is shown to the user."""
+
+    sign: str
+    key: ItemKey
+    value: ItemValue
+    text: str
+
+
+class ApplyPlan(NamedTuple):
+    """`problems`: why the plan cannot be applied; each names the next step."""
+
+    changes: list[PlannedChange]
+    problems: list[str]
+
+
+def plan(
+    wanted: Mapping[ItemKey, ItemValue],
+    current: Mapping[ItemKey, ItemValue],
+    made: Collection[ItemKey],
+    *,
+    new_passwords: bool = False,
+) -> ApplyPlan:
+    """`made`: the items of earlier runs that may be pruned; empty if nothing is to be pruned."""
+    changes: list[PlannedChange] = []
+    problems: list[str] = []
+    for key, value in wanted.items():
+        if key not in current:
+            change, problem = _created(key, value)
+        else:
+            change, problem = _changed(key, value, current[key], new_passwords=new_passwords)
+        changes += [change] if change else []
+        problems += [problem] if problem else []
+    for key in made:
+        gone_with_topic = (
+            key.kind == SETTING and ItemKey(TOPIC, key.name) in made and ItemKey(TOPIC, key.name) not in wanted
+        )
+        if key in current and key not in wanted and not gone_with_topic:
+            changes.append(PlannedChange(DELETE, key, None, str(key)))
+    changes.sort(key=lambda change: (change.sign == DELETE, KINDS.index(change.key.kind), change.key))
+    return ApplyPlan(changes, problems)
+
+
+def _created(key: ItemKey, value: ItemValue) -> tuple[PlannedChange | None, str]:
+    text = str(key)
+    if isinstance(value, TopicSize):
+        words = zip(value, ("partition", "replica"), strict=True)
+        said = [f"{number} {word}{'s' if number > 1 else ''}" for number, word in words if number]
+        text += f" ({', '.join(said)})" if said else ""
+    elif isinstance(value, PasswordSource):
+        if not value.known:
+            return None, f"{key} does not exist and has no password source: add password: {{file: ...}}"
+        text += f" (its password goes to {value.made})" if value.made else ""
+    elif isinstance(value, Mapping):
+        hidden = [name for name, each in value.items() if each == HIDDEN]
+        if hidden:
+            return None, f"{key} does not exist, and {hidden[0]} is {HIDDEN}: write ${{file:...}} or ${{env:...}}"
+    elif value is not None:
+        text += f" = {_shown(value)}"
+    return PlannedChange(CREATE, key, value, text), ""
+
+
+def _changed(
+    key: ItemKey, value: ItemValue, there: ItemValue, *, new_passwords: bool
+) -> tuple[PlannedChange | None, str]:
+    if isinstance(value, TopicSize) and isinstance(there, TopicSize):
+        return _resized(key, value, there)
+    if key.kind == USER:
+        known = isinstance(value, PasswordSource) and value.known
+        return (PlannedChange(CHANGE, key, value, f"{key}: the password") if new_passwords and known else None), ""
+    if key.kind == CONNECTOR and isinstance(value, Mapping) and isinstance(there, Mapping):
+        settings = {name: there.get(name, each) if each == HIDDEN else each for name, each in value.items()}
+        names = [name for name in {**there, **settings} if there.get(name) != settings.get(name)]
+        said = "; ".join(_setting(name, there.get(name), settings.get(name)) for name in names)
+        return (PlannedChange(CHANGE, key, settings, f"{key}: {said}") if names else None), ""
+    if value == there or (key.kind == SETTING and _normalized(str(value)) == _normalized(str(there))):
+        return None, ""
+    return PlannedChange(CHANGE, key, value, f"{key} = {_shown(value)} (was {_shown(there)})"), ""
+
+
+def _normalized(text: str) -> list[str | Decimal]:
+    """Normalize a topic config, as brokers do: `compact, delete` and `compact,delete`, `0.50` and `0.5` are equal."""
+    found: list[str | Decimal] = []
+    for part in text.split(","):
+        word = part.strip()
+        try:
+            found.append(Decimal(word))
+        except InvalidOperation:
+            found.append(word.lower() if word.lower() in ("true", "false") else word)
+    return found
+
+
+def _resized(key: ItemKey, value: TopicSize, there: TopicSize) -> tuple[PlannedChange | None, str]:
+    name, problem = key.name, ""
+    if value.replicas is not None and value.replicas != there.replicas:
+        problem = (
+            f"topic {name} has {there.replicas} replicas, but {value.replicas} are declared: that moves data. Run "
+            f"`moldau reassign plan --topic {name} --replication-factor {value.replicas} --save plan.json`, then "
+            "`moldau reassign apply plan.json`"
+        )
+    if value.partitions is None or value.partitions == there.partitions:
+        return None, problem
+    if there.partitions is not None and value.partitions < there.partitions:
+        return None, (
+            f"topic {name} has {there.partitions} partitions, but {value.partitions} are declared: partitions "
+            f"cannot be removed. Write {there.partitions}, or copy the records to a new topic"
+        )
+    text = f"{key}: {value.partitions} partitions (was {there.partitions}); keys go to other partitions from now on"
+    return PlannedChange(CHANGE, key, value, text), problem
+
+
+def _setting(name: str, before: str | None, after: str | None) -> str:
+    if is_secret_name(name):
+        return f"{name} changes"
+    return (
+        f"{name} is removed"
+        if after is None
+        else f"{name} = {after}" + (f" (was {before})" if before is not None else "")
+    )
+
+
+def is_secret_name(name: str) -> bool:
+    """Whether a config's name suggests a secret."""
+    return any(word in name.lower() for word in SECRET_WORDS)
+
+
+def _shown(value: ItemValue) -> str:
+    return (
+        f"{value:g}"
+        if isinstance(value, float) and value < 1e6
+        else f"{value:.0f}"
+        if isinstance(value, float)
+        else str(value)
+    )

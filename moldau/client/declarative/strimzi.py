@@ -1,0 +1,216 @@
+"""Reads Strimzi's KafkaTopic, KafkaUser and KafkaConnector resources, in all versions of `kafka.strimzi.io`.
+
+A password comes from a Secret in the same files, or else from a file NAME.password beside them, which is generated
+once. Other resource kinds, and resources that Strimzi's operators would not manage, are skipped with a note.
+"""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from moldau.client.declarative.documents import DocumentTable, text_of, texts
+from moldau.client.declarative.items import (
+    ACL,
+    CONNECTOR,
+    QUOTA,
+    SETTING,
+    TOPIC,
+    USER,
+    DeclaredState,
+    InvalidDeclaration,
+    ItemKey,
+    PasswordSource,
+    TopicSize,
+)
+from moldau.client.declarative.native_format import entity_text, number, relative_to_source
+from moldau.security import acl_text
+from moldau.security.acl import ANY_HOST, CLUSTER_NAME, AclBinding, AclPermissionType, AclResourceType, PatternType
+from moldau.security.acl_text import OPERATIONS, RESOURCE_TYPES, AclSyntaxError
+from moldau.security.sasl.scram import ScramMechanism
+
+GROUP = "kafka.strimzi.io"
+CLUSTER_LABEL = "strimzi.io/cluster"
+SCRAM, TLS, TLS_EXTERNAL = "scram-sha-512", "tls", "tls-external"
+_QUOTAS = {
+    "producerByteRate": "producer_byte_rate",
+    "consumerByteRate": "consumer_byte_rate",
+    "requestPercentage": "request_percentage",
+    "controllerMutationRate": "controller_mutation_rate",
+}
+
+Document = tuple[str, dict[str, Any]]  # its file, its content
+
+
+def is_resource(document: Mapping[str, Any]) -> bool:
+    """Whether a document is a Kubernetes resource."""
+    return "apiVersion" in document and "kind" in document
+
+
+def declare(documents: Iterable[Document], wanted: DeclaredState, cluster: str = "") -> None:
+    """Add the items of all resources, or of those of `cluster`. Raises InvalidDeclaration."""
+    resources = _of_one_cluster([each for document in documents for each in _unpacked(*document)], cluster)
+    secrets = {_name(content): content for _, content in resources if content["kind"] == "Secret"}
+    for source, content in resources:
+        kind, version = str(content["kind"]), str(content["apiVersion"])
+        read = _KINDS.get(kind) if version.partition("/")[0] == GROUP else None
+        if read is not None:
+            name = _name(content)
+            if not name:
+                raise InvalidDeclaration(f"{source}: a {kind} has no metadata.name")
+            if _is_left_alone(content):
+                wanted.notes.append(f"{source}: {kind} {name} is skipped: its annotations mark it as unmanaged")
+                continue
+            read(name, DocumentTable(content.get("spec"), f"{source}: {kind} {name}: spec"), source, wanted, secrets)
+        elif kind != "Secret":
+            wanted.notes.append(f"{source}: {kind} {_name(content)} is skipped: it is not a topic, user or connector")
+
+
+def _unpacked(source: str, content: dict[str, Any]) -> list[Document]:
+    """Expand a Kubernetes List."""
+    if not str(content["kind"]).endswith("List") or not isinstance(content.get("items"), list):
+        return [(source, content)]
+    return [(source, each) for each in content["items"] if isinstance(each, dict) and is_resource(each)]
+
+
+def _of_one_cluster(resources: list[Document], cluster: str) -> list[Document]:
+    """Drop the topics and users of other clusters. Raises InvalidDeclaration if the cluster is ambiguous."""
+    labels = [
+        str(_metadata(content, "labels").get(CLUSTER_LABEL, ""))
+        if content["kind"] in ("KafkaTopic", "KafkaUser")
+        else ""
+        for _, content in resources
+    ]
+    found = sorted(set(labels) - {""})
+    if not cluster and len(found) > 1:
+        raise InvalidDeclaration(
+            f"the files are for the clusters {', '.join(found)}, as the labels {CLUSTER_LABEL} say: --strimzi-cluster "
+            "NAME selects one"
+        )
+    if cluster and cluster not in found:
+        raise InvalidDeclaration(f"no KafkaTopic or KafkaUser has the label {CLUSTER_LABEL}: {cluster}")
+    return [each for each, label in zip(resources, labels, strict=True) if not cluster or label in ("", cluster)]
+
+
+def _is_left_alone(content: Mapping[str, Any]) -> bool:
+    said = {name: str(text).lower() for name, text in _metadata(content, "annotations").items()}
+    return said.get("strimzi.io/managed") == "false" or said.get("strimzi.io/pause-reconciliation") == "true"
+
+
+def _metadata(content: Mapping[str, Any], part: str) -> Mapping[str, Any]:
+    """Labels or annotations."""
+    metadata = content.get("metadata")
+    found = metadata.get(part) if isinstance(metadata, dict) else None
+    return found if isinstance(found, dict) else {}
+
+
+def _name(content: Mapping[str, Any]) -> str:
+    metadata = content.get("metadata")
+    return str(metadata.get("name") or "") if isinstance(metadata, dict) else ""
+
+
+def _topic(name: str, spec: DocumentTable, source: str, wanted: DeclaredState, _secrets: Mapping[str, Any]) -> None:
+    name = spec.text("topicName") or name
+    wanted.add(ItemKey(TOPIC, name), TopicSize(spec.positive_int("partitions"), spec.positive_int("replicas")), source)
+    config = spec.table("config")
+    for key, text in texts(config.left, config.where).items():
+        wanted.add(ItemKey(SETTING, name, key), text, source)
+    spec.end("partitions, replicas, config, topicName")
+
+
+def _user(name: str, spec: DocumentTable, source: str, wanted: DeclaredState, secrets: Mapping[str, Any]) -> None:
+    login = spec.table("authentication")
+    kind = login.text("type")
+    if kind == SCRAM:
+        password = _password(name, login, source, secrets)
+        wanted.add(ItemKey(USER, name, ScramMechanism.SCRAM_SHA_512.sasl_name), password, source)
+    elif kind not in ("", TLS, TLS_EXTERNAL):
+        raise InvalidDeclaration(f"{login.where}: type: valid values are {SCRAM}, {TLS}, {TLS_EXTERNAL}")
+    if kind == TLS:
+        wanted.notes.append(f"{source}: KafkaUser {name}: `moldau cert issue {name}` creates the certificate")
+    known_as = f"CN={name}" if kind in (TLS, TLS_EXTERNAL) else name
+    rights = spec.table("authorization")
+    if rights.text("type", "simple") != "simple":
+        raise InvalidDeclaration(f"{rights.where}: type: only simple is supported")
+    for row in rights.rows("acls"):
+        for entry in _entries(DocumentTable(row, f"{rights.where}: acls"), f"User:{known_as}"):
+            wanted.add(ItemKey(ACL, acl_text.format_acl(entry)), None, source)
+    quotas = spec.table("quotas")
+    for theirs, key in _QUOTAS.items():
+        text = quotas.text(theirs)
+        if text:
+            value = number(text, f"{quotas.where}: {theirs}")
+            wanted.add(ItemKey(QUOTA, entity_text({"user": known_as}), key), value, source)
+    quotas.end(", ".join(_QUOTAS))
+    spec.take("template")
+    spec.end("authentication, authorization, quotas, template")
+
+
+def _password(name: str, login: DocumentTable, source: str, secrets: Mapping[str, Any]) -> PasswordSource:
+    reference = login.table("password").table("valueFrom").table("secretKeyRef")
+    secret, key = reference.text("name"), reference.text("key")
+    if not secret and name in secrets:  # the Secret that Strimzi generates
+        secret, key = name, "password"
+    if not secret:
+        return PasswordSource(made=relative_to_source(source, f"{name}.password"))
+    content = secrets.get(secret)
+    if content is None:
+        raise InvalidDeclaration(
+            f"{login.where}: the password is in the Secret {secret}, which is in none of the files. Give its file too: "
+            f"kubectl get secret {secret} -o yaml"
+        )
+    where = f"Secret {secret}"
+    plain, encoded = (
+        DocumentTable(content.get("stringData"), where).left,
+        DocumentTable(content.get("data"), where).left,
+    )
+    if key in plain:
+        return PasswordSource(text=text_of(plain[key], where))
+    try:
+        return PasswordSource(text=base64.b64decode(str(encoded[key]), validate=True).decode())
+    except KeyError:
+        raise InvalidDeclaration(f"{where} has no key {key}") from None
+    except ValueError:
+        raise InvalidDeclaration(f"{where}: {key} is not base64-encoded text") from None
+
+
+def _entries(row: DocumentTable, principal: str) -> list[AclBinding]:
+    resource = row.table("resource")
+    try:
+        kind = acl_text.value_of(_dashed(resource.text("type")), RESOURCE_TYPES, "kind of resource")
+        operations = [acl_text.value_of(_dashed(str(each)), OPERATIONS, "operation") for each in row.rows("operations")]
+        if "operation" in row.left:  # before v1
+            operations.append(acl_text.value_of(_dashed(row.text("operation")), OPERATIONS, "operation"))
+    except AclSyntaxError as error:
+        raise InvalidDeclaration(f"{row.where}: {error}") from None
+    if not operations:
+        raise InvalidDeclaration(f"{row.where}: operations are missing")
+    name = resource.text("name", "*")
+    pattern = PatternType.PREFIXED if resource.text("patternType") == "prefix" else PatternType.LITERAL
+    permission = AclPermissionType.DENY if row.text("type", "allow").lower() == "deny" else AclPermissionType.ALLOW
+    name = CLUSTER_NAME if kind == AclResourceType.CLUSTER else name
+    host = row.text("host", ANY_HOST)
+    return [AclBinding(kind, name, pattern, principal, host, each, permission) for each in operations]
+
+
+def _dashed(text: str) -> str:
+    """transactionalId, AlterConfigs -> transactional-id, alter-configs"""
+    return "".join(f"-{letter.lower()}" if letter.isupper() else letter for letter in text).lstrip("-")
+
+
+def _connector(name: str, spec: DocumentTable, source: str, wanted: DeclaredState, _secrets: Mapping[str, Any]) -> None:
+    config = spec.table("config")
+    settings = {"name": name, "connector.class": spec.text("class"), **texts(config.left, config.where)}
+    tasks = spec.positive_int("tasksMax")
+    if tasks is not None:
+        settings["tasks.max"] = str(tasks)
+    state = "paused" if spec.text("pause").lower() == "true" else spec.text("state", "running")
+    if state != "running":
+        wanted.notes.append(
+            f"{source}: KafkaConnector {name} will run once it is created, although it is declared as {state}"
+        )
+    wanted.add(ItemKey(CONNECTOR, name), settings, source)
+
+
+_KINDS = {"KafkaTopic": _topic, "KafkaUser": _user, "KafkaConnector": _connector}

@@ -1,0 +1,1 @@
+"""Explanations of failures: unreachable clusters, missing permissions, damaged replicas."""

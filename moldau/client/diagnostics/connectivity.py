@@ -1,0 +1,188 @@
+"""Finds out why a cluster does not serve a client. All commands share this diagnosis.
+
+librdkafka retries until it reports a timeout. The usual causes are checked in the order in which a client meets them:
+no listener, a rejected login, no active controller, an advertised address that is unreachable or missing from the
+broker's certificate, a full or failed disk.
+"""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+
+from moldau.client.admin.log_dirs import LogDirDescription, log_directories
+from moldau.client.admin.quorum import NO_CONTROLLER, quorum
+from moldau.client.config import Connection, split_address
+from moldau.client.errors import (
+    AdvertisedUnreachable,
+    AdvertisedUntrusted,
+    LogDirUnwritable,
+    NoQuorum,
+    ResponseTimeout,
+    ServerUnresponsive,
+    TlsFailed,
+)
+from moldau.client.model import Address
+from moldau.client.net.broker_connection import try_login
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
+
+# The timeout of each step. It is short because the caller has already waited.
+PROBE_TIMEOUT_S = 2.0
+# Enough to detect a cluster that advertises addresses of another network.
+BROKERS_TRIED = 3
+# A disk counts as full if it has less space than the default maximum batch size.
+FULL_BYTES = 1 << 20
+# No request to a healthy cluster takes longer.
+USUAL_WAIT_S = 2.0
+_WILDCARDS = frozenset({"", "0.0.0.0", "::"})
+
+Dial = Callable[[str, int, float], str]
+
+
+def find_cause(connection: Connection) -> Exception | None:
+    """The cause as an exception to raise, or None if nothing is found."""
+    quick = replace(connection, timeout_s=min(connection.timeout_s, PROBE_TIMEOUT_S))
+    try:
+        quick.check()
+    except MoldauError as error:
+        return error
+    try:
+        with BrokerPool(quick) as brokers:
+            nodes = brokers.nodes()
+    except (MoldauError, OSError) as error:
+        # librdkafka supports more logins and often knows the reason, but not why a server is silent.
+        refusal = None if isinstance(error, ResponseTimeout) else quick.first_connection_error()
+        return refusal or ServerUnresponsive(
+            f"{connection.bootstrap} accepts connections but does not respond to requests: {error}"
+        )
+    # Without a controller, brokers that are down stay in the metadata, and would look like wrong addresses.
+    return _check_quorum(quick) or check_advertised_addresses(quick, nodes) or _check_disks(quick)
+
+
+def _check_quorum(connection: Connection) -> NoQuorum | None:
+    """For a cluster whose broker has just responded. It forwards DescribeQuorum to the active controller."""
+    try:
+        quorum(connection)
+    except ResponseTimeout:
+        return NoQuorum(connection.bootstrap)
+    except KafkaError as error:
+        return NoQuorum(connection.bootstrap) if error.code in NO_CONTROLLER else None
+    except (MoldauError, OSError):
+        pass  # the request is not supported, or the connection broke: neither says anything about the quorum
+    return None
+
+
+def find_lasting_cause(connection: Connection) -> AdvertisedUnreachable | LogDirUnwritable | None:
+    """Like `find_cause`, but only for causes that waiting does not fix.
+
+    These are a full disk, and a cluster that responds while none of its brokers is reachable at its advertised address.
+    A broker that is restarting is not such a cause.
+    """
+    quick = replace(connection, timeout_s=min(connection.timeout_s, PROBE_TIMEOUT_S))
+    try:
+        with BrokerPool(quick) as brokers:
+            nodes = brokers.nodes()
+    except (MoldauError, OSError):
+        return None
+    asked = {split_address(server) for server in connection.bootstrap.split(",")}
+    unreachable = [
+        None if address in asked else check_advertised_addresses(quick, {node_id: address})
+        for node_id, address in sorted(nodes.items())[:BROKERS_TRIED]
+    ]
+    return unreachable[0] if unreachable and all(unreachable) else _check_disks(quick)
+
+
+def check_advertised_addresses(
+    connection: Connection, nodes: Mapping[int, Address], dial: Dial | None = None
+) -> AdvertisedUnreachable | None:
+    """The first broker that cannot be reached at its advertised address."""
+    for node_id, (host, port) in sorted(nodes.items()):
+        where = (
+            f"the cluster responds at {connection.bootstrap}, but broker {node_id} advertises "
+            f"{host}:{port} (advertised.listeners)"
+        )
+        problem = (dial or connect)(host, port, connection.timeout_s)
+        if problem:
+            return AdvertisedUnreachable(f"{where}: {problem}")
+        problem = tls_problem(connection.settings, (host, port), connection.timeout_s)
+        if problem:
+            return AdvertisedUntrusted(f"{where}: {problem}")
+    return None
+
+
+def connect(host: str, port: int, timeout_s: float) -> str:
+    """Why a TCP connection fails; empty if it succeeds."""
+    if host in _WILDCARDS:
+        return "clients cannot connect to a wildcard address"
+    try:
+        socket.create_connection((host, port), timeout=timeout_s).close()
+    except socket.gaierror:
+        return "the host name cannot be resolved"
+    except OSError as error:
+        return (error.strerror or str(error)).lower()
+    return ""
+
+
+def tls_problem(settings: Mapping[str, str], address: Address, timeout_s: float) -> str:
+    """Why the TLS handshake fails; empty if it succeeds or `settings` use no TLS."""
+    if not settings.get("security.protocol", "").lower().endswith("ssl"):
+        return ""
+    try:
+        try_login(address, timeout_s, {**settings, "security.protocol": "ssl"})  # no SASL: one login was enough
+    except TlsFailed as error:
+        return str(error)
+    except MoldauError:
+        pass  # the connection broke: that is not a problem of the address
+    return ""
+
+
+def _check_disks(connection: Connection) -> LogDirUnwritable | None:
+    try:
+        return check_log_dirs(log_directories(connection))
+    except (MoldauError, OSError):
+        return None  # the user may not describe the log directories
+
+
+def check_log_dirs(directories: Sequence[LogDirDescription]) -> LogDirUnwritable | None:
+    """The first log directory that is full or has failed."""
+    for each in directories:
+        where = f"log directory {each.path} of broker {each.broker}"
+        if each.error:
+            return LogDirUnwritable(f"{where} has failed: {ErrorCode(each.error).name}")
+        if 0 <= each.usable_bytes < FULL_BYTES:
+            return LogDirUnwritable(f"the disk is full: {each.usable_bytes // 1024} KiB are left for {where}")
+    return None
+
+
+class FailureWatch:
+    """Ends a wait that cannot succeed. Pass it to a client as `error_cb`, and call `check` regularly while waiting.
+
+    It costs a healthy client nothing: the cluster is probed only after an error or a long wait.
+    """
+
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
+        self._had_error = False  # an error since the last call of `check`
+        self._probed = False  # during this long wait
+
+    def __call__(self, error: object) -> None:  # noqa: ARG002 - any error triggers a probe
+        self._had_error = True
+
+    def check(self, waited_s: float = 0.0) -> None:
+        """Probe the cluster if the client had an error since the last call, and once during a long wait."""
+        long = waited_s > USUAL_WAIT_S
+        look = self._had_error or (long and not self._probed)
+        self._had_error, self._probed = False, long
+        if look:
+            self.look()
+
+    def look(self) -> None:
+        """Raise AdvertisedUnreachable or DiskTrouble if further waiting cannot help.
+
+        Call it directly if the client reports no errors: on a full disk librdkafka just retries.
+        """
+        cause = find_lasting_cause(self._connection)
+        if cause is not None:
+            raise cause

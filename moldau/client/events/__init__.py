@@ -1,0 +1,1 @@
+"""The event store's wire client and record format."""

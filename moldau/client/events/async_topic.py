@@ -1,0 +1,295 @@
+"""An asyncio client for one topic, in our own codec: appends single batches and fetches batches.
+
+It serves the event store, whose append is one request with one batch. It never retries, because only the caller knows
+whether that is safe.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import Counter
+from typing import Any, NamedTuple, TypeVar
+
+from moldau.client.config import Connection, split_address
+from moldau.client.consumer.read_committed import committed_batches
+from moldau.client.errors import NotFound, Unreachable
+from moldau.client.model import EARLIEST, LATEST, Address
+from moldau.client.net.async_broker_connection import AsyncBrokerConnection
+from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
+from moldau.core.protocol.batch import RecordBatch, read_batches
+from moldau.core.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
+from moldau.core.protocol.messages.list_offsets import (
+    ListOffsetsPartition,
+    ListOffsetsRequest,
+    ListOffsetsResponse,
+    ListOffsetsTopic,
+)
+from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
+from moldau.core.protocol.messages.produce import (
+    PartitionProduceData,
+    ProduceRequest,
+    ProduceResponse,
+    TopicProduceData,
+)
+
+ALL = -1
+READ_COMMITTED = 1
+PARTITION_BYTES = 1 << 20
+LEADER_CHECK_S = 0.5  # how often metadata is refreshed while requests are in flight
+NEXT_BROKER_S = 0.25  # how long a broker may be silent before the next one is asked too
+
+R = TypeVar("R")
+
+
+class TopicIdChanged(MoldauError):
+    """The topic was deleted and recreated."""
+
+
+class FetchedBatches(NamedTuple):
+    """The data batches of one response. The first may start before the requested offset."""
+
+    batches: list[RecordBatch]
+    next_offset: int
+    end_offset: int  # the high watermark; records after an open transaction are readable once it ends
+    start_offset: int  # of the log
+
+
+class LeaderAndEpoch(NamedTuple):
+    address: Address
+    epoch: int
+
+
+class AsyncTopic:
+    """Call `open` first. Calls may then be concurrent."""
+
+    def __init__(self, connection: Connection, name: str) -> None:
+        self.name = name
+        self.id = bytes(16)
+        self.leaders: list[LeaderAndEpoch | None] = []
+        self.brokers: list[Address] = []
+        self._connection = connection
+        # By address. Long polls get one connection per partition, because responses arrive in request order.
+        self._links: dict[tuple[Address, int], AsyncBrokerConnection] = {}
+        self._connecting: dict[tuple[Address, int], asyncio.Task[AsyncBrokerConnection]] = {}
+        self._in_flight: Counter[tuple[int, Address]] = Counter()  # by partition and presumed leader
+        self._watcher: asyncio.Task[None] | None = None
+        self._responsive: Address | None = None  # the broker that responded last
+
+    async def open(self) -> None:
+        """Fetch the partitions' leaders. Raises NotFound, TopicIdChanged, Unreachable, LoginFailed, KafkaError."""
+        await self._refresh(self._responsive)
+
+    async def _refresh(self, first: Address | None) -> None:
+        request = MetadataRequest([MetadataRequestTopic(name=self.name)], allow_auto_topic_creation=False)
+        answer = await self._ask_first(first, request, MetadataResponse)
+        nodes = {node.node_id: (node.host, node.port) for node in answer.brokers}
+        (topic,) = answer.topics
+        if topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+            raise NotFound(f"There is no topic {self.name}")
+        if topic.error_code not in (ErrorCode.NONE, ErrorCode.LEADER_NOT_AVAILABLE):
+            raise KafkaError(code := ErrorCode(topic.error_code), f"topic {self.name}: {code.name}")
+        if topic.topic_id != self.id and any(self.id):
+            raise TopicIdChanged(
+                f"The topic {self.name} was deleted and recreated: its offsets now refer to other records"
+            )
+        self.id = topic.topic_id
+        self.brokers = list(nodes.values())
+        known, self.leaders = dict(enumerate(self.leaders)), [None] * len(topic.partitions)
+        for part in topic.partitions:
+            leader = known.get(part.partition_index)
+            if leader is not None and 0 <= part.leader_epoch < leader.epoch:  # this broker's metadata is stale
+                self.leaders[part.partition_index] = leader
+            elif part.leader_id in nodes:
+                self.leaders[part.partition_index] = LeaderAndEpoch(nodes[part.leader_id], part.leader_epoch)
+
+    async def ask_controller(self, request: Any, response: type[R]) -> R:
+        """Send a request to the controller that Metadata names. Raises Unreachable, LoginFailed, KafkaError."""
+        answer = await self.ask_any(MetadataRequest([]), MetadataResponse)
+        nodes = {node.node_id: (node.host, node.port) for node in answer.brokers}
+        if answer.controller_id not in nodes:
+            raise KafkaError(ErrorCode.BROKER_NOT_AVAILABLE, "the cluster has no controller at the moment")
+        return await (await self._link(nodes[answer.controller_id])).ask(request, response)
+
+    async def ask_any(self, request: Any, response: type[R]) -> R:
+        """Send a request that changes nothing to any broker. Raises Unreachable, LoginFailed."""
+        return await self._ask_first(self._responsive, request, response)
+
+    async def _ask_first(self, first: Address | None, request: Any, response: type[R]) -> R:
+        """The first response of any broker. A frozen one accepts connections, so its time-out is not waited for."""
+        bootstrap = [split_address(server) for server in self._connection.bootstrap.split(",")]
+        left = list(dict.fromkeys([*([first] if first else []), *bootstrap, *self.brokers]))
+        asked: dict[asyncio.Task[R], Address] = {}
+        problem: Unreachable | None = None
+        try:
+            while left or asked:
+                if left:
+                    address = left.pop(0)
+                    asked[asyncio.create_task(self._ask(address, request, response))] = address
+                patience = NEXT_BROKER_S if left else None
+                done, _ = await asyncio.wait(asked, timeout=patience, return_when=asyncio.FIRST_COMPLETED)
+                for task in done:
+                    address = asked.pop(task)
+                    try:
+                        answer = task.result()
+                    except Unreachable as error:
+                        problem = problem or error
+                    else:
+                        self._responsive = address
+                        return answer
+        finally:
+            for task in asked:
+                task.cancel()
+                task.add_done_callback(_discard_outcome)
+        raise problem or Unreachable("no bootstrap server is configured")
+
+    async def _ask(self, address: Address, request: Any, response: type[R]) -> R:
+        return await (await self._link(address)).ask(request, response)
+
+    async def _link(self, address: Address, waiting: int = -1) -> AsyncBrokerConnection:
+        key = address, waiting
+        link = self._links.get(key)
+        if link is not None and not link.closed:
+            return link
+        task = self._connecting.get(key)
+        if task is None or task.done():
+            task = self._connecting[key] = asyncio.create_task(self._connect(key))
+            task.add_done_callback(_discard_outcome)
+        await asyncio.wait([task])  # shared: a caller that is cancelled must not cancel it
+        if task.cancelled():
+            raise Unreachable(f"the connection to {address[0]}:{address[1]} was closed")
+        return task.result()
+
+    async def _connect(self, key: tuple[Address, int]) -> AsyncBrokerConnection:
+        link = self._links[key] = await AsyncBrokerConnection.open(
+            key[0], self._connection.settings, self._connection.timeout_s
+        )
+        return link
+
+    async def _leader(self, partition: int) -> LeaderAndEpoch:
+        leader = self.leaders[partition]
+        if leader is None:
+            await self.open()
+            leader = self.leaders[partition]
+            if leader is None:
+                raise KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, f"{self.name}-{partition} has no leader")
+        return leader
+
+    async def _ask_leader(
+        self, partition: int, leader: LeaderAndEpoch, request: Any, response: type[R], wait_s: float = 0
+    ) -> R:
+        """Raises Unreachable as soon as another broker leads the partition."""
+        key = partition, leader.address
+        self._in_flight[key] += 1
+        if len(self.brokers) > 1 and (self._watcher is None or self._watcher.done()):
+            self._watcher = asyncio.create_task(self._watch_leaders())
+        try:
+            link = await self._link(leader.address, partition if wait_s else -1)
+            return await link.ask(request, response, wait_s)
+        except Unreachable:
+            if self.leaders[partition] == leader:
+                self.leaders[partition] = None  # another broker may lead by now
+            raise
+        finally:
+            self._in_flight[key] -= 1
+            if not self._in_flight[key]:
+                del self._in_flight[key]
+
+    async def _watch_leaders(self) -> None:
+        """Fail the requests that wait for a former leader: if it is frozen or cut off, it will not say so itself."""
+        turn = 0
+        while True:
+            await asyncio.sleep(LEADER_CHECK_S)
+            if not self._in_flight or not self.brokers:
+                return
+            turn += 1  # the brokers take turns, because an isolated one responds with stale metadata
+            with contextlib.suppress(MoldauError):  # the requests report their own errors
+                await self._refresh(self.brokers[turn % len(self.brokers)])
+            for partition, address in list(self._in_flight):
+                leader = self.leaders[partition]
+                if leader is not None and leader.address != address:
+                    self._disconnect((address, -1))
+                    self._disconnect((address, partition))
+
+    def _disconnect(self, key: tuple[Address, int]) -> None:
+        if (task := self._connecting.pop(key, None)) is not None:
+            task.cancel()
+        if (link := self._links.pop(key, None)) is not None:
+            link.close()
+
+    async def append(self, partition: int, batch: bytes) -> int:
+        """Append one batch with acks=all and return its base offset.
+
+        Raises KafkaError if it was rejected. After Unreachable it may or may not be in the log.
+        """
+        leader = await self._leader(partition)
+        data = TopicProduceData(self.name, self.id, [PartitionProduceData(partition, batch)])
+        timeout_ms = int(self._connection.timeout_s * 1000)
+        request = ProduceRequest(None, ALL, timeout_ms, [data])
+        answer = await self._ask_leader(partition, leader, request, ProduceResponse)
+        part = answer.responses[0].partition_responses[0]
+        if part.error_code:
+            self._failed(partition, part.error_code)
+            raise KafkaError(ErrorCode(part.error_code), part.error_message)
+        return part.base_offset
+
+    async def fetch(self, partition: int, offset: int, max_wait_ms: int = 0) -> FetchedBatches:
+        """Committed batches from `offset` on; waits for some up to `max_wait_ms`. Raises Unreachable, KafkaError.
+
+        One call at a time may wait for a partition.
+        """
+        leader = await self._leader(partition)
+        asked = FetchPartition(partition, leader.epoch, offset, partition_max_bytes=PARTITION_BYTES)
+        request = FetchRequest(
+            max_wait_ms=max_wait_ms,
+            min_bytes=1,
+            isolation_level=READ_COMMITTED,
+            topics=[FetchTopic(self.name, self.id, [asked])],
+        )
+        answer = await self._ask_leader(partition, leader, request, FetchResponse, max_wait_ms / 1000)
+        code = answer.error_code or answer.responses[0].partitions[0].error_code
+        if code:
+            self._failed(partition, code)
+            raise KafkaError(ErrorCode(code), f"{self.name}-{partition}, offset {offset}")
+        data = answer.responses[0].partitions[0]
+        batches = [batch for batch in read_batches(data.records or b"", cut_tail=True) if batch.next_offset > offset]
+        next_offset = batches[-1].next_offset if batches else offset
+        seen = list(committed_batches(batches, data.aborted_transactions or []))
+        return FetchedBatches(seen, next_offset, data.high_watermark, data.log_start_offset)
+
+    async def end(self, partition: int) -> int:
+        """The last stable offset. Raises Unreachable, KafkaError."""
+        return await self._offset(partition, LATEST)
+
+    async def start(self, partition: int) -> int:
+        """The log start offset. Raises Unreachable, KafkaError."""
+        return await self._offset(partition, EARLIEST)
+
+    async def _offset(self, partition: int, when: int) -> int:
+        leader = await self._leader(partition)
+        asked = ListOffsetsTopic(self.name, [ListOffsetsPartition(partition, -1, when)])
+        request = ListOffsetsRequest(-1, READ_COMMITTED, [asked])
+        answer = await self._ask_leader(partition, leader, request, ListOffsetsResponse)
+        part = answer.topics[0].partitions[0]
+        if part.error_code:
+            self._failed(partition, part.error_code)
+            raise KafkaError(ErrorCode(part.error_code), f"{self.name}-{partition}")
+        await self.open()  # ListOffsets has no topic id: check that the name still means this topic
+        return part.offset
+
+    def _failed(self, partition: int, code: int) -> None:
+        if ErrorCode(code).retriable:  # another broker may lead
+            self.leaders[partition] = None
+
+    def close(self) -> None:
+        if self._watcher is not None:
+            self._watcher.cancel()
+            self._watcher = None
+        for key in {*self._links, *self._connecting}:
+            self._disconnect(key)
+
+
+def _discard_outcome(task: asyncio.Task[Any]) -> None:
+    """Keep asyncio from logging the error of a task that nobody waits for any more."""
+    if not task.cancelled():
+        task.exception()

@@ -1,0 +1,278 @@
+"""List, describe, commit for and delete groups in our own codec. Rejections are raised as KafkaError.
+
+All groups of a cluster take only a few requests per broker, so that the console can poll them.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, replace
+
+from moldau.client.config import Connection
+from moldau.client.errors import NotFound, Unreachable, UnsupportedApi, raise_for_error
+from moldau.client.model import GroupDescription, MemberDescription, PartitionKey
+from moldau.client.net.broker_connection import BrokerConnection
+from moldau.client.net.broker_pool import GROUP_KEY, BrokerPool, find_coordinator
+from moldau.core.base.errors import ErrorCode
+from moldau.core.protocol.codec import decoder
+from moldau.core.protocol.messages.consumer_group_describe import (
+    Assignment,
+    ConsumerGroupDescribeRequest,
+    ConsumerGroupDescribeResponse,
+)
+from moldau.core.protocol.messages.consumer_protocol import ConsumerProtocolAssignment
+from moldau.core.protocol.messages.delete_groups import DeleteGroupsRequest, DeleteGroupsResponse
+from moldau.core.protocol.messages.describe_groups import (
+    DescribedGroupMember,
+    DescribeGroupsRequest,
+    DescribeGroupsResponse,
+)
+from moldau.core.protocol.messages.list_groups import ListedGroup, ListGroupsRequest, ListGroupsResponse
+from moldau.core.protocol.messages.offset_commit import (
+    OffsetCommitRequest,
+    OffsetCommitRequestPartition,
+    OffsetCommitRequestTopic,
+    OffsetCommitResponse,
+)
+from moldau.core.protocol.messages.offset_delete import (
+    OffsetDeleteRequest,
+    OffsetDeleteRequestPartition,
+    OffsetDeleteRequestTopic,
+    OffsetDeleteResponse,
+)
+from moldau.core.protocol.messages.offset_fetch import (
+    OffsetFetchRequest,
+    OffsetFetchRequestGroup,
+    OffsetFetchResponse,
+)
+
+_Results = Iterator[tuple[GroupDescription, int, str | None]]  # with the error code and message
+
+CLASSIC, CONSUMER = "classic", "consumer"
+# The protocol type of consumers. Other classic groups, such as Connect's workers, have other assignment formats.
+CONSUMER_PROTOCOL_TYPE = "consumer"
+# Request versions that name topics instead of using their ids. OffsetFetch 8 also takes several groups.
+_BY_NAME = 8
+_COMMIT_BY_NAME = 9
+# Groups per request, so that no request keeps a broker busy for long.
+GROUPS_MAX = 100
+COORDINATOR_TRIES, COORDINATOR_WAIT_S = 20, 0.25
+_ASSIGNMENT_VERSION = 3  # the newest one that we know; later ones only add fields
+_CLASSIC_MEMBER = 0  # a member type of ConsumerGroupDescribe
+
+
+@dataclass(frozen=True, slots=True)
+class GroupsResult:
+    """`silent`: the brokers whose groups are missing, with the reason."""
+
+    groups: dict[str, GroupDescription]
+    silent: dict[int, str]
+
+
+def all_groups(brokers: BrokerPool) -> GroupsResult:
+    """Every group that the user may describe. Raises KafkaError, LoginFailed, Unreachable if no broker responds."""
+    groups: dict[str, GroupDescription] = {}
+    silent: dict[int, str] = {}
+    for node_id in sorted(brokers.nodes()):
+        try:
+            link = brokers.node(node_id)
+            response = link.ask(ListGroupsRequest(), ListGroupsResponse)
+            if response.error_code == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS:
+                silent[node_id] = "it is still loading its groups"
+                continue
+            raise_for_error(response.error_code)
+            for start in range(0, len(response.groups), GROUPS_MAX):
+                groups.update(_describe_listed(link, node_id, response.groups[start : start + GROUPS_MAX]))
+        except Unreachable as error:
+            silent[node_id] = str(error)
+    return GroupsResult(dict(sorted(groups.items())), silent)
+
+
+def one_group(brokers: BrokerPool, name: str) -> GroupDescription:
+    """One group of any type, with its offsets. Raises NotFound."""
+    link, node_id = coordinator_of(brokers, name)
+    listed = {each.group_id: each for each in link.ask(ListGroupsRequest(), ListGroupsResponse).groups}
+    found = _describe_listed(link, node_id, [listed[name]]) if name in listed else {}
+    if name not in found:
+        raise NotFound(f"group {name} does not exist")
+    return found[name]
+
+
+def describe_group(connection: Connection, name: str, kind: str) -> GroupDescription:
+    """A group that is known to be CLASSIC or CONSUMER, with its members and without its offsets."""
+    with BrokerPool(connection) as brokers:
+        ((group, code, message),) = _DESCRIBE[kind](*coordinator_of(brokers, name), [name], False)
+    raise_for_error(code, message)
+    return group
+
+
+def group_states(connection: Connection) -> dict[str, str]:
+    """The state of every group. librdkafka does not know all states of KIP-848 groups."""
+    states: dict[str, str] = {}
+    with BrokerPool(connection) as brokers:
+        for node_id in sorted(brokers.nodes()):
+            response = brokers.node(node_id).ask(ListGroupsRequest(), ListGroupsResponse)
+            raise_for_error(response.error_code)
+            states.update((group.group_id, group.group_state.lower()) for group in response.groups)
+    return states
+
+
+def coordinator_of(brokers: BrokerPool, group: str) -> tuple[BrokerConnection, int]:
+    """The connection to a group's coordinator, and its node id."""
+    for _ in range(COORDINATOR_TRIES):
+        coordinator = find_coordinator(brokers, GROUP_KEY, group)
+        if coordinator.error_code != ErrorCode.COORDINATOR_NOT_AVAILABLE:
+            break
+        time.sleep(COORDINATOR_WAIT_S)  # for a cluster's first group, the offsets topic is being created
+    raise_for_error(coordinator.error_code, coordinator.error_message)
+    return brokers.node(coordinator.node_id), coordinator.node_id
+
+
+def _describe_listed(
+    link: BrokerConnection, node_id: int, listed: Collection[ListedGroup]
+) -> dict[str, GroupDescription]:
+    """A group whose description fails keeps its listed state."""
+    kinds = {each.group_id: (each.group_type or CLASSIC).lower() for each in listed}
+    groups = {
+        each.group_id: GroupDescription(each.group_id, each.group_state.lower(), kinds[each.group_id], node_id)
+        for each in listed
+    }
+    for kind, describe in _DESCRIBE.items():
+        if names := [name for name in kinds if kinds[name] == kind]:
+            with suppress(UnsupportedApi):
+                found = describe(link, node_id, names, True)
+                groups.update((each.name, each) for each, code, _ in found if not code and each.state != "dead")
+    wanted = [name for name in groups if kinds[name] in (CLASSIC, CONSUMER)]
+    for name, committed in _committed(link, wanted).items():
+        groups[name] = replace(groups[name], committed=committed)
+    return groups
+
+
+def _describe_classic(link: BrokerConnection, node_id: int, names: list[str], operations: bool) -> _Results:
+    for group in link.ask(DescribeGroupsRequest(names, operations), DescribeGroupsResponse).groups:
+        members = tuple(
+            MemberDescription(
+                member.member_id,
+                member.client_id,
+                member.client_host,
+                member.group_instance_id,
+                _classic_assignment(member) if group.protocol_type == CONSUMER_PROTOCOL_TYPE else (),
+            )
+            for member in sorted(group.members, key=lambda member: member.member_id)
+        )
+        state = GroupDescription(
+            *(group.group_id, group.group_state.lower(), CLASSIC, node_id, group.protocol_data, members),
+            operations=group.authorized_operations,
+        )
+        yield state, group.error_code, group.error_message
+
+
+def _describe_consumer(link: BrokerConnection, node_id: int, names: list[str], operations: bool) -> _Results:
+    for group in link.ask(ConsumerGroupDescribeRequest(names, operations), ConsumerGroupDescribeResponse).groups:
+        members = tuple(
+            MemberDescription(
+                member.member_id,
+                member.client_id,
+                member.client_host,
+                member.instance_id,
+                _consumer_assignment(member.assignment),
+                _consumer_assignment(member.target_assignment),
+                member.member_epoch,
+                member.member_type == _CLASSIC_MEMBER,  # older brokers omit the type; they have no classic members
+                member.subscribed_topic_regex or None,
+            )
+            for member in sorted(group.members, key=lambda member: member.member_id)
+        )
+        state = GroupDescription(
+            *(group.group_id, group.group_state.lower(), CONSUMER, node_id, group.assignor_name, members),
+            operations=group.authorized_operations,
+            epoch=group.group_epoch,
+            assignment_epoch=group.assignment_epoch,
+        )
+        yield state, group.error_code, group.error_message
+
+
+_DESCRIBE = {CLASSIC: _describe_classic, CONSUMER: _describe_consumer}
+
+
+def _classic_assignment(member: DescribedGroupMember) -> tuple[PartitionKey, ...]:
+    data = bytes(member.member_assignment)
+    if not data:  # during a rebalance
+        return ()
+    version = min(int.from_bytes(data[:2], "big"), _ASSIGNMENT_VERSION)
+    assignment, _ = decoder(ConsumerProtocolAssignment, version)(data, 2, len(data))
+    return tuple(sorted((each.topic, part) for each in assignment.assigned_partitions for part in each.partitions))
+
+
+def _consumer_assignment(assignment: Assignment) -> tuple[PartitionKey, ...]:
+    return tuple(sorted((topic.topic_name, part) for topic in assignment.topic_partitions for part in topic.partitions))
+
+
+def _committed(link: BrokerConnection, names: list[str]) -> dict[str, dict[PartitionKey, int]]:
+    """The committed offsets of each group. Groups that the user may not describe are omitted."""
+    if not names:
+        return {}
+    asked = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(name, topics=None) for name in names])
+    response = link.ask(asked, OffsetFetchResponse, _BY_NAME)
+    return {
+        group.group_id: {
+            (topic.name, part.partition_index): part.committed_offset
+            for topic in group.topics
+            for part in topic.partitions
+            if part.committed_offset >= 0
+        }
+        for group in response.groups
+        if group.error_code == ErrorCode.NONE
+    }
+
+
+def commit(brokers: BrokerPool, group: str, offsets: Mapping[PartitionKey, int]) -> None:
+    """Commit offsets for an empty group. Raises the first partition's error; the other offsets are committed."""
+    topics: dict[str, list[OffsetCommitRequestPartition]] = {}
+    for (topic, partition), offset in offsets.items():
+        topics.setdefault(topic, []).append(OffsetCommitRequestPartition(partition, offset, committed_metadata=""))
+    named = [OffsetCommitRequestTopic(name=name, partitions=parts) for name, parts in topics.items()]
+    request = OffsetCommitRequest(group, topics=named)
+    for _ in range(COORDINATOR_TRIES):
+        link, _ = coordinator_of(brokers, group)
+        response = link.ask(request, OffsetCommitResponse, _COMMIT_BY_NAME)
+        if not any(part.error_code in _COORDINATOR_NOT_READY for each in response.topics for part in each.partitions):
+            break
+        time.sleep(COORDINATOR_WAIT_S)
+    for topic_response in response.topics:
+        for part in topic_response.partitions:
+            code = part.error_code
+            why = f"group {group} has members: stop them first, or their commits would overwrite these offsets"
+            raise_for_error(code, why if code in _HAS_MEMBERS else f"{topic_response.name}-{part.partition_index}")
+
+
+_COORDINATOR_NOT_READY = frozenset({ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.NOT_COORDINATOR})
+_HAS_MEMBERS = frozenset({ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERATION, ErrorCode.STALE_MEMBER_EPOCH})
+
+
+def delete_group(brokers: BrokerPool, name: str) -> None:
+    """Delete an empty group and its offsets. Raises NotFound."""
+    link, _ = coordinator_of(brokers, name)
+    for result in link.ask(DeleteGroupsRequest([name]), DeleteGroupsResponse).results:
+        if result.error_code == ErrorCode.GROUP_ID_NOT_FOUND:
+            raise NotFound(f"group {name} does not exist")
+        empty = result.error_code == ErrorCode.NON_EMPTY_GROUP
+        raise_for_error(result.error_code, f"group {name} has members: stop them first" if empty else None)
+
+
+def delete_offsets_of_group(connection: Connection, group: str, keys: Iterable[PartitionKey]) -> None:
+    """Delete committed offsets. Raises the first partition's error; the other offsets are deleted."""
+    topics: dict[str, list[OffsetDeleteRequestPartition]] = {}
+    for topic, partition in keys:
+        topics.setdefault(topic, []).append(OffsetDeleteRequestPartition(partition))
+    request = OffsetDeleteRequest(group, [OffsetDeleteRequestTopic(name, parts) for name, parts in topics.items()])
+    with BrokerPool(connection) as brokers:
+        response = coordinator_of(brokers, group)[0].ask(request, OffsetDeleteResponse)
+    raise_for_error(response.error_code)
+    for topic_response in response.topics:
+        for part in topic_response.partitions:
+            raise_for_error(
+                part.error_code, f"the offset of {topic_response.name}-{part.partition_index} cannot be deleted"
+            )

@@ -1,0 +1,75 @@
+"""Estimates the timestamp of the record at an offset with ListOffsets requests, so it needs no READ permission. Pure.
+
+ListOffsets returns the first record at or after a time, and that record's timestamp. This allows a binary search over
+time. Each round covers all partitions at once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+
+from moldau.client.admin.offsets import OffsetAndTimestamp
+from moldau.client.model import PartitionKey
+
+OffsetLookup = Callable[[Mapping[PartitionKey, int]], Mapping[PartitionKey, OffsetAndTimestamp]]
+
+ROUNDS_MAX = 24
+# A result may be off by this fraction of the age, or by one second.
+PRECISION = 0.05
+PRECISE_MS = 1000
+_FIRST_AGE_MS = 2000
+_GROWTH = 8
+
+
+@dataclass(slots=True)
+class _TimestampSearch:
+    """A record before `offset` has the timestamp `low_ms`, and the record at `offset` is older than `high_ms`."""
+
+    offset: int
+    high_ms: int
+    low_ms: int | None = None
+    time_ms: int | None = None  # the result
+
+    def next_ms(self, now_ms: int) -> int:
+        """The time to ask for."""
+        age_ms = now_ms - self.high_ms
+        if self.low_ms is None:
+            return max(0, now_ms - max(_FIRST_AGE_MS, _GROWTH * age_ms))
+        if self._is_near(age_ms):
+            return self.low_ms + 1  # the next record is usually the one we look for
+        return self.low_ms + (self.high_ms - self.low_ms) // 2
+
+    def learn(self, asked_ms: int, found: OffsetAndTimestamp, now_ms: int) -> None:
+        is_last = self.low_ms is not None and self._is_near(now_ms - self.high_ms)
+        if found.offset == self.offset or (found.offset > self.offset and asked_ms == 0):
+            self.time_ms = max(0, found.timestamp)  # with a higher offset: the first one that compaction left
+        elif is_last:
+            self.time_ms = self.low_ms  # records of one batch often share their time
+        elif found.offset < 0 or found.offset > self.offset:
+            self.high_ms = asked_ms
+        else:
+            self.low_ms = min(max(asked_ms, found.timestamp), self.high_ms)
+
+    def _is_near(self, age_ms: int) -> bool:
+        return self.low_ms is not None and self.high_ms - self.low_ms <= max(PRECISE_MS, PRECISION * age_ms)
+
+
+def record_times(ask: OffsetLookup, positions: Mapping[PartitionKey, int], now_ms: int) -> dict[PartitionKey, int]:
+    """The approximate timestamp (ms) of the record at each offset, or of the one before if compaction removed it.
+
+    Partitions that do not respond, or whose timestamps are out of order, are omitted.
+    """
+    searches = {key: _TimestampSearch(offset, now_ms) for key, offset in positions.items()}
+    left = set(searches)
+    for _ in range(ROUNDS_MAX):
+        times = {key: searches[key].next_ms(now_ms) for key in left}
+        if not times:
+            break
+        found = ask(times)
+        for key, asked_ms in times.items():
+            if key in found:
+                searches[key].learn(asked_ms, found[key], now_ms)
+            if key not in found or searches[key].time_ms is not None:
+                left.discard(key)
+    return {key: search.time_ms for key, search in searches.items() if search.time_ms is not None}

@@ -1,0 +1,137 @@
+"""Access tokens for OAUTHBEARER: given, in a file that somebody renews, or asked for with a client's credentials.
+
+librdkafka asks an identity provider by itself (`sasl.oauthbearer.method=oidc`). Our own requests have to log in too,
+by the same settings: OAuth 2.0's client credentials (RFC 6749, section 4.4), as Kafka's Java clients send them. One
+token serves all connections of a process until most of its life is over.
+
+Blocks. No redirects: credentials go to the address that was configured, and nowhere else.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import threading
+import time
+from collections.abc import Mapping
+from pathlib import Path
+from typing import NamedTuple
+from urllib.parse import unquote, urlencode, urlsplit
+
+from moldau.client.errors import LoginFailed
+from moldau.client.net.http_client import HttpClient, HttpFailure, basic_authorization
+from moldau.security.tls.trust import client_context
+
+ENDPOINT = "sasl.oauthbearer.token.endpoint.url"
+CLIENT_ID, CLIENT_SECRET, SCOPE = (f"sasl.oauthbearer.{each}" for each in ("client.id", "client.secret", "scope"))
+_ALIASES = {each: each.replace(".client.", ".client.credentials.client.") for each in (CLIENT_ID, CLIENT_SECRET)}
+GRANT = "sasl.oauthbearer.grant.type"
+CA = "https.ca.location"
+
+TIMEOUT_S = 10.0
+BYTES_MAX = 1 << 20
+LIFE_S = 3600.0  # of a token that does not say when it ends: the broker does
+USED = 0.8  # of its life; then the next one is asked for
+_OK = (200, 201)
+
+
+class AccessToken(NamedTuple):
+    """`ends_s`: in seconds since 1970."""
+
+    text: str
+    ends_s: float
+
+    def __repr__(self) -> str:
+        return f"AccessToken(ends_s={self.ends_s})"
+
+
+_known: dict[tuple[str, ...], tuple[AccessToken, float]] = {}  # with the time from which on the next one is asked for
+_guard = threading.Lock()
+
+
+def is_in_file(settings: Mapping[str, str]) -> bool:
+    """Whether the token stands in a file, as Kubernetes' tokens of service accounts do."""
+    return urlsplit(settings.get(ENDPOINT, "")).scheme == "file"
+
+
+def can_have_token(settings: Mapping[str, str]) -> bool:
+    """Whether `access_token` knows a way to one. librdkafka has more: its own grant types and callbacks."""
+    by_secret = settings.get(GRANT, "client_credentials") == "client_credentials" and _given(settings, CLIENT_ID)
+    return bool(settings.get("sasl.password") or is_in_file(settings) or (settings.get(ENDPOINT) and by_secret))
+
+
+def access_token(settings: Mapping[str, str]) -> AccessToken:
+    """The token to log in with; `settings` are librdkafka's. Raises LoginFailed, whose text holds no secret."""
+    given = settings.get("sasl.password")
+    if given:
+        return AccessToken(given, time.time() + LIFE_S)
+    if not can_have_token(settings):
+        raise LoginFailed(f"OAUTHBEARER needs an access token in sasl.password, or {ENDPOINT} and {CLIENT_ID}")
+    if is_in_file(settings):
+        path = Path(unquote(urlsplit(settings[ENDPOINT]).path))
+        try:
+            text = path.read_text().strip()
+        except (OSError, ValueError) as error:
+            why = error.strerror if isinstance(error, OSError) else "not a text"
+            raise LoginFailed(f"no access token in {path}: {why}") from None
+        return AccessToken(text, _end_of(text) or time.time() + LIFE_S)
+    asked = tuple(_given(settings, key) for key in (ENDPOINT, CLIENT_ID, CLIENT_SECRET, SCOPE, CA))
+    with _guard:  # also while one is asked for: the others wait for the same
+        token, due_s = _known.get(asked, (None, 0.0))
+        if token is None or time.time() >= due_s:
+            begun_s = time.time()
+            token = _asked_for(settings)
+            _known[asked] = token, begun_s + (token.ends_s - begun_s) * USED
+        return token
+
+
+def _given(settings: Mapping[str, str], key: str) -> str:
+    """librdkafka has two names for some."""
+    return settings.get(key) or settings.get(_ALIASES.get(key, key), "")
+
+
+def _asked_for(settings: Mapping[str, str]) -> AccessToken:
+    url = settings[ENDPOINT]
+    status, body = _post(url, settings)
+    try:
+        answer = json.loads(body)
+        if not isinstance(answer, dict):
+            raise ValueError
+    except ValueError:
+        raise LoginFailed(f"{url} answered {status}, and no JSON") from None
+    if status not in _OK:
+        why = ": ".join(str(answer[key]) for key in ("error", "error_description") if answer.get(key))
+        raise LoginFailed(f"{url} gave no access token: {why or status}")
+    text = answer.get("access_token") or answer.get("id_token")
+    if not isinstance(text, str):
+        raise LoginFailed(f"{url} answered without an access token")
+    life_s = answer.get("expires_in")
+    ends_s = time.time() + life_s if isinstance(life_s, int | float) else _end_of(text)
+    return AccessToken(text, ends_s or time.time() + LIFE_S)
+
+
+def _post(url: str, settings: Mapping[str, str]) -> tuple[int, bytes]:
+    scope = settings.get(SCOPE)
+    form = {"grant_type": "client_credentials", **({"scope": scope} if scope else {})}
+    headers = {
+        "Accept": "application/json",
+        "Authorization": basic_authorization(_given(settings, CLIENT_ID), _given(settings, CLIENT_SECRET)),
+        "Content-Type": "application/x-www-form-urlencoded",
+    }
+    try:
+        parts = urlsplit(url)
+        tls = client_context(settings.get(CA) or None) if parts.scheme == "https" else None
+        client = HttpClient(parts.hostname or "", parts.port, tls, timeout_s=TIMEOUT_S, response_max=BYTES_MAX)
+        target = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
+        return client.request("POST", target, urlencode(form).encode(), headers)[:2]
+    except (HttpFailure, OSError, ValueError) as error:
+        raise LoginFailed(f"no access token from {url}: {getattr(error, 'strerror', '') or error}") from None
+
+
+def _end_of(token: str) -> float:
+    """When a JSON Web Token ends; 0 for one that does not say."""
+    try:
+        claims = token.split(".")[1]
+        return float(json.loads(base64.urlsafe_b64decode(claims + "=" * (-len(claims) % 4)))["exp"])
+    except (ValueError, LookupError, TypeError):
+        return 0.0

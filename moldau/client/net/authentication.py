@@ -1,0 +1,102 @@
+"""A TLS context and a SASL dialogue for our own connections, built from librdkafka's settings."""
+
+from __future__ import annotations
+
+import os
+import secrets
+import ssl
+import tempfile
+from collections.abc import Mapping
+
+from moldau.client.errors import LoginFailed
+from moldau.client.net.access_token import access_token, can_have_token
+from moldau.security.errors import AuthenticationFailed
+from moldau.security.sasl import sasl_client
+from moldau.security.sasl.sasl_client import MECHANISMS, OAUTHBEARER, SaslClientMessages
+from moldau.security.tls.trust import client_context
+
+NONCE_BYTES = 24
+# The settings for a connection and a password or token login that mean the same to our codec and to librdkafka.
+CONNECTION_SETTINGS = frozenset(
+    {
+        *("bootstrap.servers", "client.id", "log_level", "security.protocol"),
+        *("sasl.mechanism", "sasl.mechanisms", "sasl.password", "sasl.username"),
+        *("enable.ssl.certificate.verification", "ssl.ca.location", "ssl.ca.pem", "ssl.certificate.location"),
+        *("ssl.certificate.pem", "ssl.endpoint.identification.algorithm", "ssl.key.location", "ssl.key.password"),
+        "ssl.key.pem",
+    }
+)
+
+
+def tls_context(settings: Mapping[str, str]) -> ssl.SSLContext:
+    """Raises LoginFailed for key stores that only librdkafka can read, and OSError for unreadable files."""
+    if settings.get("ssl.keystore.location"):
+        raise LoginFailed("this command reads keys from PEM files only: ssl.certificate.location and ssl.key.location")
+    where = settings.get("ssl.ca.location", "")
+    file, folder = (None, where) if os.path.isdir(where) else (where, None)
+    named = bool(where) and where != "probe"
+    context = client_context(file if named else None, folder if named else None, settings.get("ssl.ca.pem") or None)
+    if settings.get("ssl.endpoint.identification.algorithm", "https").lower() == "none":
+        context.check_hostname = False
+    if settings.get("enable.ssl.certificate.verification", "true").lower() == "false":
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
+    password = settings.get("ssl.key.password")
+    if settings.get("ssl.certificate.location"):
+        context.load_cert_chain(settings["ssl.certificate.location"], settings.get("ssl.key.location"), password)
+    elif settings.get("ssl.certificate.pem"):
+        with tempfile.NamedTemporaryFile("w", suffix=".pem") as both:  # ssl reads only files; this one is private
+            both.write(f"{settings.get('ssl.key.pem', '')}\n{settings['ssl.certificate.pem']}\n")
+            both.flush()
+            context.load_cert_chain(both.name, password=password)
+    return context
+
+
+def for_librdkafka(settings: Mapping[str, str]) -> dict[str, str]:
+    """Settings with which librdkafka connects as our codec does: no unknown keys, and Python's TLS defaults."""
+    defaults = {"ssl.key.location": settings.get("ssl.certificate.location")}
+    if not settings.get("ssl.ca.pem"):
+        defaults["ssl.ca.location"] = os.environ.get("SSL_CERT_FILE") or os.environ.get("SSL_CERT_DIR")
+    return {key: value for key, value in {**defaults, **settings}.items() if value and key in CONNECTION_SETTINGS}
+
+
+def mechanism_of(settings: Mapping[str, str]) -> str:
+    """The configured SASL mechanism."""
+    return settings.get("sasl.mechanism") or settings.get("sasl.mechanisms") or "GSSAPI"
+
+
+def can_log_in(settings: Mapping[str, str]) -> bool:
+    """Whether our own connections support this login. librdkafka supports more."""
+    sasl = settings.get("security.protocol", "").lower().startswith("sasl")
+    return not settings.get("ssl.keystore.location") and (not sasl or _supports_mechanism(settings))
+
+
+def _supports_mechanism(settings: Mapping[str, str]) -> bool:
+    mechanism = mechanism_of(settings)
+    return mechanism in MECHANISMS or (mechanism == OAUTHBEARER and can_have_token(settings))
+
+
+def sasl_dialogue(settings: Mapping[str, str], nonce: str = "") -> SaslClientMessages:
+    """The client's SASL messages. Raises LoginFailed, also if the broker fails to authenticate itself.
+
+    Blocks if an access token has to be requested first.
+    """
+    mechanism = mechanism_of(settings)
+    user, password = settings.get("sasl.username", ""), settings.get("sasl.password", "")
+    if mechanism not in (*MECHANISMS, OAUTHBEARER):
+        raise LoginFailed(f"this command does not support {mechanism}: use {', '.join(MECHANISMS)} or {OAUTHBEARER}")
+    if mechanism == OAUTHBEARER:
+        password = access_token(settings).text
+    elif not (user and password):
+        raise LoginFailed(f"{mechanism} needs sasl.username and sasl.password")
+    return _raising_login_failed(
+        sasl_client.client_messages(mechanism, user, password, nonce or secrets.token_urlsafe(NONCE_BYTES))
+    )
+
+
+def _raising_login_failed(said: SaslClientMessages) -> SaslClientMessages:
+    """The same dialogue, raising LoginFailed."""
+    try:
+        yield from said
+    except AuthenticationFailed as error:
+        raise LoginFailed(str(error)) from None

@@ -1,0 +1,170 @@
+"""One blocking connection to one broker, in our own codec: the socket and TLS around a `ClientProtocol`."""
+
+from __future__ import annotations
+
+import socket
+import ssl
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any, Self, TypeVar
+
+from moldau.client.errors import NotListening, ResponseTimeout, TlsFailed, Unreachable
+from moldau.client.net.authentication import can_log_in, mechanism_of, sasl_dialogue, tls_context
+from moldau.client.net.client_protocol import SIZE, ClientProtocol, Exchange, PendingResponse, authenticate, frame_size
+from moldau.core.base.errors import CorruptData
+
+R = TypeVar("R")
+
+# OpenSSL's reasons for a peer that does not use TLS.
+_NO_TLS = frozenset({"WRONG_VERSION_NUMBER", "UNEXPECTED_EOF_WHILE_READING", "RECORD_LAYER_FAILURE"})
+
+
+class BrokerConnection:
+    """Use as a context manager. `settings` are librdkafka's, for TLS and SASL.
+
+    `timeout_s` applies to each response. `connect_s`, if given, applies to connecting, TLS and each SASL response.
+    Raises Unreachable, LoginFailed, and KafkaError if the broker rejects the credentials.
+    """
+
+    def __init__(
+        self,
+        address: tuple[str, int],
+        client_id: str,
+        timeout_s: float,
+        settings: Mapping[str, str] | None = None,
+        *,
+        connect_s: float | None = None,
+    ) -> None:
+        settings = settings or {}
+        protocol = settings.get("security.protocol", "plaintext").lower()
+        self._state = ClientProtocol(address, client_id)
+        self.is_broken = False  # the connection ended, or a response was abandoned
+        try:
+            self._socket = socket.create_connection(address, connect_s or timeout_s)
+        except OSError as error:
+            raise NotListening(f"no broker answers at {address[0]}:{address[1]}: {error.strerror or error}") from None
+        self._socket.settimeout(connect_s or timeout_s)
+        try:
+            if protocol.endswith("ssl"):
+                self._start_tls(settings, address)
+            if protocol.startswith("sasl"):
+                self._run(authenticate(mechanism_of(settings), sasl_dialogue(settings)))
+            self._socket.settimeout(timeout_s)
+        except BaseException:
+            self._socket.close()
+            raise
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._socket.close()
+
+    def _start_tls(self, settings: Mapping[str, str], address: tuple[str, int]) -> None:
+        context, where = tls_context(settings), self._state.peer
+        try:
+            self._socket = context.wrap_socket(self._socket, server_hostname=address[0])
+        except ssl.SSLCertVerificationError as error:
+            named = bool(settings.get("ssl.ca.location") or settings.get("ssl.ca.pem"))
+            raise TlsFailed(f"TLS with {where} failed: {error.verify_message}", certain=named) from None
+        except TimeoutError:
+            raise ResponseTimeout(f"{where} did not complete the TLS handshake in time") from None
+        except OSError as error:  # of TLS or of the connection
+            closed = isinstance(error, ssl.SSLEOFError | ssl.SSLZeroReturnError | ConnectionError)
+            if closed or getattr(error, "reason", "") in _NO_TLS:
+                raise TlsFailed(f"{where} does not speak TLS", certain=True) from None
+            why = getattr(error, "reason", "") or error.strerror or error
+            raise TlsFailed(f"TLS with {where} failed: {why}") from None
+
+    def _run(self, exchange: Exchange) -> None:
+        result = None
+        with suppress(StopIteration):
+            while True:
+                request, response, version = exchange.send(result)
+                result = self.ask(request, response, version)
+
+    def ask(self, request: Any, response: type[R], version: int | None = None) -> R:
+        """Send a request and wait for its response. Raises NotSpoken, Unreachable, CorruptData."""
+        return self.receive(self.send(request, version), response)
+
+    def probe(self, timeout_s: float) -> None:
+        """Check that the broker responds within this time. Raises Unreachable."""
+        before = self._socket.gettimeout()
+        self._socket.settimeout(timeout_s)
+        self.versions()
+        self._socket.settimeout(before)
+
+    def versions(self) -> dict[int, tuple[int, int]]:
+        """Request the oldest and newest version that the broker supports, by API key."""
+        self._run(self._state.negotiate())
+        return self._state.versions
+
+    def send(self, request: Any, version: int | None = None) -> PendingResponse:
+        """Send a request without waiting; several may be in flight. Raises NotSpoken, Unreachable."""
+        if version is None and not self._state.versions:
+            self.versions()
+        frame, awaited = self._state.encode(request, version)
+        try:
+            self._socket.sendall(frame)
+        except TimeoutError:
+            self.is_broken = True
+            raise Unreachable(f"{awaited.api.name} could not be sent in time") from None
+        except OSError as error:
+            raise self._lost(error) from None
+        return awaited
+
+    def receive(self, awaited: PendingResponse, response: type[R]) -> R:
+        """Wait for the next response; they arrive in request order. Raises Unreachable, CorruptData."""
+        try:
+            frame = self._read_exactly(frame_size(self._read_exactly(SIZE.size)))
+        except CorruptData:
+            self.is_broken = True
+            raise
+        except TimeoutError:
+            self.is_broken = True
+            raise ResponseTimeout(f"no response to {awaited.api.name} in time") from None
+        except OSError as error:
+            raise self._lost(error) from None
+        return awaited.decode(frame, response)
+
+    def _lost(self, error: OSError) -> Unreachable:
+        self.is_broken = True
+        return Unreachable(f"the connection broke: {error.strerror or error}")
+
+    def fileno(self) -> int:
+        """For selectors: readable when a response starts to arrive."""
+        return self._socket.fileno()
+
+    def has_bytes(self) -> bool:
+        """Whether TLS has buffered bytes that a selector cannot see."""
+        return isinstance(self._socket, ssl.SSLSocket) and self._socket.pending() > 0
+
+    def close(self) -> None:
+        self._socket.close()
+
+    def _read_exactly(self, size: int) -> bytearray:
+        found = bytearray(size)
+        rest = memoryview(found)
+        while rest:
+            count = self._socket.recv_into(rest)
+            if not count:
+                raise OSError("closed by the broker")
+            rest = rest[count:]
+        return found
+
+
+def try_login(address: tuple[str, int], timeout_s: float, settings: Mapping[str, str]) -> None:
+    """Log in once and raise any failure: LoginFailed, KafkaError, Unreachable.
+
+    Raises nothing where librdkafka may still succeed: other mechanisms, key stores, other trusted certificates.
+    """
+    if not can_log_in(settings):
+        return
+    try:
+        with BrokerConnection(address, settings.get("client.id", "moldau"), timeout_s, settings):
+            pass
+    except TlsFailed as error:
+        if error.certain:
+            raise
+    except OSError:
+        return  # a file that cannot be read: librdkafka says which

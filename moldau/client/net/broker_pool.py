@@ -1,0 +1,99 @@
+"""A pool of blocking connections to the brokers of one cluster, for requests in our own codec."""
+
+from __future__ import annotations
+
+from typing import Self
+
+from moldau.client.config import Connection, split_address
+from moldau.client.errors import NotListening, ResponseTimeout, Unreachable
+from moldau.client.net.broker_connection import BrokerConnection
+from moldau.core.protocol.messages.find_coordinator import Coordinator, FindCoordinatorRequest, FindCoordinatorResponse
+from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataResponse
+
+GROUP_KEY, TRANSACTION_KEY = 0, 1  # the key types of FindCoordinator
+
+
+class BrokerPool:
+    """Connections by node id, opened on first use. Use as a context manager."""
+
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
+        self._links: dict[tuple[str, int], BrokerConnection] = {}
+        self._first: BrokerConnection | None = None
+        self._metadata: MetadataResponse | None = None
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        for link in self._links.values():
+            link.close()
+
+    @property
+    def any(self) -> BrokerConnection:
+        """A connection to the first bootstrap server that responds. Raises Unreachable."""
+        if self._first is None or self._first.is_broken:
+            self._first = self._connect_to_bootstrap()
+        return self._first
+
+    def refresh(self) -> None:
+        """Discard the cached broker list. For pools that stay open for long."""
+        self._metadata = None
+
+    def _connect_to_bootstrap(self) -> BrokerConnection:
+        servers = self._connection.bootstrap.split(",")
+        # A silent server must leave time for the others.
+        share_s = self._connection.timeout_s / len(servers)
+        problems: list[Unreachable] = []
+        for server in servers:
+            try:
+                link = self._link(split_address(server), share_s)
+                if len(servers) > 1:
+                    link.probe(share_s)  # a frozen process or a proxy without a broker also accepts connections
+                return link
+            except Unreachable as error:
+                problems.append(error)
+        kinds = (kind for kind in (NotListening, ResponseTimeout) if all(isinstance(each, kind) for each in problems))
+        raise next(kinds, Unreachable)("; ".join(map(str, problems)))
+
+    def nodes(self) -> dict[int, tuple[str, int]]:
+        """Address of each broker."""
+        return {node.node_id: (node.host, node.port) for node in self.metadata().brokers}
+
+    def node(self, node_id: int) -> BrokerConnection:
+        """Raises Unreachable."""
+        nodes = self.nodes()
+        if node_id not in nodes:
+            raise Unreachable(f"broker {node_id} is not in the cluster")
+        try:
+            return self._link(nodes[node_id], self._connection.timeout_s)
+        except NotListening as error:
+            raise Unreachable(str(error)) from None  # the cluster responds: the address may be wrong
+
+    def metadata(self) -> MetadataResponse:
+        """Brokers and controller; no topics."""
+        if self._metadata is None:
+            self._metadata = self.any.ask(MetadataRequest(topics=[]), MetadataResponse)
+        return self._metadata
+
+    def _link(self, address: tuple[str, int], connect_s: float) -> BrokerConnection:
+        known = self._links.get(address)
+        if known is not None and known.is_broken:
+            known.close()
+            del self._links[address]
+        if address not in self._links:
+            settings = self._connection.settings
+            client_id = settings.get("client.id", "moldau")
+            timeout_s = self._connection.timeout_s
+            self._links[address] = BrokerConnection(address, client_id, timeout_s, settings, connect_s=connect_s)
+        return self._links[address]
+
+
+def find_coordinator(brokers: BrokerPool, key_type: int, key: str) -> Coordinator:
+    """The coordinator of a group or transactional id. The caller checks its error code."""
+    request = FindCoordinatorRequest(key_type=key_type, coordinator_keys=[key])
+    (found,) = brokers.any.ask(request, FindCoordinatorResponse).coordinators
+    return found

@@ -1,0 +1,95 @@
+"""The client's side of one Kafka connection, without I/O: framing, correlation ids, API versions, the SASL exchange.
+
+The blocking and the asyncio connection only move its bytes. Brokers have their own connection to each other in
+`moldau.core.net`, because they may not import this layer.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Generator
+from typing import Any, NamedTuple, TypeVar
+
+from moldau.client.errors import LoginFailed, UnsupportedApi, raise_for_error
+from moldau.core.base.errors import CorruptData
+from moldau.core.protocol.api_keys import APIS, ApiSpec
+from moldau.core.protocol.codec import decoder, encoder
+from moldau.core.protocol.framing import parse_response_header, request_frame
+from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
+from moldau.core.protocol.messages.sasl_authenticate import SaslAuthenticateRequest, SaslAuthenticateResponse
+from moldau.core.protocol.messages.sasl_handshake import SaslHandshakeRequest, SaslHandshakeResponse
+from moldau.core.protocol.schema import schema_of
+from moldau.security.sasl.sasl_client import SaslClientMessages
+
+R = TypeVar("R")
+
+# Yields (request, response class, version), and is sent each response.
+Exchange = Generator[tuple[Any, type[Any], int], Any, None]
+
+SIZE = struct.Struct(">i")
+RESPONSE_BYTES_MAX = 256 << 20
+
+
+class PendingResponse(NamedTuple):
+    """A request whose response has not arrived yet."""
+
+    api: ApiSpec
+    version: int
+    correlation_id: int
+
+    def decode(self, frame: bytes | bytearray, response: type[R]) -> R:
+        """Decode the response from a frame without its size prefix. Raises CorruptData."""
+        start = parse_response_header(frame, self.correlation_id, self.api.flexible_response(self.version))
+        return decoder(response, self.version)(frame, start, len(frame))[0]
+
+
+def frame_size(data: bytes | bytearray, start: int = 0) -> int:
+    """Read a response's size prefix. Raises CorruptData."""
+    size: int = SIZE.unpack_from(data, start)[0]
+    if not 0 < size <= RESPONSE_BYTES_MAX:
+        raise CorruptData(f"invalid response size: {size} bytes")
+    return size
+
+
+class ClientProtocol:
+    """`versions`: the oldest and newest version that the broker supports, by API key; empty until `negotiate`."""
+
+    def __init__(self, address: tuple[str, int], client_id: str) -> None:
+        self.peer = f"{address[0]}:{address[1]}"
+        self.versions: dict[int, tuple[int, int]] = {}
+        self._client_id = client_id
+        self._correlation_id = 0
+
+    def encode(self, request: Any, version: int | None = None) -> tuple[bytes, PendingResponse]:
+        """Frame a request, by default in the newest version that both sides support. Raises NotSpoken."""
+        api = APIS[schema_of(type(request)).key]
+        if version is None:
+            low, high = self.versions.get(api.key, (0, -1))
+            version = min(high, api.max_version)
+            if version < max(low, api.min_version):
+                raise UnsupportedApi(f"the broker at {self.peer} does not support {api.name}")
+        correlation_id = self._correlation_id = (self._correlation_id + 1) & 0x7FFF_FFFF
+        body = encoder(type(request), version)(request)
+        frame = request_frame(api.key, version, correlation_id, self._client_id, body, api.flexible_request(version))
+        return frame, PendingResponse(api, version, correlation_id)
+
+    def negotiate(self) -> Exchange:
+        """Fetch `versions`."""
+        response = yield ApiVersionsRequest(), ApiVersionsResponse, 0
+        self.versions = {each.api_key: (each.min_version, each.max_version) for each in response.api_keys}
+
+
+def authenticate(mechanism: str, dialogue: SaslClientMessages) -> Exchange:
+    """The SASL exchange. Raises LoginFailed, and KafkaError if the broker rejects the credentials."""
+    token = next(dialogue)
+    handshake = yield SaslHandshakeRequest(mechanism), SaslHandshakeResponse, 1
+    if handshake.error_code:
+        enabled = ", ".join(handshake.mechanisms) or "none"
+        raise LoginFailed(f"SASL mechanism {mechanism} is not enabled on this listener (enabled: {enabled})")
+    while True:
+        response = yield SaslAuthenticateRequest(token), SaslAuthenticateResponse, 1
+        raise_for_error(response.error_code, response.error_message)
+        try:
+            token = dialogue.send(response.auth_bytes)
+        except StopIteration:
+            return

@@ -1,0 +1,91 @@
+"""A cache of partition leaders, with blocking connections to them. Not thread-safe."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from moldau.client.config import Connection, split_address
+from moldau.client.errors import Unreachable
+from moldau.client.model import Address, PartitionKey
+from moldau.client.net.broker_connection import BrokerConnection
+from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
+
+
+class PartitionLeader(NamedTuple):
+    address: Address
+    epoch: int
+    topic_id: bytes
+
+
+class LeaderCache:
+    """The leaders of some topics' partitions, as of the last `refresh`."""
+
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
+        self._links: dict[Address, BrokerConnection] = {}
+        self._by_key: dict[PartitionKey, PartitionLeader] = {}
+        self.partitions: dict[str, int] = {}  # the count, by topic
+
+    def refresh(self, topics: Iterable[str], *, create: bool = False) -> None:
+        """Fetch the current leaders of `topics`. `create`: allow automatic topic creation, as a producer does.
+
+        Raises Unreachable, LoginFailed, and KafkaError for a topic that is missing or not authorized.
+        """
+        request = MetadataRequest(
+            [MetadataRequestTopic(name=topic) for topic in topics], allow_auto_topic_creation=create
+        )
+        response = self._ask_any(request)
+        nodes = {node.node_id: (node.host, node.port) for node in response.brokers}
+        self._by_key.clear()
+        self.partitions.clear()
+        for topic in response.topics:
+            name = topic.name or ""
+            if topic.error_code not in (ErrorCode.NONE, ErrorCode.LEADER_NOT_AVAILABLE):
+                raise KafkaError(code := ErrorCode(topic.error_code), f"topic {name}: {code.name}")
+            self.partitions[name] = len(topic.partitions)
+            for part in topic.partitions:
+                if part.leader_id in nodes:
+                    leader = PartitionLeader(nodes[part.leader_id], part.leader_epoch, topic.topic_id)
+                    self._by_key[name, part.partition_index] = leader
+
+    def of(self, key: PartitionKey) -> PartitionLeader | None:
+        """The leader of a partition, or None."""
+        return self._by_key.get(key)
+
+    def all(self, topic: str) -> list[PartitionLeader]:
+        """The leaders of a topic's partitions."""
+        return [leader for (name, _), leader in self._by_key.items() if name == topic]
+
+    def link(self, address: Address) -> BrokerConnection:
+        """The connection to a leader, opened when it is first needed. Raises Unreachable, LoginFailed."""
+        if address not in self._links:
+            self._links[address] = self._connect(address)
+        return self._links[address]
+
+    def drop(self, address: Address) -> None:
+        """Close a connection that is broken or has an abandoned request in flight."""
+        link = self._links.pop(address, None)
+        if link is not None:
+            link.close()
+
+    def close(self) -> None:
+        for address in list(self._links):
+            self.drop(address)
+
+    def _connect(self, address: Address) -> BrokerConnection:
+        settings = self._connection.settings
+        return BrokerConnection(address, settings.get("client.id", "moldau"), self._connection.timeout_s, settings)
+
+    def _ask_any(self, request: MetadataRequest) -> MetadataResponse:
+        """Uses a new connection: those to the leaders may have requests in flight."""
+        problem: Unreachable | None = None
+        known = {leader.address: None for leader in self._by_key.values()}
+        for address in [*map(split_address, self._connection.bootstrap.split(",")), *known]:
+            try:
+                with self._connect(address) as link:
+                    return link.ask(request, MetadataResponse)
+            except Unreachable as error:
+                problem = problem or error
+        raise problem or Unreachable("no bootstrap server is configured")

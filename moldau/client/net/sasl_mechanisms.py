@@ -1,0 +1,37 @@
+"""Which SASL mechanisms a listener has enabled, found out without logging in."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from moldau.client.config import Connection, split_address
+from moldau.client.errors import NotListening, Unreachable
+from moldau.client.net.broker_connection import BrokerConnection
+from moldau.core.base.errors import MoldauError
+from moldau.core.protocol.messages.sasl_handshake import SaslHandshakeRequest, SaslHandshakeResponse
+
+PASSWORD_MECHANISMS = ("SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN")  # the best first
+
+
+def without_login(connection: Connection) -> Connection:
+    """The same connection without SASL credentials. TLS is kept."""
+    settings = {key: value for key, value in connection.settings.items() if not key.startswith("sasl.")}
+    tls = settings.get("security.protocol", "plaintext").lower().endswith("ssl")
+    return replace(connection, settings={**settings, "security.protocol": "ssl" if tls else "plaintext"})
+
+
+def accepted_mechanisms(connection: Connection, client_id: str) -> tuple[str, ...]:
+    """The listener's mechanisms; none if it requires no login. `connection` must have no SASL settings.
+
+    A SASL listener responds to a handshake for an empty mechanism with its list. Raises Unreachable.
+    """
+    problems: list[str] = []
+    for server in connection.bootstrap.split(","):
+        address = split_address(server)
+        try:
+            with BrokerConnection(address, client_id, connection.timeout_s, connection.settings) as link:
+                response = link.ask(SaslHandshakeRequest(""), SaslHandshakeResponse, 1)
+                return tuple(response.mechanisms)
+        except (MoldauError, OSError) as error:
+            problems.append(str(error))
+    raise (NotListening if all("no broker answers" in each for each in problems) else Unreachable)("; ".join(problems))

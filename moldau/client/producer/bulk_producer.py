@@ -1,0 +1,319 @@
+"""A transactional producer in our own codec, for long runs of records that share a key.
+
+It exists for speed: librdkafka needs a call and several objects per record, which costs more than reading a line of a
+file. Encoding whole batches makes such sources about twice as fast. It has no recovery: any failure ends it, and the
+caller produces the uncommitted records again with librdkafka. Blocking; not thread-safe.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections import deque
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from typing import Any, TypeVar
+
+from moldau.client.admin.transactions import coordinator
+from moldau.client.config import Connection
+from moldau.client.errors import raise_for_error
+from moldau.client.model import Address, PartitionKey
+from moldau.client.net.authentication import CONNECTION_SETTINGS, can_log_in
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.client.net.client_protocol import PendingResponse
+from moldau.client.net.leader_cache import LeaderCache
+from moldau.client.producer.same_key_encoder import RECORDS_MAX, SameKeyEncoder
+from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.protocol.batch import ProducerSequence, pack_batch
+from moldau.core.protocol.messages.add_partitions_to_txn import (
+    AddPartitionsToTxnRequest,
+    AddPartitionsToTxnResponse,
+    AddPartitionsToTxnTopic,
+)
+from moldau.core.protocol.messages.end_txn import EndTxnRequest, EndTxnResponse
+from moldau.core.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
+from moldau.core.protocol.messages.produce import (
+    PartitionProduceData,
+    ProduceRequest,
+    ProduceResponse,
+    TopicProduceData,
+)
+from moldau.core.protocol.partitioner import partition_of
+
+R = TypeVar("R")
+
+BATCH_BYTES = 512 << 10  # a batch is sent at this uncompressed size
+LINGER_S = 1.0  # or, when more is appended, if its first record is so old
+IN_FLIGHT = 5  # requests per broker: the limit for an idempotent producer
+RECORD_BYTES = 1_000_000  # larger values are rejected, as in librdkafka
+_RETRY_TIMEOUT_S = 60.0
+_TOPIC_CREATION_S = 10.0  # for automatic topic creation
+_FIRST_WAIT_S, _LONGEST_WAIT_S = 0.0005, 0.05
+_METADATA_MAX_AGE_S = 300.0  # then the partitions are looked up again: there may be more
+_IDLE_S = 60.0  # then the connections may have been closed
+_CACHED_KEYS_MAX = 1000  # cached keys
+_SEQUENCES = 1 << 31
+_ALL = -1  # acks
+
+# Request versions that behave the same under every transaction.version.
+_PRODUCE, _ADD, _END, _INIT = 9, 3, 3, 4
+
+# Retriable errors: of any coordinator request, during coordinator lookup, and during topic creation.
+_RETRIABLE = frozenset({ErrorCode.CONCURRENT_TRANSACTIONS, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS})
+_COORDINATOR_MOVED = frozenset({ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.NOT_COORDINATOR})
+_TOPIC_NOT_READY = frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.LEADER_NOT_AVAILABLE})
+
+
+def supports_settings(settings: Mapping[str, Any]) -> bool:
+    """Whether this producer supports all of librdkafka's `settings`."""
+    return settings.keys() <= CONNECTION_SETTINGS | {"compression.type"} and can_log_in(settings)
+
+
+class _Batch:
+    """The unsent records of one partition."""
+
+    __slots__ = ("began_s", "count", "parts", "size")
+
+    def __init__(self) -> None:
+        self.parts: list[bytes] = []
+        self.count = self.size = 0
+        self.began_s = time.monotonic()
+
+
+class BulkProducer:
+    """Call `open`, then `append` and `commit` as often as needed.
+
+    Every call may raise MoldauError or OSError. After that, only `close` may be called.
+    """
+
+    def __init__(self, connection: Connection, transactional_id: str, timeout_ms: int) -> None:
+        self._connection = connection
+        self._id = transactional_id
+        self._timeout_ms = timeout_ms
+        self._compression = str(connection.settings.get("compression.type", "lz4")).lower()
+        self._leaders = LeaderCache(connection)
+        self._brokers = BrokerPool(connection)
+        self._coordinator = -1
+        self._producer_id = self._epoch = -1
+        self._sequences: dict[PartitionKey, int] = {}
+        self._writers: dict[bytes, SameKeyEncoder] = {}
+        self._partitions: dict[tuple[str, bytes], PartitionKey] = {}
+        self._batches: dict[PartitionKey, _Batch] = {}
+        self._sent: dict[Address, deque[PendingResponse]] = {}
+        self._added: set[PartitionKey] = set()  # partitions in the transaction
+        self._known_s = self._used_s = time.monotonic()
+
+    def open(self) -> None:
+        """Initialize the transactional id, which aborts any transaction left open under it."""
+
+        def begin() -> int:
+            self._coordinator = coordinator(self._brokers, self._id)
+            answer = self._ask_coordinator(
+                InitProducerIdRequest(self._id, self._timeout_ms), InitProducerIdResponse, _INIT
+            )
+            self._producer_id, self._epoch = answer.producer_id, answer.producer_epoch
+            return int(answer.error_code)
+
+        _with_retries(begin, _RETRIABLE | _COORDINATOR_MOVED)
+
+    def append(self, topic: str, key: bytes, values: Sequence[bytes]) -> None:
+        """Records with one key, in order."""
+        place, writer = self._partition_of(topic, key), self._writer(key)
+        at = 0
+        while at < len(values):
+            batch = self._batch(place)
+            some = values[at : at + RECORDS_MAX - batch.count]
+            written = writer.write(batch.count, some)
+            if len(written) > RECORD_BYTES and max(map(len, some)) > RECORD_BYTES:
+                raise KafkaError(ErrorCode.MESSAGE_TOO_LARGE, f"a record of more than {RECORD_BYTES} bytes for {topic}")
+            self._add(place, written, len(some))
+            at += len(some)
+        self._send_lingering()
+
+    def delete(self, topic: str, key: bytes) -> None:
+        """A tombstone."""
+        place = self._partition_of(topic, key)
+        self._add(place, self._writer(key).write_tombstone(self._batch(place).count), 1)
+
+    def _send_lingering(self) -> None:
+        """Send what has waited for `LINGER_S`."""
+        now = time.monotonic()
+        for place in [place for place, batch in self._batches.items() if now - batch.began_s >= LINGER_S]:
+            self._send(place)
+
+    def commit(self) -> None:
+        """Flush all records and commit the transaction."""
+        self._add_partitions(self._batches)
+        for place in list(self._batches):
+            self._send(place)
+        for address in self._sent:
+            self._await_responses(address, 0)
+        if self._added:
+            self._end(committed=True)
+
+    def close(self) -> None:
+        """Abort what was not committed, if that can be done at once."""
+        try:
+            if self._added and self._drain():
+                self._end(committed=False)
+        finally:
+            self._leaders.close()
+            self._brokers.close()
+
+    # -- batches
+
+    def _writer(self, key: bytes) -> SameKeyEncoder:
+        writer = self._writers.get(key)
+        if writer is None:
+            if len(self._writers) >= _CACHED_KEYS_MAX:
+                self._writers.clear()
+            writer = self._writers[key] = SameKeyEncoder(key)
+        return writer
+
+    def _batch(self, place: PartitionKey) -> _Batch:
+        batch = self._batches.get(place)
+        if batch is None:
+            batch = self._batches[place] = _Batch()
+        return batch
+
+    def _add(self, place: PartitionKey, written: bytes, count: int) -> None:
+        batch = self._batches[place]
+        batch.parts.append(written)
+        batch.count += count
+        batch.size += len(written)
+        if batch.size >= BATCH_BYTES or batch.count == RECORDS_MAX:
+            self._send(place)
+
+    def _send(self, place: PartitionKey) -> None:
+        self._add_partitions([place])
+        batch = self._batches.pop(place)
+        leader = self._leaders.of(place)
+        if leader is None:
+            raise KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, f"{place[0]}-{place[1]} has no leader")
+        sequence = self._sequences.get(place, 0)
+        self._sequences[place] = (sequence + batch.count) % _SEQUENCES
+        packed = pack_batch(
+            b"".join(batch.parts),
+            count=batch.count,
+            timestamp=time.time_ns() // 1_000_000,
+            compression=self._compression,
+            producer=ProducerSequence(self._producer_id, self._epoch, sequence),
+            transactional=True,
+        )
+        topic = TopicProduceData(place[0], partition_data=[PartitionProduceData(place[1], packed)])
+        request = ProduceRequest(self._id, _ALL, int(self._connection.timeout_s * 1000), [topic])
+        self._await_responses(leader.address, IN_FLIGHT - 1)
+        awaited = self._leaders.link(leader.address).send(request, _PRODUCE)
+        self._sent.setdefault(leader.address, deque()).append(awaited)
+        self._used_s = time.monotonic()
+
+    def _await_responses(self, address: Address, most: int) -> None:
+        """Wait until at most `most` requests to a broker are in flight."""
+        sent = self._sent.get(address)
+        while sent and len(sent) > most:
+            answer = self._leaders.link(address).receive(sent[0], ProduceResponse)
+            sent.popleft()
+            for topic in answer.responses:
+                for part in topic.partition_responses:
+                    raise_for_error(part.error_code, part.error_message)
+
+    def _drain(self) -> bool:
+        """Collect outstanding responses, and return whether no Produce request can still arrive at a broker.
+
+        A batch that arrives after the abort marker can hang forever, or become part of the next commit. If that is
+        possible, the abort is left to the id's next producer or to the timeout, which both fence late batches.
+        """
+        for address, sent in self._sent.items():
+            while sent:
+                link = self._leaders.link(address)
+                if link.is_broken:
+                    return False
+                link.receive(sent[0], ProduceResponse)
+                sent.popleft()
+        return True
+
+    # -- partitioning
+
+    def _partition_of(self, topic: str, key: bytes) -> PartitionKey:
+        """The partition of a key."""
+        if not self._added and not self._batches:
+            self._refresh_between_transactions()
+        place = self._partitions.get((topic, key))
+        if place is None:
+            if topic not in self._leaders.partitions:
+                _with_retries(lambda: self._find(topic), _TOPIC_NOT_READY, _TOPIC_CREATION_S)
+            if len(self._partitions) >= _CACHED_KEYS_MAX:
+                self._partitions.clear()
+            place = self._partitions[topic, key] = topic, partition_of(key, self._leaders.partitions[topic])
+        return place
+
+    def _find(self, topic: str) -> int:
+        self._leaders.refresh({*self._leaders.partitions, topic}, create=True)
+        return 0 if self._leaders.of((topic, 0)) is not None else ErrorCode.LEADER_NOT_AVAILABLE
+
+    def _refresh_between_transactions(self) -> None:
+        """Between transactions: reconnect, since brokers close idle connections, and look for added partitions."""
+        now = time.monotonic()
+        if now - self._used_s > _IDLE_S:
+            self._leaders.close()
+            self._brokers.close()
+            self._brokers = BrokerPool(self._connection)
+            self._coordinator = coordinator(self._brokers, self._id)
+            self._known_s = -math.inf
+        if now - self._known_s > _METADATA_MAX_AGE_S:
+            self._leaders.refresh(list(self._leaders.partitions))
+            self._partitions.clear()
+            self._known_s = self._used_s = now
+
+    # -- the transaction
+
+    def _add_partitions(self, places: Iterable[PartitionKey]) -> None:
+        """Add partitions to the transaction before writing to them."""
+        new = [place for place in places if place not in self._added]
+        if not new:
+            return
+        topics: dict[str, AddPartitionsToTxnTopic] = {}
+        for topic, partition in new:
+            topics.setdefault(topic, AddPartitionsToTxnTopic(topic)).partitions.append(partition)
+        request = AddPartitionsToTxnRequest(
+            v3_and_below_transactional_id=self._id,
+            v3_and_below_producer_id=self._producer_id,
+            v3_and_below_producer_epoch=self._epoch,
+            v3_and_below_topics=list(topics.values()),
+        )
+
+        def ask() -> int:
+            answer = self._ask_coordinator(request, AddPartitionsToTxnResponse, _ADD)
+            codes = [
+                part.partition_error_code
+                for topic in answer.results_by_topic_v3_and_below
+                for part in topic.results_by_partition
+            ]
+            return next((code for code in codes if code != ErrorCode.OPERATION_NOT_ATTEMPTED and code), 0)
+
+        _with_retries(ask, _RETRIABLE)
+        self._added.update(new)
+
+    def _end(self, *, committed: bool) -> None:
+        request = EndTxnRequest(self._id, self._producer_id, self._epoch, committed)
+        _with_retries(lambda: self._ask_coordinator(request, EndTxnResponse, _END).error_code, _RETRIABLE)
+        self._added.clear()
+
+    def _ask_coordinator(self, request: Any, response: type[R], version: int) -> R:
+        return self._brokers.node(self._coordinator).ask(request, response, version)
+
+
+def _with_retries(ask: Callable[[], int], retriable: Collection[int], longest_s: float = _RETRY_TIMEOUT_S) -> None:
+    """Retry while the error code is in `retriable`. Raises KafkaError for any other error."""
+    deadline, wait_s = time.monotonic() + longest_s, _FIRST_WAIT_S
+    while True:
+        try:
+            code = ask()
+        except KafkaError as error:
+            code = error.code
+            if code not in retriable or time.monotonic() >= deadline:
+                raise
+        if code not in retriable or time.monotonic() >= deadline:
+            raise_for_error(code)
+            return
+        time.sleep(wait_s)
+        wait_s = min(2 * wait_s, _LONGEST_WAIT_S)

@@ -1,0 +1,1 @@
+"""Partition reassignment: planning, running and throttling."""

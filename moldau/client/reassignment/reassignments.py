@@ -1,0 +1,166 @@
+"""Start, cancel and list partition reassignments. Rejections are raised as KafkaError.
+
+Plans use the format of Kafka's tool: {"version": 1, "partitions": [{"topic", "partition", "replicas"}]}.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from moldau.client.admin.configs import BROKER_RESOURCE, TOPIC_RESOURCE, TOPIC_SOURCE, describe_configs
+from moldau.client.admin.log_dirs import replica_sizes
+from moldau.client.config import Connection
+from moldau.client.errors import raise_for_error
+from moldau.client.model import PartitionKey
+from moldau.client.net.broker_connection import BrokerConnection
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.base.options import INT_MAX
+from moldau.core.protocol.messages.alter_partition_reassignments import (
+    AlterPartitionReassignmentsRequest,
+    AlterPartitionReassignmentsResponse,
+    ReassignablePartition,
+    ReassignableTopic,
+)
+from moldau.core.protocol.messages.list_partition_reassignments import (
+    ListPartitionReassignmentsRequest,
+    ListPartitionReassignmentsResponse,
+)
+
+Targets = Mapping[PartitionKey, Sequence[int] | None]  # None: cancel the reassignment
+
+NOT_IN_PROGRESS = 85
+MOLDAU_CONFIG_PREFIX = "moldau."  # configs that only Moldau's brokers support
+
+
+@dataclass(frozen=True, slots=True)
+class PartitionReassignment:
+    """A reassignment in progress."""
+
+    topic: str
+    partition: int
+    replicas: tuple[int, ...]
+    adding: tuple[int, ...]
+    removing: tuple[int, ...]
+
+
+def target_replicas(
+    replicas: Mapping[PartitionKey, Sequence[int]], moving: Iterable[PartitionReassignment]
+) -> dict[PartitionKey, Sequence[int]]:
+    """The replicas after all reassignments in progress have finished. A new plan starts from these.
+
+    During a reassignment the metadata lists both old and new replicas, and a plan would keep that many for good.
+    """
+    wanted = {
+        (each.topic, each.partition): tuple(id for id in each.replicas if id not in each.removing) for each in moving
+    }
+    return {key: wanted.get(key, now) for key, now in replicas.items()}
+
+
+def encode_plan(targets: Targets) -> str:
+    parts = [{"topic": name, "partition": index, "replicas": list(to or ())} for (name, index), to in targets.items()]
+    return json.dumps({"version": 1, "partitions": parts}, indent=1)
+
+
+def decode_plan(text: str) -> dict[PartitionKey, list[int]]:
+    """Parse a plan, which may be empty. Raises ValueError."""
+    try:
+        found: Any = json.loads(text)
+    except json.JSONDecodeError as error:
+        raise ValueError(f"it is not valid JSON: {error}") from None
+    parts = found.get("partitions") if isinstance(found, dict) else None
+    if not isinstance(parts, list):
+        raise ValueError(
+            'it names no partitions: {"partitions": [{"topic": ..., "partition": ..., "replicas": [...]}]}'
+        )
+    targets: dict[PartitionKey, list[int]] = {}
+    for part in parts:
+        match part:
+            case {"topic": str(name), "partition": int(index), "replicas": [*replicas]} if replicas and all(
+                type(number) is int and 0 <= number <= INT_MAX for number in (index, *replicas)
+            ):
+                targets[name, index] = replicas
+            case _:
+                raise ValueError(f"a partition needs topic, partition and replicas: {json.dumps(part)}")
+    return targets
+
+
+def names_log_dirs(text: str) -> bool:
+    """Whether a valid plan asks for specific log directories. Kafka's tool writes "any" where it does not."""
+    return any(
+        part.get("log_dirs") not in (None, [], ["any"] * len(part["replicas"]))
+        for part in json.loads(text)["partitions"]
+    )
+
+
+def reassign(connection: Connection, targets: Targets) -> None:
+    """Start reassignments, or cancel them with None. Raises the first rejection; the others proceed."""
+    topics: dict[str, list[ReassignablePartition]] = {}
+    for (name, index), replicas in targets.items():
+        part = ReassignablePartition(index, None if replicas is None else list(replicas))
+        topics.setdefault(name, []).append(part)
+    request = AlterPartitionReassignmentsRequest(topics=[ReassignableTopic(*each) for each in topics.items()])
+    with BrokerPool(connection) as brokers:
+        response = brokers.any.ask(request, AlterPartitionReassignmentsResponse)
+    raise_for_error(response.error_code, response.error_message)
+    for topic in response.responses:
+        for part_response in topic.partitions:
+            done = targets.get((topic.name, part_response.partition_index)) is None
+            if not (done and part_response.error_code == NOT_IN_PROGRESS):  # it finished before the cancellation
+                text = part_response.error_message or "it cannot be reassigned"
+                raise_for_error(part_response.error_code, f"{topic.name}-{part_response.partition_index}: {text}")
+
+
+def list_reassignments(connection: Connection) -> list[PartitionReassignment]:
+    """All reassignments in progress."""
+    with BrokerPool(connection) as brokers:
+        response = brokers.any.ask(ListPartitionReassignmentsRequest(topics=None), ListPartitionReassignmentsResponse)
+    raise_for_error(response.error_code, response.error_message)
+    return [
+        PartitionReassignment(
+            topic.name,
+            part.partition_index,
+            tuple(part.replicas),
+            tuple(part.adding_replicas),
+            tuple(part.removing_replicas),
+        )
+        for topic in response.topics
+        for part in topic.partitions
+    ]
+
+
+def partition_sizes(connection: Connection, brokers_asked: Iterable[int] | None = None) -> dict[PartitionKey, int]:
+    """Bytes of each partition, by its largest replica."""
+    sizes: dict[PartitionKey, int] = {}
+    with BrokerPool(connection) as brokers:
+        for key, size in replica_sizes(brokers, brokers_asked):
+            sizes[key] = max(sizes.get(key, 0), size)
+    return sizes
+
+
+def constrained_topics(connection: Connection, names: Sequence[str]) -> dict[str, list[int]]:
+    """In a mixed cluster: the topics with configs that only Moldau's brokers support, and those brokers.
+
+    Only a broker that supports such a config reports it, so one of those is asked.
+    """
+    with BrokerPool(connection) as brokers:
+        ids = sorted(brokers.nodes())
+        ours = [id for id in ids if _settings(brokers.node(id), BROKER_RESOURCE, [str(id)])]
+        if len(ours) in (0, len(ids)):
+            return {}
+        return dict.fromkeys(_settings(brokers.node(ours[0]), TOPIC_RESOURCE, names), ours)
+
+
+def _settings(broker: BrokerConnection, kind: int, names: Sequence[str]) -> list[str]:
+    """The resources that have `moldau.*` configs; for topics, only overrides count."""
+    return [
+        result.resource_name
+        for result in describe_configs(broker, kind, names)
+        if any(
+            config.name.startswith(MOLDAU_CONFIG_PREFIX)
+            and (kind == BROKER_RESOURCE or config.config_source == TOPIC_SOURCE)
+            for config in result.configs
+        )
+    ]

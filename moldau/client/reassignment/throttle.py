@@ -1,0 +1,151 @@
+"""The replication throttle of a reassignment (KIP-73). Rejections are raised as KafkaError.
+
+A throttle has two parts: topics list their throttled replicas as PARTITION:BROKER, and brokers have a rate. No
+controller removes either when a reassignment ends. A list of `*` is an operator's own, and is never changed here.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+
+from moldau.client.admin.configs import (
+    TOPIC_RESOURCE,
+    alter_broker_configs,
+    alter_configs,
+    describe_broker_configs,
+    describe_configs,
+)
+from moldau.client.admin.metadata import all_topics
+from moldau.client.admin.propagation import read_until
+from moldau.client.errors import Unreachable, raise_for_error
+from moldau.client.model import PartitionKey
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.client.reassignment.reassignments import PartitionReassignment
+from moldau.core.base.errors import ErrorCode
+
+LEADERS, FOLLOWERS = "leader.replication.throttled.replicas", "follower.replication.throttled.replicas"
+RATES = ("leader.replication.throttled.rate", "follower.replication.throttled.rate")
+WILDCARD = "*"
+
+# The entries of each list, by topic and config name. Empty lists are left out.
+ReplicaLists = dict[tuple[str, str], frozenset[str]]
+
+
+def planned_moves(
+    current: Mapping[PartitionKey, Sequence[int]], targets: Mapping[PartitionKey, Sequence[int]]
+) -> list[PartitionReassignment]:
+    """The reassignments that `targets` will start. `current` has the replicas that hold the data."""
+    return [
+        PartitionReassignment(
+            *key,
+            replicas=tuple(dict.fromkeys((*target, *current[key]))),
+            adding=tuple(id for id in target if id not in current[key]),
+            removing=tuple(id for id in current[key] if id not in target),
+        )
+        for key, target in targets.items()
+        if key in current
+    ]
+
+
+def with_moves(lists: ReplicaLists, moves: Iterable[PartitionReassignment]) -> ReplicaLists:
+    """Add the replicas of `moves`. Every existing replica is listed as a leader, because leadership can change."""
+    result = dict(lists)
+    for move in moves:
+        if not move.adding:
+            continue
+        sources = [id for id in move.replicas if id not in move.adding]
+        for name, ids in ((LEADERS, sources), (FOLLOWERS, move.adding)):
+            entries = result.get((move.topic, name), frozenset())
+            if WILDCARD not in entries:
+                result[move.topic, name] = entries | {f"{move.partition}:{id}" for id in ids}
+    return result
+
+
+def partitions_of(lists: ReplicaLists) -> set[PartitionKey]:
+    """The partitions that are listed by number."""
+    return {(topic, _partition(entry)) for (topic, _), entries in lists.items() for entry in entries - {WILDCARD}}
+
+
+def without(lists: ReplicaLists, keys: set[PartitionKey]) -> ReplicaLists:
+    """Remove the replicas of these partitions."""
+    kept = {
+        (topic, name): frozenset(each for each in entries if each == WILDCARD or (topic, _partition(each)) not in keys)
+        for (topic, name), entries in lists.items()
+    }
+    return {key: entries for key, entries in kept.items() if entries}
+
+
+def _partition(entry: str) -> int:
+    """-1 for an entry without a partition number, which Kafka accepts."""
+    return int(entry.partition(":")[0] or -1)
+
+
+def replica_lists(brokers: BrokerPool, topics: Iterable[str] | None = None) -> ReplicaLists:
+    """The throttled replicas of these topics, or of all whose configs the user may describe."""
+    if topics is None:
+        topics = [name for name, topic in all_topics(brokers).items() if "DESCRIBE_CONFIGS" in topic.may]
+    lists: ReplicaLists = {}
+    for result in describe_configs(brokers.any, TOPIC_RESOURCE, topics, [LEADERS, FOLLOWERS]):
+        if result.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:  # it was deleted meanwhile
+            raise_for_error(result.error_code, result.error_message)
+        for config in result.configs:
+            if entries := frozenset(filter(None, map(str.strip, (config.value or "").split(",")))):
+                lists[result.resource_name, config.name] = entries
+    return lists
+
+
+def set_throttle(brokers: BrokerPool, moves: Sequence[PartitionReassignment], rate: int, timeout_s: float) -> list[int]:
+    """Limit `moves` to `rate` bytes per second and broker. Returns the brokers that are down and did not get it."""
+    copying = [move for move in moves if move.adding]
+    before = replica_lists(brokers, {move.topic for move in copying})
+    _write_lists(brokers, before, with_moves(before, copying), timeout_s)
+    involved = {id for move in copying for id in move.replicas}
+    return _on_brokers(involved, lambda id: alter_broker_configs(brokers, id, dict.fromkeys(RATES, str(rate))))
+
+
+def remove_throttle(
+    brokers: BrokerPool, is_finished: Callable[[PartitionKey], bool], timeout_s: float
+) -> set[PartitionKey]:
+    """Remove the throttle of finished partitions and return them. The rates are removed with the last partition."""
+    before = replica_lists(brokers)
+    finished = set(filter(is_finished, partitions_of(before)))
+    after = without(before, finished)
+    if finished and not after:
+        # First, so that a call that is interrupted can be repeated. A broker that is down keeps its rate, which has
+        # no effect without listed replicas.
+        brokers.refresh()
+        _on_brokers(brokers.nodes(), lambda id: alter_broker_configs(brokers, id, {}, RATES))
+    _write_lists(brokers, before, after, timeout_s)
+    return finished
+
+
+def rates(brokers: BrokerPool) -> set[int]:
+    """The different rates that running brokers have."""
+    found: set[int] = set()
+    for id in brokers.nodes():
+        with suppress(Unreachable):
+            settings = describe_broker_configs(brokers, id, RATES)
+            found.update(int(each.value) for each in settings if each.is_dynamic and each.value)
+    return found
+
+
+def _on_brokers(ids: Iterable[int], change: Callable[[int], None]) -> list[int]:
+    """Only a broker itself accepts changes to its settings. Returns those that cannot be reached."""
+    unreachable = []
+    for id in sorted(ids):
+        try:
+            change(id)
+        except Unreachable:
+            unreachable.append(id)
+    return unreachable
+
+
+def _write_lists(brokers: BrokerPool, before: ReplicaLists, after: ReplicaLists, timeout_s: float) -> None:
+    topics = {key[0] for key in {*before, *after} if before.get(key) != after.get(key)}
+    for topic in sorted(topics):
+        values = {name: ",".join(sorted(after[topic, name])) for name in (LEADERS, FOLLOWERS) if (topic, name) in after}
+        alter_configs(brokers.any, TOPIC_RESOURCE, topic, values, sorted({LEADERS, FOLLOWERS} - values.keys()))
+    if topics:  # the next change starts from what this broker reports
+        expected = {key: entries for key, entries in after.items() if key[0] in topics}
+        read_until(lambda: replica_lists(brokers, topics), lambda lists: lists == expected, timeout_s)

@@ -1,0 +1,133 @@
+"""Reads gzip files as if they were uncompressed.
+
+Reading is sequential: seeking backwards decompresses from the first byte again.
+"""
+
+from __future__ import annotations
+
+import errno
+import zlib
+from typing import NamedTuple
+
+from moldau.connect.files.file_system import FileStat, LogFiles
+
+GZIP = ".gz"
+LENGTH_MODULUS = 1 << 32
+
+_WINDOW = 31  # zlib's name for the gzip format
+_READ = 1 << 16
+_PIECE = 1 << 20
+_HEAD = 4096
+_SHORTEST = 18
+
+
+class GzipSummary(NamedTuple):
+    """The content's first bytes, and its length modulo LENGTH_MODULUS from the gzip trailer."""
+
+    head: bytes
+    length: int
+
+
+def peek_gzip(files: LogFiles, path: str) -> GzipSummary:
+    """Read the head and trailer only. Raises OSError, also for a file that is visibly not a complete gzip file."""
+    handle = files.open(path)
+    try:
+        size = files.fstat(handle).size
+        if size < _SHORTEST:
+            raise _broken(path)
+        head = _decompress(zlib.decompressobj(_WINDOW), files.pread(handle, _READ, 0), path, _HEAD)
+        return GzipSummary(head, int.from_bytes(files.pread(handle, 4, size - 4), "little"))
+    finally:
+        files.close(handle)
+
+
+class GzipFiles:
+    """A file system view in which .gz files have the size and bytes of their content."""
+
+    def __init__(self, files: LogFiles) -> None:
+        self._files = files
+        self._contents: dict[int, _GzipReader] = {}
+        self.list, self.stat, self._fstat, self._pread = files.list, files.stat, files.fstat, files.pread
+
+    def open(self, path: str) -> int:
+        handle = self._files.open(path)
+        if path.endswith(GZIP):
+            self._contents[handle] = _GzipReader(self._files, handle, path)
+        return handle
+
+    def fstat(self, handle: int) -> FileStat:
+        """Decompresses a gzip file once to find its size. Raises OSError if it is incomplete."""
+        found = self._fstat(handle)
+        content = self._contents.get(handle)
+        return found if content is None else found._replace(size=content.size())
+
+    def pread(self, handle: int, size: int, position: int) -> bytes:
+        content = self._contents.get(handle)
+        return self._pread(handle, size, position) if content is None else content.pread(size, position)
+
+    def close(self, handle: int) -> None:
+        self._contents.pop(handle, None)
+        self._files.close(handle)
+
+
+class _GzipReader:
+    def __init__(self, files: LogFiles, handle: int, path: str) -> None:
+        self._files = files
+        self._handle = handle
+        self._path = path
+        self._size: int | None = None
+        self._rewind()
+
+    def size(self) -> int:
+        if self._size is None:
+            self._rewind()
+            while self._advance(keep_from=self._start + len(self._kept)):
+                pass
+            self._size = self._start + len(self._kept)
+        return self._size
+
+    def pread(self, size: int, position: int) -> bytes:
+        if position < self._start:
+            self._rewind()
+        while self._start + len(self._kept) < position + size and self._advance(keep_from=position):
+            pass
+        first = position - self._start
+        return self._kept[first : first + size] if first >= 0 else b""
+
+    def _rewind(self) -> None:
+        self._read = 0  # bytes of the compressed file
+        self._start = 0  # where in the content `_kept` begins
+        self._kept = b""
+        self._input = b""
+        self._more = False  # whether the decoder may have more without more input
+        self._decoder = zlib.decompressobj(_WINDOW)
+
+    def _advance(self, keep_from: int) -> bool:
+        """Decompress another piece and drop what precedes `keep_from`. False at the end. Raises OSError."""
+        if not self._input and not self._more:
+            self._input = self._files.pread(self._handle, _READ, self._read)
+            self._read += len(self._input)
+        if not self._input and not self._more:
+            if not self._decoder.eof:
+                raise _broken(self._path)
+            return False
+        if self._decoder.eof:  # concatenated gzip members
+            self._decoder = zlib.decompressobj(_WINDOW)
+        piece = _decompress(self._decoder, self._input, self._path, _PIECE)
+        self._more = len(piece) == _PIECE and not self._decoder.eof
+        self._input = self._decoder.unused_data if self._decoder.eof else self._decoder.unconsumed_tail
+        gone = max(0, min(keep_from - self._start, len(self._kept)))
+        self._kept = self._kept[gone:] + piece
+        self._start += gone
+        return True
+
+
+def _decompress(decoder: zlib._Decompress, data: bytes, path: str, most: int) -> bytes:
+    try:
+        return decoder.decompress(data, most)
+    except zlib.error:
+        raise _broken(path) from None
+
+
+def _broken(path: str) -> OSError:
+    return OSError(errno.EIO, "not a complete gzip file", path)

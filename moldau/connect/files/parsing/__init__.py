@@ -1,0 +1,1 @@
+"""Parsers of log line formats, timestamps and severities."""

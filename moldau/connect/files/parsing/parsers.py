@@ -1,0 +1,157 @@
+"""Selects a parser by name, and implements those with free-form fields: JSON lines, logfmt and a user's regex.
+
+A field with one of the names below supplies the timestamp, the severity or the message.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import re
+from collections.abc import Mapping
+from typing import Any
+
+import msgspec
+
+from moldau.connect.files.parsing.parsed_line import LineParser, ParsedLine
+from moldau.connect.files.parsing.severity import severity_of_level, without_colours
+from moldau.connect.files.parsing.syslog import SyslogParser
+from moldau.connect.files.parsing.timestamps import CTIME, ISO, TimestampParser
+from moldau.connect.files.parsing.web_logs import WebLogParser
+
+_TIMES = ("timestamp", "@timestamp", "time", "ts", "t", "datetime", "date", "asctime")
+_LEVELS = ("severity", "level", "lvl", "levelname", "loglevel", "log.level", "log_level", "priority")
+_MESSAGES = ("message", "msg", "event", "text")
+
+_PAIR = re.compile(r'([^\s="]+)(?:=("(?:[^"\\]|\\.)*"|\S*))?')
+_ESCAPED = re.compile(r"\\.", re.DOTALL)
+_IS_LOGFMT = re.compile(r"\s*[\w.@/-]+=")
+_TIMED = re.compile(rf"\[?(?:{ISO}|{CTIME.replace('?P<', '?P<c_')})\]?(?:[\s,|:]|-(?!\w))*(?P<message>.*)", re.DOTALL)
+
+_LONGEST_PREFIX = 256
+
+NAMES = ("auto", "json", "logfmt", "nginx", "apache", "syslog", "regex")
+
+
+class LineParsers:
+    """All parsers, for one time zone."""
+
+    def __init__(self, times: TimestampParser) -> None:
+        self._times = times
+        self._web = WebLogParser(times)
+        self._syslog = SyslogParser(times)
+
+    def get(self, name: str, pattern: str | None = None) -> LineParser:
+        """The parser with one of NAMES. `pattern` is the expression of `regex`. Raises re.error."""
+        if name == "regex":
+            own = self._expression(re.compile(pattern or "", re.DOTALL))
+            return lambda line: own(without_colours(line)) or own(line) if "\x1b" in line else own(line)
+        parsers: Mapping[str, LineParser] = {
+            "auto": self._auto,
+            "json": self._json,
+            "logfmt": self._logfmt,
+            "nginx": self._web.nginx,
+            "apache": self._web.apache,
+            "syslog": self._syslog.parse,
+        }
+        parse = parsers[name]
+        return lambda line: parse(without_colours(line) if "\x1b" in line else line)
+
+    def _auto(self, line: str) -> ParsedLine | None:
+        """The first format that matches, or else a line that begins with a timestamp."""
+        if line.startswith("{"):
+            return self._json(line)
+        if _IS_LOGFMT.match(line):
+            return self._logfmt(line)
+        found = self._syslog.parse(line)
+        if found is not None and _is_surely_syslog(found, line):
+            return found
+        return self._web.apache(line) or self._web.nginx(line) or self._timed(line)
+
+    def _timed(self, line: str) -> ParsedLine | None:
+        found = _TIMED.fullmatch(line)
+        if found is None:
+            return None
+        parts = {name.removeprefix("c_"): text for name, text in found.groupdict().items() if text is not None}
+        message = parts.pop("message")
+        timestamp = self._times.of(**parts)
+        return None if timestamp is None else ParsedLine(timestamp, None, message, {})
+
+    def _json(self, line: str) -> ParsedLine | None:
+        try:
+            fields = _decoded(line)
+            return self._named(_flat(fields), line) if isinstance(fields, dict) else None
+        except (ValueError, RecursionError, msgspec.DecodeError):
+            return None
+
+    def _logfmt(self, line: str) -> ParsedLine | None:
+        if not _IS_LOGFMT.match(line):
+            return None
+        return self._named({name: _unquoted(text) for name, text in _PAIR.findall(line)}, line)
+
+    def _expression(self, pattern: re.Pattern[str]) -> LineParser:
+        def parse(line: str) -> ParsedLine | None:
+            found = pattern.match(line)
+            return None if found is None else self._named(found.groupdict(), line)
+
+        return parse
+
+    def _named(self, fields: dict[str, Any], line: str) -> ParsedLine:
+        """Extract the common fields from `fields`. Without a message field, the message is the line."""
+        timestamp = severity = None
+        for name in _TIMES:
+            if name in fields and (timestamp := self._times.read(str(fields[name]))) is not None:
+                del fields[name]
+                break
+        for name in _LEVELS:
+            if name in fields and (severity := severity_of_level(fields[name])) is not None:
+                del fields[name]
+                break
+        message = next((name for name in _MESSAGES if isinstance(fields.get(name), str)), None)
+        return ParsedLine(timestamp, severity, line if message is None else fields.pop(message), fields)
+
+
+def _is_surely_syslog(found: ParsedLine, line: str) -> bool:
+    """Other programs also write a time, and then a word with a colon."""
+    host, app = found.fields["host"], found.fields["app"]
+    if app is None or severity_of_level(host) is not None or (host is None and severity_of_level(app) is not None):
+        return False
+    return host is not None or found.fields["pid"] is not None or not line[0].isdigit()
+
+
+def _flat(fields: dict[str, Any], before: str = "") -> dict[str, Any]:
+    """{"http": {"status": 200}} -> {"http.status": 200}, as Kafka Connect's Flatten does it. Lists stay."""
+    if not before and dict not in map(type, fields.values()):
+        return fields
+    if len(before) > _LONGEST_PREFIX:  # it would be repeated in the name of each field
+        return {before[:-1]: fields}
+    found: dict[str, Any] = {}
+    for name, value in fields.items():
+        if isinstance(value, dict):
+            found.update(_flat(value, f"{before}{name}."))
+        else:
+            found[before + name] = value
+    return found
+
+
+def _unquoted(text: str) -> str:
+    if not text.startswith('"'):
+        return text
+    try:
+        return str(_decoded(text))
+    except (ValueError, msgspec.DecodeError):
+        return text[1:-1]
+
+
+def _decoded(text: str) -> Any:
+    r"""Decode JSON, keeping `\xe4` literally: an undecodable byte in the file, or nginx's escape."""
+    try:
+        return msgspec.json.decode(text)
+    except msgspec.DecodeError:
+        if r"\x" not in text and "NaN" not in text and "Infinity" not in text:
+            raise
+    text = _ESCAPED.sub(lambda found: r"\\x" if found[0] == r"\x" else found[0], text)
+    # JSON has no numbers for NaN and Infinity, so they stay text instead of becoming null.
+    value = json.loads(text, parse_constant=str, parse_float=lambda n: float(n) if math.isfinite(float(n)) else n)
+    msgspec.json.encode(value)  # raises ValueError for half a surrogate pair, which no record could carry
+    return value

@@ -1,0 +1,66 @@
+"""Syslog: RFC 5424, RFC 3164, and what syslog daemons write into files, which has no priority."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+from moldau.connect.files.parsing.parsed_line import ParsedLine
+from moldau.connect.files.parsing.severity import severity_of_priority
+from moldau.connect.files.parsing.timestamps import NAMED_ZONES, TimestampParser
+
+_ELEMENT = r'\[(?:[^"\]]|"(?:[^"\\]|\\.)*")*\]'
+_RFC_5424 = re.compile(
+    rf"<(\d{{1,3}})>1 (\S+) (\S+) (\S+) (\S+) (\S+) (-|(?:{_ELEMENT})+)(?: (?:\ufeff)?(.*))?", re.DOTALL
+)
+_PARAMETER = re.compile(r'\[(\S+?)(?=[ \]])|([^\s="\]]+)="((?:[^"\\]|\\.)*)"')
+_RFC_3164 = re.compile(
+    r"(?:<(\d{1,3})>)?(\w{3} [ \d]\d \d\d:\d\d:\d\d|\d{4}-\d\d-\d\dT\S+) "
+    r"(?!std(?:out|err) [FP](?: |$)|(?:[AP]M|(?:19|20)\d\d) )"
+    r"(?:([\w.:%@/-]*[\w-]|\(none\)) )?"
+    r"(?:([^\s\[:]+)(?:\[([^\]]*)\])?: ?)?(.*)",
+    re.DOTALL,
+)
+_ESCAPED = re.compile(r'\\(["\\\]])')
+
+
+class SyslogParser:
+    def __init__(self, times: TimestampParser) -> None:
+        self._time = times.read
+
+    def parse(self, line: str) -> ParsedLine | None:
+        """Parse a line in either RFC's format."""
+        found = _RFC_3164.fullmatch(line)
+        if found is None:
+            return self._rfc_5424(line)
+        priority, time, host, app, pid, text = found.groups()
+        timestamp = self._time(time)
+        if timestamp is None or (host is None and app is None) or host in NAMED_ZONES:
+            return None
+        fields: dict[str, Any] = {"host": host, "app": app, "pid": pid}
+        return ParsedLine(timestamp, _severity(priority, fields), text, fields)
+
+    def _rfc_5424(self, line: str) -> ParsedLine | None:
+        found = _RFC_5424.fullmatch(line)
+        if found is None:
+            return None
+        priority, time, host, app, pid, message_id, data, text = found.groups()
+        fields: dict[str, Any] = {
+            name: None if value == "-" else value
+            for name, value in (("host", host), ("app", app), ("pid", pid), ("msgid", message_id))
+        }
+        element = ""
+        for started, name, value in _PARAMETER.findall(data):
+            if started:
+                element = started
+            else:
+                fields[f"{element}.{name}"] = _ESCAPED.sub(r"\1", value)
+        return ParsedLine(self._time(time), _severity(priority, fields), text or "", fields)
+
+
+def _severity(priority: str | None, fields: dict[str, Any]) -> str | None:
+    """The priority's severity. Adds its facility to `fields`."""
+    if priority is None:
+        return None
+    fields["facility"] = int(priority) >> 3
+    return severity_of_priority(int(priority))

@@ -1,0 +1,101 @@
+"""What file names suggest about rotation: app.log.1, app.log-20261124 and app.log.2.gz were app.log.
+
+Names are only hints. They order a file's rotations and point to those that were never read.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterator, Mapping
+
+from moldau.connect.files.file_system import COMPRESSED_NAMES
+
+_ROTATED = re.compile(r"(\.\d{1,3}|[.-]\d{4}-?\d{2}-?\d{2}([.-]?\d+)?(\.backup)?|\.old)(\.gz)?$")
+_DATE = re.compile(r"(?<!\d)(?:19|20)\d\d[-_.]?[01]\d[-_.]?[0-3]\d|(?<!\d)1\d{9}")
+_NUMBERS = re.compile(r"[-_.]?\d+(?:[-_.:T]\d+)*Z?")
+_CALENDAR = "jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec|mon|tue|wed|thu|fri|sat|sun"
+_WORD = re.compile(r"([A-Za-z0-9]+)")
+_CLEAR_GAP_NS = 2_000_000_000
+
+
+def original_path(path: str) -> str:
+    """app.log.1, app.log.2.gz -> app.log: the name a rotated file had."""
+    folder, name = os.path.split(path)
+    return os.path.join(folder, _ROTATED.sub("", name) or name)
+
+
+def age_order(path: str) -> int:
+    """Grows from the oldest rotated name to the newest: .9 .8 ... .1, and dates upward."""
+    digits = re.sub(r"\D", "", path[len(original_path(path)) :]) or "1"
+    return int(digits) if len(digits) > 3 else -int(digits)
+
+
+def uncompressed(path: str) -> str:
+    """app.log.2.gz -> app.log.2"""
+    return os.path.splitext(path)[0] if path.endswith(COMPRESSED_NAMES) else path
+
+
+def is_dated(path: str) -> bool:
+    """Whether the file's name has a date, or seconds since 1970."""
+    return _DATE.search(os.path.basename(path)) is not None
+
+
+def without_numbers(path: str) -> Iterator[str]:
+    """app-2026-11-24.1.log -> app.log: the names that a file may have had, if numbers were inserted."""
+    folder, name = os.path.split(uncompressed(path))
+    for found in _NUMBERS.finditer(name):
+        starts = [found.start() + at for at, character in enumerate(found[0]) if not at or character in "-_."]
+        for start in starts:
+            yield os.path.join(folder, (name[:start] + name[found.end() :]).lstrip("-_."))
+
+
+def around_stem(name: str, original: str) -> tuple[str, str, str] | None:
+    """`name` split around the original name, or around that without its extension; None if it has neither."""
+    for part in (original, os.path.splitext(original)[0]):
+        at = name.find(part)
+        if at < 0:
+            continue
+        before, after = name[:at], name[at + len(part) :]
+        if not _same_word(before[-1:], part[:1]) and not _same_word(part[-1:], after[:1]):
+            return before, part, after
+    return None
+
+
+def scheme_of(rotated: str, original: str) -> re.Pattern[str]:
+    """The names that rotation gives to `original`, judged by one of them: numbers and dates vary, the rest does not."""
+    name = uncompressed(rotated)
+    before, stem, after = around_stem(name, original) or (name, "", "")
+    return re.compile(_varied(before) + re.escape(stem) + _varied(after))
+
+
+def oldest_first(modified_ns: Mapping[str, int], *, trust_times: bool) -> list[str]:
+    """The paths of one file's rotations in order. `trust_times`: even small differences in time are evidence."""
+    by_name = sorted(modified_ns, key=lambda path: [int(run) for run in re.findall(r"\d+", os.path.basename(path))])
+    if all(map(is_dated, by_name)):
+        return by_name
+    if all(original_path(path) != path and age_order(path) <= 0 for path in by_name):
+        # logrotate gives the newest file the lowest number, Log4j 2 the highest.
+        times = [modified_ns[path] for path in by_name]
+        ascending = times == sorted(times) and times[-1] - times[0] > (0 if trust_times else _CLEAR_GAP_NS)
+        return by_name if ascending else by_name[::-1]
+    return sorted(by_name, key=modified_ns.__getitem__)
+
+
+def _same_word(left: str, right: str) -> bool:
+    return (left.isdigit() and right.isdigit()) or (left.isalpha() and right.isalpha())
+
+
+def _varied(text: str) -> str:
+    def varied(word: str) -> str:
+        if word.isdigit():
+            return r"\d+"
+        if re.fullmatch(r"[0-9a-fA-F]{4,}", word) and not word.isalpha():
+            return "[0-9a-fA-F]+"
+        if re.fullmatch(_CALENDAR, word, re.IGNORECASE):
+            return f"(?i:{_CALENDAR})"
+        if re.fullmatch("a[a-z]", word):  # counted as `split` does: aa, ab, ac
+            return "a[a-z]"
+        return re.sub(r"\d+", r"\\d+", word)
+
+    return "".join(varied(part) if number % 2 else re.escape(part) for number, part in enumerate(_WORD.split(text)))

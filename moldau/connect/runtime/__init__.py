@@ -1,0 +1,1 @@
+"""The worker that runs connectors: configuration, tasks, offsets and the REST API."""

@@ -1,0 +1,56 @@
+"""The ACLs that a connector's task needs, checked when it starts."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from moldau.client.config import Connection
+from moldau.client.diagnostics.authorization_errors import GROUP, TOPIC, TRANSACTIONAL_ID
+from moldau.client.diagnostics.permission_check import RequiredAcl, require_permissions
+from moldau.connect.runtime.config import ConnectorConfig
+from moldau.connect.runtime.offsets_topic import SHARED_TOPIC
+
+_LOGIN = ("sasl.", "ssl.", "security.", "bootstrap.servers")
+_SHARED = (
+    f"Whoever may use {SHARED_TOPIC} can read and change the offsets of every source there: if teams share this "
+    "cluster, set group.id in the worker's file instead, which gives the worker the topic GROUP-offsets"
+)
+
+
+def require_source_rights(
+    connection: Connection, config: ConnectorConfig, offsets_topic: str, transactional_id: str | None
+) -> None:
+    """Raises KafkaException. The worker's login reads the offsets, and the connector's login writes."""
+    topic = config.given.get("topic", "")
+    # A user's class may store no positions, and its `topic` may be one of another system.
+    is_known = bool(topic) and ":" not in config.given.get("connector.class", "")
+    warning = _SHARED if offsets_topic == SHARED_TOPIC else ""
+    reading = [RequiredAcl("read,create,describe-configs", TOPIC, offsets_topic, warning=warning)]
+    writing = [RequiredAcl("write", TOPIC, offsets_topic, is_vital=is_known, warning=warning)]
+    if transactional_id:
+        writing.append(RequiredAcl("write", TRANSACTIONAL_ID, transactional_id))
+    if topic and "$" not in topic and not config.given.get("transforms"):  # otherwise the name is not known yet
+        writing.append(RequiredAcl("write", TOPIC, topic, is_vital=is_known))
+    if any(name.startswith(_LOGIN) for name in config.client):
+        require_permissions(connection, reading)
+        require_permissions(_own_connection(connection, config), writing)
+    else:
+        require_permissions(connection, reading + writing)
+
+
+def require_sink_rights(
+    connection: Connection, config: ConnectorConfig, group: str, topics: Sequence[str], dead_letters: str | None = None
+) -> None:
+    """Raises KafkaException. The connector's login reads, and the worker's login writes dead letters."""
+    rights = [RequiredAcl("read", GROUP, config.client.get("group.id", group))]
+    require_permissions(
+        _own_connection(connection, config), rights + [RequiredAcl("read", TOPIC, topic) for topic in topics]
+    )
+    if dead_letters:
+        require_permissions(connection, [RequiredAcl("write,create", TOPIC, dead_letters, is_vital=False)])
+
+
+def _own_connection(connection: Connection, config: ConnectorConfig) -> Connection:
+    settings = {**connection.settings, **config.client}
+    return replace(connection, bootstrap=settings.get("bootstrap.servers", connection.bootstrap), settings=settings)

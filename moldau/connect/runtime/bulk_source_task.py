@@ -1,0 +1,143 @@
+"""The fast path of source tasks: the bulk producer, with librdkafka as the fallback.
+
+    bulk producer -> any error -> librdkafka, record by record, for a while -> bulk producer ...
+
+The bulk producer takes less than half the time but recovers from nothing, such as a leader change or a rejected record.
+Each run starts from the stored offsets, so switching loses and duplicates nothing.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from typing import cast
+
+import confluent_kafka
+
+from moldau.client.config import Connection
+from moldau.client.producer.bulk_producer import BulkProducer, supports_settings
+from moldau.connect.connector import SourceConnector
+from moldau.connect.converters import ConversionFailed
+from moldau.connect.records import SameKeyRecords, SourceRecord, Texts
+from moldau.connect.runtime.config import ConnectorConfig, WorkerSettings
+from moldau.connect.runtime.source_task import TRANSACTION_TIMEOUT_MS, SourceTask, transactional_id
+from moldau.connect.runtime.tasks import WorkerTask
+from moldau.connect.runtime.topic_size_limit import TopicSizeLimit
+from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
+from moldau.worker.tracing import Tracer
+
+logger = logging.getLogger("moldau.connect")
+
+_FIRST_S, _LONGEST_S = 1.0, 600.0  # time on the fallback; doubles while the bulk path keeps failing sooner
+_FENCED = frozenset({ErrorCode.INVALID_PRODUCER_EPOCH, ErrorCode.PRODUCER_FENCED})
+
+
+class BulkInterrupted(Exception):
+    """The bulk path cannot continue."""
+
+
+def run_source(
+    config: ConnectorConfig, worker: WorkerSettings, connection: Connection, task: WorkerTask, tracer: Tracer | None
+) -> None:
+    """Run a source until a stop is requested or it reaches its end."""
+    limit = TopicSizeLimit(config, connection)
+    while True:
+        try:
+            if limit.batch_bytes is None and can_use_bulk_producer(config, worker, connection, tracer):
+                _run_in_bulk(config, worker, connection, task)
+            else:
+                SourceTask(config, worker, connection, task, tracer, batch_bytes=limit.batch_bytes).run()
+            return
+        except confluent_kafka.KafkaException as error:
+            if error.args[0].code() != ErrorCode.MESSAGE_TOO_LARGE or not limit.lower():
+                raise
+
+
+def _run_in_bulk(config: ConnectorConfig, worker: WorkerSettings, connection: Connection, task: WorkerTask) -> None:
+    pause_s, ended = _FIRST_S, False
+    while not ended:
+        bulk, stored = BulkSourceTask(config, worker, connection, task), task.records
+        try:
+            ended = bulk.run()
+        except BulkInterrupted as error:
+            if task.stopping.is_requested:
+                logger.info(
+                    "%s is stopping; uncommitted records are read again at the next start: %s", config.name, error
+                )
+                return
+            went_well = task.records > stored and time.monotonic() - bulk.began_s > pause_s
+            pause_s = _FIRST_S if went_well else min(2 * pause_s, _LONGEST_S)
+            logger.info("%s produces its records one by one for %.0f s: %s", config.name, pause_s, error)
+            ended = SourceTask(config, worker, connection, task, None, pause_s).run()
+
+
+def can_use_bulk_producer(
+    config: ConnectorConfig, worker: WorkerSettings, connection: Connection, tracer: Tracer | None
+) -> bool:
+    """Whether a source can use the bulk producer: it needs transactions, and no feature that only librdkafka has."""
+    return (
+        worker.exactly_once == "enabled"
+        and tracer is None
+        and issubclass(config.kind, SourceConnector)
+        and config.kind.gives_same_keys
+        and supports_settings({**connection.settings, **config.client})
+    )
+
+
+class BulkSourceTask(SourceTask):
+    """One run with the bulk producer. Also raises Interrupted."""
+
+    _bulk: BulkProducer
+
+    def _connect(self, connection: Connection) -> None:
+        self._bulk = BulkProducer(connection, transactional_id(self._worker, self._config.name), TRANSACTION_TIMEOUT_MS)
+        with self._producing():
+            self._bulk.open()
+
+    def _close(self) -> None:
+        if hasattr(self, "_bulk"):
+            with suppress(MoldauError, OSError):
+                self._bulk.close()
+
+    def _begin(self) -> None:
+        """The first record begins the transaction."""
+
+    def _produce(self, records: Sequence[SourceRecord]) -> None:
+        if not records:
+            return
+        if not isinstance(records, SameKeyRecords):
+            raise BulkInterrupted("its records differ in more than their values")
+        try:
+            key = self._config.key_converter.encode(records.key, None)
+            values = self._config.value_converter.encode_all(records.values)
+        except ConversionFailed as error:
+            raise BulkInterrupted(f"a record cannot be converted: {error}") from None
+        if key is None or (not isinstance(records.values, Texts) and None in values):
+            raise BulkInterrupted("a record has no key or no value")
+        with self._producing():
+            self._bulk.append(records.topic, key, cast(Sequence[bytes], values))
+        self._count(records.topic, len(values))
+
+    def _send(self, topic: str, key: bytes | None, value: bytes | None, **_more: object) -> None:
+        """Send a source offset."""
+        assert key is not None
+        with self._producing():
+            if value is None:
+                self._bulk.delete(topic, key)
+            else:
+                self._bulk.append(topic, key, [value])
+
+    def _store(self) -> None:
+        with self._producing():
+            self._bulk.commit()
+
+    @contextmanager
+    def _producing(self) -> Iterator[None]:
+        try:
+            yield
+        except (MoldauError, OSError) as error:
+            if isinstance(error, KafkaError) and error.code in _FENCED:
+                raise self._fenced(str(error)) from error
+            raise BulkInterrupted(str(error)) from error

@@ -1,0 +1,127 @@
+"""Error handling of sinks: a bad record fails the task, or is skipped with errors.tolerance=all.
+
+Skipped records are counted, and copied unchanged to `errors.deadletterqueue.topic.name` if it is set. Kafka Connect's
+headers give their origin and the error.
+"""
+
+from __future__ import annotations
+
+import logging
+from contextlib import suppress
+from enum import Enum
+from typing import Any
+
+from confluent_kafka import KafkaError, KafkaException, Message, Producer
+
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
+from moldau.client.consumer.headers import headers_of
+from moldau.client.diagnostics.permission_check import TOPIC, RequiredAcl, require_permissions
+from moldau.client.errors import NotFound
+from moldau.connect.runtime.config import ConnectorConfig, SinkSettings
+from moldau.connect.runtime.tasks import ConnectorTaskFailed, WorkerTask
+
+logger = logging.getLogger("moldau.connect")
+
+_REQUEST_TIMEOUT_S = 60.0
+
+
+class FailureStage(Enum):
+    """Where a record failed, in Kafka Connect's names."""
+
+    KEY_CONVERTER = "key"
+    VALUE_CONVERTER = "value"
+    TASK_PUT = "put"
+
+
+class DeadLetterQueue:
+    """The error handler and dead letter queue of one task."""
+
+    def __init__(
+        self, config: ConnectorConfig, settings: SinkSettings, connection: Connection, task: WorkerTask
+    ) -> None:
+        self._config = config
+        self._settings = settings
+        self._connection = connection
+        self._task = task
+        self._producer: Producer | None = None
+        self._rejected: list[KafkaError] = []
+
+    def take(self, message: Message, stage: FailureStage, error: Exception, why: str) -> None:
+        """Skip a record if errors.tolerance allows it. Raises TaskFailed otherwise."""
+        place = f"{message.topic()}-{message.partition()}, offset {message.offset()}"
+        if self._settings.tolerance == "none":
+            raise ConnectorTaskFailed(f"{place}: {why}; errors.tolerance=all skips such records")
+        self._task.skipped += 1
+        if self._settings.log_errors:
+            shown = f": {message.key()!r} {message.value()!r}" if self._settings.log_records else ""
+            logger.error("%s: %s: %s%s", self._config.name, place, why, shown)
+        elif self._task.skipped == 1:
+            # Without the reason: it may quote the record, which only errors.log.enable allows.
+            logger.warning(
+                "%s skips %s; errors.log.enable=true logs each such record and why", self._config.name, place
+            )
+        if self._settings.dead_letters is not None:
+            self._keep(self._settings.dead_letters, message, self._headers(message, stage, error, why))
+
+    def flush(self) -> None:
+        """Wait for the dead letters to be stored. Call it before committing offsets. Raises KafkaException."""
+        if self._producer is None:
+            return
+        left = self._producer.flush(_REQUEST_TIMEOUT_S)
+        if self._rejected:
+            raise KafkaException(self._rejected[0])
+        if left:
+            raise KafkaException(KafkaError(KafkaError._TIMED_OUT, f"{left} records are not in the dead-letter topic"))
+
+    def close(self) -> None:
+        if self._producer is not None:
+            self._producer.purge()
+            with suppress(KafkaException):  # a fatal error is raised again here; it was already reported
+                self._producer.flush(1.0)
+
+    def _keep(self, topic: str, message: Message, headers: list[tuple[str, Any]]) -> None:
+        if self._producer is None:
+            self._producer = self._open(topic)
+        while True:
+            try:
+                self._producer.produce(topic, message.value(), message.key(), headers=headers)
+                return
+            except BufferError:
+                self._producer.poll(0.1)
+
+    def _open(self, topic: str) -> Producer:
+        require_permissions(self._connection, [RequiredAcl("write,create", TOPIC, topic)])
+        cluster = Admin(self._connection)
+        try:
+            cluster.topics([topic])
+        except NotFound:
+            cluster.create_replicated_topic(topic, 1, self._settings.dead_replicas, {})
+        settings = {
+            "partitioner": "murmur2_random",
+            "enable.idempotence": True,
+            "message.max.bytes": 1_000_000_000,  # any record that was consumed must fit
+            "on_delivery": self._delivered,
+        }
+        return self._connection.producer(settings)
+
+    def _delivered(self, error: KafkaError | None, _message: object) -> None:
+        if error is not None:
+            self._rejected.append(error)
+
+    def _headers(self, message: Message, stage: FailureStage, error: Exception, why: str) -> list[tuple[str, Any]]:
+        headers: list[tuple[str, Any]] = list(headers_of(message))
+        if self._settings.dead_headers:
+            context = {
+                "topic": message.topic(),
+                "partition": message.partition(),
+                "offset": message.offset(),
+                "connector.name": self._config.name,
+                "task.id": self._task.name.rpartition("-")[2],
+                "stage": stage.name,
+                "class.name": self._config.given["connector.class"],
+                "exception.class.name": type(error).__qualname__,
+                "exception.message": why,
+            }
+            headers += [(f"__connect.errors.{name}", str(value).encode()) for name, value in context.items()]
+        return headers

@@ -1,0 +1,192 @@
+"""Lists, alters and resets connector offsets, with Kafka Connect's formats and error messages.
+
+A source has an offset per source partition. A sink has its consumer group's offsets, and perhaps its own in the target
+system. Only a stopped connector's offsets can be changed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Any
+
+from confluent_kafka import KafkaError as KafkaProblem
+from confluent_kafka import KafkaException
+
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
+from moldau.client.groups.group_admin import delete_offsets_of_group
+from moldau.connect.connector import SinkConnector
+from moldau.connect.records import TopicPartition
+from moldau.connect.runtime.config import ConnectorConfig, WorkerSettings
+from moldau.connect.runtime.offset_store import SourceOffsetStore, ensure_offsets_topic
+from moldau.connect.runtime.offsets_topic import offsets_topic
+from moldau.connect.runtime.sink_task import group_of
+from moldau.connect.runtime.source_task import transactional_id
+from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError, MoldauError
+
+_REQUEST_TIMEOUT_S = 60.0
+_TOPIC, _PARTITION, _OFFSET = "kafka_topic", "kafka_partition", "kafka_offset"
+_HAS_MEMBERS = frozenset({ErrorCode.NON_EMPTY_GROUP, ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC})
+
+ConnectorOffsetChange = tuple[dict[str, Any], dict[str, Any] | None]  # a partition and its new offset; None resets it
+
+
+class OffsetsNotAltered(MoldauError):
+    """The cluster rejected the change."""
+
+
+def list_offsets(config: ConnectorConfig, settings: WorkerSettings, connection: Connection) -> list[dict[str, Any]]:
+    """Every offset of a connector. Raises Unreachable, KafkaError, KafkaException."""
+    if config.is_source:
+        stored = SourceOffsetStore(config.name)
+        stored.load(connection, offsets_topic(connection, settings, config.name))
+        return [{"partition": part, "offset": place} for part, place in stored.positions]
+    return [
+        {"partition": {_TOPIC: topic, _PARTITION: number}, "offset": {_OFFSET: offset}}
+        for (topic, number), offset in Admin(connection).committed(group_of(config.name)).items()
+    ]
+
+
+def parse_offset_changes(body: Any) -> list[ConnectorOffsetChange]:
+    """Parse a request body. Raises ConfigError."""
+    given = body.get("offsets") if isinstance(body, dict) else None
+    if not given:
+        raise ConfigError("Partitions / offsets need to be provided for an alter offsets request")
+    if not isinstance(given, list) or not all(isinstance(each, dict) for each in given):
+        raise ConfigError('offsets must be a list of {"partition": {...}, "offset": {...}}')
+    changes = [(each.get("partition"), each.get("offset")) for each in given]
+    for partition, offset in changes:
+        if not isinstance(partition, dict):
+            raise ConfigError("The partition for a connector offset cannot be null or missing")
+        if not isinstance(offset, dict | None):
+            raise ConfigError(f"The offset for {partition} is neither an object nor null")
+    return changes
+
+
+def alter_offsets(
+    config: ConnectorConfig,
+    settings: WorkerSettings,
+    connection: Connection,
+    changes: list[ConnectorOffsetChange] | None,
+) -> None:
+    """Alter the offsets of a stopped connector, or with None reset them all.
+
+    Raises ConfigError, NotChanged, Unreachable, KafkaException.
+    """
+    if config.is_source:
+        _change_source(config, settings, connection, changes)
+    else:
+        _change_sink(config, connection, None if changes is None else sink_offsets(changes))
+
+
+def _change_source(
+    config: ConnectorConfig,
+    settings: WorkerSettings,
+    connection: Connection,
+    changes: list[ConnectorOffsetChange] | None,
+) -> None:
+    topic = offsets_topic(connection, settings, config.name)
+    ensure_offsets_topic(Admin(connection), topic, settings.offsets_partitions, settings.offsets_replicas)
+    producer_settings: dict[str, Any] = {"partitioner": "murmur2_random", "enable.idempotence": True, "acks": "all"}
+    transactional = settings.exactly_once == "enabled"
+    if transactional:  # fences a task that is still running somewhere
+        producer_settings["transactional.id"] = transactional_id(settings, config.name)
+    own = replace(connection, settings={**connection.settings, **config.client})
+    producer = own.producer(producer_settings)
+    if transactional:
+        producer.init_transactions(_REQUEST_TIMEOUT_S)
+        producer.begin_transaction()
+    stored = SourceOffsetStore(config.name)
+    stored.load(connection, topic)
+    if changes is None:
+        changes = [(dict(partition), None) for partition, _ in stored.positions]
+    refused: list[str] = []
+
+    def delivered(error: KafkaProblem | None, _: object) -> None:
+        if error is not None:
+            refused.append(error.str())
+
+    try:
+        records = [stored.record(partition, position) for partition, position in changes]
+    except TypeError as error:
+        raise ConfigError(str(error)) from None
+    for key, value in records:
+        producer.produce(topic, value, key, on_delivery=delivered)
+    left = producer.flush(_REQUEST_TIMEOUT_S)
+    if refused or left:
+        raise OffsetsNotAltered(f"cannot write the offsets to {topic}: {refused[0] if refused else 'timed out'}")
+    if transactional:
+        producer.commit_transaction(_REQUEST_TIMEOUT_S)
+
+
+def sink_offsets(changes: list[ConnectorOffsetChange]) -> dict[TopicPartition, int | None]:
+    """Parse the changes of a sink. Raises ConfigError."""
+    return dict(map(_sink_offset, changes))
+
+
+def _sink_offset(change: ConnectorOffsetChange) -> tuple[TopicPartition, int | None]:
+    partition, offset = change
+    if _TOPIC not in partition or _PARTITION not in partition:
+        raise ConfigError(
+            f"The partition for a sink connector offset must contain the keys '{_TOPIC}' and '{_PARTITION}'"
+        )
+    if partition[_TOPIC] is None:
+        raise ConfigError("Kafka topic names must be valid strings and may not be null")
+    if partition[_PARTITION] is None:
+        raise ConfigError("Kafka partitions must be valid numbers and may not be null")
+    place = TopicPartition(str(partition[_TOPIC]), _number(partition[_PARTITION], "Kafka partition", "Partition"))
+    if offset is None:
+        return place, None
+    if _OFFSET not in offset:
+        raise ConfigError(f"The offset for a sink connector should either be null or contain the key '{_OFFSET}'")
+    return place, _number(offset[_OFFSET], "Kafka offset", "Offset")
+
+
+def _number(given: object, what: str, kind: str) -> int:
+    """Numbers may come as text."""
+    try:
+        return int(str(given))
+    except ValueError:
+        raise ConfigError(
+            f"Failed to parse the following {what} value in the provided offsets: '{given}'. "
+            f"{kind} values for sink connectors need to be integers."
+        ) from None
+
+
+def _change_sink(
+    config: ConnectorConfig, connection: Connection, offsets: Mapping[TopicPartition, int | None] | None
+) -> None:
+    sink = config.make()
+    assert isinstance(sink, SinkConnector)
+    try:
+        sink.start()
+        sink.change_offsets(offsets)
+    finally:
+        sink.stop()
+    group = group_of(config.name)
+    try:
+        _change_group(group, connection, offsets)
+    except (KafkaException, KafkaError) as error:
+        code = error.args[0].code() if isinstance(error, KafkaException) else error.code
+        if code in (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.COORDINATOR_NOT_AVAILABLE) and offsets is None:
+            return  # the group does not exist, or is already deleted
+        if code in _HAS_MEMBERS:
+            raise OffsetsNotAltered(
+                f"group {group} has members: the tasks of {config.name} have not stopped completely yet, or another "
+                f"worker runs it. Try again in a moment"
+            ) from None
+        raise
+
+
+def _change_group(group: str, connection: Connection, offsets: Mapping[TopicPartition, int | None] | None) -> None:
+    cluster = Admin(connection)
+    if offsets is None:
+        cluster.delete_group(group)
+        return
+    new = {(topic, number): offset for (topic, number), offset in offsets.items() if offset is not None}
+    if new:
+        cluster.commit(group, new)
+    gone = [(topic, number) for (topic, number), offset in offsets.items() if offset is None]
+    if gone:
+        delete_offsets_of_group(connection, group, gone)

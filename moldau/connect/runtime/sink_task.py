@@ -1,0 +1,496 @@
+"""The sink task: passes records to the sink, then commits their offsets in the consumer group `connect-NAME`.
+
+A sink that stores offsets with its data supplies them on assignment. For other sinks, uncommitted records are
+redelivered after a failure.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import re
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from operator import itemgetter
+from typing import Any, NamedTuple
+
+from confluent_kafka import OFFSET_INVALID, Consumer, KafkaError, KafkaException, Message
+from confluent_kafka import TopicPartition as KafkaPartition
+
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
+from moldau.client.consumer.headers import all_headers, headers_of
+from moldau.client.diagnostics.authorization_errors import GROUP, authorization_error
+from moldau.client.errors import NotFound
+from moldau.connect.connector import BadRecords, SinkConnector
+from moldau.connect.converters import ConversionFailed
+from moldau.connect.records import RowRecords, SinkRecord, TopicPartition
+from moldau.connect.runtime.acls import require_sink_rights
+from moldau.connect.runtime.config import MAX_POLL_RECORDS, ConnectorConfig, SinkSettings, WorkerSettings
+from moldau.connect.runtime.dead_letter_queue import DeadLetterQueue, FailureStage
+from moldau.connect.runtime.tasks import ConnectorTaskFailed, TaskState, WorkerTask
+from moldau.connect.runtime.topic_ids import SinkTopicIds
+from moldau.worker.tracing import HEADER, Tracer
+from moldau.worker.user_code import require_sync
+
+logger = logging.getLogger("moldau.connect")
+
+_POLL_S = 0.25  # the longest that an idle topic delays a stop
+_REQUEST_TIMEOUT_S = 30.0
+_ONCE_SILENCE_S = 60.0  # longer than a rebalance that waits for a killed member
+_LOGIN = ("bootstrap.servers", "security.", "sasl.", "ssl.", "enable.ssl.", "enable.sasl.")
+_BATCH = 5000  # the maximum number of records per put
+
+
+def group_of(connector: str) -> str:
+    """The consumer group of a sink."""
+    return f"connect-{connector}"
+
+
+# The group coordinator is moving or loading: retrying the commit will succeed.
+_COORDINATOR_MOVES = frozenset(
+    {
+        KafkaError.NOT_COORDINATOR,
+        KafkaError.COORDINATOR_NOT_AVAILABLE,
+        KafkaError.COORDINATOR_LOAD_IN_PROGRESS,
+        KafkaError._WAIT_COORD,
+    }
+)
+_COMMIT_TRIES = 50
+
+
+def commit(consumer: Consumer, offsets: list[KafkaPartition], sleep: Callable[[float], None] = time.sleep) -> None:
+    """Commit, retrying while the coordinator moves: a restart would duplicate records. Raises KafkaException."""
+    for tries_left in reversed(range(_COMMIT_TRIES)):
+        try:
+            for each in consumer.commit(offsets=offsets, asynchronous=False) or ():
+                if each.error is not None:
+                    raise KafkaException(each.error)
+            return
+        except KafkaException as error:
+            if error.args[0].code() not in _COORDINATOR_MOVES or not tries_left:
+                raise
+            sleep(0.2)
+
+
+class _InFlightBatch(NamedTuple):
+    """Records in flight to the sink, and the function that waits for the result."""
+
+    records: Sequence[SinkRecord]
+    sources: Sequence[Message]
+    finish: Callable[[], None]
+
+
+class SinkTask:
+    """One run of a sink, from joining the group to a stop or a failure."""
+
+    def __init__(
+        self,
+        config: ConnectorConfig,
+        worker: WorkerSettings,
+        connection: Connection,
+        task: WorkerTask,
+        tracer: Tracer | None = None,
+    ) -> None:
+        assert isinstance(config.common, SinkSettings)
+        self._config = config
+        self._settings = config.common
+        self._task = task
+        self._tracer = tracer
+        self._commit_s = worker.commit_ms / 1000
+        client = dict(config.client)
+        self._batch = int(client.pop(MAX_POLL_RECORDS, _BATCH))
+        self._connection = replace(connection, settings={**connection.settings, **client})
+        self._dead = DeadLetterQueue(config, self._settings, connection, task)
+        self._written: dict[TopicPartition, int] = {}  # offsets after the records that the sink has accepted
+        self._in_flight: _InFlightBatch | None = None  # the batch in flight
+        self._in_flight_offsets: dict[TopicPartition, int] = {}  # the offsets after that batch
+        self._committed: dict[TopicPartition, int] = {}
+        self._records = 0  # since the last commit
+        self._at_end: set[TopicPartition] = set()
+        self._assigned: set[TopicPartition] = set()
+        self._ends: dict[TopicPartition, int] = {}  # with --once: the end offsets at the assignment
+        # Only the consumer's login: an admin client warns about each of its other settings.
+        login = {name: value for name, value in client.items() if name.startswith(_LOGIN)}
+        self._cluster = Admin(replace(connection, settings={**connection.settings, **login}))
+        self._topic_ids = SinkTopicIds(self._cluster)
+        self._has_joined = False
+        self._failure: BaseException | None = None  # from a rebalance callback, which must not raise
+        self._sink: SinkConnector
+        self._consumer: Consumer
+
+    def run(self) -> None:
+        """Run until a stop is requested."""
+        sink = self._config.make()
+        assert isinstance(sink, SinkConnector)
+        sink.counts = self._task.counts
+        sink.once = self._task.once
+        sink.skips_bad_records = self._settings.tolerance == "all"
+        self._config.key_converter.exact_numbers = self._config.value_converter.exact_numbers = sink.exact_numbers
+        self._sink = self._task.connector = sink
+        try:
+            topics, dead_letters = self._settings.topics, self._settings.dead_letters
+            require_sink_rights(self._connection, self._config, group_of(self._config.name), topics, dead_letters)
+            sink.start()
+            self._consumer = self._connection.consumer(
+                {
+                    "group.id": group_of(self._config.name),
+                    "enable.auto.commit": False,
+                    "auto.offset.reset": "earliest",
+                    "isolation.level": "read_committed",
+                    # How long a killed worker's partitions stay unassigned.
+                    "session.timeout.ms": 15_000,
+                    "enable.partition.eof": self._task.once,
+                    "fetch.wait.max.ms": 100,
+                    "queued.max.messages.kbytes": 65_536,
+                    # With a full queue the client pauses fetching this long. The default of one second would starve a
+                    # fast sink.
+                    "fetch.queue.backoff.ms": 10,
+                }
+            )
+            try:
+                self._work()
+            finally:
+                # Uncommitted offsets must not be committed when closing revokes the partitions.
+                self._written.clear()
+                self._consumer.close()
+        finally:
+            self._dead.close()
+            sink.stop()
+
+    def _work(self) -> None:
+        if self._task.once and not self._has_topics():
+            return
+        pattern = self._settings.pattern
+        topics = self._settings.topics if pattern is None else [f"^({pattern})$"]
+        self._consumer.subscribe(topics, on_assign=self._assign, on_revoke=self._revoke, on_lost=self._lose)
+        self._task.working()
+        try:
+            self._read_and_write()
+        finally:
+            self._await_in_flight()  # also where reading fails: the records before that are good
+        self._commit()
+
+    def _has_topics(self) -> bool:
+        """Without a topic there is no assignment, and --once would wait forever. Raises NotFound, Unreachable."""
+        name, pattern = self._config.name, self._settings.pattern
+        if pattern is not None:
+            if any(_matches(pattern, topic.name) for topic in self._cluster.topics()):
+                return True
+            logger.warning("%s: no topic matches topics.regex=%s", name, pattern)
+            return False
+        missing: list[NotFound] = []
+        for topic in self._settings.topics:
+            try:
+                self._cluster.topics([topic])
+            except NotFound as error:
+                missing.append(error)
+        if len(missing) == len(self._settings.topics):
+            raise missing[0]  # the task is retried: a source of this worker may be about to create the topic
+        for each in missing:
+            logger.warning("%s: %s", name, each)
+        return True
+
+    def _read_and_write(self) -> None:
+        due = time.monotonic() + self._commit_s
+        read_s = time.monotonic()
+        while not self._task.stopping.is_requested:
+            if self._task.is_paused is not (self._task.state is TaskState.PAUSED):
+                self._pause_or_resume()
+            messages = self._read()
+            if messages:
+                self._check_topic_ids()
+                self._put(messages)
+            if messages or self._task.is_paused:
+                read_s = time.monotonic()
+            elif self._task.once and time.monotonic() - read_s > _ONCE_SILENCE_S:
+                raise ConnectorTaskFailed(
+                    f"{self._config.name} got no records for {_ONCE_SILENCE_S:.0f} s, although it is not at the end of "
+                    "its topics; check them with `moldau cluster health`"
+                )
+            if time.monotonic() >= due:
+                self._commit()
+                due = time.monotonic() + self._commit_s
+            if self._task.once and self._has_joined and self._at_end >= self._assigned:
+                break
+
+    def _check_topic_ids(self) -> None:
+        try:
+            self._topic_ids.check()
+        except BaseException:
+            self._await_in_flight()
+            self._written.clear()  # offsets of the old topic must not be committed for the new one
+            raise
+
+    def _read(self) -> list[Message]:
+        """Wait for one message, and return it with those that are already fetched."""
+        first = self._consumer.poll(_POLL_S if self._in_flight is None else 0)
+        if self._failure is not None:
+            raise self._failure
+        if first is None:
+            self._await_in_flight()  # nothing to do meanwhile
+            return []
+        messages = [first, *self._consumer.consume(self._batch - 1, 0)] if self._batch > 1 else [first]
+        if self._failure is not None:
+            raise self._failure
+        if not any(map(Message.error, messages)):
+            return messages
+        return [message for message in messages if message.error() is None or self._is_record(message)]
+
+    def _is_record(self, message: Message) -> bool:
+        error = message.error()
+        assert error is not None
+        if error.code() == KafkaError._PARTITION_EOF:
+            self._at_end.add(_place(message))
+        elif error.code() == KafkaError.UNKNOWN_TOPIC_OR_PART:
+            logger.debug("%s: %s", self._config.name, error.str())  # it may be created later
+        else:
+            raise authorization_error(error, "read", GROUP, group_of(self._config.name)) or KafkaException(error)
+        return False
+
+    def _put(self, messages: Sequence[Message]) -> None:
+        # A rebalance during the read may have revoked partitions: drop their records.
+        last = _last_offsets(messages)
+        if not last.keys() <= self._assigned:
+            messages = [message for message in messages if _place(message) in self._assigned]
+            last = _last_offsets(messages)
+        after = {TopicPartition(*place): offset + 1 for place, offset in last.items()}
+        self._task.topics.update(place.topic for place in after)
+        # A producer that is faster than the sink would keep --once from ever seeing the end.
+        self._at_end.update(place for place, offset in after.items() if offset >= self._ends.get(place, math.inf))
+        records: Sequence[SinkRecord]
+        try:
+            records, sources = self._rows(messages, after) or self._converted(messages), messages
+        except ConversionFailed:  # retry record by record
+            self._await_in_flight()  # this may be the end of the task, and the records before are good
+            records, sources = self._converted_one_by_one(messages)
+        self._await_in_flight()
+        if records:
+            self._send(records, sources)
+        self._in_flight_offsets = after
+
+    def _converted_one_by_one(self, messages: Sequence[Message]) -> tuple[list[SinkRecord], list[Message]]:
+        records: list[SinkRecord] = []
+        sources: list[Message] = []
+        try:
+            for message in messages:
+                if (record := self._converted_alone(message)) is not None:
+                    records.append(record)
+                    sources.append(message)
+        except ConnectorTaskFailed:
+            self._write_before_failure(records, sources)
+            raise
+        return records, sources
+
+    def _write_before_failure(self, records: Sequence[SinkRecord], sources: Sequence[Message]) -> None:
+        """Write the records before a bad one, so that the target does not depend on where the batch began.
+
+        A sink without offsets of its own would get them again at each restart.
+        """
+        if records and self._sink.stores_offsets:
+            self._send(records, sources)
+            self._await_in_flight()
+
+    def _send(self, records: Sequence[SinkRecord], sources: Sequence[Message]) -> None:
+        """Pass records to the sink. `_await_in_flight` waits for the result, so that the next ones are fetched meanwhile."""
+        self._dead.flush()  # first: the sink may store offsets beyond the skipped records
+        try:
+            if self._tracer is None:
+                finish = self._sink.begin_put(records)
+                require_sync(finish, "the function that begin_put returns")
+                self._in_flight = _InFlightBatch(records, sources, finish)
+            else:
+                self._trace(self._tracer, records)
+                self._in_flight = _InFlightBatch(records, sources, lambda: None)
+        except BadRecords as bad:
+            self._send_without(bad, records, sources)
+
+    def _await_in_flight(self) -> None:
+        """Wait for the batch in flight."""
+        beyond, self._in_flight_offsets = self._in_flight_offsets, {}
+        while self._in_flight is not None:
+            (records, sources, finish), self._in_flight = self._in_flight, None
+            try:
+                finish()
+            except BadRecords as bad:
+                self._send_without(bad, records, sources)
+            else:
+                self._records += len(records)
+        self._written |= beyond
+
+    def _send_without(self, bad: BadRecords, records: Sequence[SinkRecord], sources: Sequence[Message]) -> None:
+        if bad.reasons and not self._sink.skips_bad_records:
+            first = min(bad.reasons)
+            self._write_before_failure(records[:first], sources[:first])
+        for index, why in sorted(bad.reasons.items()):
+            self._dead.take(sources[index], FailureStage.TASK_PUT, bad, f"the target rejects it: {why}")
+        rest = [record for index, record in enumerate(records) if index not in bad.reasons]
+        if len(rest) == len(records):
+            raise ConnectorTaskFailed(f"{self._config.name} rejects records without saying which") from bad
+        if rest:
+            self._send(rest, [each for index, each in enumerate(sources) if index not in bad.reasons])
+
+    def _trace(self, tracer: Tracer, records: Sequence[SinkRecord]) -> None:
+        parents = (value for record in records for name, value in record.headers if name == HEADER)
+        span = tracer.start(f"process {self._config.name}", parents, messaging__operation__type="process")
+        try:
+            self._sink.put(records)
+        except BaseException as error:
+            span.end(error)
+            raise
+        span.end()
+
+    def _rows(self, messages: Sequence[Message], after: dict[TopicPartition, int]) -> RowRecords | None:
+        """The records as rows, if the sink wants that and they are rows. Raises ConversionFailed."""
+        topics = {place.topic for place in after}
+        if not self._sink.takes_rows or len(topics) != 1:
+            return None
+        rows = self._config.value_converter.decode_rows(list(map(Message.value, messages)))
+        if rows is None:
+            return None
+        self._config.key_converter.decode_all(list(map(Message.key, messages)))  # a bad key is an error here too
+
+        def record(index: int) -> SinkRecord:
+            (found,) = self._converted(messages[index : index + 1])
+            return found
+
+        return RowRecords(topics.pop(), rows, after, record)
+
+    def _converted(self, messages: Sequence[Message]) -> list[SinkRecord]:
+        """Convert a batch without a Python loop. Raises ConversionFailed."""
+        keys, key_schemas = self._config.key_converter.decode_all(list(map(Message.key, messages)))
+        values, value_schemas = self._config.value_converter.decode_all(list(map(Message.value, messages)))
+        return list(
+            map(
+                SinkRecord,
+                map(Message.topic, messages),
+                map(Message.partition, messages),
+                map(Message.offset, messages),
+                keys,
+                values,
+                map(itemgetter(1), map(Message.timestamp, messages)),
+                all_headers(messages),
+                value_schemas,
+                key_schemas,
+            )
+        )
+
+    def _converted_alone(self, message: Message) -> SinkRecord | None:
+        stage = FailureStage.KEY_CONVERTER
+        try:
+            key, key_schema = self._config.key_converter.decode(message.key())
+            stage = FailureStage.VALUE_CONVERTER
+            value, value_schema = self._config.value_converter.decode(message.value())
+        except ConversionFailed as error:
+            self._dead.take(message, stage, error, f"its {stage.value} cannot be read: {error}")
+            return None
+        return SinkRecord(
+            message.topic() or "",
+            message.partition() or 0,
+            message.offset() or 0,
+            key,
+            value,
+            message.timestamp()[1],
+            headers_of(message),
+            value_schema,
+            key_schema,
+        )
+
+    def _commit(self) -> None:
+        """Flush the sink and commit the offsets that it returns."""
+        self._await_in_flight()
+        new = {place: offset for place, offset in self._written.items() if self._committed.get(place) != offset}
+        if not new:
+            return
+        durable = self._sink.flush(dict(self._written))
+        beyond = [place for place, offset in durable.items() if offset > self._written.get(place, -1)]
+        if beyond:
+            raise ConnectorTaskFailed(
+                f"{self._config.name} flushed offsets beyond the records that it received: {beyond}"
+            )
+        self._dead.flush()
+        offsets = [
+            KafkaPartition(*place, offset) for place, offset in durable.items() if self._committed.get(place) != offset
+        ]
+        if offsets:
+            commit(self._consumer, offsets)
+        self._committed.update(durable)
+        self._task.stored(self._records)
+        self._records = 0
+
+    def _pause_or_resume(self) -> None:
+        """A paused task stays in its group."""
+        partitions = [KafkaPartition(*place) for place in self._assigned]
+        if self._task.is_paused:
+            self._commit()
+            self._consumer.pause(partitions)
+            self._task.working(TaskState.PAUSED)
+        else:
+            self._consumer.resume(partitions)
+            self._task.working()
+
+    # Rebalance callbacks, which run inside poll and consume.
+
+    def _assign(self, consumer: Consumer, partitions: list[KafkaPartition]) -> None:
+        try:
+            self._await_in_flight()
+            places = [TopicPartition(each.topic, each.partition) for each in partitions]
+            self._topic_ids.assign({place.topic for place in places})
+            self._sink.topic_ids = self._topic_ids.ids
+            if self._task.once and places:
+                ends = self._cluster.offsets(places, latest=True)
+                self._ends = {TopicPartition(*place): offset for place, offset in ends.items()}
+            own = self._sink.open(places) if places else {}
+            consumer.assign([KafkaPartition(*place, own.get(place, OFFSET_INVALID)) for place in places])
+            if self._task.state is TaskState.PAUSED:
+                consumer.pause(partitions)
+            self._assigned = set(places)
+            self._has_joined = True
+            self._at_end.clear()
+        except Exception as error:  # noqa: BLE001 - raised again outside of the callback
+            self._failure = error
+
+    def _revoke(self, consumer: Consumer, partitions: list[KafkaPartition]) -> None:
+        try:
+            if self._failure is None:
+                self._commit()
+            self._leave(partitions)
+        except Exception as error:  # noqa: BLE001 - raised again outside of the callback
+            self._failure = error
+        consumer.unassign()
+
+    def _lose(self, consumer: Consumer, partitions: list[KafkaPartition]) -> None:
+        """The partitions are already reassigned, and resume at their committed offsets."""
+        try:
+            self._await_in_flight()
+            self._leave(partitions)
+        except Exception as error:  # noqa: BLE001 - raised again outside of the callback
+            self._failure = error
+        consumer.unassign()
+
+    def _leave(self, partitions: Sequence[KafkaPartition]) -> None:
+        places = [TopicPartition(each.topic, each.partition) for each in partitions]
+        self._assigned -= set(places)
+        for place in places:
+            self._written.pop(place, None)
+            self._committed.pop(place, None)
+        if places:
+            self._sink.close(places)
+
+
+def _matches(pattern: str, topic: str) -> bool:
+    try:
+        return re.fullmatch(pattern, topic) is not None
+    except re.error:
+        return True  # the consumer has another dialect, and decides
+
+
+def _last_offsets(messages: Sequence[Any]) -> dict[tuple[str, int], int]:
+    """The last offset of each partition."""
+    places = zip(map(Message.topic, messages), map(Message.partition, messages), strict=True)
+    return dict(zip(places, map(Message.offset, messages), strict=True))  # type: ignore[arg-type]
+
+
+def _place(message: Any) -> TopicPartition:
+    return TopicPartition(message.topic(), message.partition())

@@ -1,0 +1,358 @@
+"""The source task: writes a source's records and offsets to topics in one transaction.
+
+    load the stored offsets -> poll, produce, poll, produce ... -> write offsets, commit -> poll ...
+
+With exactly.once.source.support=disabled there are no transactions: offsets are written after the records before them
+are acknowledged.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import time
+from collections import deque
+from collections.abc import Sequence
+from dataclasses import replace
+from itertools import repeat
+from operator import length_hint
+from typing import Any
+
+from confluent_kafka import KafkaError, KafkaException, Message, Producer
+from msgspec import structs
+
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
+from moldau.client.diagnostics.authorization_errors import TRANSACTIONAL_ID, explain_authorization
+from moldau.connect.connector import SourceConnector
+from moldau.connect.converters import ConversionFailed
+from moldau.connect.records import Partition, Position, SameKeyRecords, SourceBatch, SourceRecord
+from moldau.connect.runtime.acls import require_source_rights
+from moldau.connect.runtime.config import ConnectorConfig, SourceSettings, WorkerSettings
+from moldau.connect.runtime.offset_store import SourceOffsetStore, ensure_offsets_topic
+from moldau.connect.runtime.offsets_topic import offsets_topic
+from moldau.connect.runtime.tasks import ConnectorTaskFailed, TaskFenced, TaskState, WorkerTask
+from moldau.worker.tracing import HEADER, Tracer
+
+logger = logging.getLogger("moldau.connect")
+
+_POLL_S = 0.25  # the longest that an idle source delays a stop
+_REQUEST_TIMEOUT_S = 60.0
+_HEADER_BYTES = 256  # of a batch and its record, with a trace header
+_ENVELOPE_BYTES = 128  # what JsonConverter puts around a key and a value
+TRANSACTION_TIMEOUT_MS = 60_000  # how long a killed worker that is not restarted blocks readers
+_FENCED = frozenset({KafkaError._FENCED, KafkaError.PRODUCER_FENCED, KafkaError.INVALID_PRODUCER_EPOCH})
+_PURGED = frozenset({KafkaError._PURGE_QUEUE, KafkaError._PURGE_INFLIGHT})
+
+
+def transactional_id(worker: WorkerSettings, connector: str) -> str:
+    """Stable across restarts, so that a new task fences the old one and aborts its open transaction."""
+    return f"{worker.group}-{connector}-0"
+
+
+class SourceTask:
+    """One run of a source, from the stored offsets until a stop, a failure, or `longest_s` of work."""
+
+    def __init__(
+        self,
+        config: ConnectorConfig,
+        worker: WorkerSettings,
+        connection: Connection,
+        task: WorkerTask,
+        tracer: Tracer | None = None,
+        longest_s: float = math.inf,
+        batch_bytes: int | None = None,
+    ) -> None:
+        assert isinstance(config.common, SourceSettings)
+        self._config = config
+        self._settings = config.common
+        self._worker = worker
+        self._offsets_topic: str = worker.offsets_topic  # `_open` decides
+        self._connection = connection
+        self._task = task
+        self._tracer = tracer
+        self._longest_s = longest_s
+        # Data that cannot be compressed grows a little.
+        self._batch_bytes = None if batch_bytes is None else max(1, batch_bytes - batch_bytes // 100 - _HEADER_BYTES)
+        self.began_s = math.inf  # when work began, after the possibly slow start
+        self._transactional = worker.exactly_once == "enabled"
+        self._stored = SourceOffsetStore(config.name)
+        self._new: dict[bytes, tuple[Partition, Position | None, bytes | None]] = {}  # by the key of their record
+        self._records = 0  # since the last commit
+        self._in_transaction = False
+        # A commit fails if a record was rejected, but does not say why. Delivery reports do, but cost too much for
+        # every record. They are needed only until the first commit, because a failed task restarts with the same
+        # records.
+        self._wants_delivery_reports = self._transactional
+        self._rejected: list[KafkaError] = []
+        self._producer: Producer
+
+    def run(self) -> bool:
+        """Returns True at the end of the source or on a stop, False after `longest_s`."""
+        source = self._config.make()
+        assert isinstance(source, SourceConnector)
+        source.counts = self._task.counts
+        source.once = self._task.once
+        if self._batch_bytes is not None:
+            source.record_bytes = self._batch_bytes - _ENVELOPE_BYTES
+        self._task.connector = source
+        try:
+            self._open()
+            source.start(self._stored.positions)
+            self._task.working()
+            return self._work(source)
+        except KafkaException as error:
+            if error.args[0].code() not in _FENCED:
+                raise
+            raise self._fenced(error.args[0].str()) from error
+        finally:
+            self._close()
+            source.stop()
+
+    def _fenced(self, why: str) -> TaskFenced:
+        return TaskFenced(f"another worker has started {self._config.name}, or a transaction took too long: {why}")
+
+    def _open(self) -> None:
+        topic = self._offsets_topic = offsets_topic(self._connection, self._worker, self._config.name)
+        replicas = self._worker.offsets_replicas
+        own_id = transactional_id(self._worker, self._config.name) if self._transactional else None
+        require_source_rights(self._connection, self._config, topic, own_id)
+        ensure_offsets_topic(Admin(self._connection), topic, self._worker.offsets_partitions, replicas)
+        # The connector's producer overrides win over the connection's settings.
+        settings = {**self._connection.settings, **self._config.client}
+        if self._batch_bytes is not None:  # librdkafka does not split a batch that the broker rejects
+            settings["batch.size"] = str(min(int(settings.get("batch.size", self._batch_bytes)), self._batch_bytes))
+        servers = settings.get("bootstrap.servers", self._connection.bootstrap)
+        self._connect(replace(self._connection, bootstrap=servers, settings=settings))
+        self._stored.load(self._connection, topic)
+
+    def _connect(self, connection: Connection) -> None:
+        """Create the producer, which aborts a previous run's open transaction."""
+        settings: dict[str, Any] = {
+            "partitioner": "murmur2_random",
+            "enable.idempotence": True,
+            "acks": "all",
+            "compression.type": "lz4",
+            "linger.ms": 5,
+            "queue.buffering.max.messages": 1_000_000,
+            "queue.buffering.max.kbytes": 65_536,
+        }
+        if self._transactional:
+            settings["transactional.id"] = transactional_id(self._worker, self._config.name)
+            settings["transaction.timeout.ms"] = TRANSACTION_TIMEOUT_MS
+            # A commit flushes the rest, so only full batches are sent before it. librdkafka spins a whole core while a
+            # due batch waits for the previous one.
+            settings["linger.ms"] = 1000
+        else:
+            settings |= {"delivery.report.only.error": True, "on_delivery": self._delivered}
+        self._producer = connection.producer(settings)
+        if self._transactional:
+            with explain_authorization("write", TRANSACTIONAL_ID, settings["transactional.id"]):
+                self._producer.init_transactions(_REQUEST_TIMEOUT_S)
+
+    def _close(self) -> None:
+        producer = getattr(self, "_producer", None)
+        if producer is None:
+            return
+        try:
+            if self._in_transaction:
+                producer.abort_transaction(5.0)
+        except KafkaException as error:
+            logger.debug("the last transaction of %s was not aborted: %s", self._config.name, error)
+        producer.purge()
+        try:
+            producer.flush(1.0)
+        except KafkaException as error:  # a fatal error is raised again here; the first one says more
+            logger.debug("the producer of %s has failed: %s", self._config.name, error)
+
+    def _work(self, source: SourceConnector) -> bool:
+        interval_s = (self._settings.interval_ms if self._transactional else self._worker.commit_ms) / 1000
+        if self._settings.boundary == "poll":
+            interval_s = 0.0
+        due = 0.0
+        self.began_s = time.monotonic()
+        while not self._task.stopping.is_requested:
+            if self._task.is_paused:
+                self._commit(source)
+                self._pause()
+                continue
+            wait_s = max(0.0, min(_POLL_S, due - time.monotonic())) if self._new else _POLL_S
+            batch = source.poll(wait_s)
+            if batch is not None:
+                self._take(batch)
+            if self._new and (time.monotonic() >= due or (batch is None and self._task.once)):
+                self._commit(source)
+                due = time.monotonic() + interval_s
+            if batch is None and self._task.once:
+                break
+            # Only after a commit: otherwise short runs could follow each other forever without progress.
+            if not self._new and time.monotonic() - self.began_s >= self._longest_s:
+                return False
+        self._commit(source)
+        return True
+
+    def _pause(self) -> None:
+        self._task.working(TaskState.PAUSED)
+        while self._task.is_paused and not self._task.stopping.wait(0.1):
+            pass
+        self._task.working()
+
+    def _take(self, batch: SourceBatch) -> None:
+        """Give a batch to the producer."""
+        key, value = self._stored.record(batch.partition, batch.position)
+        self._begin()
+        if self._tracer is None:
+            self._produce(batch.records)
+        else:
+            self._trace(self._tracer, batch.records)
+        self._new[key] = (batch.partition, batch.position, value)
+
+    def _begin(self) -> None:
+        if self._transactional and not self._in_transaction:
+            self._producer.begin_transaction()
+            self._in_transaction = True
+
+    def _trace(self, tracer: Tracer, records: Sequence[SourceRecord]) -> None:
+        """Produce a batch with a trace header that links consumers' spans to its span."""
+        parents = (value for record in records for name, value in record.headers if name == HEADER)
+        span = tracer.start(f"send {self._config.name}", parents, messaging__operation__type="send")
+        header = (HEADER, span.traceparent.encode())
+        try:
+            own = ([each for each in record.headers if each[0] != HEADER] for record in records)
+            self._produce(
+                [structs.replace(one, headers=[*more, header]) for one, more in zip(records, own, strict=True)]
+            )
+        except BaseException as error:
+            span.end(error)
+            raise
+        span.end()
+
+    def _commit(self, source: SourceConnector) -> None:
+        """Commit the produced records and their source offsets."""
+        if not self._new:
+            return
+        if not self._transactional:
+            self._flush()
+        for key, (_, _, value) in self._new.items():
+            self._send(self._offsets_topic, key, value)
+        self._store()
+        for partition, position, _ in self._new.values():
+            self._stored.set(partition, position)
+        self._new.clear()
+        self._task.stored(self._records)
+        self._records = 0
+        source.committed(self._stored.positions)
+
+    def _store(self) -> None:
+        """Wait until everything produced is committed."""
+        if not self._transactional:
+            self._flush()
+            return
+        try:
+            self._producer.commit_transaction(_REQUEST_TIMEOUT_S)
+        except KafkaException as error:
+            if error.args[0].code() not in _FENCED:
+                self._producer.poll(0)
+                self._raise_rejected()
+            raise
+        self._in_transaction = self._wants_delivery_reports = False
+
+    def _flush(self) -> None:
+        left = self._producer.flush(_REQUEST_TIMEOUT_S)
+        self._raise_rejected()
+        if left:
+            raise KafkaException(KafkaError(KafkaError._TIMED_OUT, f"{left} records are not acknowledged"))
+
+    def _delivered(self, error: KafkaError | None, message: Message) -> None:
+        # A purge follows another error, which the next call raises.
+        if error is not None and error.code() not in _PURGED and not self._rejected:
+            self._rejected.append(KafkaError(error.code(), f"topic {message.topic()}: {error.str()}"))
+
+    def _raise_rejected(self) -> None:
+        if self._rejected:
+            raise KafkaException(self._rejected[0])
+
+    def _produce(self, records: Sequence[SourceRecord]) -> None:
+        encode_key, encode_value = self._config.key_converter.encode, self._config.value_converter.encode
+        if isinstance(records, SameKeyRecords):
+            try:
+                key = encode_key(records.key, None)
+                values = self._config.value_converter.encode_all(records.values)
+            except ConversionFailed:
+                pass  # retry record by record
+            else:
+                self._send_all(records.topic, key, values)
+                return
+        for record in records:
+            try:
+                key = encode_key(record.key, record.key_schema)
+                value = encode_value(record.value, record.value_schema)
+            except ConversionFailed as error:
+                self._skip(f"a record for topic {record.topic} cannot be converted: {error}", record.value)
+                continue
+            more: dict[str, Any] = {}
+            if record.timestamp is not None:
+                more["timestamp"] = record.timestamp
+            if record.partition is not None:
+                more["partition"] = record.partition
+            if record.headers:
+                more["headers"] = list(record.headers)
+            self._send(record.topic, key, value, **more)
+
+    def _send_all(self, topic: str, key: bytes | None, values: Sequence[bytes | None]) -> None:
+        """Produce many values with one key, without a Python loop."""
+        if self._wants_delivery_reports:
+            for value in values:
+                self._send(topic, key, value)
+            return
+        sent = 0
+        while sent < len(values):
+            left = iter(values[sent:])
+            try:
+                deque(map(self._producer.produce, repeat(topic), left, repeat(key)), maxlen=0)
+                self._count(topic, len(values) - sent)
+                return
+            except (BufferError, KafkaException):
+                refused = len(values) - length_hint(left) - 1
+                self._count(topic, refused - sent)
+                self._send(topic, key, values[refused])
+                sent = refused + 1
+
+    def _send(self, topic: str, key: bytes | None, value: bytes | None, **more: Any) -> None:
+        if self._wants_delivery_reports:
+            more["on_delivery"] = self._delivered
+        while True:
+            try:
+                self._producer.produce(topic, value, key, **more)
+                self._count(topic, 1)
+                return
+            except BufferError:
+                self._producer.poll(0.05)
+                self._raise_rejected()
+            except KafkaException as error:
+                self._not_sent(topic, error.args[0], value)
+                return
+
+    def _not_sent(self, topic: str, error: KafkaError, value: bytes | None) -> None:
+        # Any other error is the producer's, not the record's. A source offset is never skipped.
+        if error.code() != KafkaError.MSG_SIZE_TOO_LARGE or topic == self._offsets_topic:
+            if error.code() == KafkaError._STATE:  # an earlier record has failed the transaction
+                self._producer.poll(0)
+                self._raise_rejected()
+            raise KafkaException(error)
+        size = len(value or b"")
+        self._skip(f"a record of {size} bytes for topic {topic} is too large: {error.str()}", value)
+
+    def _count(self, topic: str, sent: int) -> None:
+        if topic != self._offsets_topic:
+            self._records += sent
+            self._task.topics.add(topic)
+
+    def _skip(self, what: str, value: object) -> None:
+        """Skip a record if errors.tolerance allows it. Raises TaskFailed otherwise."""
+        if self._settings.tolerance == "none":
+            raise ConnectorTaskFailed(f"{what}; errors.tolerance=all skips such records")
+        self._task.skipped += 1
+        if self._settings.log_errors:
+            shown = f": {value!r}" if self._settings.log_records else ""
+            logger.error("%s: %s%s", self._config.name, what, shown)

@@ -1,0 +1,160 @@
+"""The life cycle of a task: a thread that runs a connector, restarts it after failures, and pauses or stops it.
+
+UNASSIGNED -> RUNNING <-> PAUSED
+                 |  ^
+                 v  | after a backoff, or on a restart request
+               FAILED
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+import traceback
+from collections import Counter
+from collections.abc import Callable
+from enum import StrEnum
+
+from moldau.client.diagnostics.permission_check import is_authorization_error
+from moldau.connect.connector import Connector
+from moldau.connect.settings import BadSettings
+from moldau.core.base.errors import ConfigError, MoldauError
+from moldau.worker.backoff import Backoff
+from moldau.worker.shutdown import ShutdownFlag
+
+logger = logging.getLogger("moldau.connect")
+
+
+_ONCE_TRIES = 5
+
+
+class TaskState(StrEnum):
+    """As Kafka Connect's REST API names them."""
+
+    UNASSIGNED = "UNASSIGNED"
+    RUNNING = "RUNNING"
+    PAUSED = "PAUSED"
+    FAILED = "FAILED"
+    STOPPED = "STOPPED"
+
+
+class ConnectorTaskFailed(MoldauError):
+    """A failure that retrying cannot fix. The message names the record."""
+
+
+class TaskFenced(ConnectorTaskFailed):
+    """Another worker fenced this source. If both restarted at once, they would fence each other forever."""
+
+
+class WorkerTask:
+    """`run` receives this task: it checks `stopping` and `is_paused`, and reports its progress here."""
+
+    def __init__(self, name: str, run: Callable[[WorkerTask], None], backoff: Backoff, *, once: bool = False) -> None:
+        self.name = name
+        self.once = once  # stop at the end of the input, or after repeated failures
+        self.stopping = ShutdownFlag()
+        self.is_paused = False
+        self.state = TaskState.UNASSIGNED
+        self.trace = ""
+        self.failure: BaseException | None = None
+        self.restarts = 0
+        self.records = 0  # stored in topics, or in the target
+        self.skipped = 0  # because of errors.tolerance
+        self.counts: Counter[str] = Counter()  # the connector's own
+        self.topics: set[str] = set()  # that it wrote to, or read from
+        self.connector: Connector | None = None  # the current instance, for `interrupt`
+        self._run = run
+        self._backoff = backoff
+        self._woken = threading.Event()
+        self._thread = threading.Thread(target=self._work, name=name, daemon=True)
+
+    def start(self) -> None:
+        self._thread.start()
+
+    @property
+    def alive(self) -> bool:
+        return self._thread.is_alive()
+
+    def pause(self) -> None:
+        self.is_paused = True
+
+    def resume(self) -> None:
+        self.is_paused = False
+
+    def restart(self) -> None:
+        """Restart a failed task without waiting for the backoff."""
+        self._woken.set()
+
+    def ask_to_stop(self) -> None:
+        self.stopping.request()
+        self._woken.set()
+
+    def interrupt(self) -> None:
+        """Have the connector cancel the call in which this task is blocked."""
+        if self.connector is not None and self.alive:
+            try:
+                self.connector.interrupt()
+            except Exception as error:  # noqa: BLE001 - a connector may raise anything
+                logger.warning("%s could not be interrupted: %s", self.name, summary(error))
+
+    def join(self, deadline: float) -> bool:
+        """Wait until `deadline` on the monotonic clock. Returns whether the task has ended."""
+        if self._thread.ident is not None:
+            self._thread.join(max(0.0, deadline - time.monotonic()))
+        return not self._thread.is_alive()
+
+    # Called by `run`.
+
+    def working(self, state: TaskState = TaskState.RUNNING) -> None:
+        self.state, self.trace = state, ""
+
+    def stored(self, records: int) -> None:
+        """Count committed records, and reset the backoff."""
+        self.records += records
+        self._backoff.succeeded()
+
+    def _work(self) -> None:
+        self._run_with_restarts()
+        if self.skipped:
+            logger.warning("%s skipped %d records because of errors.tolerance=all", self.name, self.skipped)
+
+    def _run_with_restarts(self) -> None:
+        while not self.stopping.is_requested:
+            try:
+                self._run(self)
+                if self.once:
+                    return
+            except (Exception, SystemExit) as error:  # noqa: BLE001 - a connector may raise anything
+                self.failure, self.trace, self.state = error, trace_of(error), TaskState.FAILED
+                wait_s = self._backoff.failed() if not isinstance(error, TaskFenced) else self._backoff.longest_s
+                is_final = isinstance(error, ConnectorTaskFailed | ConfigError) or is_authorization_error(error)
+                if self.once and (self._backoff.tries == _ONCE_TRIES or is_final):
+                    return
+                if self.stopping.is_requested:
+                    logger.warning("%s stopped before it could commit: %s", self.name, summary(error))
+                    return
+                self._report(error, wait_s)
+                self._woken.wait(wait_s)
+                self._woken.clear()
+                self.restarts += 1
+
+    def _report(self, error: BaseException, wait_s: float) -> None:
+        logger.warning("%s failed: %s; restarting in %.1f s", self.name, summary(error), wait_s)
+
+
+def summary(error: BaseException) -> str:
+    """One line for the log. Errors other than Moldau's own include their type."""
+    from confluent_kafka import KafkaException
+
+    if isinstance(error, KafkaException):
+        return str(error.args[0].str() if hasattr(error.args[0], "str") else error)
+    text = " ".join(str(error).split())
+    return text if isinstance(error, MoldauError) else f"{type(error).__name__}: {text}"
+
+
+def trace_of(error: BaseException) -> str:
+    """The `trace` of a failed task in the REST API."""
+    if isinstance(error, BadSettings | ConnectorTaskFailed):
+        return str(error)
+    return "".join(traceback.format_exception(error))

@@ -1,0 +1,60 @@
+"""The size limit of the topic of a source that can split its records, so that one large record does not stop it."""
+
+from __future__ import annotations
+
+import logging
+
+from confluent_kafka import KafkaError, KafkaException
+
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
+from moldau.connect.connector import SourceConnector
+from moldau.connect.runtime.config import ConnectorConfig
+
+logger = logging.getLogger("moldau.connect")
+
+DEFAULT_BYTES = 1_000_000  # librdkafka's limit, which is just below that of Kafka's topics
+_SMALLEST_BYTES = 2048
+
+
+class TopicSizeLimit:
+    """`batch_bytes` is the size of the largest record batch to send; None if the defaults fit."""
+
+    def __init__(self, config: ConnectorConfig, connection: Connection) -> None:
+        source = config.make()
+        assert isinstance(source, SourceConnector)
+        self._topic = source.split_topic
+        self._name = config.name
+        self._connection = connection
+        # With errors.tolerance=all, a limit on the producer is a request to skip larger records.
+        settings = {**connection.settings, **config.client} if config.common.tolerance == "none" else {}
+        self._producer_bytes = int(settings.get("message.max.bytes", DEFAULT_BYTES))
+        self.batch_bytes: int | None = None
+        if self._topic is not None:
+            known = min(self._described(self._topic), self._producer_bytes)
+            self.batch_bytes = known if known < DEFAULT_BYTES else None
+
+    def lower(self) -> bool:
+        """Lower the limit after a batch was rejected for its size. Returns False if that cannot help."""
+        rejected = self.batch_bytes or self._producer_bytes
+        if self._topic is None or rejected <= _SMALLEST_BYTES:
+            return False
+        described = self._described(self._topic)
+        self.batch_bytes = described if described < rejected else max(_SMALLEST_BYTES, rejected // 2)
+        logger.warning(
+            "%s: topic %s rejected records as too large; they are sent again in batches of at most %d bytes",
+            *(self._name, self._topic, self.batch_bytes),
+        )
+        return True
+
+    def _described(self, topic: str) -> int:
+        """The topic may not exist yet, and a source does not need the right to describe its configs."""
+        try:
+            configs = Admin(self._connection).topic_configs(topic)
+        except KafkaException as error:
+            if error.args[0].code() in (KafkaError._TIMED_OUT, KafkaError._TRANSPORT):
+                raise  # the task would only wait for the cluster a second time
+            logger.debug("%s: max.message.bytes of topic %s is not known: %s", self._name, topic, error)
+            return self._producer_bytes
+        values = (int(each.value) for each in configs if each.name == "max.message.bytes" and each.value)
+        return next(values, self._producer_bytes)

@@ -1,0 +1,21 @@
+"""Opens the database for an address. The PostgreSQL driver is imported only when needed."""
+
+from __future__ import annotations
+
+from moldau.connect.settings import BadSettings
+from moldau.connect.sql.address import Address, SQLiteAddress
+from moldau.connect.sql.database import Database
+from moldau.connect.sql.sqlite import SQLite
+from moldau.core.base.extras import install_command
+
+
+def connect(address: Address, *, writes: bool, once: bool = False) -> Database:
+    """With `once`, no statement waits for a lock without a limit. Raises ConnectionError."""
+    if isinstance(address, SQLiteAddress):
+        return SQLite(address, writes=writes)
+    try:
+        from moldau.connect.sql.postgresql.dialect import PostgreSQL
+    except ImportError as missing:
+        reason = f"PostgreSQL needs psycopg: {install_command('connect')}"
+        raise BadSettings({"connection.url": reason}) from missing
+    return PostgreSQL(address, writes=writes, once=once)

@@ -1,0 +1,483 @@
+"""The pollers of the SQL source, one per mode: bulk, incrementing and timestamp.
+
+Each batch carries the poller's position, from which a new poller can resume.
+"""
+
+from __future__ import annotations
+
+import time
+from abc import ABC, abstractmethod
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from datetime import UTC, datetime, timedelta
+from itertools import repeat
+from typing import Any, NamedTuple
+
+import sqlalchemy as sa
+
+from moldau.connect.records import Position, Schema, SourceBatch, SourceRecord
+from moldau.connect.sql.database import Column, Database, Selected, SqlTable
+from moldau.connect.sql.gaps import SequenceGaps, WriterBarrier
+from moldau.connect.sql.read_ahead import ReadAheadBuffer
+from moldau.connect.sql.values import ColumnKind
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_TEXT = Schema("string", optional=True)
+_NANOS = "timestamp_nanos"
+_SKIPPED = "skipped"
+_SCHEMAS_MAX = 1000
+
+
+class PollerSettings(NamedTuple):
+    """The source's settings that apply to every table."""
+
+    mode: str
+    counting: str | None
+    timestamps: Sequence[str]
+    key: Sequence[str]
+    rows: int
+    delay_ms: int
+    gap_ms: int
+    gaps: int
+    once: bool = False  # whether to end with the rows that were there at the start
+    microseconds: bool = False  # whether times are written as text, which keeps them
+
+
+class TablePoller(ABC):
+    """Polls one table. `stays`: it must be read to its end before another table."""
+
+    stays = False
+    is_waiting = False  # for other transactions, which may soon be over
+
+    def __init__(self, database: Database, table: SqlTable, topic: str, asked: PollerSettings) -> None:
+        self._db = database
+        self._topic = topic
+        self._asked = asked
+        self._schemas: dict[tuple[str, ...], Schema] = {}
+        self.truncated: Counter[str] = Counter()  # values with microseconds, by column; the source reports them
+        self._read_columns_of(table)
+
+    def _read_columns_of(self, table: SqlTable) -> None:
+        self._table = table
+        self._names = list(table.columns)
+        self._key = [self._column_name(name) for name in self._asked.key]
+        self._select = sa.select(*(self._db.readable(table, name) for name in self._names)).select_from(
+            self._db.clause(table.name)
+        )
+
+    def _has_new_columns(self) -> bool:
+        """If the table was altered, describe it again and rebuild `_select`. Call it in a transaction."""
+        if self._db.shape(self._table.name) == self._table.shape:
+            return False
+        table = self._db.find(self._table.name)
+        if table is None:
+            raise ValueError(f"the table {self._table.name} no longer exists")
+        self._read_columns_of(table)
+        return True
+
+    @abstractmethod
+    def read(self) -> SourceBatch | None:
+        """The next rows, or None if there are none yet."""
+
+    def _column_name(self, name: str) -> str:
+        found = self._table.column(name)
+        if found is None:
+            raise ValueError(f"the table {self._table.name} has no column {name}")
+        return found
+
+    def _batch(self, rows: Sequence[Sequence[Any]], position: Position | None) -> SourceBatch:
+        """Build records from rows, ignoring extra trailing columns."""
+        fields = [self._field(name, values) for name, values in zip(self._names, zip(*rows, strict=True), strict=False)]
+        columns = [each for each, _ in fields]
+        schemas: Iterable[Schema]
+        if any(isinstance(each, list) for each in columns):
+            of_rows = zip(*(each if isinstance(each, list) else [each] * len(rows) for each in columns), strict=True)
+            known: dict[tuple[int, ...], Schema] = {}
+            schemas = [
+                known.get(ids := tuple(map(id, row))) or known.setdefault(ids, self._struct(row)) for row in of_rows
+            ]
+        else:
+            schemas = repeat(self._struct([each for each in columns if isinstance(each, Schema)]))
+        values = [dict(zip(self._names, row, strict=True)) for row in zip(*(each for _, each in fields), strict=True)]
+        records = [
+            SourceRecord(self._topic, value, value_schema=each) for value, each in zip(values, schemas, strict=False)
+        ]
+        if self._key:
+            records = [self._with_key(record) for record in records]
+        return SourceBatch(records, self._db.partition(self._table.name), position)
+
+    def _field(self, name: str, values: Sequence[Any]) -> tuple[Schema | list[Schema], Sequence[Any]]:
+        schema, values = self._db.field(self._table.columns[name], values)
+        if self._table.kinds[name] in (ColumnKind.TIME, ColumnKind.TIMESTAMP, ColumnKind.LOCAL_TIMESTAMP):
+            is_time = isinstance(schema, list) or schema.type in ("time", "timestamp")
+            if is_time and self._asked.microseconds:
+                return _TEXT, [_iso_text(each) for each in values]
+            if finer := sum(getattr(each, "microsecond", 0) % 1000 != 0 for each in values):
+                self.truncated[name] += finer
+        return schema, values
+
+    def _struct(self, columns: Sequence[Schema]) -> Schema:
+        """Returns the same object for the same schema, because converters cache by identity."""
+        key = (*self._names, *map(repr, columns))
+        if key not in self._schemas:
+            if len(self._schemas) >= _SCHEMAS_MAX:
+                self._schemas.clear()
+            self._schemas[key] = Schema("struct", fields=dict(zip(self._names, columns, strict=True)))
+        return self._schemas[key]
+
+    def _with_key(self, record: SourceRecord) -> SourceRecord:
+        assert record.value_schema is not None
+        key, fields = record.value, record.value_schema.fields
+        if len(self._key) == 1:
+            [name] = self._key
+            return SourceRecord(
+                self._topic, record.value, key[name], value_schema=record.value_schema, key_schema=fields[name]
+            )
+        schema = Schema("struct", fields={name: fields[name] for name in self._key})
+        key = {name: key[name] for name in self._key}
+        return SourceRecord(self._topic, record.value, key, value_schema=record.value_schema, key_schema=schema)
+
+
+def _iso_text(value: Any) -> Any:
+    if value is None or isinstance(value, str):
+        return value
+    return value.isoformat(timespec="microseconds").replace("+00:00", "Z")
+
+
+class BulkPoller(TablePoller):
+    """Reads all rows from one snapshot. After an interruption it starts over."""
+
+    stays = True
+    _batches: Iterator[SourceBatch] | None = None
+
+    def read(self) -> SourceBatch | None:
+        if self._batches is None:
+            self._batches = self._all()
+        batch = next(self._batches, None)
+        if batch is None:
+            self._batches = None
+        return batch
+
+    def _all(self) -> Iterator[SourceBatch]:
+        with self._db.snapshot():
+            self._has_new_columns()
+            result = self._db.connection.execution_options(stream_results=True).execute(self._select)
+            while rows := result.fetchmany(self._asked.rows):
+                yield self._batch(rows, None)
+
+
+class IncrementingPoller(TablePoller):
+    """Reads rows by an incrementing column, and tracks gaps for rows that commit late.
+
+    Rows with the same number come in one batch. If the column is not unique, the position also has the `count` of the
+    rows with the last number, which shows when more of them arrive.
+    """
+
+    def __init__(
+        self,
+        database: Database,
+        table: SqlTable,
+        topic: str,
+        asked: PollerSettings,
+        stored: Position | None,
+        column: str,
+    ) -> None:
+        super().__init__(database, table, topic, asked)
+        name = self._name = self._column_name(column)
+        if table.kinds[name] not in (ColumnKind.INTEGER, ColumnKind.DECIMAL):
+            raise ValueError(
+                f"the column {name} of {table.name} cannot be the incrementing column: it is not an integer"
+            )
+        self._column = database.column(name)
+        last = None if stored is None else stored.get("incrementing")
+        self._last = None if last is None else int(last)
+        self._gaps = SequenceGaps.parse(str((stored or {}).get("gaps") or ""))
+        self._settled: int | None = None
+        self._settling: WriterBarrier[int] | None = None
+        self._is_unique = database.is_unique(table, name)
+        self._ahead = ReadAheadBuffer(asked.rows, together=not self._is_unique)
+        count = (stored or {}).get("count")
+        self._count = None if count is None else int(count)
+        self._seen: Counter[int] = Counter()  # hashes of the rows with the last number that this poller has read
+        self._end: int | None = None  # with `once`: the highest number at the start
+
+    def read(self) -> SourceBatch | None:
+        if self._asked.once and self._end is None:
+            self._end = self._top()
+        elif self._end is not None and self._last is not None and self._last >= self._end and not self._ahead:
+            return self._repeated()
+        return self._repeated() or self._next()
+
+    def _repeated(self) -> SourceBatch | None:
+        """Rows that got the last number after it was read. After a restart all its rows come again."""
+        if self._is_unique or self._last is None or self._ahead:
+            return None
+        with self._db.snapshot():
+            self._has_new_columns()
+            same = self._select.add_columns(self._column).where(self._column == self._last)
+            rows = self._db.connection.execute(same).all()
+        count, seen = self._count, self._seen
+        self._count, self._seen = len(rows), Counter(map(_digest, rows))
+        if count is None or len(rows) <= count:
+            return None
+        new = []
+        for row in rows:
+            seen[digest := _digest(row)] -= 1
+            if seen[digest] < 0:
+                new.append(row)
+        return self._batch(new, self._position())
+
+    def _whole(self, select: Selected, rows: Sequence[Any], limit: int) -> Sequence[Any]:
+        """The rows of a query with a limit, and the others that have the number of the last one."""
+        if self._is_unique or len(rows) < limit:
+            return rows
+        end = rows[-1][-1]
+        rest = self._db.connection.execute(select.where(self._column == end)).all()
+        return [*(row for row in rows if row[-1] != end), *rest]
+
+    def _next(self) -> SourceBatch | None:
+        if self._ahead and len(self._gaps) < self._asked.gaps:
+            return self._advance((), self._ahead.take(self._asked.rows))
+        self._ahead.clear()
+        if self._db.has_late_rows and self._settling is None:
+            top = self._top()
+            if not self._gaps and (top is None or (self._last is not None and top <= self._last)):
+                return None  # the usual case with many tables: skip the remaining queries
+            self._begin_to_settle(top)
+        over = self._db.has_late_rows and self._is_settled()
+        limit = self._asked.rows
+        indexed = not self._gaps or self._db.is_indexed(self._table.name, self._name)
+        with self._db.snapshot():
+            self._has_new_columns()
+            select = self._select.add_columns(self._column).order_by(self._column)
+            late: Sequence[Any] = ()
+            if self._gaps.ranges:
+                within = self._db.within(select, self._column, self._gaps.ranges, limit, indexed=indexed)
+                late = self._whole(select, self._db.connection.execute(within).all(), limit)
+            self._gaps.fill({int(row[-1]) for row in late})
+            if over and len(late) < limit:
+                assert self._settling is not None
+                self._settled = self._settling.number
+                self._gaps.drop_up_to(self._settling.number)
+                self._settling = None
+            self.is_waiting = len(self._gaps) >= self._asked.gaps
+            if not self.is_waiting and len(late) < limit:
+                after = self._column.is_not(None) if self._last is None else self._column > self._last
+                rows = self._db.connection.execute(select.where(after).limit(self._ahead.limit)).all()
+                self._ahead.put(self._whole(select, rows, self._ahead.limit))
+        if len(self._ahead) >= self._ahead.limit and not self._db.is_indexed(self._table.name, self._name):
+            self._ahead.raise_limit()
+        return self._advance(late, self._ahead.take(limit - len(late)) if len(late) < limit else ())
+
+    def _advance(self, late: Sequence[Any], new: Sequence[Any]) -> SourceBatch | None:
+        """Advance the position past these rows."""
+        numbers = [int(row[-1]) for row in new]
+        if self._table.kinds[self._name] is ColumnKind.DECIMAL and numbers != [row[-1] for row in new]:
+            raise ValueError(f"the column {self._name} of {self._table.name} cannot be incrementing: it has fractions")
+        if self._db.has_late_rows:
+            self._gaps.skip(self._last, numbers, self._settled)
+        if numbers:
+            self._last = numbers[-1]
+            if not self._is_unique:
+                self._seen = Counter(map(_digest, new[numbers.index(self._last) :]))
+                self._count = self._seen.total()
+        rows = [*late, *new]
+        if not rows:
+            return None
+        return self._batch(rows, self._position())
+
+    def _position(self) -> Position:
+        position: dict[str, int | str | None] = {"incrementing": self._last}
+        if self._gaps:
+            position["gaps"] = str(self._gaps)
+        if not self._is_unique and self._count is not None:
+            position["count"] = self._count
+        return position
+
+    def _top(self) -> int | None:
+        """The column's maximum."""
+        highest = sa.select(sa.func.max(self._column)).select_from(self._db.clause(self._table.name))
+        with self._db.transaction():
+            found = self._db.connection.scalar(highest)
+        return None if found is None else int(found)
+
+    def _begin_to_settle(self, top: int | None) -> None:
+        seen = [number for number in (top, self._last) if number is not None]  # the rows up to there may be deleted
+        if seen:
+            writers = self._db.writers(self._table.name, self._name)  # after the highest number was seen
+            self._settling = WriterBarrier(max(seen), writers, time.monotonic())
+
+    def _is_settled(self) -> bool:
+        """Whether the next snapshot has every row up to an earlier maximum."""
+        if self._settling is None:
+            return False
+        writers = self._db.writers(self._table.name, self._name)
+        return self._settling.is_over(writers, time.monotonic(), self._asked.gap_ms / 1000)
+
+
+def _digest(row: Sequence[Any]) -> int:
+    return hash(repr(tuple(row)))
+
+
+class TimestampPoller(TablePoller):
+    """Reads rows by their modification time, with an optional incrementing column to break ties.
+
+    now() is the start of a transaction, which may first write to the table much later. Waiting for all transactions
+    would let other tables hold this one back. So only their start times are skipped, kept in the position, and read
+    when the transactions have ended.
+    """
+
+    def __init__(
+        self,
+        database: Database,
+        table: SqlTable,
+        topic: str,
+        asked: PollerSettings,
+        stored: Position | None,
+        counting: str | None,
+    ) -> None:
+        super().__init__(database, table, topic, asked)
+        names = [self._column_name(name) for name in asked.timestamps]
+        self._type = table.columns[names[0]]
+        self._time = database.time_column(table, names)
+        self._number = None if counting is None else database.column(self._column_name(counting))
+        self._last = None if stored is None else stored.get("timestamp")
+        if stored is not None and isinstance(self._last, int) and (database.has_late_rows or _NANOS in stored):
+            self._last = database.jdbc_time(table, self._time, self._type, _jdbc_time(stored))
+        self._last_number = None if stored is None else stored.get("incrementing")
+        self._skipped = _parse_skipped(str((stored or {}).get(_SKIPPED) or ""))
+        self._open: frozenset[datetime] = frozenset()  # start times of the transactions that ran at `_until`
+        self._until: Any = None
+        self._settling: WriterBarrier[Any] | None = None
+        self._indexed_by = names[0] if len(names) == 1 else None
+        is_unique = counting is not None and database.is_unique(table, self._column_name(counting))
+        self._together = 0 if is_unique else 1 if counting is None else 2
+        self._ahead = ReadAheadBuffer(asked.rows, together=self._together)
+
+    def read(self) -> SourceBatch | None:
+        if self._ahead:
+            return self._advance(self._ahead.take(self._asked.rows))
+        self._advance_time_limit()
+        if self._until is None:
+            return None
+        order = [self._time] if self._number is None else [self._time, self._number]
+        for start in sorted(self._skipped.keys() - self._open):
+            if late := self._late(start, order):
+                return self._batch(late, self._position())
+        with self._db.snapshot():
+            self._has_new_columns()
+            select = self._select.add_columns(*order).order_by(*order)
+            new = select.where(self._db.is_before(self._time, self._until), *self._after())
+            if self._skipped:
+                new = new.where(
+                    self._time.not_in([self._db.time_operand(start, self._type) for start in self._skipped])
+                )
+            rows = self._db.connection.execute(new.limit(self._ahead.limit)).all()
+            is_full = len(rows) == self._ahead.limit
+            if self._together and is_full:
+                # Rows of one time and number come together: the position could not say how many of them were read.
+                end = tuple(rows[-1][-len(order) :])
+                same = [self._time == self._db.time_operand(end[0], self._type)]
+                if self._number is not None:
+                    same.append(self._number == end[1])
+                rows = [row for row in rows if tuple(row[-len(order) :]) != end] or (
+                    self._db.connection.execute(select.where(*same)).all()
+                )
+        self._ahead.put(rows)
+        if is_full and not (self._indexed_by and self._db.is_indexed(self._table.name, self._indexed_by)):
+            self._ahead.raise_limit()
+        return self._advance(self._ahead.take(self._asked.rows)) if rows else None
+
+    def _late(self, start: datetime, order: Sequence[Column]) -> Sequence[Any]:
+        """The next rows with a skipped time, whose transaction has ended."""
+        after = self._skipped.pop(start)
+        if not self._has_passed(start):
+            return ()  # they are read in their order
+        with self._db.snapshot():
+            self._has_new_columns()
+            select = self._select.add_columns(*order).order_by(*order)
+            select = select.where(self._time == self._db.time_operand(start, self._type))
+            if self._number is not None:
+                select = select.where(self._number.is_not(None) if after is None else self._number > after)
+            rows = self._db.connection.execute(select if self._together else select.limit(self._asked.rows)).all()
+        if not self._together and len(rows) == self._asked.rows:
+            self._skipped[start] = int(rows[-1][-1])
+        return rows
+
+    def _has_passed(self, start: datetime) -> bool:
+        if self._last is None:
+            return False
+        last = self._last if isinstance(self._last, datetime) else datetime.fromisoformat(str(self._last))
+        return start.replace(tzinfo=start.tzinfo or UTC) <= last.replace(tzinfo=last.tzinfo or UTC)
+
+    def _advance(self, rows: Sequence[Any]) -> SourceBatch:
+        """Advance the position past these rows."""
+        if self._number is not None:
+            self._last_number = int(rows[-1][-1])
+        self._last = rows[-1][-1 if self._number is None else -2]
+        return self._batch(rows, self._position())
+
+    def _position(self) -> Position:
+        position: dict[str, Any] = {} if self._number is None else {"incrementing": self._last_number}
+        position["timestamp"] = self._last.isoformat() if isinstance(self._last, datetime) else self._last
+        if skipped := {start: after for start, after in self._skipped.items() if self._has_passed(start)}:
+            position[_SKIPPED] = _skipped_text(skipped)
+        return position
+
+    def _after(self) -> list[sa.ColumnElement[bool]]:
+        places = [self._time] if self._number is None else [self._time, self._number]
+        known: list[sa.ColumnElement[bool]] = [place.is_not(None) for place in places]
+        if self._last is None:
+            return known
+        last = self._db.time_operand(self._last, self._type)
+        if self._number is None:
+            return [self._time > last]
+        # As a pair, which an index of both columns looks up: many rows may have the same time.
+        return [sa.tuple_(*places) > sa.tuple_(last, sa.literal(self._last_number)), *known]
+
+    def _advance_time_limit(self) -> None:
+        """Advance the time limit once the transactions that were writing at that time have ended."""
+        if self._asked.once and self._until is not None:
+            return
+        if self._settling is None:
+            with self._db.snapshot():
+                until = self._db.now(self._table, self._time, self._type, self._asked.delay_ms)
+            self._settling = WriterBarrier(until, self._db.writers(self._table.name), 0.0)
+        # Before the writers: a transaction that is prepared has no session any more, but it is still a writer.
+        starts = self._db.open_starts(self._type)
+        self.is_waiting = not self._settling.is_over(self._db.writers(self._table.name), 0.0, 0.0)
+        if not self.is_waiting:
+            self._until, self._settling, self._open = self._settling.number, None, starts
+            for start in starts:
+                if start <= self._until and not self._has_passed(start):
+                    self._skipped[start] = None
+
+
+def _skipped_text(skipped: Mapping[datetime, int | None]) -> str:
+    """`TIME,TIME/NUMBER`: with a number, the rows of that time have been read up to it."""
+    return ",".join(start.isoformat() + ("" if after is None else f"/{after}") for start, after in skipped.items())
+
+
+def _parse_skipped(text: str) -> dict[datetime, int | None]:
+    parts = (each.partition("/") for each in text.split(",") if each)
+    return {datetime.fromisoformat(start): int(after) if after else None for start, _, after in parts}
+
+
+def _jdbc_time(stored: Position) -> datetime:
+    """Confluent's source stores milliseconds since 1970, and the whole fraction of the second again in nanoseconds."""
+    seconds, millis = divmod(int(stored["timestamp"] or 0), 1000)
+    nanos = int(stored.get(_NANOS) or millis * 1_000_000)
+    return _EPOCH + timedelta(seconds=seconds, microseconds=nanos // 1000)
+
+
+def poller(
+    database: Database, table: SqlTable, topic: str, asked: PollerSettings, stored: Position | None
+) -> TablePoller:
+    """The poller for the mode. Raises ValueError if the table does not suit it."""
+    if asked.mode == "bulk":
+        return BulkPoller(database, table, topic, asked)
+    if asked.mode == "timestamp":
+        return TimestampPoller(database, table, topic, asked, stored, None)
+    counting = asked.counting or database.incrementing_key(table.name)
+    kind = TimestampPoller if asked.mode == "timestamp+incrementing" else IncrementingPoller
+    return kind(database, table, topic, asked, stored, counting)

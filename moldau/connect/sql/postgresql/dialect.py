@@ -1,0 +1,535 @@
+"""The PostgreSQL dialect, on psycopg.
+
+Large batches use COPY: directly into the table, or into a temporary table from which one statement upserts or deletes.
+Small batches, and tables where that could change the result (see `Traits`), get one statement per row, sent together.
+
+Nothing outlives a transaction (no prepared statement, temporary table or setting), so that poolers work.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from datetime import UTC, datetime, time, timedelta
+from operator import itemgetter
+from typing import Any
+
+import psycopg
+import sqlalchemy as sa
+from psycopg.adapt import Transformer
+from psycopg.pq import Format
+from sqlalchemy.dialects.postgresql import DOMAIN, JSONB
+from sqlalchemy.types import TypeEngine
+
+from moldau.connect.records import Partition, Schema
+from moldau.connect.sql.address import PostgreSQLAddress
+from moldau.connect.sql.database import Column, Database, Rows, Selected, SqlTable, TableChanged, TableName
+from moldau.connect.sql.fields import field, is_read_as_text, parsed_times
+from moldau.connect.sql.postgresql import catalog
+from moldau.connect.sql.postgresql.literals import input_text, literal
+from moldau.connect.sql.postgresql.precision import BaseType, changed, require_unchanged
+from moldau.connect.sql.statement_groups import without_repeats
+from moldau.connect.sql.values import ColumnKind, convert, kind_of
+
+logger = logging.getLogger("moldau.connect")
+
+_LONGEST_NAME = 63  # bytes
+_COPY_ROWS = 8  # fewer rows are faster as statements
+_STAGE_ROWS = 100  # the same for a temporary table, which also leaves dead rows in the catalog
+_STAGING = "pg_temp.moldau_staging"
+_CHECK_DEFERRED = "SET CONSTRAINTS ALL IMMEDIATE;SET CONSTRAINTS ALL DEFERRED"
+_CANCEL_S = 5.0
+_DEFAULTS = {"fallback_application_name": "moldau", "client_encoding": "UTF8"}
+_LIMIT_LOCK_WAITS = "SELECT set_config('lock_timeout', '5s', true) WHERE current_setting('lock_timeout') = '0'"
+# The server's or the user's settings could round floats, or print values in a form that another server misreads.
+_SNAPSHOT = """
+SET TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY;
+SET LOCAL DateStyle = ISO; SET LOCAL IntervalStyle = postgres; SET LOCAL extra_float_digits = 3
+"""
+# now() is the start of a transaction, which may write its first row later. One that is older holds nothing back:
+# the poller reads its rows when it has ended.
+_CLOCK = """
+SELECT least(clock_timestamp(), min(xact_start) - interval '1 microsecond') FROM pg_stat_activity
+WHERE datname = current_database() AND backend_type = 'client backend' AND pid <> pg_backend_pid()
+AND xact_start > clock_timestamp() - interval '2 seconds' AND application_name <> 'moldau'
+"""
+_TEMPORAL = (ColumnKind.DATE, ColumnKind.TIME, ColumnKind.TIMESTAMP, ColumnKind.LOCAL_TIMESTAMP)
+_TIME_TYPES = ("time", "timetz", "timestamp", "timestamptz")
+_FINER_THAN_MICROSECONDS = re.compile(r":[0-9]{2}[.][0-9]{6}0*[1-9]|[.][0-9]{6}0*[1-9][0-9]* *[sS]")
+_PLAIN_NUMBER = re.compile(r"-?[0-9]+[.][0-9]+")
+
+
+class _PostgreSQLTable(SqlTable):
+    types: dict[str, BaseType]
+
+
+class PostgreSQL(Database):
+    data_errors = (
+        ValueError,
+        psycopg.DataError,
+        psycopg.IntegrityError,
+        psycopg.errors.ProgramLimitExceeded,
+        psycopg.errors.RaiseException,  # by a trigger of the user's
+        psycopg.errors.WithCheckOptionViolation,
+    )
+    statement_errors = (psycopg.ProgrammingError,)
+    inserts_asynchronously = True
+
+    def __init__(self, address: PostgreSQLAddress, *, writes: bool = True, once: bool = False) -> None:
+        def connect() -> psycopg.Connection[Any]:
+            return psycopg.connect(prepare_threshold=None, **{**_DEFAULTS, **address.parameters})  # type: ignore[arg-type]
+
+        self._writes = writes
+        self._once = once
+        self._warned_of_hidden_sessions = False
+        self._copying: ExitStack | None = None  # a COPY whose rows are sent but whose response is pending
+        self._statements: list[str] = []  # not sent yet; never at the same time as `_copying`
+        self._written: dict[TableName, SqlTable] = {}  # the tables of the pending COPY or statements
+        self._indexed: dict[tuple[TableName, str], bool] = {}
+        try:
+            super().__init__(sa.create_engine("postgresql+psycopg://", creator=connect, poolclass=sa.NullPool))
+        except sa.exc.DBAPIError as error:
+            raise ConnectionError(f"cannot connect to PostgreSQL: {' '.join(str(error.orig).split())}") from None
+        with self.transaction():
+            self._schema = self.connection.scalar(sa.select(sa.func.current_schema()))
+
+    def interrupt(self) -> None:
+        with suppress(psycopg.OperationalError):  # it is closed
+            self._driver.cancel_safe(timeout=_CANCEL_S)
+
+    def finish(self) -> None:
+        copying, statements, written = self._copying, self._statements, self._written
+        if not written:
+            return
+        self._copying, self._statements, self._written = None, [], {}
+        try:
+            if copying is not None:
+                copying.close()
+            if statements:
+                self.execute(";".join(statements))
+        except psycopg.errors.InsufficientPrivilege as error:
+            # A policy rejects one row, with the same code as a missing GRANT. The message may be in any language.
+            if error.diag.source_function == "ExecWithCheckOptions":
+                raise ValueError(str(error)) from error
+            raise
+        for table in written.values():
+            self._check_shape(table)
+
+    @contextmanager
+    def transaction(self, settings: str = "") -> Iterator[None]:
+        with super().transaction(), self._finished():
+            if settings:
+                self.execute(settings)
+            if self._once:
+                self.execute(_LIMIT_LOCK_WAITS)
+            yield
+
+    @contextmanager
+    def savepoint(self) -> Iterator[None]:
+        with super().savepoint(), self._finished():
+            yield
+
+    @contextmanager
+    def _finished(self) -> Iterator[None]:
+        try:
+            yield
+            self.finish()
+        except BaseException as error:
+            copying, self._copying, self._statements, self._written = self._copying, None, [], {}
+            if copying is not None:  # else there is no way to roll back
+                copying.__exit__(type(error), error, error.__traceback__)
+            raise
+
+    def find(self, name: TableName) -> SqlTable | None:
+        found = super().find(name)
+        if found is None:
+            return None
+        traits, types = catalog.describe(self.driver, self.quote(name))
+        columns = found.columns
+        if self._writes:
+            for column, type_ in columns.items():
+                if isinstance(type_.item_type if isinstance(type_, sa.ARRAY) else type_, DOMAIN):
+                    columns[column] = catalog.underlying(types[column]) or type_
+        table = _PostgreSQLTable(name, columns, found.shape)
+        table.traits, table.types = traits, types
+        return table
+
+    def shape(self, name: TableName) -> object:
+        return catalog.shape(self.driver, self.quote(name))
+
+    def _check_shape(self, table: SqlTable) -> None:
+        """Raise TableChanged if the table was altered since it was described.
+
+        Call it while this transaction holds a lock on the table. Binary COPY rows carry no types: an integer's bytes
+        would go into a column that is now a float as a different number.
+        """
+        if self.shape(table.name) != table.shape:
+            raise TableChanged(f"the table {table.name} was altered meanwhile")
+
+    def quote(self, name: str | TableName) -> str:
+        # PostgreSQL would truncate it, and two long names could collide.
+        if isinstance(name, str) and not 0 < len(name.encode()) <= _LONGEST_NAME:
+            raise ValueError(
+                f"PostgreSQL names must have 1 to {_LONGEST_NAME} bytes, and {name!r} has {len(name.encode())}"
+            )
+        return super().quote(name)
+
+    def own_type(self, column: TypeEngine[Any]) -> TypeEngine[Any]:
+        return JSONB() if isinstance(column, sa.JSON) else column
+
+    has_late_rows = True
+
+    @contextmanager
+    def snapshot(self) -> Iterator[None]:
+        with self.transaction(_SNAPSHOT):
+            yield
+
+    def partition(self, name: TableName) -> Partition:
+        return {"protocol": "1", "table": f"{self.driver.info.dbname}.{name.schema or self._schema}.{name.table}"}
+
+    def former_partitions(self, name: TableName) -> list[Partition]:
+        # Older JDBC drivers report no catalog.
+        without_database: Partition = {"protocol": "1", "table": f"{name.schema or self._schema}.{name.table}"}
+        return [without_database, *super().former_partitions(name)]
+
+    def readable(self, table: SqlTable, column: str) -> sa.ColumnElement[Any]:
+        clause, type_ = self.column(column), table.columns[column]
+        # The driver fails on times that Python does not have, and drops the bounds of arrays.
+        as_text = table.kinds[column] in _TEMPORAL or isinstance(type_, sa.ARRAY) or is_read_as_text(type_)
+        # Under another name: ORDER BY must mean the column, not its text.
+        return sa.cast(clause, sa.Text).label(f"moldau_{list(table.columns).index(column)}") if as_text else clause
+
+    def field(self, column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema | list[Schema], Sequence[Any]]:
+        if is_read_as_text(column):
+            return field(column, values)
+        if isinstance(column, sa.ARRAY):
+            item = _binary(column.item_type, kind_of(column.item_type))
+            loader = Transformer(self._driver).get_loader(psycopg.postgres.types[item or ""].array_oid, Format.TEXT)
+            encoding = self._driver.info.encoding
+            values = [each if each is None or each[0] == "[" else loader.load(each.encode(encoding)) for each in values]
+        elif kind_of(column) in _TEMPORAL:
+            values = parsed_times(kind_of(column), values)
+        return field(column, values)
+
+    def is_unique(self, table: SqlTable, column: str) -> bool:
+        return catalog.is_unique(self.driver, self.quote(table.name), column)
+
+    def is_indexed(self, name: TableName, column: str) -> bool:
+        # Ask the planner, which also sees through views. Without the setting it would not use a small table's index.
+        if (name, column) not in self._indexed:
+            table, quoted = self.quote(name), self.quote(column)
+            with self.transaction():
+                self.execute("SET LOCAL enable_seqscan = off")
+                asked = f"EXPLAIN SELECT FROM {table} WHERE {quoted} = (SELECT {quoted} FROM {table} LIMIT 1)"
+                plan = self.driver.execute(asked).fetchall()
+            self._indexed[name, column] = any("Index Cond" in line for (line,) in plan)
+        return self._indexed[name, column]
+
+    def within(
+        self, select: Selected, column: Column, ranges: Sequence[tuple[int, int]], limit: int, *, indexed: bool = True
+    ) -> Selected:
+        # Arrays, so that the statement is the same for any number of ranges.
+        if not indexed:
+            # One scan: a number is in a range exactly if more ranges have begun before it than have ended.
+            number = sa.cast(column, sa.BigInteger)
+            begun, over = (
+                sa.func.width_bucket(number, sa.cast(list(each), sa.ARRAY(sa.BigInteger)))
+                for each in zip(*((first, last + 1) for first, last in ranges), strict=True)
+            )
+            return select.where(begun > over).limit(limit)
+        # The limit of each range has it looked up in the index: a plain join would compare each row with all ranges.
+        ends = [sa.cast(list(each), sa.ARRAY(sa.BigInteger)) for each in zip(*ranges, strict=True)]
+        gaps = sa.func.unnest(*ends).table_valued("first", "last", name="moldau_gaps").render_derived()
+        each = select.with_only_columns(column.label("number")).where(column.between(gaps.c.first, gaps.c.last))
+        late = each.limit(limit).correlate(gaps).lateral("moldau_late")
+        numbers = sa.select(late.c.number).select_from(gaps.join(late, sa.true())).order_by(late.c.number).limit(limit)
+        return select.where(column.in_(numbers)).limit(limit)
+
+    def writers(self, name: TableName, counting: str | None = None) -> frozenset[str]:
+        with self.transaction():
+            return catalog.writers(self.driver, self.quote(name), counting)
+
+    def open_starts(self, column: TypeEngine[Any]) -> frozenset[datetime]:
+        precision = getattr(column, "precision", None)
+        with self.snapshot():
+            found = catalog.starts(
+                self.driver, 6 if precision is None else precision, getattr(column, "timezone", False)
+            )
+        if None in found and not self._warned_of_hidden_sessions:
+            self._warned_of_hidden_sessions = True
+            logger.warning(
+                "polling by time can miss rows, because %s cannot see when other users' transactions began; "
+                "run GRANT pg_read_all_stats TO %s, or set timestamp.delay.interval.ms to the longest transaction",
+                *[self.quote(self._driver.info.user)] * 2,
+            )
+        return frozenset(filter(None, found))
+
+    def time_column(self, table: SqlTable, names: Sequence[str]) -> Column:
+        for name in names:
+            if table.kinds[name] not in (ColumnKind.TIMESTAMP, ColumnKind.LOCAL_TIMESTAMP):
+                raise ValueError(f"the column {name} of {table.name} is not a timestamp")
+        return super().time_column(table, names)
+
+    def now(self, table: SqlTable, time: Column, column: TypeEngine[Any], delay_ms: int) -> datetime:
+        [(now, offset, latest)] = self.driver.execute(
+            f"SELECT ({_CLOCK}) AT TIME ZONE 'UTC', extract(timezone FROM now())::int,"
+            " clock_timestamp() AT TIME ZONE 'UTC'"
+        ).fetchall()
+        until: datetime = now - timedelta(milliseconds=delay_ms)
+        precision = getattr(column, "precision", None)
+        if precision is not None and precision < 6:  # later rows are rounded to the same time
+            until -= timedelta(microseconds=10 ** (6 - precision))
+        if getattr(column, "timezone", False):
+            return until.replace(tzinfo=UTC)
+        if not offset:
+            return until
+        # The column may be written in UTC or in the connection's zone. It follows the later of the two clocks if it has
+        # a row that the earlier one cannot have written. Otherwise the earlier one is safe, and holds back no row.
+        earlier, later = sorted((timedelta(0), timedelta(seconds=offset)))
+        margin = timedelta(minutes=1)
+        between = time.between(
+            self.time_operand(latest + earlier + margin, column), self.time_operand(latest + later, column)
+        )
+        rows: Selected = sa.select(sa.literal_column("1")).select_from(self.clause(table.name)).where(between)
+        return until + (later if self.connection.scalar(sa.select(rows.exists())) else earlier)
+
+    def jdbc_time(self, table: SqlTable, time: Column, column: TypeEngine[Any], at: datetime) -> datetime:
+        del table, time
+        return at if getattr(column, "timezone", False) else at.replace(tzinfo=None)
+
+    def is_before(self, column: Column, now: Any) -> sa.ColumnElement[bool]:
+        latest: sa.ColumnElement[Any] = self.time_operand(now, sa.DateTime(timezone=now.tzinfo is not None))
+        return column <= latest
+
+    def time_operand(self, value: Any, column: TypeEngine[Any]) -> sa.ColumnElement[Any]:
+        return sa.literal(datetime.fromisoformat(value) if isinstance(value, str) else value, column)
+
+    def fitted(self, table: SqlTable, column: str, values: Sequence[Any]) -> Sequence[Any]:
+        assert isinstance(table, _PostgreSQLTable)
+        type_, base = table.columns[column], table.types[column]
+        values = _converted(type_, table.kinds[column], values)
+        if table.kinds[column] is not ColumnKind.OTHER:
+            require_unchanged(base, values)
+            return values
+        if isinstance(type_, sa.ARRAY):
+            values = [_array(type_.item_type, base, each) if isinstance(each, list) else each for each in values]
+        texts = [None if each is None else input_text(each) for each in values]
+        self._require_same_text(base, [each for each in texts if each is not None])
+        return texts
+
+    def _require_same_text(self, type_: BaseType, texts: list[str]) -> None:
+        """Have the server compare values with what their column would store. Raises ValueError."""
+        if type_.name in ("interval", *_TIME_TYPES):
+            for text in filter(_FINER_THAN_MICROSECONDS.search, texts):
+                raise changed(type_, text)
+        if type_.name == "money":
+            if type_.is_array:
+                texts = [item.strip(' "') for text in texts for item in re.split("[{},]", text)]
+            differs, texts = "v::money::numeric <> v::numeric", list(filter(_PLAIN_NUMBER.fullmatch, texts))
+        elif type_.modifier >= 0 and type_.name in ("numeric", "varchar", "interval", *_TIME_TYPES):
+            differs = f"v::{type_.declared} <> v::{type_.unlimited}"
+        else:
+            return
+        if texts:
+            asked = f"SELECT v FROM unnest(%s::text[]) AS v WHERE {differs} LIMIT 1"
+            for (text,) in self.driver.execute(asked, (texts,)):
+                raise changed(type_, text)
+
+    def insert(self, table: SqlTable, columns: Sequence[str], rows: Rows) -> None:
+        if not table.traits.row_by_row and len(rows) >= _COPY_ROWS:
+            self._copy(self.quote(table.name), table, columns, rows)
+            return
+        into = self._into(table, columns)
+        self._queue(table, [f"{into} VALUES ({', '.join(map(literal, row))})" for row in rows])
+
+    def upsert(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> None:
+        traits, absent = table.traits, table.columns.keys() - set(columns)
+        # INSERT checks the new row before it finds the conflict, so a partial row that exists needs an UPDATE.
+        is_partial = bool(absent & traits.required or (absent and (traits.has_checks or traits.row_by_row)))
+        update_first = traits.is_view or is_partial
+        in_bulk = traits.can_stage and not traits.row_by_row and traits.comparable >= set(keys)
+        is_independent = traits.is_independent(keys)
+        if len(rows) < _STAGE_ROWS or not in_bulk or (update_first and not is_independent):
+            self._upsert_each(table, columns, keys, rows, update_first)
+            return
+        places = [columns.index(key) for key in keys]
+        identities = table.identities(keys, zip(*(map(itemgetter(place), rows) for place in places), strict=True))
+        if len(set(identities)) == len(rows):
+            self._upsert_staged(table, columns, keys, rows, update_first)
+        elif is_independent and not update_first and _can_be_replaced(table, columns, rows):
+            self._upsert_staged(table, columns, keys, rows, False, last_only=True)
+        else:
+            for part in map(rows.__getitem__, without_repeats(identities)):
+                write = self._upsert_each if len(part) < _STAGE_ROWS else self._upsert_staged
+                write(table, columns, keys, part, update_first)
+
+    def _upsert_each(
+        self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows, update_first: bool
+    ) -> None:
+        name, into, conflict = self.quote(table.name), self._into(table, columns), self._conflict(table, columns, keys)
+        if not update_first:
+            self._queue(table, [f"{into} VALUES ({', '.join(map(literal, row))}) {conflict}" for row in rows])
+            return
+        names = self._names(columns)
+        statements: list[str] = []
+        for row in rows:
+            values = list(map(literal, row))
+            pairs = {column: f"{each} = {value}" for column, each, value in zip(columns, names, values, strict=True)}
+            same = " AND ".join(pairs.pop(key) for key in keys)
+            if pairs:
+                statements.append(f"UPDATE {name} SET {', '.join(pairs.values())} WHERE {same}")
+            is_new = f"NOT EXISTS (SELECT FROM {name} WHERE {same})"
+            statements.append(f"{into} SELECT {', '.join(values)} WHERE {is_new} {conflict}")
+        self._queue(table, statements)
+
+    def _upsert_staged(
+        self,
+        table: SqlTable,
+        columns: Sequence[str],
+        keys: Sequence[str],
+        rows: Rows,
+        update_first: bool,
+        last_only: bool = False,
+    ) -> None:
+        name, unique = self.quote(table.name), ", ".join(self._names(keys))
+        select, statements = f"SELECT * FROM {_STAGING} AS staged", []
+        if last_only:  # ctid is in insertion order
+            select = f"SELECT DISTINCT ON ({unique}) * FROM {_STAGING} ORDER BY {unique}, ctid DESC"
+        if update_first:
+            same, others = self._same(keys), self._names([column for column in columns if column not in keys])
+            if others:
+                assigned = ", ".join(f"{each} = staged.{each}" for each in others)
+                statements.append(f"UPDATE {name} AS target SET {assigned} FROM {_STAGING} AS staged WHERE {same}")
+            select += f" WHERE NOT EXISTS (SELECT FROM {name} AS target WHERE {same})"
+        statements.append(f"{self._into(table, columns)} {select} {self._conflict(table, columns, keys)}")
+        self._stage(table, columns, rows, statements)
+
+    def delete(self, table: SqlTable, keys: Sequence[str], rows: Rows) -> None:
+        name, traits = self.quote(table.name), table.traits
+        if len(rows) >= _STAGE_ROWS and traits.can_stage and not traits.row_by_row and not traits.is_ordered:
+            delete = f"DELETE FROM {name} AS target USING {_STAGING} AS staged WHERE {self._same(keys)}"
+            self._stage(table, keys, rows, [delete])
+            return
+        names = self._names(keys)
+        conditions = ([f"{each} = {literal(value)}" for each, value in zip(names, row, strict=True)] for row in rows)
+        self._queue(table, [f"DELETE FROM {name} WHERE {' AND '.join(same)}" for same in conditions])
+
+    def _names(self, columns: Sequence[str]) -> list[str]:
+        return [self.quote(column) for column in columns]
+
+    def _same(self, keys: Sequence[str]) -> str:
+        return " AND ".join(f"target.{name} = staged.{name}" for name in self._names(keys))
+
+    def _into(self, table: SqlTable, columns: Sequence[str]) -> str:
+        names = ", ".join(self._names(columns))
+        return f"INSERT INTO {self.quote(table.name)} ({names}) OVERRIDING SYSTEM VALUE"  # as COPY does
+
+    def _conflict(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str]) -> str:
+        if table.traits.is_view:
+            return ""
+        others = self._names([column for column in columns if column not in keys])
+        action = "UPDATE SET " + ", ".join(f"{name} = excluded.{name}" for name in others) if others else "NOTHING"
+        return f"ON CONFLICT ({', '.join(self._names(keys))}) DO {action}"
+
+    def _queue(self, table: SqlTable, statements: Sequence[str]) -> None:
+        if self._copying is not None:
+            self.finish()
+        if table.traits.defers:  # as if each record were committed, or the end of the batch would decide
+            statements = [f"{statement};{_CHECK_DEFERRED}" for statement in statements]
+        self._statements += statements
+        self._written[table.name] = table
+
+    def _stage(self, table: SqlTable, columns: Sequence[str], rows: Rows, statements: Sequence[str]) -> None:
+        """Run statements on a temporary table with these rows."""
+        names = ", ".join(self._names(columns))
+        self.execute(f"CREATE TEMPORARY TABLE {_STAGING} AS SELECT {names} FROM {self.quote(table.name)} WITH NO DATA")
+        self._copy(_STAGING, table, columns, rows)
+        self._queue(table, [*statements, f"DROP TABLE {_STAGING}"])
+
+    def _copy(self, target: str, table: SqlTable, columns: Sequence[str], rows: Rows) -> None:
+        statement = f"COPY {target} ({', '.join(self._names(columns))}) FROM STDIN"
+        types = [_binary(table.columns[column], table.kinds[column]) for column in columns]
+        times = [index for index, column in enumerate(columns) if table.kinds[column] in _TEMPORAL]
+        # Else as text, which the database reads for every type, and for times such as infinity.
+        is_binary = None not in types and not any(str in map(type, map(itemgetter(each), rows)) for each in times)
+        if is_binary:
+            for index, column in enumerate(columns):
+                if isinstance(table.columns[column], JSONB):
+                    rows = [(*row[:index], _jsonb(row[index]), *row[index + 1 :]) for row in rows]
+        with ExitStack() as copying:
+            cursor = copying.enter_context(self.driver.cursor())
+            copy = copying.enter_context(cursor.copy(f"{statement} (FORMAT BINARY)" if is_binary else statement))
+            if is_binary:
+                copy.set_types(types)
+            write: Callable[[Any], None] = copy.write_row
+            for row in rows:
+                write(row)
+            self._copying, self._written = copying.pop_all(), {table.name: table}
+
+
+def _can_be_replaced(table: SqlTable, columns: Sequence[str], rows: Rows) -> bool:
+    """Whether the table accepts every row that the temporary table does, so only a key's last row matters."""
+    not_null = (index for index, column in enumerate(columns) if column in table.traits.not_null)
+    return not table.traits.has_checks and not any(None in map(itemgetter(index), rows) for index in not_null)
+
+
+def _converted(type_: TypeEngine[Any], kind: ColumnKind, values: Sequence[Any]) -> Sequence[Any]:
+    values = convert(kind, values)
+    if kind is ColumnKind.INTEGER:
+        bound = 2 ** (63 if isinstance(type_, sa.BigInteger) else 15 if isinstance(type_, sa.SmallInteger) else 31)
+        numbers = list(filter(None, values))
+        if numbers and not -bound <= min(numbers) <= max(numbers) < bound:
+            raise ValueError(f"the number is out of range for {type_}")
+    if kind is ColumnKind.TIME:
+        has_zone = getattr(type_, "timezone", False)
+        for each in values:
+            if not has_zone and isinstance(each, time) and each.utcoffset():
+                raise ValueError(f"a time column would drop the zone of {each}: use timetz")
+        if has_zone:  # else it would get the connection's zone
+            return [each.replace(tzinfo=UTC) if isinstance(each, time) and not each.tzinfo else each for each in values]
+    return values
+
+
+def _array(item: TypeEngine[Any], base: BaseType, values: list[Any]) -> list[Any]:
+    """The items of an array, converted and checked like the values of a column."""
+    kind = kind_of(item)
+    if any(isinstance(each, list) for each in values):
+        return [_array(item, base, each) if isinstance(each, list) else each for each in values]
+    if kind in (ColumnKind.JSON, ColumnKind.OTHER):
+        return values
+    converted = list(_converted(item, kind, values))
+    require_unchanged(base, converted)
+    return converted
+
+
+def _jsonb(text: str | None) -> bytes | None:
+    """Its binary format: a version, and the text."""
+    return None if text is None else b"\x01" + text.encode()
+
+
+def _binary(column: TypeEngine[Any], kind: ColumnKind) -> str | None:
+    """The type whose binary format a column takes. None where only its text is known."""
+    if kind is ColumnKind.INTEGER:
+        return (
+            "int8" if isinstance(column, sa.BigInteger) else "int2" if isinstance(column, sa.SmallInteger) else "int4"
+        )
+    if kind is ColumnKind.FLOAT:
+        return "float4" if isinstance(column, sa.REAL) else "float8"
+    if kind is ColumnKind.JSON:
+        return "bytea" if isinstance(column, JSONB) else "text"
+    if kind is ColumnKind.TIME:
+        return None if getattr(column, "timezone", False) else "time"
+    return _BINARY.get(kind)
+
+
+_BINARY = {
+    ColumnKind.BOOLEAN: "bool",
+    ColumnKind.DECIMAL: "numeric",
+    ColumnKind.TEXT: "text",
+    ColumnKind.BYTES: "bytea",
+    ColumnKind.DATE: "date",
+    ColumnKind.LOCAL_TIMESTAMP: "timestamp",
+    ColumnKind.TIMESTAMP: "timestamptz",
+}

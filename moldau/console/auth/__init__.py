@@ -1,0 +1,1 @@
+"""Browser sessions, logins to clusters with their caches, and the checks on every request."""

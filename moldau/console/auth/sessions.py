@@ -1,0 +1,209 @@
+"""Browser sessions and their logins to clusters, kept in memory only.
+
+Data read for one user never reaches another: connections, caches and stores belong to one login. For a cluster without
+authentication, all sessions share one anonymous login.
+"""
+
+from __future__ import annotations
+
+import hmac
+import secrets
+import threading
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import Executor
+from contextlib import contextmanager
+from dataclasses import replace
+from typing import Any, TypeVar
+
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
+from moldau.client.errors import Unreachable
+from moldau.client.net.authentication import for_librdkafka
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.console.auth.cache import CachedValue, Clock, RefreshingCache
+from moldau.console.auth.clusters import ConsoleCluster
+
+T = TypeVar("T")
+
+IDLE_LINK_S = 60.0  # connections that were idle for longer are not reused
+LINKS_KEPT = 4
+SESSIONS_MAX = 1000
+STREAMS_MAX = 4
+
+
+class ClusterLogin:
+    """One user's login to one cluster. Pages keep their per-login state in `store`."""
+
+    def __init__(self, target: ConsoleCluster, connection: Connection, user: str, executor: Executor) -> None:
+        self.target = target
+        self.connection = connection
+        self.user = user
+        self.store: dict[str, Any] = {}
+        self.ended = threading.Event()
+        self.on_close: list[Callable[[], None]] = []  # callbacks that close the objects in `store`
+        self._cache = RefreshingCache(executor)
+        self._idle: list[tuple[float, BrokerPool]] = []
+        self._streams = threading.BoundedSemaphore(STREAMS_MAX)
+
+    def cached(self, key: str, load: Callable[[Connection], T]) -> CachedValue[T]:
+        """The cached result of `load`. It may block, and runs in the background once a value is cached."""
+        return self._cache.get(key, lambda: load(self.connection))
+
+    def cached_with_brokers(self, key: str, load: Callable[[BrokerPool], T]) -> CachedValue[T]:
+        """Like `cached`, but `load` gets pooled broker connections."""
+
+        def with_links() -> T:
+            with self.brokers() as brokers:
+                return load(brokers)
+
+        return self._cache.get(key, with_links)
+
+    def known(self, key: str) -> Any:
+        """The cached value, or None. Never blocks."""
+        return self._cache.known(key)
+
+    def forget(self) -> None:
+        """Drop the cache after a change."""
+        self._cache.forget()
+
+    @contextmanager
+    def brokers(self) -> Iterator[BrokerPool]:
+        """Borrow pooled broker connections, for the calling thread only."""
+        brokers = self._idle_brokers() or BrokerPool(self.connection)
+        try:
+            yield brokers
+        except BaseException:
+            brokers.__exit__(None, None, None)
+            raise
+        if len(self._idle) < LINKS_KEPT and not self.ended.is_set():
+            self._idle.append((time.monotonic(), brokers))
+        else:
+            brokers.__exit__(None, None, None)
+
+    def admin(self) -> Admin:
+        """An admin client for changes to topics."""
+        return Admin(replace(self.connection, settings=for_librdkafka(self.connection.settings)))
+
+    def _idle_brokers(self) -> BrokerPool | None:
+        while self._idle:
+            used_at, brokers = self._idle.pop()
+            if time.monotonic() - used_at < IDLE_LINK_S:
+                try:
+                    brokers.any.versions()  # it may have been closed meanwhile
+                    return brokers
+                except (Unreachable, OSError):
+                    pass
+            brokers.__exit__(None, None, None)
+        return None
+
+    @contextmanager
+    def stream(self) -> Iterator[bool]:
+        """Take a slot for one record stream. Yields False if all slots are in use."""
+        room = self._streams.acquire(blocking=False)
+        try:
+            yield room
+        finally:
+            if room:
+                self._streams.release()
+
+    def close(self) -> None:
+        """Close the login's streams and connections."""
+        self.ended.set()
+        while self.on_close:
+            self.on_close.pop()()
+        while self._idle:
+            self._idle.pop()[1].__exit__(None, None, None)
+
+
+class BrowserSession:
+    """One browser. `notices` are shown on the next page, once."""
+
+    def __init__(self, now: float) -> None:
+        self.id = secrets.token_urlsafe(32)
+        self.csrf = secrets.token_urlsafe(32)
+        self.logins: dict[str, ClusterLogin] = {}
+        self.notices: list[tuple[str, str]] = []
+        self.used_at = now
+
+    def has_csrf(self, token: str) -> bool:
+        """Whether the token is this session's CSRF token."""
+        return hmac.compare_digest(token.encode(), self.csrf.encode())
+
+
+class BrowserSessions:
+    """All sessions. A session expires after `idle_s` without use."""
+
+    def __init__(self, executor: Executor, idle_s: float, now: Clock = time.monotonic) -> None:
+        self._executor = executor
+        self._idle_s = idle_s
+        self._now = now
+        self._sessions: dict[str, BrowserSession] = {}
+        self._shared: dict[str, ClusterLogin] = {}
+        self._lock = threading.Lock()
+
+    def find(self, session_id: str, *, used: bool = True) -> BrowserSession | None:
+        """The session of a cookie, unless it has expired. `used` resets its idle time."""
+        self.expire_idle()
+        session = self._sessions.get(session_id)
+        if session is not None and used:
+            session.used_at = self._now()
+        return session
+
+    def begin(self) -> BrowserSession:
+        """Create a session. At the limit, evict the least recently used one, preferring those without a login."""
+        session = BrowserSession(self._now())
+        with self._lock:
+            if len(self._sessions) >= SESSIONS_MAX:
+                self._end(min(self._sessions.values(), key=lambda each: (bool(each.logins), each.used_at)))
+            self._sessions[session.id] = session
+        return session
+
+    def log_in(
+        self, session: BrowserSession, target: ConsoleCluster, connection: Connection, user: str
+    ) -> ClusterLogin:
+        """Store a login that the broker has accepted, and rotate the session id and CSRF token."""
+        self.log_out(session, target)
+        login = session.logins[target.name] = ClusterLogin(target, connection, user, self._executor)
+        with self._lock:
+            self._sessions.pop(session.id, None)
+            session.id, session.csrf = secrets.token_urlsafe(32), secrets.token_urlsafe(32)
+            self._sessions[session.id] = session
+        return login
+
+    def log_out(self, session: BrowserSession, target: ConsoleCluster) -> None:
+        """Discard the credentials, and close everything that used them."""
+        login = session.logins.pop(target.name, None)
+        if login is not None:
+            login.close()
+
+    def anonymous_login(self, target: ConsoleCluster) -> ClusterLogin:
+        """The shared anonymous login for a cluster without authentication."""
+        with self._lock:
+            if target.name not in self._shared:
+                self._shared[target.name] = ClusterLogin(target, target.connection, "", self._executor)
+            return self._shared[target.name]
+
+    def logins(self) -> list[ClusterLogin]:
+        """Every login that is in use."""
+        with self._lock:
+            return [*self._shared.values(), *(each for one in self._sessions.values() for each in one.logins.values())]
+
+    def expire_idle(self) -> None:
+        """Close the sessions that have expired."""
+        earliest = self._now() - self._idle_s
+        with self._lock:
+            for session in [each for each in self._sessions.values() if each.used_at < earliest]:
+                self._end(session)
+
+    def close(self) -> None:
+        with self._lock:
+            for session in list(self._sessions.values()):
+                self._end(session)
+            for login in self._shared.values():
+                login.close()
+
+    def _end(self, session: BrowserSession) -> None:
+        self._sessions.pop(session.id, None)
+        for login in session.logins.values():
+            login.close()

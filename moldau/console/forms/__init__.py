@@ -1,0 +1,1 @@
+"""Parsing and applying the forms for records, connectors and offset resets."""

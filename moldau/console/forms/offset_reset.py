@@ -1,0 +1,180 @@
+"""Resets a group's offsets in two steps: compute a plan from the form, then commit the plan that was shown.
+
+Planning changes nothing. The plan is not recomputed for the commit, because "latest" may have moved by then.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from datetime import UTC, datetime
+
+from moldau.client.admin.metadata import cluster_state
+from moldau.client.admin.offsets import list_offsets
+from moldau.client.errors import NotFound
+from moldau.client.groups.group_admin import commit, one_group
+from moldau.client.groups.offset_reset import (
+    OffsetBounds,
+    OffsetChange,
+    ResetStrategy,
+    ResetTarget,
+    parse_target,
+    parse_topics,
+    plan,
+    read_plan,
+)
+from moldau.client.model import EARLIEST, LATEST
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.console.errors import PageError
+
+Key = tuple[str, int]
+
+EACH = "each"  # one line with an offset per partition
+KINDS = {
+    "earliest": "Earliest",
+    "latest": "Latest",
+    "time": "Time (UTC)",
+    "ago": "Duration ago",
+    "shift": "Shift by a number of records",
+    "offset": "Offset",
+    EACH: "Offset per partition",
+}
+
+
+def target_of(kind: str, value: str, now_ms: int) -> ResetTarget:
+    """Parse the form's reset strategy. Raises PageError."""
+    text = value.strip()
+    if kind == "time":
+        text = f"@{_utc(text)}"
+    elif kind == "ago":
+        text = _duration(text)
+    elif kind == "shift":
+        text = text if text[:1] in "+-" else f"+{text}"
+    elif kind in ("earliest", "latest"):
+        text = kind
+    elif kind != "offset":
+        raise PageError(f"{kind[:40]!r} is not a reset strategy.")
+    try:
+        target = parse_target(text, now_ms)
+    except ValueError:
+        raise PageError(f"{value[:60]!r} cannot be used: {_EXAMPLES[kind]}") from None
+    if target.kind is not _KINDS[kind]:
+        raise PageError(f"{value[:60]!r} cannot be used: {_EXAMPLES[kind]}")
+    return target
+
+
+_KINDS = {
+    "earliest": ResetStrategy.EARLIEST,
+    "latest": ResetStrategy.LATEST,
+    "time": ResetStrategy.TIME,
+    "ago": ResetStrategy.TIME,
+    "shift": ResetStrategy.SHIFT,
+    "offset": ResetStrategy.OFFSET,
+}
+_EXAMPLES = {
+    "time": "a time looks like 2026-11-24T08:00.",
+    "ago": "a duration looks like 90 min, 2 h, 3 d or PT1H30M.",
+    "shift": "a number of records looks like 100 or -100.",
+    "offset": "an offset is a non-negative number.",
+}
+_UNITS = {"s": "PT{}S", "sec": "PT{}S", "min": "PT{}M", "m": "PT{}M", "h": "PT{}H", "d": "P{}D", "w": "P{}W"}
+
+
+def _utc(text: str) -> str:
+    """Browsers send times without a zone; this console shows all times in UTC."""
+    if text.isascii() and text.isdigit():
+        return text
+    try:
+        moment = datetime.fromisoformat(text)
+    except ValueError:
+        return text
+    return (moment.replace(tzinfo=UTC) if moment.tzinfo is None else moment).isoformat()
+
+
+def _duration(text: str) -> str:
+    """Convert a duration such as `90 min` to ISO-8601."""
+    digits = text[: len(text) - len(text.lstrip("0123456789"))]
+    unit = text[len(digits) :].strip().lower()
+    return f"-{_UNITS[unit].format(digits)}" if digits and unit in _UNITS else text.upper()
+
+
+def plan_reset(
+    brokers: BrokerPool, group: str, kind: str, value: str, topics: Sequence[str], now_ms: int
+) -> list[OffsetChange]:
+    """The new offset of each partition, clamped to its range. Raises PageError for invalid input.
+
+    `topics` holds TOPIC or TOPIC:0,1. If it is empty, all partitions with a committed offset are reset.
+    """
+    state = cluster_state(brokers)
+    partitions = {topic.name: [part.id for part in topic.partitions] for topic in state.topics}
+    try:
+        committed = one_group(brokers, group).committed
+    except NotFound:
+        committed = {}
+    try:
+        if kind == EACH:
+            given = read_plan(value.splitlines(), committed)
+            keys = [(step.topic, step.partition) for step in given]
+        else:
+            given = []
+            wanted = parse_topics(topics)
+            keys = _keys(wanted, partitions) if wanted else sorted(committed)
+    except ValueError as error:
+        raise PageError(f"{error}.") from None
+    unknown = [key for key in keys if key[1] not in partitions.get(key[0], ())]
+    if unknown:
+        raise PageError(f"Partition {unknown[0][0]}-{unknown[0][1]} does not exist, or you may not see it.", 404)
+    if not keys:
+        raise PageError(f"Group {group} has committed no offsets: name its topics.")
+    leaderless = [key for key in keys if key not in state.leaders]
+    if leaderless:
+        raise PageError(f"{leaderless[0][0]}-{leaderless[0][1]} has no leader now: its offsets are not known.", 503)
+    bounds = _bounds(brokers, state.leaders, keys)
+    if kind == EACH:
+        return [
+            OffsetChange(step.topic, step.partition, step.current, min(max(held.start, step.new), held.end))
+            for step in given
+            if (held := bounds[step.topic, step.partition])
+        ]
+    target = target_of(kind, value, now_ms)
+    if target.kind is ResetStrategy.TIME:
+        at = list_offsets(brokers, state.leaders, dict.fromkeys(keys, target.number))
+        bounds = {
+            key: OffsetBounds(held.start, held.end, at[key].offset if key in at else -1) for key, held in bounds.items()
+        }
+    try:
+        return plan(target, committed, bounds)
+    except ValueError as error:
+        raise PageError(f"{error}.") from None
+
+
+def _bounds(brokers: BrokerPool, leaders: Mapping[Key, int], keys: Sequence[Key]) -> dict[Key, OffsetBounds]:
+    starts = list_offsets(brokers, leaders, dict.fromkeys(keys, EARLIEST))
+    ends = list_offsets(brokers, leaders, dict.fromkeys(keys, LATEST))
+    silent = [key for key in keys if key not in starts or key not in ends]
+    if silent:
+        raise PageError(f"The leader of {silent[0][0]}-{silent[0][1]} did not report its offsets: try again.", 503)
+    return {key: OffsetBounds(starts[key].offset, ends[key].offset) for key in keys}
+
+
+def _keys(wanted: Mapping[str, frozenset[int]], partitions: Mapping[str, Sequence[int]]) -> list[Key]:
+    missing = [name for name in wanted if name not in partitions]
+    if missing:
+        raise PageError(f"Topic {missing[0]} does not exist, or you may not see it.", 404)
+    return [(name, number) for name in sorted(wanted) for number in sorted(wanted[name] or partitions[name])]
+
+
+def plan_text(steps: Sequence[OffsetChange]) -> str:
+    """A plan as the text of a form field."""
+    return "\n".join(f"{step.topic},{step.partition},{step.new}" for step in steps)
+
+
+def apply(brokers: BrokerPool, group: str, text: str) -> int:
+    """Commit a plan and return the number of offsets. Raises PageError, KafkaError."""
+    try:
+        steps = read_plan(text.splitlines(), {})
+    except ValueError as error:
+        raise PageError(f"{error}.") from None
+    if not steps:
+        raise PageError("The plan is empty: nothing was changed.")
+    commit(brokers, group, {(step.topic, step.partition): step.new for step in steps})
+    return len(steps)

@@ -1,0 +1,139 @@
+"""Produces one record as the logged-in user, and converts keys, values and headers to and from form fields."""
+
+from __future__ import annotations
+
+import json
+from base64 import b64decode, b64encode
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+from moldau.client.config import Connection
+from moldau.client.errors import Unreachable
+from moldau.console.errors import PageError
+
+TEXT, BASE64, NONE, SCHEMA = "text", "base64", "none", "schema"
+BYTES_MAX = 100_000_000  # the broker enforces the topic's much lower limit
+_BASE64_HEADER = "base64:"
+
+Headers = Sequence[tuple[str, bytes | None]]
+
+
+class RecordField(NamedTuple):
+    """A key or value in a form. `schema`: a subject or an id, where `form` is SCHEMA."""
+
+    form: str
+    text: str
+    schema: str = ""
+
+
+class ProducedAt(NamedTuple):
+    """The partition and offset of a produced record."""
+
+    partition: int
+    offset: int
+
+
+def send(
+    connection: Connection, topic: str, key: bytes | None, value: bytes | None, headers: Headers, partition: int = -1
+) -> ProducedAt:
+    """Write a record and wait until it is acknowledged. Raises KafkaException, Unreachable."""
+    from confluent_kafka import KafkaException
+
+    told: list[tuple[Any, Any]] = []
+    timeout_ms = str(int(connection.timeout_s * 1000))
+    settings = {"acks": "all", "message.max.bytes": str(BYTES_MAX), "message.timeout.ms": timeout_ms}
+    settings["partitioner"] = "murmur2_random"  # like Java's producer and Moldau's; librdkafka's default is CRC32
+    producer = connection.producer(settings)
+    producer.produce(
+        topic,
+        value,
+        key,
+        partition=partition,
+        headers=list(headers) or None,
+        on_delivery=lambda error, message: told.append((error, message)),
+    )
+    producer.flush(connection.timeout_s + 1)
+    if not told:
+        producer.purge()
+        raise Unreachable("the broker did not acknowledge the record in time: it may have been written")
+    error, message = told[0]
+    if error is not None:
+        raise KafkaException(error)
+    return ProducedAt(message.partition(), message.offset())
+
+
+def as_field(data: bytes | None) -> RecordField:
+    """A form field that reproduces exactly these bytes."""
+    if data is None:
+        return RecordField(NONE, "")
+    try:
+        text = data.decode()
+    except UnicodeDecodeError:
+        return RecordField(BASE64, b64encode(data).decode())
+    # Browsers normalize line ends and drop other control characters.
+    kept = not any(ord(each) < 0x20 and each not in "\n\t" for each in text)
+    return RecordField(TEXT, text) if kept else RecordField(BASE64, b64encode(data).decode())
+
+
+def from_field(name: str, form: str, text: str) -> bytes | None:
+    """The bytes of a form field. Raises PageError."""
+    if form == NONE:
+        return None
+    if form == BASE64:
+        try:
+            return b64decode("".join(text.split()), validate=True)
+        except ValueError:
+            raise PageError(f"The {name} is not base64.") from None
+    return text.replace("\r\n", "\n").encode()
+
+
+def headers_text(headers: Headers) -> str:
+    """One line per header: `name: value`, `name: base64:...` for bytes, or only `name` for a null value.
+
+    A name that would be ambiguous, such as one with a colon, is written as a JSON string.
+    """
+    return "\n".join(
+        _header_name(name) if value is None else f"{_header_name(name)}: {_header_value(value)}"
+        for name, value in headers
+    )
+
+
+def _header_name(name: str) -> str:
+    plain = name and name.isprintable() and name == name.strip() and ":" not in name and not name.startswith('"')
+    return name if plain else json.dumps(name)
+
+
+def _header_value(value: bytes) -> str:
+    try:
+        text = value.decode()
+    except UnicodeDecodeError:
+        text = _BASE64_HEADER
+    plain = text.isprintable() and text == text.strip() and not text.startswith(_BASE64_HEADER)
+    return text if plain else f"{_BASE64_HEADER}{b64encode(value).decode()}"
+
+
+def headers_from(text: str) -> Headers:
+    """Parse the format of `headers_text`. Raises PageError."""
+    found: list[tuple[str, bytes | None]] = []
+    for line in filter(None, map(str.strip, text.splitlines())):
+        name, colon, value = _parts(line)
+        if value.startswith(_BASE64_HEADER):
+            found.append((name, from_field(f"header {name}", BASE64, value.removeprefix(_BASE64_HEADER))))
+        else:
+            found.append((name, value.encode() if colon else None))
+    return found
+
+
+def _parts(line: str) -> tuple[str, str, str]:
+    """Name, colon, value. Raises PageError."""
+    if line.startswith('"'):
+        with suppress(ValueError):
+            name, end = json.JSONDecoder().raw_decode(line)
+            rest = line[end:].strip()
+            if not rest or rest.startswith(":"):
+                return name, rest[:1], rest[1:].strip()
+    name, colon, value = line.partition(":")
+    if not name.strip():
+        raise PageError(f"Headers are lines such as name: value, not {line[:60]!r}.")
+    return name.strip(), colon, value.strip()

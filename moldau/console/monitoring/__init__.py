@@ -1,0 +1,1 @@
+"""Polling of clusters, trends, health findings and the audit log."""

@@ -1,0 +1,180 @@
+"""Polls a cluster's state with one login's permissions, and keeps the trends of the last day.
+
+A poll sends a few requests to each broker, regardless of the number of topics and groups.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from moldau.client.admin.log_dirs import LogDirDescription, broker_directories
+from moldau.client.admin.metadata import ClusterState, cluster_state
+from moldau.client.admin.offsets import list_offsets
+from moldau.client.admin.quorum import QuorumInfo, quorum_state
+from moldau.client.errors import Unreachable, UnsupportedApi
+from moldau.client.groups.group_admin import all_groups
+from moldau.client.groups.lag import GroupLag, LagReader
+from moldau.client.model import LATEST, is_authorized
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.console.auth.cache import CachedValue
+from moldau.console.auth.sessions import ClusterLogin
+from moldau.console.monitoring.trends import TimeSeries, Trends
+from moldau.core.base.errors import KafkaError
+from moldau.security.acl import AclOperation
+
+Clock = Callable[[], float]
+
+# Disks and the quorum change slowly, so they are polled less often.
+SLOW_S = 30.0
+# While no page is open, polling takes at most 1/SHARE of the time.
+SHARE = 25
+
+KEY = "watch"
+
+
+class TopicRate(NamedTuple):
+    """The records per second that a topic received since the last poll."""
+
+    name: str
+    per_s: float
+
+
+@dataclass(frozen=True)
+class ClusterSnapshot:
+    """The result of one poll. `directories` and `quorum` are None if the user may not describe them.
+
+    `silent` maps each broker whose groups are unknown to the reason.
+    """
+
+    at_ms: int
+    state: ClusterState
+    groups: Mapping[str, GroupLag]
+    silent: Mapping[int, str]
+    directories: tuple[LogDirDescription, ...] | None
+    quorum: QuorumInfo | None
+    rates: tuple[TopicRate, ...]
+
+    @property
+    def records_per_s(self) -> float:
+        return sum(rate.per_s for rate in self.rates)
+
+
+class ClusterMonitor:
+    """Polls for one login and keeps its trends. Polls are serialized; their results can be shared by threads."""
+
+    def __init__(self, now: Clock = time.time) -> None:
+        self._now = now
+        self._lock = threading.Lock()
+        self._lag = LagReader()
+        self._ends: dict[str, int] = {}
+        self._ends_at = 0.0
+        self._slow_at = 0.0
+        self._directories: tuple[LogDirDescription, ...] | None = None
+        self._quorum: QuorumInfo | None = None
+        self._looked_at = 0.0
+        self._took_s = 0.0
+        self.groups = Trends(2)  # lag in records and in seconds
+        self.disks = Trends(1)  # free bytes, by broker and path
+        self.rate = TimeSeries(1)  # records produced per second
+
+    def is_due(self) -> bool:
+        """Whether a background poll is due."""
+        return self._now() - self._looked_at >= SHARE * self._took_s
+
+    def poll(self, brokers: BrokerPool) -> ClusterSnapshot:
+        """Raises Unreachable, LoginFailed, KafkaError."""
+        with self._lock:
+            began_s = self._now()
+            brokers.refresh()
+            state = cluster_state(brokers)
+            groups = all_groups(brokers)
+            lag = self._lag.read(brokers, state.leaders, groups.groups, int(began_s * 1000))
+            rates = self._rates(brokers, state, began_s)
+            if began_s - self._slow_at >= SLOW_S:
+                self._slow_at = began_s
+                self._directories, self._quorum = _directories(brokers), _quorum(brokers)
+            seen = ClusterSnapshot(
+                int(began_s * 1000), state, lag, groups.silent, self._directories, self._quorum, tuple(rates)
+            )
+            self._remember(seen, began_s)
+            self._looked_at = self._now()
+            self._took_s = self._looked_at - began_s
+            return seen
+
+    def _rates(self, brokers: BrokerPool, state: ClusterState, now_s: float) -> list[TopicRate]:
+        """The rates of the topics that received records since the last poll, the busiest first."""
+        found = list_offsets(brokers, state.leaders, dict.fromkeys(state.leaders, LATEST))
+        ends: dict[str, int] = {}
+        for (topic, _), end in found.items():
+            ends[topic] = ends.get(topic, 0) + end.offset
+        before, passed_s = self._ends, now_s - self._ends_at
+        self._ends, self._ends_at = ends, now_s
+        rates = [
+            TopicRate(name, (end - before[name]) / passed_s)
+            for name, end in ends.items()
+            if end > before.get(name, end) and passed_s > 0
+        ]
+        return sorted(rates, key=lambda rate: -rate.per_s)
+
+    def _remember(self, seen: ClusterSnapshot, now_s: float) -> None:
+        unknown = float("nan")
+        behind = {
+            name: (float(lag.records), unknown if (seconds := lag.seconds(seen.at_ms)) is None else seconds)
+            for name, lag in seen.groups.items()
+        }
+        self.groups.add(now_s, behind)
+        if seen.directories is not None:
+            left = {disk_name(each): (float(each.usable_bytes),) for each in seen.directories if each.usable_bytes >= 0}
+            self.disks.add(now_s, left)
+        self.rate.add(now_s, seen.records_per_s)
+
+
+def disk_name(directory: LogDirDescription) -> str:
+    """The key of a log directory in the disk trends."""
+    return f"{directory.broker}:{directory.path}"
+
+
+def _directories(brokers: BrokerPool) -> tuple[LogDirDescription, ...] | None:
+    found: list[LogDirDescription] = []
+    for node_id in sorted(brokers.nodes()):
+        try:
+            found += broker_directories(brokers, node_id)
+        except Unreachable:
+            continue  # the partition findings report that it is down
+        except KafkaError:
+            return None
+    return tuple(found)
+
+
+def _quorum(brokers: BrokerPool) -> QuorumInfo | None:
+    try:
+        return quorum_state(brokers)
+    except (KafkaError, UnsupportedApi, Unreachable):
+        return None
+
+
+def monitor_of(login: ClusterLogin) -> ClusterMonitor:
+    """This login's monitor."""
+    watch: ClusterMonitor = login.store.setdefault(KEY, ClusterMonitor())
+    return watch
+
+
+def latest_snapshot(login: ClusterLogin) -> CachedValue[ClusterSnapshot]:
+    """The latest snapshot, with its age."""
+    return login.cached_with_brokers(KEY, monitor_of(login).poll)
+
+
+def is_allowed_on_cluster(login: ClusterLogin, operation: AclOperation) -> bool:
+    """Whether the login may perform a cluster operation; True if unknown. It sends no request."""
+    known: ClusterSnapshot | None = login.known(KEY)
+    return known is None or is_authorized(known.state.operations, operation)
+
+
+def observe(login: ClusterLogin) -> None:
+    """Poll in the background, so that trends exist when a page is opened."""
+    if monitor_of(login).is_due():
+        latest_snapshot(login)

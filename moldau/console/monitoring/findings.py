@@ -1,0 +1,231 @@
+"""The health findings of the overview page: each problem of a cluster with its next step. It does no I/O.
+
+Groups and disks are judged by their trend, not by one value: a shrinking lag is not a problem.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from enum import IntEnum
+
+from moldau.client.admin.log_dirs import LogDirDescription
+from moldau.client.admin.metadata import ClusterState
+from moldau.client.admin.quorum import QuorumInfo
+from moldau.client.connect_rest import ConnectorStatus
+from moldau.client.diagnostics.connectivity import FULL_BYTES
+from moldau.client.groups.lag import GroupLag
+from moldau.console.monitoring.cluster_monitor import ClusterSnapshot, disk_name
+from moldau.console.monitoring.trends import TrendDirection, Trends
+from moldau.core.base.errors import ErrorCode
+
+SHOWN = 5
+BEHIND_S = 60.0  # a group is reported if its next record is older than this and it is not catching up
+SILENT_MS = 5000  # a controller fetches the metadata several times in this time
+DISK_LOW = 0.1  # of the disk
+DISK_SOON_S = 86_400.0
+DISK_TREND_S = 1800.0  # a window long enough that a replica copy of a few minutes is not a trend
+
+
+class Severity(IntEnum):
+    NOTE = 0
+    WARNING = 1
+    PROBLEM = 2
+
+
+@dataclass(frozen=True, slots=True)
+class HealthFinding:
+    """`text` is the problem and `step` the next step. `page` and `query` link to the details."""
+
+    severity: Severity
+    text: str
+    step: str
+    page: tuple[str, ...]
+    query: Mapping[str, str] = field(default_factory=dict)
+
+
+def findings(seen: ClusterSnapshot, lags: Trends, disks: Trends) -> list[HealthFinding]:
+    """All findings, the most severe first."""
+    found = [
+        *partition_findings(seen.state),
+        *quorum_findings(seen.quorum),
+        *disk_findings(seen.directories or (), disks),
+        *group_findings(seen.groups.values(), lags, seen.at_ms),
+        *(
+            HealthFinding(
+                Severity.WARNING, f"Groups of broker {broker} are not shown: {why}", "Check its log.", ("brokers",)
+            )
+            for broker, why in seen.silent.items()
+        ),
+    ]
+    return sorted(found, key=lambda each: -each.severity)
+
+
+def partition_findings(state: ClusterState) -> Iterator[HealthFinding]:
+    """Brokers that are down, offline and under-replicated partitions, and a missing controller."""
+    offline: list[tuple[str, str]] = []
+    last: list[tuple[str, str]] = []
+    behind: list[tuple[str, str]] = []
+    for topic, part in state.partitions():
+        name = f"{topic}-{part.id}"
+        if part.leader not in state.alive:
+            offline.append((name, topic))
+        elif len(part.isr) < len(part.replicas):
+            (last if len(part.isr) == 1 else behind).append((name, topic))
+    missing = sorted(state.missing)
+    who = f"broker{'' if len(missing) == 1 else 's'} {', '.join(map(str, missing))}"
+    if missing:
+        step = f"Start {who} again, or reassign the partitions to other brokers."
+        text = f"{who.capitalize()} {'is' if len(missing) == 1 else 'are'} down"
+        yield HealthFinding(Severity.PROBLEM, text, step, ("brokers",))
+    if offline:
+        step = f"They come back with {who}." if missing else "Check the log directories of their brokers."
+        yield HealthFinding(
+            Severity.PROBLEM,
+            f"{_count(offline, 'offline partition')}: {_some(offline)}",
+            step,
+            *_topic(offline),
+        )
+    if last:
+        text = f"{_count(last, 'partition')} with only one in-sync replica: {_some(last)}"
+        step = "Do not stop its broker now: records would be unavailable or lost. " + _catching_up(
+            who if missing else ""
+        )
+        yield HealthFinding(Severity.PROBLEM, text, step, *_topic(last))
+    if behind:
+        text = f"{_count(behind, 'under-replicated partition')}: {_some(behind)}"
+        yield HealthFinding(Severity.WARNING, text, _catching_up(who if missing else ""), *_topic(behind))
+    if state.controller not in state.alive:
+        step = "Start the controllers again: topics, settings and users cannot be changed without them."
+        yield HealthFinding(Severity.PROBLEM, "The cluster has no active controller", step, ("brokers",))
+
+
+def _catching_up(who: str) -> str:
+    return (
+        f"They catch up once {who} is back." if who else "If it persists, check the disks and network of their brokers."
+    )
+
+
+def quorum_findings(quorum: QuorumInfo | None) -> Iterator[HealthFinding]:
+    """Controllers that have not fetched from the leader recently."""
+    voters = [each for each in quorum.replicas if each.role != "observer"] if quorum else []
+    silent = [each.id for each in voters if not 0 <= each.silent_ms <= SILENT_MS]
+    if silent:
+        left = len(voters) - len(silent) - (len(voters) // 2 + 1)
+        ids = ", ".join(map(str, silent))
+        step = "If one more fails, metadata cannot be changed." if left == 0 else "Start it again."
+        yield HealthFinding(Severity.WARNING, f"No contact to controller {ids}", step, ("brokers",))
+
+
+def disk_findings(directories: Iterable[LogDirDescription], trends: Trends) -> Iterator[HealthFinding]:
+    """Disks that have failed, are full, or will be full soon."""
+    for each in directories:
+        where = f"{each.path} of broker {each.broker}"
+        room = "Free disk space, delete topics or shorten their retention."
+        if each.error:
+            step = "Replace the disk, or take the directory out of log.dirs, and start the broker again."
+            text = f"Log directory {where} has failed: {ErrorCode(each.error).name}"
+            yield HealthFinding(Severity.PROBLEM, text, step, ("brokers",), {"id": str(each.broker)})
+            continue
+        if each.usable_bytes < 0:
+            continue  # not reported by the broker
+        change = trends.of(disk_name(each)).change(over_s=DISK_TREND_S, least_s=DISK_TREND_S / 3)
+        full_s = each.usable_bytes / -change if change is not None and change < -1 else math.inf
+        if each.usable_bytes < FULL_BYTES:
+            yield HealthFinding(
+                Severity.PROBLEM, f"The disk of {where} is full", room, ("brokers",), {"id": str(each.broker)}
+            )
+        elif full_s < DISK_SOON_S and each.usable_bytes < 0.5 * each.total_bytes:
+            text = f"The disk of {where} will be full in {_hours(full_s)} at the current rate"
+            yield HealthFinding(Severity.PROBLEM, text, room, ("brokers",), {"id": str(each.broker)})
+        elif each.usable_bytes < DISK_LOW * each.total_bytes:
+            text = f"The disk of {where} has {100 * each.usable_bytes // each.total_bytes} % left"
+            yield HealthFinding(Severity.WARNING, text, room, ("brokers",), {"id": str(each.broker)})
+
+
+def group_findings(groups: Iterable[GroupLag], trends: Trends, now_ms: int) -> Iterator[HealthFinding]:
+    """Groups that lose records or lag, and one note for all groups that have lag but no members."""
+    unused = []
+    for lag in groups:
+        name = lag.group.name
+        page: tuple[tuple[str, ...], dict[str, str]] = (("groups", "show"), {"group": name})
+        seconds, members = lag.seconds(now_ms) or 0.0, len(lag.group.members)
+        if not members:
+            if lag.records:
+                unused.append((name, name))
+            continue
+        if lag.lost:
+            text = f"Group {name} lost {lag.lost} records: retention deleted them before they were read"
+            step = "Increase the topic's retention, or add members to the group."
+            yield HealthFinding(Severity.PROBLEM, text, step, *page)
+        series = trends.of(name)
+        if seconds < BEHIND_S or series.direction(0) is TrendDirection.FALLING:
+            continue
+        if series.direction(0) is TrendDirection.GROWING:
+            step = "Its members are slower than the producers, or one is stuck: see which partitions are behind."
+            yield HealthFinding(
+                Severity.WARNING,
+                f"Group {name} falls further behind: {lag.records} records, {_hours(seconds)}",
+                step,
+                *page,
+            )
+        else:
+            step = "It does not catch up: see which partitions are behind, and what their members do."
+            yield HealthFinding(Severity.WARNING, f"Group {name} is {_hours(seconds)} behind", step, *page)
+    if unused:
+        text = f"{_count(unused, 'group')} with unread records and no members: {_some(unused)}"
+        yield HealthFinding(
+            Severity.NOTE,
+            text,
+            "Start their consumers, or delete groups that are no longer needed.",
+            ("groups",),
+            {"state": "empty"},
+        )
+
+
+def service_findings(away: Mapping[str, str]) -> Iterator[HealthFinding]:
+    """Services that do not respond. `away` maps a page to its error."""
+    for page, problem in away.items():
+        text = problem[:1].upper() + problem[1:]
+        yield HealthFinding(
+            Severity.WARNING, text, "Start it again, or correct its address in the console's options.", (page,)
+        )
+
+
+def connector_findings(connectors: Iterable[ConnectorStatus]) -> Iterator[HealthFinding]:
+    """Connectors with tasks that have failed."""
+    for each in connectors:
+        if each.failed:
+            failed = sum(task.state == "FAILED" for task in each.tasks)
+            what = f"{failed} of {len(each.tasks)} tasks" if failed else "it"
+            text = f"Connector {each.name}: {what} failed"
+            yield HealthFinding(
+                Severity.PROBLEM,
+                text,
+                "Read the error on its page, then restart it.",
+                ("connectors", "show"),
+                {"connector": each.name},
+            )
+
+
+def _count(items: Sequence[object], what: str) -> str:
+    return f"{len(items)} {what}{'' if len(items) == 1 else 's'}"
+
+
+def _some(items: Sequence[tuple[str, str]]) -> str:
+    """The first few names, and how many more."""
+    more = len(items) - SHOWN
+    return ", ".join(name for name, _ in items[:SHOWN]) + (f" and {more} more" if more > 0 else "")
+
+
+def _topic(items: Sequence[tuple[str, str]]) -> tuple[tuple[str, ...], dict[str, str]]:
+    """A link to the topic if there is only one, otherwise to the list of topics."""
+    topics = {topic for _, topic in items}
+    return (("topics", *topics), {}) if len(topics) == 1 else (("topics",), {"internal": "1"})
+
+
+def _hours(seconds: float) -> str:
+    if seconds < 3600:
+        return f"{max(1, round(seconds / 60))} min"
+    return f"{seconds / 3600:.1f} h" if seconds < 172_800 else f"{seconds / 86_400:.0f} days"

@@ -1,0 +1,73 @@
+"""Bulk deletion of topics or their records, with a review step."""
+
+from __future__ import annotations
+
+from starlette.responses import Response
+
+from moldau.client.admin.offsets import delete_records, topic_offsets
+from moldau.client.model import LATEST, TopicDescription
+from moldau.console.errors import PageError, describe_error
+from moldau.console.page import ConsolePage, PageContext, post
+from moldau.console.pages.topics import load_topics
+from moldau.console.pages.trim import event_warning
+
+RECORDS, TOPICS = "records", "topics"
+
+
+def _selected_topics(context: PageContext) -> list[TopicDescription]:
+    """The selected topics that exist and may be deleted. Raises PageError."""
+    known = context.login.cached_with_brokers("topics", load_topics).value.topics
+    found = [known[name] for name in dict.fromkeys(context.lists.get("topic", ())) if name in known]
+    found = [topic for topic in found if "DELETE" in topic.may and not topic.internal]
+    if not found:
+        raise PageError("Select topics first: those that you may delete have a checkbox.")
+    return found
+
+
+def review(context: PageContext) -> Response:
+    """What would be deleted. Nothing is deleted yet."""
+    found = context.login.cached_with_brokers("topics", load_topics).value
+    chosen = _selected_topics(context)
+    return context.page(
+        "chosen_topics.html",
+        what=_what(context),
+        rows=[(topic, found.records(topic)) for topic in chosen],
+        total=sum(found.records(topic) or 0 for topic in chosen),
+    )
+
+
+def _what(context: PageContext) -> str:
+    return RECORDS if context.form.get("what") == RECORDS else TOPICS
+
+
+def delete(context: PageContext) -> Response:
+    """Delete them one by one. A failure for one topic does not stop the others."""
+    chosen, what, refused = _selected_topics(context), _what(context), []
+    admin = context.login.admin() if what == TOPICS else None
+    for topic in chosen:
+        try:
+            if warning := event_warning(context, topic):
+                refused.append(f"{topic.name} was kept. {warning} Delete it on its own page, which asks for its name.")
+                continue
+            if admin is not None:
+                admin.delete_topic(topic.name)
+                continue
+            with context.login.brokers() as brokers:
+                ends = topic_offsets(brokers, [topic], LATEST)
+            delete_records(context.login.connection, ends)
+        except Exception as error:
+            known = describe_error(error)
+            if known is None or known[0] == 401:
+                raise
+            refused.append(f"{topic.name}: {known[1]}")
+    if refused:
+        context.session.notices.append(("bad", "; ".join(refused)))
+    count = len(chosen) - len(refused)
+    of = "The records of " if what == RECORDS else ""
+    return context.done(
+        f"{of}{count} topic{'' if count == 1 else 's'} {'was' if count == 1 and not of else 'were'} deleted.",
+        context.url("topics"),
+    )
+
+
+PAGE = ConsolePage("/topics", "", [post("/chosen-topics", review), post("/chosen-topics/delete", delete)])

@@ -1,0 +1,1 @@
+"""Searching, decoding, filtering and masking records."""

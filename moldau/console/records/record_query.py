@@ -1,0 +1,124 @@
+"""Parses record queries from a URL, and creates the readers for lists, streams, exports and single records."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from datetime import datetime
+from typing import Any
+
+from moldau.client.consumer.bulk_reader import BulkReader
+from moldau.client.consumer.start_offset import milliseconds
+from moldau.client.errors import NotFound
+from moldau.console.errors import PageError
+from moldau.console.page import PageContext
+from moldau.console.records import record_search
+from moldau.console.records.display import Decode, DisplayDecoder, DisplayRecord, Headers
+from moldau.console.records.filter_expressions import InvalidFilter, compile_expression
+from moldau.console.records.record_search import RecordSearch, SearchRequest, SearchRows
+from moldau.console.services import registry_client
+from moldau.registry.deserializer import SchemaDecoder
+
+LIMIT = 50
+LIMIT_MAX = 1000
+STARTS = (record_search.NEWEST, record_search.OLDEST, record_search.OFFSET, record_search.TIME, record_search.LIVE)
+
+
+def parse_search(topic: str, query: Mapping[str, str], limit_max: int = LIMIT_MAX) -> SearchRequest:
+    """The search that a query string describes. Raises PageError."""
+    start = query.get("from", record_search.NEWEST)
+    if start not in STARTS:
+        raise PageError(f"from={start[:40]} is not one of {', '.join(STARTS)}")
+    at = 0
+    if start == record_search.TIME:
+        at = _time(query.get("at", ""))
+    elif start == record_search.OFFSET:
+        at = int_field(query, "at", 0, (1 << 63) - 1)
+    partition = query.get("partition", "").strip()
+    expression = query.get("filter", "").strip()
+    try:
+        passes = compile_expression(expression) if expression else None
+    except InvalidFilter as error:
+        raise PageError(f"The filter cannot be used: {error}") from None
+    return SearchRequest(
+        topic=topic,
+        start=start,
+        at=at,
+        partitions=(int_field(query, "partition", 0, 1 << 31),) if partition else (),
+        limit=max(1, int_field(query, "limit", LIMIT, limit_max)),
+        text=query.get("q", "").lower(),
+        passes=passes,
+        after=_after(query.get("after", "")),
+    )
+
+
+def _after(text: str) -> dict[int, int] | None:
+    """Parse the offsets at which an earlier search ended: PARTITION:OFFSET,... Raises PageError."""
+    if not text:
+        return None
+    pairs = [each.partition(":")[::2] for each in text.split(",")]
+    if not all(part.isascii() and part.isdigit() and len(part) < 20 for pair in pairs for part in pair):
+        raise PageError(f"after: {text[:40]!r} is not a list of PARTITION:OFFSET")
+    return {int(partition): int(offset) for partition, offset in pairs}
+
+
+def int_field(query: Mapping[str, str], name: str, default: int, most: int) -> int:
+    """An integer field of a query or form. Raises PageError."""
+    text = query.get(name, "").strip()
+    if not text:
+        return default
+    if not (text.isascii() and text.isdigit() and len(text) < 20 and int(text) <= most):
+        raise PageError(f"{name}: {text[:40]!r} is not a number from 0 to {most}")
+    return int(text)
+
+
+def _time(text: str) -> int:
+    """Milliseconds or an ISO-8601 time; without a zone it is UTC, as all times on the pages."""
+    try:
+        if not text.isdigit() and datetime.fromisoformat(text).tzinfo is None:
+            text = f"{text}+00:00" if len(text) > len("2026-01-01") else f"{text}T00:00+00:00"
+        return milliseconds(text)
+    except ValueError:
+        raise PageError(f"at: {text[:40]!r} is not a time such as 2026-01-31T12:00 (UTC)") from None
+
+
+def bulk_reader(context: PageContext, *, live: bool = False) -> BulkReader:
+    """A reader with its own connection and the user's credentials."""
+    most = record_search.TAIL_BYTES if live else 1 << 20
+    return BulkReader(context.login.connection, max_bytes=4 * most, partition_max_bytes=most, max_wait_ms=250)
+
+
+def record_reader(context: PageContext, topic: str) -> DisplayDecoder:
+    """A decoder that uses the registry, if there is one, and the topic's masking rules."""
+    return DisplayDecoder(topic, context.site.options.masking.of(topic), _decode(context))
+
+
+def search(context: PageContext, asked: SearchRequest, reader: BulkReader) -> RecordSearch:
+    return RecordSearch(asked, reader, record_reader(context, asked.topic), context.login.ended)
+
+
+def read_record(context: PageContext, topic: str, partition: int, offset: int) -> DisplayRecord:
+    """The record at an offset. Raises NotFound."""
+    asked = SearchRequest(
+        topic, record_search.OFFSET, offset, (partition,), limit=1, seconds_max=10.0, records_max=1000
+    )
+    with bulk_reader(context) as reader:
+        for each in search(context, asked, reader).run():
+            if isinstance(each, SearchRows) and each.rows[0].offset == offset:
+                return each.rows[0]
+    raise NotFound(f"Partition {partition} of {topic} has no record at offset {offset}: it may have been deleted.")
+
+
+def _decode(context: PageContext) -> Decode | None:
+    if not context.registry:
+        return None
+    if "decoder" not in context.login.store:
+        client = registry_client(context.registry, context.login.connection.settings)
+        context.login.on_close.append(client.close)
+        context.login.store["decoder"] = SchemaDecoder(client)
+    decoder: SchemaDecoder = context.login.store["decoder"]
+
+    def decode(data: bytes, headers: Headers, is_key: bool) -> tuple[Any, str, str, str] | None:
+        found = decoder.decode(data, headers, is_key=is_key)
+        return None if found is None else (found.value, found.kind, str(found.schema_id), found.problem)
+
+    return decode

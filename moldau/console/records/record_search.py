@@ -1,0 +1,363 @@
+"""Searches and live tails of a topic, as blocking generators of events that run in a thread.
+
+A search ends at the requested number of records, at the end of the topic, or at its time or record limit. A live tail
+runs until it is closed. It shows a limited number of records per second, and counts the rest without decoding them.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from threading import Event
+from typing import NamedTuple
+
+from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition, OffsetOutOfRange
+from moldau.client.model import EARLIEST, LATEST
+from moldau.console.records.display import DisplayDecoder, DisplayRecord
+from moldau.console.records.filter_expressions import FilterVariables
+
+Key = tuple[str, int]
+
+NEWEST, OLDEST, OFFSET, TIME, LIVE = "newest", "oldest", "offset", "time", "live"
+MORE = "there may be more"
+
+ROWS_PER_S = 50
+ROWS_PER_TURN = 12  # when records are being skipped: a steady flow is easier to read than bursts
+TAIL_READ_MAX = 2000  # the most records that a tail examines in one turn
+TAIL_TURN_S = 0.25
+TAIL_BYTES = 256 << 10
+WINDOW_MAX = 20_000
+HELD_BYTES = 8 << 20  # of records that wait to be sorted and shown
+STEP_S = 0.5
+WAIT_S = 0.25
+
+
+@dataclass(frozen=True, slots=True)
+class SearchRequest:
+    """A search request. Empty `partitions` means all. `at` is the start offset or time (ms), depending on `start`.
+
+    `after` holds the offsets at which an earlier search ended, to continue from there.
+    """
+
+    topic: str
+    start: str = NEWEST
+    at: int = 0
+    partitions: Sequence[int] = ()
+    limit: int = 50
+    text: str = ""  # matched in keys, values and headers, ignoring case
+    passes: Callable[[FilterVariables], bool] | None = None
+    after: Mapping[int, int] | None = None
+    records_max: int = 1_000_000
+    seconds_max: float = 60.0
+
+    @property
+    def filters(self) -> bool:
+        return bool(self.text) or self.passes is not None
+
+
+class SearchProgress(NamedTuple):
+    """`skipped` counts the records that a tail did not examine. `problem` says why none arrive at the moment."""
+
+    scanned: int
+    matched: int
+    skipped: int
+    seconds: float
+    share: float = 0.0  # the fraction that has been read, 0 to 1
+    problem: str = ""
+
+
+class SearchRows(NamedTuple):
+    """Records to append to the list, or to prepend in a live tail."""
+
+    rows: list[DisplayRecord]
+
+
+class SearchEnd(NamedTuple):
+    """The last event. `after` has the offset in each partition at which the next search can continue."""
+
+    reason: str
+    complete: bool  # the whole requested range was read
+    after: Mapping[int, int] | None = None
+
+
+SearchEvent = SearchProgress | SearchRows | SearchEnd
+
+
+@dataclass(slots=True)
+class RecordSearch:
+    """One search or live tail of one topic."""
+
+    wanted: SearchRequest
+    reader: BulkReader
+    records: DisplayDecoder
+    ended: Event
+    now_s: Callable[[], float] = time.monotonic
+    _scanned: int = 0
+    _matched: int = 0
+    _skipped: int = 0
+    _reached: dict[Key, int] = field(default_factory=dict)  # the next offset to read
+    _oldest: dict[Key, int] = field(default_factory=dict)  # the timestamp of the first record of the last scan
+    _began_s: float = field(init=False)
+
+    def __post_init__(self) -> None:
+        self._began_s = self.now_s()
+
+    def run(self) -> Iterator[SearchEvent]:
+        """Yield the events in order."""
+        count = self.reader.partitions(self.wanted.topic)
+        chosen = [each for each in self.wanted.partitions if each < count] or (
+            [] if self.wanted.partitions else range(count)
+        )
+        keys = [(self.wanted.topic, each) for each in chosen]
+        if not keys:
+            yield SearchEnd(f"the topic has {count} partitions, numbered from 0", True)
+        elif self.wanted.start == LIVE:
+            yield from self._tail(keys)
+        elif self.wanted.start == NEWEST:
+            yield from self._backwards(keys)
+        else:
+            yield from self._forwards(keys)
+
+    # -- oldest first
+
+    def _forwards(self, keys: list[Key]) -> Iterator[SearchEvent]:
+        ends = self.reader.offsets(keys, LATEST)
+        starts = self._starts(keys, ends)
+        total = sum(max(0, ends[key] - starts[key]) for key in keys)
+        sent = 0
+        for found, finished in self._scan(starts, ends, self.wanted.limit):
+            found.sort(key=_age)
+            room = self.wanted.limit - sent
+            rows, left = found[:room], found[room:]
+            sent += len(rows)
+            if rows:
+                yield SearchRows(rows)
+            yield self._progress(total)
+            if sent >= self.wanted.limit:
+                yield SearchEnd(MORE, False, self._after(left))
+                return
+            if finished:
+                yield SearchEnd(finished, finished == _ALL, None if finished == _ALL else self._after(left))
+                return
+
+    def _after(self, left: list[DisplayRecord]) -> dict[int, int]:
+        """The offsets to continue at: after what was read, but before matches that were not shown."""
+        after = {partition: at for (_, partition), at in self._reached.items()}
+        for record in left:
+            after[record.partition] = min(after[record.partition], record.offset)
+        return after
+
+    def _starts(self, keys: list[Key], ends: Mapping[Key, int]) -> dict[Key, int]:
+        first = self.reader.offsets(keys, EARLIEST)
+        if self.wanted.after is not None:
+            return {key: min(max(first[key], self.wanted.after.get(key[1], ends[key])), ends[key]) for key in keys}
+        if self.wanted.start == OFFSET:
+            return {key: min(max(first[key], self.wanted.at), ends[key]) for key in keys}
+        if self.wanted.start == TIME:
+            found = self.reader.offsets(keys, max(0, self.wanted.at))
+            return {key: at if (at := found[key]) >= 0 else ends[key] for key in keys}
+        return first
+
+    # -- newest first
+
+    def _backwards(self, keys: list[Key]) -> Iterator[SearchEvent]:
+        """Read ranges backwards from the partition ends. A record is shown once no unread one can be newer."""
+        first, ends = self.reader.offsets(keys, EARLIEST), self.reader.offsets(keys, LATEST)
+        if self.wanted.after is not None:
+            ends = {key: min(end, self.wanted.after.get(key[1], 0)) for key, end in ends.items()}
+        total = sum(max(0, ends[key] - first[key]) for key in keys)
+        tops = {key: end for key, end in ends.items() if end > first[key]}  # offsets below these are still unread
+        parts = dict.fromkeys(tops, max(2 * self.wanted.limit // max(len(tops), 2), 1))  # records to read at once
+        times: dict[Key, float] = dict.fromkeys(tops, math.inf)  # of the oldest record that was read
+        found: list[DisplayRecord] = []
+        left: dict[int, int] = {}  # per partition, the offset after the newest match that is not shown
+        room = self.wanted.limit
+        while True:
+            unread_s = max((times[key] for key in tops), default=-math.inf)
+            sure = [record for record in found if record.timestamp >= unread_s]
+            found, room = found[len(sure) :], room - len(sure)
+            if sure:
+                yield SearchRows(sure)
+            if room <= 0 and (tops or left):
+                yield SearchEnd(MORE, False, self._below(tops, left))
+                return
+            if not tops:
+                yield SearchEnd(_ALL, True)
+                return
+            chosen = _newest(times, [key for key in tops if len(found) < room or times[key] > found[-1].timestamp])
+            starts = {key: max(first[key], tops[key] - parts[key]) for key in chosen}
+            reason = ""
+            for some, reason in self._scan(starts, {key: tops[key] for key in chosen}, None):
+                found = sorted(found + some, key=_age, reverse=True)
+                for record in found[room:]:
+                    left[record.partition] = max(left.get(record.partition, 0), record.offset + 1)
+                found = found[:room]
+                if sum(record.size for record in found) > 4 * HELD_BYTES:
+                    reason = "these records are large: request fewer"
+                    break
+                yield self._progress(total)
+            if reason != _ALL:  # the next search reads these ranges again; the page drops duplicates
+                if found:
+                    yield SearchRows(found)
+                yield SearchEnd(reason, False, self._below(tops, left))
+                return
+            times.update(self._oldest)
+            tops = {key: starts.get(key, top) for key, top in tops.items() if starts.get(key, top) > first[key]}
+            parts.update({key: min(parts[key] * 4, WINDOW_MAX) for key in chosen})
+
+    def _below(self, tops: Mapping[Key, int], left: Mapping[int, int]) -> dict[int, int]:
+        return {partition: top for (_, partition), top in tops.items()} | dict(left)
+
+    def _scan(
+        self, starts: Mapping[Key, int], ends: Mapping[Key, int], each_max: int | None
+    ) -> Iterator[tuple[list[DisplayRecord], str]]:
+        """Yield the matches between two offsets of each partition in batches; the last has the reason for ending."""
+        left = {key for key, start in starts.items() if start < ends[key]}
+        self.reader.forget(list(self.reader.positions))
+        self.reader.seek({key: starts[key] for key in left})
+        found: list[DisplayRecord] = []
+        held = 0
+        of_key = dict.fromkeys(left, 0)
+        self._reached, self._oldest = dict(starts), {}
+        due_s = self.now_s() + STEP_S
+        while left:
+            for part in self._read(WAIT_S):
+                key = part.topic, part.partition
+                if key not in left:
+                    continue
+                self._reached[key] = min(part.next_position, ends[key])
+                for record in part.records():
+                    if record.offset >= ends[key]:
+                        break
+                    self._scanned += 1
+                    self._oldest.setdefault(key, record.timestamp)
+                    shown = self._match(part.partition, record)
+                    if shown is not None:
+                        found.append(shown)
+                        held += shown.size
+                        of_key[key] += 1
+                        if of_key[key] == each_max:
+                            self._reached[key] = record.offset + 1
+                            break
+                if part.next_position >= ends[key] or of_key[key] == each_max:
+                    left.discard(key)
+                    self.reader.forget([key])
+            reason = self._limit_reached()
+            if reason:
+                yield found, reason
+                return
+            if left and (held > HELD_BYTES or self.now_s() >= due_s):
+                yield found, ""
+                found, held, due_s = [], 0, self.now_s() + STEP_S
+        yield found, _ALL
+
+    def _read(self, wait_s: float) -> list[FetchedPartition]:
+        try:
+            return self.reader.read(wait_s)
+        except OffsetOutOfRange as gone:  # retention deleted those records meanwhile
+            self.reader.seek(self.reader.offsets([gone.key], EARLIEST))
+            return []
+
+    def _limit_reached(self) -> str:
+        if self.ended.is_set():
+            return "the session has ended"
+        if self.now_s() - self._began_s > self.wanted.seconds_max:
+            return f"the limit of {self.wanted.seconds_max:.0f} s was reached: narrow the search, or start elsewhere"
+        if self._scanned >= self.wanted.records_max:
+            return f"{self.wanted.records_max} records were read: narrow the search, or start elsewhere"
+        return ""
+
+    def _match(self, partition: int, record: object) -> DisplayRecord | None:
+        """The displayable record, if it matches. Masking applies before matching."""
+        shown = self.records.shown(partition, record)  # type: ignore[arg-type]
+        wanted = self.wanted
+        if wanted.text and not any(wanted.text in text.lower() for text in shown.texts()):
+            return None
+        if wanted.passes is not None and not wanted.passes(filter_variables(shown)):
+            return None
+        self._matched += 1
+        return shown
+
+    # -- live
+
+    def _tail(self, keys: list[Key]) -> Iterator[SearchEvent]:
+        self.reader.seek(self.reader.offsets(keys, LATEST))
+        recent: deque[tuple[float, int]] = deque()  # rows of the last second
+        flooded = False
+        while not self.ended.is_set():
+            began_s = self.now_s()
+            while recent and recent[0][0] <= began_s - 1:
+                recent.popleft()
+            room = ROWS_PER_S - sum(count for _, count in recent)
+            skipped = self._skipped
+            rows = self._newest_of(self._read(WAIT_S), min(room, ROWS_PER_TURN) if flooded else room)
+            flooded = self._skipped > skipped
+            recent.append((began_s, len(rows)))
+            if rows:
+                yield SearchRows(sorted(rows, key=_age, reverse=True))
+            yield self._progress(0)
+            self.ended.wait(max(0.0, TAIL_TURN_S - (self.now_s() - began_s)))
+        yield SearchEnd("the session has ended", True)
+
+    def _newest_of(self, parts: list[FetchedPartition], room: int) -> list[DisplayRecord]:
+        """The newest `room` matching records. Without a filter, the others are not decoded."""
+        rows: list[DisplayRecord] = []
+        looked = 0
+        # Quiet partitions first, so that the busy ones share the remaining rows.
+        for index, part in enumerate(sorted(parts, key=lambda each: sum(batch.count for batch in each.batches))):
+            key, shares = (part.topic, part.partition), len(parts) - index
+            most = len(rows) + -(-(room - len(rows)) // shares)
+            looks = looked + -(-(TAIL_READ_MAX - looked) // shares)
+            for batch in reversed(part.batches):
+                left = most - len(rows)
+                if left <= 0 or looked >= looks:
+                    self._skipped += batch.count
+                    continue
+                looked += batch.count
+                records = list(batch.records())
+                if not self.wanted.filters:
+                    self._skipped += max(0, len(records) - left)
+                    records = records[-left:]
+                self._scanned += len(records)
+                passing = [shown for each in records if (shown := self._match(part.partition, each)) is not None]
+                dropped = max(0, len(passing) - left)
+                self._skipped += dropped
+                self._matched -= dropped
+                rows += passing[-left:]
+            if part.end - part.next_position > TAIL_READ_MAX:  # too far behind to be live
+                self._skipped += part.end - part.next_position
+                self.reader.seek({key: part.end})
+        return rows
+
+    def _progress(self, total: int) -> SearchProgress:
+        share = min(1.0, self._scanned / total) if total else 0.0
+        seconds = self.now_s() - self._began_s
+        return SearchProgress(self._scanned, self._matched, self._skipped, seconds, share, self.reader.problem)
+
+
+def _newest(times: Mapping[Key, float], keys: list[Key]) -> list[Key]:
+    """The partitions to read next, so that all reach about the same time: all at first, then the newer half."""
+    unread = [key for key in keys if times[key] == math.inf]
+    return unread or sorted(keys, key=lambda key: -times[key])[: (len(keys) + 1) // 2]
+
+
+def filter_variables(record: DisplayRecord) -> FilterVariables:
+    """The variables of a filter expression for a record."""
+    return {
+        "key": record.key.value,
+        "value": record.value.value,
+        "headers": {name: content.value for name, content in record.headers},
+        "partition": record.partition,
+        "offset": record.offset,
+        "timestamp": record.timestamp,
+    }
+
+
+def _age(record: DisplayRecord) -> tuple[int, int, int]:
+    return record.timestamp, record.partition, record.offset
+
+
+_ALL = "that is all"

@@ -1,0 +1,1 @@
+"""Helpers for the templates: filters, tables, sparklines and diffs."""

@@ -1,0 +1,33 @@
+"""The topics that a classic consumer group subscribes to, decoded from its members' metadata.
+
+Only version 0 of the subscription is read, as newer versions only append fields. The last generation counts; members
+that are joining the next one do not.
+"""
+
+from __future__ import annotations
+
+import struct
+
+from moldau.core.base.errors import CorruptData
+from moldau.core.coordinators.group.classic.group import ClassicGroup
+from moldau.core.protocol import codec
+from moldau.core.protocol.messages.consumer_protocol import ConsumerProtocolSubscription
+
+CONSUMER = "consumer"
+_VERSION = struct.Struct(">h")
+
+
+def subscribed_topics(group: ClassicGroup) -> frozenset[str] | None:
+    """The topics of the last generation's members; None if they are unknown."""
+    if group.protocol_type != CONSUMER or group.generation_metadata is None:
+        return None
+    topics: set[str] = set()
+    for metadata in group.generation_metadata:
+        try:
+            if len(metadata) < _VERSION.size or _VERSION.unpack_from(metadata)[0] < 0:
+                return None
+            subscription, _ = codec.decoder(ConsumerProtocolSubscription, 0)(metadata, _VERSION.size, len(metadata))
+        except CorruptData:
+            return None
+        topics.update(subscription.topics)
+    return frozenset(topics)

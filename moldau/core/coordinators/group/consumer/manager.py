@@ -1,0 +1,356 @@
+"""The KIP-848 groups of one shard: routes their requests, runs their timers and replays their records."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.coordinators.group.assignors.builtin import ASSIGNORS
+from moldau.core.coordinators.group.classic.group import ClassicGroup, TimerKey, TimerKind
+from moldau.core.coordinators.group.classic.member import Waiter
+from moldau.core.coordinators.group.classic.subscription import CONSUMER
+from moldau.core.coordinators.group.config import GroupConfig
+from moldau.core.coordinators.group.consumer import classic_members, migration
+from moldau.core.coordinators.group.consumer.description import describe_consumer_group
+from moldau.core.coordinators.group.consumer.group import ConsumerGroup, ConsumerGroupDraft
+from moldau.core.coordinators.group.consumer.heartbeats import HeartbeatContext, check_member, heartbeat
+from moldau.core.coordinators.group.consumer.member import (
+    JOINING_EPOCH,
+    STATIC_LEAVING_EPOCH,
+    MemberState,
+    only_partitions,
+)
+from moldau.core.coordinators.group.consumer.offset_validation import validate_offset_commit, validate_offset_fetch
+from moldau.core.coordinators.group.consumer.records import ConsumerGroupChange, ConsumerGroupRecordType, GroupEpoch
+from moldau.core.coordinators.group.consumer.requests import (
+    ConsumerGroupDescription,
+    ConsumerHeartbeatParams,
+    ConsumerHeartbeatResult,
+)
+from moldau.core.coordinators.group.consumer.target_assignment import preferred_assignor, topics_hash
+from moldau.core.coordinators.group.records import group_tombstone
+from moldau.core.coordinators.group.requests import (
+    CONSUMER_TYPE,
+    NO_MEMBER,
+    GroupOverview,
+    JoinParams,
+    JoinResult,
+    LeaveResult,
+    LeavingMember,
+    OffsetCommitParams,
+    SyncParams,
+)
+from moldau.core.coordinators.shard import ClockReading, CoordinatorResult
+from moldau.core.coordinators.timers import CoordinatorTimers
+from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType
+
+SESSION_TIMEOUT = "consumer.session.timeout.ms"
+HEARTBEAT_INTERVAL = "consumer.heartbeat.interval.ms"
+ASSIGNMENT_INTERVAL = "consumer.assignment.interval.ms"
+
+# A member's timers. A classic member has deadlines to rejoin and then to sync.
+_MEMBER_TIMERS = (TimerKind.SESSION, TimerKind.REVOKE, TimerKind.JOIN, TimerKind.SYNC)
+
+
+class GroupEnvironment:
+    """The inputs of all groups that change at run time: the committed metadata and one dynamic setting."""
+
+    __slots__ = ("assignment_interval_ms", "image")
+
+    def __init__(self, assignment_interval_ms: int = 0) -> None:
+        self.image = MetadataImage()
+        self.assignment_interval_ms = assignment_interval_ms
+
+
+class ConsumerGroupManager:
+    """Consumer groups by id."""
+
+    __slots__ = ("_assignors", "_config", "_new_uuid", "_timers", "_world", "by_id")
+
+    def __init__(
+        self,
+        config: GroupConfig,
+        world: GroupEnvironment,
+        timers: CoordinatorTimers[TimerKey],
+        new_uuid: Callable[[], str],
+    ) -> None:
+        self.by_id: dict[str, ConsumerGroup] = {}
+        self._config = config
+        self._world = world
+        self._timers = timers
+        self._new_uuid = new_uuid
+        self._assignors = [ASSIGNORS[name] for name in config.consumer_assignors]
+
+    @property
+    def image(self) -> MetadataImage:
+        """The committed metadata."""
+        return self._world.image
+
+    # Members
+
+    def heartbeat(
+        self, request: ConsumerHeartbeatParams, classic: ClassicGroup | None, now: ClockReading, out: CoordinatorResult
+    ) -> ConsumerHeartbeatResult:
+        """Handle a heartbeat. A join upgrades the `classic` group of the same id, if there is one."""
+        group = self.by_id.get(request.group_id)
+        if group is not None:
+            return self._decide(group, request, now, out)
+        if request.epoch != JOINING_EPOCH:
+            why = "not found" if classic is None else "is not a consumer group"
+            what = "Consumer group" if classic is None and request.epoch > 0 else "Group"  # Kafka's words
+            return ConsumerHeartbeatResult(ErrorCode.GROUP_ID_NOT_FOUND, f"{what} {request.group_id} {why}.")
+        if classic is None:
+            return self._decide(ConsumerGroup(request.group_id), request, now, out)
+        made = ConsumerGroupDraft(ConsumerGroup(request.group_id))
+        if classic.members:
+            upgraded = migration.upgraded(classic, self._config, self.image)
+            if isinstance(upgraded, Refusal):
+                return ConsumerHeartbeatResult(upgraded.code, upgraded.message)
+            made = upgraded
+        answer = self._decide(made, request, now, out)
+        if answer.error is ErrorCode.NONE:
+            out.records[:0] = [group_tombstone(request.group_id), *made.records]
+            migration.dismiss(classic, out)
+            for kind in (TimerKind.JOIN, TimerKind.SYNC):
+                self._timers.cancel((kind, request.group_id, ""))
+            for member_id in made.subscriptions:  # members that waited for a response had no session timer
+                self._reset_session(made, member_id, now)
+        return answer
+
+    def _decide(
+        self, group: ConsumerGroup, request: ConsumerHeartbeatParams, now: ClockReading, out: CoordinatorResult
+    ) -> ConsumerHeartbeatResult:
+        refusal = check_member(group, request)
+        if refusal is None and request.epoch == JOINING_EPOCH:
+            refusal = self._check_capacity(group, request.member_id, request.instance_id)
+        if refusal is not None:
+            return ConsumerHeartbeatResult(refusal.code, refusal.message)
+        if request.epoch >= JOINING_EPOCH:
+            return self._join_or_heartbeat(group, request, now, out)
+        if request.epoch == STATIC_LEAVING_EPOCH:
+            draft = ConsumerGroupDraft(group)
+            draft.put(
+                ConsumerGroupRecordType.ASSIGNMENT,
+                group.current_assignment(request.member_id).left_temporarily(),
+                request.member_id,
+            )
+            out.records += draft.records
+        else:
+            self._remove(group, [request.member_id], now, out)
+        return ConsumerHeartbeatResult(member_id=request.member_id, epoch=request.epoch)
+
+    def _check_capacity(self, group: ConsumerGroup, member_id: str, instance_id: str | None) -> Refusal | None:
+        """The error if the group has no room for this member. A returning static member keeps its place."""
+        size = self._config.consumer_max_size
+        if len(group.subscriptions) < size or member_id in group.subscriptions or instance_id in group.instances:
+            return None
+        message = f"The consumer group has reached its maximum capacity of {size} members."
+        return Refusal(ErrorCode.GROUP_MAX_SIZE_REACHED, message)
+
+    def _join_or_heartbeat(
+        self, group: ConsumerGroup, request: ConsumerHeartbeatParams, now: ClockReading, out: CoordinatorResult
+    ) -> ConsumerHeartbeatResult:
+        member_id = request.member_id
+        before = group.current_assignment(member_id)
+        after = heartbeat(group, request, self._rules(group.group_id, now)._replace(may_describe=request.may_describe))
+        if isinstance(after, Refusal):
+            return ConsumerHeartbeatResult(after.code, after.message)
+        if after is not None:
+            out.records += after.records
+        current = (after or group).current_assignment(member_id)
+        if current.state is not before.state or current.epoch != before.epoch:
+            self._watch_revocation(after or group, member_id, now)
+        self._reset_session(after or group, member_id, now)
+        assignment = None
+        if request.epoch == JOINING_EPOCH or request.is_full or current.assigned != before.assigned:
+            assignment = only_partitions(current.assigned)
+            out.after_commit = True  # else a restart could assign the same partitions to another member
+        interval_ms = self._setting(group.group_id, HEARTBEAT_INTERVAL, self._config.consumer_heartbeat_interval_ms)
+        return ConsumerHeartbeatResult(
+            member_id=member_id, epoch=current.epoch, interval_ms=interval_ms, assignment=assignment
+        )
+
+    def _remove(
+        self, group: ConsumerGroup, member_ids: Iterable[str], now: ClockReading, out: CoordinatorResult
+    ) -> None:
+        """Remove members. The next heartbeat computes the target assignment that redistributes their partitions."""
+        draft = ConsumerGroupDraft(group)
+        for member_id in member_ids:
+            draft.remove_member(member_id)
+            self._forget_timers(group.group_id, member_id)
+        if migration.may_downgrade(draft, self._config):
+            out.records += draft.records
+            self._downgrade(draft, now, out)
+            return
+        used = {each.regex for each in draft.subscriptions.values()}
+        for regex in draft.regexes.keys() - used:
+            draft.put(ConsumerGroupRecordType.REGEX, None, regex)
+        draft.put(ConsumerGroupRecordType.GROUP, GroupEpoch(draft.epoch + 1, topics_hash(draft.topics(), self.image)))
+        out.records += draft.records
+
+    def _downgrade(self, group: ConsumerGroup, now: ClockReading, out: CoordinatorResult) -> None:
+        """Only classic members are left: they join the next generation of a classic group."""
+        out.records += migration.downgraded(group, self.image, now.wall_ms)
+        for member_id in group.subscriptions:
+            self._forget_timers(group.group_id, member_id)
+            self._reset_session(group, member_id, now)
+        longest_ms = max(each.rebalance_timeout_ms for each in group.subscriptions.values())
+        self._timers.set((TimerKind.JOIN, group.group_id, ""), now.monotonic_ms + longest_ms)
+
+    # Members of the classic protocol
+
+    def join(self, request: JoinParams, now: ClockReading, out: CoordinatorResult) -> JoinResult:
+        """Handle a classic member's JoinGroup: it joins a non-empty group or takes a reconciliation step."""
+        group = self.by_id[request.group_id]
+        member_id = request.member_id or self._new_uuid()
+        error = ErrorCode.NONE
+        if not group.subscriptions:
+            error = ErrorCode.UNKNOWN_MEMBER_ID  # a new member would have found a classic group
+        elif self._check_capacity(group, request.member_id, request.instance_id) is not None:
+            error = ErrorCode.GROUP_MAX_SIZE_REACHED
+        elif not classic_members.supports(group, request):
+            error = ErrorCode.INCONSISTENT_GROUP_PROTOCOL
+        elif request.member_id == NO_MEMBER and request.instance_id is None and request.needs_member_id:
+            return JoinResult(error=ErrorCode.MEMBER_ID_REQUIRED, member_id=member_id)
+        if error is not ErrorCode.NONE:
+            return JoinResult(error=error, member_id=request.member_id)
+        after = classic_members.join(group, request, member_id, self._rules(request.group_id, now))
+        if isinstance(after, ErrorCode):
+            return JoinResult(error=after, member_id=request.member_id)
+        out.records += after.records
+        self._timers.cancel((TimerKind.JOIN, request.group_id, member_id))
+        self._timers.set((TimerKind.SYNC, request.group_id, member_id), now.monotonic_ms + request.rebalance_timeout_ms)
+        self._reset_session(after, member_id, now)
+        if migration.may_downgrade(after, self._config):
+            self._downgrade(after, now, out)  # the last KIP-848 member rejoined as a classic one
+        return classic_members.joined(after, member_id)
+
+    def sync(self, request: SyncParams, waiter: Waiter, now: ClockReading, out: CoordinatorResult) -> None:
+        """Handle a classic member's SyncGroup. Replies with a `SyncResult`."""
+        group = self.by_id[request.group_id]
+        answer = classic_members.sync(group, request, self.image)
+        if not isinstance(answer, ErrorCode):
+            self._timers.cancel((TimerKind.SYNC, request.group_id, request.member_id))
+            self._reset_session(group, request.member_id, now)
+            out.after_commit = True
+        out.reply(waiter, answer)
+
+    def classic_heartbeat(
+        self, group_id: str, member_id: str, instance_id: str | None, generation: int, now: ClockReading
+    ) -> ErrorCode:
+        """Handle a classic member's Heartbeat, and tell it to rejoin if it has to reconcile."""
+        group = self.by_id[group_id]
+        error = classic_members.check_member(group, member_id, instance_id, generation)
+        if error is not ErrorCode.NONE:
+            return error
+        self._reset_session(group, member_id, now)
+        if not classic_members.must_join(group, member_id, self._rules(group_id, now)):
+            return ErrorCode.NONE
+        key = (TimerKind.JOIN, group_id, member_id)
+        if key not in self._timers:
+            self._timers.set(key, now.monotonic_ms + group.subscriptions[member_id].rebalance_timeout_ms)
+        return ErrorCode.REBALANCE_IN_PROGRESS
+
+    def leave(
+        self, group_id: str, leavers: Sequence[LeavingMember], now: ClockReading, out: CoordinatorResult
+    ) -> list[LeaveResult]:
+        """Remove members of either protocol, at their own request or an admin client's."""
+        group = self.by_id[group_id]
+        found = classic_members.leaving(group, leavers)
+        gone = dict.fromkeys(member_id for member_id, error in found if error is ErrorCode.NONE)
+        if gone:
+            self._remove(group, gone, now, out)
+        return [LeaveResult(*who, error) for who, (_, error) in zip(leavers, found, strict=True)]
+
+    # Offsets
+
+    def check_commit(self, request: OffsetCommitParams, now: ClockReading) -> ErrorCode:
+        """Whether offsets may be committed."""
+        group = self.by_id[request.group_id]
+        error = validate_offset_commit(group, request)
+        if error is ErrorCode.NONE and request.member_id in group.subscriptions:
+            self._reset_session(group, request.member_id, now)
+        return error
+
+    def check_fetch(self, group_id: str, member_id: str | None, epoch: int) -> ErrorCode:
+        """Validate an offset fetch. Requests that name no member are allowed."""
+        return validate_offset_fetch(self.by_id[group_id], member_id, epoch)
+
+    # Describing
+
+    def describe(self, group_id: str) -> ConsumerGroupDescription | None:
+        group = self.by_id.get(group_id)
+        return (
+            None if group is None else describe_consumer_group(group, preferred_assignor(group, self._assignors).name)
+        )
+
+    def listed(self) -> list[GroupOverview]:
+        return [GroupOverview(group_id, CONSUMER, group.state, CONSUMER_TYPE) for group_id, group in self.by_id.items()]
+
+    # Time
+
+    def expire(self, kind: TimerKind, group_id: str, member_id: str, now: ClockReading, out: CoordinatorResult) -> None:
+        """Remove a member that missed its session, revocation, join or sync deadline."""
+        group = self.by_id.get(group_id)
+        if group is None or member_id not in group.subscriptions:
+            return
+        if (
+            kind is not TimerKind.REVOKE
+            or group.current_assignment(member_id).state is MemberState.UNREVOKED_PARTITIONS
+        ):
+            self._remove(group, [member_id], now, out)
+
+    def _watch_revocation(self, group: ConsumerGroup, member_id: str, now: ClockReading) -> None:
+        key = (TimerKind.REVOKE, group.group_id, member_id)
+        subscription = group.subscriptions[member_id]
+        if (
+            group.current_assignment(member_id).state is MemberState.UNREVOKED_PARTITIONS
+            and subscription.classic is None
+        ):
+            self._timers.set(key, now.monotonic_ms + subscription.rebalance_timeout_ms)
+        else:
+            self._timers.cancel(key)
+
+    def _reset_session(self, group: ConsumerGroup, member_id: str, now: ClockReading) -> None:
+        classic = group.subscriptions[member_id].classic
+        timeout_ms = (
+            self._setting(group.group_id, SESSION_TIMEOUT, self._config.consumer_session_timeout_ms)
+            if classic is None
+            else classic.session_timeout_ms
+        )
+        self._timers.set((TimerKind.SESSION, group.group_id, member_id), now.monotonic_ms + timeout_ms)
+
+    def _forget_timers(self, group_id: str, member_id: str) -> None:
+        for kind in _MEMBER_TIMERS:
+            self._timers.cancel((kind, group_id, member_id))
+
+    # The log
+
+    def replay(self, change: ConsumerGroupChange) -> None:
+        """Apply one record."""
+        group = self.by_id.get(change.group_id)
+        if group is None:
+            if change.value is None:
+                return
+            group = self.by_id[change.group_id] = ConsumerGroup(change.group_id)
+        if change.kind is ConsumerGroupRecordType.GROUP and change.value is None:
+            del self.by_id[change.group_id]
+        else:
+            group.apply(change)
+
+    def loaded(self, now: ClockReading) -> None:
+        """Loading is complete: restart each member's session and revocation timers."""
+        for group in self.by_id.values():
+            for member_id in group.subscriptions:
+                self._reset_session(group, member_id, now)
+                self._watch_revocation(group, member_id, now)
+
+    # Helpers
+
+    def _rules(self, group_id: str, now: ClockReading) -> HeartbeatContext:
+        interval_ms = self._setting(group_id, ASSIGNMENT_INTERVAL, self._world.assignment_interval_ms)
+        return HeartbeatContext(self.image, self._assignors, interval_ms, now.wall_ms)
+
+    def _setting(self, group_id: str, key: str, default: int) -> int:
+        own = self.image.config(ResourceType.GROUP, group_id).get(key)
+        return default if own is None else int(own)

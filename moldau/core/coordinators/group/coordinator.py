@@ -1,0 +1,255 @@
+"""The group coordinator's interface for the handlers: routes each request to the shard that owns the group.
+
+Every method returns its result, an `ErrorCode`, or a `Pending` that the shard completes with either. Group logic lives
+in the shard, protocol versions in the handlers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Any, TypeVar
+
+from moldau.core.base.clock import Clock
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.base.pending import Pending
+from moldau.core.coordinators.group import transactional_offsets
+from moldau.core.coordinators.group.config import OFFSETS_TOPIC, GroupConfig
+from moldau.core.coordinators.group.consumer.manager import GroupEnvironment
+from moldau.core.coordinators.group.consumer.requests import (
+    ConsumerGroupDescription,
+    ConsumerHeartbeatParams,
+    ConsumerHeartbeatResult,
+)
+from moldau.core.coordinators.group.requests import (
+    NO_EPOCH,
+    NO_MEMBER,
+    ClassicGroupDescription,
+    FetchedTopic,
+    GroupOverview,
+    JoinParams,
+    JoinResult,
+    LeaveResult,
+    LeavingMember,
+    OffsetCommitParams,
+    OffsetFetchCaller,
+    RequestedPartitions,
+    SyncParams,
+    SyncResult,
+)
+from moldau.core.coordinators.group.shard import GroupShard
+from moldau.core.coordinators.pending_results import gather_pending, map_pending
+from moldau.core.coordinators.runtime import CoordinatorReply, CoordinatorRuntime
+from moldau.core.coordinators.shard import ClockReading, CoordinatorResult, ShardLog, java_hash, partition_of_hash
+from moldau.core.metadata.image.metadata_image import MetadataImage
+
+T = TypeVar("T")
+
+
+class GroupCoordinator:
+    """All groups whose partitions of `__consumer_offsets` this broker leads."""
+
+    def __init__(
+        self,
+        config: GroupConfig,
+        clock: Clock,
+        new_uuid: Callable[[], str],
+        call_soon: Callable[[Callable[[], None]], object],
+    ) -> None:
+        """`new_uuid` generates the random part of member ids; `call_soon` schedules a call on the event loop."""
+        self.config = config
+        self.partitions = config.offsets_topic_partitions
+        self.new_member_id = new_uuid
+        self._world = GroupEnvironment(config.consumer_assignment_interval_ms)
+        self._runtime = CoordinatorRuntime(
+            "group shard",
+            lambda: GroupShard(config, new_uuid, self._world),
+            clock,
+            call_soon,
+            config.offset_commit_timeout_ms,
+        )
+
+    # Events from the broker
+
+    def on_partition_led(self, index: int, log: ShardLog) -> None:
+        """This broker leads partition `index` of `__consumer_offsets`, whose log is `log`."""
+        self._runtime.lead(index, log)
+
+    def on_partition_lost(self, index: int) -> None:
+        """This broker does not lead partition `index` any more."""
+        self._runtime.lose(index)
+
+    def on_image(self, image: MetadataImage, before: MetadataImage) -> None:
+        """Take over new committed metadata. Also called with the first image, before any partition is led."""
+        self._world.image = image
+        topic = image.topics_by_name.get(OFFSETS_TOPIC)
+        self.partitions = self.config.offsets_topic_partitions if topic is None else len(topic.partitions)
+        if image.topics_by_id is not before.topics_by_id:
+            gone = before.topics_by_id.keys() - image.topics_by_id.keys()
+            self.on_topics_deleted(before.topics_by_id[topic_id].name for topic_id in gone)
+
+    def reconfigure(self, config: GroupConfig) -> None:
+        """Apply the one dynamic setting."""
+        self._world.assignment_interval_ms = config.consumer_assignment_interval_ms
+
+    def on_topics_deleted(self, topics: Iterable[str]) -> None:
+        """Delete all committed offsets of these topics."""
+        names = frozenset(topics)
+        if names:
+            self._runtime.run_everywhere(lambda shard, _now: shard.forget_topics(names))
+
+    def tick(self, now_ms: int) -> None:
+        """Run the timers due at `now_ms` (monotonic). After a late tick, drain the sockets first."""
+        self._runtime.tick(now_ms)
+
+    def next_deadline_ms(self) -> int | None:
+        """When the next `tick` is due."""
+        return self._runtime.next_deadline_ms()
+
+    # Members
+
+    def partition_for(self, group_id: str) -> int:
+        """The partition of `__consumer_offsets` that a group belongs to."""
+        return partition_of_hash(java_hash(group_id), self.partitions)
+
+    def join(self, request: JoinParams) -> CoordinatorReply[JoinResult]:
+        """JoinGroup: completes when the group reaches its next generation."""
+        if not request.group_id:
+            return JoinResult(error=ErrorCode.INVALID_GROUP_ID, member_id=request.member_id)
+        if not self.config.session_timeout_min_ms <= request.session_timeout_ms <= self.config.session_timeout_max_ms:
+            return JoinResult(error=ErrorCode.INVALID_SESSION_TIMEOUT, member_id=request.member_id)
+        if request.member_id == NO_MEMBER and request.protocol_type and request.protocols:
+            # The first member creates the group, in a record of its own, so that the join is decided against it.
+            self._runtime.run(
+                self.partition_for(request.group_id), lambda shard, now: shard.create(request.group_id, now)
+            )
+        return self._ask(request.group_id, lambda shard, waiter, now: shard.join(request, waiter, now))
+
+    def sync(self, request: SyncParams) -> CoordinatorReply[SyncResult]:
+        """SyncGroup: completes when the leader has sent the assignment."""
+        if not request.group_id:
+            return ErrorCode.INVALID_GROUP_ID
+        return self._ask(request.group_id, lambda shard, waiter, now: shard.sync(request, waiter, now))
+
+    def heartbeat(
+        self, group_id: str, member_id: str, instance_id: str | None, generation: int
+    ) -> CoordinatorReply[ErrorCode]:
+        """Heartbeat of a classic member."""
+        if not group_id:
+            return ErrorCode.INVALID_GROUP_ID
+        answer: CoordinatorReply[ErrorCode] = self._ask(
+            group_id,
+            lambda shard, waiter, now: shard.heartbeat(group_id, member_id, instance_id, generation, waiter, now),
+        )
+        # Members should not rejoin just because their group is being loaded.
+        return ErrorCode.NONE if answer is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS else answer
+
+    def leave(self, group_id: str, leavers: list[LeavingMember]) -> CoordinatorReply[list[LeaveResult]]:
+        """LeaveGroup."""
+        if not group_id:
+            return ErrorCode.INVALID_GROUP_ID
+        return self._ask(group_id, lambda shard, waiter, now: shard.leave(group_id, leavers, waiter, now))
+
+    def unsupported_assignor(self, name: str | None) -> Refusal | None:
+        """The error for an assignor that is not configured; None if it is, or if the member named none."""
+        names = self.config.consumer_assignors
+        if name is None or name in names:
+            return None
+        message = f"ServerAssignor {name} is not supported. Supported assignors: {', '.join(names)}."
+        return Refusal(ErrorCode.UNSUPPORTED_ASSIGNOR, message)
+
+    def consumer_heartbeat(self, request: ConsumerHeartbeatParams) -> CoordinatorReply[ConsumerHeartbeatResult]:
+        """ConsumerGroupHeartbeat (KIP-848). The handler has validated the request."""
+        return self._ask(request.group_id, lambda shard, waiter, now: shard.consumer_heartbeat(request, waiter, now))
+
+    # Offsets
+
+    def commit(self, request: OffsetCommitParams) -> CoordinatorReply[list[ErrorCode]]:
+        """OffsetCommit: one error code per offset, in order. The empty group id is allowed, as in Kafka."""
+        return self._ask(request.group_id, lambda shard, waiter, now: shard.commit(request, waiter, now))
+
+    def commit_in_transaction(
+        self, request: OffsetCommitParams, producer: tuple[int, int]
+    ) -> CoordinatorReply[list[ErrorCode]]:
+        """TxnOffsetCommit. The transaction coordinator has confirmed that `producer` (id, epoch) has one open."""
+        return self._ask(
+            request.group_id,
+            lambda shard, waiter, now: transactional_offsets.commit(shard, request, producer, waiter, now),
+        )
+
+    def end_transaction(self, index: int, marker: bytes) -> CoordinatorReply[ErrorCode]:
+        """Append a transaction marker to partition `index`; NONE once it is committed."""
+        return self._ask_shard(index, lambda _shard, waiter, _now: transactional_offsets.end(marker, waiter))
+
+    def fetch(
+        self,
+        group_id: str,
+        topics: list[RequestedPartitions] | None,
+        *,
+        require_stable: bool,
+        member: tuple[str | None, int] = (None, NO_EPOCH),
+    ) -> CoordinatorReply[list[FetchedTopic]]:
+        """OffsetFetch, of all topics if `topics` is None. `member`: id and epoch of a KIP-848 member."""
+        reader = OffsetFetchCaller(group_id, *member)
+        answer: Any = self._ask(
+            group_id, lambda shard, waiter, _now: shard.fetch(reader, topics, require_stable, waiter)
+        )
+        return map_pending(answer, _fetch_refusal)
+
+    # Deleting
+
+    def delete(self, group_id: str) -> CoordinatorReply[ErrorCode]:
+        """Delete an empty group and its offsets; NONE on success. Any group id is allowed."""
+        return self._ask(group_id, lambda shard, waiter, _now: shard.delete_group(group_id, waiter))
+
+    def delete_offsets(self, group_id: str, topics: list[tuple[str, list[int]]]) -> CoordinatorReply[list[ErrorCode]]:
+        """OffsetDelete: one error code per topic, in order."""
+        if not group_id:
+            return ErrorCode.INVALID_GROUP_ID
+        return self._ask(group_id, lambda shard, waiter, _now: shard.delete_offsets(group_id, topics, waiter))
+
+    # Describing
+
+    def describe(self, group_id: str) -> CoordinatorReply[ClassicGroupDescription]:
+        """Describe a classic group; GROUP_ID_NOT_FOUND if there is none, WRONG_GROUP_TYPE for a KIP-848 group."""
+        return self._ask(group_id, lambda shard, waiter, _now: shard.describe(group_id, waiter))
+
+    def describe_consumers(self, group_id: str) -> CoordinatorReply[ConsumerGroupDescription]:
+        """Describe a KIP-848 group; GROUP_ID_NOT_FOUND if there is none, WRONG_GROUP_TYPE for a classic group."""
+        return self._ask(group_id, lambda shard, waiter, _now: shard.describe_consumers(group_id, waiter))
+
+    def list_groups(self) -> CoordinatorReply[list[GroupOverview]]:
+        """The groups of this broker."""
+        answers: list[Any] = [
+            self._ask_shard(index, lambda shard, waiter, _now: shard.list_groups(waiter))
+            for index in self._runtime.indexes()
+        ]
+        return map_pending(gather_pending(answers), _joined_lists)
+
+    def shards(self) -> list[GroupShard]:
+        """The loaded shards, including uncommitted state. For metrics; read-only."""
+        return self._runtime.loaded()
+
+    def _ask(
+        self, group_id: str, decide: Callable[[GroupShard, Pending[T | ErrorCode], ClockReading], CoordinatorResult]
+    ) -> CoordinatorReply[T]:
+        return self._ask_shard(self.partition_for(group_id), decide)
+
+    def _ask_shard(
+        self, index: int, decide: Callable[[GroupShard, Pending[T | ErrorCode], ClockReading], CoordinatorResult]
+    ) -> CoordinatorReply[T]:
+        return self._runtime.ask(index, decide)
+
+
+def _fetch_refusal(answer: list[FetchedTopic] | ErrorCode) -> list[FetchedTopic] | ErrorCode:
+    # Consumers before 3.9 do not retry COORDINATOR_NOT_AVAILABLE here; NOT_COORDINATOR makes them rediscover it.
+    return ErrorCode.NOT_COORDINATOR if answer is ErrorCode.COORDINATOR_NOT_AVAILABLE else answer
+
+
+def _joined_lists(answers: list[list[GroupOverview] | ErrorCode]) -> list[GroupOverview] | ErrorCode:
+    groups: list[GroupOverview] = []
+    for answer in answers:
+        if not isinstance(answer, ErrorCode):
+            groups += answer
+        elif answer is not ErrorCode.NOT_COORDINATOR:  # moved to another broker, which lists it
+            return answer
+    return groups

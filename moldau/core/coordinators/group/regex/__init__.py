@@ -1,0 +1,1 @@
+"""RE2 regular expressions from clients, matched at a bounded cost."""

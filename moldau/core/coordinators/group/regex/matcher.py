@@ -1,0 +1,32 @@
+"""Matches names against a client's RE2 pattern: topics for `SubscribedTopicRegex`, ids for ListTransactions.
+
+Matching runs on the event loop, so its cost must not depend on the pattern: the pattern is compiled to a DFA first, and
+rejected if that is too large. This limit, Unicode scripts and non-ASCII literals are the differences from RE2/J.
+
+google-re2 has no such limit: it is linear in the text, but a hostile pattern of 98 characters takes 2 seconds on 10,000
+topic names, where this engine rejects it within 100 ms.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.coordinators.group.regex.automaton import Dfa
+from moldau.core.coordinators.group.regex.syntax import BadPattern, parse
+
+
+class InvalidPattern(KafkaError):
+    """The pattern is invalid or exceeds a limit."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(ErrorCode.INVALID_REGULAR_EXPRESSION, reason)
+
+
+def matching_names(pattern: str, topics: Iterable[str]) -> frozenset[str]:
+    """The names that match as a whole. Raises InvalidPattern."""
+    try:
+        matches = Dfa(parse(pattern)).matches
+    except BadPattern as error:
+        raise InvalidPattern(f"SubscribedTopicRegex `{pattern}` is not a valid regular expression: {error}.") from None
+    return frozenset(filter(matches, topics))

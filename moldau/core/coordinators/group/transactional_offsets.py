@@ -1,0 +1,36 @@
+"""Transactional offset commits: batches of a producer's transaction, which a marker commits or aborts.
+
+A batch is replayed by the code that loads it, so a restarted broker has the same state as a live one.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from moldau.core.base.errors import ErrorCode
+from moldau.core.base.pending import Pending
+from moldau.core.coordinators.batches import build
+from moldau.core.coordinators.group.requests import OffsetCommitParams
+from moldau.core.coordinators.group.shard import GroupShard
+from moldau.core.coordinators.shard import ClockReading, CoordinatorResult
+from moldau.core.protocol.batch import ProducerSequence
+
+NO_SEQUENCE = -1
+
+
+def commit(
+    shard: GroupShard, request: OffsetCommitParams, producer: tuple[int, int], waiter: Pending[Any], now: ClockReading
+) -> CoordinatorResult:
+    """Like `GroupShard.commit`, for the transaction of `producer` (id, epoch)."""
+    out = shard.commit(request, waiter, now)
+    if out.records:
+        out.batch = build(out.records, now.wall_ms, ProducerSequence(*producer, NO_SEQUENCE))
+        out.records = []
+    return out
+
+
+def end(batch: bytes, waiter: Pending[Any]) -> CoordinatorResult:
+    """Append the transaction marker `batch`. Replies with NONE once it is committed."""
+    out = CoordinatorResult(batch=batch, only_records=True)
+    out.reply(waiter, ErrorCode.NONE)
+    return out

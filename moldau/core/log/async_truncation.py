@@ -1,0 +1,231 @@
+"""Truncates a log without blocking the loop for long.
+
+A truncation is slow if the kernel must free or sync many bytes, or if the producer state must be rebuilt from a distant
+snapshot. It then runs in three steps:
+
+1. Scan the batch headers, a few per loop turn, and write a producer snapshot at the new end.
+2. Truncate and sync the segment files on a thread.
+3. Finish with an ordinary truncation, which is now fast.
+
+During step 1 the log is unchanged and the truncation can be cancelled. From step 2 on it must be completed: whoever
+takes over the log calls `finish`. Meanwhile nothing is appended, and nothing is read after the new end.
+
+The checkpoints are lowered before step 2. After a crash the log ends at or after the new end, possibly with a torn
+batch, and its leader makes it truncate again.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterator
+from functools import partial
+from threading import Lock
+from typing import NamedTuple
+
+from moldau.core.base.errors import CorruptData
+from moldau.core.base.executors import Executor
+from moldau.core.base.files import OpenFile
+from moldau.core.base.options import KIB, MIB
+from moldau.core.log.file_names import snapshot_path
+from moldau.core.log.partition_log import PartitionLog
+from moldau.core.log.producer_state import transactions
+from moldau.core.log.producer_state.state_manager import ProducerStateManager
+from moldau.core.log.segments.batch_scan import PRODUCER_ID, BatchScan
+from moldau.core.log.segments.log_segment import LogSegment
+
+logger = logging.getLogger(__name__)
+
+LONG_BYTES = 8 * MIB  # freeing or syncing this much takes some milliseconds
+REPLAY_BYTES_MAX = 128 * KIB  # scanning this much means at most 2,000 batches
+
+# The limits of the scan per loop turn.
+SLICE_BATCHES = 500
+SLICE_BYTES = MIB
+
+
+class TruncationContext(NamedTuple):
+    """What a background truncation needs from the log directory."""
+
+    worker: Executor
+    call_soon: Callable[[Callable[[], None]], object]
+    lower_points: Callable[[PartitionLog, int], None]
+    on_failure: Callable[[str], None]  # takes the directory offline
+
+
+class AsyncTruncation:
+    """One background truncation. `slices` counts its loop turns."""
+
+    def __init__(self, log: PartitionLog, offset: int, around: TruncationContext) -> None:
+        self.slices = 0
+        self._log = log
+        self._offset = offset
+        self._around = around
+        self._generation = log.generation
+        self._over = False
+        self._sizes: dict[LogSegment, int] = {}  # the new sizes of the segments that shrink
+        self._lock = Lock()  # held while the worker shortens a file
+
+    def begin(self) -> None:
+        """Start. `log.truncation` is set until it is finished."""
+        self._log.trim_preallocation()
+        self._log.truncation = self
+        self._scan_step(self._rebuild_producer_state())
+
+    def finish(self) -> None:
+        """Cancel it, or complete it now (blocking) if files may already be truncated."""
+        with self._lock:
+            over, self._over = self._over, True
+        if over:
+            return
+        log = self._log
+        log.truncation = None
+        if not self._sizes or log.offline:
+            return
+        log.pending_epoch_writes -= 1
+        try:
+            for segment, size in self._sizes.items():
+                segment.size = size
+                segment.offsets.truncate(segment.offsets.count_while(self._offset, 0))
+            log.truncate_to(self._offset)
+        except (OSError, CorruptData) as error:
+            self._around.on_failure(f"{log.directory} cannot be truncated: {error}")
+
+    @property
+    def _is_late(self) -> bool:
+        """Whether the log has changed or is moving. The requester must then decide again."""
+        log = self._log
+        return self._over or log.offline or log.generation != self._generation or log.in_flight is not None
+
+    def _scan_step(self, learning: Iterator[ProducerStateManager | None]) -> None:
+        """Scan the next batches. The last item of `learning` is the producer state."""
+        log = self._log
+        if self._is_late:
+            self.finish()
+            return
+        self.slices += 1
+        try:
+            producers = next(learning)
+        except (OSError, CorruptData) as error:
+            logger.warning("%s: rebuilding its producer state in the background failed: %s", log.directory, error)
+            self._truncate_segments()
+            return
+        if producers is None:
+            self._around.call_soon(partial(self._scan_step, learning))
+            return
+        path = snapshot_path(log.directory, self._offset)
+        work = partial(log.worker_files.write_file, path, producers.encode_snapshot())
+        self._around.worker.submit(work, self._snapshot_written)
+
+    def _snapshot_written(self, _: object, failure: BaseException | None) -> None:
+        log = self._log
+        if self._is_late:
+            self.finish()
+            return
+        if failure is None:
+            log.snapshot_offsets[self._offset] = True
+        self._truncate_segments()
+
+    def _rebuild_producer_state(self) -> Iterator[ProducerStateManager | None]:
+        """Rebuild the producer state as of the new end offset. Raises OSError, CorruptData."""
+        log, end = self._log, self._offset
+        producers = ProducerStateManager()
+        known = _newest_snapshot(log, end)
+        if known is not None:
+            producers.load_snapshot(log.files.read_file(snapshot_path(log.directory, known)))
+        start = log.segments[0].base_offset if known is None else known
+        for segment in [each for each in log.segments if log.segment_of(start).base_offset <= each.base_offset < end]:
+            if not segment.size:
+                continue
+            file = segment.borrow_file()
+            try:
+                begin = segment.find(start, segment.size)
+                if begin is None:
+                    continue
+                # A throwaway segment: the real one has already indexed these aborted transactions.
+                beside = LogSegment(log.files, log.directory, segment.base_offset)
+                scan = BatchScan(log.files, file.handle, begin, segment.size, check=False, below=end)
+                seen, seen_to = 0, begin
+                for position, size, header in scan:
+                    if header[PRODUCER_ID] >= 0:
+                        content = partial(transactions.content_at, log.files, file.handle, position, size)
+                        transactions.replay_batch(producers, beside, header, content)
+                    seen += 1
+                    if seen >= SLICE_BATCHES or position - seen_to >= SLICE_BYTES:
+                        seen, seen_to = 0, position
+                        yield None
+            finally:
+                file.release()
+        yield producers
+
+    def _truncate_segments(self) -> None:
+        log = self._log
+        held: list[OpenFile] = []
+        try:
+            last, position = log.position_of(self._offset)
+            sizes = {each: 0 for each in reversed(log.segments) if each.size and each.base_offset > last.base_offset}
+            sizes[last] = position
+            for segment in sizes:
+                held.append(log.opened(segment))
+                held[-1].retain()
+            self._around.lower_points(log, self._offset)
+        except (OSError, CorruptData) as error:
+            _release(held)
+            self.finish()
+            logger.warning("%s cannot be truncated: %s", log.directory, error)
+            return
+        log.fence()
+        log.pending_epoch_writes += 1  # so that no checkpoint touches its files
+        self._sizes = sizes
+        pieces = list(zip(held, sizes.values(), strict=True))
+        self._around.worker.submit(partial(self._shorten_files, pieces), partial(self._shortened, held))
+
+    def _shorten_files(self, pieces: list[tuple[OpenFile, int]]) -> None:
+        """Runs on a thread."""
+        files = self._log.files
+        for file, size in pieces:
+            with self._lock:
+                if self._over:
+                    return
+                files.truncate(file.handle, size)
+        files.sync_data(file.handle)
+
+    def _shortened(self, held: list[OpenFile], _: object, failure: BaseException | None) -> None:
+        _release(held)
+        if failure is not None:
+            self._around.on_failure(f"{self._log.directory} cannot be truncated: {failure}")
+        self.finish()
+
+
+def truncate_log(log: PartitionLog, offset: int, around: TruncationContext) -> None:
+    """Truncate `log` at `offset`: now if that is fast, otherwise in the background. Raises OSError."""
+    offset = log.batch_start(max(offset, log.start_offset))
+    if _is_slow(log, offset):
+        AsyncTruncation(log, offset, around).begin()
+    else:
+        log.truncate_to(offset)
+
+
+def _is_slow(log: PartitionLog, offset: int) -> bool:
+    segment, position = log.position_of(offset)
+    synced, synced_to = log.synced_at
+    if _bytes_from(log, *min((segment.base_offset, position), (synced.base_offset, synced_to))) > LONG_BYTES:
+        return True
+    known = _newest_snapshot(log, offset)
+    begin, at = (log.segments[0], 0) if known is None else log.position_of(known)
+    return _bytes_from(log, begin.base_offset, at) - _bytes_from(log, segment.base_offset, position) > REPLAY_BYTES_MAX
+
+
+def _bytes_from(log: PartitionLog, base_offset: int, position: int) -> int:
+    """The bytes of the log after `position` in the segment `base_offset`."""
+    return sum(segment.size for segment in log.segments if segment.base_offset >= base_offset) - position
+
+
+def _newest_snapshot(log: PartitionLog, offset: int) -> int | None:
+    """The offset of the latest producer snapshot at or before `offset`."""
+    first = log.segments[0].base_offset
+    return max((each for each in log.snapshot_offsets if first <= each <= offset), default=None)
+
+
+def _release(held: list[OpenFile]) -> None:
+    for file in held:
+        file.release()

@@ -1,0 +1,278 @@
+"""Compacts one batch: decides which records are retained and rebuilds the header. No I/O.
+
+Retained records are copied, not re-encoded. Offsets, the last offset delta, the sequence and the producer are
+preserved, so consumers and producers notice nothing. The delete horizon (KIP-534) is the time after which the batch's
+tombstones or marker may be removed. It is set when the cleaner first sees them and replaces the base timestamp (flagged
+by an attribute bit), which changes each record's timestamp delta.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+import google_crc32c
+
+from moldau.core.base.options import LONG_MAX
+from moldau.core.log.cleaner.offset_map import OffsetMap
+from moldau.core.log.cleaner.record_scan import RecordSpans, scan_records, timestamp_delta
+from moldau.core.log.cleaner.transaction_metadata import CleanedTransactionMetadata, marker_type
+from moldau.core.log.segments.batch_scan import (
+    ATTRIBUTES,
+    BASE_OFFSET,
+    BASE_TIMESTAMP,
+    CHECKSUM,
+    LAST_OFFSET_DELTA,
+    LEADER_EPOCH,
+    MAX_TIMESTAMP,
+    PRODUCER_EPOCH,
+    PRODUCER_ID,
+    RECORD_COUNT,
+    BatchHeader,
+)
+from moldau.core.log.segments.damage import DamagedSegment
+from moldau.core.protocol.batch import (
+    APPEND_TIME,
+    CODEC_MASK,
+    CONTROL,
+    CRC_FROM,
+    DELETE_HORIZON,
+    HEADER,
+    HEADER_SIZE,
+    LENGTH_FROM,
+    MAGIC,
+    NO_TIMESTAMP,
+    TRANSACTIONAL,
+)
+from moldau.core.protocol.compression import BY_NUMBER, decompress
+from moldau.core.protocol.primitives import read_zigzag, zigzag
+
+
+class LastRecord(NamedTuple):
+    """The last offset of a producer's latest data batch (-1 for none), and its epoch."""
+
+    offset: int
+    epoch: int
+
+
+class CleaningParams(NamedTuple):
+    """The parameters that are the same for every batch of a round."""
+
+    now_ms: int
+    delete_retention_ms: int
+    upto: int  # end of the cleanable range; the batch that ends there is kept even if empty
+    producers: dict[int, LastRecord]
+    max_bytes: int  # limit for one decompressed batch
+    keeps_deletions: bool = False  # tombstones and markers stay even after their delete horizon
+
+
+class _RetainedRecords(NamedTuple):
+    """The retained records of a batch, their number, and how many of them are tombstones."""
+
+    content: bytes
+    kept: int
+    tombstones: int
+
+
+class CleanedBatch(NamedTuple):
+    """A compacted batch; `content` is empty if the batch is dropped."""
+
+    content: bytes
+    max_timestamp: int
+    kept: int  # records
+    read: int
+
+
+def decompressed_records(batch: bytes, header: BatchHeader, max_bytes: int) -> bytes:
+    """The decompressed records of a batch. Raises CorruptData if its checksum is wrong."""
+    if google_crc32c.value(batch[CRC_FROM:]) != header[CHECKSUM]:
+        raise DamagedSegment(f"the batch at offset {header[BASE_OFFSET]} does not match its checksum")
+    packed = batch[HEADER_SIZE:]
+    codec = header[ATTRIBUTES] & CODEC_MASK
+    # A batch that cleaning emptied has a codec but no content.
+    return decompress(codec, packed, max_bytes) if codec and packed else packed
+
+
+def index_batch(
+    batch: bytes,
+    header: BatchHeader,
+    found: OffsetMap,
+    transactions: CleanedTransactionMetadata,
+    start: int,
+    max_bytes: int,
+) -> bool:
+    """Add the batch's keys from the offset `start` on to the map, skipping aborted transactions.
+
+    Returns False if the map is full. Raises CorruptData.
+    """
+    last = header[BASE_OFFSET] + header[LAST_OFFSET_DELTA]
+    if not track_transactions(batch, header, transactions, max_bytes):
+        for records in scan_records(decompressed_records(batch, header, max_bytes), header[RECORD_COUNT]):
+            if not found.put(records.keys, records.deltas, header[BASE_OFFSET], start):
+                return False
+    if last >= start:
+        found.latest = max(found.latest, last)
+    return True
+
+
+def track_transactions(
+    batch: bytes, header: BatchHeader, transactions: CleanedTransactionMetadata, max_bytes: int
+) -> bool:
+    """Update `transactions`. Returns True for a marker or an aborted batch, whose keys do not count.
+
+    Raises CorruptData.
+    """
+    attributes, last = header[ATTRIBUTES], header[BASE_OFFSET] + header[LAST_OFFSET_DELTA]
+    if attributes & CONTROL:
+        transactions.marker(header[PRODUCER_ID], last, marker_type(decompressed_records(batch, header, max_bytes)))
+        return True
+    return bool(attributes & TRANSACTIONAL) and transactions.batch(header[PRODUCER_ID], header[BASE_OFFSET], last)
+
+
+def clean_batch(
+    batch: bytes, header: BatchHeader, found: OffsetMap, transactions: CleanedTransactionMetadata, rules: CleaningParams
+) -> CleanedBatch:
+    """Compact one batch. Raises CorruptData."""
+    _, _, _, _, _, attributes, _, base_timestamp, _, producer_id, _, _, count = header
+    last = header[BASE_OFFSET] + header[LAST_OFFSET_DELTA]
+    content = decompressed_records(batch, header, rules.max_bytes)
+    horizon = base_timestamp if attributes & DELETE_HORIZON else None
+    over = horizon is not None and horizon <= rules.now_ms and not rules.keeps_deletions
+    marker_goes = False
+    if attributes & CONTROL:
+        marker_goes = transactions.marker(producer_id, last, marker_type(content))
+        discard = marker_goes and over
+    else:
+        discard = bool(attributes & TRANSACTIONAL) and transactions.batch(producer_id, header[BASE_OFFSET], last)
+    stays = last + 1 == rules.upto or _is_last_of_producer(header, rules.producers.get(producer_id))
+    if discard and not stays:
+        return CleanedBatch(b"", NO_TIMESTAMP, 0, count)
+    if discard:
+        return CleanedBatch(empty_batch(header), header[MAX_TIMESTAMP], 0, count)
+    left = (
+        _RetainedRecords(content, count, 0) if attributes & CONTROL else _retained_records(content, header, found, over)
+    )
+    if not left.kept:
+        return CleanedBatch(empty_batch(header) if stays else b"", header[MAX_TIMESTAMP], 0, count)
+    sets_horizon = horizon is None and (marker_goes or left.tombstones > 0)
+    if left.kept == count and not sets_horizon:
+        return CleanedBatch(batch, header[MAX_TIMESTAMP], count, count)
+    new_horizon = min(rules.now_ms + rules.delete_retention_ms, LONG_MAX) if sets_horizon else None
+    return _rebuilt(header, left, new_horizon)
+
+
+def empty_batch(header: BatchHeader) -> bytes:
+    """The batch without its records, kept for its offsets, producer and sequence."""
+    attributes = header[ATTRIBUTES] & (APPEND_TIME | TRANSACTIONAL | CONTROL)
+    return _build_batch(header, b"", attributes, NO_TIMESTAMP, header[MAX_TIMESTAMP], 0)
+
+
+def _is_last_of_producer(header: BatchHeader, newest: LastRecord | None) -> bool:
+    """Whether the producer's next batch is validated against this one."""
+    if newest is None or header[PRODUCER_ID] < 0:
+        return False
+    if newest.offset >= 0:
+        return header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] == newest.offset
+    return bool(header[ATTRIBUTES] & CONTROL) and header[PRODUCER_EPOCH] == newest.epoch
+
+
+def _retained_records(content: bytes, header: BatchHeader, found: OffsetMap, tombstones_go: bool) -> _RetainedRecords:
+    """The records of a batch that are still needed."""
+    pieces: list[bytes] = []
+    kept = tombstones = 0
+    for records in scan_records(content, header[RECORD_COUNT]):
+        gone = found.obsolete(records.keys, records.deltas, header[BASE_OFFSET])
+        if tombstones_go and records.tombstones:
+            gone = sorted({*gone, *_in_map(records, header[BASE_OFFSET], found.latest)})
+        kept += len(records.keys) - len(gone)
+        tombstones += len(set(records.tombstones).difference(gone)) if records.tombstones else 0
+        _keep(content, records, gone, pieces)
+    return _RetainedRecords(content if kept == header[RECORD_COUNT] else b"".join(pieces), kept, tombstones)
+
+
+def _in_map(records: RecordSpans, base_offset: int, latest: int) -> list[int]:
+    """The tombstones that the map covers."""
+    return [number for number in records.tombstones if base_offset + records.deltas[number] <= latest]
+
+
+def _keep(content: bytes, records: RecordSpans, gone: list[int], pieces: list[bytes]) -> None:
+    """Append to `pieces` all records except those whose indexes are in the ascending list `gone`."""
+    begin, ends = records.begin, records.ends
+    for number in gone:
+        start = ends[number - 1] if number else begin
+        if start > begin:
+            pieces.append(content[begin:start])
+        begin = ends[number]
+    if begin < ends[-1]:
+        pieces.append(content[begin : ends[-1]])
+
+
+def _rebuilt(header: BatchHeader, left: _RetainedRecords, horizon: int | None) -> CleanedBatch:
+    """Build the batch from the retained records. `horizon` is a new delete horizon, if any."""
+    content, kept, _ = left
+    _, _, _, _, _, attributes, _, base_timestamp, max_timestamp, _, _, _, read = header
+    if horizon is not None:
+        content, max_timestamp = _with_base(content, header, horizon)
+        attributes |= DELETE_HORIZON
+        base_timestamp = horizon
+    elif not attributes & APPEND_TIME:
+        max_timestamp = _as_long(base_timestamp + max(delta for _, _, _, delta in _timestamps(content)))
+    codec = attributes & CODEC_MASK
+    packed = BY_NUMBER[codec].compress(content) if codec else content
+    return CleanedBatch(
+        _build_batch(header, packed, attributes, base_timestamp, max_timestamp, kept), max_timestamp, kept, read
+    )
+
+
+def _timestamps(content: bytes) -> Iterator[tuple[int, int, int, int]]:
+    """For each record: its start, the start and end of its timestamp delta, and the delta."""
+    start = 0
+    while start < len(content):
+        delta, begin, stop = timestamp_delta(content, start)
+        yield start, begin, stop, delta
+        length, position = read_zigzag(content, start)
+        start = position + length
+
+
+def _with_base(content: bytes, header: BatchHeader, base: int) -> tuple[bytes, int]:
+    """Rebase the records' timestamps on `base`. Also returns the largest timestamp."""
+    append_time, old_base, newest = header[ATTRIBUTES] & APPEND_TIME, header[BASE_TIMESTAMP], header[MAX_TIMESTAMP]
+    fresh = bytearray()
+    latest = NO_TIMESTAMP
+    for start, begin, stop, delta in _timestamps(content):
+        timestamp = newest if append_time else _as_long(old_base + delta)
+        latest = max(latest, timestamp)
+        length, position = read_zigzag(content, start)
+        end = position + length
+        between = zigzag(_as_long(timestamp - base))
+        fresh += zigzag(begin - position + len(between) + end - stop)
+        fresh += content[position:begin]
+        fresh += between
+        fresh += content[stop:end]
+    return bytes(fresh), newest if append_time else latest
+
+
+def _as_long(number: int) -> int:
+    """Wrap around like a Java long: producers may send any timestamp."""
+    return (number + (1 << 63)) % (1 << 64) - (1 << 63)
+
+
+def _build_batch(
+    header: BatchHeader, packed: bytes, attributes: int, base_timestamp: int, max_timestamp: int, count: int
+) -> bytes:
+    """A batch with the offsets, the producer and the leader epoch of `header`."""
+    head = HEADER.pack(
+        header[BASE_OFFSET],
+        HEADER_SIZE - LENGTH_FROM + len(packed),
+        header[LEADER_EPOCH],
+        MAGIC,
+        0,
+        attributes,
+        header[LAST_OFFSET_DELTA],
+        base_timestamp,
+        max_timestamp,
+        *header[PRODUCER_ID:RECORD_COUNT],
+        count,
+    )
+    covered = head[CRC_FROM:] + packed
+    return head[: CRC_FROM - 4] + int(google_crc32c.value(covered)).to_bytes(4, "big") + covered

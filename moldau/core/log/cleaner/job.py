@@ -1,0 +1,99 @@
+"""The messages between the broker and the cleaner process, one JSON object per line.
+
+The broker sends a `CleanerJob`. The process replies with a `GroupDone` for each finished segment, then with a
+`RoundDone` or a `RoundFailed`.
+"""
+
+from __future__ import annotations
+
+import json
+from dataclasses import asdict, dataclass
+from typing import Any
+
+from moldau.core.base.errors import CorruptData
+from moldau.core.log.cleaner.batch_filter import LastRecord
+from moldau.core.log.cleaner.segment_groups import SourceSegment
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CleanerJob:
+    """Compact one log from `first_dirty` up to `upto`, which is a segment's base offset."""
+
+    directory: str
+    segments: list[SourceSegment]  # all below `upto`
+    first_dirty: int
+    upto: int
+    now_ms: int
+    producers: dict[int, LastRecord]
+    segment_bytes: int
+    segment_index_bytes: int
+    index_interval_bytes: int
+    delete_retention_ms: int
+    map_bytes: int
+    map_load: float
+    io_bytes: int
+    io_bytes_per_second: float
+    keeps_deletions: bool = False  # a replica is out of sync and may still need the tombstones and markers
+
+
+@dataclass(frozen=True, slots=True)
+class GroupDone:
+    """The segments `bases` were compacted into one `.cleaned` segment. If `replaces` is false, nothing changed."""
+
+    bases: list[int]
+    replaces: bool
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RoundDone:
+    """Everything below `end_offset` is clean now."""
+
+    end_offset: int
+    records_read: int
+    records_kept: int
+    bytes_before: int
+    bytes_after: int
+    map_used: float  # utilization of the offset map
+
+
+@dataclass(frozen=True, slots=True)
+class RoundFailed:
+    """The round failed. `corrupt`: the log's content is the cause, so a retry will not help."""
+
+    reason: str
+    corrupt: bool
+    damaged: bool = False  # the bytes changed on this disk, so another replica may have good ones
+
+
+CleanerReport = GroupDone | RoundDone | RoundFailed
+
+_REPORTS: dict[str, type[Any]] = {kind.__name__: kind for kind in (GroupDone, RoundDone, RoundFailed)}
+
+
+def encode_job(job: CleanerJob) -> bytes:
+    return json.dumps(asdict(job)).encode() + b"\n"
+
+
+def decode_job(line: bytes) -> CleanerJob:
+    """Raises CorruptData."""
+    try:
+        fields = json.loads(line)
+        fields["segments"] = [SourceSegment(*each) for each in fields["segments"]]
+        fields["producers"] = {int(each): LastRecord(*last) for each, last in fields["producers"].items()}
+        return CleanerJob(**fields)
+    except (ValueError, TypeError, KeyError, AttributeError) as error:
+        raise CorruptData(f"not a job: {error}") from error
+
+
+def encode_report(report: CleanerReport) -> bytes:
+    return json.dumps({"is": type(report).__name__, **asdict(report)}).encode() + b"\n"
+
+
+def decode_report(line: bytes) -> CleanerReport:
+    """Raises CorruptData."""
+    try:
+        fields = json.loads(line)
+        report: CleanerReport = _REPORTS[fields.pop("is")](**fields)
+    except (ValueError, TypeError, KeyError, AttributeError) as error:
+        raise CorruptData(f"not a report: {error}") from error
+    return report

@@ -1,0 +1,194 @@
+"""One round of compaction of one log: builds the offset map, then rewrites the segments group by group.
+
+It runs in the cleaner process, writes new files next to the segments, and never changes the log itself. Segments from
+the start of an open transaction on are excluded, since its outcome is unknown.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Callable, Iterator
+
+from moldau.core.base.errors import CorruptData
+from moldau.core.base.files import Files
+from moldau.core.base.options import KIB
+from moldau.core.log.cleaner.batch_filter import CleaningParams, clean_batch, index_batch, track_transactions
+from moldau.core.log.cleaner.cleaned_segment import CleanedSegment
+from moldau.core.log.cleaner.job import CleanerJob, CleanerReport, GroupDone, RoundDone
+from moldau.core.log.cleaner.offset_map import OffsetMap
+from moldau.core.log.cleaner.segment_groups import SourceSegment, group_segments_by_size
+from moldau.core.log.cleaner.transaction_metadata import CleanedTransactionMetadata
+from moldau.core.log.file_names import LOG_SUFFIX, TRANSACTION_INDEX_SUFFIX, segment_file
+from moldau.core.log.producer_state.transaction_index import AbortedTransaction, decode_aborted
+from moldau.core.log.segments.batch_scan import BASE_OFFSET, LAST_OFFSET_DELTA, LENGTH, MAGIC_BYTE, BatchHeader
+from moldau.core.log.segments.damage import DamagedSegment
+from moldau.core.protocol.batch import HEADER, HEADER_SIZE, LENGTH_FROM, MAGIC
+from moldau.core.protocol.compression import MAX_DECOMPRESSED
+
+IO_BYTES_MIN = 64 * KIB
+
+
+class CleanerRound:
+    """Call `run` once; it raises OSError and CorruptData. `spent` is called with the bytes read and written."""
+
+    def __init__(self, files: Files, job: CleanerJob, spent: Callable[[int], None]) -> None:
+        self._files = files
+        self._job = job
+        self._spent = spent
+        self._io_bytes = max(job.io_bytes, IO_BYTES_MIN)
+        bases = [segment.base_offset for segment in job.segments]
+        self._ends = dict(zip(bases, [*bases[1:], job.upto], strict=False))
+        self._aborted: list[AbortedTransaction] = []
+        self._read = self._kept = self._before = self._after = 0
+
+    def run(self) -> Iterator[CleanerReport]:
+        """Yield a report for each group once its files are synced, then one for the round."""
+        job = self._job
+        self._aborted = self._aborted_transactions()
+        upto, found = self._index()
+        end_offset = max(found.latest + 1, job.first_dirty)
+        if found.latest < 0 and upto > job.first_dirty and found.count:
+            raise CorruptData(f"a batch has more than {found.capacity} keys: raise log.cleaner.dedupe.buffer.size")
+        segments = [segment for segment in job.segments if segment.base_offset < end_offset]
+        rules = CleaningParams(
+            job.now_ms, job.delete_retention_ms, upto, job.producers, MAX_DECOMPRESSED, job.keeps_deletions
+        )
+        transactions = CleanedTransactionMetadata(self._aborted)
+        if found.latest >= 0:
+            for group in group_segments_by_size(segments, job.segment_bytes, job.segment_index_bytes, upto):
+                replaces = self._clean_group(group, found, transactions, rules)
+                yield GroupDone([segment.base_offset for segment in group], replaces)
+        yield RoundDone(
+            end_offset=end_offset,
+            records_read=self._read,
+            records_kept=self._kept,
+            bytes_before=self._before,
+            bytes_after=self._after,
+            map_used=found.count / found.capacity,
+        )
+
+    def _aborted_transactions(self) -> list[AbortedTransaction]:
+        found: list[AbortedTransaction] = []
+        for segment in self._job.segments:
+            path = self._path(segment, TRANSACTION_INDEX_SUFFIX)
+            if self._files.exists(path):
+                found += decode_aborted(self._files.read_file(path))
+        return found
+
+    def _index(self) -> tuple[int, OffsetMap]:
+        """Build the offset map. Returns the end of the cleanable range and the map."""
+        job, upto = self._job, self._job.upto
+        found = OffsetMap(job.map_bytes, job.map_load, upto - job.first_dirty)
+        first_open = self._fill(found, upto)
+        if first_open is None:
+            return upto, found
+        # Transactions older than the oldest open one end within the job, so a second pass is enough. Under load others
+        # are still open at that segment's start, but their outcome is known.
+        bases = [segment.base_offset for segment in job.segments]
+        upto = max(bases[max(bisect_right(bases, first_open) - 1, 0)], job.first_dirty)
+        del found  # two maps do not fit into memory
+        found = OffsetMap(job.map_bytes, job.map_load, upto - job.first_dirty)
+        if upto > job.first_dirty:  # otherwise it began in the first dirty segment
+            self._fill(found, upto)
+        return upto, found
+
+    def _fill(self, found: OffsetMap, upto: int) -> int | None:
+        """Add the dirty range's keys to `found`. Returns the first offset of the oldest open transaction, if any.
+
+        Once the map is full, later batches are read only to learn how the open transactions end.
+        """
+        job = self._job
+        transactions = CleanedTransactionMetadata(self._aborted)
+        full = False
+        for segment in job.segments:
+            following = self._ends[segment.base_offset]
+            if following <= job.first_dirty or segment.base_offset >= upto:
+                continue
+            for batch, header in self._batches(segment):
+                if header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] < job.first_dirty:
+                    continue
+                if full:
+                    track_transactions(batch, header, transactions, MAX_DECOMPRESSED)
+                else:
+                    full = not index_batch(batch, header, found, transactions, job.first_dirty, MAX_DECOMPRESSED)
+                if full and transactions.first_open is None:
+                    return None
+            if not full:
+                found.latest = max(found.latest, following - 1)  # the segment's last offsets may be gone already
+        return transactions.first_open
+
+    def _clean_group(
+        self,
+        group: list[SourceSegment],
+        found: OffsetMap,
+        transactions: CleanedTransactionMetadata,
+        rules: CleaningParams,
+    ) -> bool:
+        """Write the compacted segment of a group. Returns False if it equals the original."""
+        job = self._job
+        transactions.kept = []
+        changed = len(group) > 1
+        target = CleanedSegment(
+            self._files, job.directory, group[0].base_offset, job.index_interval_bytes, self._io_bytes
+        )
+        try:
+            for segment in group:
+                for batch, header in self._batches(segment):
+                    left = clean_batch(batch, header, found, transactions, rules)
+                    self._read += left.read
+                    self._kept += left.kept
+                    if left.content is not batch and left.content != batch:
+                        changed = True
+                    if left.content:
+                        written = target.add(
+                            left.content, header[BASE_OFFSET] + header[LAST_OFFSET_DELTA], left.max_timestamp
+                        )
+                        if written:
+                            self._spent(written)
+            self._before += sum(segment.size for segment in group)
+            self._after += target.size
+            if changed:
+                self._spent(target.finish(transactions.kept))
+        except BaseException:
+            target.discard()
+            raise
+        if not changed:
+            target.discard()
+        return changed
+
+    def _batches(self, segment: SourceSegment) -> Iterator[tuple[bytes, BatchHeader]]:
+        """The segment's batches. Raises DamagedSegment for an invalid one, OSError."""
+        path = self._path(segment, LOG_SUFFIX)
+        least, end = segment.base_offset, self._ends[segment.base_offset]
+        handle = self._files.open_read(path)
+        try:
+            position, chunk, begin = 0, b"", 0
+            while position < segment.size:
+                if len(chunk) - begin < HEADER_SIZE:
+                    chunk, begin = self._chunk(handle, position, segment.size, self._io_bytes), 0
+                    if len(chunk) < HEADER_SIZE:
+                        raise DamagedSegment(f"{path} ends within a batch")
+                header: BatchHeader = HEADER.unpack_from(chunk, begin)
+                size = header[LENGTH] + LENGTH_FROM
+                if header[MAGIC_BYTE] != MAGIC or size < HEADER_SIZE or position + size > segment.size:
+                    raise DamagedSegment(f"{path}: no complete batch of version {MAGIC} at byte {position}")
+                if not least <= header[BASE_OFFSET] <= header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] < end:
+                    raise DamagedSegment(f"{path}: offset {header[BASE_OFFSET]} at byte {position} is out of order")
+                least = header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] + 1
+                if len(chunk) - begin < size:
+                    chunk, begin = self._chunk(handle, position, segment.size, max(size, self._io_bytes)), 0
+                    if len(chunk) < size:
+                        raise DamagedSegment(f"{path} ends within a batch")
+                yield chunk[begin : begin + size], header
+                begin += size
+                position += size
+        finally:
+            self._files.close(handle)
+
+    def _chunk(self, handle: int, position: int, end: int, size: int) -> bytes:
+        chunk = self._files.pread(handle, min(size, end - position), position)
+        self._spent(len(chunk))
+        return chunk
+
+    def _path(self, segment: SourceSegment, suffix: str) -> str:
+        return f"{self._job.directory}/{segment_file(segment.base_offset, suffix)}"

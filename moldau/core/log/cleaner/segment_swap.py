@@ -1,0 +1,179 @@
+"""Swaps a compacted segment in for the closed segments that it replaces.
+
+The new segment's files are complete and synced, and named by the first replaced base offset:
+
+    <base>.log.cleaned  <base>.index.cleaned  <base>.timeindex.cleaned
+
+The steps, in order:
+
+    1  .cleaned -> .swap, the .log last, then a sync; so a .log.swap is always complete
+    2  readers switch to the new segment; the old files -> .deleted
+    3  .swap -> no suffix, the .log last
+
+Recovery follows Kafka. If `.cleaned` files remain, step 1 was interrupted, and `.swap` files from their offset on are
+deleted. For any other `.log.swap`, segments that start within its offsets are deleted and it is renamed. A replaced
+segment beyond those offsets may reappear; it holds only obsolete records, so nothing is lost.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Sequence
+from functools import partial
+
+from moldau.core.base.errors import StorageError
+from moldau.core.base.executors import Executor
+from moldau.core.base.files import Files, unlink_all
+from moldau.core.base.options import LONG_MAX
+from moldau.core.log.file_names import (
+    CLEANED_SUFFIX,
+    LOG_SUFFIX,
+    SNAPSHOT_SUFFIX,
+    SWAP_SUFFIX,
+    parse_segment_file,
+    segment_file,
+    segment_paths,
+)
+from moldau.core.log.log_dirs.file_deletion import FileDeleter, rename_to_deleted
+from moldau.core.log.partition_log import PartitionLog
+from moldau.core.log.segments.batch_scan import BatchScan
+from moldau.core.log.segments.log_segment import LogSegment
+
+logger = logging.getLogger(__name__)
+
+# Called on the loop with None after a successful swap, otherwise with the error.
+SwapCallback = Callable[[Exception | None], None]
+
+
+class SegmentSwap:
+    """One swap. Call `begin` once, on the loop."""
+
+    def __init__(
+        self, files: Files, worker: Executor, removals: FileDeleter, log: PartitionLog, old: Sequence[LogSegment]
+    ) -> None:
+        self._files = files
+        self._worker = worker
+        self._deleter = removals
+        self._log = log
+        self._worker_files = log.worker_files
+        self._old = list(old)
+        self._done: SwapCallback = _ignore
+
+    def begin(self, done: SwapCallback) -> None:
+        """Start the swap and call `done` at its end. The old segments must be consecutive, closed and synced."""
+        self._done = done
+        problem = self._problem()
+        if problem is not None:
+            self._abort(problem)
+            return
+        new = LogSegment(self._files, self._log.directory, self._old[0].base_offset, CLEANED_SUFFIX)
+        self._worker.submit(partial(_to_swap, self._worker_files, new), self._swapped)
+
+    def _problem(self) -> str | None:
+        """Why the swap cannot proceed: a backup, or the log was deleted, truncated or shortened by retention."""
+        log, old = self._log, self._old
+        if self._deleter.holds:
+            return "a backup is using the files; the next round compacts them"
+        if log.offline or log.deleted:
+            return "its log is offline or deleted"
+        segments = log.segments
+        first = segments.index(old[0]) if old[0] in segments else -1
+        if first < 0 or segments[first : first + len(old)] != old or first + len(old) >= len(segments):
+            return "the segments are deleted, not consecutive or not closed"
+        if segments[first + len(old)].base_offset > log.synced_offset:
+            return "the segments are not synced"
+        return None
+
+    def _abort(self, problem: str) -> None:
+        """Keep the old segments and delete the new one's files."""
+        base = self._old[0].base_offset
+        paths = segment_paths(self._log.directory, base)
+        left = [path + suffix for suffix in (SWAP_SUFFIX, CLEANED_SUFFIX) for path in paths]
+        error = StorageError(f"{self._log.directory}: the segment at {base} is not replaced: {problem}")
+        self._worker.submit(partial(unlink_all, self._worker_files, left), lambda _none, _failure: self._done(error))
+
+    def _swapped(self, new: LogSegment | None, failure: BaseException | None) -> None:
+        problem = self._problem()
+        if new is None or problem is not None:
+            self._abort(problem or str(failure))
+            return
+        log = self._log
+        log.replace_segments(self._old, new)
+        for segment in self._old:
+            log.unindexed.pop(segment, None)
+        paths = [
+            path
+            for segment in self._old
+            for path in segment_paths(log.directory, segment.base_offset)
+            if not path.endswith(SNAPSHOT_SUFFIX)
+        ]
+        self._worker.submit(partial(rename_to_deleted, self._worker_files, paths), partial(self._aside, new))
+
+    def _aside(self, new: LogSegment, renamed: list[str] | None, failure: BaseException | None) -> None:
+        log = self._log
+        if self._worker_files.gone:
+            failure = failure or StorageError("the log was deleted or truncated")
+        elif renamed is not None:
+            self._deleter.files(renamed, log.config.file_delete_delay_ms)
+            try:
+                new.rename("", self._files)
+            except OSError as error:
+                failure = error
+            if new not in log.segments:  # retention deleted it meanwhile, but missed the .swap files
+                self._deleter.files(segment_paths(log.directory, new.base_offset), log.config.file_delete_delay_ms)
+        if failure is not None:
+            # It is served under its .swap name; the next start completes the renames.
+            self._done(StorageError(f"{new.path()} could not be renamed: {failure}"))
+        else:
+            self._done(None)
+
+
+def complete_interrupted_swaps(files: Files, directory: str) -> None:
+    """Complete or undo the swaps that a crash interrupted, before a log is loaded. Raises OSError."""
+    cleaned: list[tuple[int, str]] = []
+    swaps: list[tuple[int, str]] = []
+    for name in files.list(directory):
+        for suffix, found in ((CLEANED_SUFFIX, cleaned), (SWAP_SUFFIX, swaps)):
+            parsed = parse_segment_file(name.removesuffix(suffix)) if name.endswith(suffix) else None
+            if parsed is not None:
+                found.append(parsed)
+    first_cleaned = min((base for base, _ in cleaned), default=LONG_MAX)
+    kept = [(base, suffix) for base, suffix in swaps if base < first_cleaned]
+    for base, suffix in set(swaps).difference(kept):
+        files.unlink(f"{directory}/{segment_file(base, suffix)}{SWAP_SUFFIX}")
+    for base in [base for base, suffix in kept if suffix == LOG_SUFFIX]:
+        end = _end_of(files, f"{directory}/{segment_file(base, LOG_SUFFIX)}{SWAP_SUFFIX}", base)
+        logger.info("%s: the cleaned segment at %d replaces those below %d", directory, base, end)
+        for name in files.list(directory):
+            parsed = parse_segment_file(name)
+            if parsed is not None and base <= parsed[0] < end and parsed[1] != SNAPSHOT_SUFFIX:
+                files.unlink(f"{directory}/{name}")
+    files.sync_directory(directory)
+    for base, suffix in sorted(kept, key=lambda each: (each[1] == LOG_SUFFIX, each)):
+        path = f"{directory}/{segment_file(base, suffix)}"
+        files.rename(path + SWAP_SUFFIX, path)
+    files.sync_directory(directory)
+
+
+def _end_of(files: Files, path: str, base: int) -> int:
+    """The end offset of a segment file."""
+    handle = files.open_read(path)
+    try:
+        scan = BatchScan(files, handle, 0, files.size(handle), check=False, next_offset=base)
+        for _ in scan:
+            pass
+        return scan.next_offset
+    finally:
+        files.close(handle)
+
+
+def _to_swap(files: Files, new: LogSegment) -> LogSegment:
+    """Rename the new segment to `.swap`, which commits the swap. Runs on a thread. Raises OSError."""
+    new.rename(SWAP_SUFFIX, files)
+    files.sync_directory(new.directory)
+    new.measure()
+    return new
+
+
+def _ignore(error: Exception | None) -> None:
+    """The default callback."""

@@ -1,0 +1,89 @@
+"""Tracks transactions during compaction: which batches were aborted, and which markers are still needed.
+
+Aborted records are removed at once. A marker can be removed once no batch of its transaction precedes it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from heapq import heapify, heappop
+
+from moldau.core.base.errors import CorruptData
+from moldau.core.log.cleaner.record_scan import scan_records
+from moldau.core.log.producer_state.transaction_index import AbortedTransaction
+
+ABORT = 0
+COMMIT = 1
+
+
+def marker_type(data: bytes) -> int | None:
+    """ABORT, COMMIT or another type, or None for an empty batch; `data` is the content of a control batch.
+
+    Its one record's key is a version and the type, two bytes each. Raises CorruptData.
+    """
+    if not data:
+        return None
+    (record,) = scan_records(data, 1)
+    key = record.keys[0]
+    if key is None or len(key) < 4:
+        raise CorruptData("a control record has no type")
+    return int.from_bytes(key[2:4], "big")
+
+
+class CleanedTransactionMetadata:
+    """The transaction state while batches are scanned in offset order.
+
+    `kept` is the new transaction index: aborted transactions whose marker stays because their batches were seen.
+    """
+
+    __slots__ = ("_aborted", "_committed", "_heap", "_open", "kept")
+
+    def __init__(self, aborted: Iterable[AbortedTransaction]) -> None:
+        self._heap = list(aborted)
+        heapify(self._heap)
+        self._aborted: dict[int, tuple[AbortedTransaction, bool]] = {}  # by producer id, with whether a batch was seen
+        self._committed: set[int] = set()
+        self._open: dict[int, int] = {}  # first offset by producer id
+        self.kept: list[AbortedTransaction] = []
+
+    @property
+    def first_open(self) -> int | None:
+        """The first offset of the oldest open transaction."""
+        return min(self._open.values(), default=None)
+
+    def batch(self, producer_id: int, base_offset: int, last_offset: int) -> bool:
+        """Track a transactional data batch. Returns True if it was aborted."""
+        self._begin_up_to(last_offset)
+        self._open.setdefault(producer_id, base_offset)
+        known = self._aborted.get(producer_id)
+        if known is None:
+            self._committed.add(producer_id)
+            return False
+        self._aborted[producer_id] = (known[0], True)
+        return True
+
+    def marker(self, producer_id: int, last_offset: int, kind: int | None) -> bool:
+        """Track a control batch. Returns True if it may be removed after its delete horizon."""
+        self._begin_up_to(last_offset)
+        if kind is None:
+            return True  # emptied by an earlier cleaning
+        if kind == ABORT:
+            self._open.pop(producer_id, None)
+            known = self._aborted.pop(producer_id, None)
+            if known is not None and known[1]:
+                self.kept.append(known[0])
+                return False
+            return True
+        if kind == COMMIT:
+            self._open.pop(producer_id, None)
+            if producer_id in self._committed:
+                self._committed.discard(producer_id)
+                return False
+            return True
+        return False
+
+    def _begin_up_to(self, offset: int) -> None:
+        heap = self._heap
+        while heap and heap[0].first_offset <= offset:
+            each = heappop(heap)
+            self._aborted.setdefault(each.producer_id, (each, False))

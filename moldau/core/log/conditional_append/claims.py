@@ -1,0 +1,138 @@
+"""Reads the version claims from the record headers of a conditional topic.
+
+moldau.version   the key's version after this record, in ASCII digits; 1 for its first record
+moldau.id        optional id of the append or event, which makes retries safe; at most 36 bytes
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
+from moldau.core.log.segments.batch_scan import ATTRIBUTES, RECORD_COUNT
+from moldau.core.protocol.batch import CODEC_MASK, HEADER, HEADER_SIZE
+from moldau.core.protocol.compression import MAX_DECOMPRESSED, decompress
+from moldau.core.protocol.primitives import read_zigzag
+
+VERSION_HEADER = b"moldau.version"
+ID_HEADER = b"moldau.id"
+ID_BYTES_MAX = 36
+VERSION_DIGITS_MAX = 18
+
+NO_KEY = "A record needs a key because the topic has moldau.append.condition=key-version"
+NO_VERSION = (
+    "A record needs the header moldau.version with the new version of its key, 1 for the first record "
+    "(moldau.append.condition=key-version)"
+)
+BAD_VERSION = "The header moldau.version must be a positive integer in decimal digits, and appear only once"
+BAD_ID = f"The header moldau.id must have 1 to {ID_BYTES_MAX} bytes, and appear only once"
+
+ONE_BYTE = 127  # a varint's last byte is no larger
+ZERO = ord("0")
+
+
+class VersionClaim(NamedTuple):
+    """A record's claim to be version `version` of `key`. `id` is empty if it has none."""
+
+    key: bytes
+    version: int
+    id: bytes
+
+
+class BatchWithClaims(bytes):
+    """A batch whose claims are already parsed."""
+
+    claims: list[VersionClaim]
+
+    @classmethod
+    def of(cls, batch: bytes, claims: list[VersionClaim]) -> BatchWithClaims:
+        claimed = cls(batch)
+        claimed.claims = claims
+        return claimed
+
+
+def claims_of(batch: bytes) -> list[VersionClaim] | Refusal:
+    """The claims of a batch's records."""
+    if type(batch) is BatchWithClaims:
+        return batch.claims
+    header = HEADER.unpack_from(batch)
+    codec = header[ATTRIBUTES] & CODEC_MASK
+    data = batch[HEADER_SIZE:]
+    return read_claims(decompress(codec, data, MAX_DECOMPRESSED) if codec else data, header[RECORD_COUNT])
+
+
+def read_claims(data: bytes, count: int) -> list[VersionClaim] | Refusal:
+    """The claims of `count` decompressed records. Raises CorruptData, IndexError.
+
+    This runs for every append, so one-byte varints are read inline.
+    """
+    claims: list[VersionClaim] = []
+    wrong: list[tuple[int, str]] = []
+    position = 0
+    for number in range(count):
+        length, position = read_zigzag(data, position)
+        stop = position + length
+        if length < 0 or stop > len(data):
+            raise CorruptData("a record is longer than its batch")
+        position += 1  # attributes: none is defined
+        while data[position] > ONE_BYTE:  # the timestamp delta
+            position += 1
+        _, position = read_zigzag(data, position + 1)
+        size, position = read_zigzag(data, position)
+        key = data[position : position + size] if size >= 0 else None
+        size, position = read_zigzag(data, position + size if size > 0 else position)
+        found, position = _read_headers(data, position + size if size > 0 else position)
+        if position != stop:
+            raise CorruptData("a record does not match its declared length")
+        if key is None:
+            wrong.append((number, NO_KEY))
+        elif isinstance(found, str):
+            wrong.append((number, found))
+        else:
+            claims.append(VersionClaim(key, *found))
+    if position != len(data):
+        raise CorruptData("a batch has bytes after its last record")
+    if wrong:
+        return Refusal(ErrorCode.INVALID_RECORD, wrong[0][1], tuple(wrong))
+    return claims
+
+
+def _read_headers(data: bytes, position: int) -> tuple[tuple[int, bytes] | str, int]:
+    """(version, id) or an error message, and the end position of the headers."""
+    count, position = read_zigzag(data, position)
+    if count < 0:
+        raise CorruptData("a record cannot hold so many headers")
+    version, id, problem = 0, b"", ""
+    for _ in range(count):
+        size = data[position]
+        if size > ONE_BYTE or size & 1:
+            size, position = read_zigzag(data, position)
+            if size < 0:
+                raise CorruptData("a record header without a key")
+        else:
+            size >>= 1
+            position += 1
+        name = data[position : position + size]
+        position += size
+        size = data[position]
+        if size > ONE_BYTE or size & 1:
+            size, position = read_zigzag(data, position)
+        else:
+            size >>= 1
+            position += 1
+        if name == VERSION_HEADER:
+            value = data[position : position + size] if size > 0 else b""
+            if version or size > VERSION_DIGITS_MAX or not value.isdigit() or value[0] == ZERO:
+                problem = BAD_VERSION
+            else:
+                version = int(value)
+        elif name == ID_HEADER:
+            if id or not 0 < size <= ID_BYTES_MAX:
+                problem = problem or BAD_ID
+            else:
+                id = data[position : position + size]
+        if size > 0:
+            position += size
+    if problem:
+        return problem, position
+    return (version, id) if version else NO_VERSION, position

@@ -1,0 +1,187 @@
+"""Fences background file operations off a partition that was deleted, moved or truncated.
+
+Background jobs name files by path. While one is queued or running, the loop may rename the partition's directory, reuse
+its name or truncate its files. So each job gets the partition's current `FencedFiles`, and the loop calls `fence`
+before such a change. From then on the job's path operations raise `FilesGone`, which is not a disk failure. A job that
+covers several partitions continues with the others.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from threading import Lock
+from typing import ParamSpec, TypeVar
+
+from moldau.core.base.files import Buffer, Files, write_all
+from moldau.core.log.file_names import TEMPORARY_SUFFIX
+
+Arguments = ParamSpec("Arguments")
+Result = TypeVar("Result")
+
+# Errors that may be temporary. Any other means that the disk or its data is lost.
+TRANSIENT_ERRNOS = frozenset(
+    (errno.ENOSPC, errno.EDQUOT, errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS, errno.EINTR, errno.EAGAIN)
+)
+
+
+class FilesGone(FileNotFoundError):
+    """The files were deleted, moved or truncated after the job was submitted."""
+
+
+ignore_files_gone = suppress(FilesGone)
+
+
+def is_disk_failure(error: BaseException) -> bool:
+    """Whether `error` must take the log directory offline."""
+    if isinstance(error, FilesGone):
+        return False
+    return not isinstance(error, OSError) or error.errno not in TRANSIENT_ERRNOS
+
+
+class FencedFiles:
+    """`Files` whose path operations fail after `fence`. Open handles stay usable.
+
+    A lock serializes operations with `fence`. It is never held during a sync, so the loop waits for at most one short
+    call.
+    """
+
+    __slots__ = ("_files", "_lock", "gone")
+
+    def __init__(self, files: Files) -> None:
+        self._files = files
+        self._lock = Lock()
+        self.gone = False
+
+    def fence(self) -> None:
+        """Once this returns, no path operation succeeds."""
+        with self._lock:
+            self.gone = True
+
+    def _reach(
+        self, call: Callable[Arguments, Result], *arguments: Arguments.args, **options: Arguments.kwargs
+    ) -> Result:
+        with self._lock:
+            self._check()
+            return call(*arguments, **options)
+
+    def _check(self) -> None:
+        if self.gone:
+            raise FilesGone(errno.ENOENT, "the files were deleted, moved or truncated meanwhile")
+
+    # Calls that name a path.
+
+    def open_append(self, path: str) -> int:
+        return self._reach(self._files.open_append, path)
+
+    def open_read(self, path: str) -> int:
+        return self._reach(self._files.open_read, path)
+
+    def open_write(self, path: str) -> int:
+        return self._reach(self._files.open_write, path)
+
+    def rename(self, source: str, target: str) -> None:
+        self._reach(self._files.rename, source, target)
+
+    def unlink(self, path: str) -> None:
+        self._reach(self._files.unlink, path)
+
+    def make_directory(self, path: str) -> None:
+        self._reach(self._files.make_directory, path)
+
+    def remove_directory(self, path: str) -> None:
+        self._reach(self._files.remove_directory, path)
+
+    def list(self, path: str) -> list[str]:
+        return self._reach(self._files.list, path)
+
+    def exists(self, path: str) -> bool:
+        return self._reach(self._files.exists, path)
+
+    def is_directory(self, path: str) -> bool:
+        return self._reach(self._files.is_directory, path)
+
+    def modified_ms(self, path: str) -> int:
+        return self._reach(self._files.modified_ms, path)
+
+    def space(self, path: str) -> tuple[int, int]:
+        return self._reach(self._files.space, path)
+
+    def filesystem_type(self, path: str) -> str:
+        return self._reach(self._files.filesystem_type, path)
+
+    def lock(self, path: str) -> int:
+        return self._reach(self._files.lock, path)
+
+    def read_file(self, path: str) -> bytes:
+        handle = self.open_read(path)
+        try:
+            return self._files.pread(handle, self._files.size(handle), 0)
+        finally:
+            self._files.close(handle)
+
+    def write_file(self, path: str, content: bytes) -> None:
+        temporary = path + TEMPORARY_SUFFIX
+        handle = self.open_write(temporary)
+        try:
+            self._files.truncate(handle, 0)
+            write_all(self._files, handle, content, 0)
+            self._files.sync_data(handle)
+        finally:
+            self._files.close(handle)
+        self.rename(temporary, path)
+        self.sync_directory(os.path.dirname(path))
+
+    def sync_directory(self, path: str) -> None:
+        self._check()
+        try:
+            self._files.sync_directory(path)
+        except FileNotFoundError:
+            self._check()  # fenced during the call
+            raise
+
+    # Calls on open handles, and those about the machine.
+
+    def close(self, handle: int) -> None:
+        self._files.close(handle)
+
+    def writev(self, handle: int, buffers: Sequence[Buffer]) -> int:
+        return self._files.writev(handle, buffers)
+
+    def pwrite(self, handle: int, data: Buffer, position: int) -> int:
+        return self._files.pwrite(handle, data, position)
+
+    def pread(self, handle: int, size: int, position: int) -> bytes:
+        return self._files.pread(handle, size, position)
+
+    def size(self, handle: int) -> int:
+        return self._files.size(handle)
+
+    def truncate(self, handle: int, size: int) -> None:
+        self._files.truncate(handle, size)
+
+    def preallocate(self, handle: int, size: int) -> None:
+        self._files.preallocate(handle, size)
+
+    def allocate(self, handle: int, size: int) -> None:
+        self._files.allocate(handle, size)
+
+    def sync_data(self, handle: int) -> None:
+        self._files.sync_data(handle)
+
+    def sync_filesystem(self, handle: int) -> None:
+        self._files.sync_filesystem(handle)
+
+    def drop_cached(self, handle: int) -> None:
+        self._files.drop_cached(handle)
+
+    def read_ahead(self, handle: int, size: int, position: int) -> None:
+        self._files.read_ahead(handle, size, position)
+
+    def boot_id(self) -> str:
+        return self._files.boot_id()
+
+    def filesystem_sync_reports_errors(self) -> bool:
+        return self._files.filesystem_sync_reports_errors()

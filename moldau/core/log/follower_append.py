@@ -1,0 +1,55 @@
+"""Appends a leader's batches to a follower's log, byte for byte.
+
+The leader has validated them, so offsets, epochs and sequences are accepted as they are. The follower checks only that
+each batch is intact and follows its log end offset.
+"""
+
+from __future__ import annotations
+
+import google_crc32c
+
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.base.files import Buffer
+from moldau.core.log.partition_log import PartitionLog
+from moldau.core.log.segments.batch_scan import BatchHeader
+from moldau.core.protocol.batch import CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FROM, MAGIC
+
+
+def append_replicated(log: PartitionLog, records: Buffer, leader_epoch: int) -> Refusal | None:
+    """Append the complete batches in `records`, ignoring a partial last one.
+
+    `leader_epoch` is the epoch of the Fetch request. Batches of a later epoch may conflict with this log, so they are
+    skipped and fetched again. After a rejection, the batches before the invalid one stay.
+    """
+    position, end = 0, len(records)
+    while end - position >= HEADER_SIZE:
+        header: BatchHeader = HEADER.unpack_from(records, position)
+        base, length, epoch, magic, crc, _, delta, _, _, _, _, _, _ = header
+        size = length + LENGTH_FROM
+        if magic != MAGIC or size < HEADER_SIZE or delta < 0:
+            return _corrupt(log, base, "its header is invalid")
+        if position + size > end or epoch > leader_epoch:
+            return None
+        tail = bytes(records[position + CRC_FROM : position + size])
+        if google_crc32c.value(tail) != crc:
+            return _corrupt(log, base, "it does not match its checksum")
+        if base < log.end_offset:
+            return _corrupt(log, base, f"the log ends at offset {log.end_offset}")
+        refusal = log.append_checked(header, bytes(records[position : position + CRC_FROM]), tail)
+        if refusal is not None:
+            return refusal
+        position += size
+    return None
+
+
+def first_offsets(records: Buffer) -> tuple[int, int] | None:
+    """First and last offset of the first batch; None when there is none."""
+    if len(records) < HEADER_SIZE:
+        return None
+    header = HEADER.unpack_from(records)
+    return header[0], header[0] + header[6]
+
+
+def _corrupt(log: PartitionLog, offset: int, why: str) -> Refusal:
+    text = f"{log.topic}-{log.partition}: the batch at offset {offset} cannot be appended: {why}"
+    return Refusal(ErrorCode.CORRUPT_MESSAGE, text)

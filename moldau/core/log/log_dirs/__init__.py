@@ -1,0 +1,1 @@
+"""Log directories: startup, shutdown, placement, deletion, replica moves and the disk reserve."""

@@ -1,0 +1,137 @@
+"""A point-in-time view of all logs, for backing up a running broker.
+
+A `BackupSnapshot` is taken within one loop turn, at a microsecond or two per log, and described incrementally
+afterwards. It equals what a start after `kill -9` would find: each log up to its last complete write, which includes
+everything acknowledged. Until it is released, `.deleted` files and `-delete` directories are not removed and no
+compacted segment is swapped in. If `changed` lists partitions that were deleted, moved or truncated anyway, the backup
+must start over.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import pairwise
+from typing import NamedTuple
+
+from moldau.core.log.file_names import partition_directory
+from moldau.core.log.log_dirs.log_directory import LogDirectory
+from moldau.core.log.partition_log import PartitionLog
+from moldau.core.log.segments.log_segment import LogSegment
+
+SLICE = 64  # logs described per loop turn
+
+
+class SegmentSnapshot(NamedTuple):
+    """`suffix` is on its file names during a swap. `settled` means that it is never written or truncated again."""
+
+    base_offset: int
+    size: int
+    suffix: str
+    settled: bool
+
+
+class LogSnapshot(NamedTuple):
+    """`end_offset` follows the last complete batch. `point` is the recovery point for the backup."""
+
+    topic: str
+    partition: int
+    start_offset: int
+    end_offset: int
+    watermark: int
+    point: int
+    segments: list[SegmentSnapshot]
+
+    @property
+    def name(self) -> str:
+        """The name of its directory."""
+        return partition_directory(self.topic, self.partition)
+
+
+class DirectorySnapshot(NamedTuple):
+    """One log directory."""
+
+    path: str
+    partitions: list[LogSnapshot]
+
+
+class _LogState(NamedTuple):
+    """One log at the instant. `last` is the segment that was being written, with its size."""
+
+    log: PartitionLog
+    generation: int
+    directory: str
+    start_offset: int
+    end_offset: int
+    watermark: int
+    last: tuple[LogSegment, int]
+    segments: list[LogSegment]
+
+
+class BackupSnapshot:
+    """One snapshot, held until `release`. All methods run on the loop."""
+
+    def __init__(self, directories: Sequence[LogDirectory]) -> None:
+        self._directories = [each for each in directories if not each.offline]
+        self._taken = [
+            [
+                _LogState(
+                    log,
+                    log.generation,
+                    log.directory,
+                    log.start_offset,
+                    log.written_offset,
+                    log.committed_offset,
+                    log.written_at,
+                    log.segments[:],
+                )
+                for log in each.logs.values()
+            ]
+            for each in self._directories
+        ]
+        # Written points are valid for the page cache, and therefore for a copy of the files.
+        self._points = [
+            (dict(each.checkpoints.recovery_points), dict(each.checkpoints.written_points))
+            for each in self._directories
+        ]
+        self.directories: list[DirectorySnapshot] = []
+        for each in self._directories:
+            each.deleter.holds += 1
+
+    def describe(self) -> Iterator[None]:
+        """Build the description, yielding after every few logs."""
+        for directory, logs, points in zip(self._directories, self._taken, self._points, strict=True):
+            partitions: list[LogSnapshot] = []
+            self.directories.append(DirectorySnapshot(directory.path, partitions))
+            for number, taken in enumerate(logs, 1):
+                key = (taken.log.topic, taken.log.partition)
+                point = min(max(each.get(key, 0) for each in points), taken.end_offset)
+                partitions.append(_described(taken, point))
+                if not number % SLICE:
+                    yield
+
+    def changed(self) -> list[str]:
+        """The partitions whose files no longer match the snapshot."""
+        return [
+            f"{log.topic}-{log.partition}"
+            for logs in self._taken
+            for log, generation, directory, start, end, *_ in logs
+            if end > start and (log.deleted or log.generation != generation or log.directory != directory)
+        ]
+
+    def release(self) -> None:
+        """Allow deletions and swaps again."""
+        for each in self._directories:
+            each.deleter.holds -= 1
+        self._directories = []
+
+
+def _described(taken: _LogState, point: int) -> LogSnapshot:
+    log, _, _, start, end, watermark, (last, size), segments = taken
+    closed = [segment for segment in segments if segment.base_offset < last.base_offset]
+    # A follower may truncate above its high watermark in place, so such files must not be hard-linked.
+    cuts = [
+        SegmentSnapshot(segment.base_offset, segment.size, segment.suffix, following.base_offset <= watermark)
+        for segment, following in pairwise([*closed, last])
+    ]
+    cuts.append(SegmentSnapshot(last.base_offset, size, last.suffix, settled=False))
+    return LogSnapshot(log.topic, log.partition, start, end, min(watermark, end), point, cuts)

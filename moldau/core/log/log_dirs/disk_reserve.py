@@ -1,0 +1,105 @@
+"""A file that reserves disk space and is deleted when the disk is full.
+
+Starting a broker and deleting a topic both need to write metadata and checkpoints; on a full disk they use this space.
+Until the file fits again only metadata is appended, or producers would take the space at once. Its content is never
+read, so any state after a crash is valid.
+"""
+
+from __future__ import annotations
+
+import errno
+import logging
+
+from moldau.core.base.files import Files
+from moldau.core.log.file_names import RESERVE_FILE
+
+logger = logging.getLogger(__name__)
+
+DISK_FULL = frozenset((errno.ENOSPC, errno.EDQUOT))
+
+# The reserve takes at most 1/SHARE of the disk.
+SHARE = 16
+
+
+class DiskReserve:
+    """The reserve of one log directory. A `size` of 0 disables it and the handling of a full disk."""
+
+    def __init__(self, files: Files, root: str, size: int) -> None:
+        self._files = files
+        self.root = root
+        self._path = f"{root}/{RESERVE_FILE}"
+        self._size = size
+        self.released = False  # the disk is full
+        self.kept = size == 0  # the file exists or is disabled
+
+    def open(self) -> None:
+        """At startup, release the reserve if the disk is nearly full. Raises OSError."""
+        there = self._files.exists(self._path)
+        if self._size == 0:
+            if there:
+                self._files.unlink(self._path)
+            return
+        self.kept = there
+        wanted, free = self._measure()
+        # Without the file the disk was full when the last run ended, and it may still be.
+        if free < wanted or not (there or self._fits(wanted, free)):
+            self.release()
+
+    def opened(self) -> None:
+        """After recovery, recreate the reserve if it fits, so that records are not rejected needlessly."""
+        if self.released and self.take():
+            self.taken()
+
+    def check_if_full(self) -> None:
+        """After a write found no space, release the reserve if the disk is really full; a quota may be the cause."""
+        if self._size and not self._fits(*self._measure()):
+            self.release()
+
+    def release(self) -> bool:
+        """Delete the file because the disk is full. Returns whether that freed space for a retry. Thread-safe."""
+        if self._size == 0:
+            return False
+        self.released, self.kept = True, False
+        try:
+            self._files.unlink(self._path)
+        except OSError:
+            return False  # already deleted, or never created
+        return True
+
+    def take(self) -> bool:
+        """Create the file if some space remains free afterwards. Blocks."""
+        wanted, free = self._measure()
+        if not self._fits(wanted, free):
+            return False
+        try:
+            handle = self._files.open_write(self._path)
+            try:
+                self._files.allocate(handle, wanted)
+            finally:
+                self._files.close(handle)
+        except OSError as error:
+            logger.info("%s: disk space cannot be reserved: %s", self.root, error)
+            if self._files.exists(self._path):
+                self._files.unlink(self._path)
+            return False
+        return True
+
+    def taken(self) -> None:
+        """Record on the loop that the file was created, unless it has been released again since."""
+        if self._files.exists(self._path):
+            self.released, self.kept = False, True
+
+    def missing(self) -> int:
+        """How many more bytes must be free before records are accepted again."""
+        wanted, free = self._measure()
+        return max(wanted + wanted // 4 - free, 0)
+
+    def _fits(self, wanted: int, free: int) -> bool:
+        return free >= wanted + wanted // 4
+
+    def _measure(self) -> tuple[int, int]:
+        try:
+            total, free = self._files.space(self.root)
+        except OSError:
+            return self._size, 0  # treat an unreadable disk as full
+        return min(self._size, total // SHARE), free

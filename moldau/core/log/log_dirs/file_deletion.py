@@ -1,0 +1,122 @@
+"""Deletes segments and partitions: renames them first, then removes them after `file.delete.delay.ms`.
+
+A start removes whatever a crash or shutdown left as `<name>.deleted` or `<directory>-delete`.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import NamedTuple
+
+from moldau.core.base.clock import Clock
+from moldau.core.base.executors import Executor
+from moldau.core.base.files import Files, remove_tree, unlink_all
+from moldau.core.log.file_fencing import FencedFiles, ignore_files_gone
+from moldau.core.log.file_names import DELETED_SUFFIX, START_OFFSETS_FILE, segment_paths, snapshot_path
+from moldau.core.log.partition_log import PartitionLog
+from moldau.core.log.recovery.recovery_checkpoints import NEVER
+from moldau.core.log.segments.log_segment import LogSegment
+
+logger = logging.getLogger(__name__)
+
+
+class FileDeleter:
+    """The files that wait for deletion. All methods run on the loop."""
+
+    def __init__(self, files: Files, clock: Clock, worker: Executor) -> None:
+        self._files = files
+        self._clock = clock
+        self._worker = worker
+        self._waiting: list[tuple[int, Callable[[], None]]] = []
+        self.holds = 0  # running backups, which postpone deletions
+
+    def __len__(self) -> int:
+        return len(self._waiting)
+
+    def files(self, paths: Sequence[str], delay_ms: int) -> None:
+        """Remove files after `delay_ms` or a little later."""
+        self._add(partial(unlink_all, self._files, list(paths)), delay_ms)
+
+    def tree(self, path: str, delay_ms: int) -> None:
+        """Remove a directory and all that is in it after `delay_ms` or a little later."""
+        self._add(partial(remove_tree, self._files, path), delay_ms)
+
+    def run(self, now_ms: int) -> None:
+        """Submit the deletions that are due at the monotonic `now_ms`. Backups postpone them, unless it is NEVER."""
+        if self._waiting and (not self.holds or now_ms == NEVER):
+            due = [work for at, work in self._waiting if at <= now_ms]
+            self._waiting = [waiting for waiting in self._waiting if waiting[0] > now_ms]
+            for work in due:
+                self._worker.submit(work, _removed)
+
+    def _add(self, work: Callable[[], None], delay_ms: int) -> None:
+        if delay_ms or self.holds:
+            self._waiting.append((self._clock.monotonic_ms() + delay_ms, work))
+        else:
+            self._worker.submit(work, _removed)
+
+
+def _removed(_: object, failure: BaseException | None) -> None:
+    if failure is not None:
+        logger.warning("deleted files could not be removed, the next start removes them: %s", failure)
+
+
+class LogStartChange(NamedTuple):
+    """An advanced log start offset: the files to delete, and the new files of an emptied log."""
+
+    files: FencedFiles
+    paths: list[str]
+    delay_ms: int
+    fresh: str | None  # the file of the new, empty segment
+    snapshot: tuple[str, bytes] | None  # the producer snapshot at its base offset
+
+    @classmethod
+    def of(cls, log: PartitionLog, gone: Sequence[LogSegment]) -> LogStartChange:
+        paths = [path for segment in gone for path in segment_paths(log.directory, segment.base_offset)]
+        first = log.segments[0]
+        if not gone or first.size or len(log.segments) > 1:
+            return cls(log.worker_files, paths, log.config.file_delete_delay_ms, None, None)
+        snapshot = next((content for offset, content in log.snapshots if offset == first.base_offset), None)
+        producers = None if snapshot is None else (snapshot_path(log.directory, first.base_offset), snapshot)
+        return cls(log.worker_files, paths, log.config.file_delete_delay_ms, first.path(), producers)
+
+
+def persist_start_offsets(
+    files: Files, root: str, start_offsets: bytes, logs: Sequence[LogStartChange]
+) -> list[tuple[int, list[str]]]:
+    """Persist the new log start offsets, then rename the obsolete files to `.deleted`. Raises OSError.
+
+    Returns each log's deletion delay and renamed paths. An emptied log gets its new segment first, so that its offsets
+    never restart.
+    """
+    for each in logs:
+        if each.fresh is not None:
+            with ignore_files_gone:
+                _create_empty_segment(each.files, each.fresh, each.snapshot)
+    files.write_file(f"{root}/{START_OFFSETS_FILE}", start_offsets)
+    aside: list[tuple[int, list[str]]] = []
+    for each in logs:
+        if not each.paths:
+            continue
+        with ignore_files_gone:
+            aside.append((each.delay_ms, rename_to_deleted(each.files, each.paths)))
+    return aside
+
+
+def _create_empty_segment(files: Files, fresh: str, snapshot: tuple[str, bytes] | None) -> None:
+    files.close(files.open_append(fresh))
+    if snapshot is not None:
+        files.write_file(*snapshot)
+    files.sync_directory(fresh[: fresh.rindex("/")])
+
+
+def rename_to_deleted(files: Files, paths: Sequence[str]) -> list[str]:
+    """Rename the existing files to `.deleted` and return the new paths. Raises OSError."""
+    renamed: list[str] = []
+    for path in paths:
+        if files.exists(path):
+            files.rename(path, path + DELETED_SUFFIX)
+            renamed.append(path + DELETED_SUFFIX)
+    return renamed

@@ -1,0 +1,176 @@
+"""The log directories of one broker: places new partitions, finds logs, and renames strays.
+
+As in Kafka, a new partition goes to the directory with the fewest. A directory that could not be opened is listed too,
+as offline.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import Callable, Iterator, Sequence
+
+from moldau.core.base.errors import StorageError
+from moldau.core.log.config import LogConfig
+from moldau.core.log.file_names import METADATA_TOPIC
+from moldau.core.log.log_dirs.log_directory import LogDirectory
+from moldau.core.log.log_dirs.replica_moves import AlterLogDirsManager
+from moldau.core.log.partition_log import PartitionLog
+
+logger = logging.getLogger(__name__)
+
+ALL = "*"
+PREFERRED_MAX = 10_000  # bounds the memory that clients can fill with preferences
+
+METADATA = (METADATA_TOPIC, 0)
+
+
+class LogManager:
+    """`all` lists the directories of `log.dirs` in order; `metadata` is the one with the metadata log.
+
+    `metadata` is not in `all` if `metadata.log.dir` names a separate directory.
+    """
+
+    def __init__(self, directories: Sequence[LogDirectory], metadata: LogDirectory | None = None) -> None:
+        self.all = tuple(directories)
+        self.metadata = metadata if metadata is not None else self.all[0]
+        self.moves: AlterLogDirsManager | None = None
+        self._preferred: dict[tuple[str, int], LogDirectory] = {}
+        self._left: dict[tuple[str, int], LogDirectory] = {}  # the former directories of deleted logs
+        self._deleted_offsets = 0  # the end offsets of logs that were deleted since the start
+
+    @property
+    def opened(self) -> list[LogDirectory]:
+        """All directories, the metadata directory first."""
+        return [self.metadata, *(each for each in self.all if each is not self.metadata)]
+
+    @property
+    def online(self) -> list[LogDirectory]:
+        return [each for each in self.all if not each.offline]
+
+    @property
+    def online_ids(self) -> tuple[bytes, ...]:
+        return tuple(each.id for each in self.online)
+
+    def logs(self) -> Iterator[PartitionLog]:
+        for directory in self.all:
+            yield from directory.logs.values()
+
+    def offsets_assigned(self) -> int:
+        """The sum of all log end offsets, including deleted logs. Each appended record adds one."""
+        return self._deleted_offsets + sum(log.end_offset for log in self.logs())
+
+    def get(self, topic: str, partition: int) -> PartitionLog | None:
+        """The partition's log, whichever directory has it."""
+        for directory in self.all:
+            log = directory.logs.get((topic, partition))
+            if log is not None:
+                return log
+        return None
+
+    def directory_of(self, topic: str, partition: int) -> LogDirectory | None:
+        """The directory that has the partition's log."""
+        return next((each for each in self.all if (topic, partition) in each.logs), None)
+
+    def create_log(self, topic: str, partition: int, topic_id: bytes, config: LogConfig, wanted: bytes) -> PartitionLog:
+        """Create a log in the directory with the id `wanted`, or else in the preferred or least used one.
+
+        In an offline directory the log is offline too.
+        """
+        place = self.by_id(wanted) or self._preferred.pop((topic, partition), None) or self.place()
+        former = self._left.pop((topic, partition), None)
+        # Otherwise a power loss could revive the old log next to the new one, which may move before its first write.
+        if former is not None and len(self.all) > 1:
+            self._sync(former)
+        log = place.create_log(topic, partition, topic_id, config)
+        if self.moves is not None:
+            self.moves.made(log, place)
+        return log
+
+    def prefer(self, topic: str, partition: int, directory: LogDirectory) -> None:
+        """Set the directory for a partition that does not exist yet."""
+        if len(self._preferred) >= PREFERRED_MAX:
+            del self._preferred[next(iter(self._preferred))]
+        self._preferred[topic, partition] = directory
+
+    def cordon(self, paths: Sequence[str]) -> tuple[bytes, ...]:
+        """Exclude these directories (`*`: all) from new partitions (KIP-1066), and return their ids."""
+        named = {path if path == ALL else os.path.abspath(path) for path in paths}
+        for each in self.all:
+            each.cordoned = each.path in named or ALL in named
+        return tuple(each.id for each in self.all if each.cordoned)
+
+    def by_id(self, id: bytes) -> LogDirectory | None:
+        """The directory with this id. A directory that could not be read has no id."""
+        return next((each for each in self.all if each.id == id), None)
+
+    def place(self) -> LogDirectory:
+        """The directory for a new partition: the first in `log.dirs` among those with the fewest."""
+        free = [each for each in self.online if not each.cordoned]
+        return min(free or self.online or self.all, key=lambda each: len(each.logs) - (METADATA in each.logs))
+
+    def delete_log(self, topic: str, partition: int) -> None:
+        """Delete a log. If the rename fails, the directory goes offline: a new log would mix with the old files."""
+        home = self.directory_of(topic, partition)
+        if home is None:
+            return
+        self._deleted_offsets += home.logs[topic, partition].end_offset
+        try:
+            home.delete_log(topic, partition)
+        except OSError as error:
+            home.fail(f"{topic}-{partition} cannot be deleted: {error}")
+        if len(self._left) >= PREFERRED_MAX:
+            for each in set(self._left.values()):
+                self._sync(each)
+            self._left.clear()
+        self._left[topic, partition] = home
+
+    def _sync(self, directory: LogDirectory) -> None:
+        """Make the deletions in a directory durable."""
+        if not directory.offline:
+            try:
+                directory.files.sync_directory(directory.path)
+            except OSError as error:
+                directory.fail(f"it cannot be synced: {error}")
+
+    def resume_moves(self) -> None:
+        """Restart the moves that the last run left unfinished."""
+        for target in self.online:
+            for key in target.unfinished:
+                home = self.directory_of(*key)
+                if home is not None and self.moves is not None:
+                    self.moves.begin(home.logs[key], home, target)
+
+    def tick(self, now_ms: int) -> None:
+        """Run timed work. Call it often."""
+        if self.moves is not None:
+            self.moves.tick(now_ms)
+        for directory in self.opened:
+            directory.tick(now_ms)
+
+    def housekeeping(self) -> None:
+        """Run periodic work. Call it every few seconds."""
+        for directory in self.opened:
+            directory.housekeeping()
+
+    def check_duplicates(self) -> None:
+        """Raise StorageError for a partition that two directories hold."""
+        seen: dict[tuple[str, int], str] = {}
+        for directory in self.all:
+            for key in directory.logs:
+                if key in seen:
+                    raise StorageError(
+                        f"{key[0]}-{key[1]} exists in both {seen[key]} and {directory.path}: "
+                        "remove one of the two copies"
+                    )
+                seen[key] = directory.path
+
+    def rename_strays(self, belongs: Callable[[PartitionLog], bool]) -> int:
+        """Rename partitions that the metadata does not assign to this broker to `-stray`, and return their number."""
+        count = 0
+        for directory in self.online:
+            for log in list(directory.logs.values()):
+                if not belongs(log):
+                    count += 1
+                    directory.rename_stray(log)
+        return count

@@ -1,0 +1,126 @@
+"""The file operations that move a partition to another log directory. They run on a thread.
+
+    <new root>/orders-0.4e1c...-future/     grows while the partition is served from the old directory
+    <old root>/orders-0.77a0...-moved/      the old directory, once the copy is complete and synced
+
+Each step is synced before the next. After a crash:
+
+    1  the future directory is complete        a start deletes it; nothing else has changed
+    2  orders-0 -> ...-moved, in the old root  a start finds no partition and renames `-moved` back
+    3  ...-future -> orders-0, in the new one  a start finds the partition and deletes `-moved`
+
+The partition is not written between steps 1 and 3, so both copies are identical.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from moldau.core.base.errors import StorageError
+from moldau.core.base.files import Files, OpenFile, unlink_all, write_all
+from moldau.core.base.options import MIB
+from moldau.core.log.file_fencing import FilesGone
+
+BLOCK = MIB
+
+
+class FileRange(NamedTuple):
+    """The range [start, end) of an open file, to be copied to the same position in `path`."""
+
+    file: OpenFile
+    path: str
+    start: int
+    end: int
+
+
+class SmallFile(NamedTuple):
+    """The first `size` bytes of a file, or all of them for -1."""
+
+    source: str
+    path: str
+    size: int
+
+
+class MoveRollbackFailed(StorageError):
+    """A rename failed, and so did undoing the previous one."""
+
+
+class CopyRound(NamedTuple):
+    """What one round copies. `gone` lists copied files that the log has since deleted."""
+
+    pieces: Sequence[FileRange]
+    small: Sequence[SmallFile]
+    gone: Sequence[str] = ()
+
+
+class FinalCopy(NamedTuple):
+    """The last round and the directory names. `contents` lists files to write from scratch."""
+
+    rest: CopyRound
+    contents: Sequence[tuple[str, bytes]]
+    future: str
+    old: str
+    moved: str
+    new: str
+
+
+def copy_round(files: Files, what: CopyRound) -> None:
+    """Copy and sync. A range that starts at 0 replaces the target file. Raises OSError."""
+    unlink_all(files, what.gone)
+    for piece in what.pieces:
+        _write(files, piece.path, piece.start, piece)
+    for source, path, size in what.small:
+        content = files.read_file(source)
+        _write(files, path, 0, content if size < 0 else content[:size])
+
+
+def _write(files: Files, path: str, start: int, what: FileRange | bytes) -> None:
+    handle = files.open_write(path)
+    try:
+        if isinstance(what, bytes):
+            end = write_all(files, handle, what, start)
+        else:
+            end = start
+            while end < what.end:
+                block = files.pread(what.file.handle, min(BLOCK, what.end - end), end)
+                if not block:
+                    raise OSError(errno.EIO, os.strerror(errno.EIO), path)
+                end = write_all(files, handle, block, end)
+        files.truncate(handle, end)
+        files.sync_data(handle)
+    finally:
+        files.close(handle)
+
+
+def complete_move(files: Files, what: FinalCopy) -> None:
+    """Complete the copy and rename it to the partition's name.
+
+    Raises OSError if nothing changed, MoveRollbackFailed otherwise, and FilesGone if the partition was deleted
+    meanwhile; the caller must then delete all three directories.
+    """
+    copy_round(files, what.rest)
+    for path, content in what.contents:
+        _write(files, path, 0, content)
+    files.sync_directory(what.future)
+    files.rename(what.old, what.moved)
+    try:
+        files.sync_directory(_root(what.old))
+        files.rename(what.future, what.new)
+        files.sync_directory(_root(what.new))
+    except FilesGone:
+        raise
+    except OSError as error:
+        try:
+            if files.exists(what.new):
+                files.rename(what.new, what.future)
+            files.rename(what.moved, what.old)
+        except OSError as second:
+            raise MoveRollbackFailed(f"{what.old}: {error}; undoing the move failed too: {second}") from error
+        raise
+
+
+def _root(path: str) -> str:
+    return path[: path.rindex("/")]

@@ -1,0 +1,140 @@
+"""Locks a log directory at startup and reads its identity, checkpoints and partition directories."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Sequence, Set
+from typing import NamedTuple
+
+from moldau.core.base.errors import CorruptData, StorageError
+from moldau.core.base.files import Files
+from moldau.core.log import file_names
+from moldau.core.log.file_fencing import is_disk_failure
+from moldau.core.log.recovery.checkpoint_files import (
+    MetaProperties,
+    decode_meta_properties,
+    decode_offsets,
+    encode_offsets,
+)
+
+logger = logging.getLogger(__name__)
+
+Key = tuple[str, int]
+
+
+class DirectoryInUse(StorageError):
+    """Another process holds the directory's lock."""
+
+
+def lock_directory(files: Files, root: str) -> int:
+    """Lock the directory and return the lock's handle. Raises DirectoryInUse, OSError."""
+    try:
+        return files.lock(f"{root}/{file_names.LOCK_FILE}")
+    except BlockingIOError as error:
+        raise DirectoryInUse(
+            f"The data directory {root} is in use by another process. Stop that one first, or choose another directory."
+        ) from error
+
+
+def read_meta(files: Files, root: str) -> MetaProperties | None:
+    """Read meta.properties; None for an unformatted directory. Raises StorageError, OSError."""
+    path = f"{root}/{file_names.META_FILE}"
+    if not files.exists(path):
+        return None
+    try:
+        return decode_meta_properties(files.read_file(path))
+    except CorruptData as error:
+        raise StorageError(f"{path} is not usable: {error}") from error
+
+
+def read_offsets(files: Files, root: str, name: str) -> dict[Key, int]:
+    """Read an offset checkpoint; empty if it is missing or malformed. Raises OSError."""
+    path = f"{root}/{name}"
+    if not files.exists(path):
+        return {}
+    content = files.read_file(path)
+    if not content:
+        return {}  # Kafka creates the file empty
+    try:
+        return decode_offsets(content)
+    except CorruptData as error:
+        logger.warning("ignoring %s: %s", path, error)
+        return {}
+
+
+def prune_checkpoint(
+    files: Files, root: str, name: str, known: Set[Key], offsets: dict[Key, int] | None = None
+) -> dict[Key, int]:
+    """Remove absent partitions from an offset checkpoint, so that new ones of the same name do not inherit offsets.
+
+    `offsets` is its content, if already read. Raises OSError, except on a full disk, where the file stays unchanged.
+    """
+    if offsets is None:
+        offsets = read_offsets(files, root, name)
+    kept = {key: offset for key, offset in offsets.items() if key in known}
+    if any(offset for key, offset in offsets.items() if key not in known):
+        try:
+            files.write_file(f"{root}/{name}", encode_offsets(kept))
+        except OSError as error:
+            if is_disk_failure(error):
+                raise
+            logger.warning("%s/%s still lists deleted partitions: %s", root, name, error)
+    return kept
+
+
+class LogDirListing(NamedTuple):
+    """The content of a log directory: `left` are paths to delete, `unfinished` are partitions that were moving here.
+
+    `undecided` partitions belong either here or in a log directory that is missing.
+    """
+
+    keys: list[Key]
+    left: list[str]
+    unfinished: list[Key]
+    undecided: list[Key]
+    damaged: dict[tuple[bytes, int], str]  # paths of damaged copies, by topic id and partition
+
+
+def partition_directories(files: Files, root: str, siblings: Sequence[str] = ()) -> LogDirListing:
+    """List the partitions and the leftovers of a crash. Raises OSError.
+
+    `siblings` are the broker's other log directories, to which a partition may have moved.
+    """
+    found = LogDirListing([], [], [], [], {})
+    for name in files.list(root):
+        path = f"{root}/{name}"
+        if not files.is_directory(path):
+            continue
+        key, moving = file_names.parse_partition_directory(name), file_names.parse_moving_directory(name)
+        if key is not None:
+            found.keys.append(key)
+        elif moving is not None:
+            topic, partition, suffix = moving
+            if suffix == file_names.FUTURE_SUFFIX:
+                found.left.append(path)
+                found.unfinished.append((topic, partition))
+            else:
+                _finish_move(files, path, (topic, partition), [root, *siblings], found)
+        elif file_names.is_deleted_directory(name):
+            found.left.append(path)
+        elif (damaged := file_names.parse_damaged_directory(name)) is not None:
+            found.damaged[damaged] = path
+        elif name.endswith(file_names.STRAY_SUFFIX):
+            logger.warning("ignoring %s: no topic has this partition; delete it if its data is not needed", path)
+        elif name != "lost+found":
+            logger.warning("ignoring %s: it is not a partition directory", path)
+    return found
+
+
+def _finish_move(files: Files, path: str, key: Key, roots: Sequence[str], found: LogDirListing) -> None:
+    """Resolve a `-moved` directory: a leftover if the partition exists elsewhere, otherwise its only copy."""
+    name = file_names.partition_directory(*key)
+    if any(files.exists(f"{root}/{name}") for root in roots):
+        found.left.append(path)
+    elif all(files.exists(f"{root}/{file_names.META_FILE}") for root in roots):
+        files.rename(path, f"{roots[0]}/{name}")
+        files.sync_directory(roots[0])
+        found.keys.append(key)
+    else:
+        found.undecided.append(key)
+        logger.warning("ignoring %s until all log directories are available: it may have moved", path)

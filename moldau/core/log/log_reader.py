@@ -1,0 +1,330 @@
+"""The read side of a partition's log: finds offsets in its segments and returns file slices."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+
+import google_crc32c
+
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.base.files import Files, OpenFile
+from moldau.core.log.file_names import DAMAGE_FILE
+from moldau.core.log.leader_epoch_cache import LeaderEpochCache
+from moldau.core.log.segments.batch_scan import BASE_OFFSET, CHECKSUM, LAST_OFFSET_DELTA, LENGTH, PREFIX
+from moldau.core.log.segments.damage import Damage, DamagedSegment, DamageKind, save_damage
+from moldau.core.log.segments.log_segment import FileSlice, LogSegment
+from moldau.core.log.segments.segment_verification import SegmentVerification, UnverifiedRange
+from moldau.core.protocol.batch import CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FROM
+
+# Where a batch begins: the segment and the position in its file.
+LogPosition = tuple[LogSegment, int]
+
+POSITIONS_MAX = 64
+SEALED_OPEN_MAX = 4
+REPLAY_CHUNK = 1 << 20
+
+OUT_OF_RANGE = Refusal(ErrorCode.OFFSET_OUT_OF_RANGE)
+
+
+class LogReader:
+    """The segments in order, and three end offsets: assigned, written and synced. All are batch boundaries."""
+
+    __slots__ = (
+        "_opened",
+        "_positions",
+        "damage",
+        "directory",
+        "end_offset",
+        "files",
+        "gaps",
+        "leader_epochs",
+        "segments",
+        "start_offset",
+        "synced_at",
+        "synced_offset",
+        "written_at",
+        "written_offset",
+    )
+
+    def __init__(self, files: Files, directory: str, segments: list[LogSegment], epochs: LeaderEpochCache) -> None:
+        self.files = files
+        self.directory = directory
+        self.segments = segments
+        self.leader_epochs = epochs
+        last = segments[-1]
+        self.start_offset = segments[0].base_offset
+        self.end_offset = self.written_offset = self.synced_offset = last.base_offset
+        self.written_at: LogPosition = (last, last.size)
+        self.synced_at: LogPosition = self.written_at
+        # Caches where reads started and ended, so that tailing consumers need no index lookup.
+        self._positions: dict[int, LogPosition] = {}
+        self._opened: list[LogSegment] = []
+        self.damage: Damage | None = None
+        # Offset gaps between segments found at startup. They are damage unless the topic is compacted.
+        self.gaps: tuple[tuple[int, int], ...] = ()
+
+    def mark_damaged(self, reason: str, below: int | None = None) -> None:
+        """A batch below that offset (default: the log end) cannot be read. May be called on any thread."""
+        if self.damage is None:
+            self.damage = Damage(
+                DamageKind.CORRUPT, self.start_offset, self.end_offset if below is None else below, reason
+            )
+
+    def mark_missing(self, damage: Damage) -> None:
+        """Records are missing. This is remembered across restarts, and several losses count as one range. Blocks."""
+        known = self.damage
+        if known is not None and known.kind is not DamageKind.CORRUPT:
+            kind = next(
+                each for each in (DamageKind.TAIL, DamageKind.HEAD, DamageKind.GAP) if each in (known.kind, damage.kind)
+            )
+            damage = Damage(kind, min(known.start, damage.start), max(known.end, damage.end), known.reason)
+        if damage != known:
+            self.damage = damage
+            save_damage(self.files, self.directory, damage)
+
+    def forget_expired_damage(self) -> None:
+        """The log is healthy again once the damaged offsets are deleted."""
+        if self.damage is not None and self.damage.expired(self.start_offset):
+            self.clear_damage()
+
+    def clear_damage(self) -> None:
+        """Stop treating the log as damaged."""
+        self.damage = None
+        with suppress(OSError):
+            self.files.unlink(f"{self.directory}/{DAMAGE_FILE}")
+
+    @contextmanager
+    def recording_damage(self) -> Iterator[None]:
+        """Mark the log as damaged if the block raises CorruptData because of a segment's bytes."""
+        try:
+            yield
+        except DamagedSegment as error:
+            self.mark_damaged(str(error))
+            raise
+
+    def verify_before_serving(self, offset: int, *, again: bool) -> None:
+        """Have the segment with `offset` checked before it is served; with `again`, even if it was checked before."""
+        segment = self.segment_of(offset)
+        proof = segment.verification
+        if segment.size and (proof is None or (proof.broken_at is None and (again or proof.below < segment.size))):
+            segment.verification = SegmentVerification(segment.size, self.mark_damaged)
+
+    @property
+    def size(self) -> int:
+        """Bytes that are written, in all segments."""
+        return sum(segment.size for segment in self.segments)
+
+    def read(self, offset: int, max_bytes: int, *, upto: int, at_least_one: bool) -> FileSlice | Refusal | None:
+        """A slice of one segment, from the batch that contains `offset` up to at most `upto`.
+
+        `upto` must be a written batch boundary. The slice may end within a batch at `max_bytes`, but its first batch is
+        complete: if that alone is larger, it is returned only with `at_least_one`. Returns None if there is nothing to
+        read. The caller releases the slice. Raises OSError, CorruptData.
+        """
+        if offset >= upto:
+            return None if offset <= self.end_offset else OUT_OF_RANGE
+        if offset < self.start_offset:
+            return OUT_OF_RANGE
+        place = self._positions.get(offset)
+        if place is None:
+            place = self.position_of(offset)
+            self._remember(offset, *place)
+        segment, position = place
+        last, end = self._boundary(upto)
+        while position >= (limit := end if segment is last else segment.size):
+            if segment is last:
+                return None
+            segment, position = self._following(segment), 0
+        file = segment.file or self.opened(segment)
+        length = limit - position
+        if length > max_bytes:
+            length = max_bytes
+            first = self._batch_size(file, position)
+            if first > max_bytes:
+                if not at_least_one:
+                    return None
+                length = first
+        elif segment is last and upto not in self._positions:
+            self._remember(upto, last, end)
+        proof = segment.verification
+        if proof is None or position >= proof.below:
+            return FileSlice(file, position, length)
+        return self._checked_slice(segment, proof, FileSlice(file, position, length), offset)
+
+    def _checked_slice(
+        self, segment: LogSegment, proof: SegmentVerification, piece: FileSlice, offset: int
+    ) -> FileSlice:
+        """Shorten a slice of old bytes at known corruption, and mark it if it needs verification.
+
+        Raises CorruptData if nothing is left.
+        """
+        start, end = piece.position, piece.position + piece.length
+        if proof.broken_at is not None and end > proof.broken_at:
+            piece.length = max(0, proof.broken_at - start)
+            if not piece.length:
+                piece.release()
+                raise DamagedSegment(f"{segment.path()}: corrupt from byte {proof.broken_at} on")
+            end = proof.broken_at
+        if proof.covers(start, end):
+            return piece
+        next_offset = proof.offset_at(start)
+        if next_offset is None:
+            # Also verify the batches that the lookup skipped: a corrupt offset there could hide records.
+            entry = segment.offsets.floor(offset)
+            start, next_offset = min(start, entry[1] if entry is not None else 0), segment.base_offset
+        last = segment is self.segments[-1]
+        limit = self.end_offset if last else self._following(segment).base_offset
+        piece.unverified = UnverifiedRange(proof, segment.path(), start, end, next_offset, limit)
+        return piece
+
+    def batches(self, from_offset: int, upto: int) -> Iterator[bytes]:
+        """Whole stored batches, from the one that holds `from_offset` on and below `upto`.
+
+        Raises CorruptData when one does not match its checksum, OSError when it cannot be read.
+        """
+        with self.recording_damage():
+            yield from self._batches(from_offset, upto)
+
+    def _batches(self, from_offset: int, upto: int) -> Iterator[bytes]:
+        offset = max(from_offset, self.start_offset)
+        while offset < upto:
+            piece = self.read(offset, REPLAY_CHUNK, upto=upto, at_least_one=True)
+            if piece is None or isinstance(piece, Refusal):
+                return
+            try:
+                data = piece.read()
+            finally:
+                piece.release()
+            start = 0
+            while len(data) - start >= HEADER_SIZE:
+                header = HEADER.unpack_from(data, start)
+                end = start + header[LENGTH] + LENGTH_FROM
+                if end > len(data):
+                    break
+                first = header[BASE_OFFSET]
+                last = first + header[LAST_OFFSET_DELTA]
+                if google_crc32c.value(data[start + CRC_FROM : end]) != header[CHECKSUM]:
+                    raise DamagedSegment(f"{self.directory}: the batch at offset {first} does not match its checksum")
+                if (start and first < offset) or not offset <= last < upto:
+                    raise DamagedSegment(f"{self.directory}: found offset {first} where {offset} was expected")
+                offset = last + 1
+                yield data[start:end]
+                start = end
+            if start == 0:
+                raise DamagedSegment(f"{self.directory}: no complete batch at offset {offset}")
+
+    def end_offset_for(self, epoch: int, current: int) -> tuple[int, int]:
+        """The result for OffsetForLeaderEpoch. `current` is the leader's epoch."""
+        return self.leader_epochs.end_offset_for(epoch, self.end_offset, current)
+
+    def segment_of(self, offset: int) -> LogSegment:
+        """The segment whose range holds `offset`: the first one for anything below, the last for anything beyond."""
+        index = bisect_right(self.segments, offset, key=_base_offset) - 1
+        return self.segments[max(index, 0)]
+
+    def position_of(self, offset: int) -> LogPosition:
+        """Where the batch that holds `offset` begins, or the end of its segment. Raises OSError, CorruptData."""
+        segment = self.segment_of(offset)
+        if offset <= segment.base_offset:
+            return segment, 0
+        self.opened(segment)
+        position = segment.find(offset, segment.size)
+        return segment, segment.size if position is None else position
+
+    def batch_start(self, offset: int) -> int:
+        """The base offset of the batch that holds `offset`, or `offset` when none does. Raises OSError."""
+        segment, position = self.position_of(offset)
+        if position >= segment.size:
+            return offset
+        base, _ = PREFIX.unpack(self.files.pread(self.opened(segment).handle, PREFIX.size, position))
+        return min(int(base), offset)
+
+    def relocate(self, directory: str) -> None:
+        """Point to a complete, synced copy in another directory. Readers keep their open files."""
+        for segment in self.segments:
+            segment.relocate(directory)
+        self._opened.clear()
+        self.directory = directory
+        self.synced_offset, self.synced_at = self.written_offset, self.written_at
+
+    def _begin_at(self, offset: int) -> list[LogSegment]:
+        """Advance the log start offset. Removes and returns the segments entirely below it."""
+        if offset > self.start_offset:
+            self.start_offset = offset
+            self.leader_epochs.advance_start(offset)
+        gone: list[LogSegment] = []
+        while len(self.segments) > 1 and self.segments[1].base_offset <= min(offset, self.written_offset):
+            gone.append(self.segments.pop(0))
+        first = self.segments[0]
+        if self.synced_offset < first.base_offset:
+            self.synced_offset, self.synced_at = first.base_offset, (first, 0)
+        if self.written_at[0] in gone:
+            self.written_at = (first, 0)
+        if self.synced_at[0] in gone:
+            self.synced_at = (first, 0)
+        self._positions = {at: place for at, place in self._positions.items() if at >= offset}
+        self._let_go(gone)
+        return gone
+
+    def replace_segments(self, old: list[LogSegment], new: LogSegment) -> None:
+        """Replace consecutive closed and synced segments with `new`. The caller deletes their files."""
+        first = self.segments.index(old[0])
+        self.segments[first : first + len(old)] = [new]
+        following = self.segments[first + 1]
+        if self.synced_at[0] in old:
+            self.synced_at = (following, 0)
+        self._let_go(old)
+
+    def _let_go(self, gone: list[LogSegment]) -> None:
+        """Close removed segments. Readers keep their open files."""
+        for segment in gone:
+            if segment in self._opened:
+                self._opened.remove(segment)
+            segment.close()
+        self._positions = {at: place for at, place in self._positions.items() if place[0] not in gone}
+
+    def _boundary(self, upto: int) -> LogPosition:
+        if upto == self.synced_offset:
+            return self.synced_at
+        if upto == self.written_offset:
+            return self.written_at
+        return self._positions.get(upto) or self.position_of(upto)
+
+    def _following(self, segment: LogSegment) -> LogSegment:
+        return self.segments[bisect_right(self.segments, segment.base_offset, key=_base_offset)]
+
+    def _batch_size(self, file: OpenFile, position: int) -> int:
+        _, length = PREFIX.unpack(self.files.pread(file.handle, PREFIX.size, position))
+        size: int = length + LENGTH_FROM
+        return size
+
+    def _remember(self, offset: int, segment: LogSegment, position: int) -> None:
+        positions = self._positions
+        if len(positions) >= POSITIONS_MAX:
+            del positions[next(iter(positions))]
+        positions[offset] = (segment, position)
+
+    def opened(self, segment: LogSegment) -> OpenFile:
+        """The segment's file. Only the few most recently opened inactive segments stay open."""
+        if segment.file is None and segment is not self.segments[-1]:
+            self._keep_open(segment)
+            self._check_size(segment)
+        return segment.opened()
+
+    def _check_size(self, segment: LogSegment) -> None:
+        """Notice a closed segment that was removed or truncated while the broker runs. Raises OSError."""
+        if self.files.size(segment.opened().handle) < segment.size and segment in self.segments:
+            segment.verification = SegmentVerification(segment.size)
+            segment.verification.broken_at = 0
+            self.mark_damaged(f"{segment.path()} is missing or truncated", self._following(segment).base_offset)
+
+    def _keep_open(self, segment: LogSegment) -> None:
+        self._opened.append(segment)
+        if len(self._opened) > SEALED_OPEN_MAX:
+            self._opened.pop(0).close()
+
+
+def _base_offset(segment: LogSegment) -> int:
+    return segment.base_offset

@@ -1,0 +1,156 @@
+"""Applies transactional batches and markers to the producer state and the transaction index.
+
+It covers appends, replication and recovery, and finds the aborted transactions for a Fetch. Whether a partition belongs
+to a transaction is the coordinator's decision.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+
+from moldau.core.base.errors import CorruptData, Refusal
+from moldau.core.base.files import Buffer, Files
+from moldau.core.log.cleaner.transaction_metadata import ABORT, COMMIT, marker_type
+from moldau.core.log.log_reader import LogReader
+from moldau.core.log.producer_state.state_manager import DuplicateBatch, EndTxnMarker, ProducerStateManager
+from moldau.core.log.producer_state.transaction_index import AbortedTransaction
+from moldau.core.log.segments.batch_scan import BatchHeader
+from moldau.core.log.segments.log_segment import FileSlice, LogSegment
+from moldau.core.protocol.batch import (
+    CONTROL,
+    CRC_FROM,
+    HEADER_SIZE,
+    TRANSACTIONAL,
+    ProducerSequence,
+    Record,
+    build_batch,
+)
+
+TRANSACTION_BITS = TRANSACTIONAL | CONTROL  # of a batch's attributes
+
+logger = logging.getLogger(__name__)
+
+
+def build_marker(producer: tuple[int, int], coordinator_epoch: int, wall_ms: int, *, commit: bool) -> bytes:
+    """The control batch that ends the transaction of `producer` (id, epoch)."""
+    key = (0).to_bytes(2, "big") + (COMMIT if commit else ABORT).to_bytes(2, "big")
+    value = (0).to_bytes(2, "big") + coordinator_epoch.to_bytes(4, "big", signed=True)
+    record = Record(0, wall_ms, key, value)
+    return build_batch([record], producer=ProducerSequence(*producer, -1), transactional=True, control=True)
+
+
+def validate_and_apply(
+    producers: ProducerStateManager,
+    segment_for: Callable[[int], LogSegment],
+    header: BatchHeader,
+    offset: int,
+    tail: Buffer,
+) -> DuplicateBatch | Refusal | None:
+    """Validate and record a batch at `offset` that is transactional or arrives while transactions are open.
+
+    `segment_for` returns the segment for a marker of a given size. `tail` is the CRC-covered part of the batch.
+    """
+    _, _, _, _, _, attributes, delta, _, timestamp, producer_id, epoch, sequence, _ = header
+    if attributes & CONTROL:
+        segment = segment_for(CRC_FROM + len(tail))
+        return _admit_marker(producers, segment, (producer_id, epoch), EndTxnMarker(offset, timestamp), tail)
+    decide = producers.admit_transactional if attributes & TRANSACTIONAL else producers.admit_non_transactional
+    return decide(producer_id, epoch, sequence, delta, offset, timestamp)
+
+
+def _admit_marker(
+    producers: ProducerStateManager, segment: LogSegment, producer: tuple[int, int], marker: EndTxnMarker, tail: Buffer
+) -> Refusal | None:
+    content = bytes(tail[HEADER_SIZE - CRC_FROM :])
+    kind = marker_type(content)
+    first = producers.admit_marker(*producer, marker._replace(coordinator_epoch=_coordinator_epoch(content)))
+    if isinstance(first, Refusal):
+        return first
+    _index_abort(producers, segment, (producer[0], first, marker.offset), kind)
+    return None
+
+
+def content_at(files: Files, handle: int, position: int, size: int) -> bytes:
+    """The bytes after the header of the batch at `position`. Raises OSError."""
+    return files.pread(handle, size - HEADER_SIZE, position + HEADER_SIZE)
+
+
+def replay_batch(
+    producers: ProducerStateManager, segment: LogSegment, header: BatchHeader, content: Callable[[], bytes]
+) -> None:
+    """Replay a stored batch of `segment` into the producer state. `content` reads the bytes after its header."""
+    offset, _, _, _, _, attributes, delta, _, timestamp, producer_id, epoch, sequence, _ = header
+    if attributes & CONTROL:
+        replay_marker(producers, segment, header, content())
+        return
+    if attributes & TRANSACTIONAL:
+        producers.replay_txn_begin(producer_id, epoch, offset, timestamp)
+    producers.replay(producer_id, epoch, sequence, delta, offset, timestamp)
+
+
+def replay_replicated(producers: ProducerStateManager, segment: LogSegment, header: BatchHeader, tail: bytes) -> None:
+    """Replay a leader's batch that is appended to `segment`, with an undo entry."""
+    offset, _, _, _, _, attributes, delta, _, timestamp, producer_id, epoch, sequence, _ = header
+    state = producers.state(producer_id)
+    if not attributes & (CONTROL | TRANSACTIONAL):
+        producers.undo.append((producer_id, state, False))
+        producers.replay(producer_id, epoch, sequence, delta, offset, timestamp)
+        return
+    producers.undo.append((producer_id, state, producers.transactions.get(producer_id)))
+    if attributes & CONTROL:
+        replay_marker(producers, segment, header, tail[HEADER_SIZE - CRC_FROM :])
+    else:
+        producers.replay_txn_begin(producer_id, epoch, offset, timestamp)
+        producers.replay(producer_id, epoch, sequence, delta, offset, timestamp)
+
+
+def replay_marker(producers: ProducerStateManager, segment: LogSegment, header: BatchHeader, content: bytes) -> None:
+    """Replay a marker of `segment`. `content` is the bytes after its header."""
+    base_offset, _, _, _, _, _, delta, _, timestamp, producer_id, epoch, _, _ = header
+    offset = base_offset + delta
+    try:
+        kind, coordinator_epoch = marker_type(content), _coordinator_epoch(content)
+    except CorruptData as error:
+        logger.warning("%s: the marker at offset %d cannot be read: %s", segment.path(), offset, error)
+        kind, coordinator_epoch = None, -1
+    first = producers.replay_txn_end(producer_id, epoch, EndTxnMarker(offset, timestamp, coordinator_epoch))
+    _index_abort(producers, segment, (producer_id, first, offset), kind)
+
+
+def _index_abort(
+    producers: ProducerStateManager, segment: LogSegment, ended: tuple[int, int, int], kind: int | None
+) -> None:
+    """Index an aborted transaction. `ended` is (producer id, first offset, marker offset)."""
+    producer_id, first, offset = ended
+    if kind == ABORT and first >= 0:
+        oldest = producers.first_open()
+        segment.aborted.append(AbortedTransaction(first, producer_id, offset, offset + 1 if oldest is None else oldest))
+
+
+def _coordinator_epoch(content: bytes) -> int:
+    """The coordinator epoch ends the record's value, which only the header count follows."""
+    if not content:
+        return -1  # emptied by compaction
+    return int.from_bytes(content[-5:-1], "big", signed=True)
+
+
+def collect_aborted_transactions(log: LogReader, offset: int, piece: FileSlice, upto: int) -> list[AbortedTransaction]:
+    """The aborted transactions for a Fetch of `piece`, which starts at `offset` and ends below `upto`.
+
+    They are in marker order, and may include some that start later in the same segment.
+    """
+    found: list[AbortedTransaction] = []
+    segments = log.segments
+    start = max(0, next((n for n, each in enumerate(segments) if each.base_offset > offset), len(segments)) - 1)
+    for number in range(start, len(segments) - 1):
+        if segments[number].file is piece.file:
+            upto = min(upto, segments[number + 1].base_offset)
+            break
+    for segment in segments[start:]:
+        for each in segment.aborted.since(offset):
+            if each.first_offset < upto:
+                found.append(each)
+            if each.last_stable_offset >= upto:
+                return found
+    return found

@@ -1,0 +1,1 @@
+"""Checkpoints, and recovery of a partition's log at startup."""

@@ -1,0 +1,531 @@
+"""The checkpoints of one log directory, which limit how much a start after a crash must scan.
+
+There are two kinds of points. The recovery point (Kafka's file) covers only synced offsets and survives a power loss.
+The written point is not synced and is trusted only within the same boot; it limits the scan after `kill -9`.
+
+A checkpoint runs these steps strictly in order: write index entries and producer snapshots; wait for the sync of
+durable logs; periodically write the recovery points; write the written points. A crash between two steps leaves the
+older points and every file that they refer to.
+
+For a page-cache log with only a few new batches, the index and snapshot files are not rewritten, and a start scans
+those batches' headers instead. With a thousand logs, the files cost more than the records. The written points:
+
+    0                                   version, as in Kafka's checkpoints
+    3                                   number of lines
+    9f0c... 1912387155                  boot id, CRC-32C of the recovery point file beside it
+    orders 0 4711                       topic, partition, offset
+    orders 1 4712
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import NamedTuple
+
+import google_crc32c
+
+from moldau.core.base.errors import CorruptData
+from moldau.core.base.executors import Executor
+from moldau.core.base.files import Files, unlink_all
+from moldau.core.base.options import KIB
+from moldau.core.log.config import DirectoryConfig
+from moldau.core.log.file_fencing import FencedFiles, FilesGone, ignore_files_gone, is_disk_failure
+from moldau.core.log.file_names import CLEANER_OFFSETS_FILE, RECOVERY_POINTS_FILE, WRITTEN_POINTS_FILE, snapshot_path
+from moldau.core.log.log_dirs.startup import read_offsets
+from moldau.core.log.partition_log import PartitionLog
+from moldau.core.log.producer_state.transaction_index import TransactionIndex
+from moldau.core.log.recovery.checkpoint_files import (
+    PartitionOffsets,
+    decode_lines,
+    encode_lines,
+    encode_offsets,
+    replace_unsynced,
+    write_at,
+)
+from moldau.core.log.segments.indexes import SparseIndex
+from moldau.core.log.segments.log_segment import LogSegment
+
+logger = logging.getLogger(__name__)
+
+# Logs checkpointed per loop turn.
+_SLICE = 64
+
+# Checkpointing a log costs as much as scanning this many bytes. With many logs, the interval grows accordingly.
+_LOG_BYTES = 128 * KIB
+
+# How many batches a log's index and snapshot files may lag its written point.
+_LAG_BATCHES = 16
+
+NEVER = 1 << 62
+
+Key = tuple[str, int]
+
+
+class LogCheckpoint(NamedTuple):
+    """The index entries and producer snapshots that a checkpoint at `offset` writes for one log."""
+
+    log: PartitionLog
+    files: FencedFiles
+    offset: int
+    segments: list[LogSegment]
+    indexes: Sequence[tuple[SparseIndex | TransactionIndex, int, bytes]]  # index, position in its file, entries
+    snapshots: list[tuple[int, bytes]]
+
+    @property
+    def paths(self) -> list[str]:
+        """The files that are written."""
+        paths = [index.path for index, _, _ in self.indexes]
+        return [*paths, *(snapshot_path(self.log.directory, offset) for offset, _ in self.snapshots[-1:])]
+
+
+class PartitionPaths(NamedTuple):
+    """Some files of one partition."""
+
+    files: FencedFiles
+    paths: list[str]
+
+
+def capture_checkpoint(log: PartitionLog) -> LogCheckpoint:
+    """Capture the state of `log` as of `written_offset`, excluding all later batches."""
+    offset = log.written_offset
+    segments = [segment for segment in log.unindexed if segment.base_offset < offset]
+    indexes: list[tuple[SparseIndex | TransactionIndex, int, bytes]] = [
+        (index, index.flushed * index.layout.size, index.unflushed(offset))
+        for segment in segments
+        for index in (segment.offsets, segment.times)
+    ]
+    for segment in segments:
+        aborted = segment.aborted
+        if aborted.entries:  # even without new ones: a killed process may not have synced them
+            indexes.append((aborted, aborted.flushed * aborted.layout.size, aborted.unflushed(offset)))
+    log.unindexed.clear()
+    log.captured = segments
+    snapshots = [snapshot for snapshot in log.snapshots if snapshot[0] < offset]
+    if not log.snapshot_offsets.get(offset):
+        undo = log.in_flight.undo + log.producers.undo if log.in_flight is not None else log.producers.undo
+        snapshots.append((offset, log.producers.encode_snapshot(undo)))
+    return LogCheckpoint(log, log.worker_files, offset, segments, indexes, snapshots)
+
+
+def write_log_checkpoints(captures: list[LogCheckpoint]) -> list[OSError | None]:
+    """Write each log's index entries and snapshots, on a thread. A log that fails keeps its older point."""
+    errors: list[OSError | None] = []
+    for taken in captures:
+        try:
+            for index, position, content in taken.indexes:
+                write_at(taken.files, index.path, position, content)
+            for offset, snapshot in taken.snapshots:
+                replace_unsynced(taken.files, snapshot_path(taken.log.directory, offset), snapshot)
+        except OSError as error:
+            errors.append(error)
+        else:
+            errors.append(None)
+    return errors
+
+
+def mark_checkpoint_written(taken: LogCheckpoint) -> None:
+    """Record in the log that `taken` was written. Runs on the loop."""
+    log = taken.log
+    if taken.files.gone:
+        return  # the log was truncated and reloaded since
+    log.captured = []
+    for index, _, content in taken.indexes:
+        index.mark_flushed(len(content))
+    for offset, _ in taken.snapshots:
+        log.snapshot_offsets[offset] = True
+    written = {offset for offset, _ in taken.snapshots}
+    log.snapshots = [snapshot for snapshot in log.snapshots if snapshot[0] not in written]
+
+
+def drop_obsolete_snapshots(log: PartitionLog) -> PartitionPaths:
+    """Drop the snapshots that are obsolete after a clean shutdown: all but the latest and those at base offsets."""
+    needed = {segment.base_offset for segment in log.segments}
+    needed.add(max(log.snapshot_offsets, default=0))
+    stale = [offset for offset in log.snapshot_offsets if offset not in needed]
+    for offset in stale:
+        del log.snapshot_offsets[offset]
+    return PartitionPaths(log.worker_files, [snapshot_path(log.directory, offset) for offset in stale])
+
+
+def remove_all(parts: Sequence[PartitionPaths]) -> None:
+    """Delete files of several partitions, skipping missing and fenced ones. Raises OSError."""
+    for part in parts:
+        with ignore_files_gone:
+            unlink_all(*part)
+
+
+def sync_paths(files: Files, parts: list[PartitionPaths], filesystem: int | None) -> None:
+    """Sync the files one by one, or with one syncfs if the handle `filesystem` is given. Raises OSError."""
+    if filesystem is not None:
+        files.sync_filesystem(filesystem)
+        return
+    for part in parts:
+        with ignore_files_gone:
+            _sync_each(*part)
+
+
+def _sync_each(files: Files, paths: list[str]) -> None:
+    directories: dict[str, None] = {}
+    for path in paths:
+        if not files.exists(path):
+            continue  # a replaced snapshot or a deleted segment
+        handle = files.open_write(path)
+        try:
+            files.sync_data(handle)
+        finally:
+            files.close(handle)
+        directories[path[: path.rindex("/")]] = None
+    for directory in directories:
+        files.sync_directory(directory)
+
+
+def encode_written_points(boot_id: str, recovery_points: bytes, points: PartitionOffsets) -> bytes:
+    """The file of the written points, valid beside `recovery_points` (that file's content) and in this boot."""
+    head = f"{boot_id} {google_crc32c.value(recovery_points)}"
+    return encode_lines([head, *(f"{topic} {partition} {offset}" for (topic, partition), offset in points.items())])
+
+
+def read_written_points(files: Files, root: str) -> dict[Key, int]:
+    """The written points; empty if they cannot be trusted."""
+    path = f"{root}/{WRITTEN_POINTS_FILE}"
+    boot_id = files.boot_id()
+    if not boot_id or not files.exists(path):
+        return {}
+    recovery = f"{root}/{RECOVERY_POINTS_FILE}"
+    content = files.read_file(recovery) if files.exists(recovery) else b""
+    try:
+        (boot, checksum), *lines = decode_lines(files.read_file(path))
+        if boot != boot_id or int(checksum) != google_crc32c.value(content):
+            return {}
+        return {(topic, int(partition)): int(offset) for topic, partition, offset in lines}
+    except (CorruptData, ValueError) as error:
+        logger.warning("ignoring %s: %s", path, error)
+        return {}
+
+
+class UncheckpointedBytes:
+    """Counts what a start after a crash would have to scan. The writer adds to it and checkpoints catch up."""
+
+    __slots__ = ("checkpointed", "cost", "due", "written")
+
+    def __init__(self) -> None:
+        self.written = 0  # bytes, since the directory was opened
+        self.cost = 0  # bytes written or scanned at startup, plus an overhead per batch
+        self.checkpointed = 0  # the cost as of the last checkpoint that is done
+        self.due = NEVER  # the cost at which the next checkpoint is taken
+
+
+class Checkpointer:
+    """Takes checkpoints, one at a time. All methods run on the loop."""
+
+    def __init__(
+        self,
+        files: Files,
+        config: DirectoryConfig,
+        worker: Executor,
+        root: str,
+        call_soon: Callable[..., object],
+        exposure: UncheckpointedBytes,
+    ) -> None:
+        self._files = files
+        self._worker_files = FencedFiles(files)  # for the files of the points
+        self._config = config
+        self._worker = worker
+        self._root = root
+        self._call_soon = call_soon
+        self._boot_id = files.boot_id()
+        self._uncheckpointed = exposure
+        self._recovery_due = config.recovery_checkpoint_bytes
+        self._captured_cost = 0
+        self._apart_bytes = config.checkpoint_bytes  # the interval between checkpoints
+        self._todo: list[PartitionLog] = []
+        self._written: list[LogCheckpoint] = []
+        self._filed: dict[PartitionLog, tuple[int, int]] = {}  # generation and batch count of its files
+        self._pointed: dict[PartitionLog, int] = {}  # batch count at a checkpoint that skipped its files
+        self._unsynced_paths: dict[PartitionLog, dict[str, None]] = {}  # written files that are not synced yet
+        self._stage = "idle"
+        self._force_recovery = False
+        self._waits: list[Callable[[bool], None]] = []
+        self._recovery_content = b""
+        self._recovery_saved = True  # whether that content is on the disk
+        self.recovery_points: dict[Key, int] = {}
+        self.written_points: dict[Key, int] = {}
+        self.filesystem_handle: int | None = None
+        self.syncfs_threshold = 0
+        self.logs: Callable[[], list[PartitionLog]] = list
+        self.on_failure: Callable[[str], None] = _log_failure
+        self.on_idle: Callable[[], None] = _nothing
+        self.stopped = False
+        self.taken = 0
+
+    @property
+    def files(self) -> FencedFiles:
+        """For background writes of offset checkpoints. `lower` fences it, so that they cannot overwrite its result."""
+        return self._worker_files
+
+    @property
+    def idle(self) -> bool:
+        return self._stage == "idle"
+
+    def start(self, scanned: int, recovery: PartitionOffsets, written: PartitionOffsets) -> None:
+        """Initialize from the points found at startup, where `scanned` bytes were scanned."""
+        exposure = self._uncheckpointed
+        exposure.cost = scanned
+        exposure.due = self._next_due()
+        self.recovery_points = dict(recovery)
+        self.written_points = dict(written)
+        path = f"{self._root}/{RECOVERY_POINTS_FILE}"
+        self._recovery_content = self._files.read_file(path) if self._files.exists(path) else b""
+
+    def take(self, *, recovery: bool = False) -> None:
+        """Start a checkpoint. `recovery` forces writing the recovery points."""
+        self._force_recovery = self._force_recovery or recovery
+        if self._stage != "idle" or self.stopped:
+            return
+        self._stage = "capture"
+        exposure = self._uncheckpointed
+        exposure.due = NEVER
+        self._captured_cost = exposure.cost
+        pointed = self._pointed.get
+        self._todo = [
+            log for log in self.logs() if log.unindexed and (log.snapshots or pointed(log) != log.appended_batches)
+        ]
+        self._apart_bytes = self._config.checkpoint_bytes + _LOG_BYTES * max(0, len(self._todo) - _SLICE)
+        # Not in this turn: the writer may be in the middle of taking what it will write.
+        self._call_soon(self._capture_some)
+
+    def set_recovery_point(self, key: Key, offset: int, then: Callable[[bool], None]) -> None:
+        """Persist the recovery point of a log that is moving here, then call `then` with whether that succeeded.
+
+        It must be durable before the log arrives: recovery treats a gap between segments as a loss, unless it is below
+        the recovery point, where compaction leaves gaps.
+        """
+        self.recovery_points[key] = offset
+        self.when_saved(then)
+
+    def when_saved(self, then: Callable[[bool], None]) -> None:
+        """Persist the current recovery points, then call `then` with whether that succeeded."""
+        self._waits.append(then)
+        self.take(recovery=True)
+        if self.stopped:
+            self.fail_waiters()
+
+    def unsynced_files(self) -> list[PartitionPaths]:
+        """The files that checkpoints wrote since the recovery points last advanced; they may not be synced."""
+        return [PartitionPaths(log.worker_files, list(paths)) for log, paths in self._unsynced_paths.items()]
+
+    def fail_waiters(self) -> None:
+        """Fail the callbacks of `when_saved`."""
+        waits, self._waits = self._waits, []
+        for then in waits:
+            then(False)
+
+    def forget(self, log: PartitionLog) -> None:
+        """Drop the points of a log that was deleted or moved away."""
+        key = (log.topic, log.partition)
+        for known in (self._unsynced_paths, self._filed, self._pointed):
+            known.pop(log, None)
+        self.written_points.pop(key, None)
+        self._call_soon(self.round_done)  # a checkpoint may wait for a sync of it that will not come
+        if self.recovery_points.pop(key, 0):
+            self.take(recovery=True)  # a new log of that name must not inherit it
+
+    def lower(self, log: PartitionLog, offset: int) -> None:
+        """Lower the points of `log` to `offset` before it is truncated there. Raises OSError."""
+        key = (log.topic, log.partition)
+        self.written_points.pop(key, None)
+        self._pointed.pop(log, None)  # the next checkpoint gives it a point again
+        self._call_soon(self.round_done)
+        # Queued writes of the points are now stale.
+        self._worker_files.fence()
+        self._worker_files = FencedFiles(self._files)
+        vouched = self.recovery_points.get(key, 0) > offset
+        if vouched:
+            self.recovery_points[key] = offset
+        if vouched or self._stage == "points":
+            self._recovery_content = encode_offsets(self.recovery_points)
+            self._files.write_file(f"{self._root}/{RECOVERY_POINTS_FILE}", self._recovery_content)
+        replace_unsynced(self._files, f"{self._root}/{WRITTEN_POINTS_FILE}", self._encode_points())
+        self._lower_cleaned(key, offset)
+
+    def _lower_cleaned(self, key: Key, offset: int) -> None:
+        """Lower the cleaner offset: recovery attributes gaps below it to compaction, even in new appends."""
+        cleaned = read_offsets(self._files, self._root, CLEANER_OFFSETS_FILE)
+        if cleaned.get(key, 0) > offset:
+            content = encode_offsets({**cleaned, key: offset})
+            self._files.write_file(f"{self._root}/{CLEANER_OFFSETS_FILE}", content)
+
+    def round_done(self) -> None:
+        """Continue a checkpoint that waits for a sync round, which has ended or will not happen."""
+        if self._stage == "sync":
+            self._write_points_when_synced()
+
+    def _capture_some(self) -> None:
+        part, self._todo = self._todo[:_SLICE], self._todo[_SLICE:]
+        captures: list[LogCheckpoint] = []
+        for log in part:
+            if log.offline or log.deleted or not log.directory.startswith(f"{self._root}/"):
+                continue  # deleted, offline or moved to another log directory
+            if log.pending_epoch_writes or not log.leader_epochs.saved:
+                continue  # its leader epochs are being saved; the next checkpoint takes it
+            captures.append(self._capture(log))
+        self._worker.submit(partial(write_log_checkpoints, captures), partial(self._captured, captures))
+
+    def _capture(self, log: PartitionLog) -> LogCheckpoint:
+        batches, active = log.appended_batches, log.segments[-1]
+        generation, filed = self._filed.get(log, (-1, 0))
+        fresh = generation == log.generation and batches - filed < _LAG_BATCHES
+        if fresh and not log.durable and not log.snapshots and list(log.unindexed) == [active]:
+            self._pointed[log] = batches
+            return LogCheckpoint(log, log.worker_files, log.written_offset, [active], (), [])
+        self._pointed.pop(log, None)
+        self._filed[log] = (log.generation, batches)
+        return capture_checkpoint(log)
+
+    def _captured(self, captures: list[LogCheckpoint], errors: list[OSError | None] | None, failure: object) -> None:
+        if self.stopped:
+            self._end()
+            return
+        for taken, error in zip(captures, errors or [OSError(str(failure))] * len(captures), strict=True):
+            if error is None:
+                mark_checkpoint_written(taken)
+                self._written.append(taken)
+            elif not isinstance(error, FilesGone):
+                logger.warning("%s: its checkpoint is postponed: %s", taken.log.directory, error)
+                taken.log.unindexed.update(dict.fromkeys(taken.segments))
+                taken.log.captured = []
+                self._filed.pop(taken.log, None)
+        if self._todo:
+            self._call_soon(self._capture_some)
+            return
+        self._stage = "sync"
+        self._write_points_when_synced()
+
+    def _write_points_when_synced(self) -> None:
+        ready: list[LogCheckpoint] = []
+        for taken in self._written:
+            log = taken.log
+            if log.deleted or log.offline or taken.files.gone:
+                continue
+            if log.durable and log.synced_offset < taken.offset:
+                return  # the round that covers it is still to end
+            ready.append(taken)
+        self._written = []
+        self._stage = "points"
+        for taken in ready:
+            log = taken.log
+            self.written_points[log.topic, log.partition] = taken.offset
+            self._unsynced_paths.setdefault(log, {}).update(dict.fromkeys(taken.paths))
+        forced = self._force_recovery
+        recovery = forced or self._uncheckpointed.cost >= self._recovery_due
+        before = self._recovery_content
+        parts = self._promote() if recovery else []
+        # Nothing was synced since the last time (page-cache logs sync at rolls only): then there is nothing to write,
+        # and no sync that the next writes would have to wait for.
+        recovery = recovery and (self._recovery_content != before or not self._recovery_saved)
+        self._recovery_saved = self._recovery_saved and not recovery
+        filesystem = self.filesystem_handle if sum(len(part.paths) for part in parts) > self.syncfs_threshold else None
+        points = self._encode_points()
+        content = self._recovery_content if recovery else None
+        stale = [PartitionPaths(taken.files, self._stale_snapshots(taken.log)) for taken in ready]
+        sync = partial(sync_paths, self._files, parts, filesystem)
+        work = partial(_write_points, self._worker_files, self._root, sync, content, points, stale)
+        waits, self._waits = (self._waits, []) if forced else ([], self._waits)
+        self._worker.submit(work, partial(self._points_written, waits))
+
+    def _promote(self) -> list[PartitionPaths]:
+        """Advance the recovery points to what is synced and checkpointed. Returns the files to sync first."""
+        self._force_recovery = False
+        self._recovery_due = self._uncheckpointed.cost + self._config.recovery_checkpoint_bytes
+        parts: list[PartitionPaths] = []
+        for log, unsynced in list(self._unsynced_paths.items()):
+            key = (log.topic, log.partition)
+            written = self.written_points.get(key, 0)
+            point = min(log.synced_offset, written)
+            rises = not log.deleted and point > self.recovery_points.get(key, 0)
+            if rises:
+                self.recovery_points[key] = point
+                parts.append(PartitionPaths(log.worker_files, list(unsynced)))
+            if log.deleted or (rises and point >= written):  # else the next point that rises needs them synced
+                del self._unsynced_paths[log]
+        self._recovery_content = encode_offsets(self.recovery_points)
+        return parts
+
+    def _encode_points(self) -> bytes:
+        return encode_written_points(self._boot_id, self._recovery_content, self.written_points)
+
+    def _stale_snapshots(self, log: PartitionLog) -> list[str]:
+        """Drop the old snapshots that no point needs and that are not at a segment's base offset."""
+        key = (log.topic, log.partition)
+        bases = {segment.base_offset for segment in log.segments}
+        known = sorted(log.snapshot_offsets)
+        for point in (self.recovery_points.get(key, 0), self.written_points.get(key, 0)):
+            below = [offset for offset in known if offset <= point]
+            bases.update(below[-1:])
+        newest = self.written_points.get(key, 0)
+        stale = [offset for offset in known if offset < newest and offset not in bases]
+        for offset in stale:
+            del log.snapshot_offsets[offset]
+        return [snapshot_path(log.directory, offset) for offset in stale]
+
+    def _points_written(self, waits: list[Callable[[bool], None]], _: object, failure: BaseException | None) -> None:
+        self._recovery_saved = self._recovery_saved or failure is None
+        for then in waits:
+            then(self._recovery_saved)
+        if failure is not None and not self.stopped and not isinstance(failure, FilesGone):
+            if isinstance(failure, CheckpointSyncFailed):
+                self.on_failure(str(failure))
+            elif is_disk_failure(failure):
+                self.on_failure(f"{self._root}: the checkpoint could not be written: {failure}")
+            else:
+                logger.warning("%s: the checkpoint could not be written: %s", self._root, failure)
+        self._end()
+
+    def _end(self) -> None:
+        self._stage = "idle"
+        if self.stopped:
+            self.fail_waiters()
+        exposure = self._uncheckpointed
+        exposure.checkpointed = self._captured_cost
+        exposure.due = self._next_due()
+        self.taken += 1
+        self.on_idle()
+        if self._force_recovery or exposure.cost >= exposure.due:
+            self.take()
+
+    def _next_due(self) -> int:
+        """When the next checkpoint is due: early enough to finish before writes would have to wait."""
+        return self._captured_cost + min(self._apart_bytes, self._config.scan_bytes_max // 2)
+
+
+class CheckpointSyncFailed(CorruptData):
+    """Files that a recovery point needs could not be synced."""
+
+
+def _write_points(
+    files: Files,
+    root: str,
+    sync: Callable[[], None],
+    recovery: bytes | None,
+    points: bytes,
+    stale: list[PartitionPaths],
+) -> None:
+    """Sync, write the recovery points and then the written points, and delete stale snapshots. Runs on a thread."""
+    if recovery is not None:
+        try:
+            sync()
+        except OSError as error:
+            raise CheckpointSyncFailed(f"{root}: syncing the files of a checkpoint failed: {error}") from error
+        files.write_file(f"{root}/{RECOVERY_POINTS_FILE}", recovery)
+    replace_unsynced(files, f"{root}/{WRITTEN_POINTS_FILE}", points)
+    remove_all(stale)
+
+
+def _log_failure(problem: str) -> None:
+    logger.critical("%s", problem)
+
+
+def _nothing() -> None:
+    """The default callback."""

@@ -1,0 +1,65 @@
+"""The segments of compacted logs at a clean shutdown. Gaps are normal there, so nothing else reveals a missing one.
+
+    <log dir>/moldau-segments-checkpoint, in Kafka's checkpoint format:
+    <CRC-32C of the recovery point checkpoint>
+    <topic> <partition> <base offset> <bytes>          one line per segment
+
+A start reads the file and removes it. The CRC exposes a list that is stale because other software used the directory.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterable, Mapping
+from itertools import pairwise
+
+import google_crc32c
+
+from moldau.core.base.errors import CorruptData
+from moldau.core.base.files import Files
+from moldau.core.log.file_names import RECOVERY_POINTS_FILE, SEGMENTS_FILE
+from moldau.core.log.partition_log import PartitionLog
+from moldau.core.log.recovery.checkpoint_files import decode_lines, encode_lines
+
+logger = logging.getLogger(__name__)
+
+SegmentSizes = Mapping[int, int]  # bytes by base offset, in order
+
+
+def encode_segment_list(logs: Iterable[PartitionLog], recovery_points: bytes) -> bytes:
+    """The file's content; empty if no compacted log has a segment between its first and its last."""
+    lines = [
+        f"{log.topic} {log.partition} {segment.base_offset} {segment.size}"
+        for log in logs
+        if log.config.compacted and log.segments[1:-1]
+        for segment in log.segments
+    ]
+    return encode_lines([str(google_crc32c.value(recovery_points)), *lines]) if lines else b""
+
+
+def take_segment_list(files: Files, root: str) -> dict[tuple[str, int], dict[int, int]]:
+    """Read and remove the file. Raises OSError."""
+    path, points = f"{root}/{SEGMENTS_FILE}", f"{root}/{RECOVERY_POINTS_FILE}"
+    if not files.exists(path):
+        return {}
+    content = files.read_file(path)
+    files.unlink(path)
+    found: dict[tuple[str, int], dict[int, int]] = {}
+    try:
+        (checksum,), *lines = decode_lines(content)
+        if files.exists(points) and int(checksum) == google_crc32c.value(files.read_file(points)):
+            for topic, partition, base, size in lines:
+                found.setdefault((topic, int(partition)), {})[int(base)] = int(size)
+    except (CorruptData, ValueError) as error:
+        logger.warning("ignoring %s: %s", path, error)
+        return {}
+    return found
+
+
+def lost_segments(listed: SegmentSizes, found: SegmentSizes) -> list[int]:
+    """Listed segments that are gone, unless a compaction during the shutdown merged them into an earlier one."""
+    return [
+        base
+        for before, base in pairwise(listed)
+        if base not in found and listed[base] and found.get(before) == listed[before]
+    ]

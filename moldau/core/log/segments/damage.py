@@ -1,0 +1,101 @@
+"""Damage in a partition's log, and the file that remembers missing records across restarts.
+
+Replication decides how to repair it. A corrupt batch needs no file, because the next read finds it again. Missing
+records do: the checkpoints and indexes that reveal them are rewritten after the start.
+
+    <partition>/moldau-damaged, one line:   <kind> <first missing offset> <offset after the last> <reason>
+"""
+
+from __future__ import annotations
+
+import logging
+from contextlib import ExitStack, suppress
+from enum import Enum
+from typing import NamedTuple
+
+from moldau.core.base.errors import CorruptData
+from moldau.core.base.files import Files
+from moldau.core.base.options import LONG_MAX
+from moldau.core.log.file_names import DAMAGE_FILE, ORIGINAL_SUFFIX, TEMPORARY_SUFFIX
+
+logger = logging.getLogger(__name__)
+
+COPY_CHUNK = 1 << 20
+
+
+class DamagedSegment(CorruptData):
+    """A segment's bytes changed on this disk. Unlike a malformed record from a producer, other replicas lack it."""
+
+
+class DamageKind(Enum):
+    """How a log is damaged."""
+
+    CORRUPT = "corrupt"  # a batch cannot be read
+    HEAD = "head"  # the oldest records are missing
+    GAP = "gap"  # records in the middle are missing
+    TAIL = "tail"  # the newest records are missing
+
+
+class Damage(NamedTuple):
+    """The damage lies within the offsets [start, end)."""
+
+    kind: DamageKind
+    start: int
+    end: int
+    reason: str
+
+    def expired(self, log_start_offset: int) -> bool:
+        """Whether retention or DeleteRecords has since removed the affected offsets."""
+        return log_start_offset > self.end or (self.kind is not DamageKind.HEAD and log_start_offset == self.end)
+
+
+def missing_records(kind: DamageKind, start: int, end: int) -> Damage:
+    """The records at the offsets [start, end) are gone."""
+    return Damage(kind, start, end, f"offsets {start} to {end - 1} are missing")
+
+
+def save_damage(files: Files, directory: str, damage: Damage) -> None:
+    """Write the damage file. A failure is only logged: a full disk must not prevent the start."""
+    line = f"{damage.kind.value} {damage.start} {damage.end} {damage.reason}\n"
+    try:
+        files.make_directory(directory)
+        files.write_file(f"{directory}/{DAMAGE_FILE}", line.encode())
+    except OSError as error:
+        logger.warning("%s/%s could not be written: %s", directory, DAMAGE_FILE, error)
+
+
+def load_damage(files: Files, directory: str) -> Damage | None:
+    """What the damage file says, if there is one. Raises OSError."""
+    path = f"{directory}/{DAMAGE_FILE}"
+    if not files.exists(path):
+        return None
+    try:
+        kind, start, end, reason = files.read_file(path).decode().rstrip("\n").split(" ", 3)
+        return Damage(DamageKind(kind), int(start), int(end), reason)
+    except ValueError:
+        return Damage(DamageKind.CORRUPT, 0, LONG_MAX, f"{DAMAGE_FILE} exists but cannot be parsed")
+
+
+def keep_original(files: Files, path: str) -> None:
+    """Copy a segment beside itself, where a repair removes it with the other old files. A failure is only logged."""
+    target = path + ORIGINAL_SUFFIX
+    if files.exists(target):
+        return  # the older copy has more
+    temporary = target + TEMPORARY_SUFFIX
+    try:
+        with ExitStack() as stack:
+            source = files.open_read(path)
+            stack.callback(files.close, source)
+            copy = files.open_append(temporary)
+            stack.callback(files.close, copy)
+            position = 0
+            while chunk := files.pread(source, COPY_CHUNK, position):
+                position += files.writev(copy, [chunk])
+            files.sync_data(copy)
+        files.rename(temporary, target)
+        files.sync_directory(path.rpartition("/")[0])
+        logger.warning("%s is damaged: a copy is kept as %s", path, target)
+    except OSError as error:
+        logger.warning("%s is damaged, and no copy could be kept: %s", path, error)
+        with suppress(OSError):
+            files.unlink(temporary)

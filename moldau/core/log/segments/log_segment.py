@@ -1,0 +1,221 @@
+"""One log segment: a file of batches with its indexes, and slices of it for readers."""
+
+from __future__ import annotations
+
+import logging
+
+import google_crc32c
+
+from moldau.core.base.files import Files, OpenFile
+from moldau.core.log.config import LogConfig
+from moldau.core.log.file_names import (
+    INDEX_SUFFIX,
+    LOG_SUFFIX,
+    TIME_INDEX_SUFFIX,
+    TRANSACTION_INDEX_SUFFIX,
+    segment_file,
+)
+from moldau.core.log.producer_state.transaction_index import TransactionIndex
+from moldau.core.log.segments.batch_scan import BASE_OFFSET, LAST_OFFSET_DELTA, MAGIC_BYTE, MAX_TIMESTAMP, BatchScan
+from moldau.core.log.segments.damage import DamagedSegment
+from moldau.core.log.segments.indexes import OffsetIndex, TimeIndex
+from moldau.core.log.segments.preallocation import Preallocation
+from moldau.core.log.segments.segment_verification import SegmentVerification, UnverifiedRange
+from moldau.core.protocol.batch import HEADER, HEADER_SIZE, MAGIC, NO_TIMESTAMP
+
+logger = logging.getLogger(__name__)
+
+
+class FileSlice:
+    """`length` bytes at `position` of an open file; the last batch may be partial. Its creator must `release` it."""
+
+    __slots__ = ("file", "length", "position", "unverified")
+
+    def __init__(self, file: OpenFile, position: int, length: int, unproven: UnverifiedRange | None = None) -> None:
+        file.references += 1
+        self.file = file
+        self.position = position
+        self.length = length
+        self.unverified = unproven  # if set, `verify` must run before it is served
+
+    def __len__(self) -> int:
+        return self.length
+
+    @property
+    def handle(self) -> int:
+        return self.file.handle
+
+    def verify(self) -> None:
+        """Verify the bytes that this process has not checked yet. Blocks. Raises CorruptData, OSError."""
+        if self.unverified is not None:
+            self.unverified.check(self.file._files, self.file.handle)
+
+    def mark_verified(self) -> None:
+        """Record that `verify` succeeded."""
+        self.unverified = None
+
+    def retain(self) -> None:
+        self.file.references += 1
+
+    def release(self) -> None:
+        """Drop one reference. The slice must not be read after the last."""
+        self.file.release()
+
+    def read(self) -> bytes:
+        """The bytes. Blocks if they are not in the page cache. Raises OSError."""
+        return self.file._files.pread(self.file.handle, self.length, self.position)
+
+
+class LogSegment:
+    """A file of batches from `base_offset` on. `size` counts written bytes, not buffered ones."""
+
+    __slots__ = (
+        "_files",
+        "aborted",
+        "base_offset",
+        "directory",
+        "durable",
+        "file",
+        "first_timestamp",
+        "max_timestamp",
+        "max_timestamp_offset",
+        "offsets",
+        "preallocation",
+        "size",
+        "suffix",
+        "times",
+        "verification",
+    )
+
+    def __init__(self, files: Files, directory: str, base_offset: int, suffix: str = "") -> None:
+        self._files = files
+        self.directory = directory
+        self.base_offset = base_offset
+        self.suffix = suffix  # .cleaned or .swap during a swap
+        self.size = 0
+        self.verification: SegmentVerification | None = None  # for bytes from an earlier run; None if there are none
+        self.durable = False  # whether the directory's entry of its file was synced
+        self.file: OpenFile | None = None
+        self.preallocation: Preallocation | None = None  # if set, all appends go through it
+        self.offsets = OffsetIndex(files, self.path(INDEX_SUFFIX), base_offset)
+        self.times = TimeIndex(files, self.path(TIME_INDEX_SUFFIX), base_offset)
+        self.aborted = TransactionIndex(files, self.offsets)
+        self.max_timestamp = NO_TIMESTAMP
+        self.max_timestamp_offset = base_offset
+        self.first_timestamp = NO_TIMESTAMP
+
+    def path(self, suffix: str = LOG_SUFFIX) -> str:
+        """The path of one of the segment's files."""
+        return f"{self.directory}/{segment_file(self.base_offset, suffix)}{self.suffix}"
+
+    def rename(self, suffix: str, files: Files) -> None:
+        """Replace the extra suffix of all its files, the `.log` last. Raises OSError."""
+        for kind in (TIME_INDEX_SUFFIX, INDEX_SUFFIX, TRANSACTION_INDEX_SUFFIX, LOG_SUFFIX):
+            path = self.path(kind)
+            if files.exists(path):
+                files.rename(path, path.removesuffix(self.suffix) + suffix)
+        self.suffix = suffix
+        self.offsets.path, self.times.path = self.path(INDEX_SUFFIX), self.path(TIME_INDEX_SUFFIX)
+
+    def relocate(self, directory: str) -> None:
+        """Point to its synced copy in another directory. An empty segment may have no file yet."""
+        self.close()
+        self.directory = directory
+        self.offsets.path, self.times.path = self.path(INDEX_SUFFIX), self.path(TIME_INDEX_SUFFIX)
+        self.durable = self.size > 0
+
+    def measure(self) -> None:
+        """Load the size, indexes and largest timestamp from the files of a complete segment. Raises OSError."""
+        handle = self._files.open_read(self.path())
+        try:
+            self.size = self._files.size(handle)
+        finally:
+            self._files.close(handle)
+        self.durable = True
+        self.aborted.load()
+        if self.offsets.load() and self.times.load() and self.times.last is not None:
+            self.max_timestamp, self.max_timestamp_offset = self.times.last
+
+    def opened(self, files: Files | None = None) -> OpenFile:
+        """The log file, opened or created if necessary. Background jobs pass their fenced `files`. Raises OSError."""
+        file = self.file
+        if file is None:
+            file = self.file = OpenFile(self._files, (files or self._files).open_append(self.path()))
+        return file
+
+    def borrow_file(self) -> OpenFile:
+        """The log file with a reference for the caller to release; a closed segment stays closed. Raises OSError."""
+        file = self.file
+        if file is None:
+            return OpenFile(self._files, self._files.open_read(self.path()))  # short-lived, so not limited
+        file.retain()
+        return file
+
+    def close(self) -> None:
+        """Release the handle; outstanding slices keep it open."""
+        file, self.file = self.file, None
+        if file is not None:
+            file.release()
+
+    def roll_ms(self, config: LogConfig) -> int:
+        """The maximum time span of the segment's records. The jitter derives from its path, so it survives restarts."""
+        roll_ms = config.segment_ms
+        if "compact" in config.cleanup_policy:
+            roll_ms = min(roll_ms, config.max_compaction_lag_ms)  # else its records could not be compacted in time
+        if config.segment_jitter_ms:
+            roll_ms -= google_crc32c.value(self.path().encode()) % min(config.segment_jitter_ms, roll_ms)
+        return roll_ms
+
+    def find(self, offset: int, end: int) -> int | None:
+        """The position of the batch that contains `offset`, or of the next one in a gap; None if it is not below `end`.
+
+        An index entry that does not match the log is ignored. Raises OSError, CorruptData.
+        """
+        entry = self.offsets.floor(offset)
+        if entry is not None and entry[1] >= self.size:  # its batch is not written yet
+            entry = self.offsets.last_below(self.size, 1)
+        start = 0
+        if entry is not None:
+            if self._fits(entry):
+                start = entry[1]
+            else:
+                logger.warning("%s: the index entry %s does not match the log", self.path(), entry)
+        scan = self._scan(start, end)
+        for position, _, header in scan:
+            if header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] >= offset:
+                return position
+        if scan.problem is not None:
+            raise DamagedSegment(f"{self.path()}: at byte {scan.position}: {scan.problem}")
+        return None
+
+    def end_offset(self) -> int | None:
+        """The offset after its last batch; None if no whole batch ends the file. Leaves it closed. Raises OSError."""
+        entry = self.offsets.last
+        file = self.borrow_file()
+        try:
+            start = entry[1] if entry is not None else 0
+            scan = BatchScan(self._files, file.handle, start, self.size, check=False, next_offset=self.base_offset)
+            for _ in scan:
+                pass
+        finally:
+            file.release()
+        return scan.next_offset if scan.problem is None else None
+
+    def _fits(self, entry: tuple[int, int]) -> bool:
+        """Whether the batch at the entry's position has the entry's last offset."""
+        last_offset, position = entry
+        content = self._files.pread(self.opened().handle, HEADER_SIZE, position)
+        if len(content) < HEADER_SIZE:
+            return False
+        header = HEADER.unpack(content)
+        return bool(header[MAGIC_BYTE] == MAGIC and header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] == last_offset)
+
+    def _scan(self, start: int, end: int) -> BatchScan:
+        return BatchScan(self._files, self.opened().handle, start, end, check=False)
+
+    def reload_first_timestamp(self) -> None:
+        """Read the first batch's timestamp, from which `segment.ms` counts."""
+        self.first_timestamp = NO_TIMESTAMP
+        for _, _, header in self._scan(0, self.size):
+            self.first_timestamp = header[MAX_TIMESTAMP]
+            return

@@ -1,0 +1,114 @@
+"""Verifies segment bytes from an earlier run before they are first served.
+
+A batch's CRC does not cover its offset, and disks can flip bits. So the CRCs and the offset order of what a segment
+held at startup are verified once before it is served. What this process wrote is verified only for followers that catch
+up. A corrupt batch and the rest of its segment are never served, and the log is marked as damaged.
+
+Verification blocks and uses CPU, so it runs on the cold-read pool and releases the GIL with each small read.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from typing import NamedTuple
+
+from moldau.core.base.errors import CorruptData
+from moldau.core.base.files import Files
+from moldau.core.base.options import KIB
+from moldau.core.log.segments.batch_scan import BASE_OFFSET, LAST_OFFSET_DELTA, PREFIX, BatchScan
+
+logger = logging.getLogger(__name__)
+
+CHUNK = 64 * KIB
+RANGES_MAX = 64
+
+
+class VerifiedRange(NamedTuple):
+    """The verified bytes [start, end). The next record's offset is at least `next_offset`."""
+
+    start: int
+    end: int
+    next_offset: int
+
+
+class SegmentVerification:
+    """The verification state of a segment's first `below` bytes. Updates are atomic, so any thread may read it."""
+
+    __slots__ = ("_ranges", "below", "broken_at", "on_broken")
+
+    def __init__(self, below: int, on_broken: Callable[[str, int], None] | None = None) -> None:
+        """`on_broken` is called on any thread, with the problem and the offset at which the segment ends."""
+        self.on_broken = on_broken
+        self.below = below
+        self.broken_at: int | None = None
+        self._ranges: tuple[VerifiedRange, ...] = ()
+
+    def covers(self, start: int, end: int) -> bool:
+        """Whether the part of [start, end) that needs verification is verified."""
+        end = min(end, self.below)
+        return any(each.start <= start and end <= each.end for each in self._ranges)
+
+    def offset_at(self, position: int) -> int | None:
+        """The minimum valid offset at `position`, if a verified range ends there."""
+        return next((each.next_offset for each in self._ranges if each.end == position), None)
+
+    def add(self, fresh: VerifiedRange) -> None:
+        """Add a verified range, merging it with adjacent ones."""
+        kept = []
+        for each in self._ranges:
+            if each.end < fresh.start or fresh.end < each.start:
+                kept.append(each)
+            else:
+                last = max(each, fresh, key=lambda range: range.end)
+                fresh = VerifiedRange(min(each.start, fresh.start), last.end, last.next_offset)
+        self._ranges = (*kept[-RANGES_MAX:], fresh)
+
+
+class UnverifiedRange(NamedTuple):
+    """A byte range to verify before it is served. Its offsets must be in [next_offset, limit)."""
+
+    proof: SegmentVerification
+    path: str
+    start: int
+    end: int
+    next_offset: int
+    limit: int
+
+    def check(self, files: Files, handle: int) -> None:
+        """Check whole batches from `start` to `end` or beyond. Blocks. Raises CorruptData, OSError."""
+        proof = self.proof
+        scan = BatchScan(files, handle, self.start, proof.below, check=True, next_offset=self.next_offset)
+        scan.chunk = CHUNK
+        problem: str | None = None
+        good, next_offset = self.start, self.next_offset
+        for position, size, header in scan:
+            if header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] >= self.limit:
+                problem = f"offset {header[BASE_OFFSET]} is in a segment that ends below {self.limit}"
+                break
+            good, next_offset = position + size, header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] + 1
+            if good >= self.end:
+                problem = self._successor(files, handle, good, next_offset)
+                good = position if problem is not None else good
+                break
+        problem = problem or scan.problem
+        if good > self.start and (problem is None or good < proof.below):
+            proof.add(VerifiedRange(self.start, good, next_offset))
+        if problem is not None:
+            proof.broken_at = good if proof.broken_at is None else min(good, proof.broken_at)
+            text = f"{self.path}: at byte {good}: {problem}"
+            logger.error(
+                "%s: the rest of the segment is not served; see `moldau log verify` and `moldau log repair`", text
+            )
+            if proof.on_broken is not None:
+                proof.on_broken(text, self.limit)
+            raise CorruptData(text)
+
+    def _successor(self, files: Files, handle: int, position: int, next_offset: int) -> str | None:
+        """Check that the next batch starts after the previous one, whose offset may be corrupt."""
+        if position + PREFIX.size > self.proof.below:
+            return None
+        base_offset, _ = PREFIX.unpack(files.pread(handle, PREFIX.size, position))
+        if base_offset < next_offset:
+            return f"the batch before offset {base_offset} claims to end at {next_offset - 1}"
+        return None

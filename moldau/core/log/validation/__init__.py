@@ -1,0 +1,1 @@
+"""Validation and recompression of produced batches."""

@@ -1,0 +1,296 @@
+"""Record-level validation and recompression, for the topics that need it.
+
+A batch is stored unchanged unless its topic has its own codec (`compression.type`), is compacted, has
+`moldau.append.condition`, or sets `message.timestamp.before.max.ms`. Then every record is read: malformed ones are
+rejected, invalid ones are listed in the error, a wrong max timestamp is corrected, and the batch is recompressed if its
+codec differs. This is slow, so the caller decides where it runs.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
+from moldau.core.base.files import Buffer
+from moldau.core.base.options import LONG_MAX
+from moldau.core.log.conditional_append.claims import BatchWithClaims, read_claims
+from moldau.core.log.config import LogConfig
+from moldau.core.log.segments.batch_scan import ATTRIBUTES, BASE_TIMESTAMP, MAX_TIMESTAMP, RECORD_COUNT
+from moldau.core.protocol.batch import (
+    APPEND_TIME,
+    CODEC_MASK,
+    CRC_FROM,
+    HEADER,
+    HEADER_SIZE,
+    LENGTH_FROM,
+    MAGIC,
+    NO_TIMESTAMP,
+    checksum,
+)
+from moldau.core.protocol.compression import (
+    MAX_DECOMPRESSED,
+    DecompressedSizeExceeded,
+    by_name,
+    compress_at,
+    decompress,
+)
+from moldau.core.protocol.primitives import read_zigzag, read_zigzag64, zigzag
+
+LZ4_USUAL = 9  # Kafka's default, which selects fast lz4 rather than a high-compression level
+ZSTD_USUAL = 3
+QUOTED_ERRORS_MAX = 3  # record errors quoted in the error message
+RECORD_ERRORS_MAX = 1000  # record errors listed in the response
+VARLONG_BYTES = 10
+_LEAST_RECORD = 7
+
+
+class RecordRules(NamedTuple):
+    """What a topic requires of each record.
+
+    Timestamps may range from `before_ms` ago to `after_ms` ahead. With `append_time` the broker sets them, and the
+    producer must not set that timestamp type.
+    """
+
+    codec: str | None = None  # None: keep the producer's
+    level: int | None = None
+    keyed: bool = False
+    before_ms: int = LONG_MAX
+    after_ms: int = LONG_MAX
+    append_time: bool = False
+    versioned: bool = False  # the result is a `BatchWithClaims`
+
+
+# The usual rules of a conditional topic: only the versions are checked.
+VERSIONS_ONLY = RecordRules(versioned=True)
+
+
+def record_rules_for(config: LogConfig) -> RecordRules | None:
+    """The topic's rules, or None if its batches are stored unchanged."""
+    codec, level = _codec_of(config)
+    keyed = config.compacted
+    versioned = config.conditional
+    if codec is None and not keyed and (config.log_append_time or config.message_timestamp_before_max_ms == LONG_MAX):
+        return VERSIONS_ONLY if versioned else None
+    if config.log_append_time:
+        return RecordRules(codec, level, keyed, append_time=True, versioned=versioned)
+    before_ms, after_ms = config.message_timestamp_before_max_ms, config.message_timestamp_after_max_ms
+    return RecordRules(codec, level, keyed, before_ms, after_ms, versioned=versioned)
+
+
+def _codec_of(config: LogConfig) -> tuple[str | None, int | None]:
+    name = config.compression_type
+    if name == "producer":
+        return None, None
+    if name == "uncompressed":
+        return "none", None
+    if name == "gzip":
+        return name, None if config.compression_gzip_level == -1 else config.compression_gzip_level
+    if name == "lz4":
+        return name, None if config.compression_lz4_level == LZ4_USUAL else config.compression_lz4_level
+    if name == "zstd":
+        return name, None if config.compression_zstd_level == ZSTD_USUAL else config.compression_zstd_level
+    return name, None
+
+
+def validate_records(
+    rules: RecordRules, batch: Buffer, now_ms: int, place: str, max_bytes: int = MAX_DECOMPRESSED
+) -> bytes | Refusal:
+    """Validate a single batch with a verified header and checksum, and return the batch to store.
+
+    `place` names the partition in errors. Raises DecompressedSizeExceeded above `max_bytes`.
+    """
+    whole = bytes(batch)
+    header = HEADER.unpack_from(whole)
+    attributes, base_timestamp, max_timestamp = header[ATTRIBUTES], header[BASE_TIMESTAMP], header[MAX_TIMESTAMP]
+    data: bytes | Refusal = _decompress(attributes & CODEC_MASK, whole[HEADER_SIZE:], max_bytes)
+    if isinstance(data, Refusal):
+        return data
+    if rules == VERSIONS_ONLY:
+        return _with_claims(whole, data, header[RECORD_COUNT])
+    stamped = max_timestamp if attributes & APPEND_TIME else None
+    reader = _RecordChecker(rules, now_ms, place, base_timestamp, stamped)
+    reader.packed = attributes & CODEC_MASK != 0
+    try:
+        in_order = reader.read(data, header[RECORD_COUNT])
+    except (CorruptData, IndexError):
+        return Refusal(ErrorCode.INVALID_RECORD)
+    if reader.wrong:
+        return _rejection(reader.wrong, late=reader.late)
+    newest = max_timestamp if stamped is not None else reader.newest
+    stored = _stored(rules, header, whole, data, newest, in_order=in_order)
+    return _with_claims(stored, data, header[RECORD_COUNT]) if rules.versioned else stored
+
+
+def validate_small_batch(batch: bytes, count_max: int) -> BatchWithClaims | None:
+    """Fast path of `validate_records` with VERSIONS_ONLY for a small uncompressed batch; None for any other."""
+    if len(batch) < HEADER_SIZE:
+        return None
+    base, length, _, magic, crc, attributes, _, _, _, _, _, _, count = HEADER.unpack_from(batch)
+    if base or attributes or magic != MAGIC or length != len(batch) - LENGTH_FROM or not 0 < count <= count_max:
+        return None
+    if checksum(batch[CRC_FROM:]) != crc:
+        return None
+    claimed = _with_claims(batch, batch[HEADER_SIZE:], count)
+    return claimed if isinstance(claimed, BatchWithClaims) else None
+
+
+def _with_claims(batch: bytes, data: bytes, count: int) -> bytes | Refusal:
+    """The batch with the version claims of its decompressed records, `data`."""
+    try:
+        claims = read_claims(data, count)
+    except (CorruptData, IndexError):
+        return Refusal(ErrorCode.INVALID_RECORD)
+    return claims if isinstance(claims, Refusal) else BatchWithClaims.of(batch, claims)
+
+
+def _stored(
+    rules: RecordRules, header: tuple[int, ...], whole: bytes, data: bytes, newest: int, *, in_order: bool
+) -> bytes:
+    """The batch to store for a valid one. `data` is its decompressed records."""
+    attributes, max_timestamp = header[ATTRIBUTES], header[MAX_TIMESTAMP]
+    codec = None if rules.codec is None else by_name(rules.codec)
+    if codec is None or codec.number == attributes & CODEC_MASK:
+        return whole if newest == max_timestamp else _rebuild_batch(header, attributes, newest, whole[HEADER_SIZE:])
+    if not in_order:  # recompression renumbers them, as in Kafka
+        data = _renumbered(data, header[RECORD_COUNT])
+    packed = compress_at(codec.name, rules.level, data)
+    return _rebuild_batch(header, attributes & ~CODEC_MASK | codec.number, newest, packed)
+
+
+def _decompress(codec: int, packed: bytes, max_bytes: int) -> bytes | Refusal:
+    if codec == 0:
+        return packed
+    try:
+        return decompress(codec, packed, max_bytes)
+    except DecompressedSizeExceeded:
+        raise
+    except CorruptData:
+        return Refusal(ErrorCode.UNKNOWN_SERVER_ERROR)
+
+
+class _RecordChecker:
+    """Checks the records of one batch and collects the invalid ones in `wrong`."""
+
+    __slots__ = ("_base", "_latest", "_oldest", "_place", "_rules", "_stamped", "late", "newest", "packed", "wrong")
+
+    def __init__(self, rules: RecordRules, now_ms: int, place: str, base_timestamp: int, stamped: int | None) -> None:
+        self._rules = rules
+        self._place = place
+        self._base = base_timestamp
+        self._stamped = stamped  # the batch's LogAppendTime, if it has one
+        self._oldest = now_ms - rules.before_ms
+        self._latest = now_ms + rules.after_ms
+        self.wrong: list[tuple[int, str]] = []
+        self.late = False  # some record has an invalid timestamp
+        self.newest = NO_TIMESTAMP
+        self.packed = False  # Kafka's message differs for compressed batches
+
+    def read(self, data: bytes, count: int) -> bool:
+        """Check the records and return whether their offsets are consecutive."""
+        if count * _LEAST_RECORD > len(data):
+            raise CorruptData("a batch cannot hold so many records")
+        position, in_order = 0, True
+        for number in range(count):
+            length, position = read_zigzag(data, position)
+            stop = position + length
+            if length < 0 or stop > len(data):
+                raise CorruptData("a record is longer than its batch")
+            delta, position = read_zigzag(data, position + 1, VARLONG_BYTES)
+            offset, position = read_zigzag(data, position)
+            if offset != number:
+                in_order = False
+            size, position = read_zigzag(data, position)
+            value_size, behind = read_zigzag(data, position + size if size > 0 else position)
+            if value_size > 0:
+                behind += value_size
+            if behind != stop - 1 or data[behind]:  # else there are no headers
+                _check_headers(data, behind, stop)
+            timestamp = self._base + delta if self._stamped is None else self._stamped
+            if timestamp > self.newest:
+                self.newest = timestamp
+            if size < 0 and self._rules.keyed:
+                text = "Compacted topic cannot accept message without key in topic partition "
+                self._reject(number, text + self._place)
+            elif self._stamped is not None and (self._rules.append_time or timestamp == NO_TIMESTAMP):
+                self._reject_timestamp_type(number, f"offset={offset}, timestamp={timestamp}", size, value_size)
+            elif timestamp != NO_TIMESTAMP and not self._oldest <= timestamp <= self._latest:
+                self._reject_timestamp(number, offset, timestamp)
+            position = stop
+        if position != len(data):
+            raise CorruptData("a batch has bytes after its last record")
+        return in_order
+
+    def _reject_timestamp_type(self, number: int, what: str, key_size: int, value_size: int) -> None:
+        self.late = True
+        kind, least = ("PartialDefaultRecord", -1) if self.packed else ("DefaultRecord", 0)
+        sizes = f"key={max(key_size, least)} bytes, value={max(value_size, least)} bytes"
+        self._reject(
+            number,
+            f"Invalid timestamp type in message {kind}({what}, {sizes}). "
+            "Producer should not set timestamp type to LogAppendTime.",
+        )
+
+    def _reject_timestamp(self, number: int, offset: int, timestamp: int) -> None:
+        self.late = True
+        self._reject(
+            number,
+            f"Timestamp {timestamp} of message with offset {offset} is out of range. "
+            f"The timestamp should be within [{self._oldest}, {self._latest}]",
+        )
+
+    def _reject(self, number: int, text: str) -> None:
+        if len(self.wrong) < RECORD_ERRORS_MAX:
+            self.wrong.append((number, text))
+
+
+def _check_headers(data: bytes, position: int, stop: int) -> None:
+    """Raises CorruptData unless a record's headers begin at `position` and end at `stop`."""
+    count, position = read_zigzag(data, position)
+    if count < 0 or count > stop - position:
+        raise CorruptData("a record cannot hold so many headers")
+    for _ in range(count):
+        size, position = read_zigzag(data, position)
+        if size < 0:
+            raise CorruptData("a record header without a key")
+        size, position = read_zigzag(data, position + size)
+        position += max(size, 0)
+    if position != stop:
+        raise CorruptData("a record does not match its declared length")
+
+
+def _rejection(wrong: list[tuple[int, str]], *, late: bool) -> Refusal:
+    if late:
+        code, text = ErrorCode.INVALID_TIMESTAMP, "One or more records have been rejected due to invalid timestamp"
+    else:
+        code = ErrorCode.INVALID_RECORD
+        shown = ", ".join(
+            f"RecordError(batchIndex={number}, message='{why}')" for number, why in wrong[:QUOTED_ERRORS_MAX]
+        )
+        text = (
+            f"One or more records have been rejected due to {len(wrong)} record errors in total, "
+            f"and only showing the first three errors at most: [{shown}]"
+        )
+    return Refusal(code, text, tuple(wrong))
+
+
+def _renumbered(data: bytes, count: int) -> bytes:
+    """The same records with consecutive offsets."""
+    parts: list[bytes] = []
+    position = 0
+    for number in range(count):
+        length, start = read_zigzag(data, position)
+        position = start + length
+        _, offset_at = read_zigzag64(data, start + 1)
+        _, behind = read_zigzag(data, offset_at)
+        body = data[start:offset_at] + zigzag(number) + data[behind:position]
+        parts += (zigzag(len(body)), body)
+    return b"".join(parts)
+
+
+def _rebuild_batch(header: tuple[int, ...], attributes: int, max_timestamp: int, packed: bytes) -> bytes:
+    """Build a batch from `header` with new attributes, max timestamp and records."""
+    length = HEADER_SIZE - LENGTH_FROM + len(packed)
+    base_offset, _, epoch, magic, _, _, delta, base_timestamp, _, *rest = header
+    head = HEADER.pack(base_offset, length, epoch, magic, 0, attributes, delta, base_timestamp, max_timestamp, *rest)
+    covered = head[CRC_FROM:] + packed
+    return head[: CRC_FROM - 4] + checksum(covered).to_bytes(4, "big") + covered

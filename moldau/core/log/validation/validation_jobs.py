@@ -1,0 +1,128 @@
+"""The messages between the broker and the process that validates and recompresses batches.
+
+    job     head size (uint32) | batch size (uint32) | head: JSON | the batch
+    result  head size (uint32) | batch size (uint32) | head: JSON, `null` if accepted | the batch to store
+
+For a conditional topic, the result's head holds the version claims. Results arrive in the order of the jobs.
+"""
+
+from __future__ import annotations
+
+import json
+import struct
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
+from moldau.core.log.conditional_append.claims import BatchWithClaims, VersionClaim
+from moldau.core.log.validation import record_validator
+from moldau.core.log.validation.record_validator import RecordRules
+from moldau.core.protocol.compression import DecompressedSizeExceeded
+
+SIZES = struct.Struct(">II")
+
+
+class ValidationJob(NamedTuple):
+    """The arguments of `validate_records` for one batch."""
+
+    rules: RecordRules
+    batch: bytes
+    now_ms: int
+    place: str
+
+
+ValidationResult = bytes | Refusal
+
+
+def run_job(job: ValidationJob) -> ValidationResult:
+    try:
+        return record_validator.validate_records(job.rules, job.batch, job.now_ms, job.place)
+    except DecompressedSizeExceeded as error:
+        return Refusal(ErrorCode.MESSAGE_TOO_LARGE, str(error))
+
+
+def encode_job(job: ValidationJob) -> bytes:
+    return _framed([list(job.rules), job.now_ms, job.place], job.batch)
+
+
+def encode_result(outcome: ValidationResult) -> bytes:
+    if isinstance(outcome, Refusal):
+        return _framed([int(outcome.code), outcome.message, outcome.records], b"")
+    if isinstance(outcome, BatchWithClaims):  # Latin-1: each byte is a character
+        claims = [(claim.key.decode("latin-1"), claim.version, claim.id.decode("latin-1")) for claim in outcome.claims]
+        return _framed({"claims": claims}, outcome)
+    return _framed(None, outcome)
+
+
+def read_job(read: Callable[[int], bytes]) -> ValidationJob | None:
+    """The next job, or None at the end; `read(n)` gives n bytes, fewer only at the end. Raises CorruptData."""
+    sizes = read(SIZES.size)
+    if not sizes:
+        return None
+    head, batch = _unframed(sizes, read)
+    rules, now_ms, place = head
+    return ValidationJob(RecordRules(*rules), batch, now_ms, place)
+
+
+class ValidationResultReader:
+    """Splits a byte stream into results. Raises CorruptData for malformed input."""
+
+    def __init__(self) -> None:
+        self._rest = bytearray()
+
+    def feed(self, data: bytes) -> list[ValidationResult]:
+        """The results that `data` completes."""
+        rest = self._rest
+        rest += data
+        outcomes: list[ValidationResult] = []
+        start = 0
+        while len(rest) - start >= SIZES.size:
+            end = start + SIZES.size + sum(SIZES.unpack_from(rest, start))
+            if len(rest) < end:
+                break
+            outcomes.append(_decode_result(bytes(rest[start:end])))
+            start = end
+        del rest[:start]
+        return outcomes
+
+
+def _decode_result(frame: bytes) -> ValidationResult:
+    place = SIZES.size
+
+    def read(size: int) -> bytes:
+        nonlocal place
+        place += size
+        return frame[place - size : place]
+
+    head, batch = _unframed(frame[:place], read)
+    if head is None:
+        return batch
+    try:
+        if isinstance(head, dict):
+            return BatchWithClaims.of(
+                batch,
+                [
+                    VersionClaim(key.encode("latin-1"), version, id.encode("latin-1"))
+                    for key, version, id in head["claims"]
+                ],
+            )
+        code, message, records = head
+        return Refusal(ErrorCode(code), message, tuple((number, text) for number, text in records))
+    except (TypeError, ValueError, KeyError, AttributeError) as error:
+        raise CorruptData(f"malformed validation result: {head}") from error
+
+
+def _framed(head: object, batch: bytes) -> bytes:
+    text = json.dumps(head).encode()
+    return SIZES.pack(len(text), len(batch)) + text + batch
+
+
+def _unframed(sizes: bytes, read: Callable[[int], bytes]) -> tuple[Any, bytes]:
+    try:
+        head_size, batch_size = SIZES.unpack(sizes)
+        text, batch = read(head_size), read(batch_size)
+        if len(text) + len(batch) < head_size + batch_size:
+            raise CorruptData("a frame ends early")
+        return json.loads(text), batch
+    except (struct.error, ValueError) as error:
+        raise CorruptData(f"malformed frame: {error}") from error

@@ -1,0 +1,1 @@
+"""Writing and syncing appended batches."""

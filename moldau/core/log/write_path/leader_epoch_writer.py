@@ -1,0 +1,43 @@
+"""Writes the leader epoch checkpoints of page-cache logs in the background.
+
+Durable logs save theirs with the next sync round, but no sync follows an append to a page-cache log.
+"""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+
+from moldau.core.base.executors import Executor
+from moldau.core.log.file_fencing import FilesGone
+from moldau.core.log.file_names import EPOCHS_FILE
+from moldau.core.log.leader_epoch_cache import LeaderEpochCache
+from moldau.core.log.partition_log import PartitionLog
+from moldau.core.log.recovery.checkpoint_files import encode_epochs, replace_concurrently
+
+logger = logging.getLogger(__name__)
+
+
+class LeaderEpochWriter:
+    """All methods run on the loop."""
+
+    def __init__(self, worker: Executor) -> None:
+        self._worker = worker
+
+    def save(self, log: PartitionLog) -> None:
+        """Write the leader epochs of `log`. After a failure, the log's next write tries again."""
+        epochs = log.leader_epochs
+        version, epochs.saved_version = epochs.version, epochs.version  # prevents duplicate requests meanwhile
+        log.pending_epoch_writes += 1
+        content = encode_epochs(epochs.entries)
+        path = f"{log.directory}/{EPOCHS_FILE}"
+        done = partial(self._saved, log, epochs, version)
+        self._worker.submit(partial(replace_concurrently, log.worker_files, path, content), done)
+
+    def _saved(
+        self, log: PartitionLog, epochs: LeaderEpochCache, version: int, _: object, failure: BaseException | None
+    ) -> None:
+        log.pending_epoch_writes -= 1
+        if failure is not None and not isinstance(failure, FilesGone):
+            logger.warning("%s: its leader epochs could not be saved: %s", log.directory, failure)
+            epochs.saved_version = min(epochs.saved_version, version - 1)

@@ -1,0 +1,156 @@
+"""One partition's buffered appends as a single write, and the functions that perform it or roll it back.
+
+They touch only files, and run on the loop or on the write thread.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+from typing import NamedTuple
+
+from moldau.core.base.errors import StorageError
+from moldau.core.base.files import IOV_MAX, Buffer, Files
+from moldau.core.base.options import KIB
+from moldau.core.log.file_fencing import FencedFiles, ignore_files_gone
+from moldau.core.log.file_names import LOCK_FILE, PARTITION_FILE
+from moldau.core.log.producer_state.state_manager import ProducerUndo
+from moldau.core.log.recovery.checkpoint_files import encode_partition_metadata, replace_unsynced
+from moldau.core.log.segments.log_segment import LogSegment
+
+# Many small pieces are cheaper to copy together than to hand over one by one (measured: 200 pieces of 85 bytes on
+# average, 16 us against 25).
+JOIN_PIECES = 16
+JOIN_BYTES = 128 * KIB
+
+
+class SegmentWrite:
+    """Pieces for one segment's file, to be appended at `position`."""
+
+    __slots__ = ("pieces", "position", "segment", "size")
+
+    def __init__(self, segment: LogSegment, position: int, pieces: list[Buffer], size: int) -> None:
+        self.segment = segment
+        self.position = position
+        self.pieces = pieces
+        self.size = size
+
+
+class WriteTarget(NamedTuple):
+    """What a write needs to know about its log."""
+
+    files: FencedFiles  # for the write thread
+    topic_id: bytes
+    empty: bool  # never written, so its directory may not exist yet
+
+
+class PendingWrite:
+    """The buffered appends of one log, with their undo data. There are several parts only if a segment was rolled."""
+
+    __slots__ = ("batches", "end_offset", "mark", "parts", "size", "source", "undo")
+
+    def __init__(
+        self,
+        source: WriteTarget,
+        parts: list[SegmentWrite],
+        end_offset: int,
+        mark: tuple[int, int],
+        undo: list[ProducerUndo],
+    ) -> None:
+        self.source = source
+        self.parts = parts
+        self.end_offset = end_offset
+        self.mark = mark
+        self.undo = undo
+        self.size = sum(part.size for part in parts)
+        self.batches = sum(len(part.pieces) for part in parts) // 2
+
+
+class PausedWrite(PendingWrite):
+    """A placeholder for a write in flight, which pauses the log's writes."""
+
+    __slots__ = ()
+
+    def __init__(self, source: WriteTarget, written_offset: int) -> None:
+        super().__init__(source, [], written_offset, (-1, 0), [])
+
+
+class WriteRollbackFailed(StorageError):
+    """A write failed and could not be rolled back, so the log directory must go offline."""
+
+
+def write_pending(files: Files, run: PendingWrite) -> None:
+    """Write all parts. After an OSError the files are rolled back. Raises OSError, WriteRollbackFailed."""
+    try:
+        for part in run.parts:
+            segment = part.segment
+            if segment.file is None:
+                _make_directory(files, run.source, segment, first=part is run.parts[0])
+            handle = segment.opened(files).handle
+            if segment.preallocation is not None:
+                segment.preallocation.write(part.pieces, part.position)
+            else:
+                _write(files, handle, part.pieces, part.size)
+    except OSError as error:
+        roll_back_write(files, run, error)
+        raise
+
+
+def _make_directory(files: Files, source: WriteTarget, segment: LogSegment, *, first: bool) -> None:
+    """Create the partition's directory at its first append, with the topic id, since names can be reused.
+
+    It is never recreated, and never created in a root without the lock file: the disk may have been unmounted.
+    """
+    path = f"{segment.directory}/{PARTITION_FILE}"
+    if files.exists(path):
+        return
+    if not files.exists(segment.directory):
+        root = segment.directory[: segment.directory.rindex("/")]
+        if not (first and source.empty) or not files.exists(f"{root}/{LOCK_FILE}"):
+            raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), segment.directory)
+        files.make_directory(segment.directory)
+    replace_unsynced(files, path, encode_partition_metadata(source.topic_id))
+
+
+def coalesce(pieces: list[Buffer], size: int) -> list[Buffer]:
+    """Join many small buffers if that makes the write cheaper."""
+    return [b"".join(pieces)] if len(pieces) > JOIN_PIECES and size < JOIN_BYTES else pieces
+
+
+def _write(files: Files, handle: int, pieces: list[Buffer], size: int) -> None:
+    pieces = coalesce(pieces, size)
+    for start in range(0, len(pieces), IOV_MAX):
+        group = pieces[start : start + IOV_MAX]
+        _write_rest(files, handle, group, files.writev(handle, group))
+
+
+def _write_rest(files: Files, handle: int, pieces: list[Buffer], written: int) -> None:
+    """Continue after a short write."""
+    rest = list(pieces)
+    while rest:
+        while rest and written >= len(rest[0]):
+            written -= len(rest.pop(0))
+        if not rest:
+            return
+        if written:
+            rest[0] = memoryview(rest[0])[written:]
+        written = files.writev(handle, rest)
+
+
+def roll_back_write(files: Files, run: PendingWrite, error: OSError) -> None:
+    """Restore the files to their state before `run`, which failed with `error`. Raises WriteRollbackFailed."""
+    try:
+        with ignore_files_gone:
+            for part in reversed(run.parts):
+                path = part.segment.path()
+                if not files.exists(path):
+                    continue
+                if part.segment.file is not None:  # else it could not be opened, and nothing was written
+                    files.truncate(part.segment.file.handle, part.position)
+                # Delete the segments that this write created; the log drops them too.
+                if part is not run.parts[0]:
+                    files.unlink(path)
+    except OSError as second:
+        raise WriteRollbackFailed(
+            f"{run.parts[0].segment.directory}: {error}; truncating the partial write failed too: {second}"
+        ) from error

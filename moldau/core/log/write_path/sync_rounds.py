@@ -1,0 +1,317 @@
+"""The sync rounds (group commit) of one log directory. Each covers everything written before it began.
+
+There are two sets of rounds: one for durable logs, and one for page-cache logs (rolls, `flush.messages`), so that a
+gigabyte of the latter does not delay the former.
+
+A partition's synced offset advances only after its files, their directory entries and its leader epochs are synced. A
+failed sync is never retried: the kernel has dropped the pages, and a second call would report success.
+
+The kernel reports a lost page once per open file. So each set has its own syncfs handle, and a log is never in both
+sets' rounds at once: one round could consume the error and the other report success.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import NamedTuple
+
+from moldau.core.base.clock import Clock
+from moldau.core.base.executors import Executor, InlineExecutor
+from moldau.core.base.files import Files, OpenFile
+from moldau.core.base.sync_method import SyncMethod, choose_sync_method
+from moldau.core.log.config import DirectoryConfig
+from moldau.core.log.file_fencing import ignore_files_gone
+from moldau.core.log.file_names import EPOCHS_FILE, PARTITION_FILE
+from moldau.core.log.log_dirs.disk_reserve import DISK_FULL
+from moldau.core.log.log_reader import LogPosition
+from moldau.core.log.partition_log import PartitionLog
+from moldau.core.log.recovery.checkpoint_files import encode_epochs, encode_partition_metadata, replace_unsynced
+from moldau.core.log.write_path.inline_sync import InlineSyncPolicy
+
+logger = logging.getLogger(__name__)
+
+
+# Synchronous producers return together, shortly after a round acknowledged them. If the next round began at once, each
+# would wait for two. So after a small round the next one lingers until as many bytes have arrived again, nothing has
+# arrived for some loop turns, or a millisecond has passed. After a large round it starts at once, since the loop has
+# enough to do meanwhile.
+LINGER_BYTES_MAX = 4096
+LINGER_TURNS = 32
+LINGER_MS = 1
+
+
+INLINE = InlineExecutor()
+
+
+class _SyncTarget(NamedTuple):
+    log: PartitionLog
+    offset: int
+    place: LogPosition
+    generation: int
+    epochs_version: int
+
+
+class SyncPlan(NamedTuple):
+    """The file operations of one round."""
+
+    handles: list[int]
+    directories: dict[str, Files]
+    contents: list[tuple[Files, str, bytes]]
+    filesystem: int | None  # a handle to sync the whole file system by, instead of each file
+
+    @property
+    def is_one_file(self) -> bool:
+        """Whether it only syncs the data of one existing file."""
+        return len(self.handles) == 1 and not self.directories and not self.contents and self.filesystem is None
+
+
+def _no_reserve() -> bool:
+    return False
+
+
+class SyncRounds:
+    """One set of rounds. Methods run on the loop; `run_plan` runs on a thread, or inline by `InlineSyncPolicy`."""
+
+    def __init__(
+        self, files: Files, clock: Clock, config: DirectoryConfig, worker: Executor, root: str, root_handle: int
+    ) -> None:
+        self._files = files
+        self._clock = clock
+        self._config = config
+        self._worker = worker
+        self._root = root
+        self._root_handle = root_handle
+        self.syncfs_threshold = sync_method(files, config, root).files_max
+        self.others: SyncRounds | None = None  # the directory's other set
+        self._wanted: dict[PartitionLog, None] = {}
+        self.running: list[_SyncTarget] | None = None
+        self._started_ms = 0
+        self._held: list[OpenFile] = []
+        self._running_bytes = 0
+        self._new_bytes = 0
+        self.unsynced_bytes = 0  # written, and waiting for a round to end
+        self.stopped = False
+        self.saves_epochs = True
+        self.call_soon: Callable[[Callable[[], None]], object] | None = None  # None: never linger
+        self.inline_policy: InlineSyncPolicy | None = None  # None: rounds never run on the loop
+        self._linger_bytes = 0  # the next round lingers for this many bytes
+        self._linger_turns = 0  # but for at most this many loop turns
+        self._polling = False
+        self._done_ms = 0
+        self.release_reserve: Callable[[], bool] = _no_reserve  # called on the thread when the disk is full
+        self.on_round: Callable[[], None] = _nothing
+        self.on_failure: Callable[[str], None] = _log_failure
+        self.on_timed: Callable[[int], None] | None = None  # called with each round's duration in ms
+        self.rounds = 0
+
+    @property
+    def idle(self) -> bool:
+        return self.running is None and not self._wanted
+
+    def age_ms(self) -> int:
+        """How long the running round has taken so far; 0 when none runs."""
+        return self._clock.monotonic_ms() - self._started_ms if self.running is not None else 0
+
+    def add(self, log: PartitionLog, size: int) -> None:
+        """`size` more bytes of `log` are written and wait for a round."""
+        self._wanted[log] = None
+        self._new_bytes += size
+        self.unsynced_bytes += size
+        self._linger_turns = LINGER_TURNS
+
+    def request(self, log: PartitionLog) -> None:
+        """Let the next round cover `log`."""
+        self._wanted[log] = None
+
+    def start(self) -> None:
+        """Begin a round over everything that waits for one, unless one runs."""
+        if not self._wanted or self.running is not None or self.stopped:
+            return
+        alone = self.inline_policy is not None and self.inline_policy.allows_inline
+        if self._new_bytes < self._linger_bytes and not alone and self._should_linger():
+            return
+        wanted, later = self._wanted, self._in_other_round()
+        if later:
+            wanted = {log: None for log in wanted if log not in later}
+            if not wanted:
+                return  # the end of that round comes back here
+        try:
+            self._borrow(wanted)
+        except OSError as error:
+            logger.warning("%s: the sync is postponed, a file cannot be opened: %s", self._root, error)
+            return
+        self._wanted = later
+        self._running_bytes, self._new_bytes = self._new_bytes, 0
+        self.running = [
+            _SyncTarget(log, log.written_offset, log.written_at, log.generation, log.leader_epochs.version)
+            for log in wanted
+        ]
+        self._started_ms = self._clock.monotonic_ms()
+        self.rounds += 1
+        plan = self._plan(wanted)
+        work = partial(run_plan, self._files, plan, self.release_reserve)
+        (INLINE if alone and plan.is_one_file else self._worker).submit(work, self._done)
+
+    def _in_other_round(self) -> dict[PartitionLog, None]:
+        """Logs that want a sync and are in a running round of the other set: their durability has just changed."""
+        others = self.others
+        if others is None or others.running is None:
+            return {}
+        return {covered.log: None for covered in others.running if covered.log in self._wanted}
+
+    def _should_linger(self) -> bool:
+        """Whether to linger, because the producers just acknowledged may send again in time."""
+        if self.call_soon is None or self._polling:
+            return self._polling
+        if self._linger_turns <= 0 or self._clock.monotonic_ms() - self._done_ms > LINGER_MS:
+            self._linger_bytes = 0
+            return False
+        self._linger_turns -= 1
+        self._polling = True
+        self.call_soon(self._poll)
+        return True
+
+    def _poll(self) -> None:
+        self._polling = False
+        self.start()
+
+    def sync_now(self, logs: list[PartitionLog]) -> None:
+        """Sync recovered logs at startup. Blocks. Raises OSError."""
+        self._borrow(logs)
+        try:
+            run_plan(self._files, self._plan(logs), self.release_reserve)
+        finally:
+            self._give_back()
+        for log in logs:
+            log.synced_offset, log.synced_at = log.written_offset, log.written_at
+            log.leader_epochs.saved_version = log.leader_epochs.version
+
+    def forget(self, log: PartitionLog) -> None:
+        """`log` was deleted."""
+        self._wanted.pop(log, None)
+
+    def _borrow(self, logs: Iterable[PartitionLog]) -> None:
+        """Retain every file to be synced. Raises OSError, in which case none is retained."""
+        try:
+            for log in logs:
+                for segment in log.unsynced:
+                    self._held.append(segment.borrow_file())
+        except OSError:
+            self._give_back()
+            raise
+
+    def _give_back(self) -> None:
+        held, self._held = self._held, []
+        for file in held:
+            file.release()
+
+    def _plan(self, logs: Iterable[PartitionLog]) -> SyncPlan:
+        directories: dict[str, Files] = {}
+        contents: list[tuple[Files, str, bytes]] = []
+        known: list[tuple[Files, str, bytes]] = []  # already written, so syncfs covers it
+        for log in logs:
+            for segment in log.unsynced:
+                if not segment.durable:
+                    segment.durable = True
+                    directories[log.directory] = log.worker_files
+                    if segment is log.segments[0]:
+                        directories[self._root] = self._files
+                        metadata = encode_partition_metadata(log.topic_id)
+                        where = known if log.topic_id_written else contents
+                        where.append((log.worker_files, f"{log.directory}/{PARTITION_FILE}", metadata))
+            log.unsynced.clear()
+            if self.saves_epochs and not log.leader_epochs.saved and log.written_offset > log.segments[0].base_offset:
+                epochs = encode_epochs(log.leader_epochs.entries)
+                contents.append((log.worker_files, f"{log.directory}/{EPOCHS_FILE}", epochs))
+        handles = [file.handle for file in self._held]
+        many = len(handles) + len(directories) + 2 * (len(contents) + len(known)) > self.syncfs_threshold
+        return SyncPlan(
+            handles, directories, contents if many else contents + known, self._root_handle if many else None
+        )
+
+    def _done(self, _: object, failure: BaseException | None) -> None:
+        self._give_back()
+        covered, self.running = self.running or [], None
+        answered, self._running_bytes = self._running_bytes, 0
+        self.unsynced_bytes -= answered
+        took_ms = self._clock.monotonic_ms() - self._started_ms
+        if self.on_timed is not None:
+            self.on_timed(took_ms)
+        if self.inline_policy is not None:
+            self.inline_policy.ended(took_ms)
+        if self.stopped:
+            return
+        if failure is not None:
+            self.stopped = True
+            self.on_failure(f"{self._root}: syncing failed: {failure}")
+            return
+        moved: list[PartitionLog] = []
+        for log, offset, place, generation, epochs_version in covered:
+            if generation != log.generation or log.worker_files.gone:
+                continue  # deleted, truncated or being moved
+            newer = self.saves_epochs and epochs_version > log.leader_epochs.saved_version
+            if newer and offset > log.segments[0].base_offset:
+                log.leader_epochs.saved_version = epochs_version
+            if offset > log.synced_offset:
+                log.synced_offset = offset
+                log.synced_at = place
+                moved.append(log)
+        self._linger_bytes = self._new_bytes + answered if answered <= LINGER_BYTES_MAX else 0
+        self._linger_turns = LINGER_TURNS
+        self._done_ms = self._clock.monotonic_ms()
+        if self._linger_bytes == 0:
+            self.start()  # overlaps the next round with sending these responses
+        for log in moved:
+            if log.listener is not None:
+                log.listener.on_synced()
+        self.on_round()
+        self.start()
+        if self.others is not None:
+            self.others.start()  # what waited for the end of this round
+
+
+def run_plan(files: Files, plan: SyncPlan, make_room: Callable[[], bool] = _no_reserve) -> None:
+    """Write and sync a round's files. Raises OSError."""
+    try:
+        _write_contents(plan)
+    except OSError as error:
+        if error.errno not in DISK_FULL or not make_room():
+            raise
+        _write_contents(plan)  # the records fit, but the small files did not
+    if plan.filesystem is not None:
+        files.sync_filesystem(plan.filesystem)
+        return
+    for handle in plan.handles:
+        files.sync_data(handle)
+    for path, reached in plan.directories.items():
+        with ignore_files_gone:
+            reached.sync_directory(path)
+
+
+def _write_contents(plan: SyncPlan) -> None:
+    for reached, path, content in plan.contents:
+        with ignore_files_gone:
+            if plan.filesystem is not None:
+                replace_unsynced(reached, path, content)
+            else:
+                reached.write_file(path, content)
+
+
+def sync_method(files: Files, config: DirectoryConfig, root: str) -> SyncMethod:
+    """The sync method for the file system of `root`."""
+    return choose_sync_method(
+        files.filesystem_type(root),
+        kernel_reports=files.filesystem_sync_reports_errors(),
+        asked=config.sync_method,
+        files_max=config.sync_files_max,
+    )
+
+
+def _nothing() -> None:
+    """The default callback."""
+
+
+def _log_failure(problem: str) -> None:
+    logger.critical("%s", problem)

@@ -1,0 +1,1 @@
+"""Brokers in the metadata: registration, heartbeats, fencing and log directories."""

@@ -1,0 +1,244 @@
+"""BrokerRegistration and ControllerRegistration: validation, and the partition changes after a restart. Pure.
+
+A restarted broker may have lost the tail of its logs. It first gives up leadership and ISR membership wherever another
+replica is in sync. It gets the remaining partitions back, in a new leader epoch, when it is unfenced. It stays eligible
+(KIP-966) after a clean shutdown, or if the topic is `synced` and the replica's directory still exists: such a replica
+has synced every record that it acknowledged.
+
+A second process with the same broker id is rejected while the first has a valid session, unless it has one of the
+first's log directories: those are locked, so the first has exited. This exception does not apply to a late request from
+a process that was already replaced.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+from typing import NamedTuple
+
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.metadata.brokers.log_directories import directory_of
+from moldau.core.metadata.decision import Decision, MetadataRecord
+from moldau.core.metadata.features import ELIGIBLE_REPLICAS_VERSION, METADATA_VERSION
+from moldau.core.metadata.image.metadata_image import (
+    MIGRATING_DIRECTORY,
+    UNASSIGNED_DIRECTORY,
+    BrokerImage,
+    MetadataImage,
+    PartitionImage,
+    TopicImage,
+)
+from moldau.core.metadata.partitions import leader_changes
+from moldau.core.metadata.partitions.partition_change import (
+    LeaderCandidates,
+    PartitionTarget,
+    TopicConfigLookup,
+    build_partition_change,
+    election_rules,
+)
+from moldau.core.metadata.topics.placement_constraints import is_moldau_broker
+from moldau.core.protocol.messages.broker_registration import BrokerRegistrationRequest
+from moldau.core.protocol.messages.controller_registration import ControllerRegistrationRequest
+from moldau.core.protocol.stored.metadata import (
+    BrokerEndpoint,
+    BrokerFeature,
+    ControllerEndpoint,
+    ControllerFeature,
+    RegisterBrokerRecord,
+    RegisterControllerRecord,
+)
+
+RESERVED_DIRECTORIES = 100  # Kafka reserves the lowest directory ids
+SECURITY_PROTOCOLS = range(4)  # Kafka's numbers, from PLAINTEXT to SASL_SSL
+
+
+class ControllerTakeover(NamedTuple):
+    """The image when this controller became active, and the broker epochs that have sent a heartbeat since."""
+
+    image: MetadataImage
+    heard: Collection[tuple[int, int]]
+
+
+def registration_problem(
+    image: MetadataImage, request: BrokerRegistrationRequest, *, heard: bool, replaced: bool = False
+) -> Refusal | None:
+    """Why a broker cannot register, or None.
+
+    `heard`: the registered process has a valid session. `replaced`: the requesting process was already replaced.
+    """
+    if request.cluster_id != image.cluster_id:
+        text = f"Expected cluster ID {image.cluster_id}, but got cluster ID {request.cluster_id}"
+        return Refusal(ErrorCode.INCONSISTENT_CLUSTER_ID, text)
+    known = image.brokers.get(request.broker_id)
+    another = known is not None and known.incarnation_id != request.incarnation_id
+    if another and heard and (replaced or not _has_directory_of(request, known)):
+        text = (
+            f"Another broker is registered with the id {request.broker_id}. If it was just stopped, this one is "
+            "registered once that one's session has expired."
+        )
+        return Refusal(ErrorCode.DUPLICATE_BROKER_REGISTRATION, text)
+    if request.is_migrating_zk_broker:
+        text = "Controller does not support registering ZK brokers."
+        return Refusal(ErrorCode.BROKER_ID_NOT_REGISTERED, text)
+    protocols = (each.security_protocol for each in request.listeners)
+    return _directories_problem(image, request) or _protocols_problem(protocols) or _features_problem(image, request)
+
+
+def _protocols_problem(protocols: Iterable[int]) -> Refusal | None:
+    """Apache Kafka's controllers cannot replay a registration with a protocol that they do not know."""
+    unknown = [each for each in protocols if each not in SECURITY_PROTOCOLS]
+    return Refusal(ErrorCode.INVALID_REGISTRATION, f"Unknown security protocol {unknown[0]}") if unknown else None
+
+
+def _has_directory_of(request: BrokerRegistrationRequest, known: BrokerImage | None) -> bool:
+    return known is not None and not set(known.directories).isdisjoint(request.log_dirs)
+
+
+def _directories_problem(image: MetadataImage, request: BrokerRegistrationRequest) -> Refusal | None:
+    named = request.log_dirs
+    problem = None
+    if not named:
+        problem = "No directories specified in request"
+    elif any(int.from_bytes(each, "big") < RESERVED_DIRECTORIES for each in named):
+        problem = "Reserved directory ID in request"
+    elif len(set(named)) < len(named):
+        problem = "Duplicate directory ID in request"
+    for broker in image.brokers.values():
+        if broker.id != request.broker_id and not set(named).isdisjoint(broker.directories):
+            problem = problem or f"Broker {broker.id} is already registered with a log directory of this one"
+    return None if problem is None else Refusal(ErrorCode.INVALID_REGISTRATION, problem)
+
+
+def _features_problem(image: MetadataImage, request: BrokerRegistrationRequest) -> Refusal | None:
+    """A broker must support every finalized feature level."""
+    ranges = {each.name: (each.min_supported_version, each.max_supported_version) for each in request.features}
+    if METADATA_VERSION not in ranges:
+        return Refusal(ErrorCode.INVALID_REGISTRATION, f"Request features do not contain '{METADATA_VERSION}'")
+    for name in {**ranges, **image.features}:
+        level = image.features.get(name, 0)
+        low, high = ranges.get(name, (0, 0))
+        if not low <= level <= high:
+            text = (
+                f"Unable to register because the broker does not support finalized version {level} of {name}. "
+                f"The broker wants a version between {low} and {high}, inclusive."
+            )
+            return Refusal(ErrorCode.UNSUPPORTED_VERSION, text)
+    return None
+
+
+def restart_partition_changes(
+    image: MetadataImage,
+    request: BrokerRegistrationRequest,
+    settings: TopicConfigLookup,
+    takeover: ControllerTakeover | None = None,
+) -> Iterator[MetadataRecord]:
+    """The partition changes for a restarted broker.
+
+    Its registration record comes last, so that the broker retries if the controller fails in between.
+    """
+    known = image.brokers.get(request.broker_id)
+    if known is None or known.incarnation_id == request.incarnation_id:
+        return
+    stopped_cleanly = known.epoch == request.previous_broker_epoch
+    if stopped_cleanly or not image.features.get(ELIGIBLE_REPLICAS_VERSION, 0):
+        yield from leader_changes.remove_from_isrs(image, known.id, settings)
+        return
+    candidates = LeaderCandidates(image, without=known.id)
+    for topic in image.topics_by_id.values():
+        for index, partition in enumerate(topic.partitions):
+            if known.id not in (*partition.isr, *partition.eligible, partition.leader):
+                continue
+            left = [replica for replica in partition.isr if replica != known.id]
+            synced = settings(image, topic.name).durable
+            if synced and _still_has_log(known, partition, request.log_dirs):
+                target = PartitionTarget(in_sync=left)
+            else:
+                last = synced and not left and set(partition.eligible) <= {known.id}
+                complete = _in_sync_before_outage(image, topic, index, known, takeover) if last and takeover else ()
+                target = PartitionTarget(in_sync=left, lost=(known.id,), complete=complete)
+            rules = election_rules(image, topic, settings)
+            record = build_partition_change((topic, index), target, candidates, rules, rules.choice)
+            if record is not None:
+                yield record
+
+
+def _still_has_log(before: BrokerImage, partition: PartitionImage, directories: Collection[bytes]) -> bool:
+    """Whether a broker that now has `directories` still has what it synced. Apache Kafka's brokers do not sync."""
+    directory = directory_of(partition, before.id)
+    unknown = directory in (UNASSIGNED_DIRECTORY, MIGRATING_DIRECTORY)
+    needed = set(before.directories) if unknown else {directory}
+    return is_moldau_broker(before) and bool(needed) and needed <= set(directories)
+
+
+def _in_sync_before_outage(
+    image: MetadataImage, topic: TopicImage, index: int, last: BrokerImage, takeover: ControllerTakeover
+) -> list[int]:
+    """The replicas that were in sync with `last` when all of them went down together, and still have their logs.
+
+    The controller removes them from the ISR one by one. With min.insync.replicas=1 only the last one stays eligible,
+    since it could have committed alone. It has not if none of the old processes has been running since.
+    """
+    found, heard = takeover
+    old_topic = found.topics_by_id.get(topic.id)
+    if old_topic is None or index >= len(old_topic.partitions):
+        return []
+    old, now = old_topic.partitions[index], topic.partitions[index]
+    members = [found.brokers[id] for id in old.isr if id in found.brokers]
+    if (last.id, last.epoch) not in [(each.id, each.epoch) for each in members]:
+        return []
+    if any((each.id, each.epoch) in heard for each in members):
+        return []
+    return [
+        each.id
+        for each in members
+        if each.id in image.brokers
+        and directory_of(now, each.id) == directory_of(old, each.id)
+        and _still_has_log(each, old, image.brokers[each.id].directories)
+    ]
+
+
+def registration_record(image: MetadataImage, request: BrokerRegistrationRequest, offset: int) -> RegisterBrokerRecord:
+    """The registration record to be written at `offset`, which becomes the epoch of a new process."""
+    record = RegisterBrokerRecord(
+        broker_id=request.broker_id,
+        incarnation_id=request.incarnation_id,
+        broker_epoch=offset,
+        end_points=[
+            BrokerEndpoint(each.name, each.host, each.port, each.security_protocol) for each in request.listeners
+        ],
+        features=[
+            BrokerFeature(each.name, each.min_supported_version, each.max_supported_version)
+            for each in request.features
+        ],
+        rack=request.rack,
+        log_dirs=list(request.log_dirs),
+    )
+    known = image.brokers.get(request.broker_id)
+    if known is not None and known.incarnation_id == request.incarnation_id:
+        _keep_state(record, known)
+    return record
+
+
+def _keep_state(record: RegisterBrokerRecord, known: BrokerImage) -> None:
+    """The same process registers again: keep its epoch and state."""
+    record.broker_epoch = known.epoch
+    record.fenced = known.fenced
+    record.in_controlled_shutdown = known.in_controlled_shutdown
+
+
+def decide_controller_registration(request: ControllerRegistrationRequest) -> Decision[Refusal | None]:
+    """Register a controller's endpoints and supported features."""
+    problem = _protocols_problem(each.security_protocol for each in request.listeners)
+    if problem is not None:
+        return Decision([], problem)
+    record = RegisterControllerRecord(
+        controller_id=request.controller_id,
+        incarnation_id=request.incarnation_id,
+        end_points=[
+            ControllerEndpoint(each.name, each.host, each.port, each.security_protocol) for each in request.listeners
+        ],
+        features=[
+            ControllerFeature(each.name, each.min_supported_version, each.max_supported_version)
+            for each in request.features
+        ],
+    )
+    return Decision([record], None)

@@ -1,0 +1,139 @@
+"""The controller's state machine for a broker, driven by heartbeats. Pure.
+
+FENCED becomes LIVE once the broker has caught up and wants to serve. A controlled shutdown is LEAVING until the broker
+leads nothing and every live broker knows that, then GONE.
+
+A fenced broker leads nothing, and stays in an ISR only if no other replica can take its place.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from enum import Enum
+from typing import NamedTuple
+
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.metadata.brokers.heartbeat_manager import UNKNOWN, BrokerSession
+from moldau.core.metadata.decision import MetadataRecord
+from moldau.core.metadata.image.metadata_image import BrokerImage, MetadataImage
+from moldau.core.metadata.partitions import leader_changes
+from moldau.core.metadata.partitions.partition_change import TopicConfigLookup
+from moldau.core.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest
+from moldau.core.protocol.stored.metadata import BrokerRegistrationChangeRecord
+
+FENCE = 1
+UNFENCE = -1
+LEAVING = 1
+
+
+class BrokerControlState(Enum):
+    """LEAVING: in controlled shutdown. GONE: its process may exit."""
+
+    FENCED = "fenced"
+    LIVE = "live"
+    LEAVING = "leaving"
+    GONE = "gone"
+
+
+class MetadataOffsets(NamedTuple):
+    """The metadata offsets that decide when a controlled shutdown is complete.
+
+    `lowest_offset`: the lowest among live brokers, None if there is none. `last_offset`: of the latest metadata record;
+    only control records can follow it.
+    """
+
+    lowest_offset: int | None
+    last_offset: int
+
+
+def epoch_problem(image: MetadataImage, broker_id: int, epoch: int) -> Refusal | None:
+    """Reject the request of a broker that is unregistered, or registered with another epoch."""
+    broker = image.brokers.get(broker_id)
+    if broker is None:
+        return Refusal(ErrorCode.STALE_BROKER_EPOCH, f"No broker registration found for broker id {broker_id}")
+    if broker.epoch != epoch:
+        text = f"Expected broker epoch {broker.epoch}, but got broker epoch {epoch}"
+        return Refusal(ErrorCode.STALE_BROKER_EPOCH, text)
+    return None
+
+
+def state_of(broker: BrokerImage) -> BrokerControlState:
+    """The broker's state according to its registration."""
+    if broker.fenced:
+        return BrokerControlState.FENCED
+    return BrokerControlState.LEAVING if broker.in_controlled_shutdown else BrokerControlState.LIVE
+
+
+def next_state(
+    image: MetadataImage, request: BrokerHeartbeatRequest, session: BrokerSession, standing: MetadataOffsets
+) -> BrokerControlState:
+    """The broker's state after this heartbeat."""
+    broker = image.brokers[request.broker_id]
+    state = state_of(broker)
+    if state is BrokerControlState.FENCED:
+        if request.want_shut_down:
+            return BrokerControlState.GONE
+        caught_up = request.current_metadata_offset >= broker.epoch
+        return BrokerControlState.LIVE if caught_up and not request.want_fence else BrokerControlState.FENCED
+    if state is BrokerControlState.LIVE:
+        if request.want_fence:
+            return BrokerControlState.GONE if request.want_shut_down else BrokerControlState.FENCED
+        if not request.want_shut_down:
+            return BrokerControlState.LIVE
+        return BrokerControlState.LEAVING if leader_changes.leads_any(image, broker.id) else BrokerControlState.GONE
+    if leader_changes.leads_any(image, broker.id):
+        return BrokerControlState.LEAVING
+    since = standing.last_offset if session.leaving_since == UNKNOWN else session.leaving_since
+    others_know = standing.lowest_offset is None or standing.lowest_offset >= since
+    return BrokerControlState.GONE if others_know else BrokerControlState.LEAVING
+
+
+class BrokerTransition(NamedTuple):
+    """The records of a state change: registration changes before and after the partition changes.
+
+    `partitions` can be called again with a later image, and then yields what remains to be done.
+    """
+
+    first: list[MetadataRecord]
+    partitions: Callable[[MetadataImage], Iterator[MetadataRecord]]
+    last: list[MetadataRecord]
+
+
+def transition(broker: BrokerImage, state: BrokerControlState, settings: TopicConfigLookup) -> BrokerTransition:
+    """The transition from the broker's current state to a different one."""
+
+    def given_up(image: MetadataImage) -> Iterator[MetadataRecord]:
+        return leader_changes.remove_from_isrs(image, broker.id, settings)
+
+    if state is BrokerControlState.LIVE:
+        unfence = _registration_change(broker, fenced=UNFENCE)
+        return BrokerTransition(
+            [unfence], lambda image: leader_changes.elect_for_unfenced(image, broker.id, settings), []
+        )
+    if state is BrokerControlState.LEAVING:
+        return BrokerTransition([_registration_change(broker, in_controlled_shutdown=LEAVING)], given_up, [])
+    if broker.fenced:
+        return BrokerTransition([], lambda _image: iter(()), [])
+    return BrokerTransition([], given_up, [_registration_change(broker, fenced=FENCE)])
+
+
+def directory_records(
+    image: MetadataImage, request: BrokerHeartbeatRequest, settings: TopicConfigLookup
+) -> Iterator[MetadataRecord]:
+    """The records for the offline and cordoned log directories that a heartbeat reports."""
+    broker = image.brokers[request.broker_id]
+    failed = set(request.offline_log_dirs) & set(broker.directories)
+    if failed:
+        left = [directory for directory in broker.directories if directory not in failed]
+        yield from leader_changes.remove_from_isrs(image, broker.id, settings, directories=failed)
+        yield _registration_change(broker, log_dirs=left)
+    cordoned = request.cordoned_log_dirs
+    if cordoned is not None and set(cordoned) != set(broker.cordoned or ()):
+        yield _registration_change(broker, cordoned_log_dirs=sorted(cordoned))
+
+
+def _registration_change(broker: BrokerImage, **changes: object) -> BrokerRegistrationChangeRecord:
+    change = BrokerRegistrationChangeRecord(broker_id=broker.id, broker_epoch=broker.epoch, cordoned_log_dirs=None)
+    for name, value in changes.items():
+        setattr(change, name, value)
+    return change

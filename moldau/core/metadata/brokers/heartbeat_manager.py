@@ -1,0 +1,108 @@
+"""The active controller's broker sessions, kept in memory only. Pure: the time is an argument.
+
+A new controller gives every unfenced broker a full session. Time in which this process was paused does not count,
+because heartbeats from that time may still be unread.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from moldau.core.metadata.image.metadata_image import MetadataImage
+
+UNKNOWN = -1
+PAUSE_THRESHOLD_MS = 1000  # a longer gap between two checks means that this process was paused
+
+
+class BrokerEpoch(NamedTuple):
+    """One run of a broker process."""
+
+    broker_id: int
+    epoch: int
+
+
+@dataclass(slots=True)
+class BrokerSession:
+    """`leaving_since`: the metadata offset when its controlled shutdown began. `doubted`: probed since its last
+    heartbeat.
+    """
+
+    heard_ms: int
+    doubted: bool = False
+    metadata_offset: int = UNKNOWN
+    leaving_since: int = UNKNOWN
+
+
+class BrokerHeartbeatManager:
+    """Sessions by broker and epoch."""
+
+    def __init__(self, timeout_ms: int) -> None:
+        self.timeout_ms = timeout_ms
+        self._sessions: dict[BrokerEpoch, BrokerSession] = {}
+        self._looked_ms = 0
+
+    def start_all(self, image: MetadataImage, now_ms: int) -> None:
+        """This controller became active: start a session for every unfenced broker."""
+        self._looked_ms = now_ms
+        self._sessions = {
+            BrokerEpoch(broker.id, broker.epoch): BrokerSession(now_ms)
+            for broker in image.brokers.values()
+            if not broker.fenced
+        }
+
+    def start_missing(self, image: MetadataImage, now_ms: int) -> None:
+        """After a rollback: start a session for each unfenced broker that has none."""
+        for broker in image.brokers.values():
+            if not broker.fenced:
+                self._sessions.setdefault(BrokerEpoch(broker.id, broker.epoch), BrokerSession(now_ms))
+
+    def heard(self, broker: BrokerEpoch, metadata_offset: int, now_ms: int) -> BrokerSession:
+        """Record a heartbeat."""
+        session = self._sessions.get(broker)
+        if session is None:
+            session = self._sessions[broker] = BrokerSession(now_ms)
+        session.heard_ms = now_ms
+        session.doubted = False
+        session.metadata_offset = metadata_offset
+        return session
+
+    def end(self, broker: BrokerEpoch) -> None:
+        """The broker is gone, or was fenced."""
+        self._sessions.pop(broker, None)
+
+    def valid(self, broker: BrokerEpoch, now_ms: int) -> bool:
+        """Whether the broker has an unexpired session."""
+        session = self._sessions.get(broker)
+        return session is not None and now_ms - session.heard_ms <= self.timeout_ms
+
+    def expired(self, now_ms: int) -> list[BrokerEpoch]:
+        """The brokers with expired sessions, oldest heartbeat first. Call it several times a second."""
+        late_ms = now_ms - self._looked_ms
+        self._looked_ms = now_ms
+        if late_ms > PAUSE_THRESHOLD_MS:
+            for session in self._sessions.values():
+                session.heard_ms = min(session.heard_ms + late_ms, now_ms)
+        over = [broker for broker, session in self._sessions.items() if now_ms - session.heard_ms > self.timeout_ms]
+        return sorted(over, key=lambda broker: self._sessions[broker].heard_ms)
+
+    def silent(self, since_ms: int) -> list[BrokerEpoch]:
+        """The brokers without a heartbeat since `since_ms`. Each is returned only once until its next heartbeat."""
+        found = [broker for broker, each in self._sessions.items() if each.heard_ms < since_ms and not each.doubted]
+        for broker in found:
+            self._sessions[broker].doubted = True
+        return found
+
+    def doubted(self, broker: BrokerEpoch) -> bool:
+        """Whether `silent` returned the broker, and it has sent no heartbeat since."""
+        session = self._sessions.get(broker)
+        return session is not None and session.doubted
+
+    def lowest_offset(self, image: MetadataImage) -> int | None:
+        """The lowest metadata offset among live brokers; None if there is none."""
+        offsets = [
+            session.metadata_offset
+            for (broker_id, epoch), session in self._sessions.items()
+            if (broker := image.brokers.get(broker_id)) is not None and broker.epoch == epoch and broker.live
+        ]
+        return min(offsets, default=None)

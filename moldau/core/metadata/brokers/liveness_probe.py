@@ -1,0 +1,110 @@
+"""Detects a dead broker before its session expires, by connecting to its listener.
+
+A broker is probed when its heartbeats stop or a new controller takes over. Only "connection refused" proves that the
+process has exited, and fences it at once. After a timeout or a lost connection the session timeout applies. A broker
+that does not respond is hung: it loses its leaderships but is not fenced.
+
+If an address refuses connections while its broker is alive, it leads to another machine, and is not probed again.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import logging
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from moldau.core.metadata.brokers.heartbeat_manager import BrokerEpoch
+from moldau.core.metadata.image.metadata_image import BrokerImage
+from moldau.core.net.node_client import NodeAddress, NodeClient, RequestFailure
+from moldau.core.protocol.messages.api_versions import ApiVersionsRequest
+
+log = logging.getLogger("moldau.metadata")
+
+PROBE_TIMEOUT_MS = 2000
+TRIES = 4  # a connection to a process that is exiting may be accepted and then lost
+
+
+class LivenessProbe:
+    """Probes brokers, and calls `ended` for one whose process has exited.
+
+    `listener` is the inter-broker listener, `own_host` this node's advertised host.
+    """
+
+    def __init__(self, links: NodeClient, listener: str, own_host: str, ended: Callable[[BrokerEpoch], None]) -> None:
+        self._links = links
+        self._listener = listener
+        self._own_host_is_local = _is_loopback(own_host)
+        self._ended = ended
+        self._refused: dict[BrokerEpoch, NodeAddress] = {}
+        self._heard_once: dict[BrokerEpoch, NodeAddress] = {}  # those that sent one heartbeat after the refusal
+        self._unreliable_addresses: set[NodeAddress] = set()
+
+    def check_address(self, broker: BrokerImage) -> None:
+        """Check whether a suspect broker's address still accepts connections."""
+        address = self._address(broker)
+        if address is not None:
+            self._ask(BrokerEpoch(broker.id, broker.epoch), address, TRIES)
+
+    def ask(self, broker: BrokerImage, timeout_ms: int, hangs: Callable[[BrokerEpoch], None]) -> None:
+        """Probe a broker whose heartbeat is late; call `hangs` if it does not respond in time."""
+        address, epoch = self._address(broker), BrokerEpoch(broker.id, broker.epoch)
+        if address is None:
+            return
+
+        def heard(outcome: Any) -> None:
+            if outcome is RequestFailure.TIMED_OUT:
+                hangs(epoch)
+            else:
+                self._judge(epoch, address, TRIES, outcome)
+
+        self._links.send(address, ApiVersionsRequest("moldau", "1"), heard, timeout_ms, "evidence")
+
+    def _address(self, broker: BrokerImage) -> NodeAddress | None:
+        """The broker's address, if it is usable from this node."""
+        endpoint = broker.endpoints.get(self._listener) or next(iter(broker.endpoints.values()), None)
+        if endpoint is None:
+            return None
+        address = NodeAddress(endpoint.host, endpoint.port, endpoint.name)
+        elsewhere = _is_loopback(endpoint.host) and not self._own_host_is_local
+        return None if elsewhere or address in self._unreliable_addresses else address
+
+    def _ask(self, broker: BrokerEpoch, address: NodeAddress, tries: int) -> None:
+        heard = partial(self._judge, broker, address, tries - 1)
+        self._links.send(address, ApiVersionsRequest("moldau", "1"), heard, PROBE_TIMEOUT_MS, "evidence")
+
+    def _judge(self, broker: BrokerEpoch, address: NodeAddress, tries_left: int, outcome: Any) -> None:
+        if outcome is RequestFailure.REFUSED:
+            log.warning("%s:%d refuses connections: broker %d has exited", *address[:2], broker.broker_id)
+            self._refused[broker] = address
+            self._ended(broker)
+        elif outcome is RequestFailure.LOST and tries_left:
+            self._ask(broker, address, tries_left)
+
+    def heartbeat_proves_alive(self, broker: BrokerEpoch) -> bool:
+        """Whether this heartbeat of a fenced broker proves that it is alive.
+
+        The first one after a refused connection may have been in flight when the process exited. A second one shows
+        that the probe was wrong.
+        """
+        address = self._refused.pop(broker, None)
+        if address is not None:
+            self._heard_once[broker] = address
+            return False
+        address = self._heard_once.pop(broker, None)
+        if address is not None:
+            self._unreliable_addresses.add(address)
+            log.warning(
+                "broker %d is alive, although %s:%d refuses connections from this node: it will not be probed again",
+                broker.broker_id,
+                *address[:2],
+            )
+        return True
+
+
+def _is_loopback(host: str) -> bool:
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost" or host.endswith(".localhost")

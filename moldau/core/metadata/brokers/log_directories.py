@@ -1,0 +1,132 @@
+"""Log directories in the metadata: replica assignment, offline and cordoned directories. Pure.
+
+A partition record has the directory id of each replica (KIP-858). A broker's registration lists its online directories.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from typing import Any
+
+from moldau.core.metadata.decision import Decision
+from moldau.core.metadata.image.metadata_image import (
+    MIGRATING_DIRECTORY,
+    NO_LEADER,
+    UNASSIGNED_DIRECTORY,
+    MetadataImage,
+    PartitionImage,
+)
+from moldau.core.protocol.stored.metadata import BrokerRegistrationChangeRecord, PartitionChangeRecord
+
+# Partition changes per append.
+CHUNK = 2000
+
+
+def directory_of(partition: PartitionImage, broker_id: int) -> bytes:
+    """The directory id of a broker's replica; UNASSIGNED_DIRECTORY if unknown."""
+    for replica, directory in zip(partition.replicas, partition.directories, strict=False):
+        if replica == broker_id:
+            return directory
+    return UNASSIGNED_DIRECTORY
+
+
+def default_directory(image: MetadataImage, broker_id: int) -> bytes:
+    """The directory of a new replica. A broker with several directories chooses one later."""
+    broker = image.brokers.get(broker_id)
+    return broker.directories[0] if broker is not None and len(broker.directories) == 1 else UNASSIGNED_DIRECTORY
+
+
+def is_directory_online(directories: Collection[bytes], directory: bytes) -> bool:
+    """Whether `directory` is online on a broker that registered `directories`.
+
+    A broker that registered none predates directory ids.
+    """
+    return not directories or directory in (UNASSIGNED_DIRECTORY, MIGRATING_DIRECTORY) or directory in directories
+
+
+def leaderless_in_offline_dirs(image: MetadataImage, broker_id: int) -> list[str]:
+    """The partitions ("topic-index") that have no leader and whose directory on this broker is offline."""
+    broker = image.brokers.get(broker_id)
+    if broker is None:
+        return []  # it was unregistered, and registers again
+    online = broker.directories
+    return [
+        f"{topic.name}-{index}"
+        for topic in image.topics_by_id.values()
+        for index, partition in enumerate(topic.partitions)
+        if partition.leader == NO_LEADER
+        and broker_id in partition.replicas
+        and not is_directory_online(online, directory_of(partition, broker_id))
+    ]
+
+
+def offline_replicas(image: MetadataImage, partition: PartitionImage) -> list[int]:
+    """The replicas whose broker is fenced or unregistered, or whose directory is offline."""
+    if partition.leader != NO_LEADER and len(partition.replicas) == 1:
+        return []
+    lost: list[int] = []
+    for replica in partition.replicas:
+        broker = image.brokers.get(replica)
+        if (
+            broker is None
+            or broker.fenced
+            or not is_directory_online(broker.directories, directory_of(partition, replica))
+        ):
+            lost.append(replica)
+    return lost
+
+
+def decide_assignment(
+    image: MetadataImage, broker_id: int, wanted: Mapping[tuple[bytes, int], bytes]
+) -> Iterator[Decision[None]]:
+    """Record where a broker keeps its replicas (AssignReplicasToDirs), in chunks. Keys are (topic id, partition)."""
+    records: list[Any] = []
+    for (topic_id, index), directory in wanted.items():
+        topic = image.topics_by_id.get(topic_id)
+        if topic is None or not 0 <= index < len(topic.partitions):
+            continue  # deleted meanwhile
+        partition = topic.partitions[index]
+        if broker_id not in partition.replicas or directory_of(partition, broker_id) == directory:
+            continue
+        known = dict(zip(partition.replicas, partition.directories, strict=False))
+        known[broker_id] = directory
+        directories = [known.get(replica, UNASSIGNED_DIRECTORY) for replica in partition.replicas]
+        records.append(PartitionChangeRecord(partition_id=index, topic_id=topic_id, directories=directories))
+        if len(records) == CHUNK:
+            yield Decision(records, None)
+            records = []
+    if records:
+        yield Decision(records, None)
+
+
+def decide_cordon(image: MetadataImage, broker_id: int, cordoned: Collection[bytes]) -> Iterator[Decision[None]]:
+    """Record a broker's cordoned directories, which take no new replicas (KIP-1066)."""
+    broker = image.brokers.get(broker_id)
+    if broker is not None and set(broker.cordoned or ()) != set(cordoned):
+        change = BrokerRegistrationChangeRecord(
+            broker_id=broker_id, broker_epoch=broker.epoch, cordoned_log_dirs=sorted(cordoned)
+        )
+        yield Decision([change], None)
+
+
+def decide_online(image: MetadataImage, broker_id: int, online: Collection[bytes]) -> Iterator[Decision[None]]:
+    """Record a broker's online directories, and remove it as leader of the partitions in the others.
+
+    The last in-sync replica stays in the ISR, so that it leads again once its directory is back.
+    """
+    broker = image.brokers.get(broker_id)
+    if broker is None or set(broker.directories) == set(online):
+        return
+    change = BrokerRegistrationChangeRecord(
+        broker_id=broker_id, broker_epoch=broker.epoch, log_dirs=sorted(online), cordoned_log_dirs=None
+    )
+    records: list[Any] = [change]
+    for topic in image.topics_by_id.values():
+        for index, partition in enumerate(topic.partitions):
+            if partition.leader == broker_id and not is_directory_online(online, directory_of(partition, broker_id)):
+                records.append(PartitionChangeRecord(partition_id=index, topic_id=topic.id, leader=NO_LEADER))
+                if len(records) == CHUNK:
+                    yield Decision(records, None)
+                    records = []
+    if records:
+        yield Decision(records, None)

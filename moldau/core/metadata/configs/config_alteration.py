@@ -1,0 +1,208 @@
+"""AlterConfigs and IncrementalAlterConfigs. Pure.
+
+Each resource changes atomically, and a rejected one does not affect the others. The checks and their order are Kafka's.
+The caller checks which broker configs are dynamic, because only the target broker knows that.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from enum import IntEnum
+from typing import NamedTuple
+
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.base.options import INT_MAX, MIB, Option
+from moldau.core.metadata.configs.config_records import (
+    CONDITION,
+    TOO_LONG,
+    is_conditional,
+    too_long,
+    topic_config_problem,
+    topic_options,
+)
+from moldau.core.metadata.configs.resource_configs import NO_LIMITS, client_metrics_problem, group_problem
+from moldau.core.metadata.decision import Decision, MetadataRecord
+from moldau.core.metadata.image.metadata_image import CLUSTER_DEFAULT, MetadataImage, ResourceType
+from moldau.core.metadata.partitions import eligible_leader_replicas
+from moldau.core.metadata.topics import placement_constraints
+from moldau.core.metadata.topics.topic_names import topic_name_problem
+from moldau.core.metadata.topics.topic_records import OPERATIONS_MAX
+from moldau.core.protocol.stored.metadata import ConfigRecord
+
+
+class AlterConfigOp(IntEnum):
+    """Kafka's AlterConfigOp.OpType. APPEND and SUBTRACT apply to lists."""
+
+    SET = 0
+    DELETE = 1
+    APPEND = 2
+    SUBTRACT = 3
+
+
+class ConfigChange(NamedTuple):
+    """A change of one config. `op` comes from the wire and may be invalid."""
+
+    name: str
+    op: int
+    value: str | None
+
+
+class ConfigAlteration(NamedTuple):
+    """The changes to one resource. With `whole` (AlterConfigs), configs that are not named are deleted."""
+
+    resource_type: int
+    name: str
+    changes: Sequence[ConfigChange]
+    whole: bool = False
+
+
+AlterConfigResult = Refusal | None
+
+CONDITION_FIXED = f"{CONDITION} is fixed when a topic is created: create a new topic and copy the records"
+
+# An atomic change is one batch of the metadata log, whose size Kafka limits too.
+BATCH_BYTES_MAX = 8 * MIB
+
+
+def request_problems(alterations: Sequence[ConfigAlteration]) -> list[AlterConfigResult]:
+    """The errors that can be found without looking at the metadata, one result per resource."""
+    counts: dict[tuple[int, str], int] = {}
+    for each in alterations:
+        counts[each[:2]] = counts.get(each[:2], 0) + 1
+    return [
+        _invalid("Each resource must appear at most once.") if counts[each[:2]] > 1 else _resource_problem(each)
+        for each in alterations
+    ]
+
+
+def _resource_problem(alteration: ConfigAlteration) -> AlterConfigResult:
+    changes = alteration.changes
+    if too_long(alteration.name):
+        return _invalid(TOO_LONG)
+    if len({change.name for change in changes}) < len(changes):
+        return _invalid("Error due to duplicate config keys")
+    if any(too_long(change.name) or too_long(change.value) for change in changes):
+        return _invalid(TOO_LONG)
+    missing = [change.name for change in changes if change.value is None and change.op != AlterConfigOp.DELETE]
+    return _invalid(f"Null value not supported for : {', '.join(missing)}") if missing else None
+
+
+def decide_alterations(
+    image: MetadataImage,
+    alterations: Sequence[ConfigAlteration],
+    brokers: Mapping[str, Option],
+    group_limits: Mapping[str, int] = NO_LIMITS,
+) -> Decision[list[AlterConfigResult]]:
+    """Alter distinct resources, with one result each. `brokers` has the broker options by key."""
+    records: list[MetadataRecord] = []
+    outcomes: list[AlterConfigResult] = []
+    for each in alterations:
+        new = _alter(image, each, brokers, group_limits)
+        new = eligible_leader_replicas.min_isr_problem(image, new) or new if isinstance(new, list) else new
+        if isinstance(new, Refusal):
+            outcomes.append(new)
+        else:
+            outcomes.append(None)
+            records += new
+    size = sum(len(record.resource_name) + len(record.name) + len(record.value or "") for record in records)
+    if len(records) > OPERATIONS_MAX or size > BATCH_BYTES_MAX:
+        too_many = Refusal(ErrorCode.POLICY_VIOLATION, "Unable to perform excessively large batch operation.")
+        return Decision([], [too_many] * len(outcomes))
+    return Decision([*records, *eligible_leader_replicas.clear_elr_records(image, records)], outcomes)
+
+
+def apply_alteration(
+    settings: Mapping[str, str], alteration: ConfigAlteration, lists: Mapping[str, Option]
+) -> dict[str, str] | Refusal:
+    """The configs after the change. `lists` has the options; those of type LIST allow APPEND and SUBTRACT."""
+    result = {} if alteration.whole else dict(settings)
+    for name, op, value in alteration.changes:
+        if op == AlterConfigOp.DELETE:
+            result.pop(name, None)
+        elif op == AlterConfigOp.SET:
+            result[name] = value or ""
+        elif op in (AlterConfigOp.APPEND, AlterConfigOp.SUBTRACT):
+            option = lists.get(name)
+            if option is None or option.kind != "LIST":
+                text = f"Can't {AlterConfigOp(op).name} to key {name} because its type is not LIST."
+                return Refusal(ErrorCode.INVALID_CONFIG, text)
+            parts = [part for part in result.get(name, option.text(option.default)).split(",") if part]
+            result[name] = ",".join(_changed(parts, AlterConfigOp(op), (value or "").split(",")))
+        else:
+            return _invalid(f"Unknown operations type {op}")
+    return result
+
+
+def _changed(parts: list[str], op: AlterConfigOp, named: list[str]) -> list[str]:
+    for part in named:
+        if op == AlterConfigOp.APPEND and part not in parts:
+            parts.append(part)
+        elif op == AlterConfigOp.SUBTRACT and part in parts:
+            parts.remove(part)
+    return parts
+
+
+def _alter(
+    image: MetadataImage, alteration: ConfigAlteration, brokers: Mapping[str, Option], group_limits: Mapping[str, int]
+) -> list[MetadataRecord] | Refusal:
+    kind, name = alteration.resource_type, alteration.name
+    before = image.config(kind, name)
+    lists = {ResourceType.TOPIC: topic_options(), ResourceType.BROKER: brokers}.get(ResourceType(kind), {})
+    after = apply_alteration(before, alteration, lists)
+    if isinstance(after, Refusal):
+        return after
+    problem = group_problem(name, after, group_limits) if kind == ResourceType.GROUP else None
+    problem = problem or _problem(image, kind, name, after)
+    if problem is None and kind == ResourceType.TOPIC and is_conditional(before) != is_conditional(after):
+        problem = Refusal(ErrorCode.INVALID_CONFIG, CONDITION_FIXED)
+    if problem is None and kind == ResourceType.TOPIC:
+        problem = _placement_problem(image, name, {key: value for key, value in after.items() if key not in before})
+    if problem is not None:
+        return problem
+    # A broker config is written even if unchanged: Kafka's brokers then reload the files that it names.
+    named = {change.name for change in alteration.changes} if kind == ResourceType.BROKER else set()
+    keys = sorted({key for key in before.keys() | after.keys() if before.get(key) != after.get(key)} | named)
+    return [ConfigRecord(resource_type=kind, resource_name=name, name=key, value=after.get(key)) for key in keys]
+
+
+def _problem(image: MetadataImage, kind: int, name: str, settings: Mapping[str, str]) -> AlterConfigResult:
+    if kind == ResourceType.TOPIC:
+        return _topic_problem(image, name, settings)
+    if kind == ResourceType.CLIENT_METRICS:
+        return client_metrics_problem(name, settings)
+    if kind == ResourceType.BROKER and name != CLUSTER_DEFAULT:
+        return _broker_problem(name)
+    return None
+
+
+def _broker_problem(name: str) -> AlterConfigResult:
+    """Apache Kafka's controllers crash at every start on a record whose broker name is not a 32-bit integer."""
+    if not re.fullmatch(r"[+-]?[0-9]{1,100}", name) or not -INT_MAX - 1 <= int(name) <= INT_MAX:
+        return _invalid("Unable to parse broker name as a base 10 number.")
+    return _invalid("Invalid negative broker ID.") if int(name) < 0 else None
+
+
+def _placement_problem(image: MetadataImage, name: str, added: Mapping[str, str]) -> AlterConfigResult:
+    """Reject `moldau.` configs for a topic that has replicas on Apache Kafka brokers."""
+    replicas = {replica for partition in image.topics_by_name[name].partitions for replica in partition.replicas}
+    problem = placement_constraints.constraint_problem(image, added, sorted(replicas))
+    return None if problem is None else Refusal(ErrorCode.INVALID_CONFIG, problem)
+
+
+def _topic_problem(image: MetadataImage, name: str, settings: Mapping[str, str]) -> AlterConfigResult:
+    if not name:
+        return _invalid("Default topic resources are not allowed.")
+    problem = topic_name_problem(name)
+    if problem is not None:
+        return Refusal(ErrorCode.INVALID_TOPIC_EXCEPTION, problem)
+    problem = topic_config_problem(settings)
+    if problem is not None:
+        return Refusal(ErrorCode.INVALID_CONFIG, problem)
+    if name not in image.topics_by_name:
+        return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"The topic '{name}' does not exist.")
+    return None
+
+
+def _invalid(text: str) -> Refusal:
+    return Refusal(ErrorCode.INVALID_REQUEST, text)

@@ -1,0 +1,91 @@
+"""Validation of topic configs, and the replay of ConfigRecord. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any
+
+from moldau.core.base.errors import ConfigError
+from moldau.core.base.options import SHORT_MAX, Option, parse, table
+from moldau.core.log.config import KEY_VERSION, LogConfig
+from moldau.core.metadata.configs import shadow_topic_configs
+from moldau.core.metadata.image.metadata_delta import MetadataDelta
+from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.protocol.stored.metadata import ConfigRecord
+
+CONDITION = "moldau.append.condition"
+
+TOO_LONG = f"Names and values of configs have {SHORT_MAX} bytes at most."
+
+
+def topic_options() -> Mapping[str, Option]:
+    """The topic options by key."""
+    return table(LogConfig)
+
+
+def too_long(text: str | None) -> bool:
+    """Whether a name or value is too long for Kafka to read it back from the metadata log."""
+    return text is not None and len(text) > SHORT_MAX // 4 and len(text.encode()) > SHORT_MAX
+
+
+def topic_config_problem(settings: Mapping[str, str]) -> str | None:
+    """Why these topic configs are invalid, with Kafka's messages, or None."""
+    for key, value in settings.items():
+        if key not in topic_options():
+            return f"Unknown topic config name: {key}"
+        if too_long(value):
+            return TOO_LONG
+    try:
+        config = parse(LogConfig, settings)
+    except ConfigError as error:
+        return str(error)
+    if config.min_compaction_lag_ms > config.max_compaction_lag_ms:
+        return (
+            f"conflict topic config setting min.compaction.lag.ms ({config.min_compaction_lag_ms}) > "
+            f"max.compaction.lag.ms ({config.max_compaction_lag_ms})"
+        )
+    if config.conditional and config.compacted:
+        return "moldau.append.condition=key-version needs all records of a key: cleanup.policy cannot have compact"
+    if config.remote_storage_enable:
+        return (
+            "Tiered Storage functionality is disabled in the broker. "
+            "Topic cannot be configured with remote log storage."
+        )
+    return None
+
+
+def is_conditional(settings: Mapping[str, str]) -> bool:
+    """Whether these topic configs enable conditional append."""
+    return settings.get(CONDITION, "").strip() == KEY_VERSION
+
+
+def ineffective_configs(settings: Mapping[str, str]) -> list[str]:
+    """The keys among these topic configs that are accepted but have no effect."""
+    options = topic_options()
+    return [key for key, text in settings.items() if key in options and options[key].has_no_effect(text)]
+
+
+def _replay(draft: MetadataDelta, record: ConfigRecord) -> None:
+    if shadow_topic_configs.is_shadow_record(record):
+        shadow_topic_configs.replay(draft, record)
+        return
+    resource = (record.resource_type, record.resource_name)
+    settings = dict(draft.configs.get(resource) or {})
+    if record.value is None:
+        settings.pop(record.name, None)
+    else:
+        settings[record.name] = record.value
+    if settings:
+        draft.configs[resource] = settings
+    else:
+        draft.configs.discard(resource)
+
+
+REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {ConfigRecord: _replay}
+
+
+def dump(image: MetadataImage) -> Iterator[ConfigRecord]:
+    """The snapshot records of the configs."""
+    for (resource_type, name), settings in image.configs.items():
+        for key, value in settings.items():
+            yield ConfigRecord(resource_type=resource_type, resource_name=name, name=key, value=value)

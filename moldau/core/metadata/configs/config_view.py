@@ -1,0 +1,275 @@
+"""The effective configs of this broker and of topics, and their DescribeConfigs entries. Read-only.
+
+Precedence: topic config, dynamic broker config, dynamic cluster default, static broker config, built-in default.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Collection, Iterator, Mapping
+from enum import IntEnum
+from typing import NamedTuple
+
+from moldau.core.base.errors import ConfigError
+from moldau.core.base.options import READ_ONLY, Option, parse
+from moldau.core.log.broker_config import TOPIC_CONFIG_SYNONYMS, topic_defaults
+from moldau.core.log.config import LogConfig
+from moldau.core.metadata.configs.config_records import topic_options
+from moldau.core.metadata.image.metadata_image import CLUSTER_DEFAULT, MetadataImage, ResourceType
+
+log = logging.getLogger("moldau.metadata")
+
+CACHE_MAX = 1000
+
+NOT_ACTED_ON = "Accepted, checked and shown, but not acted on in this release."
+
+# For a broker key, all keys that set the same thing in some unit, highest precedence first.
+SYNONYM_KEYS: Mapping[str, tuple[str, ...]] = {
+    key: tuple(key for key, _ in names)
+    for names in TOPIC_CONFIG_SYNONYMS.values()
+    if len(names) > 1
+    for key, _ in names
+}
+
+
+class ConfigSource(IntEnum):
+    """Kafka's ConfigSource: where a value comes from."""
+
+    TOPIC = 1
+    DYNAMIC_BROKER = 2
+    DYNAMIC_DEFAULT = 3
+    STATIC = 4
+    DEFAULT = 5
+    LOGGER = 6
+    CLIENT_METRICS = 7
+    GROUP = 8
+
+
+class ConfigType(IntEnum):
+    """Kafka's ConfigType."""
+
+    UNKNOWN = 0
+    BOOLEAN = 1
+    STRING = 2
+    INT = 3
+    SHORT = 4
+    LONG = 5
+    DOUBLE = 6
+    LIST = 7
+    PASSWORD = 9
+
+
+class ConfigSynonym(NamedTuple):
+    """A value of a config at one source, under the name that it has there."""
+
+    name: str
+    value: str | None
+    source: ConfigSource
+
+
+class ConfigEntry(NamedTuple):
+    """One config as DescribeConfigs and CreateTopics return it. The first of `synonyms` is the effective value."""
+
+    name: str
+    value: str | None
+    source: ConfigSource
+    read_only: bool
+    type: ConfigType
+    synonyms: list[ConfigSynonym]
+    documentation: str
+    sensitive: bool = False
+
+    def hidden(self) -> ConfigEntry:
+        """The same entry without its values, for a secret."""
+        synonyms = [synonym._replace(value=None) for synonym in self.synonyms]
+        return self._replace(value=None, synonyms=synonyms, sensitive=True)
+
+
+def value_type(option: Option) -> ConfigType:
+    return ConfigType[option.kind]
+
+
+def documentation(option: Option) -> str:
+    """The option's description, with a note if it has no effect."""
+    return option.doc if option.acted_on else f"{option.doc} {NOT_ACTED_ON}"
+
+
+def display_value(option: Option, text: str) -> str:
+    """A value as Kafka displays it: parsed and formatted again, if it is valid."""
+    try:
+        return option.text(option.parse(text))
+    except ConfigError:
+        return text
+
+
+class ConfigView:
+    """Resolves configs for one broker.
+
+    `options`: all broker options by key. `given`: the validated static configs. `plain`: keys without an option whose
+    values are not secret.
+    """
+
+    def __init__(
+        self, node_id: int, options: Mapping[str, Option], given: Mapping[str, str], plain: Collection[str] = ()
+    ) -> None:
+        self._node_id = str(node_id)
+        self.options = options
+        self.given = given
+        self._plain = plain
+        self._settings: tuple[Mapping[str, str], Mapping[str, str], Mapping[str, str]] = ({}, {}, given)
+        self._defaults: tuple[Mapping[str, str], LogConfig] = (given, parse(LogConfig, topic_defaults(given)))
+        self._cache: dict[frozenset[tuple[str, str]], tuple[LogConfig, LogConfig]] = {}
+
+    # -- effective configs
+
+    def settings(self, image: MetadataImage) -> Mapping[str, str]:
+        """This broker's effective configs; the same object until a dynamic config changes.
+
+        Dynamic configs that are unknown, read-only or invalid are ignored.
+        """
+        cluster = image.config(ResourceType.BROKER, CLUSTER_DEFAULT)
+        own = image.config(ResourceType.BROKER, self._node_id)
+        if self._settings[0] is cluster and self._settings[1] is own:
+            return self._settings[2]
+        found = dict(self.given)
+        for dynamic in (cluster, own):
+            for key, text in dynamic.items():
+                if self._is_applicable(key, text):
+                    for spelling in SYNONYM_KEYS.get(key, ()):
+                        found.pop(spelling, None)
+                    found[key] = text
+        self._settings = (cluster, own, found if cluster or own else self.given)
+        return self._settings[2]
+
+    def _is_applicable(self, key: str, text: str) -> bool:
+        option = self.options.get(key)
+        if option is None or option.update == READ_ONLY:
+            return False
+        try:
+            option.parse(text)
+        except ConfigError as error:
+            log.warning("dynamic setting: %s; it is ignored", error)
+            return False
+        return True
+
+    def topic_defaults(self, image: MetadataImage) -> LogConfig:
+        """The config of a topic without overrides."""
+        settings = self.settings(image)
+        if self._defaults[0] is not settings:
+            config = parse(LogConfig, topic_defaults(settings))
+            self._defaults = (settings, self._defaults[1] if config == self._defaults[1] else config)
+        return self._defaults[1]
+
+    def log_config(self, image: MetadataImage, topic: str) -> LogConfig:
+        """A topic's effective config. Topics with equal overrides share one object, until it changes.
+
+        Stored configs that are unknown or invalid in this release are ignored.
+        """
+        own = image.config(ResourceType.TOPIC, topic)
+        defaults = self.topic_defaults(image)
+        if not own:
+            return defaults
+        settings = frozenset(own.items())
+        cached = self._cache.get(settings)
+        if cached is not None and cached[0] is defaults:
+            return cached[1]
+        config = defaults
+        for key, text in own.items():
+            if key not in topic_options():
+                continue
+            try:
+                config = parse(LogConfig, {key: text}, config)
+            except ConfigError as error:
+                log.warning("topic %s: %s; the setting is ignored", topic, error)
+        if len(self._cache) >= CACHE_MAX:
+            self._cache.clear()
+        self._cache[settings] = (defaults, config)
+        return config
+
+    # -- DescribeConfigs
+
+    def topic_rows(self, image: MetadataImage, own: Mapping[str, str]) -> list[ConfigEntry]:
+        """All configs of a topic with the overrides `own`, sorted by name."""
+        defaults = topic_defaults(self.settings(image))
+        rows: list[ConfigEntry] = []
+        for key, option in sorted(topic_options().items()):
+            if option.internal and key not in own:
+                continue
+            value = display_value(option, own.get(key, defaults.get(key, option.text(option.default))))
+            chosen = [ConfigSynonym(key, value, ConfigSource.TOPIC)] if key in own else []
+            names = TOPIC_CONFIG_SYNONYMS.get(key)
+            if names is not None:
+                chosen += self._synonyms(image, names[0][0])
+            source = chosen[0].source if chosen else ConfigSource.DEFAULT
+            rows.append(ConfigEntry(key, value, source, False, value_type(option), chosen, documentation(option)))
+        return rows
+
+    def broker_rows(self, image: MetadataImage) -> list[ConfigEntry]:
+        """All configs of this broker, sorted by name. Unknown keys are listed without their values."""
+        settings = self.settings(image)
+        rows: list[ConfigEntry] = []
+        for key, option in self.options.items():
+            if option.internal and key not in settings:
+                continue
+            chosen = self._synonyms(image, key)
+            source = chosen[0].source if chosen else ConfigSource.DEFAULT
+            value = display_value(option, settings[key]) if key in settings else chosen[0].value if chosen else None
+            read_only = option.update == READ_ONLY
+            row = ConfigEntry(key, value, source, read_only, value_type(option), chosen, documentation(option))
+            rows.append(row.hidden() if option.secret else row)
+        for name, source in (
+            (self._node_id, ConfigSource.DYNAMIC_BROKER),
+            (CLUSTER_DEFAULT, ConfigSource.DYNAMIC_DEFAULT),
+        ):
+            known = {row.name for row in rows}
+            strangers = image.config(ResourceType.BROKER, name).items()
+            rows += [self._unknown_entry(key, text, source) for key, text in strangers if key not in known]
+        return sorted(rows, key=lambda row: row.name)
+
+    def cluster_rows(self, image: MetadataImage) -> list[ConfigEntry]:
+        """The cluster-wide dynamic defaults that are set, sorted by name."""
+        rows: list[ConfigEntry] = []
+        for key, value in sorted(image.config(ResourceType.BROKER, CLUSTER_DEFAULT).items()):
+            option = self.options.get(key)
+            if option is None:
+                rows.append(self._unknown_entry(key, value, ConfigSource.DYNAMIC_DEFAULT))
+                continue
+            read_only = option.update == READ_ONLY
+            synonyms = [ConfigSynonym(key, value, ConfigSource.DYNAMIC_DEFAULT)]
+            kind, text = value_type(option), documentation(option)
+            row = ConfigEntry(key, value, ConfigSource.DYNAMIC_DEFAULT, read_only, kind, synonyms, text)
+            rows.append(row.hidden() if option.secret else row)
+        return rows
+
+    def _unknown_entry(self, key: str, text: str, source: ConfigSource) -> ConfigEntry:
+        """An unknown key may hold a secret, so its value is hidden, as in Kafka."""
+        plain = key in self._plain
+        value = text if plain else None
+        kind = ConfigType.STRING if plain else ConfigType.UNKNOWN
+        return ConfigEntry(
+            key, value, source, not plain, kind, [ConfigSynonym(key, value, source)], "", sensitive=not plain
+        )
+
+    def _synonyms(self, image: MetadataImage, key: str) -> list[ConfigSynonym]:
+        """All values of a broker key as they were given, highest precedence first.
+
+        As in Kafka, the list starts at the first source that has this exact key; synonyms before it are omitted.
+        """
+        names = SYNONYM_KEYS.get(key, (key,))
+        found = list(self._sources(image, names))
+        start = next((at for at, synonym in enumerate(found) if synonym.name == key), len(found))
+        return found[start:]
+
+    def _sources(self, image: MetadataImage, names: tuple[str, ...]) -> Iterator[ConfigSynonym]:
+        own = image.config(ResourceType.BROKER, self._node_id)
+        cluster = image.config(ResourceType.BROKER, CLUSTER_DEFAULT)
+        for texts, source in (
+            (own, ConfigSource.DYNAMIC_BROKER),
+            (cluster, ConfigSource.DYNAMIC_DEFAULT),
+            (self.given, ConfigSource.STATIC),
+        ):
+            yield from (ConfigSynonym(name, texts[name], source) for name in names if name in texts)
+        for name in names:
+            option = self.options.get(name)
+            if option is not None and not option.nullable:
+                yield ConfigSynonym(name, option.text(option.default), ConfigSource.DEFAULT)

@@ -1,0 +1,58 @@
+"""DescribeConfigs entries of groups, client metrics subscriptions and loggers. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from moldau.core.base.options import Option
+from moldau.core.metadata.configs.config_view import (
+    ConfigEntry,
+    ConfigSource,
+    ConfigSynonym,
+    ConfigType,
+    display_value,
+    documentation,
+    value_type,
+)
+from moldau.core.metadata.configs.resource_configs import client_metrics_options, group_options
+
+# Group configs without a broker-level default.
+_UNNAMED_BY_BROKERS = frozenset({"share.auto.offset.reset", "share.isolation.level", "share.renew.acknowledge.enable"})
+
+
+def group_entries(own: Mapping[str, str], brokers: Iterable[ConfigEntry] = ()) -> list[ConfigEntry]:
+    """All configs of a group with the overrides `own`, sorted by name. The defaults come from `brokers`."""
+    theirs = {row.name: row.synonyms for row in brokers}
+    rows: list[ConfigEntry] = []
+    for key, option in sorted(group_options().items()):
+        name = key if key in _UNNAMED_BY_BROKERS else f"group.{key}"
+        defaults = theirs.get(name) or [ConfigSynonym(name, option.text(option.default), ConfigSource.DEFAULT)]
+        rows.append(_entry(option, own, ConfigSource.GROUP, defaults))
+    return rows
+
+
+def client_metrics_entries(own: Mapping[str, str]) -> list[ConfigEntry]:
+    """All configs of a client metrics subscription with the overrides `own`, sorted by name."""
+    return [
+        _entry(option, own, ConfigSource.CLIENT_METRICS, []) for _, option in sorted(client_metrics_options().items())
+    ]
+
+
+def logger_entries(levels: Mapping[str, str]) -> list[ConfigEntry]:
+    """The level of every logger, by name."""
+    return [
+        ConfigEntry(name, level, ConfigSource.LOGGER, False, ConfigType.UNKNOWN, [], "")
+        for name, level in sorted(levels.items())
+    ]
+
+
+def _entry(option: Option, own: Mapping[str, str], source: ConfigSource, defaults: list[ConfigSynonym]) -> ConfigEntry:
+    key = option.key
+    text = documentation(option)
+    if key not in own:
+        value, source = defaults[0][1:] if defaults else (option.text(option.default), ConfigSource.DEFAULT)
+        return ConfigEntry(key, value, source, False, value_type(option), defaults, text)
+    value = display_value(option, own[key])
+    return ConfigEntry(
+        key, value, source, False, value_type(option), [ConfigSynonym(key, value, source), *defaults], text
+    )

@@ -1,0 +1,84 @@
+"""Shadow copies of topics' `moldau.` configs, in a form that Apache Kafka's nodes preserve. Pure.
+
+Apache Kafka skips unknown topic configs, so its snapshots lack them. A Moldau node that starts from such a snapshot
+would accept unconditional appends to an event store. Kafka does keep every broker config, and ignores those of a broker
+that does not exist. So each config is also written for broker -1, under the topic's id. Replay restores the topic's
+config from that copy if it is missing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from moldau.core.base.errors import CorruptData
+from moldau.core.base.ids import uuid_from_text, uuid_text
+from moldau.core.metadata.decision import MetadataRecord
+from moldau.core.metadata.image.metadata_delta import MetadataDelta
+from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType
+from moldau.core.metadata.topics.placement_constraints import MOLDAU_PREFIX, moldau_configs
+from moldau.core.protocol.stored.metadata import ConfigRecord, RemoveTopicRecord, TopicRecord
+
+SHADOW_BROKER_ID = "-1"  # Kafka's controllers need a number here; requests cannot name this one
+KIND = "spare"  # in the keys of `image.kept`
+
+
+def shadow_records(image: MetadataImage, records: Sequence[MetadataRecord]) -> Iterator[ConfigRecord]:
+    """The shadow records to append after `records`."""
+    made: dict[str, bytes] = {}
+    for record in records:
+        if isinstance(record, TopicRecord):
+            made[record.name] = record.topic_id
+        elif isinstance(record, RemoveTopicRecord) and record.topic_id in image.topics_by_id:
+            settings = image.config(ResourceType.TOPIC, image.topics_by_id[record.topic_id].name)
+            yield from (_shadow_record(_name(record.topic_id, key), None) for key in moldau_configs(settings))
+        elif isinstance(record, ConfigRecord) and _is_own(record):
+            id = made.get(record.resource_name) or image.topics_by_name[record.resource_name].id
+            yield _shadow_record(_name(id, record.name), record.value)
+
+
+def repair_records(image: MetadataImage) -> list[ConfigRecord]:
+    """Records that fix the copies: an earlier release wrote none, and Apache Kafka removes none."""
+    wanted = {
+        _name(image.topics_by_name[name].id, key): settings[key]
+        for (kind, name), settings in image.configs.items()
+        if kind == ResourceType.TOPIC and name in image.topics_by_name
+        for key in moldau_configs(settings)
+    }
+    there = {record.name: record.value for key, record in image.kept.items() if key[0] == KIND}
+    return [
+        _shadow_record(name, wanted.get(name)) for name in sorted(wanted | there) if wanted.get(name) != there.get(name)
+    ]
+
+
+def _is_own(record: ConfigRecord) -> bool:
+    """Whether this is a topic config that Apache Kafka does not know."""
+    return record.resource_type == ResourceType.TOPIC and record.name.startswith(MOLDAU_PREFIX)
+
+
+def is_shadow_record(record: ConfigRecord) -> bool:
+    """Whether this is a shadow copy rather than a broker config."""
+    return record.resource_type == ResourceType.BROKER and record.resource_name == SHADOW_BROKER_ID
+
+
+def replay(draft: MetadataDelta, record: ConfigRecord) -> None:
+    """Keep the copy for snapshots, and set the config on its topic if it is missing."""
+    if record.value is None:
+        draft.kept.discard((KIND, record.name))
+        return
+    draft.kept[KIND, record.name] = record
+    id, _, key = record.name.partition(".")
+    try:
+        resource = ResourceType.TOPIC, draft.topic(uuid_from_text(id)).name
+    except (ValueError, CorruptData):  # Apache Kafka's controller has deleted the topic
+        return
+    settings = draft.configs.get(resource) or {}
+    if key not in settings:
+        draft.configs[resource] = {**settings, key: record.value}
+
+
+def _name(topic_id: bytes, key: str) -> str:
+    return f"{uuid_text(topic_id)}.{key}"
+
+
+def _shadow_record(name: str, value: str | None) -> ConfigRecord:
+    return ConfigRecord(resource_type=ResourceType.BROKER, resource_name=SHADOW_BROKER_ID, name=name, value=value)

@@ -1,0 +1,395 @@
+"""The active controller's handling of brokers: registration, heartbeats, fencing and periodic elections.
+
+Requests are Kafka's messages, from the network or from this process. Each is decided by a pure function, and its
+response is sent after the commit.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import deque
+from collections.abc import Callable, Iterator
+from itertools import islice
+
+from moldau.core.base.clock import Clock
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.base.pending import Pending
+from moldau.core.metadata import producer_ids
+from moldau.core.metadata.brokers import broker_registration, broker_state
+from moldau.core.metadata.brokers.broker_state import BrokerControlState, MetadataOffsets
+from moldau.core.metadata.brokers.directory_assignment import decide_directories
+from moldau.core.metadata.brokers.heartbeat_manager import UNKNOWN, BrokerEpoch, BrokerHeartbeatManager
+from moldau.core.metadata.brokers.liveness_probe import PROBE_TIMEOUT_MS, LivenessProbe
+from moldau.core.metadata.controller.config import ControllerConfig
+from moldau.core.metadata.controller.metadata_writer import NOT_ACTIVE, MetadataWriter
+from moldau.core.metadata.decision import MetadataRecord
+from moldau.core.metadata.image.metadata_image import BrokerImage, MetadataImage
+from moldau.core.metadata.partitions import leader_changes
+from moldau.core.metadata.partitions.isr_updates import decide_alter_partition
+from moldau.core.metadata.partitions.partition_change import TopicConfigLookup
+from moldau.core.protocol.messages.allocate_producer_ids import AllocateProducerIdsRequest, AllocateProducerIdsResponse
+from moldau.core.protocol.messages.alter_partition import AlterPartitionRequest, AlterPartitionResponse, TopicData
+from moldau.core.protocol.messages.assign_replicas_to_dirs import (
+    AssignReplicasToDirsRequest,
+    AssignReplicasToDirsResponse,
+    DirectoryData,
+)
+from moldau.core.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest, BrokerHeartbeatResponse
+from moldau.core.protocol.messages.broker_registration import BrokerRegistrationRequest, BrokerRegistrationResponse
+from moldau.core.protocol.messages.controller_registration import (
+    ControllerRegistrationRequest,
+    ControllerRegistrationResponse,
+)
+
+log = logging.getLogger("moldau.metadata")
+
+PROBE_TIMEOUT_DIVISOR = 4  # a probe gets 1/4 of moldau.broker.silence.max.ms
+CHANGES_PER_SLICE = 100  # partition changes per loop iteration: a few milliseconds
+REPLACED_INCARNATIONS_MAX = 1000  # how many replaced incarnation ids are remembered
+RESTART_REBALANCE_MS = 5000  # between preferred elections after a full restart
+ELECTIONS_MAX = 1000  # automatic elections per tick
+
+
+class ClusterControlManager:
+    def __init__(
+        self, writer: MetadataWriter, config: ControllerConfig, settings: TopicConfigLookup, clock: Clock
+    ) -> None:
+        self._writer = writer
+        self._config = config
+        self._settings = settings
+        self._clock = clock
+        self._sessions = BrokerHeartbeatManager(config.session_timeout_ms)
+        self._rebalance_due_ms = self._unclean_due_ms = 0
+        self._restart_ends_ms = 0  # until then leaders are rebalanced as soon as their replicas are in sync
+        self._image_at_takeover = MetadataImage()  # the image when this controller became active
+        # sent a heartbeat since; per broker, the epoch in `_found` and the newest
+        self._heard: set[BrokerEpoch] = set()
+        self.liveness_probe: LivenessProbe | None = None  # set if there are other nodes
+        self.own_id = -1  # this node, which is known to be alive
+        self.defer: Callable[[Callable[[], None]], object] = _call_now  # to the next loop iteration
+        self._in_transition: set[BrokerEpoch] = set()
+        self._ended: set[BrokerEpoch] = set()  # brokers that exited during their transition
+        self._replaced: deque[bytes] = deque(maxlen=REPLACED_INCARNATIONS_MAX)  # incarnation ids
+        writer.on_lead = self._lead
+        writer.on_rollback = self._restore_sessions
+
+    def _lead(self) -> None:
+        now_ms = self._clock.monotonic_ms()
+        self._sessions.start_all(self._writer.latest, now_ms)
+        self._image_at_takeover, self._heard = self._writer.latest, set()
+        self._rebalance_due_ms = now_ms + 1000 * self._config.rebalance_interval_s
+        self._unclean_due_ms = now_ms  # the previous controller may have failed before holding an election
+        self._probe_silent_brokers(now_ms + 1)  # all brokers: none has sent a heartbeat to this controller yet
+
+    def _restore_sessions(self) -> None:
+        self._sessions.start_missing(self._writer.latest, self._clock.monotonic_ms())
+
+    def connection_lost(self, broker: BrokerEpoch) -> None:
+        """Probe a broker whose heartbeat connection has closed."""
+        found = self._writer.latest.brokers.get(broker.broker_id)
+        if self._writer.active and found is not None and found.epoch == broker.epoch:
+            self._suspect(found)
+
+    def _suspect(self, broker: BrokerImage) -> None:
+        if self.liveness_probe is not None and not broker.fenced and broker.id != self.own_id:
+            self.liveness_probe.check_address(broker)
+
+    # --- requests --------------------------------------------------------------------------------------------------
+
+    def register_broker(self, request: BrokerRegistrationRequest) -> Pending[BrokerRegistrationResponse]:
+        """Register a broker process. It stays fenced until its heartbeats show that it has caught up."""
+        answer: Pending[BrokerRegistrationResponse] = Pending()
+        image = self._writer.latest
+        known = image.brokers.get(request.broker_id)
+        before = None if known is None else BrokerEpoch(known.id, known.epoch)
+        own = request.broker_id == self.own_id and known is not None and not known.fenced
+        heard = before is not None and (own or self._sessions.valid(before, self._clock.monotonic_ms()))
+        refused = None if self._writer.active else NOT_ACTIVE
+        refused = refused or broker_registration.registration_problem(
+            image, request, heard=heard, replaced=request.incarnation_id in self._replaced
+        )
+
+        def registered(refused: Refusal | None) -> None:
+            epoch = -1
+            if refused is None:  # another broker may have registered the same directories meanwhile
+                refused = broker_registration.registration_problem(self._writer.latest, request, heard=False)
+            if refused is None:
+                record = broker_registration.registration_record(
+                    self._writer.latest, request, self._writer.quorum.end_offset
+                )
+                epoch = record.broker_epoch
+                refused = self._writer.append([record])
+            if refused is None and known is not None and before is not None and before.epoch != epoch:
+                self._sessions.end(before)
+                inherited = self._image_at_takeover.brokers.get(known.id)
+                if inherited is None or inherited.epoch != known.epoch:
+                    self._heard.discard(before)
+                self._replaced.append(known.incarnation_id)
+            if refused is not None:
+                log.warning("broker %d is not registered: %s", request.broker_id, refused.message or refused.code.name)
+            self._answer(
+                refused,
+                lambda: answer.complete(BrokerRegistrationResponse(broker_epoch=epoch)),
+                lambda code: answer.complete(BrokerRegistrationResponse(error_code=code)),
+            )
+
+        if refused is not None:
+            registered(refused)
+        else:
+            if before in self._in_transition and known is not None and known.incarnation_id != request.incarnation_id:
+                self._ended.add(before)  # otherwise the two would keep undoing each other's partition changes
+            settings, takeover = (
+                self._settings,
+                broker_registration.ControllerTakeover(self._image_at_takeover, self._heard),
+            )
+            self._in_slices(
+                lambda latest: broker_registration.restart_partition_changes(latest, request, settings, takeover),
+                registered,
+            )
+        return answer
+
+    def heartbeat(self, request: BrokerHeartbeatRequest) -> Pending[BrokerHeartbeatResponse]:
+        """Renew a broker's session and move it to its next state."""
+        answer: Pending[BrokerHeartbeatResponse] = Pending()
+        writer, broker = self._writer, BrokerEpoch(request.broker_id, request.broker_epoch)
+        refused = None if writer.active else NOT_ACTIVE
+        refused = refused or broker_state.epoch_problem(writer.latest, *broker)
+        if refused is not None:
+            answer.complete(BrokerHeartbeatResponse(error_code=refused.code))
+            return answer
+        fenced = writer.latest.brokers[request.broker_id].fenced
+        # A heartbeat with want_fence may be another process reporting this broker's exit, so it is no sign of life.
+        if (
+            fenced
+            and not request.want_fence
+            and self.liveness_probe is not None
+            and not self.liveness_probe.heartbeat_proves_alive(broker)
+        ):
+            answer.complete(BrokerHeartbeatResponse(is_fenced=True))
+            return answer
+        session = self._sessions.heard(broker, request.current_metadata_offset, self._clock.monotonic_ms())
+        standing = MetadataOffsets(self._sessions.lowest_offset(writer.latest), writer.latest.offset)
+        state = broker_state.next_state(writer.latest, request, session, standing)
+        if fenced and state is BrokerControlState.LIVE:
+            self._notice_full_restart()
+        if not request.want_fence:  # a restarted broker also sends those for its previous epoch
+            self._heard.add(broker)
+        response = BrokerHeartbeatResponse(
+            is_caught_up=request.current_metadata_offset >= request.broker_epoch,
+            is_fenced=state in (BrokerControlState.FENCED, BrokerControlState.GONE),
+            should_shut_down=state is BrokerControlState.GONE,
+        )
+
+        def done(refused: Refusal | None) -> None:
+            if state is BrokerControlState.LEAVING and session.leaving_since == UNKNOWN:
+                session.leaving_since = writer.latest.offset
+            if refused is None and broker_state.epoch_problem(writer.latest, *broker) is None:
+                news = broker_state.directory_records(writer.latest, request, self._settings)
+                refused = writer.append_all(leader_changes.in_chunks(news))
+            self._answer(
+                refused,
+                lambda: answer.complete(response),
+                lambda code: answer.complete(BrokerHeartbeatResponse(error_code=code)),
+            )
+
+        self._transition(broker, state, done)
+        return answer
+
+    def _notice_full_restart(self) -> None:
+        """After a full restart the first broker may get every leadership, so rebalance in seconds, not minutes."""
+        image = self._writer.latest
+        serving = any(BrokerEpoch(each.id, each.epoch) in self._heard for each in image.live_brokers())
+        if not serving and leader_changes.is_imbalanced(image):
+            now_ms = self._clock.monotonic_ms()
+            self._restart_ends_ms = now_ms + 1000 * self._config.rebalance_interval_s
+            self._rebalance_due_ms = min(self._rebalance_due_ms, now_ms + RESTART_REBALANCE_MS)
+
+    def alter_partition(self, request: AlterPartitionRequest, version: int) -> Pending[AlterPartitionResponse]:
+        """Change the ISRs of a leader's partitions."""
+        answer: Pending[AlterPartitionResponse] = Pending()
+        refused = self._problem(request.broker_id, request.broker_epoch)
+        topics: list[TopicData] = []
+        if refused is None:
+            decision = decide_alter_partition(self._writer.latest, request, version, self._settings)
+            topics = decision.answer
+            refused = self._writer.append(decision.records) if decision.records else None
+        self._answer(
+            refused,
+            lambda: answer.complete(AlterPartitionResponse(topics=topics)),
+            lambda code: answer.complete(AlterPartitionResponse(error_code=code)),
+        )
+        return answer
+
+    def allocate_producer_ids(self, request: AllocateProducerIdsRequest) -> Pending[AllocateProducerIdsResponse]:
+        """Give a broker a block of producer ids."""
+        answer: Pending[AllocateProducerIdsResponse] = Pending()
+        if not self._writer.active:
+            answer.complete(AllocateProducerIdsResponse(error_code=NOT_ACTIVE.code))
+            return answer
+        decision = producer_ids.decide_block(self._writer.latest, request.broker_id, request.broker_epoch)
+
+        def decided(block: range | Refusal) -> None:
+            if isinstance(block, Refusal):
+                answer.complete(AllocateProducerIdsResponse(error_code=block.code))
+            else:
+                answer.complete(AllocateProducerIdsResponse(producer_id_start=block.start, producer_id_len=len(block)))
+
+        self._writer.submit(decision).then(decided)
+        return answer
+
+    def assign_replicas(self, request: AssignReplicasToDirsRequest) -> Pending[AssignReplicasToDirsResponse]:
+        """Record the log directories of a broker's replicas."""
+        answer: Pending[AssignReplicasToDirsResponse] = Pending()
+        refused = self._problem(request.broker_id, request.broker_epoch)
+        placed: list[DirectoryData] = []
+        if refused is None:
+            decision = decide_directories(self._writer.latest, request, self._settings)
+            placed = decision.answer
+            refused = self._writer.append_all(leader_changes.in_chunks(decision.records))
+        self._answer(
+            refused,
+            lambda: answer.complete(AssignReplicasToDirsResponse(directories=placed)),
+            lambda code: answer.complete(AssignReplicasToDirsResponse(error_code=code)),
+        )
+        return answer
+
+    def register_controller(self, request: ControllerRegistrationRequest) -> Pending[ControllerRegistrationResponse]:
+        answer: Pending[ControllerRegistrationResponse] = Pending()
+
+        def decided(outcome: Refusal | bool) -> None:
+            refused = outcome if isinstance(outcome, Refusal) else Refusal(ErrorCode.NONE)
+            answer.complete(ControllerRegistrationResponse(0, refused.code, refused.message))
+
+        self._writer.accept(broker_registration.decide_controller_registration(request)).then(decided)
+        return answer
+
+    def _problem(self, broker_id: int, epoch: int) -> Refusal | None:
+        return broker_state.epoch_problem(self._writer.latest, broker_id, epoch) if self._writer.active else NOT_ACTIVE
+
+    def _answer(self, refused: Refusal | None, answer: Callable[[], None], refuse: Callable[[ErrorCode], None]) -> None:
+        """Reject at once, or respond when everything appended so far is committed."""
+        if refused is not None:
+            refuse(refused.code)
+        else:
+            self._writer.wait(answer, lambda late: refuse(late.code))
+
+    # --- fencing and periodic elections ----------------------------------------------------------------------------
+
+    def tick(self) -> None:
+        """Fence brokers with expired sessions, and hold the elections that are due. Call it several times a second."""
+        if not self._writer.active:
+            return
+        now_ms = self._clock.monotonic_ms()
+        for broker in self._sessions.expired(now_ms):
+            if broker.broker_id == self.own_id:
+                continue  # the broker of a single node sends no heartbeats
+            found = self._writer.latest.brokers.get(broker.broker_id)
+            if found is not None and found.epoch == broker.epoch and not found.fenced:  # a clean shutdown fenced it
+                log.warning(
+                    "broker %d sent no heartbeat for %d ms: fencing it", broker.broker_id, self._sessions.timeout_ms
+                )
+            self.fence(broker)
+        silence_ms = self._config.silence_max_ms
+        if silence_ms:
+            self._probe_silent_brokers(now_ms - silence_ms + silence_ms // PROBE_TIMEOUT_DIVISOR)
+        image, settings = self._writer.latest, self._settings
+        if now_ms >= self._rebalance_due_ms:
+            balanced = not self._config.rebalances_leaders or self._elect(
+                leader_changes.elect_preferred(image, settings)
+            )
+            self._rebalance_due_ms = now_ms + 1000 * self._config.rebalance_interval_s if balanced else now_ms
+            if now_ms < self._restart_ends_ms and leader_changes.is_imbalanced(self._writer.latest):
+                self._rebalance_due_ms = min(self._rebalance_due_ms, now_ms + RESTART_REBALANCE_MS)
+        if now_ms >= self._unclean_due_ms:
+            done = self._elect(leader_changes.elect_uncleanly(image, settings))
+            self._unclean_due_ms = now_ms + self._config.unclean_interval_ms if done else now_ms
+
+    def _probe_silent_brokers(self, since_ms: int) -> None:
+        """Probe the brokers that have sent no heartbeat since `since_ms`."""
+        if self.liveness_probe is None:
+            return
+        answer_ms = self._config.silence_max_ms // PROBE_TIMEOUT_DIVISOR or PROBE_TIMEOUT_MS
+        for broker in self._sessions.silent(since_ms):
+            found = self._writer.latest.brokers.get(broker.broker_id)
+            if found is not None and found.live and found.epoch == broker.epoch and found.id != self.own_id:
+                self.liveness_probe.ask(found, answer_ms, self._on_hung_broker)
+
+    def _on_hung_broker(self, broker: BrokerEpoch) -> None:
+        """Move leadership away from a hung broker, unless it has sent a heartbeat since the probe."""
+        image = self._writer.latest
+        hangs = self._config.silence_max_ms > 0 and self._sessions.doubted(broker)
+        if self._writer.active and hangs and broker_state.epoch_problem(image, *broker) is None:
+            log.warning("broker %d does not respond: moving its leaderships to other brokers", broker.broker_id)
+            self._writer.append_all(
+                leader_changes.in_chunks(leader_changes.move_leadership_away(image, broker.broker_id, self._settings))
+            )
+
+    def fence(self, broker: BrokerEpoch) -> None:
+        """Fence this epoch of a broker, and elect other leaders for its partitions."""
+
+        def done(refused: Refusal | None) -> None:
+            if refused is not None:
+                log.error("broker %d cannot be fenced: %s", broker.broker_id, refused.message or refused.code.name)
+                self._restore_sessions()
+
+        self._sessions.end(broker)
+        if broker in self._in_transition:
+            self._ended.add(broker)
+        elif broker_state.epoch_problem(self._writer.latest, *broker) is None:
+            self._transition(broker, BrokerControlState.FENCED, done)
+
+    def _transition(
+        self, broker: BrokerEpoch, state: BrokerControlState, then: Callable[[Refusal | None], None]
+    ) -> None:
+        """Move a broker to `state`, unless it is in that state or another transition is running."""
+        found = self._writer.latest.brokers[broker.broker_id]
+        before = broker_state.state_of(found)
+        if before is state or broker in self._in_transition:
+            then(None)
+            return
+        log.info("broker %d: %s, was %s", broker.broker_id, state.value, before.value)
+        first, partitions, last = broker_state.transition(found, state, self._settings)
+
+        def still(image: MetadataImage) -> Iterator[MetadataRecord]:
+            goes_on = broker not in self._ended and broker_state.epoch_problem(image, *broker) is None
+            return partitions(image) if goes_on else iter(())
+
+        def done(refused: Refusal | None) -> None:
+            self._in_transition.discard(broker)
+            if broker in self._ended:
+                self._ended.discard(broker)
+                self.fence(broker)
+            elif refused is None and last and broker_state.epoch_problem(self._writer.latest, *broker) is None:
+                refused = self._writer.append(last)
+            then(refused)
+
+        self._in_transition.add(broker)
+        refused = self._writer.append(first) if first else None
+        if refused is not None:
+            done(refused)
+        else:
+            self._in_slices(still, done)
+
+    def _in_slices(
+        self, wanted: Callable[[MetadataImage], Iterator[MetadataRecord]], then: Callable[[Refusal | None], None]
+    ) -> None:
+        """Append partition changes a slice per loop iteration, so that heartbeats and votes are not delayed.
+
+        `wanted` yields the changes that remain for a given image.
+        """
+        records = list(islice(wanted(self._writer.latest), CHANGES_PER_SLICE))
+        refused = self._writer.append(records) if records else None
+        if refused is not None or len(records) < CHANGES_PER_SLICE:
+            then(refused)
+        else:
+            self.defer(lambda: self._in_slices(wanted, then))
+
+    def _elect(self, elections: Iterator[MetadataRecord]) -> bool:
+        """Append up to ELECTIONS_MAX elections; False if more may remain."""
+        records = list(islice(elections, ELECTIONS_MAX))
+        refused = self._writer.append(records) if records else None
+        return refused is not None or len(records) < ELECTIONS_MAX
+
+
+def _call_now(call: Callable[[], None]) -> None:
+    call()

@@ -1,0 +1,101 @@
+"""This broker's requests to an active controller on another node, with the results of the local operations.
+
+The channel may resend a request that was already executed, so each must be safe to repeat.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, TypeVar
+
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.base.pending import Pending
+from moldau.core.metadata.brokers.heartbeat_manager import BrokerEpoch
+from moldau.core.metadata.topics.topic_creation import CreatedTopic, NewTopic, TopicCreationResults
+from moldau.core.net.node_client import ControllerChannel, RequestFailure
+from moldau.core.protocol.messages.allocate_producer_ids import AllocateProducerIdsRequest
+from moldau.core.protocol.messages.assign_replicas_to_dirs import (
+    AssignReplicasToDirsRequest,
+    PlacedDirectory,
+    PlacedPartition,
+    PlacedTopic,
+)
+from moldau.core.protocol.messages.create_topics import (
+    CreatableTopic,
+    CreatableTopicConfig,
+    CreatableTopicResult,
+    CreateTopicsRequest,
+)
+
+A = TypeVar("A")
+
+REQUEST_TIMEOUT_MS = 30_000
+
+
+def create_topics_request(wanted: Sequence[NewTopic]) -> CreateTopicsRequest:
+    """A CreateTopics request without manual assignments."""
+    topics = [
+        CreatableTopic(
+            topic.name,
+            topic.num_partitions,
+            topic.replication_factor,
+            configs=[CreatableTopicConfig(name, value) for name, value in topic.configs],
+        )
+        for topic in wanted
+    ]
+    return CreateTopicsRequest(topics, REQUEST_TIMEOUT_MS)
+
+
+def create_topics(channel: ControllerChannel, wanted: Sequence[NewTopic]) -> Pending[TopicCreationResults | Refusal]:
+    """Create topics as this broker's principal."""
+
+    def answers(response: Any) -> TopicCreationResults:
+        return {each.name: _creation_result(each) for each in response.topics}
+
+    return _send(channel, create_topics_request(wanted), answers)
+
+
+def _creation_result(result: CreatableTopicResult) -> CreatedTopic | Refusal:
+    if result.error_code:
+        return Refusal(ErrorCode(result.error_code), result.error_message)
+    settings = {each.name: each.value or "" for each in result.configs or ()}
+    return CreatedTopic(result.topic_id, result.num_partitions, result.replication_factor, settings)
+
+
+def allocate_producer_ids(channel: ControllerChannel, broker: BrokerEpoch) -> Pending[range | Refusal]:
+    """The next block of producer ids."""
+
+    def block(response: Any) -> range:
+        return range(response.producer_id_start, response.producer_id_start + response.producer_id_len)
+
+    return _send(channel, AllocateProducerIdsRequest(*broker), block)
+
+
+def assign_directories(
+    channel: ControllerChannel, broker: BrokerEpoch, wanted: Mapping[tuple[bytes, int], bytes]
+) -> Pending[Refusal | bool]:
+    """Report the directories of replicas, by (topic id, partition). Deleted partitions are ignored."""
+    placed: dict[bytes, dict[bytes, list[PlacedPartition]]] = {}
+    for (topic_id, index), directory in wanted.items():
+        placed.setdefault(directory, {}).setdefault(topic_id, []).append(PlacedPartition(index))
+    directories = [
+        PlacedDirectory(directory, [PlacedTopic(topic_id, partitions) for topic_id, partitions in topics.items()])
+        for directory, topics in placed.items()
+    ]
+    return _send(channel, AssignReplicasToDirsRequest(*broker, directories), lambda _response: True)
+
+
+def _send(channel: ControllerChannel, request: Any, read: Callable[[Any], A]) -> Pending[A | Refusal]:
+    answer: Pending[A | Refusal] = Pending()
+
+    def heard(outcome: Any) -> None:
+        if isinstance(outcome, RequestFailure):
+            text = f"the active controller could not be reached: {outcome.value}"
+            answer.complete(Refusal(ErrorCode.REQUEST_TIMED_OUT, text))
+        elif getattr(outcome, "error_code", 0):
+            answer.complete(Refusal(ErrorCode(outcome.error_code)))
+        else:
+            answer.complete(read(outcome))
+
+    channel.ask(request, heard, REQUEST_TIMEOUT_MS)
+    return answer

@@ -1,0 +1,326 @@
+"""The quorum's state machine: appends decisions, replays records and publishes committed images.
+
+    decide over `latest` -> append -> replay into the next `latest` -> ... agreed -> publish `image`, answer
+
+`latest` includes everything appended, `image` only what is committed. Both are immutable, so a failed append is rolled
+back by returning to an earlier image. A response that changes nothing still waits until the state it was based on is
+committed. While another node leads, `image` advances by replay.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import NamedTuple, TypeVar
+
+from moldau.core.base.clock import Clock
+from moldau.core.base.errors import CorruptData, ErrorCode, Refusal, StorageError
+from moldau.core.base.pending import Pending
+from moldau.core.metadata import features, record_serde
+from moldau.core.metadata.configs import shadow_topic_configs
+from moldau.core.metadata.decision import Decision, MetadataRecord
+from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.metadata.loader import MetadataLoader, dump
+from moldau.core.metadata.partitions import leader_changes, leader_elections
+from moldau.core.protocol.stored.metadata import AbortTransactionRecord
+from moldau.core.quorum.driver import QuorumDriver
+from moldau.core.quorum.entries import LogEntry
+from moldau.core.quorum.snapshot import SnapshotId
+
+log = logging.getLogger("moldau.metadata")
+
+A = TypeVar("A")
+
+# Called with the new and the old committed image.
+ImageListener = Callable[[MetadataImage, MetadataImage], None]
+
+# The default timeout for a commit.
+COMMIT_TIMEOUT_MS = 30_000
+
+RETRY_MS = 1000  # before a failed write of the bootstrap records is retried
+
+NOT_ACTIVE = Refusal(ErrorCode.NOT_CONTROLLER, "No controller appears to be active.")
+
+
+class _DeferredResponse(NamedTuple):
+    """A response that waits for `end` to be committed; `deadline_ms` is monotonic."""
+
+    end: int
+    deadline_ms: int
+    answer: Callable[[], None]
+    refuse: Callable[[Refusal], None]
+
+
+class _UncommittedImage(NamedTuple):
+    """The image as it will be when `end` is committed."""
+
+    end: int
+    image: MetadataImage
+
+
+class MetadataWriter:
+    """The only writer of metadata on this node. Not thread-safe. `bootstrap`: the first records of a new cluster."""
+
+    def __init__(
+        self, quorum: QuorumDriver, cluster_id: str, bootstrap: Sequence[MetadataRecord], clock: Clock
+    ) -> None:
+        self.quorum = quorum
+        self._bootstrap = bootstrap
+        self._clock = clock
+        self.image = MetadataImage(cluster_id=cluster_id)
+        self.latest = self.image
+        self.on_image: list[ImageListener] = []
+        self.on_lead: Callable[[], None] = _no_op
+        self.on_rollback: Callable[[], None] = _no_op
+        self.active = False
+        self.unclean_elections = 0  # that this node decided
+        self._appended: deque[_UncommittedImage] = deque()
+        self._waiting: deque[_DeferredResponse] = deque()
+        self._loader = MetadataLoader(self.image)
+        self._loaded = False
+        self._begin_at_ms = 0  # when to check that the bootstrap records are written
+        self._aborted = -1  # the end offset of an uncommitted abort of the previous leader's transaction
+
+    def load(self) -> None:
+        """Load the stored metadata, once. Raises StorageError if it is unusable."""
+        if self._loaded:
+            return
+        try:
+            self.quorum.load(self)
+        except CorruptData as error:
+            raise StorageError(f"the metadata log cannot be replayed: {error}") from error
+        self.latest = self._image_so_far()
+        problem = features.metadata_version_problem(self.latest)
+        if problem is not None:
+            raise StorageError(problem)
+        self._loaded = True
+
+    def stored(self) -> MetadataImage:
+        """The image of everything stored, including uncommitted records. Raises StorageError."""
+        loader = MetadataLoader(MetadataImage(cluster_id=self.image.cluster_id))
+        try:
+            for entry in self.quorum.recover():
+                values = [record_serde.decode(value) for value in entry.values]
+                loader.replay(values, entry.last_offset, entry.epoch, entry.timestamp_ms)
+        except CorruptData as error:
+            raise StorageError(f"the metadata log cannot be replayed: {error}") from error
+        return loader.image()
+
+    def join_quorum(self) -> None:
+        """Join the quorum. The only voter is leader when this returns. Raises StorageError."""
+        self.load()
+        self.quorum.start()
+
+    # --- decide, append, replay ------------------------------------------------------------------------------------
+
+    def submit(
+        self, decision: Decision[A], timeout_ms: int = COMMIT_TIMEOUT_MS, then: Callable[[A], None] | None = None
+    ) -> Pending[A | Refusal]:
+        """Append a decision made on `latest`. After the commit, call `then` and complete with its response."""
+        pending: Pending[A | Refusal] = Pending()
+        outcome = self.append(decision.records) if decision.records or not self.active else None
+        if outcome is not None:
+            pending.complete(outcome)
+            return pending
+
+        def answer() -> None:
+            if then is not None and decision.records:
+                then(decision.answer)
+            pending.complete(decision.answer)
+
+        self.wait(answer, pending.complete, timeout_ms)
+        return pending
+
+    def accept(self, decision: Decision[Refusal | None]) -> Pending[Refusal | bool]:
+        """Submit a decision whose result is a rejection, or True once it is committed."""
+        answer: Pending[Refusal | bool] = Pending()
+        self.submit(Decision(decision.records, decision.answer or True)).then(answer.complete)
+        return answer
+
+    def append_all(self, decisions: Iterable[Decision[None]]) -> Refusal | None:
+        """Append decisions one by one, and stop at the first failure."""
+        for decision in decisions:
+            refused = self.append(decision.records)
+            if refused is not None:
+                return refused
+        return None
+
+    def accept_all(self, decisions: Iterable[Decision[None]]) -> Pending[Refusal | bool]:
+        """`append_all`, and true once all of it is committed."""
+        pending: Pending[Refusal | bool] = Pending()
+        refused = self.append_all(decisions)
+        if refused is not None:
+            pending.complete(refused)
+        else:
+            self.wait(lambda: pending.complete(True), pending.complete)
+        return pending
+
+    def append(self, new: Sequence[MetadataRecord]) -> Refusal | None:
+        """Append records atomically, and replay them into `latest`."""
+        if not self.active:
+            return self._not_active()
+        new = [*new, *shadow_topic_configs.shadow_records(self.latest, new)]
+        aborts = self._loader.in_transaction and self._aborted < 0
+        if aborts:
+            new = [AbortTransactionRecord(reason="the controller changed"), *new]
+        end = self.quorum.append([record_serde.encode(record) for record in new])
+        if isinstance(end, Refusal):
+            return end
+        self.unclean_elections += leader_elections.count_unclean(self.latest, new)
+        loader = MetadataLoader(self.latest)
+        loader.replay(new, end - 1, self.quorum.epoch, self._clock.wall_ms())
+        self.latest = loader.image()
+        self._appended.append(_UncommittedImage(end, self.latest))
+        if aborts:
+            self._aborted = end
+        return None
+
+    def _not_active(self) -> Refusal:
+        """NOT_CONTROLLER with Kafka's message."""
+        leader = self.quorum.leader_id
+        text = f"The active controller appears to be node {leader}." if leader >= 0 else NOT_ACTIVE.message
+        return NOT_ACTIVE._replace(message=text)
+
+    def wait(
+        self, answer: Callable[[], None], refuse: Callable[[Refusal], None], timeout_ms: int = COMMIT_TIMEOUT_MS
+    ) -> None:
+        """Call `answer` once everything appended so far is committed, possibly at once."""
+        if self._appended:
+            self._wait_for(self._appended[-1].end, answer, refuse, timeout_ms)
+        else:
+            answer()
+
+    def when_committed(self) -> Pending[Refusal | bool]:
+        """True once the whole log is committed, including the quorum's control records."""
+        pending: Pending[Refusal | bool] = Pending()
+        end = self.quorum.end_offset
+        if end > self.quorum.high_watermark:
+            self._wait_for(end, lambda: pending.complete(True), pending.complete, COMMIT_TIMEOUT_MS)
+        else:
+            pending.complete(True)
+        return pending
+
+    def _wait_for(
+        self, end: int, answer: Callable[[], None], refuse: Callable[[Refusal], None], timeout_ms: int
+    ) -> None:
+        self._waiting.append(_DeferredResponse(end, self._clock.monotonic_ms() + timeout_ms, answer, refuse))
+
+    def tick(self) -> None:
+        """Time out responses whose commit is late (it may still happen), and retry a failed bootstrap write."""
+        now = self._clock.monotonic_ms()
+        if self.active and now >= self._begin_at_ms:
+            self._begin_cluster()
+        late = [waiting for waiting in self._waiting if waiting.deadline_ms <= now]
+        if late:
+            self._waiting = deque(waiting for waiting in self._waiting if waiting.deadline_ms > now)
+            for waiting in late:
+                waiting.refuse(Refusal(ErrorCode.REQUEST_TIMED_OUT))
+
+    # --- the quorum's callbacks ------------------------------------------------------------------------------------
+
+    def restore(self, entries: Iterator[LogEntry]) -> None:
+        """Replace the state with a snapshot."""
+        self._loader = MetadataLoader(MetadataImage(cluster_id=self.image.cluster_id))
+        self.replay(entries)
+
+    def replay(self, entries: Iterable[LogEntry]) -> None:
+        """Replay committed entries and publish the image. While loading, publishing waits for the new epoch."""
+        for entry in entries:
+            values = [record_serde.decode(value) for value in entry.values]
+            self._loader.replay(values, entry.last_offset, entry.epoch, entry.timestamp_ms)
+        if self._loaded:
+            self.latest = self._image_so_far()
+            self._publish(self.latest)
+            self._take_snapshot_when_due()
+
+    def _image_so_far(self) -> MetadataImage:
+        """The image as of the last entry. Replay continues from it."""
+        image = self._loader.image()
+        self._loader = MetadataLoader(image, self._loader.transaction)
+        return image
+
+    def lead(self, epoch: int) -> None:
+        """Become the active controller. The previous leader's open transaction is aborted first."""
+        log.debug("the active controller of epoch %d is this node", epoch)
+        if self.latest is not self.image:  # the loaded metadata is published when this epoch is committed
+            self._appended.append(_UncommittedImage(self.quorum.end_offset, self.latest))
+        self.active = True
+        refused: Refusal | None = None
+        if self._loader.in_transaction:
+            refused = self.append([])
+        if refused is None:
+            refused = self._begin_cluster() or self.append_all(
+                leader_changes.in_chunks(shadow_topic_configs.repair_records(self.latest))
+            )
+        if refused is not None:
+            log.error("cannot append to the metadata log: %s", refused.message or refused.code.name)
+        self.on_lead()
+
+    def _begin_cluster(self) -> Refusal | None:
+        """Append the bootstrap records if the cluster is new."""
+        self._begin_at_ms = self._clock.monotonic_ms() + RETRY_MS
+        if features.METADATA_VERSION in self.latest.features or not self._bootstrap:
+            return None
+        return self.append(self._bootstrap)
+
+    def follow(self, epoch: int, leader_id: int) -> None:
+        """Roll back to the committed image, and fail all waiting responses."""
+        log.debug("the active controller of epoch %d is %s", epoch, leader_id if leader_id >= 0 else "not known")
+        if not self.active:
+            if self.latest is not self.image:  # loaded, and not published yet
+                self._publish(self.latest)
+            return
+        self.active = False
+        self.unclean_elections = 0
+        self._appended.clear()
+        self.latest = self.image
+        self._loader = MetadataLoader(self.image, self._loader.transaction)
+        self._aborted = -1
+        refused, self._waiting = self._waiting, deque()
+        for waiting in refused:
+            waiting.refuse(NOT_ACTIVE)
+
+    def _publish(self, image: MetadataImage) -> None:
+        old, self.image = self.image, image
+        for listener in self.on_image:
+            listener(image, old)
+
+    def committed(self, offset: int) -> None:
+        """Publish the image as of `offset`, then complete the responses that waited for it."""
+        newest: MetadataImage | None = None
+        while self._appended and self._appended[0].end <= offset:
+            newest = self._appended.popleft().image
+        if 0 <= self._aborted <= offset:
+            self._loader, self._aborted = MetadataLoader(self.image), -1
+        if newest is not None:
+            self._publish(newest)
+        while self._waiting and self._waiting[0].end <= offset:
+            self._waiting.popleft().answer()
+        self._take_snapshot_when_due()
+
+    def failed(self, end_offset: int) -> None:
+        """Roll back to what the log still holds, and fail the responses that waited for more."""
+        while self._appended and self._appended[-1].end > end_offset:
+            self._appended.pop()
+        self.latest = self._appended[-1].image if self._appended else self.image
+        if self._aborted > end_offset:
+            self._aborted = -1
+        self.on_rollback()
+        refused = [waiting for waiting in self._waiting if waiting.end > end_offset]
+        self._waiting = deque(waiting for waiting in self._waiting if waiting.end <= end_offset)
+        for waiting in refused:
+            waiting.refuse(Refusal(ErrorCode.KAFKA_STORAGE_ERROR, "the metadata log could not be written"))
+        if len(self.quorum.voters.ids) > 2:  # the others are a majority
+            # Resign: this controller cannot even fence a broker, and is not replaced while it responds to fetches.
+            self.quorum.host.defer(self.quorum.resign)
+
+    def _take_snapshot_when_due(self) -> None:
+        if self.quorum.snapshot_due and not self._loader.in_transaction:  # it would lack the open transaction
+            image = self.image
+            values = (record_serde.encode(record) for record in dump(image))
+            self.quorum.take_snapshot(SnapshotId(image.offset + 1, image.epoch), values, image.timestamp_ms)
+
+
+def _no_op() -> None:
+    """The default callback."""

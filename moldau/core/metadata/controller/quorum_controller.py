@@ -1,0 +1,395 @@
+"""The controller's admin operations.
+
+Each is decided by a pure function over the latest image, and completes when its records are committed.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Mapping, Sequence
+from typing import NamedTuple, TypeVar
+
+from moldau.core.base.clock import Clock
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.base.options import Option
+from moldau.core.base.pending import Pending
+from moldau.core.metadata import features, producer_ids
+from moldau.core.metadata.brokers import broker_records, log_directories
+from moldau.core.metadata.brokers.broker_records import LocalRegistration
+from moldau.core.metadata.brokers.heartbeat_manager import BrokerEpoch
+from moldau.core.metadata.configs.config_alteration import AlterConfigResult, ConfigAlteration, decide_alterations
+from moldau.core.metadata.configs.config_records import ineffective_configs
+from moldau.core.metadata.controller import controller_client
+from moldau.core.metadata.controller.cluster_control import ClusterControlManager
+from moldau.core.metadata.controller.config import ControllerConfig
+from moldau.core.metadata.controller.metadata_writer import COMMIT_TIMEOUT_MS, MetadataWriter
+from moldau.core.metadata.decision import Decision, MetadataRecord, MutationQuotaCheck, unlimited
+from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.metadata.partitions import (
+    eligible_leader_replicas,
+    leader_changes,
+    leader_elections,
+    partition_reassignment,
+)
+from moldau.core.metadata.partitions.leader_elections import ElectionPartitions, ElectionResults, ElectionType
+from moldau.core.metadata.partitions.partition_change import TopicConfigLookup, default_settings
+from moldau.core.metadata.security import acls, client_quotas, scram
+from moldau.core.metadata.topics import partition_creation, topic_creation, topic_records
+from moldau.core.metadata.topics.partition_creation import NewPartitions, PartitionCreationResults
+from moldau.core.metadata.topics.replica_placer import usable_brokers
+from moldau.core.metadata.topics.topic_creation import (
+    CreatedTopic,
+    NewTopic,
+    RandomBytes,
+    TopicCreationResults,
+    TopicDefaults,
+)
+from moldau.core.metadata.topics.topic_records import TopicDeletionResult, TopicToDelete
+from moldau.core.net.node_client import ControllerChannel
+from moldau.core.quorum.driver import QuorumDriver
+from moldau.security.acl import AclBinding, AclFilter
+
+log = logging.getLogger("moldau.metadata")
+
+A = TypeVar("A")
+
+
+class ControllerSettings(NamedTuple):
+    """The controller's inputs from the node's configuration.
+
+    `bootstrap`: the first records of a new cluster. `group_limits`: broker configs that limit group configs; missing
+    keys have Kafka's defaults. `topics`: gives a topic's effective config. `side_by_side`: the brokers of a rack share
+    one machine.
+    """
+
+    cluster_id: str
+    defaults: TopicDefaults
+    internal_topics: Mapping[str, NewTopic]
+    bootstrap: Sequence[MetadataRecord] = ()
+    group_limits: Mapping[str, int] = {}
+    config: ControllerConfig = ControllerConfig()
+    topics: TopicConfigLookup = default_settings
+    side_by_side: bool = False
+
+
+class QuorumController:
+    """The metadata operations of clients and of this node's broker. Not thread-safe."""
+
+    def __init__(
+        self,
+        quorum: QuorumDriver,
+        settings: ControllerSettings,
+        clock: Clock,
+        random: RandomBytes,
+    ) -> None:
+        self._settings = settings
+        self._clock = clock
+        self._random = random
+        self._denied = False  # the active controller denied this node's CreateTopics
+        minimum = settings.topics(MetadataImage(), "").min_insync_replicas
+        self.writer = MetadataWriter(
+            quorum,
+            settings.cluster_id,
+            eligible_leader_replicas.bootstrap_with_min_isr(settings.bootstrap, minimum),
+            clock,
+        )
+        self.on_image = self.writer.on_image
+        self.membership = ClusterControlManager(self.writer, settings.config, settings.topics, clock)
+        self.broker_id = -1
+        self.broker_epoch = -1
+        self.channel: ControllerChannel | None = None  # to the active controller, if it can be another node
+
+    @property
+    def quorum(self) -> QuorumDriver:
+        """The metadata log, for reading epochs and offsets."""
+        return self.writer.quorum
+
+    @property
+    def image(self) -> MetadataImage:
+        """The committed metadata."""
+        return self.writer.image
+
+    @property
+    def latest(self) -> MetadataImage:
+        """The metadata including this controller's uncommitted records."""
+        return self.writer.latest
+
+    @property
+    def _remote_controller(self) -> ControllerChannel | None:
+        """The channel to the active controller; None if that is this node, or there is no other."""
+        return None if self.writer.active else self.channel
+
+    # --- start ---------------------------------------------------------------------------------------------------
+
+    def load(self) -> None:
+        """Load the stored metadata, and with it `quorum.voters`. Raises StorageError."""
+        self.writer.load()
+
+    def join_quorum(self) -> None:
+        """Join a quorum of several nodes. The broker then registers with a request. Raises StorageError."""
+        self.writer.join_quorum()
+
+    def start(self, registration: LocalRegistration) -> Pending[Refusal | bool]:
+        """Become leader as the only voter, register this broker and restore its leaderships. True once committed.
+
+        Raises StorageError if the metadata is unusable.
+        """
+        self.writer.join_quorum()
+        decision = broker_records.decide_registration(registration, self.quorum.end_offset)
+        self.broker_id, self.broker_epoch = registration.broker_id, decision.answer
+        refused = self.writer.append(decision.records)
+        if refused is not None:
+            return _completed(refused)
+        return self.writer.accept_all(
+            broker_records.decide_startup_leaders(self.latest, registration.broker_id, self._settings.topics)
+        )
+
+    # --- operations ------------------------------------------------------------------------------------------------
+
+    def create_topics(
+        self,
+        wanted: Sequence[NewTopic],
+        *,
+        validate_only: bool = False,
+        timeout_ms: int = COMMIT_TIMEOUT_MS,
+        admit: MutationQuotaCheck = unlimited,
+    ) -> Pending[TopicCreationResults | Refusal]:
+        """Create topics, with one result per name."""
+        if timeout_ms <= 0:
+            return _completed(Refusal(ErrorCode.REQUEST_TIMED_OUT))
+        decision = topic_creation.decide_creation(self.latest, wanted, self._settings.defaults, self._random, admit)
+        if validate_only:
+            decision = Decision([], decision.answer)
+        return self.writer.submit(decision, timeout_ms, _warn_about_ineffective_configs)
+
+    def create_partitions(
+        self,
+        growths: Sequence[NewPartitions],
+        *,
+        validate_only: bool = False,
+        timeout_ms: int = COMMIT_TIMEOUT_MS,
+        admit: MutationQuotaCheck = unlimited,
+    ) -> Pending[PartitionCreationResults | Refusal]:
+        """Add partitions to topics, with one result per name."""
+        if timeout_ms <= 0:
+            return _completed(Refusal(ErrorCode.REQUEST_TIMED_OUT))
+        decision = partition_creation.decide_partition_creation(self.latest, growths, self._random, admit)
+        if validate_only:
+            decision = Decision([], decision.answer)
+        return self.writer.submit(decision, timeout_ms)
+
+    def elect_leaders(
+        self, wanted: ElectionPartitions, kind: ElectionType, *, timeout_ms: int = COMMIT_TIMEOUT_MS
+    ) -> Pending[ElectionResults | Refusal]:
+        """Run preferred or unclean leader elections."""
+        if timeout_ms <= 0:
+            return _completed(Refusal(ErrorCode.REQUEST_TIMED_OUT))
+        return self.writer.submit(
+            leader_elections.decide_elections(self.latest, wanted, kind, self._settings.topics), timeout_ms
+        )
+
+    def delete_topics(
+        self,
+        doomed: Sequence[TopicToDelete],
+        *,
+        timeout_ms: int = COMMIT_TIMEOUT_MS,
+        admit: MutationQuotaCheck = unlimited,
+    ) -> Pending[list[TopicDeletionResult] | Refusal]:
+        """Delete topics by name or id."""
+        if timeout_ms <= 0:
+            return _completed(Refusal(ErrorCode.REQUEST_TIMED_OUT))
+        decision = topic_records.decide_deletion(self.latest, doomed, admit)
+        if not decision.records and not self.writer.active:  # unknown topics need no active controller
+            return _completed(decision.answer)
+        return self.writer.submit(decision, timeout_ms)
+
+    def ensure_topic(self, name: str) -> Pending[Refusal | bool]:
+        """Auto-create a topic unless it exists. True once it exists and is committed.
+
+        An internal topic gets its own settings, any other the broker's defaults.
+        """
+        answer: Pending[Refusal | bool] = Pending()
+
+        def created(outcome: TopicCreationResults | Refusal) -> None:
+            made = outcome if isinstance(outcome, Refusal) else outcome[name]
+            exists = isinstance(made, CreatedTopic) or made.code == ErrorCode.TOPIC_ALREADY_EXISTS
+            answer.complete(True if exists else made)  # type: ignore[arg-type]
+
+        self.ensure_topics([name]).then(created)
+        return answer
+
+    def ensure_topics(
+        self, names: Sequence[str], admit: MutationQuotaCheck = unlimited
+    ) -> Pending[TopicCreationResults | Refusal]:
+        """Like `ensure_topic`, for several topics in one decision, with one result per name."""
+        wanted = self.auto_create_specs(names)
+        elsewhere = self._remote_controller
+        if elsewhere is None:
+            return self.create_topics(wanted, admit=admit)
+        answer: Pending[TopicCreationResults | Refusal] = Pending()
+
+        def heard(outcome: TopicCreationResults | Refusal) -> None:
+            self._warn_if_denied(outcome)
+            answer.complete(outcome)
+
+        controller_client.create_topics(elsewhere, wanted).then(heard)
+        return answer
+
+    def _warn_if_denied(self, outcome: TopicCreationResults | Refusal) -> None:
+        """Log the first denial. Clients only see that no coordinator is available, and retry forever."""
+        for name, made in () if isinstance(outcome, Refusal) else outcome.items():
+            if isinstance(made, Refusal) and made.code == ErrorCode.TOPIC_AUTHORIZATION_FAILED and not self._denied:
+                self._denied = True
+                log.warning(
+                    "the active controller does not let this node create the topic %s: give the user of the nodes "
+                    "Create on the cluster, or name it in super.users",
+                    name,
+                )
+
+    def allocate_producer_ids(self) -> Pending[range | Refusal]:
+        """The next block of producer ids for this broker."""
+        elsewhere = self._remote_controller
+        if elsewhere is not None:
+            return controller_client.allocate_producer_ids(elsewhere, BrokerEpoch(self.broker_id, self.broker_epoch))
+        return self.writer.submit(
+            producer_ids.decide_block(self.latest, self.broker_id, self.broker_epoch), COMMIT_TIMEOUT_MS
+        )
+
+    def assign_directories(self, wanted: Mapping[tuple[bytes, int], bytes]) -> Pending[Refusal | bool]:
+        """Record the log directories of this broker's replicas, by (topic id, partition). True once committed."""
+        elsewhere = self._remote_controller
+        if elsewhere is not None:
+            return controller_client.assign_directories(
+                elsewhere, BrokerEpoch(self.broker_id, self.broker_epoch), wanted
+            )
+        return self.writer.accept_all(log_directories.decide_assignment(self.latest, self.broker_id, wanted))
+
+    def set_online_directories(self, online: Sequence[bytes]) -> Pending[Refusal | bool]:
+        """Record that only these directories are online. True once committed.
+
+        Partitions in the failed directories move their leadership to another in-sync replica, if there is one.
+        """
+        image, broker_id = self.latest, self.broker_id
+        if len(image.live_brokers()) > 1 and broker_id in image.brokers:
+            gone = set(image.brokers[broker_id].directories) - set(online)
+            given_up = leader_changes.remove_from_isrs(image, broker_id, self._settings.topics, directories=gone)
+            refused = self.writer.append_all(leader_changes.in_chunks(given_up))
+            if refused is not None:
+                return _completed(refused)
+        return self.writer.accept_all(log_directories.decide_online(self.latest, broker_id, online))
+
+    def alter_configs(
+        self, alterations: Sequence[ConfigAlteration], brokers: Mapping[str, Option], *, validate_only: bool = False
+    ) -> Pending[list[AlterConfigResult] | Refusal]:
+        """Alter configs, with one result per resource. `brokers` has the broker options by key."""
+        decision = decide_alterations(self.latest, alterations, brokers, self._settings.group_limits)
+        if validate_only:
+            decision = Decision([], decision.answer)
+        return self.writer.submit(decision, COMMIT_TIMEOUT_MS)
+
+    def create_acls(self, wanted: Sequence[AclBinding]) -> Pending[list[acls.CreateAclOutcome] | Refusal]:
+        """Create ACLs, with one result each."""
+        return self.writer.submit(acls.decide_creation(self.latest, wanted, self._random), COMMIT_TIMEOUT_MS)
+
+    def delete_acls(self, filters: Sequence[AclFilter]) -> Pending[list[acls.DeleteAclsOutcome] | Refusal]:
+        """Delete ACLs; each filter's result lists its matches."""
+        return self.writer.submit(acls.decide_deletion(self.latest, filters), COMMIT_TIMEOUT_MS)
+
+    def alter_scram_credentials(
+        self, deletions: Sequence[scram.ScramDeletion], upsertions: Sequence[scram.ScramUpsertion]
+    ) -> Pending[scram.ScramResults | Refusal]:
+        """Set and remove SCRAM credentials; one outcome for each user."""
+        return self.writer.submit(scram.decide_alteration(self.latest, deletions, upsertions), COMMIT_TIMEOUT_MS)
+
+    def decide(self, decide: Callable[[MetadataImage, int], Decision[A]]) -> Pending[A | Refusal]:
+        """Submit the decision that `decide` makes from the latest image and the wall clock."""
+        return self.writer.submit(decide(self.latest, self._clock.wall_ms()), COMMIT_TIMEOUT_MS)
+
+    def alter_quotas(
+        self, alterations: Sequence[client_quotas.QuotaAlteration], *, validate_only: bool = False
+    ) -> Pending[list[Refusal | None] | Refusal]:
+        """Set and remove client quotas, with one result per entity."""
+        decision = client_quotas.decide_quotas(self.latest, alterations)
+        if validate_only:
+            decision = Decision([], decision.answer)
+        return self.writer.submit(decision, COMMIT_TIMEOUT_MS)
+
+    def reassign(
+        self,
+        wanted: Sequence[partition_reassignment.ReassignmentTarget],
+        *,
+        factor_may_change: bool,
+        timeout_ms: int = COMMIT_TIMEOUT_MS,
+    ) -> Pending[list[Refusal | None] | Refusal]:
+        """Start or cancel partition reassignments, with one result each."""
+        if timeout_ms <= 0:
+            return _completed(Refusal(ErrorCode.REQUEST_TIMED_OUT))
+        decision = partition_reassignment.decide_reassignments(
+            self.latest, wanted, self._settings.topics, factor_may_change=factor_may_change
+        )
+        return self.writer.submit(decision, timeout_ms)
+
+    def unregister_broker(self, broker_id: int) -> Pending[Refusal | bool]:
+        """Unregister a broker that is gone for good. True once committed."""
+        return self.writer.accept(
+            partition_reassignment.decide_unregistration(self.latest, broker_id, self.broker_id, self._settings.topics)
+        )
+
+    def update_features(
+        self, updates: Sequence[features.FeatureUpdate], *, validate_only: bool = False
+    ) -> Pending[Refusal | bool]:
+        """Change feature levels atomically. True once committed."""
+        decision = features.decide_update(self.latest, updates, self.broker_id)
+        refused = decision.answer
+        level = next((each.level for each in reversed(updates) if each.name == features.KRAFT_VERSION), None)
+        if refused is None and level is not None:  # kraft.version is stored in the quorum's control records
+            refused = self.quorum.membership.upgrade(level, validate_only=validate_only)
+        if validate_only or refused is not None:
+            return self.writer.accept(Decision([], refused))
+        records = decision.records
+        if level is not None and not records:
+            return self.writer.when_committed()
+        if any(record.name == features.ELIGIBLE_REPLICAS_VERSION and record.feature_level for record in records):
+            minimum = self._settings.topics(self.latest, "").min_insync_replicas
+            records = [*eligible_leader_replicas.records_before_enabling(self.latest, minimum), *records]
+        return self.writer.accept(Decision(records, None))
+
+    def cordon_directories(self, cordoned: Sequence[bytes]) -> Pending[Refusal | bool]:
+        """Record that these directories of this broker take no new replicas. True once committed."""
+        return self.writer.accept_all(log_directories.decide_cordon(self.latest, self.broker_id, cordoned))
+
+    def tick(self) -> None:
+        """Handle timeouts and periodic work. Call it several times a second."""
+        self.writer.tick()
+        self.membership.tick()
+
+    def auto_create_specs(self, names: Sequence[str]) -> list[NewTopic]:
+        """The specifications with which these topics are auto-created."""
+        return [self._auto_create_spec(name) for name in names]
+
+    def _auto_create_spec(self, name: str) -> NewTopic:
+        """An internal topic's replication factor is capped at the number of registered brokers, running or not.
+
+        Brokers on one machine count as one, because their replicas would be lost together.
+        """
+        internal = self._settings.internal_topics.get(name)
+        if internal is None:
+            return NewTopic(name)
+        able = usable_brokers(self.latest.brokers.values())
+        places = {broker.rack or broker.id for broker in able} if self._settings.side_by_side else able
+        return internal._replace(replication_factor=max(1, min(internal.replication_factor, len(places))))
+
+
+def _completed(answer: A) -> Pending[A]:
+    pending: Pending[A] = Pending()
+    pending.complete(answer)
+    return pending
+
+
+def _warn_about_ineffective_configs(answers: TopicCreationResults) -> None:
+    for name, made in answers.items():
+        if isinstance(made, Refusal) or name.startswith("__"):  # internal topics have Kafka's usual configs
+            continue
+        idle = ineffective_configs(made.configs)
+        if idle:
+            log.warning("topic %s: accepted but not acted on in this release: %s", name, ", ".join(idle))

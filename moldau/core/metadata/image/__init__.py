@@ -1,0 +1,1 @@
+"""The immutable metadata image, and the delta that builds the next one."""

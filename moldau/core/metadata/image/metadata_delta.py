@@ -1,0 +1,163 @@
+"""A mutable copy of a `MetadataImage` that collects changes and then becomes the next image.
+
+Maps are copied on the first write, so a batch of records costs only what it touches. Only replay functions change a
+delta. It is used once, by one caller.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Any, Generic, TypeVar
+
+from moldau.core.base.errors import CorruptData
+from moldau.core.metadata.image.metadata_image import (
+    BrokerImage,
+    ConfigResource,
+    MetadataImage,
+    PartitionImage,
+    QuotaEntity,
+    TopicImage,
+)
+from moldau.security.acl import AclBinding
+
+K = TypeVar("K")
+V = TypeVar("V")
+
+
+class CopyOnWriteMap(Generic[K, V]):
+    """A mapping that is copied when it is first written to."""
+
+    __slots__ = ("_base", "_copy")
+
+    def __init__(self, base: Mapping[K, V]) -> None:
+        self._base = base
+        self._copy: dict[K, V] | None = None
+
+    def get(self, key: K) -> V | None:
+        return (self._base if self._copy is None else self._copy).get(key)
+
+    def __setitem__(self, key: K, value: V) -> None:
+        if self._copy is None:
+            self._copy = dict(self._base)
+        self._copy[key] = value
+
+    def discard(self, key: K) -> V | None:
+        """Remove `key` and return its value, or None."""
+        if self._copy is None:
+            if key not in self._base:
+                return None
+            self._copy = dict(self._base)
+        return self._copy.pop(key, None)
+
+    def keys(self) -> Iterator[K]:
+        return iter(list(self._base if self._copy is None else self._copy))
+
+    def frozen(self) -> Mapping[K, V]:
+        """The current mapping; the base itself if nothing changed."""
+        return self._base if self._copy is None else self._copy
+
+
+class TopicDelta:
+    """A topic that is being changed."""
+
+    __slots__ = ("id", "name", "partitions")
+
+    def __init__(self, name: str, id: bytes, partitions: list[PartitionImage | None]) -> None:
+        self.name = name
+        self.id = id
+        self.partitions = partitions
+
+    def close(self) -> TopicImage:
+        """Raises CorruptData when a partition is missing."""
+        partitions: list[PartitionImage] = []
+        for index, partition in enumerate(self.partitions):
+            if partition is None:
+                raise CorruptData(f"metadata has no partition {index} of topic {self.name}, but later ones")
+            partitions.append(partition)
+        return TopicImage(self.name, self.id, tuple(partitions))
+
+
+class MetadataDelta:
+    __slots__ = (
+        "_base",
+        "_names",
+        "_open",
+        "_topics",
+        "acls",
+        "brokers",
+        "cluster_id",
+        "configs",
+        "features",
+        "kept",
+        "next_producer_id",
+        "quotas",
+        "similar_names",
+    )
+
+    def __init__(self, base: MetadataImage) -> None:
+        self._base = base
+        self._names: CopyOnWriteMap[str, TopicImage] = CopyOnWriteMap(base.topics_by_name)
+        self._topics: CopyOnWriteMap[bytes, TopicImage] = CopyOnWriteMap(base.topics_by_id)
+        self._open: dict[bytes, TopicDelta] = {}
+        self.cluster_id = base.cluster_id
+        self.brokers: CopyOnWriteMap[int, BrokerImage] = CopyOnWriteMap(base.brokers)
+        self.similar_names: CopyOnWriteMap[str, frozenset[str]] = CopyOnWriteMap(base.similar_names)
+        self.configs: CopyOnWriteMap[ConfigResource, Mapping[str, str]] = CopyOnWriteMap(base.configs)
+        self.features: CopyOnWriteMap[str, int] = CopyOnWriteMap(base.features)
+        self.kept: CopyOnWriteMap[tuple[object, ...], Any] = CopyOnWriteMap(base.kept)
+        self.next_producer_id = base.next_producer_id
+        self.quotas: CopyOnWriteMap[QuotaEntity, Mapping[str, float]] = CopyOnWriteMap(base.quotas)
+        self.acls: CopyOnWriteMap[bytes, AclBinding] = CopyOnWriteMap(base.acls)
+
+    def add_topic(self, name: str, id: bytes) -> None:
+        """Add a topic without partitions. Raises CorruptData if its id is in use."""
+        if id in self._open or self._topics.get(id) is not None:
+            raise CorruptData(f"metadata creates topic {name} with an id that is in use")
+        self._open[id] = TopicDelta(name, id, [])
+
+    def topic(self, id: bytes) -> TopicDelta:
+        """The topic in mutable form. Raises CorruptData if it does not exist."""
+        topic = self._open.get(id)
+        if topic is None:
+            closed = self._topics.get(id)
+            if closed is None:
+                raise CorruptData(f"metadata changes a topic that is not there: {id.hex()}")
+            topic = self._open[id] = TopicDelta(closed.name, id, list(closed.partitions))
+        return topic
+
+    def topic_ids(self) -> list[bytes]:
+        return [*self._topics.keys(), *(id for id in self._open if self._topics.get(id) is None)]
+
+    def remove_topic(self, id: bytes) -> str:
+        """Remove a topic and return its name. Raises CorruptData if it does not exist."""
+        name = self.topic(id).name
+        del self._open[id]
+        self._topics.discard(id)
+        current = self._names.get(name)
+        if current is not None and current.id == id:
+            self._names.discard(name)
+        return name
+
+    def freeze(self, offset: int, epoch: int, timestamp_ms: int) -> MetadataImage:
+        """The image as of `offset`, the last replayed record. The delta must not be used afterwards."""
+        for topic in self._open.values():
+            closed = topic.close()
+            self._topics[closed.id] = closed
+            self._names[closed.name] = closed
+        self._open = {}
+        return MetadataImage(
+            cluster_id=self.cluster_id,
+            offset=offset,
+            epoch=epoch,
+            timestamp_ms=timestamp_ms,
+            brokers=self.brokers.frozen(),
+            topics_by_name=self._names.frozen(),
+            topics_by_id=self._topics.frozen(),
+            similar_names=self.similar_names.frozen(),
+            configs=self.configs.frozen(),
+            features=self.features.frozen(),
+            next_producer_id=self.next_producer_id,
+            acls=self.acls.frozen(),
+            quotas=self.quotas.frozen(),
+            kept=self.kept.frozen(),
+        )

@@ -1,0 +1,62 @@
+"""Records that the image stores verbatim, by key: SCRAM credentials, delegation tokens, controllers. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from moldau.core.metadata.image.metadata_delta import MetadataDelta
+from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.protocol.stored.metadata import (
+    DelegationTokenRecord,
+    NoOpRecord,
+    RegisterControllerRecord,
+    RemoveDelegationTokenRecord,
+    RemoveUserScramCredentialRecord,
+    UserScramCredentialRecord,
+    ZkMigrationStateRecord,
+)
+
+VerbatimKey = tuple[object, ...]
+
+_KEEP: dict[type, Callable[[Any], VerbatimKey]] = {
+    UserScramCredentialRecord: lambda record: ("scram", record.name, record.mechanism),
+    DelegationTokenRecord: lambda record: ("token", record.token_id),
+    RegisterControllerRecord: lambda record: ("controller", record.controller_id),
+}
+
+_DROP: dict[type, Callable[[Any], VerbatimKey]] = {
+    RemoveUserScramCredentialRecord: lambda record: ("scram", record.name, record.mechanism),
+    RemoveDelegationTokenRecord: lambda record: ("token", record.token_id),
+}
+
+
+def _keep(draft: MetadataDelta, record: Any) -> None:
+    draft.kept[_KEEP[type(record)](record)] = record
+
+
+def _drop(draft: MetadataDelta, record: Any) -> None:
+    draft.kept.discard(_DROP[type(record)](record))
+
+
+def _ignore(draft: MetadataDelta, record: Any) -> None:
+    """For records that change no state."""
+
+
+REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {
+    **dict.fromkeys(_KEEP, _keep),
+    **dict.fromkeys(_DROP, _drop),
+    NoOpRecord: _ignore,
+    ZkMigrationStateRecord: _ignore,
+}
+
+
+def registered_controllers(image: MetadataImage) -> list[RegisterControllerRecord]:
+    """The registered controllers, voters or not, sorted by id."""
+    found = [record for record in image.kept.values() if isinstance(record, RegisterControllerRecord)]
+    return sorted(found, key=lambda each: each.controller_id)
+
+
+def dump(image: MetadataImage) -> Iterator[Any]:
+    """The snapshot records."""
+    yield from image.kept.values()

@@ -1,0 +1,1 @@
+"""Partition leaders and ISRs: elections, eligible leader replicas and reassignments."""

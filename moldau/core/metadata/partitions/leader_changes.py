@@ -1,0 +1,156 @@
+"""Leader and ISR changes across all partitions: when a broker leaves or returns, and in periodic elections. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Iterator
+
+from moldau.core.metadata.brokers.log_directories import directory_of
+from moldau.core.metadata.decision import Decision, MetadataRecord
+from moldau.core.metadata.image.metadata_image import NO_LEADER, MetadataImage, PartitionImage
+from moldau.core.metadata.partitions.partition_change import (
+    ElectionRules,
+    ElectionStrategy,
+    LeaderCandidates,
+    PartitionTarget,
+    TopicConfigLookup,
+    build_partition_change,
+    election_rules,
+)
+from moldau.core.protocol.stored.metadata import PartitionChangeRecord
+
+# Partition changes per append: far below every batch size limit, and short enough not to block the loop.
+CHUNK = 2000
+
+
+def in_chunks(records: Iterable[MetadataRecord]) -> Iterator[Decision[None]]:
+    """Split records that need not be atomic into appends of bounded size."""
+    chunk: list[MetadataRecord] = []
+    for record in records:
+        chunk.append(record)
+        if len(chunk) == CHUNK:
+            yield Decision(chunk, None)
+            chunk = []
+    if chunk:
+        yield Decision(chunk, None)
+
+
+def remove_from_isrs(
+    image: MetadataImage,
+    broker_id: int,
+    settings: TopicConfigLookup,
+    *,
+    lost: bool = False,
+    directories: Collection[bytes] | None = None,
+) -> Iterator[PartitionChangeRecord]:
+    """Remove a broker from all ISRs, and elect other leaders for its partitions.
+
+    Without ELR, the last ISR member stays in the ISR but stops leading. `lost`: the broker's logs may have become
+    shorter, so it is not eligible either. `directories`: limit the change to replicas in these.
+    """
+    candidates = LeaderCandidates(image, without=broker_id)
+
+    def without(partition: PartitionImage) -> PartitionTarget:
+        left = [replica for replica in partition.isr if replica != broker_id]
+        return PartitionTarget(in_sync=left, lost=(broker_id,) if lost else ())
+
+    def concerned(partition: PartitionImage) -> bool:
+        if directories is not None and directory_of(partition, broker_id) not in directories:
+            return False
+        return broker_id in partition.isr or partition.leader == broker_id or (lost and broker_id in partition.eligible)
+
+    yield from _changes(image, concerned, without, candidates, settings, lambda rules: rules.choice)
+
+
+def move_leadership_away(
+    image: MetadataImage, broker_id: int, settings: TopicConfigLookup
+) -> Iterator[PartitionChangeRecord]:
+    """Move leadership away from a hung broker, except where no other replica can lead: it may still be alive.
+
+    It also leaves those ISRs, where it would delay every acknowledgement, unless they would fall below the minimum.
+    """
+    candidates = LeaderCandidates(image, without=broker_id)
+    for topic in image.topics_by_id.values():
+        for index, partition in enumerate(topic.partitions):
+            left = [replica for replica in partition.isr if replica != broker_id]
+            if partition.leader != broker_id or not any(candidates.may_lead(partition, each) for each in left):
+                continue
+            rules = election_rules(image, topic, settings)
+            target = PartitionTarget(in_sync=left if len(left) >= rules.min_in_sync else None)
+            record = build_partition_change((topic, index), target, candidates, rules)
+            if record is not None:
+                yield record
+
+
+def elect_for_unfenced(
+    image: MetadataImage, broker_id: int, settings: TopicConfigLookup
+) -> Iterator[PartitionChangeRecord]:
+    """Elect leaders for the leaderless partitions of a broker that is being unfenced."""
+    candidates = LeaderCandidates(image, also=broker_id)
+
+    def leaderless(partition: PartitionImage) -> bool:
+        return partition.leader == NO_LEADER and broker_id in partition.replicas
+
+    yield from _changes(image, leaderless, _unchanged, candidates, settings, lambda rules: rules.choice)
+
+
+def elect_preferred(image: MetadataImage, settings: TopicConfigLookup) -> Iterator[PartitionChangeRecord]:
+    """Elect the preferred replica wherever it is in sync."""
+
+    def elsewhere(partition: PartitionImage) -> bool:
+        return partition.leader != partition.replicas[0] and partition.replicas[0] in partition.isr
+
+    yield from _changes(
+        image, elsewhere, _unchanged, LeaderCandidates(image), settings, lambda _rules: ElectionStrategy.PREFERRED
+    )
+
+
+def elect_uncleanly(image: MetadataImage, settings: TopicConfigLookup) -> Iterator[PartitionChangeRecord]:
+    """Elect leaders for leaderless partitions, uncleanly where the topic allows it."""
+
+    def leaderless(partition: PartitionImage) -> bool:
+        return partition.leader == NO_LEADER
+
+    candidates = LeaderCandidates(image)
+    for record in _changes(image, leaderless, _unchanged, candidates, settings, lambda rules: rules.choice):
+        if record.leader >= 0:
+            yield record
+
+
+def leads_any(image: MetadataImage, broker_id: int) -> bool:
+    """Whether a broker leads some partition."""
+    return any(partition.leader == broker_id for topic in image.topics_by_id.values() for partition in topic.partitions)
+
+
+def is_imbalanced(image: MetadataImage) -> bool:
+    """Whether some partition with several replicas is not led by its preferred one."""
+    partitions = (partition for topic in image.topics_by_id.values() for partition in topic.partitions)
+    return any(len(partition.replicas) > 1 and partition.leader != partition.replicas[0] for partition in partitions)
+
+
+def shares_an_isr(image: MetadataImage, broker_id: int) -> bool:
+    """Whether a broker shares some ISR with other replicas, which could go on without it."""
+    partitions = (partition for topic in image.topics_by_id.values() for partition in topic.partitions)
+    return any(broker_id in partition.isr and len(partition.isr) > 1 for partition in partitions)
+
+
+def _unchanged(_partition: PartitionImage) -> PartitionTarget:
+    return PartitionTarget()
+
+
+def _changes(
+    image: MetadataImage,
+    concerned: Callable[[PartitionImage], bool],
+    target: Callable[[PartitionImage], PartitionTarget],
+    candidates: LeaderCandidates,
+    settings: TopicConfigLookup,
+    choice: Callable[[ElectionRules], ElectionStrategy],
+) -> Iterator[PartitionChangeRecord]:
+    for topic in image.topics_by_id.values():
+        rules: ElectionRules | None = None
+        for index, partition in enumerate(topic.partitions):
+            if not concerned(partition):
+                continue
+            rules = rules or election_rules(image, topic, settings)
+            record = build_partition_change((topic, index), target(partition), candidates, rules, choice(rules))
+            if record is not None:
+                yield record

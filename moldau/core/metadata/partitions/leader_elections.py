@@ -1,0 +1,140 @@
+"""ElectLeaders: preferred and unclean elections on an operator's request. Pure.
+
+An unclean election can lose records, so it must be requested. If no replica has its log directory any more, one starts
+empty in another directory.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from enum import IntEnum
+from typing import NamedTuple
+
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.metadata.brokers.log_directories import directory_of
+from moldau.core.metadata.decision import Decision, MetadataRecord
+from moldau.core.metadata.image.metadata_image import NO_LEADER, UNASSIGNED_DIRECTORY, MetadataImage, PartitionImage
+from moldau.core.metadata.partitions.partition_change import (
+    ElectionStrategy,
+    LeaderCandidates,
+    PartitionTarget,
+    TopicConfigLookup,
+    build_partition_change,
+    default_settings,
+    election_rules,
+)
+from moldau.core.metadata.topics.topic_creation import TOO_MANY_PARTITIONS
+from moldau.core.metadata.topics.topic_records import OPERATIONS_MAX
+from moldau.core.protocol.stored.metadata import PartitionChangeRecord
+
+NOT_NEEDED = Refusal(ErrorCode.ELECTION_NOT_NEEDED, "Leader election not needed for topic partition.")
+NO_PREFERRED = Refusal(ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE, "The preferred leader was not available.")
+NO_ELIGIBLE = Refusal(ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE, "Eligible topic partition leaders are not available.")
+
+
+class ElectionType(IntEnum):
+    """Kafka's ElectionType."""
+
+    PREFERRED = 0
+    UNCLEAN = 1
+
+
+class PartitionElectionResult(NamedTuple):
+    """The result for one partition; `refusal` is None if it has a new leader."""
+
+    partition: int
+    refusal: Refusal | None
+
+
+# Partitions by topic; None means all.
+ElectionPartitions = Sequence[tuple[str, Sequence[int]]] | None
+ElectionResults = list[tuple[str, list[PartitionElectionResult]]]
+
+
+def decide_elections(
+    image: MetadataImage, wanted: ElectionPartitions, kind: ElectionType, settings: TopicConfigLookup = default_settings
+) -> Decision[ElectionResults]:
+    """Elect leaders. Each named partition gets a result; for "all", only those that needed an election do."""
+    records: list[MetadataRecord] = []
+    outcome: ElectionResults = []
+    for name, indexes in _partitions(image, wanted):
+        results: list[PartitionElectionResult] = []
+        for index in indexes:
+            elected = _elect(image, (name, index), kind, settings)
+            if isinstance(elected, PartitionChangeRecord):
+                refusal = TOO_MANY_PARTITIONS if len(records) >= OPERATIONS_MAX else None
+                records += [elected] if refusal is None else []
+            else:
+                refusal = elected
+            if wanted is not None or refusal is not NOT_NEEDED:
+                results.append(PartitionElectionResult(index, refusal))
+        outcome.append((name, results))
+    return Decision(records, outcome)
+
+
+def count_unclean(image: MetadataImage, records: Iterable[MetadataRecord]) -> int:
+    """How many of these records, applied to `image`, elect a replica that may lack committed records."""
+    count = 0
+    for record in records:
+        if isinstance(record, PartitionChangeRecord) and record.leader >= 0:
+            topic = image.topics_by_id.get(record.topic_id)
+            if topic is not None:  # None if the same records create it
+                before = topic.partitions[record.partition_id]
+                count += record.leader not in (*before.isr, *before.eligible)
+    return count
+
+
+def _partitions(image: MetadataImage, wanted: ElectionPartitions) -> Iterator[tuple[str, Sequence[int]]]:
+    if wanted is not None:
+        yield from wanted
+        return
+    for topic in image.topics_by_name.values():
+        yield topic.name, range(len(topic.partitions))
+
+
+def _elect(
+    image: MetadataImage, place: tuple[str, int], kind: ElectionType, settings: TopicConfigLookup
+) -> PartitionChangeRecord | Refusal:
+    name, index = place
+    topic = image.topics_by_name.get(name)
+    if topic is None:
+        return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"No such topic as {name}")
+    if not 0 <= index < len(topic.partitions):
+        return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"No such partition as {name}-{index}")
+    partition = topic.partitions[index]
+    rules = election_rules(image, topic, settings)
+    if kind is ElectionType.PREFERRED:
+        if partition.leader == partition.replicas[0]:
+            return NOT_NEEDED
+        record = build_partition_change(
+            (topic, index), PartitionTarget(), LeaderCandidates(image), rules, ElectionStrategy.PREFERRED
+        )
+        return record if record is not None and record.leader == partition.replicas[0] else NO_PREFERRED
+    if partition.leader != NO_LEADER:
+        return NOT_NEEDED
+    record = build_partition_change(
+        (topic, index), PartitionTarget(), LeaderCandidates(image), rules, ElectionStrategy.UNCLEAN
+    )
+    return record if record is not None and record.leader >= 0 else _recreate_empty(image, topic.id, index, partition)
+
+
+def _recreate_empty(
+    image: MetadataImage, topic_id: bytes, index: int, partition: PartitionImage
+) -> PartitionChangeRecord | Refusal:
+    """Recreate the partition empty on a live broker that lost its directory; the broker picks another."""
+    leader = next((id for id in partition.replicas if id in image.brokers and image.brokers[id].live), None)
+    if leader is None:
+        return NO_ELIGIBLE
+    directories = [
+        UNASSIGNED_DIRECTORY if replica == leader else directory_of(partition, replica)
+        for replica in partition.replicas
+    ]
+    return PartitionChangeRecord(
+        partition_id=index,
+        topic_id=topic_id,
+        leader=leader,
+        isr=[leader],
+        eligible_leader_replicas=[],
+        last_known_elr=[],
+        directories=directories,
+    )

@@ -1,0 +1,246 @@
+"""Builds the PartitionChangeRecord for one partition: leader, ISR, ELR (KIP-966) and reassignment. Pure.
+
+The rules are those of Kafka's PartitionChangeBuilder. A leader comes from the ISR, or from the ELR if the ISR is empty.
+An unclean election can lose records, so the topic's config or an operator must allow it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, field
+from enum import Enum, IntEnum
+from typing import NamedTuple
+
+from moldau.core.log.config import LogConfig
+from moldau.core.metadata.brokers.log_directories import default_directory, directory_of, is_directory_online
+from moldau.core.metadata.features import ELIGIBLE_REPLICAS_VERSION
+from moldau.core.metadata.image.metadata_image import NO_LEADER, MetadataImage, PartitionImage, TopicImage
+from moldau.core.protocol.stored.metadata import PartitionChangeRecord
+
+# Gives a topic's effective config from the image and the topic's name.
+TopicConfigLookup = Callable[[MetadataImage, str], LogConfig]
+
+DEFAULT_SETTINGS = LogConfig()
+
+
+def default_settings(_image: MetadataImage, _topic: str) -> LogConfig:
+    """Kafka's defaults for every topic."""
+    return DEFAULT_SETTINGS
+
+
+class LeaderRecoveryState(IntEnum):
+    """Kafka's LeaderRecoveryState: RECOVERING from an unclean election until the new leader confirms."""
+
+    RECOVERED = 0
+    RECOVERING = 1
+
+
+class ElectionStrategy(Enum):
+    """ANY keeps the current leader if possible; PREFERRED tries the first replica first; UNCLEAN allows any replica."""
+
+    ANY = "any"
+    PREFERRED = "preferred"
+    UNCLEAN = "unclean"
+
+
+class ElectionRules(NamedTuple):
+    """The election settings of a topic. `keeps_eligible`: ELR is enabled."""
+
+    min_in_sync: int = 1
+    unclean: bool = False
+    keeps_eligible: bool = False
+
+    @property
+    def choice(self) -> ElectionStrategy:
+        """The strategy for automatic elections."""
+        return ElectionStrategy.UNCLEAN if self.unclean else ElectionStrategy.ANY
+
+
+def election_rules(image: MetadataImage, topic: TopicImage, settings: TopicConfigLookup) -> ElectionRules:
+    config = settings(image, topic.name)
+    replicas = len(topic.partitions[0].replicas) if topic.partitions else 1
+    return ElectionRules(
+        min(config.min_insync_replicas, replicas),
+        config.unclean_leader_election_enable,
+        image.features.get(ELIGIBLE_REPLICAS_VERSION, 0) > 0,
+    )
+
+
+class LeaderCandidates(NamedTuple):
+    """The brokers that may lead: live, and with the replica's directory online.
+
+    `without` is being fenced and `also` is being unfenced; the image does not show that yet.
+    """
+
+    image: MetadataImage
+    without: int = NO_LEADER
+    also: int = NO_LEADER
+
+    def may_lead(self, partition: PartitionImage, broker_id: int) -> bool:
+        broker = self.image.brokers.get(broker_id)
+        if broker is None or broker_id == self.without or not (broker.live or broker_id == self.also):
+            return False
+        return is_directory_online(broker.directories, directory_of(partition, broker_id))
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PartitionTarget:
+    """The desired state of a partition; None leaves a field unchanged.
+
+    `lost`: replicas whose logs may have become shorter. `complete`: replicas outside the ISR and ELR that are known to
+    have every committed record.
+    """
+
+    in_sync: Sequence[int] | None = None
+    replicas: Sequence[int] | None = None
+    adding: Sequence[int] | None = None
+    removing: Sequence[int] | None = None
+    recovery_state: int | None = None
+    directories: Mapping[int, bytes] = field(default_factory=dict)
+    lost: Collection[int] = ()
+    complete: Collection[int] = ()
+
+
+class _ElectedLeader(NamedTuple):
+    leader: int
+    unclean: bool = False
+
+
+def build_partition_change(
+    place: tuple[TopicImage, int],
+    target: PartitionTarget,
+    candidates: LeaderCandidates,
+    rules: ElectionRules,
+    choice: ElectionStrategy = ElectionStrategy.ANY,
+) -> PartitionChangeRecord | None:
+    """The record that moves a partition (topic, index) towards `target`; None if nothing changes."""
+    topic, index = place
+    old = topic.partitions[index]
+    record = PartitionChangeRecord(partition_id=index, topic_id=topic.id)
+    replicas = _or(target.replicas, old.replicas)
+    adding, removing = _or(target.adding, old.adding), _or(target.removing, old.removing)
+    in_sync = _or(target.in_sync, old.isr)
+    completed = complete_reassignment(replicas, adding, removing, in_sync)
+    if completed is not None:
+        replicas, in_sync = completed
+        adding = removing = ()
+    eligible = _eligible(old, replicas, in_sync, target, rules)
+
+    def valid(replica: int) -> bool:
+        standing = replica in in_sync or (not in_sync and replica in eligible)
+        return standing and candidates.may_lead(old, replica)
+
+    elected = _elect(old, replicas, valid, choice)
+    if elected.leader == NO_LEADER and rules.keeps_eligible and not in_sync and not eligible:
+        elected = _last_leader(old, candidates)
+    if elected.leader == NO_LEADER and choice is ElectionStrategy.UNCLEAN:
+        anybody = next((replica for replica in replicas if candidates.may_lead(old, replica)), NO_LEADER)
+        elected = _ElectedLeader(anybody, unclean=anybody != NO_LEADER)
+    if elected.leader != old.leader:
+        record.leader = elected.leader
+        if elected.unclean:
+            in_sync, eligible = (elected.leader,), ()
+            record.isr = [elected.leader]  # even if unchanged: it tells readers that records may be lost
+            if old.recovery_state != LeaderRecoveryState.RECOVERING:
+                record.leader_recovery_state = LeaderRecoveryState.RECOVERING
+        elif elected.leader in eligible:
+            in_sync, eligible = (elected.leader,), tuple(each for each in eligible if each != elected.leader)
+    elif not set(old.replicas) <= set(replicas):
+        record.leader = old.leader  # bump the leader epoch, so that removed replicas notice
+    if in_sync != old.isr and (in_sync or rules.keeps_eligible):
+        record.isr = list(in_sync)
+    if not rules.keeps_eligible:
+        eligible = ()
+    if eligible != old.eligible:
+        record.eligible_leader_replicas = list(eligible)
+    _remember_last_leader(record, old, rules)
+    _assign(record, old, (replicas, adding, removing), target.directories, candidates.image)
+    if target.recovery_state is not None and target.recovery_state != old.recovery_state:
+        record.leader_recovery_state = target.recovery_state
+    return record if record != PartitionChangeRecord(partition_id=index, topic_id=topic.id) else None
+
+
+def complete_reassignment(
+    replicas: tuple[int, ...], adding: tuple[int, ...], removing: tuple[int, ...], in_sync: tuple[int, ...]
+) -> tuple[tuple[int, ...], tuple[int, ...]] | None:
+    """The replicas and ISR after completing a reassignment; None if there is none, or it cannot complete yet.
+
+    All added replicas must be in sync. If the replica count shrinks, all remaining replicas must be.
+    """
+    if not adding and not removing:
+        return None
+    staying = tuple(replica for replica in replicas if replica not in removing)
+    left = tuple(replica for replica in in_sync if replica not in removing)
+    if not left or not set(adding) <= set(left):
+        return None
+    if len(adding) < len(removing) and not set(staying) <= set(left):
+        return None
+    return staying, left
+
+
+def _or(wanted: Sequence[int] | None, old: tuple[int, ...]) -> tuple[int, ...]:
+    return old if wanted is None else tuple(wanted)
+
+
+def _eligible(
+    old: PartitionImage,
+    replicas: tuple[int, ...],
+    in_sync: tuple[int, ...],
+    target: PartitionTarget,
+    rules: ElectionRules,
+) -> tuple[int, ...]:
+    """The ELR: replicas outside the ISR that have every committed record, as nothing commits below the minimum."""
+    if not rules.keeps_eligible:
+        return old.eligible  # left from when ELR was enabled; used for one last election
+    if len(in_sync) >= rules.min_in_sync:
+        return ()
+    return tuple(
+        sorted(
+            replica
+            for replica in {*old.eligible, *old.isr, *target.complete}
+            if replica not in in_sync and replica not in target.lost and replica in replicas
+        )
+    )
+
+
+def _elect(
+    old: PartitionImage, replicas: tuple[int, ...], valid: Callable[[int], bool], choice: ElectionStrategy
+) -> _ElectedLeader:
+    order = (*replicas[:1], old.leader, *replicas) if choice is ElectionStrategy.PREFERRED else (old.leader, *replicas)
+    return _ElectedLeader(next((replica for replica in order if valid(replica)), NO_LEADER))
+
+
+def _last_leader(old: PartitionImage, candidates: LeaderCandidates) -> _ElectedLeader:
+    """With ISR and ELR empty, elect the last known leader: it has the most records."""
+    if len(old.last_known_eligible) == 1 and candidates.may_lead(old, old.last_known_eligible[0]):
+        return _ElectedLeader(old.last_known_eligible[0], unclean=True)
+    return _ElectedLeader(NO_LEADER)
+
+
+def _remember_last_leader(record: PartitionChangeRecord, old: PartitionImage, rules: ElectionRules) -> None:
+    if not rules.keeps_eligible:
+        return
+    if record.leader == NO_LEADER and old.leader != NO_LEADER and not old.last_known_eligible:
+        record.last_known_elr = [old.leader]
+    elif record.leader >= 0 and old.last_known_eligible:
+        record.last_known_elr = []
+
+
+def _assign(
+    record: PartitionChangeRecord,
+    old: PartitionImage,
+    assignment: tuple[tuple[int, ...], tuple[int, ...], tuple[int, ...]],
+    chosen: Mapping[int, bytes],
+    image: MetadataImage,
+) -> None:
+    replicas, adding, removing = assignment
+    known = {**dict(zip(old.replicas, old.directories, strict=False)), **chosen}
+    directories = tuple(known.get(replica) or default_directory(image, replica) for replica in replicas)
+    if directories != old.directories:
+        record.directories = list(directories)
+    if replicas != old.replicas:
+        record.replicas = list(replicas)
+    if adding != old.adding:
+        record.adding_replicas = list(adding)
+    if removing != old.removing:
+        record.removing_replicas = list(removing)

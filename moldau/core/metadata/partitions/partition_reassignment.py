@@ -1,0 +1,140 @@
+"""AlterPartitionReassignments and UnregisterBroker. Pure.
+
+    t on 1, 2, 3; wanted: 4, 2, 3
+    begin       replicas 4, 2, 3, 1   adding 4   removing 1     4 copies the partition
+    complete    replicas 4, 2, 3                                when 4 is in sync
+
+A reassignment that needs no copying completes at once. A second request continues from the current state. Cancelling
+restores the original replicas.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.metadata.decision import Decision, MetadataRecord
+from moldau.core.metadata.image.metadata_image import MetadataImage, PartitionImage, ResourceType, TopicImage
+from moldau.core.metadata.partitions import leader_changes
+from moldau.core.metadata.partitions.partition_change import (
+    LeaderCandidates,
+    PartitionTarget,
+    TopicConfigLookup,
+    build_partition_change,
+    default_settings,
+    election_rules,
+)
+from moldau.core.metadata.topics import placement_constraints
+from moldau.core.metadata.topics.replica_placer import replicas_problem
+from moldau.core.metadata.topics.topic_creation import TOO_MANY_PARTITIONS
+from moldau.core.metadata.topics.topic_records import OPERATIONS_MAX
+from moldau.core.protocol.stored.metadata import PartitionChangeRecord, UnregisterBrokerRecord
+
+NO_REASSIGNMENT = Refusal(ErrorCode.NO_REASSIGNMENT_IN_PROGRESS)
+
+
+class ReassignmentTarget(NamedTuple):
+    """The target replicas of a partition, preferred leader first; None cancels the reassignment."""
+
+    topic: str
+    partition: int
+    replicas: Sequence[int] | None
+
+
+def decide_reassignments(
+    image: MetadataImage,
+    wanted: Sequence[ReassignmentTarget],
+    settings: TopicConfigLookup = default_settings,
+    *,
+    factor_may_change: bool = True,
+) -> Decision[list[Refusal | None]]:
+    """Start or cancel reassignments, with one result each. A rejected one does not affect the others."""
+    records: dict[tuple[bytes, int], MetadataRecord] = {}
+    outcomes: list[Refusal | None] = []
+    for each in wanted:
+        record = _reassign(image, each, settings, factor_may_change=factor_may_change)
+        if isinstance(record, PartitionChangeRecord):
+            if len(records) >= OPERATIONS_MAX:
+                outcomes.append(TOO_MANY_PARTITIONS)
+                continue
+            records[record.topic_id, record.partition_id] = record  # the last request for a partition wins
+        outcomes.append(record if isinstance(record, Refusal) else None)
+    return Decision(list(records.values()), outcomes)
+
+
+def _reassign(
+    image: MetadataImage, wanted: ReassignmentTarget, settings: TopicConfigLookup, *, factor_may_change: bool
+) -> PartitionChangeRecord | Refusal | None:
+    name, index, replicas = wanted
+    topic = image.topics_by_name.get(name)
+    if topic is None:
+        return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"Unable to find a topic named {name}.")
+    if not 0 <= index < len(topic.partitions):
+        return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"Unable to find partition {name}:{index}.")
+    state = topic.partitions[index]
+    if replicas is None:
+        return _cancel(image, topic, index, settings)
+    problem = replicas_problem(image, replicas, len(replicas))
+    new = set(replicas) - set(state.replicas)
+    problem = problem or placement_constraints.constraint_problem(
+        image, image.config(ResourceType.TOPIC, name), sorted(new)
+    )
+    if problem is not None:
+        return Refusal(ErrorCode.INVALID_REPLICA_ASSIGNMENT, problem)
+    before = len(set(state.replicas) - set(state.removing))
+    if not factor_may_change and len(replicas) != before:
+        text = f"The replication factor is changed from {before} to {len(replicas)}"
+        return Refusal(ErrorCode.INVALID_REPLICATION_FACTOR, text)
+    return build_partition_change(
+        (topic, index), _target(state, replicas), LeaderCandidates(image), election_rules(image, topic, settings)
+    )
+
+
+def _target(state: PartitionImage, wanted: Sequence[int]) -> PartitionTarget:
+    """The first step towards `wanted`. Replicas that were still being added and are no longer wanted are dropped."""
+    dropped = set(state.adding) - set(wanted)
+    left = [replica for replica in state.isr if replica not in dropped]
+    if not left:
+        dropped, left = set(), list(state.isr)
+    had = [replica for replica in state.replicas if replica not in state.adding]
+    removing = sorted(set(state.replicas) - set(wanted) - dropped)
+    return PartitionTarget(
+        in_sync=left,
+        replicas=[*wanted, *removing],
+        adding=sorted(set(wanted) - set(had)),
+        removing=removing,
+    )
+
+
+def _cancel(
+    image: MetadataImage, topic: TopicImage, index: int, settings: TopicConfigLookup
+) -> PartitionChangeRecord | Refusal | None:
+    state = topic.partitions[index]
+    if not state.adding and not state.removing:
+        return NO_REASSIGNMENT
+    rules = election_rules(image, topic, settings)
+    replicas = [replica for replica in state.replicas if replica not in state.adding]
+    in_sync = [replica for replica in state.isr if replica not in state.adding]
+    if not in_sync and not rules.unclean:
+        text = (
+            f"Unable to revert partition assignment for {topic.name}:{index} because it would require an unclean "
+            "leader election."
+        )
+        return Refusal(ErrorCode.INVALID_REPLICA_ASSIGNMENT, text)
+    target = PartitionTarget(in_sync=in_sync or replicas[:1], replicas=replicas, adding=(), removing=())
+    return build_partition_change((topic, index), target, LeaderCandidates(image), rules, rules.choice)
+
+
+def decide_unregistration(
+    image: MetadataImage, broker_id: int, own_id: int, settings: TopicConfigLookup = default_settings
+) -> Decision[Refusal | None]:
+    """Unregister a broker. It loses its leaderships, and leaves every ISR of which it is not the last member."""
+    broker = image.brokers.get(broker_id)
+    if broker is None:
+        text = f"Broker ID {broker_id} is not currently registered"
+        return Decision([], Refusal(ErrorCode.BROKER_ID_NOT_REGISTERED, text))
+    if broker_id == own_id:
+        return Decision([], Refusal(ErrorCode.INVALID_REQUEST, f"Broker {broker_id} is still running: stop it first."))
+    records: list[MetadataRecord] = list(leader_changes.remove_from_isrs(image, broker_id, settings, lost=True))
+    return Decision([*records, UnregisterBrokerRecord(broker_id=broker_id, broker_epoch=broker.epoch)], None)

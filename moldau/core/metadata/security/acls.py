@@ -1,0 +1,159 @@
+"""CreateAcls, DeleteAcls and the replay of ACL records. Pure; `moldau.security.acl` evaluates the ACLs.
+
+An ACL has an id only in the log. Elsewhere it is identified by its contents, and duplicates are not stored. The checks,
+their order and the messages are Kafka's.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any
+
+from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
+from moldau.core.base.ids import random_uuid
+from moldau.core.metadata.decision import Decision, MetadataRecord
+from moldau.core.metadata.image.metadata_delta import MetadataDelta
+from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.metadata.topics.topic_creation import RandomBytes
+from moldau.core.metadata.topics.topic_records import OPERATIONS_MAX
+from moldau.core.protocol.stored.metadata import AccessControlEntryRecord, RemoveAccessControlEntryRecord
+from moldau.security.acl import (
+    CLUSTER_NAME,
+    AclBinding,
+    AclFilter,
+    AclOperation,
+    AclPermissionType,
+    AclResourceType,
+    PatternType,
+)
+
+CreateAclOutcome = Refusal | None
+DeleteAclsOutcome = Refusal | list[AclBinding]
+
+_TOO_MANY = Refusal(ErrorCode.POLICY_VIOLATION, "Unable to perform excessively large batch operation.")
+
+
+def acl_problem(acl: AclBinding) -> Refusal | None:
+    """Why an ACL is invalid, or None."""
+    if acl.resource == AclResourceType.CLUSTER and acl.name != CLUSTER_NAME:
+        return _invalid("The only valid name for the CLUSTER resource is kafka-cluster")
+    if not acl.name:
+        return _invalid("Invalid empty resource name")
+    for what, number, known in (
+        ("resourceType", acl.resource, _RESOURCES),
+        ("patternType", acl.pattern, _PATTERNS),
+        ("operation", acl.operation, _OPERATIONS),
+        ("permissionType", acl.permission, _PERMISSIONS),
+    ):
+        if number not in known:
+            return _invalid(f"Invalid {what} UNKNOWN")
+    if ":" not in acl.principal:
+        return _invalid(
+            f"Could not parse principal from `{acl.principal}` "
+            "(no colon is present separating the principal type from the principal name)"
+        )
+    return None
+
+
+def has_filter_only_value(acl: AclBinding) -> bool:
+    """Whether the ACL has a value (ANY, MATCH) that only filters may have."""
+    return (
+        acl.resource == AclResourceType.ANY
+        or acl.pattern in (PatternType.ANY, PatternType.MATCH)
+        or acl.operation == AclOperation.ANY
+        or acl.permission == AclPermissionType.ANY
+    )
+
+
+def filter_problem(wanted: AclFilter) -> Refusal | None:
+    """Why a DeleteAcls filter is invalid, or None."""
+    if wanted.resource not in _RESOURCES or wanted.pattern not in _PATTERNS:
+        return _invalid("Unknown patternFilter.")
+    if wanted.operation not in _OPERATIONS or wanted.permission not in _PERMISSIONS:
+        return _invalid("Unknown entryFilter.")
+    return None
+
+
+_RESOURCES = frozenset(AclResourceType) - {AclResourceType.UNKNOWN}
+_PATTERNS = frozenset(PatternType) - {PatternType.UNKNOWN}
+_OPERATIONS = frozenset(AclOperation) - {AclOperation.UNKNOWN}
+_PERMISSIONS = frozenset(AclPermissionType) - {AclPermissionType.UNKNOWN}
+
+
+def decide_creation(
+    image: MetadataImage, wanted: Sequence[AclBinding], random: RandomBytes
+) -> Decision[list[CreateAclOutcome]]:
+    """Create ACLs, with one result each. An existing ACL is not created again.
+
+    As in Kafka, one ACL with a filter-only value fails the whole request.
+    """
+    if any(map(has_filter_only_value, wanted)):
+        return Decision([], [Refusal(ErrorCode.UNKNOWN_SERVER_ERROR)] * len(wanted))
+    there = set(image.acls.values())
+    records: list[MetadataRecord] = []
+    outcomes: list[CreateAclOutcome] = []
+    for acl in wanted:
+        problem = acl_problem(acl)
+        outcomes.append(problem)
+        if problem is None and acl not in there:
+            there.add(acl)
+            records.append(_record(random_uuid(random(16)), acl))
+    if len(records) > OPERATIONS_MAX:
+        return Decision([], [_TOO_MANY] * len(outcomes))
+    return Decision(records, outcomes)
+
+
+def decide_deletion(image: MetadataImage, filters: Sequence[AclFilter]) -> Decision[list[DeleteAclsOutcome]]:
+    """Delete the matching ACLs. Each filter's result lists all its matches, even those of another filter."""
+    doomed: dict[bytes, None] = {}
+    answers: list[DeleteAclsOutcome] = []
+    for each in filters:
+        problem = filter_problem(each)
+        if problem is not None:
+            answers.append(problem)
+            continue
+        found = {id: acl for id, acl in image.acls.items() if each.matches(acl)}
+        doomed.update(dict.fromkeys(found))
+        answers.append(list(found.values()))
+    if len(doomed) > OPERATIONS_MAX:
+        return Decision([], [_TOO_MANY] * len(answers))
+    return Decision([RemoveAccessControlEntryRecord(id=id) for id in doomed], answers)
+
+
+def _record(id: bytes, acl: AclBinding) -> AccessControlEntryRecord:
+    return AccessControlEntryRecord(
+        id, acl.resource, acl.name, acl.pattern, acl.principal, acl.host, acl.operation, acl.permission
+    )
+
+
+def _replay_entry(draft: MetadataDelta, record: AccessControlEntryRecord) -> None:
+    draft.acls[record.id] = AclBinding(
+        record.resource_type,
+        record.resource_name,
+        record.pattern_type,
+        record.principal,
+        record.host,
+        record.operation,
+        record.permission_type,
+    )
+
+
+def _replay_removal(draft: MetadataDelta, record: RemoveAccessControlEntryRecord) -> None:
+    if draft.acls.discard(record.id) is None:
+        raise CorruptData(f"metadata removes an ACL that is not there: {record.id.hex()}")
+
+
+REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {
+    AccessControlEntryRecord: _replay_entry,
+    RemoveAccessControlEntryRecord: _replay_removal,
+}
+
+
+def dump(image: MetadataImage) -> Iterator[MetadataRecord]:
+    """The snapshot records of the ACLs."""
+    for id, acl in image.acls.items():
+        yield _record(id, acl)
+
+
+def _invalid(text: str) -> Refusal:
+    return Refusal(ErrorCode.INVALID_REQUEST, text)

@@ -1,0 +1,211 @@
+"""Client quotas in the metadata: AlterClientQuotas, describe filters and replay. Pure; the broker enforces them.
+
+An entity is a set of (type, name); the name None is the default for that type. The checks, their order and the messages
+are Kafka's.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from ipaddress import ip_address
+from typing import Any, NamedTuple
+
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.metadata.decision import Decision, MetadataRecord
+from moldau.core.metadata.image.metadata_delta import MetadataDelta
+from moldau.core.metadata.image.metadata_image import MetadataImage, QuotaEntity
+from moldau.core.protocol.stored.metadata import ClientQuotaRecord, EntityData
+
+USER = "user"
+CLIENT_ID = "client-id"
+IP = "ip"
+_ORDER = (CLIENT_ID, USER, IP)  # of an entity's parts in responses
+
+PRODUCE = "producer_byte_rate"
+FETCH = "consumer_byte_rate"
+REQUEST = "request_percentage"
+MUTATION = "controller_mutation_rate"
+CONNECTION = "connection_creation_rate"
+
+# The valid keys per entity type. Integer quotas have (type name, maximum).
+_CLIENT_KEYS: dict[str, tuple[str, int] | None] = {
+    PRODUCE: ("a LONG", 2**63 - 1),
+    FETCH: ("a LONG", 2**63 - 1),
+    REQUEST: None,
+    MUTATION: None,
+}
+_IP_KEYS: dict[str, tuple[str, int] | None] = {CONNECTION: ("an INT", 2**31 - 1)}
+
+FRACTION = 1e-6  # the tolerance for integer quotas
+
+_LOCALHOST = "localhost"
+
+EXACT, DEFAULT, SPECIFIED = range(3)
+_MATCH_NAMES = {EXACT: "MATCH_TYPE_EXACT", DEFAULT: "MATCH_TYPE_DEFAULT", SPECIFIED: "MATCH_TYPE_SPECIFIED"}
+
+
+def parts_of(entity: QuotaEntity) -> list[tuple[str, str | None]]:
+    """The parts of an entity in Kafka's order, unknown types last."""
+    return sorted(entity, key=lambda part: (_ORDER.index(part[0]) if part[0] in _ORDER else len(_ORDER), part[0]))
+
+
+class QuotaAlteration(NamedTuple):
+    """What to set (a value) or to remove (None), by key."""
+
+    entity: Sequence[tuple[str, str | None]]
+    changes: Mapping[str, float | None]
+
+
+class QuotaFilter(NamedTuple):
+    """`exact`: names by type, None for the default. `any`: types that match with any name."""
+
+    exact: Mapping[str, str | None]
+    any: frozenset[str]
+    strict: bool
+
+    def matches(self, entity: QuotaEntity) -> bool:
+        if self.strict and len(entity) != len(self.exact) + len(self.any):
+            return False
+        return entity.issuperset(self.exact.items()) and self.any.issubset(kind for kind, _ in entity)
+
+
+def quota_filter(components: Sequence[tuple[str, int, str | None]], *, strict: bool) -> QuotaFilter | Refusal:
+    """Build a filter from (entity type, match type, name) components."""
+    exact: dict[str, str | None] = {}
+    typed: set[str] = set()
+    for kind, how, name in components:
+        if not kind:
+            return _invalid("Invalid empty entity type.")
+        if kind in exact or kind in typed:
+            return _invalid(f"Entity type {kind} cannot appear more than once in the filter.")
+        if kind not in (USER, CLIENT_ID, IP):
+            return Refusal(ErrorCode.UNSUPPORTED_VERSION, f"Unsupported entity type {kind}")
+        if how not in _MATCH_NAMES:
+            return _invalid(f"Unknown match type {how}")
+        if how == EXACT and name is None:
+            return _invalid("Request specified MATCH_TYPE_EXACT, but set match string to null.")
+        if how != EXACT and name is not None:
+            return _invalid(f"Request specified {_MATCH_NAMES[how]}, but also specified a match string.")
+        if how == SPECIFIED:
+            typed.add(kind)
+        else:
+            exact[kind] = name
+    kinds = exact.keys() | typed
+    if IP in kinds and len(kinds) > 1:
+        return _invalid(
+            "Invalid entity filter component combination. "
+            "IP filter component should not be used with user or clientId filter component."
+        )
+    return QuotaFilter(exact, frozenset(typed), strict)
+
+
+def decide_quotas(image: MetadataImage, alterations: Sequence[QuotaAlteration]) -> Decision[list[Refusal | None]]:
+    """Set and remove quotas, with one result per entity. A rejected one does not affect the others."""
+    records: list[MetadataRecord] = []
+    outcomes: list[Refusal | None] = []
+    for alteration in alterations:
+        decided = _decide(image, alteration)
+        if isinstance(decided, Refusal):
+            outcomes.append(decided)
+        else:
+            outcomes.append(None)
+            records += decided
+    return Decision(records, outcomes)
+
+
+def _decide(image: MetadataImage, alteration: QuotaAlteration) -> list[MetadataRecord] | Refusal:
+    keys = _keys_of(alteration.entity)
+    if isinstance(keys, Refusal):
+        return keys
+    current = image.quotas.get(frozenset(alteration.entity), {})
+    parts = [EntityData(kind, name) for kind, name in alteration.entity]
+    records: list[MetadataRecord] = []
+    for key, value in alteration.changes.items():
+        if value is None:
+            if key in current:
+                records.append(ClientQuotaRecord(parts, key, 0.0, remove=True))
+            continue
+        problem = _value_problem(keys, key, value)
+        if problem is not None:
+            return _invalid(problem)
+        if current.get(key) != value:
+            records.append(ClientQuotaRecord(parts, key, value, remove=False))
+    return records
+
+
+def _keys_of(entity: Sequence[tuple[str, str | None]]) -> dict[str, tuple[str, int] | None] | Refusal:
+    """The valid quota keys of an entity, or why the entity is invalid."""
+    if not entity:
+        return _invalid("Invalid empty client quota entity")
+    for kind, name in entity:
+        if kind not in (USER, CLIENT_ID, IP):
+            return _invalid(f"Unhandled client quota entity type: {kind}")
+        if name == "":
+            return _invalid(f"Empty {kind} not supported")
+    names = dict(entity)
+    if IP not in names:
+        return _CLIENT_KEYS
+    if len(names) > 1:
+        return _invalid("Invalid quota entity combination, IP entity shouldnot be combined with User or ClientId")
+    host = names[IP]
+    if host is not None and not is_host(host):
+        return _invalid(f"{host} is not a valid IP or resolvable host.")
+    return _IP_KEYS
+
+
+def is_host(text: str) -> bool:
+    """Whether the text is an IP address or "localhost", which needs no DNS lookup."""
+    try:
+        ip_address(text)
+    except ValueError:
+        return text == _LOCALHOST
+    return True
+
+
+def address_of(host: str) -> str:
+    """The normalized address, as connections report it. Other host names, which Kafka accepts, are unchanged."""
+    try:
+        return str(ip_address(host))
+    except ValueError:
+        return "127.0.0.1" if host == _LOCALHOST else host
+
+
+def _value_problem(keys: Mapping[str, tuple[str, int] | None], key: str, value: float) -> str | None:
+    if key not in keys:
+        return f"Invalid configuration key {key}"
+    if value <= 0:
+        return f"Quota {key} must be greater than 0"
+    whole = keys[key]
+    if whole is None:
+        return None
+    if value > whole[1]:
+        return f"Proposed value for {key} is too large for {whole[0]}."
+    return f"{key} cannot be a fractional value." if value % 1.0 > FRACTION else None
+
+
+def _replay(draft: MetadataDelta, record: ClientQuotaRecord) -> None:
+    entity = frozenset((part.entity_type, part.entity_name) for part in record.entity)
+    quotas = dict(draft.quotas.get(entity) or {})
+    if record.remove:
+        quotas.pop(record.key, None)
+    else:
+        quotas[record.key] = record.value
+    if quotas:
+        draft.quotas[entity] = quotas
+    else:
+        draft.quotas.discard(entity)
+
+
+REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {ClientQuotaRecord: _replay}
+
+
+def dump(image: MetadataImage) -> Iterator[MetadataRecord]:
+    """The snapshot records of the quotas."""
+    for entity, quotas in image.quotas.items():
+        parts = [EntityData(kind, name) for kind, name in sorted(entity)]
+        for key, value in quotas.items():
+            yield ClientQuotaRecord(parts, key, value, remove=False)
+
+
+def _invalid(text: str) -> Refusal:
+    return Refusal(ErrorCode.INVALID_REQUEST, text)

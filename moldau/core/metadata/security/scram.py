@@ -1,0 +1,115 @@
+"""SCRAM credentials in the metadata (KIP-554): lookup and AlterUserScramCredentials. Pure.
+
+Passwords and client proofs are never stored.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.metadata.decision import Decision, MetadataRecord
+from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.protocol.stored.metadata import RemoveUserScramCredentialRecord, UserScramCredentialRecord
+from moldau.security.sasl.scram import ITERATIONS_MAX, ITERATIONS_MIN, ScramCredential, ScramMechanism, credential
+
+KIND = "scram"
+_TWICE = "A user credential cannot be altered twice in the same request"
+
+
+class ScramDeletion(NamedTuple):
+    """A credential to delete. `mechanism` comes from the wire and may be invalid."""
+
+    name: str
+    mechanism: int
+
+
+class ScramUpsertion(NamedTuple):
+    """A credential to set, from the password that the client salted."""
+
+    name: str
+    mechanism: int
+    iterations: int
+    salt: bytes
+    salted_password: bytes
+
+
+ScramResults = Mapping[str, Refusal | None]
+
+
+def find(image: MetadataImage, name: str, mechanism: ScramMechanism) -> ScramCredential | None:
+    """A user's credential for a mechanism."""
+    return _credential_in(image.kept.get((KIND, name, int(mechanism))))
+
+
+def any_credential(image: MetadataImage, mechanism: ScramMechanism) -> ScramCredential | None:
+    """The first credential of any user for a mechanism."""
+    return _credential_in(next((each for key, each in image.kept.items() if key[::2] == (KIND, mechanism)), None))
+
+
+def _credential_in(record: UserScramCredentialRecord | None) -> ScramCredential | None:
+    if record is None:
+        return None
+    return ScramCredential(record.salt, record.stored_key, record.server_key, record.iterations)
+
+
+def users(image: MetadataImage) -> dict[str, list[tuple[int, int]]]:
+    """(mechanism, iterations) of every user who has credentials, by name."""
+    found: dict[str, list[tuple[int, int]]] = {}
+    for key, record in image.kept.items():
+        if key[0] == KIND:
+            found.setdefault(record.name, []).append((record.mechanism, record.iterations))
+    return {name: sorted(found[name]) for name in sorted(found)}
+
+
+def decide_alteration(
+    image: MetadataImage, deletions: Sequence[ScramDeletion], upsertions: Sequence[ScramUpsertion]
+) -> Decision[ScramResults]:
+    """One result per user. A user who is named twice is not altered at all."""
+    outcomes: dict[str, Refusal | None] = {}
+    records: dict[str, MetadataRecord] = {}
+    wanted: list[ScramDeletion | ScramUpsertion] = [*deletions, *upsertions]
+    for one in wanted:
+        if outcomes.get(one.name) is not None:
+            continue
+        if records.pop(one.name, None) is not None:
+            outcomes[one.name] = Refusal(ErrorCode.DUPLICATE_RESOURCE, _TWICE)
+            continue
+        problem = _problem(image, one)
+        outcomes[one.name] = problem
+        if problem is None:
+            records[one.name] = _record(one)
+    return Decision(list(records.values()), outcomes)
+
+
+def _problem(image: MetadataImage, one: ScramDeletion | ScramUpsertion) -> Refusal | None:
+    if not one.name:
+        return Refusal(ErrorCode.UNACCEPTABLE_CREDENTIAL, "Username must not be empty")
+    if one.mechanism not in set(ScramMechanism):
+        return Refusal(ErrorCode.UNSUPPORTED_SASL_MECHANISM, "Unknown SCRAM mechanism")
+    if isinstance(one, ScramDeletion):
+        missing = (KIND, one.name, one.mechanism) not in image.kept
+        text = "Attempt to delete a user credential that does not exist"
+        return Refusal(ErrorCode.RESOURCE_NOT_FOUND, text) if missing else None
+    if one.iterations < ITERATIONS_MIN:
+        return Refusal(ErrorCode.UNACCEPTABLE_CREDENTIAL, "Too few iterations")
+    if one.iterations > ITERATIONS_MAX:
+        return Refusal(ErrorCode.UNACCEPTABLE_CREDENTIAL, "Too many iterations")
+    if not one.salted_password:  # anyone could authenticate with it
+        return Refusal(ErrorCode.UNACCEPTABLE_CREDENTIAL, "Salted password must not be empty")
+    return None
+
+
+def _record(one: ScramDeletion | ScramUpsertion) -> MetadataRecord:
+    if isinstance(one, ScramDeletion):
+        return RemoveUserScramCredentialRecord(name=one.name, mechanism=one.mechanism)
+    made = credential(ScramMechanism(one.mechanism), one.salted_password, one.salt, one.iterations)
+    return UserScramCredentialRecord(
+        name=one.name,
+        mechanism=one.mechanism,
+        salt=made.salt,
+        stored_key=made.stored_key,
+        server_key=made.server_key,
+        iterations=made.iterations,
+    )

@@ -1,0 +1,109 @@
+"""CreatePartitions, with Kafka's checks and messages. Existing partitions never change. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.metadata.configs.config_records import is_conditional
+from moldau.core.metadata.decision import Decision, MetadataRecord, MutationQuotaCheck, unlimited
+from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType, TopicImage
+from moldau.core.metadata.topics import placement_constraints, replica_placer
+from moldau.core.metadata.topics.topic_creation import DUPLICATE_TOPIC, TOO_MANY_PARTITIONS, RandomBytes, new_partition
+from moldau.core.metadata.topics.topic_records import OPERATIONS_MAX
+
+CONDITIONAL = (
+    "The topic has moldau.append.condition=key-version: with more partitions its keys would map differently. "
+    "Create a new topic and copy the records."
+)
+
+
+class NewPartitions(NamedTuple):
+    """A topic, its new partition count, and optionally the replicas of each new partition."""
+
+    name: str
+    partitions: int
+    assignments: Sequence[Sequence[int]] | None = None
+
+
+# By topic name, in request order; None means success.
+PartitionCreationResults = dict[str, Refusal | None]
+
+
+def decide_partition_creation(
+    image: MetadataImage, growths: Sequence[NewPartitions], random: RandomBytes, admit: MutationQuotaCheck = unlimited
+) -> Decision[PartitionCreationResults]:
+    """Add partitions, with one result per name. A rejected topic does not affect the others."""
+    counts: dict[str, int] = {}
+    for growth in growths:
+        counts[growth.name] = counts.get(growth.name, 0) + 1
+    outcomes: PartitionCreationResults = {}
+    records: list[MetadataRecord] = []
+    for growth in growths:
+        if counts[growth.name] > 1:
+            outcomes[growth.name] = DUPLICATE_TOPIC
+            continue
+        new = _add_partitions(image, growth, OPERATIONS_MAX - len(records), random, admit)
+        if isinstance(new, Refusal):
+            outcomes[growth.name] = new
+        else:
+            outcomes[growth.name] = None
+            records += new
+    return Decision(records, outcomes)
+
+
+def _add_partitions(
+    image: MetadataImage, growth: NewPartitions, room: int, random: RandomBytes, admit: MutationQuotaCheck
+) -> list[MetadataRecord] | Refusal:
+    topic = image.topics_by_name.get(growth.name)
+    if topic is None:
+        return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+    there = len(topic.partitions)
+    more = growth.partitions - there
+    if more == 0:
+        return Refusal(ErrorCode.INVALID_PARTITIONS, f"Topic already has {there} partition(s).")
+    if more < 0:
+        text = (
+            f"The topic {growth.name} currently has {there} partition(s); {growth.partitions} would not be an increase."
+        )
+        return Refusal(ErrorCode.INVALID_PARTITIONS, text)
+    if growth.assignments is not None and len(growth.assignments) != more:
+        text = (
+            f"Attempted to add {more} additional partition(s), but only {len(growth.assignments)} assignment(s) "
+            "were specified."
+        )
+        return Refusal(ErrorCode.INVALID_REPLICA_ASSIGNMENT, text)
+    if is_conditional(image.config(ResourceType.TOPIC, growth.name)):
+        return Refusal(ErrorCode.INVALID_PARTITIONS, CONDITIONAL)
+    if more > room:
+        return TOO_MANY_PARTITIONS
+    refused = admit(more)
+    if refused is not None:
+        return refused
+    placed = _place_replicas(image, topic, more, growth.assignments, random)
+    if isinstance(placed, Refusal):
+        return placed
+    live = {broker.id for broker in image.live_brokers()}
+    return [new_partition(image, topic.id, there + number, replicas, live) for number, replicas in enumerate(placed)]
+
+
+def _place_replicas(
+    image: MetadataImage,
+    topic: TopicImage,
+    more: int,
+    assignments: Sequence[Sequence[int]] | None,
+    random: RandomBytes,
+) -> list[list[int]] | Refusal:
+    factor = len(topic.partitions[0].replicas)
+    there = len(topic.partitions)
+    settings = image.config(ResourceType.TOPIC, topic.name)
+    if assignments is None:
+        able = placement_constraints.supporting_brokers(image, settings)
+        return replica_placer.place(able, more, factor, int.from_bytes(random(4), "big"))
+    for number, replicas in enumerate(assignments):
+        problem = replica_placer.assignment_problem(image, there + number, replicas, factor)
+        problem = problem or placement_constraints.constraint_problem(image, settings, replicas)
+        if problem is not None:
+            return Refusal(ErrorCode.INVALID_REPLICA_ASSIGNMENT, problem)
+    return [list(replicas) for replicas in assignments]

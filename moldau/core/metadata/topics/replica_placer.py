@@ -1,0 +1,106 @@
+"""Rack-aware replica placement, and validation of manual assignments. Pure: the random start is an argument."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from itertools import zip_longest
+from typing import TypeVar
+
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.metadata.image.metadata_image import BrokerImage, MetadataImage
+
+T = TypeVar("T")
+
+
+def place(brokers: Iterable[BrokerImage], partitions: int, factor: int, start: int) -> list[list[int]] | Refusal:
+    """The replicas of each partition, leader first, spread over racks and then brokers from `start` on.
+
+    Leaders are unfenced. Fenced brokers count towards the replication factor, and are used last within a rack. Brokers
+    in controlled shutdown, or with all log directories cordoned, get nothing.
+    """
+    able = sorted(usable_brokers(brokers), key=lambda broker: broker.id)
+    racks: dict[str, list[BrokerImage]] = {}
+    for broker in able:
+        racks.setdefault(broker.rack or "", []).append(broker)
+    leaders = _round_robin([[broker.id for broker in racks[rack] if broker.live] for rack in sorted(racks)])
+    if not leaders:
+        return Refusal(
+            ErrorCode.INVALID_REPLICATION_FACTOR,
+            "All brokers are currently fenced, or have all their log directories cordoned.",
+        )
+    if factor > len(able):
+        return Refusal(
+            ErrorCode.INVALID_REPLICATION_FACTOR,
+            f"The target replication factor of {factor} cannot be reached because only {len(able)} broker(s) "
+            "are registered or some brokers have all their log directories cordoned.",
+        )
+    home = {broker.id: broker.rack or "" for broker in able}
+    placed: list[list[int]] = []
+    for index in range(partitions):
+        leader = leaders[(start + index) % len(leaders)]
+        # Each round of leaders shifts the followers by one, so that the same brokers are not always paired.
+        turn = start + index + index // len(leaders)
+        others = _rotated([rack for rack in sorted(racks) if rack != home[leader]], turn)
+        followers = _round_robin([_followers(racks[rack], leader, turn) for rack in (*others, home[leader])])
+        placed.append([leader, *followers[: factor - 1]])
+    return placed
+
+
+def usable_brokers(brokers: Iterable[BrokerImage]) -> list[BrokerImage]:
+    """The brokers that may get new replicas."""
+    return [broker for broker in brokers if broker.accepts_new_replicas and not _is_shutting_down(broker)]
+
+
+def _is_shutting_down(broker: BrokerImage) -> bool:
+    return broker.in_controlled_shutdown and not broker.fenced
+
+
+def _followers(rack: list[BrokerImage], leader: int, turn: int) -> list[int]:
+    """The possible followers in one rack, fenced ones last."""
+    live = [broker.id for broker in rack if broker.live and broker.id != leader]
+    fenced = [broker.id for broker in rack if not broker.live]
+    return [*_rotated(live, turn), *_rotated(fenced, turn)]
+
+
+def _rotated(items: list[T], by: int) -> list[T]:
+    at = by % len(items) if items else 0
+    return items[at:] + items[:at]
+
+
+def _round_robin(lists: list[list[int]]) -> list[int]:
+    """One of each list, then the next of each."""
+    return [found for row in zip_longest(*lists) for found in row if found is not None]
+
+
+def assignment_problem(image: MetadataImage, index: int, replicas: Sequence[int], factor: int) -> str | None:
+    """Why a manual assignment for new partition `index` is invalid, with Kafka's messages, or None.
+
+    `factor` is the replica count of the topic's other partitions.
+    """
+    problem = replicas_problem(image, replicas, factor)
+    if problem is None and not any(image.brokers[broker_id].live for broker_id in replicas):
+        return (
+            f"All brokers specified in the manual partition assignment for partition {index} "
+            "are fenced or in controlled shutdown."
+        )
+    return problem
+
+
+def replicas_problem(image: MetadataImage, replicas: Sequence[int], factor: int) -> str | None:
+    """Why a replica list is invalid, or None."""
+    includes = "The manual partition assignment includes"
+    if not replicas:
+        return f"{includes} an empty replica list."
+    previous: int | None = None
+    for broker_id in sorted(replicas):
+        if broker_id not in image.brokers:
+            return f"{includes} broker {broker_id}, but no such broker is registered."
+        if broker_id == previous:
+            return f"{includes} the broker {broker_id} more than once."
+        previous = broker_id
+    if len(replicas) != factor:
+        return (
+            f"{includes} a partition with {len(replicas)} replica(s), but this is not consistent with previous "
+            f"partitions, which have {factor} replica(s)."
+        )
+    return None

@@ -1,0 +1,206 @@
+"""CreateTopics: validation, defaults and replica placement, with Kafka's messages. Pure.
+
+The order of the checks is Kafka's, so that a topic that is wrong in two ways gets the error that Kafka gives.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import chain
+from typing import NamedTuple
+
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.base.ids import random_uuid
+from moldau.core.metadata.brokers.log_directories import default_directory
+from moldau.core.metadata.configs.config_records import topic_config_problem
+from moldau.core.metadata.decision import Decision, MetadataRecord, MutationQuotaCheck, unlimited
+from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType
+from moldau.core.metadata.topics import placement_constraints, replica_placer
+from moldau.core.metadata.topics.topic_names import CLUSTER_METADATA, collision_key, topic_name_problem
+from moldau.core.metadata.topics.topic_records import OPERATIONS_MAX
+from moldau.core.protocol.stored.metadata import ConfigRecord, PartitionRecord, TopicRecord
+
+DEFAULT = -1
+
+TOO_MANY_PARTITIONS = Refusal(ErrorCode.POLICY_VIOLATION, "Excessively large number of partitions per request.")
+DUPLICATE_TOPIC = Refusal(ErrorCode.INVALID_REQUEST, "Duplicate topic name.")
+
+
+class NewTopic(NamedTuple):
+    """A topic to create. -1 means the broker's default; `assignments` are (partition, replicas)."""
+
+    name: str
+    num_partitions: int = DEFAULT
+    replication_factor: int = DEFAULT
+    assignments: Sequence[tuple[int, Sequence[int]]] = ()
+    configs: Sequence[tuple[str, str | None]] = ()
+
+
+class CreatedTopic(NamedTuple):
+    """A topic that was created, or only validated."""
+
+    id: bytes
+    num_partitions: int
+    replication_factor: int
+    configs: Mapping[str, str]
+
+
+class TopicDefaults(NamedTuple):
+    """The broker's `num.partitions` and `default.replication.factor`."""
+
+    num_partitions: int = 1
+    replication_factor: int = 1
+
+
+TopicCreationResults = dict[str, CreatedTopic | Refusal]
+
+# The next `size` random bytes.
+RandomBytes = Callable[[int], bytes]
+
+
+def decide_creation(
+    image: MetadataImage,
+    topics: Sequence[NewTopic],
+    defaults: TopicDefaults,
+    random: RandomBytes,
+    admit: MutationQuotaCheck = unlimited,
+) -> Decision[TopicCreationResults]:
+    """Create topics, with one result per name in request order. A rejected one does not affect the others."""
+    answers: TopicCreationResults = {}
+    wanted: list[NewTopic] = []
+    counts: dict[str, int] = {}
+    for topic in topics:
+        counts[topic.name] = counts.get(topic.name, 0) + 1
+    for topic in topics:
+        if counts[topic.name] > 1:
+            answers[topic.name] = DUPLICATE_TOPIC
+        elif topic.name == CLUSTER_METADATA:
+            text = f"Creation of internal topic {CLUSTER_METADATA} is prohibited."
+            answers[topic.name] = Refusal(ErrorCode.INVALID_REQUEST, text)
+        else:
+            wanted.append(topic)
+    if sum(_partition_count(topic, defaults) for topic in wanted) > OPERATIONS_MAX:
+        answers.update({topic.name: TOO_MANY_PARTITIONS for topic in wanted})
+        wanted = []
+    records: list[MetadataRecord] = []
+    for topic in wanted:
+        made = _name_refusal(image, topic.name) or _create(image, topic, defaults, random)
+        refused = made if isinstance(made, Refusal) else admit(made[0].num_partitions)
+        if refused is not None:
+            answers[topic.name] = refused
+        else:
+            answers[topic.name], new = made  # type: ignore[misc]
+            records += new
+    return Decision(records, {topic.name: answers[topic.name] for topic in topics})
+
+
+def _partition_count(topic: NewTopic, defaults: TopicDefaults) -> int:
+    """A topic's share of the request's partition limit. A negative count must not make room for other topics."""
+    if topic.assignments:
+        return len(topic.assignments)
+    return defaults.num_partitions if topic.num_partitions == DEFAULT else max(topic.num_partitions, 0)
+
+
+def _name_refusal(image: MetadataImage, name: str) -> Refusal | None:
+    problem = topic_name_problem(name)
+    if problem is not None:
+        return Refusal(ErrorCode.INVALID_TOPIC_EXCEPTION, problem)
+    if name in image.topics_by_name:
+        return Refusal(ErrorCode.TOPIC_ALREADY_EXISTS, f"Topic '{name}' already exists.")
+    form = collision_key(name)
+    similar = image.similar_names.get(form) if form is not None else None
+    if similar:
+        text = f"Topic '{name}' collides with existing topic: {min(similar)}"
+        return Refusal(ErrorCode.INVALID_TOPIC_EXCEPTION, text)
+    return None
+
+
+def _create(
+    image: MetadataImage, topic: NewTopic, defaults: TopicDefaults, random: RandomBytes
+) -> tuple[CreatedTopic, list[MetadataRecord]] | Refusal:
+    configs: dict[str, str] = {}
+    for key, value in topic.configs:
+        if value is None:
+            return Refusal(ErrorCode.INVALID_CONFIG, f"Null value not supported for topic configs: {key}")
+        configs[key] = value
+    problem = topic_config_problem(configs)
+    if problem is not None:
+        return Refusal(ErrorCode.INVALID_CONFIG, problem)
+    placed = (
+        _manual_assignment(image, topic)
+        if topic.assignments
+        else _place_replicas(image, topic, configs, defaults, random)
+    )
+    if isinstance(placed, Refusal):
+        return placed
+    problem = placement_constraints.constraint_problem(image, configs, chain.from_iterable(placed))
+    if problem is not None:
+        return Refusal(ErrorCode.INVALID_REPLICA_ASSIGNMENT, problem)
+    id = random_uuid(random(16))
+    records: list[MetadataRecord] = [TopicRecord(name=topic.name, topic_id=id)]
+    records += [
+        ConfigRecord(resource_type=ResourceType.TOPIC, resource_name=topic.name, name=key, value=value)
+        for key, value in configs.items()
+    ]
+    live = {broker.id for broker in image.live_brokers()}
+    records += [new_partition(image, id, index, replicas, live) for index, replicas in enumerate(placed)]
+    return CreatedTopic(id, len(placed), len(placed[0]), configs), records
+
+
+def _place_replicas(
+    image: MetadataImage, topic: NewTopic, configs: Iterable[str], defaults: TopicDefaults, random: RandomBytes
+) -> list[list[int]] | Refusal:
+    if topic.replication_factor < DEFAULT or topic.replication_factor == 0:
+        text = "Replication factor must be larger than 0, or -1 to use the default value."
+        return Refusal(ErrorCode.INVALID_REPLICATION_FACTOR, text)
+    if topic.num_partitions < DEFAULT or topic.num_partitions == 0:
+        text = "Number of partitions was set to an invalid non-positive value."
+        return Refusal(ErrorCode.INVALID_PARTITIONS, text)
+    partitions = defaults.num_partitions if topic.num_partitions == DEFAULT else topic.num_partitions
+    factor = defaults.replication_factor if topic.replication_factor == DEFAULT else topic.replication_factor
+    start = int.from_bytes(random(4), "big")
+    placed = replica_placer.place(placement_constraints.supporting_brokers(image, configs), partitions, factor, start)
+    if isinstance(placed, Refusal):
+        why = f"{placed.message}{placement_constraints.constraint_hint(image, configs)}"
+        return Refusal(placed.code, f"Unable to replicate the partition {factor} time(s): {why}")
+    return placed
+
+
+def _manual_assignment(image: MetadataImage, topic: NewTopic) -> list[list[int]] | Refusal:
+    """Validate a manual assignment, and return its replicas by partition."""
+    specified = "A manual partition assignment was specified, but"
+    if topic.replication_factor != DEFAULT:
+        return Refusal(ErrorCode.INVALID_REQUEST, f"{specified} replication factor was not set to -1.")
+    if topic.num_partitions != DEFAULT:
+        return Refusal(ErrorCode.INVALID_REQUEST, f"{specified} numPartitions was not set to -1.")
+    by_index: dict[int, list[int]] = {}
+    for index, replicas in topic.assignments:
+        if index in by_index:
+            problem: str | None = f"Found multiple manual partition assignments for partition {index}"
+        else:
+            factor = len(next(iter(by_index.values()), replicas))
+            problem = replica_placer.assignment_problem(image, index, replicas, factor)
+        if problem is not None:
+            return Refusal(ErrorCode.INVALID_REPLICA_ASSIGNMENT, problem)
+        by_index[index] = list(replicas)
+    if any(index not in by_index for index in range(len(by_index))):
+        text = "partitions should be a consecutive 0-based integer sequence"
+        return Refusal(ErrorCode.INVALID_REPLICA_ASSIGNMENT, text)
+    return [by_index[index] for index in range(len(by_index))]
+
+
+def new_partition(
+    image: MetadataImage, topic_id: bytes, index: int, replicas: list[int], live: set[int]
+) -> PartitionRecord:
+    """The record of a partition whose first live replica leads."""
+    isr = [broker_id for broker_id in replicas if broker_id in live]
+    return PartitionRecord(
+        partition_id=index,
+        topic_id=topic_id,
+        replicas=replicas,
+        isr=isr,
+        leader=isr[0],
+        leader_epoch=0,
+        partition_epoch=0,
+        directories=[default_directory(image, broker_id) for broker_id in replicas],
+    )

@@ -1,0 +1,324 @@
+"""The socket implementation of `NodeClient`: connects on demand, authenticates, and backs off after failures.
+
+There is one connection per address and purpose. Requests queue until it is open or their timeout expires.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ipaddress
+import logging
+import secrets
+import socket
+import ssl
+from collections import deque
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+from moldau.core.base.errors import ConfigError, ErrorCode
+from moldau.core.net.node_client import NodeAddress, ReconnectBackoff, RequestFailure, RequestOutcome
+from moldau.core.net.node_connection import NodeConnection
+from moldau.core.protocol.messages.api_versions import ApiVersionsRequest
+from moldau.core.protocol.messages.sasl_authenticate import SaslAuthenticateRequest
+from moldau.core.protocol.messages.sasl_handshake import SaslHandshakeRequest
+from moldau.security.errors import AuthenticationFailed
+from moldau.security.sasl import sasl_client
+
+log = logging.getLogger("moldau.links")
+
+CONNECT_TIMEOUT_S = 10
+NONCE_BYTES = 24
+IDLE_MS = 600_000  # an unused connection is closed after once to twice this time
+RENEW_AT = 0.85  # fraction of a SASL session's lifetime after which the connection is replaced
+
+
+class NodeLogin(NamedTuple):
+    """TLS and SASL settings for a listener. An empty `mechanism` means no SASL.
+
+    `tls` creates a context per connection, so that renewed certificates take effect.
+    """
+
+    tls: Callable[[], ssl.SSLContext] | None = None
+    mechanism: str = ""
+    user: str = ""
+    password: str = ""
+
+    def __repr__(self) -> str:
+        return f"Login(tls={self.tls is not None}, mechanism={self.mechanism!r}, user={self.user!r})"
+
+
+class _UnsentRequest(NamedTuple):
+    """A request that waits for its connection."""
+
+    request: Any
+    then: Callable[[RequestOutcome], None]
+    deadline: float
+
+
+class _ConnectFailed(Exception):
+    """Opening a connection failed."""
+
+    def __init__(self, why: RequestFailure, text: str) -> None:
+        super().__init__(text)
+        self.why = why
+
+
+class _AddressState:
+    """The connection state of an address, shared by all purposes."""
+
+    __slots__ = ("backoff", "failure")
+
+    def __init__(self) -> None:
+        self.backoff = ReconnectBackoff()
+        self.failure: RequestFailure | None = None  # of the last attempt; only changes are logged
+
+
+class _ManagedConnection:
+    """The connection to one address for one purpose: absent, connecting or open."""
+
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, to: NodeAddress, login: NodeLogin, client_id: str, reach: _AddressState
+    ) -> None:
+        self._loop = loop
+        self._to = to
+        self._login = login
+        self._client_id = client_id
+        self._reach = reach
+        self._channel: NodeConnection | None = None
+        self._opening: asyncio.Task[None] | None = None
+        self._unsent: deque[_UnsentRequest] = deque()
+        self._expiry: asyncio.Handle | None = None
+        self._expiry_deadline = 0.0  # for a time in the past, uvloop returns a handle without `when()`
+        self._renew_at = 0.0
+        self.used = True  # since the last idle check
+
+    def send(self, request: Any, then: Callable[[RequestOutcome], None], timeout_ms: int) -> None:
+        self.used = True
+        deadline = self._loop.time() + timeout_ms / 1000
+        channel = self._channel
+        if channel is not None and self._renew_at and self._loop.time() >= self._renew_at and channel.idle:
+            channel.close()
+            channel = None
+        if channel is not None:
+            channel.send(request, then, deadline)
+            return
+        self._unsent.append(_UnsentRequest(request, then, deadline))
+        if self._expiry is None or deadline < self._expiry_deadline:
+            self._expire_at(deadline)
+        if self._opening is None:
+            self._opening = self._loop.create_task(self._open())
+
+    @property
+    def idle(self) -> bool:
+        """Whether no request is queued or in flight."""
+        return not self._unsent and self._opening is None and (self._channel is None or self._channel.idle)
+
+    def close(self) -> None:
+        if self._opening is not None:
+            self._opening.cancel()
+        if self._channel is not None:
+            self._channel.close()
+        self._fail_unsent(RequestFailure.LOST)
+
+    # -- requests that wait for a connection
+
+    def _expire_at(self, deadline: float) -> None:
+        if self._expiry is not None:
+            self._expiry.cancel()
+        self._expiry_deadline = deadline
+        self._expiry = self._loop.call_at(deadline, self._expire)
+
+    def _expire(self) -> None:
+        self._expiry = None
+        now = self._loop.time()
+        unsent, self._unsent = self._unsent, deque()
+        for each in unsent:
+            if each.deadline <= now:
+                self._loop.call_soon(each.then, RequestFailure.TIMED_OUT)
+            else:
+                self._unsent.append(each)
+        if self._unsent:
+            self._expire_at(min(each.deadline for each in self._unsent))
+        elif self._opening is not None:
+            self._opening.cancel()  # no request needs the connection any more
+            self._opening = None
+            self._reach.backoff.failed(_ms(now))
+
+    def _fail_unsent(self, why: RequestFailure) -> None:
+        if self._expiry is not None:
+            self._expiry.cancel()
+            self._expiry = None
+        unsent, self._unsent = self._unsent, deque()
+        for each in unsent:
+            self._loop.call_soon(each.then, why)
+
+    # -- opening
+
+    async def _open(self) -> None:
+        wait_ms = self._reach.backoff.ready_at_ms - _ms(self._loop.time())
+        if wait_ms > 0:
+            await asyncio.sleep(wait_ms / 1000)
+        try:
+            async with asyncio.timeout(CONNECT_TIMEOUT_S):
+                channel = await self._connected()
+        except (_ConnectFailed, TimeoutError, OSError, ValueError) as error:  # ValueError: an invalid host name
+            why = error.why if isinstance(error, _ConnectFailed) else RequestFailure.LOST
+            self._opening = None
+            self._reach.backoff.failed(_ms(self._loop.time()))
+            if why is not self._reach.failure:
+                self._reach.failure = why
+                level = logging.WARNING if why is RequestFailure.LOGIN else logging.INFO
+                log.log(level, "no connection to %s:%d (%s): %s", *self._to, error or "no response in time")
+            self._fail_unsent(why)
+            return
+        if self._reach.failure is not None:
+            self._reach.failure = None
+            log.info("connected to %s:%d (%s)", *self._to)
+        self._opening = None
+        self._reach.backoff.succeeded()
+        self._channel = channel
+        if self._expiry is not None:
+            self._expiry.cancel()
+            self._expiry = None
+        unsent, self._unsent = self._unsent, deque()
+        for each in unsent:
+            channel.send(*each)
+
+    async def _connected(self) -> NodeConnection:
+        """Connect, authenticate and fetch the other node's API versions. Raises _ConnectFailed, OSError."""
+        channel = await self._connect()
+        try:
+            if self._login.mechanism:
+                await self._log_in(channel)
+            answer = await self._exchange(channel, ApiVersionsRequest(), 0)
+            channel.versions = {each.api_key: (each.min_version, each.max_version) for each in answer.api_keys}
+        except BaseException:
+            channel.close()
+            raise
+        return channel
+
+    async def _connect(self) -> NodeConnection:
+        """Try each address of the host. Raises _ConnectFailed, with REFUSED only if all of them refuse."""
+        try:
+            context = self._login.tls() if self._login.tls is not None else None
+        except ConfigError as error:  # for example, the certificate files are being replaced
+            raise _ConnectFailed(RequestFailure.LOGIN, str(error)) from None
+        refused, problem = True, ""
+        for host in await self._addresses():
+            channel = NodeConnection(self._loop, self._client_id, self._lost)
+            try:
+                await self._loop.create_connection(
+                    lambda made=channel: made,
+                    host,
+                    self._to.port,
+                    ssl=context,
+                    server_hostname=self._to.host if context is not None else None,
+                )
+                return channel
+            except ssl.SSLError as error:
+                text = getattr(error, "verify_message", "") or error.reason or error
+                raise _ConnectFailed(RequestFailure.LOGIN, f"TLS failed: {text}") from None
+            except OSError as error:
+                refused = refused and isinstance(error, ConnectionRefusedError)
+                problem = error.strerror or str(error)
+        raise _ConnectFailed(RequestFailure.REFUSED if refused else RequestFailure.LOST, problem)
+
+    async def _addresses(self) -> list[str]:
+        try:
+            ipaddress.ip_address(self._to.host)
+        except ValueError:
+            found = await self._loop.getaddrinfo(self._to.host, self._to.port, type=socket.SOCK_STREAM)
+            return list(dict.fromkeys(str(each[4][0]) for each in found))
+        return [self._to.host]
+
+    async def _log_in(self, channel: NodeConnection) -> None:
+        login = self._login
+        said = sasl_client.client_messages(
+            login.mechanism, login.user, login.password, secrets.token_urlsafe(NONCE_BYTES)
+        )
+        token = next(said)
+        chosen = await self._exchange(channel, SaslHandshakeRequest(login.mechanism), 1)
+        if chosen.error_code:
+            offered = ", ".join(chosen.mechanisms) or "no mechanism"
+            raise _ConnectFailed(RequestFailure.LOGIN, f"the listener accepts {offered}, not {login.mechanism}")
+        while True:
+            answer = await self._exchange(channel, SaslAuthenticateRequest(token), 1)
+            if answer.error_code:
+                text = answer.error_message or ErrorCode(answer.error_code).name
+                raise _ConnectFailed(RequestFailure.LOGIN, f"the login of {login.user} failed: {text}")
+            try:
+                token = said.send(answer.auth_bytes)
+            except StopIteration:
+                lifetime_s = answer.session_lifetime_ms / 1000
+                self._renew_at = self._loop.time() + RENEW_AT * lifetime_s if lifetime_s else 0
+                return
+            except AuthenticationFailed as error:
+                raise _ConnectFailed(RequestFailure.LOGIN, str(error)) from None
+
+    async def _exchange(self, channel: NodeConnection, request: Any, version: int) -> Any:
+        """Send one request of the connection setup. Raises _ConnectFailed."""
+        answer: asyncio.Future[RequestOutcome] = self._loop.create_future()
+
+        def heard(outcome: RequestOutcome) -> None:
+            if not answer.done():
+                answer.set_result(outcome)
+
+        channel.send_version(request, version, heard, self._loop.time() + CONNECT_TIMEOUT_S)
+        outcome = await answer
+        if isinstance(outcome, RequestFailure):
+            raise _ConnectFailed(outcome, "the other node closed the connection during the login")
+        return outcome
+
+    def _lost(self) -> None:
+        if self._channel is not None and self._channel.closed:
+            self._channel = None
+
+
+class NetworkClient:
+    """Implements `NodeClient`. `login_of` returns the security settings for a listener name."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, client_id: str, login_of: Callable[[str], NodeLogin]) -> None:
+        self._loop = loop
+        self._client_id = client_id
+        self._login_of = login_of
+        self._links: dict[tuple[NodeAddress, str], _ManagedConnection] = {}
+        self._reaches: dict[NodeAddress, _AddressState] = {}
+        self._looked_ms: int | None = None
+        self._closed = False
+
+    def tick(self, now_ms: int) -> None:
+        """Close unused connections: their nodes are gone or have new addresses."""
+        if self._looked_ms is not None and now_ms - self._looked_ms < IDLE_MS:
+            return
+        self._looked_ms = now_ms
+        for key, link in list(self._links.items()):
+            if not link.used and link.idle:
+                link.close()
+                del self._links[key]
+            link.used = False
+        needed = {to for to, _ in self._links}
+        self._reaches = {to: reach for to, reach in self._reaches.items() if to in needed}
+
+    def send(
+        self, to: NodeAddress, request: Any, then: Callable[[RequestOutcome], None], timeout_ms: int, purpose: str = ""
+    ) -> None:
+        if self._closed:
+            self._loop.call_soon(then, RequestFailure.LOST)
+            return
+        link = self._links.get((to, purpose))
+        if link is None:
+            reach = self._reaches.setdefault(to, _AddressState())
+            link = _ManagedConnection(self._loop, to, self._login_of(to.listener), self._client_id, reach)
+            self._links[to, purpose] = link
+        link.send(request, then, timeout_ms)
+
+    def close(self) -> None:
+        """Close all connections. Requests in flight and later ones fail with LOST."""
+        self._closed = True
+        for link in self._links.values():
+            link.close()
+        self._links.clear()
+
+
+def _ms(seconds: float) -> int:
+    return int(seconds * 1000)

@@ -1,0 +1,324 @@
+"""The send queue of one connection: responses go straight to the socket, file slices straight from the page cache.
+
+Writes bypass the transport, because uvloop has no `sendfile` and two queues on one socket would lose their order. What
+the kernel does not accept is queued until the socket is writable. The loop watches a duplicate descriptor for that,
+since it allows no second watcher on a transport's own.
+
+Slices are reference-counted and released once sent or when the connection is lost. Long ones use `sendfile`. Uncached
+ones are first read on the cold-read pool, so that the loop never waits for the disk.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+from collections import deque
+from collections.abc import Callable, Iterable
+from typing import Protocol
+
+from moldau.core.base.executors import Executor
+from moldau.core.base.options import KIB, MIB
+from moldau.core.net.receive_buffers import MemoryBudget
+
+COPY_MAX = 64 * KIB
+SEND_AT_ONCE = 4 * MIB
+# Pages are evicted in long runs. A shorter gap that the probe misses costs one disk read.
+PROBE_STEP = 512 * KIB
+NOWAIT = getattr(os, "RWF_NOWAIT", 0)
+_MORE = getattr(socket, "MSG_MORE", 0)
+
+
+class SendableSlice(Protocol):
+    """A range of a file, such as the log's `FileSlice`."""
+
+    @property
+    def handle(self) -> int: ...
+
+    @property
+    def position(self) -> int: ...
+
+    def __len__(self) -> int: ...
+
+    def read(self) -> bytes: ...
+
+    def retain(self) -> None: ...
+
+    def release(self) -> None: ...
+
+    @property
+    def unverified(self) -> object: ...  # if not None, `verify` must run before sending
+
+    def verify(self) -> None: ...
+
+    def mark_verified(self) -> None: ...
+
+
+Chunk = bytes | SendableSlice
+
+
+class SendQueue:
+    """Sends chunks in order. Calls `on_drained` when the queue has emptied and `on_broken` when the peer is gone."""
+
+    __slots__ = (
+        "_budget",
+        "_cold",
+        "_descriptor",
+        "_duplicate",
+        "_loop",
+        "_on_broken",
+        "_on_drained",
+        "_sent",
+        "_waits_for",
+        "_warm_until",
+        "waiting",
+        "waiting_bytes",
+    )
+
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        descriptor: int,
+        cold_reads: Executor,
+        budget: MemoryBudget,
+        on_drained: Callable[[], None],
+        on_broken: Callable[[], None],
+    ) -> None:
+        self._loop = loop
+        self._descriptor = descriptor
+        self._cold = cold_reads
+        self._budget = budget  # queued bytes of all connections
+        self._on_drained = on_drained
+        self._on_broken = on_broken
+        self.waiting: deque[Chunk] = deque()  # unsent chunks; read-only for callers
+        self._sent = 0  # bytes of the first chunk that are already sent
+        self._waits_for = ""  # "", "socket", "disk" or "closed"
+        self._warm_until = 0  # how far the first waiting slice is known to be in the page cache
+        self._duplicate: socket.socket | None = None  # for the loop to watch, and for `send` with flags
+        self.waiting_bytes = 0  # bytes held in memory here; slices of files hold none
+
+    @property
+    def progress(self) -> tuple[int, int]:
+        """A value that changes whenever the peer reads queued data."""
+        return len(self.waiting), self._sent
+
+    def write(self, data: bytes) -> None:
+        """Send `data` after everything that is queued."""
+        if self._waits_for == "closed":
+            return
+        if not self.waiting:
+            try:
+                sent = os.write(self._descriptor, data)
+            except BlockingIOError:
+                sent = 0
+            except OSError:
+                self._fail()
+                return
+            if sent == len(data):
+                return
+            self._sent = sent
+        self.waiting.append(data)
+        self.waiting_bytes += len(data)
+        self._budget.charge(len(data))
+        if not self._waits_for:
+            self._watch()
+
+    def write_chunks(self, chunks: list[Chunk]) -> None:
+        """Send a response that contains file slices."""
+        if self._waits_for == "closed":
+            release_slices(chunks)
+            return
+        if not self.waiting:
+            chunks = _copy_short(chunks)
+            if len(chunks) == 1 and isinstance(chunks[0], bytes):
+                self.write(chunks[0])
+                return
+        self.waiting.extend(chunks)
+        held = sum(len(chunk) for chunk in chunks if isinstance(chunk, bytes))
+        self.waiting_bytes += held
+        self._budget.charge(held)
+        if not self._waits_for:
+            self._send_waiting()
+
+    def close(self) -> None:
+        """Release all slices and stop writing."""
+        self._unwatch()
+        self._waits_for = "closed"
+        release_slices(self.waiting)
+        self.waiting.clear()
+        held, self.waiting_bytes = self.waiting_bytes, 0
+        if held:
+            self._budget.give_back(held)
+        if self._duplicate is not None:
+            self._duplicate.close()
+            self._duplicate = None
+
+    def _send_waiting(self) -> None:
+        """Send queued chunks until the queue is empty or sending would block."""
+        try:
+            while self.waiting:
+                if not self._send_first(self.waiting[0]):
+                    return
+        except BlockingIOError:
+            self._watch()
+            return
+        except OSError:
+            self._fail()
+            return
+        self._unwatch()
+        self._on_drained()
+
+    def _send_first(self, chunk: Chunk) -> bool:
+        """Send part of the first chunk. Returns False if it must be read from the disk first."""
+        left = len(chunk) - self._sent
+        if isinstance(chunk, bytes):
+            # MSG_MORE keeps the peer from waking up for a header alone.
+            sent = self._watchable_socket().send(memoryview(chunk)[self._sent :], _MORE if len(self.waiting) > 1 else 0)
+        else:
+            position = chunk.position + self._sent
+            if position >= self._warm_until:
+                if chunk.unverified is not None or not is_cached(chunk, position):
+                    self._read_cold(chunk, position)
+                    return False
+                self._warm_until = min(chunk.position + len(chunk), position + SEND_AT_ONCE)
+            left_warm = self._warm_until - position
+            sent = os.sendfile(self._descriptor, chunk.handle, position, min(left, left_warm))
+            if sent == 0:
+                raise OSError("a slice extends past the end of its file")
+        if sent < left:
+            self._sent += sent
+            return True
+        self._sent = self._warm_until = 0
+        self.waiting.popleft()
+        if isinstance(chunk, bytes):
+            self.waiting_bytes -= len(chunk)
+            self._budget.give_back(len(chunk))
+        else:
+            chunk.release()
+        return True
+
+    def _watch(self) -> None:
+        if self._waits_for == "socket":
+            return
+        try:
+            duplicate = self._watchable_socket()
+        except OSError:  # out of descriptors: drop this connection rather than break the loop
+            self._fail()
+            return
+        self._waits_for = "socket"
+        self._loop.add_writer(duplicate.fileno(), self._send_waiting)
+
+    def _watchable_socket(self) -> socket.socket:
+        """A duplicate of the connection's socket; the transport owns the original. Raises OSError."""
+        if self._duplicate is None:
+            self._duplicate = socket.socket(fileno=os.dup(self._descriptor))
+        return self._duplicate
+
+    def _unwatch(self) -> None:
+        if self._waits_for == "socket":
+            self._loop.remove_writer(self._watchable_socket().fileno())
+            self._waits_for = ""
+
+    def _fail(self) -> None:
+        self.close()
+        self._on_broken()
+
+    def _read_cold(self, chunk: SendableSlice, position: int) -> None:
+        """Load an uncached range on the cold-read pool, holding a reference to the slice meanwhile."""
+        self._unwatch()
+        self._waits_for = "disk"
+        chunk.retain()
+        handle = chunk.handle
+        end = min(chunk.position + len(chunk), position + SEND_AT_ONCE)
+
+        def read_through() -> None:
+            if chunk.unverified is not None:
+                chunk.verify()
+            at = position
+            while at < end:
+                got = len(os.pread(handle, min(MIB, end - at), at))
+                if not got:
+                    break
+                at += got
+
+        def finished(_result: None, error: BaseException | None) -> None:
+            if error is None:
+                chunk.mark_verified()
+            chunk.release()
+            if self._waits_for != "disk":
+                return
+            self._waits_for = ""
+            if error is not None:
+                self._fail()
+            else:
+                self._send_waiting()
+
+        self._cold.submit(read_through, finished)
+
+
+def is_cached(chunk: SendableSlice, position: int) -> bool:
+    """Whether the next range is in the page cache, judged by probing single bytes."""
+    if not NOWAIT:
+        return True
+    end = min(chunk.position + len(chunk), position + SEND_AT_ONCE)
+    probe = [bytearray(1)]
+    try:
+        for at in range(position, end, PROBE_STEP):
+            os.preadv(chunk.handle, probe, at, NOWAIT)
+        os.preadv(chunk.handle, probe, end - 1, NOWAIT)
+    except BlockingIOError:
+        return False
+    except OSError:
+        return True  # a file system without RWF_NOWAIT (tmpfs): its pages are memory anyway
+    return True
+
+
+def _copy_short(chunks: list[Chunk]) -> list[Chunk]:
+    """Merge adjacent bytes and short cached slices, to save system calls.
+
+    An unreadable slice stays a slice, so that sending it reports the error.
+    """
+    merged: list[Chunk] = []
+    run: list[bytes | bytearray] = []
+    for chunk in chunks:
+        if isinstance(chunk, bytes):
+            run.append(chunk)
+        elif len(chunk) <= COPY_MAX and chunk.unverified is None and (data := _read_warm(chunk)) is not None:
+            run.append(data)
+            chunk.release()
+        else:
+            if run:
+                merged.append(b"".join(run))
+                run = []
+            merged.append(chunk)
+    if run:
+        merged.append(b"".join(run))
+    return merged
+
+
+def _read_warm(chunk: SendableSlice) -> bytes | bytearray | None:
+    """The whole slice, or None if it is uncached or unreadable."""
+    data = bytearray(len(chunk))
+    try:
+        got = os.preadv(chunk.handle, [data], chunk.position, NOWAIT)
+    except BlockingIOError:
+        return None
+    except OSError:
+        return _read_blocking(chunk) if NOWAIT else None
+    return data if got == len(data) else None
+
+
+def _read_blocking(chunk: SendableSlice) -> bytes | None:
+    """For a file system without RWF_NOWAIT (tmpfs): its pages are memory anyway."""
+    try:
+        data = chunk.read()
+    except OSError:
+        return None
+    return data if len(data) == len(chunk) else None
+
+
+def release_slices(chunks: Iterable[Chunk]) -> None:
+    """Release the slices among `chunks`."""
+    for chunk in chunks:
+        if not isinstance(chunk, bytes):
+            chunk.release()

@@ -1,0 +1,201 @@
+"""The send queue of a TLS connection: responses and file slices are copied into pieces and encrypted.
+
+A piece spans consecutive chunks, so that TLS records are full and a header is sent with its batch. The next piece is
+encrypted only after the socket has accepted the previous one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+from collections.abc import Callable
+from typing import Protocol
+
+from moldau.core.base.executors import Executor
+from moldau.core.base.options import KIB, MIB
+from moldau.core.net.receive_buffers import MemoryBudget
+from moldau.core.net.send_queue import NOWAIT, Chunk, SendableSlice, SendQueue, release_slices
+
+PORTION_BYTES = 32 * KIB  # the most that is passed to OpenSSL in one call
+PIECE_BYTES = 4 * PORTION_BYTES
+TURN_BYTES = MIB  # the most that one connection encrypts per loop turn
+
+
+class TlsBuffers:
+    """Scratch buffers shared by all connections of a loop. Their content is valid only within one call."""
+
+    __slots__ = ("piece", "received")
+
+    def __init__(self) -> None:
+        self.received = memoryview(bytearray(PORTION_BYTES))
+        self.piece = memoryview(bytearray(PIECE_BYTES))
+
+
+class Encryptor(Protocol):
+    """The part of `TlsTransport` that the send queue uses."""
+
+    scratch: TlsBuffers
+
+    def encrypt(self, data: bytes | memoryview) -> None: ...
+
+    def flush(self) -> bool: ...
+
+    def get_extra_info(self, name: str) -> socket.socket: ...
+
+
+class TlsSendQueue(SendQueue):
+    """A `SendQueue` that encrypts."""
+
+    __slots__ = ("_encryptor", "_piece_charged", "_piece_chunks", "_piece_in_flight", "_sent_after_piece")
+
+    def __init__(
+        self,
+        encryptor: Encryptor,
+        loop: asyncio.AbstractEventLoop,
+        descriptor: int,
+        cold_reads: Executor,
+        budget: MemoryBudget,
+        on_drained: Callable[[], None],
+        on_broken: Callable[[], None],
+    ) -> None:
+        super().__init__(loop, descriptor, cold_reads, budget, on_drained, on_broken)
+        self._encryptor = encryptor
+        self._piece_in_flight = False  # an encrypted piece is not fully sent yet
+        self._piece_chunks = 0  # chunks that this piece completes
+        self._sent_after_piece = 0  # bytes of the following chunk that are sent with or before it
+        self._piece_charged = 0  # bytes counted for the piece while it waits
+
+    def write(self, data: bytes) -> None:
+        if self._waits_for == "closed":
+            return
+        if self.waiting or len(data) > PIECE_BYTES:
+            self._append([data])
+            return
+        try:
+            self._encryptor.encrypt(data)
+            gone = self._encryptor.flush()
+        except (OSError, ValueError):
+            self._fail()
+            return
+        if not gone:
+            self._count([data])
+            self._piece_in_flight, self._piece_chunks, self._sent_after_piece = True, 1, 0
+            self._hold_piece()
+
+    def write_chunks(self, chunks: list[Chunk]) -> None:
+        if self._waits_for == "closed":
+            release_slices(chunks)
+        else:
+            self._append(chunks)
+
+    def close(self) -> None:
+        self._piece_in_flight = False
+        self._release_piece()
+        super().close()
+
+    def _append(self, chunks: list[Chunk]) -> None:
+        self._count(chunks)
+        if not self._waits_for:
+            self._send_waiting()
+
+    def _count(self, chunks: list[Chunk]) -> None:
+        self.waiting.extend(chunks)
+        held = sum(len(chunk) for chunk in chunks if isinstance(chunk, bytes))
+        self.waiting_bytes += held
+        self._budget.charge(held)
+
+    def _send_waiting(self) -> None:
+        """Encrypt and send queued chunks until the queue is empty or sending would block."""
+        left = TURN_BYTES
+        try:
+            while self.waiting:
+                if not self._piece_in_flight:
+                    size = self._encrypt_piece()
+                    if not size:
+                        return
+                    left -= size
+                if not self._encryptor.flush():
+                    self._hold_piece()
+                    return
+                self._piece_sent()
+                if left <= 0 and self.waiting:
+                    self._watch()
+                    return
+        except (OSError, ValueError):
+            self._fail()
+            return
+        self._unwatch()
+        self._on_drained()
+
+    # -- pieces
+
+    def _encrypt_piece(self) -> int:
+        """Assemble and encrypt the next piece. Returns its size, or 0 if it must be read from the disk first."""
+        room = self._encryptor.scratch.piece
+        filled, whole, sent = 0, 0, self._sent
+        for chunk in self.waiting:
+            wanted = min(len(chunk) - sent, PIECE_BYTES - filled)
+            if isinstance(chunk, bytes):
+                room[filled : filled + wanted] = memoryview(chunk)[sent : sent + wanted]
+                got = wanted
+            else:
+                position = chunk.position + sent
+                got = _read(chunk, position, room[filled : filled + wanted]) if chunk.unverified is None else 0
+                if not got and not filled:
+                    self._read_cold(chunk, position)
+                    return 0
+            filled += got
+            sent += got
+            if sent < len(chunk):
+                break
+            whole, sent = whole + 1, 0
+        self._encryptor.encrypt(room[:filled])
+        self._piece_in_flight, self._piece_chunks, self._sent_after_piece = True, whole, sent
+        return filled
+
+    def _piece_sent(self) -> None:
+        """Dequeue the chunks of a piece that was fully sent."""
+        for _ in range(self._piece_chunks):
+            chunk = self.waiting.popleft()
+            if isinstance(chunk, bytes):
+                self.waiting_bytes -= len(chunk)
+                self._budget.give_back(len(chunk))
+            else:
+                chunk.release()
+        self._sent = self._sent_after_piece
+        self._piece_in_flight = False
+        self._release_piece()
+
+    def _hold_piece(self) -> None:
+        """Charge the piece to the budget and wait until the socket is writable."""
+        if not self._piece_charged:
+            self._piece_charged = PIECE_BYTES
+            self.waiting_bytes += PIECE_BYTES
+            self._budget.charge(PIECE_BYTES)
+        self._watch()
+
+    def _release_piece(self) -> None:
+        if self._piece_charged:
+            self.waiting_bytes -= self._piece_charged
+            self._budget.give_back(self._piece_charged)
+            self._piece_charged = 0
+
+    def _watchable_socket(self) -> socket.socket:
+        """No asyncio transport owns a TLS socket, so the loop can watch it directly."""
+        return self._encryptor.get_extra_info("socket")
+
+
+def _read(chunk: SendableSlice, position: int, room: memoryview) -> int:
+    """Read a cached range into `room`. Returns 0 if it is not cached. Raises OSError."""
+    try:
+        got = os.preadv(chunk.handle, [room], position, NOWAIT)
+    except BlockingIOError:
+        return 0
+    except OSError:
+        if not NOWAIT:
+            raise
+        got = os.preadv(chunk.handle, [room], position)  # tmpfs knows no RWF_NOWAIT: its pages are memory anyway
+    if not got:
+        raise OSError("a slice extends past the end of its file")
+    return got

@@ -1,0 +1,335 @@
+r"""A server-side TLS connection with the subset of asyncio's transport interface that sessions use.
+
+OpenSSL works on memory BIOs: one read takes many TLS records (librdkafka starts one every 2 KB), which are decrypted
+straight into the protocol's buffer. A peer that sends half a record can pin at most 16 KB. OpenSSL gets at most
+PORTION_BYTES per call, because its buffers never shrink. During a large request the kernel collects
+RECEIVE_THRESHOLD_BYTES before waking the loop: a wake-up per record is costly for both ends.
+
+    handshake --done--> open --close()--> closed (with close_notify)
+        \_______________________\--abort(), errors--> closed
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import socket
+import ssl
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from moldau.core.base.options import KIB
+from moldau.core.net.tls_send_queue import PORTION_BYTES, TlsBuffers, TlsSendQueue
+
+log = logging.getLogger("moldau.server")
+
+# Called once: with "" after a successful handshake, otherwise with the reason. Raises PermissionError to reject the
+# peer.
+HandshakeEnded = Callable[[str], None]
+CLIENT_DISCONNECTED = "the client disconnected"
+PORTIONS_MAX = 16  # reads per loop turn; a peer may send tiny records that are costly to process
+RECEIVE_THRESHOLD_BYTES = 64 * KIB
+BULK_BYTES = 4 * KIB  # a read of this size suggests that more of the request follows
+POLL_SECONDS = 1.0  # poll interval while the threshold is raised, so that slow senders do not look idle
+UNSENT_PIECES_MAX = 100  # limit on alerts queued for a peer that does not read
+
+# OpenSSL's reasons for input that is not TLS.
+_NO_TLS = frozenset({"WRONG_VERSION_NUMBER", "HTTP_REQUEST", "HTTPS_PROXY_REQUEST"})
+
+
+class TlsTransport:
+    """Passes decrypted bytes and the end of the connection to `protocol`. The creator calls `connection_made`."""
+
+    __slots__ = (
+        "_closing",
+        "_incoming",
+        "_loop",
+        "_missing",
+        "_on_settled",
+        "_outgoing",
+        "_paused",
+        "_peer",
+        "_polling",
+        "_protocol",
+        "_reading",
+        "_receive_threshold",
+        "_socket",
+        "_unsent",
+        "scratch",
+        "secured",
+        "tls",
+    )
+
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        connection: socket.socket,
+        context: ssl.SSLContext,
+        protocol: asyncio.BufferedProtocol,
+        scratch: TlsBuffers,
+        missing: Callable[[], int] = int,
+    ) -> None:
+        """Takes ownership of the non-blocking `connection`. `missing` returns the bytes left of the current frame."""
+        self._loop = loop
+        self._socket = connection
+        self._peer = _address(connection.getpeername)
+        self._protocol = protocol
+        self.scratch = scratch
+        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self.tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
+        self._unsent: list[bytes | memoryview] = []  # encrypted but not yet sent
+        self._on_settled: HandshakeEnded | None = None
+        self._missing = missing
+        self._receive_threshold = 1  # the current SO_RCVLOWAT
+        self._polling = False
+        self._paused = False
+        self._reading = False  # the loop watches for bytes
+        self._closing = False
+        self.secured = False
+
+    def begin(self, on_settled: HandshakeEnded) -> None:
+        """Start the handshake, then deliver data. Until this call the connection uses no CPU."""
+        self._on_settled = on_settled
+        if not self._paused:
+            self._watch(True)
+
+    # -- the transport interface
+
+    def get_extra_info(self, name: str, default: Any = None) -> Any:
+        """`socket`, `peername` and `sockname` as in asyncio; `outbox` is the factory of the send queue."""
+        if name == "socket":
+            return self._socket
+        if name == "outbox":
+            return partial(TlsSendQueue, self)
+        if name == "peername":
+            return self._peer
+        return _address(self._socket.getsockname) if name == "sockname" else default
+
+    def is_closing(self) -> bool:
+        return self._closing
+
+    def pause_reading(self) -> None:
+        self._paused = True
+        if self.secured:
+            self._watch(False)
+
+    def resume_reading(self) -> None:
+        if self._paused and not self._closing:
+            self._paused = False
+            self._watch(True)
+            if self.secured:
+                self._loop.call_soon(self._readable)  # bytes buffered before the pause trigger no event
+
+    def close(self) -> None:
+        """Send close_notify and close."""
+        if not self._closing and self.secured:
+            try:
+                self.tls.unwrap()
+            except (OSError, ValueError):
+                pass  # the peer's close_notify is not required
+            self._flush_or_abort()
+        self.abort()
+
+    def abort(self) -> None:
+        """Close immediately."""
+        if not self._closing:
+            self._closing = True
+            self._watch(False)
+            self._loop.call_soon(self._lost)
+
+    def _lost(self) -> None:
+        try:
+            self._end_handshake(CLIENT_DISCONNECTED)
+        finally:
+            self._protocol.connection_lost(None)
+            self._socket.close()
+            # Free OpenSSL's tens of kilobytes now: session and transport form a reference cycle.
+            del self.tls, self._incoming, self._outgoing
+
+    def _end_handshake(self, problem: str) -> None:
+        on_settled, self._on_settled = self._on_settled, None
+        if on_settled is not None:
+            on_settled(problem)
+
+    # -- sending
+
+    def encrypt(self, data: bytes | memoryview) -> None:
+        """Encrypt `data` and queue it for sending. Raises OSError."""
+        for at in range(0, len(data), PORTION_BYTES):
+            self.tls.write(data if len(data) <= PORTION_BYTES else data[at : at + PORTION_BYTES])
+            self._unsent.append(self._outgoing.read())
+
+    def flush(self) -> bool:
+        """Send the encrypted data. Returns False if the socket is full. Raises OSError."""
+        left = self._unsent
+        while left:
+            try:
+                sent = self._socket.send(left[0]) if len(left) == 1 else self._socket.sendmsg(left)
+            except BlockingIOError:
+                return False
+            while left and sent >= len(left[0]):
+                sent -= len(left.pop(0))
+            if sent:
+                left[0] = memoryview(left[0])[sent:]
+        return True
+
+    def _flush_or_abort(self) -> None:
+        """Send OpenSSL's own messages. If the socket is full, they go out with the next response."""
+        if self._outgoing.pending:
+            self._unsent.append(self._outgoing.read())
+            try:
+                gone = self.flush()
+            except OSError:
+                gone = False
+                self.abort()
+            if not gone and len(self._unsent) > UNSENT_PIECES_MAX:
+                self.abort()
+
+    # -- receiving
+
+    def _watch(self, wanted: bool) -> None:
+        if wanted and not self._reading:
+            self._loop.add_reader(self._socket, self._readable)
+        elif not wanted and self._reading:
+            self._loop.remove_reader(self._socket)
+        self._reading = wanted
+
+    def _readable(self) -> None:
+        """Deliver at most one protocol buffer per call, so that other connections get their turn."""
+        if self._closing:
+            return
+        if not self.secured:
+            self._handshake()
+            if not self.secured or self._closing:  # a rejected peer's requests are never processed
+                return
+        if self._paused:  # paused during the handshake, which had to be read anyway
+            self._watch(False)
+            return
+        room = memoryview(self._protocol.get_buffer(-1))
+        filled, ended = self._fill(room)
+        if filled:
+            self._protocol.buffer_updated(filled)
+            if filled >= BULK_BYTES or self._receive_threshold > 1:
+                self._adapt_threshold()
+        if self._outgoing.pending:
+            self._flush_or_abort()
+        if ended:
+            self.abort()
+        elif filled == len(room) or self._incoming.pending:
+            self._loop.call_soon(self._readable)
+
+    def _adapt_threshold(self) -> None:
+        """Raise the wake-up threshold while more than that many bytes are certain to arrive."""
+        threshold = RECEIVE_THRESHOLD_BYTES if self._missing() >= 2 * RECEIVE_THRESHOLD_BYTES else 1
+        if threshold == self._receive_threshold or self._closing:
+            return
+        try:
+            self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, threshold)
+        except OSError:
+            return  # not supported on every system
+        self._receive_threshold = threshold
+        if threshold > 1 and not self._polling:
+            self._polling = True
+            self._loop.call_later(POLL_SECONDS, self._poll)
+
+    def _poll(self) -> None:
+        self._polling = self._receive_threshold > 1 and not self._closing
+        if self._polling:
+            self._loop.call_later(POLL_SECONDS, self._poll)
+            if not self._paused:
+                self._readable()
+
+    def _handshake(self) -> None:
+        """Continue the handshake with the bytes received so far."""
+        there = self._receive()
+        try:
+            self.tls.do_handshake()
+            self._end_handshake("")
+            self.secured = True
+        except ssl.SSLWantReadError:
+            if there < 0:
+                self.abort()
+        except (OSError, ValueError) as error:
+            self._end_handshake(_reason(error))
+            self._flush_or_abort()
+            self.abort()
+            return
+        except Exception:
+            log.exception("closing a connection: the client's identity could not be determined")
+            self.abort()
+            return
+        self._flush_or_abort()
+
+    def _receive(self) -> int:
+        """Read at most one portion. Returns its size, 0 if nothing is available, or -1 at the end of the stream."""
+        room = self.scratch.received
+        try:
+            size = self._socket.recv_into(room)
+        except BlockingIOError:
+            return 0
+        except OSError:
+            return -1
+        if not size:
+            return -1
+        self._incoming.write(room[:size])
+        return size
+
+    def _fill(self, room: memoryview) -> tuple[int, bool]:
+        """Decrypt into `room` until it is full or no input is left. Returns (bytes, whether the stream ended)."""
+        read, incoming, wanted = self.tls.read, self._incoming, len(room)
+        filled = 0
+        came, portions = PORTION_BYTES, 0
+        rest = self.tls.pending() > 0  # the rest of a record that did not fit last time
+        while filled < wanted:
+            if rest or incoming.pending:
+                rest = False
+                try:
+                    size: int = read(wanted - filled, room[filled:] if filled else room)  # type: ignore[assignment]
+                except ssl.SSLWantReadError:
+                    continue  # OpenSSL has buffered a partial record
+                except (OSError, ValueError):
+                    return filled, True
+                if not size:
+                    return filled, True
+                filled += size
+            elif came < PORTION_BYTES or portions == PORTIONS_MAX:
+                return filled, False
+            else:
+                portions += 1
+                came = self._receive()
+                if came <= 0:
+                    return filled, came < 0
+        return filled, False
+
+
+def _address(ask: Callable[[], Any]) -> Any:
+    try:
+        return ask()
+    except OSError:
+        return None  # it is gone already
+
+
+def _reason(error: Exception) -> str:
+    """The reason for a failure, without OpenSSL's source locations."""
+    reason = str(getattr(error, "reason", None) or error or type(error).__name__)
+    return "the client does not use TLS" if reason in _NO_TLS else reason.lower().replace("_", " ")
+
+
+class TlsAcceptor(asyncio.Protocol):
+    """Takes an accepted socket away from the loop's transport, so that `TlsTransport` can own it."""
+
+    def __init__(self, take: Callable[[socket.socket], None]) -> None:
+        self._take = take
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        assert isinstance(transport, asyncio.Transport) or hasattr(transport, "abort")
+        taken: socket.socket | None = None
+        try:
+            taken = transport.get_extra_info("socket").dup()
+        except OSError:
+            log.warning("closing a connection: too many open files")
+        transport.abort()
+        if taken is not None:
+            taken.setblocking(False)
+            self._take(taken)

@@ -1,0 +1,71 @@
+"""A folder of periodic backups, each in a subfolder named by its time, with removal of old ones.
+
+/backup/2026-12-21T030000Z/   /backup/2026-12-22T030000Z/   ...
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import re
+import shutil
+import time
+from types import TracebackType
+from typing import Self
+
+from moldau.core.base.errors import StorageError
+from moldau.core.offline.backup.targets import MANIFEST
+
+_FORMAT = "%Y-%m-%dT%H%M%SZ"
+_NAME = re.compile(r"\d{4}-\d\d-\d\dT\d{6}Z")
+
+
+class BackupSeries:
+    """The folder, locked while a backup is created in it. Raises StorageError, OSError."""
+
+    def __init__(self, folder: str) -> None:
+        self._folder = folder
+        os.makedirs(folder, mode=0o700, exist_ok=True)
+        self._lock = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        try:
+            fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            os.close(self._lock)
+            raise StorageError(f"another backup is running in {folder}: wait for it") from None
+
+    def remove_unfinished(self) -> None:
+        """Delete incomplete backups to free their space."""
+        for path in self._all():
+            if not os.path.exists(f"{path}/{MANIFEST}"):
+                shutil.rmtree(path)
+
+    def newest(self) -> str | None:
+        """The path of the latest backup."""
+        return max(self._all(), default=None)
+
+    def next(self, now_s: float) -> str:
+        """The path for a new backup."""
+        return f"{self._folder}/{time.strftime(_FORMAT, time.gmtime(now_s))}"
+
+    def keep(self, count: int) -> int:
+        """Delete all but the latest `count` backups, and return how many were deleted."""
+        old = sorted(self._all())[:-count]
+        for path in old:
+            os.unlink(f"{path}/{MANIFEST}")  # first, so that a partly deleted backup counts as incomplete
+            shutil.rmtree(path)
+        return len(old)
+
+    def close(self) -> None:
+        """Release the lock."""
+        os.close(self._lock)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, _kind: type[BaseException] | None, _error: BaseException | None, _trace: TracebackType | None
+    ) -> None:
+        self.close()
+
+    def _all(self) -> list[str]:
+        return [f"{self._folder}/{name}" for name in os.listdir(self._folder) if _NAME.fullmatch(name)]

@@ -1,0 +1,101 @@
+"""Decodes records for display: those of internal topics field by field, all others as text."""
+
+from __future__ import annotations
+
+import os
+from base64 import b64encode
+from collections.abc import Callable
+from dataclasses import fields
+from typing import Any
+
+import msgspec
+
+from moldau.core.base.errors import CorruptData
+from moldau.core.base.ids import uuid_text
+from moldau.core.coordinators.group.records import GroupKey, OffsetKey, parse_group, parse_key, parse_offset
+from moldau.core.coordinators.transaction import records as transaction_records
+from moldau.core.metadata import record_serde as metadata_records
+from moldau.core.protocol.batch import Record, RecordBatch
+
+Decode = Callable[[RecordBatch, Record], tuple[Any, Any]]
+
+_METADATA = "__cluster_metadata-"
+_OFFSETS = "__consumer_offsets-"
+_TRANSACTIONS = "__transaction_state-"
+
+
+def decoder_for(path: str) -> Decode:
+    """The function that decodes the keys and values of records in the file at `path`."""
+    partition = os.path.basename(os.path.dirname(path))
+    if partition.startswith(_METADATA) or path.endswith(".checkpoint"):
+        return _metadata
+    if partition.startswith(_TRANSACTIONS):
+        return _transaction
+    return _group if partition.startswith(_OFFSETS) else _plain
+
+
+def as_text(content: bytes | None) -> str | None:
+    """Bytes as text if they are UTF-8, otherwise as base64 with the prefix "base64:"."""
+    if content is None:
+        return None
+    try:
+        return content.decode()
+    except UnicodeDecodeError:
+        return "base64:" + b64encode(content).decode()
+
+
+def _plain(_batch: RecordBatch, record: Record) -> tuple[Any, Any]:
+    return as_text(record.key), as_text(record.value)
+
+
+def _metadata(batch: RecordBatch, record: Record) -> tuple[Any, Any]:
+    if batch.is_control or record.value is None:
+        return _plain(batch, record)
+    try:
+        decoded = metadata_records.decode(record.value)
+    except CorruptData:
+        return _plain(batch, record)
+    return type(decoded).__name__, _to_json(decoded)
+
+
+def _group(batch: RecordBatch, record: Record) -> tuple[Any, Any]:
+    if record.key is None or batch.is_control:
+        return _plain(batch, record)
+    try:
+        key = parse_key(record.key)
+        if isinstance(key, OffsetKey):
+            return _to_json(key._asdict()), None if record.value is None else _to_json(
+                parse_offset(record.value)._asdict()
+            )
+        if isinstance(key, GroupKey):
+            return _to_json(key._asdict()), None if record.value is None else _to_json(parse_group(record.value))
+    except CorruptData:
+        pass
+    return _plain(batch, record)
+
+
+def _transaction(batch: RecordBatch, record: Record) -> tuple[Any, Any]:
+    if record.key is None:
+        return _plain(batch, record)
+    try:
+        name = transaction_records.parse_key(record.key)
+        if name is None or record.value is None:
+            return name or as_text(record.key), None
+        known = transaction_records.parse_value(record.value)
+    except CorruptData:
+        return _plain(batch, record)
+    shown = {field.name: getattr(known, field.name) for field in fields(known) if field.name != "last_epoch"}
+    return name, {**shown, "state": known.state.shown, "partitions": sorted(known.partitions)}
+
+
+def _to_json(value: Any) -> Any:
+    """Plain values for JSON: structs as objects, 16 bytes as an id, other bytes as text."""
+    if isinstance(value, msgspec.Struct):
+        return {name: _to_json(getattr(value, name)) for name in value.__struct_fields__}
+    if isinstance(value, dict):
+        return {str(name): _to_json(each) for name, each in value.items()}
+    if isinstance(value, (list, tuple)):
+        return [_to_json(each) for each in value]
+    if isinstance(value, (bytes, bytearray, memoryview)):
+        return uuid_text(bytes(value)) if len(value) == 16 else as_text(bytes(value))
+    return value

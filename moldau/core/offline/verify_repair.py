@@ -1,0 +1,267 @@
+"""Reads, verifies and repairs partition directories that no broker is using."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from itertools import pairwise
+from typing import Any
+
+from moldau.core.base.errors import CorruptData, StorageError
+from moldau.core.base.files import Files, OsFiles
+from moldau.core.log.file_names import (
+    DAMAGE_FILE,
+    INDEX_SUFFIX,
+    LOCK_FILE,
+    LOG_SUFFIX,
+    TIME_INDEX_SUFFIX,
+    parse_partition_directory,
+    parse_segment_file,
+    segment_file,
+)
+from moldau.core.log.segments.batch_scan import BASE_OFFSET, LAST_OFFSET_DELTA, MAX_TIMESTAMP, RECORD_COUNT, BatchScan
+from moldau.core.log.segments.damage import load_damage
+from moldau.core.log.segments.indexes import OffsetIndex, SparseIndex, TimeIndex
+from moldau.core.log.segments.preallocation import is_preallocated
+from moldau.core.protocol import compression
+from moldau.core.protocol.batch import RecordBatch, read_batches
+
+INDEX_INTERVAL = 4096
+DAMAGED_SUFFIX = ".damaged"
+
+
+@dataclass(frozen=True, slots=True)
+class FileProblem:
+    """A problem with one file. `mend` describes what a repair does; it is empty if there is no repair."""
+
+    path: str
+    what: str
+    mend: str = ""
+
+
+@dataclass(slots=True)
+class PartitionReport:
+    """The result of verifying a partition. `cut` is where a repair truncates it, if anywhere."""
+
+    path: str
+    segments: list[int]
+    batches: int = 0
+    records: int = 0
+    bytes: int = 0
+    start: int = 0
+    end: int = 0
+    problems: list[FileProblem] = field(default_factory=list)
+    cut: tuple[int, int] | None = None  # base offset of a segment, and the position in its file
+
+
+def partitions_below(path: str) -> list[str]:
+    """`path` if it is a partition's directory, or those in it. Raises StorageError when there is none."""
+    path = os.path.normpath(path)
+    if segments_of(path):
+        return [path]
+    found = sorted(
+        os.path.join(path, name)
+        for name in os.listdir(path)
+        if parse_partition_directory(name) is not None and segments_of(os.path.join(path, name))
+    )
+    if not found:
+        raise StorageError(f"{path} is not a partition directory and contains none with segments")
+    return found
+
+
+def verify_partition(path: str, files: Files) -> PartitionReport:
+    """Verify the checksums, offset order and indexes of a partition. Changes nothing."""
+    found = PartitionReport(path, segments_of(path))
+    next_offset = 0
+    for number, base in enumerate(found.segments):
+        last = number == len(found.segments) - 1
+        if number and base < next_offset:
+            found.problems.append(
+                FileProblem(_file(path, base), f"begins below offset {next_offset}, where the previous ends")
+            )
+        next_offset = _check_segment(found, base, max(base, next_offset), files, last=last)
+        if found.cut is not None:
+            break
+    damage = load_damage(files, path)
+    if damage is not None:
+        found.problems.append(FileProblem(f"{path}/{DAMAGE_FILE}", damage.reason, "the loss is accepted"))
+    found.start = found.segments[0]
+    found.end = next_offset
+    return found
+
+
+def repair_partition(found: PartitionReport, files: Files) -> None:
+    """Truncate after the last valid batch, rename later segments to `.damaged`, and rebuild indexes."""
+    if found.cut is not None:
+        base, position = found.cut
+        handle = files.open_write(_file(found.path, base))
+        try:
+            files.truncate(handle, position)
+            files.sync_data(handle)
+        finally:
+            files.close(handle)
+        for later in found.segments[found.segments.index(base) + 1 :]:
+            for suffix in (INDEX_SUFFIX, TIME_INDEX_SUFFIX, LOG_SUFFIX):
+                name = f"{found.path}/{segment_file(later, suffix)}"
+                if files.exists(name):
+                    files.rename(name, name + DAMAGED_SUFFIX)
+    if files.exists(f"{found.path}/{DAMAGE_FILE}"):
+        _accept_losses(found.path, files)
+    broken = {problem.path for problem in found.problems if problem.mend}
+    for base in found.segments:
+        names = {_file(found.path, base, suffix) for suffix in (LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX)}
+        if names & broken and files.exists(_file(found.path, base)):
+            _rebuild_indexes(found.path, base, files)
+    files.sync_directory(found.path)
+
+
+def _accept_losses(path: str, files: Files) -> None:
+    """Fill each gap between segments with an empty segment, which a start does not report, and drop the damage file."""
+    for base, following in pairwise(segments_of(path)):
+        end = _check_segment(PartitionReport(path, [base]), base, base, files, last=False)
+        if base < end < following:
+            files.write_file(_file(path, end), b"")
+            _rebuild_indexes(path, end, files)
+        elif end == base:
+            _rebuild_indexes(path, base, files)
+    files.unlink(f"{path}/{DAMAGE_FILE}")
+
+
+def lock_log_directory(partition: str, files: Files) -> None:
+    """Lock the log directory that contains `partition`. Raises StorageError if a broker is using it."""
+    parent = os.path.dirname(os.path.abspath(partition))
+    if not files.exists(f"{parent}/meta.properties"):
+        return  # a copy outside any log directory
+    try:
+        files.lock(f"{parent}/{LOCK_FILE}")
+    except BlockingIOError as error:
+        raise StorageError(f"a broker runs on {parent}: stop it first") from error
+    except OSError as error:
+        raise StorageError(f"{parent} cannot be locked: {error.strerror or error}") from error
+
+
+def batches_of(path: str) -> Iterator[tuple[int, RecordBatch, bool]]:
+    """(position, batch, whether its checksum is right) of a segment or snapshot file. Raises CorruptData, OSError."""
+    with open(path, "rb") as file:
+        content = file.read()
+    position = 0
+    try:
+        for batch in read_batches(content, verify=False):
+            yield position, batch, batch.is_intact()
+            position += batch.size
+    except CorruptData:
+        if content[position:].strip(b"\0"):  # zeros are preallocated space
+            raise
+
+
+def batch_row(position: int, batch: RecordBatch, intact: bool) -> dict[str, Any]:
+    """What `dump` shows of a batch."""
+    return {
+        "position": position,
+        "base_offset": batch.base_offset,
+        "last_offset": batch.last_offset,
+        "count": batch.count,
+        "size": batch.size,
+        "codec": compression.BY_NUMBER[batch.codec].name if batch.codec in compression.BY_NUMBER else str(batch.codec),
+        "timestamp": batch.max_timestamp,
+        "append_time": batch.is_append_time,
+        "leader_epoch": batch.epoch,
+        "producer_id": batch.producer_id,
+        "producer_epoch": batch.producer_epoch,
+        "sequence": batch.base_sequence,
+        "transactional": batch.is_transactional,
+        "control": batch.is_control,
+        "intact": intact,
+    }
+
+
+def index_entries(path: str) -> list[dict[str, Any]]:
+    """The entries of an .index or .timeindex file. Raises CorruptData if it is malformed."""
+    parsed = parse_segment_file(os.path.basename(path))
+    base = parsed[0] if parsed is not None else 0
+    files = OsFiles()
+    time_index = path.endswith(TIME_INDEX_SUFFIX)
+    index: SparseIndex = TimeIndex(files, path, base) if time_index else OffsetIndex(files, path, base)
+    if not index.load():
+        raise CorruptData(f"{path} is not a valid index")
+    names = ("timestamp", "offset") if time_index else ("offset", "position")
+    return [dict(zip(names, entry, strict=True)) for entry in index.entries()]
+
+
+def segments_of(path: str) -> list[int]:
+    """The base offsets of a partition's segments; empty if `path` is not a partition directory."""
+    if not os.path.isdir(path):
+        return []
+    parsed = (parse_segment_file(name) for name in os.listdir(path))
+    return sorted(each[0] for each in parsed if each is not None and each[1] == LOG_SUFFIX)
+
+
+def _file(path: str, base: int, suffix: str = LOG_SUFFIX) -> str:
+    return f"{path}/{segment_file(base, suffix)}"
+
+
+def _check_segment(found: PartitionReport, base: int, next_offset: int, files: Files, *, last: bool) -> int:
+    """Verify one segment and its indexes, and return its end offset."""
+    path = _file(found.path, base)
+    handle = files.open_read(path)
+    positions: dict[int, int] = {}  # position of each batch, and its last offset
+    newest: dict[int, int] = {}  # last offset of each batch, and the largest timestamp up to it
+    largest = -1
+    try:
+        size = files.size(handle)
+        scan = BatchScan(files, handle, 0, size, check=True, next_offset=next_offset)
+        for position, length, header in scan:
+            found.batches += 1
+            found.records += max(0, header[RECORD_COUNT])
+            found.bytes += length
+            positions[position] = header[BASE_OFFSET] + header[LAST_OFFSET_DELTA]
+            largest = max(largest, header[MAX_TIMESTAMP])
+            newest[header[BASE_OFFSET] + header[LAST_OFFSET_DELTA]] = largest
+        only_room = scan.problem is not None and last and is_preallocated(files, handle, scan.position, size)
+    finally:
+        files.close(handle)
+    if scan.problem is not None and not only_room:
+        lost = size - scan.position
+        what = f"{scan.problem} (position {scan.position}; {lost} bytes from there on)"
+        mend_by = "truncated there" if last else "truncated there, later segments renamed to .damaged"
+        found.problems.append(FileProblem(path, what, mend_by))
+        found.cut = (base, scan.position)
+    _check_index(found, OffsetIndex(files, _file(found.path, base, INDEX_SUFFIX), base), positions, may_miss=last)
+    _check_index(found, TimeIndex(files, _file(found.path, base, TIME_INDEX_SUFFIX), base), newest, may_miss=last)
+    return scan.next_offset
+
+
+def _check_index(found: PartitionReport, index: SparseIndex, known: dict[int, int], *, may_miss: bool) -> None:
+    """Check that each entry matches a batch. `known` maps positions to last offsets, or these to timestamps."""
+    if may_miss and not os.path.exists(index.path):
+        return  # the active segment's indexes are only written at checkpoints
+    if not index.load():
+        found.problems.append(FileProblem(index.path, "is missing or malformed", "rebuilt"))
+        return
+    for first, second in index.entries():
+        if known.get(second) != first:
+            found.problems.append(FileProblem(index.path, f"the entry {first}, {second} matches no batch", "rebuilt"))
+            return
+
+
+def _rebuild_indexes(path: str, base: int, files: Files) -> None:
+    offsets = OffsetIndex(files, _file(path, base, INDEX_SUFFIX), base)
+    times = TimeIndex(files, _file(path, base, TIME_INDEX_SUFFIX), base)
+    handle = files.open_read(_file(path, base))
+    indexed, largest, at = 0, -1, base
+    try:
+        for position, _, header in BatchScan(files, handle, 0, files.size(handle), check=False):
+            last_offset = header[BASE_OFFSET] + header[LAST_OFFSET_DELTA]
+            if header[MAX_TIMESTAMP] > largest:
+                largest, at = header[MAX_TIMESTAMP], last_offset
+            if position > indexed + INDEX_INTERVAL:
+                offsets.append(last_offset, position)
+                times.append(largest, at)
+                indexed = position
+    finally:
+        files.close(handle)
+    if largest >= 0:
+        times.append(largest, at)
+    for index in (offsets, times):
+        files.write_file(index.path, index.unflushed(1 << 63))

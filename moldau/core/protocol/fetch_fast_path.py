@@ -1,0 +1,192 @@
+"""Fast path for a follower's Fetch of a single partition: one struct each for the request and the response.
+
+This is the usual Fetch while only one partition is written to. The generic codec would build five nested objects in
+each direction. Everything else, including malformed input, falls back to it. Versions 15 and later only, where a tagged
+field identifies the follower.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import msgspec
+
+from moldau.core.protocol import codec
+from moldau.core.protocol.decoder_generator import Decoder
+from moldau.core.protocol.messages.fetch import (
+    FetchPartition,
+    FetchRequest,
+    FetchResponse,
+    FetchTopic,
+    ReplicaState,
+)
+from moldau.core.protocol.primitives import Buffer, uvarint
+
+SINCE = 15
+ONE = 2  # a compact count of one
+
+# Wait, sizes, isolation, session; one topic; one partition; the fixed trailer; the follower; no more tags.
+_REQUEST = struct.Struct(">iiibiiB16sBiiqiqi7siqB")
+# Tags of partition and topic: none. Forgotten topics, rack: none. One tag: the first, of 13 bytes.
+_TRAILER = b"\0\0\1\1\1\1\x0d"
+_pack_request = _REQUEST.pack
+DEFAULT_REPLICA_STATE, DEFAULT_PARTITION = ReplicaState(), FetchPartition()  # defaults, which are not encoded
+# Throttle time, error, session; one topic; one partition: index, error, offsets, no transactions, no other replica.
+_RESPONSE = struct.Struct(">ihiB16sBihqqqBi").pack
+_TAGS = bytes(3)  # no tags for the partition, the topic and the response
+
+
+class SinglePartitionFetch(msgspec.Struct, gc=False):
+    """The request."""
+
+    max_wait_ms: int
+    min_bytes: int
+    max_bytes: int
+    session_id: int
+    session_epoch: int
+    topic_id: bytes
+    asked: FetchPartition
+    follower: int
+    follower_epoch: int
+    metered: bool = False  # what it reads counts against a quota
+
+    def whole(self) -> FetchRequest:
+        """The equivalent FetchRequest."""
+        return FetchRequest(
+            replica_state=ReplicaState(self.follower, self.follower_epoch),
+            max_wait_ms=self.max_wait_ms,
+            min_bytes=self.min_bytes,
+            max_bytes=self.max_bytes,
+            session_id=self.session_id,
+            session_epoch=self.session_epoch,
+            topics=[FetchTopic(topic_id=self.topic_id, partitions=[self.asked])],
+        )
+
+
+class SinglePartitionFetchResponse(msgspec.Struct, gc=False):
+    """An encoded response with the records of one partition."""
+
+    topic_id: bytes
+    sent: int  # bytes of records
+    body: bytes
+
+
+def decoder(_cls: type[FetchRequest], version: int) -> Decoder:
+    """A decoder that returns a `SinglePartitionFetch` if possible, and otherwise a FetchRequest."""
+    whole: Decoder = codec.decoder(FetchRequest, version)
+    if version < SINCE:
+        return whole
+    size, read = _REQUEST.size, _REQUEST.unpack_from
+
+    def decode(buffer: Buffer, start: int, end: int) -> tuple[Any, int]:
+        if end - start == size:
+            (
+                max_wait_ms,
+                min_bytes,
+                max_bytes,
+                isolation,
+                session_id,
+                session_epoch,
+                topics,
+                topic_id,
+                partitions,
+                index,
+                leader_epoch,
+                offset,
+                last_epoch,
+                log_start,
+                partition_max_bytes,
+                behind,
+                follower,
+                follower_epoch,
+                tags,
+            ) = read(buffer, start)
+            if behind == _TRAILER and topics == partitions == ONE and isolation == tags == 0:
+                asked = FetchPartition(index, leader_epoch, offset, last_epoch, log_start, partition_max_bytes)
+                return (
+                    SinglePartitionFetch(
+                        max_wait_ms,
+                        min_bytes,
+                        max_bytes,
+                        session_id,
+                        session_epoch,
+                        topic_id,
+                        asked,
+                        follower,
+                        follower_epoch,
+                    ),
+                    end,
+                )
+        return whole(buffer, start, end)
+
+    return decode
+
+
+def encoder(version: int) -> Callable[[FetchRequest], bytes]:
+    """A request encoder with the same output as the generic codec."""
+    whole = codec.encoder(FetchRequest, version)
+    if version < SINCE:
+        return whole
+
+    def encode(request: FetchRequest) -> bytes:
+        topics = request.topics
+        if len(topics) == 1 and len(topics[0].partitions) == 1 and not request.forgotten_topics_data:
+            topic, state = topics[0], request.replica_state
+            asked = topic.partitions[0]
+            if (
+                state.replica_id != DEFAULT_REPLICA_STATE.replica_id
+                and not request.isolation_level
+                and not request.rack_id
+                and request.cluster_id is None
+                and asked.replica_directory_id == DEFAULT_PARTITION.replica_directory_id
+                and asked.high_watermark == DEFAULT_PARTITION.high_watermark
+            ):
+                return _pack_request(
+                    request.max_wait_ms,
+                    request.min_bytes,
+                    request.max_bytes,
+                    0,
+                    request.session_id,
+                    request.session_epoch,
+                    ONE,
+                    topic.topic_id,
+                    ONE,
+                    asked.partition,
+                    asked.current_leader_epoch,
+                    asked.fetch_offset,
+                    asked.last_fetched_epoch,
+                    asked.log_start_offset,
+                    asked.partition_max_bytes,
+                    _TRAILER,
+                    state.replica_id,
+                    state.replica_epoch,
+                    0,
+                )
+        return whole(request)
+
+    return encode
+
+
+def encode_response(
+    session_id: int,
+    topic_id: bytes,
+    index: int,
+    watermarks: tuple[int, int, int],
+    records: Sequence[Buffer],
+) -> SinglePartitionFetchResponse:
+    """Encode a response to a follower. `watermarks` is (high watermark, last stable offset, log start offset)."""
+    size = sum(map(len, records))
+    head = _RESPONSE(0, 0, session_id, ONE, topic_id, ONE, index, 0, *watermarks, 0, -1)
+    return SinglePartitionFetchResponse(topic_id, size, b"".join((head, uvarint(size + 1), *records, _TAGS)))
+
+
+def chunk_encoder(version: int) -> Callable[[Any], list[Any]]:
+    """The chunk encoder for Fetch responses, which passes already encoded ones through."""
+    whole = codec.chunk_encoder(FetchResponse, version)
+
+    def encode(answer: Any) -> list[Any]:
+        return [answer.body] if type(answer) is SinglePartitionFetchResponse else whole(answer)
+
+    return encode

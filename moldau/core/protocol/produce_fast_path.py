@@ -1,0 +1,106 @@
+"""Fast path for a Produce request with a single batch: one struct reads it and one writes the response.
+
+The generic codec builds four nested objects for the request and four for the response, a quarter of such a request's
+CPU time. Everything else (more topics or partitions, a transactional id, tags, long names, malformed input) falls back
+to it. Flexible versions only (9 and later).
+"""
+
+from __future__ import annotations
+
+import struct
+from typing import Any
+
+import msgspec
+
+from moldau.core.protocol import codec
+from moldau.core.protocol.decoder_generator import Decoder
+from moldau.core.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from moldau.core.protocol.primitives import SHORT_LIMIT, Buffer
+
+SINCE = 9  # the first flexible version
+IDS_SINCE = 13
+ID_BYTES = 16
+NAME_AT = 8  # after the transactional id, acks, timeout and topic count
+ONE = 2  # a compact count of one
+TAGS = bytes(3)  # of partition, topic and request: none
+
+
+class SingleBatchProduce(msgspec.Struct, gc=False):
+    """The request. `key` is the topic on the wire: its name, or its id."""
+
+    acks: int
+    timeout_ms: int
+    topic: str  # empty in versions that name topics by id
+    key: bytes
+    index: int
+    records: Any  # a memoryview of the input, as in `ProduceRequest`
+
+    def whole(self) -> ProduceRequest:
+        """The equivalent ProduceRequest."""
+        parts = [PartitionProduceData(self.index, self.records)]
+        named = (
+            TopicProduceData(self.topic, bytes(ID_BYTES), parts)
+            if self.topic
+            else TopicProduceData("", self.key, parts)
+        )
+        return ProduceRequest(None, self.acks, self.timeout_ms, [named])
+
+
+# By the length byte of the name: transactional id, acks, timeout, topics, name, partitions, index, size of the records.
+_BY_NAME = tuple(struct.Struct(f">bhibx{max(0, n - 1)}sbiBB").unpack_from for n in range(SHORT_LIMIT))
+_BY_ID = struct.Struct(f">bhib{ID_BYTES}sbiBB").unpack_from
+_TAGS = struct.Struct(f"{len(TAGS)}s").unpack_from
+
+# Responses: topics, name length, name, partitions, index, error, base offset, append time, log start offset, record
+# errors; the remaining fields are zero.
+_NAMED = tuple(struct.Struct(f">BB{n}sBihqqqB8x").pack for n in range(SHORT_LIMIT))
+_WITH_ID = struct.Struct(f">B{ID_BYTES}sBihqqqB8x").pack
+
+
+def decoder(_cls: type[ProduceRequest], version: int) -> Decoder:
+    """A decoder that returns a `SingleBatchProduce` if possible, and otherwise a ProduceRequest."""
+    whole: Decoder = codec.decoder(ProduceRequest, version)
+    if version < SINCE:
+        return whole
+    by_id = version >= IDS_SINCE
+
+    def decode(buffer: Buffer, start: int, end: int) -> tuple[Any, int]:
+        try:
+            if by_id:
+                at = start + NAME_AT + ID_BYTES + 6
+                read, topic = _BY_ID, ""
+            else:
+                length = buffer[start + NAME_AT]
+                at = start + NAME_AT + length + 6
+                read = _BY_NAME[length]
+            transactional, acks, timeout_ms, topics, key, partitions, index, size, more = read(buffer, start)
+            if size > 127:
+                size += (more - 1) << 7
+                at += 1
+            stop = at + size - 1
+            if (
+                transactional == 0
+                and topics == partitions == ONE
+                and more < 128
+                and size
+                and key
+                and stop + len(TAGS) == end
+                and _TAGS(buffer, stop)[0] == TAGS
+            ):
+                if not by_id:
+                    topic = key.decode()
+                return SingleBatchProduce(acks, timeout_ms, topic, key, index, buffer[at:stop]), end
+        except (IndexError, struct.error, UnicodeDecodeError):
+            pass
+        return whole(buffer, start, end)
+
+    return decode
+
+
+def encode_response(single: SingleBatchProduce, base_offset: int, append_time_ms: int, log_start_offset: int) -> bytes:
+    """The encoded response for an appended batch, identical to the generic codec's."""
+    key = single.key
+    if single.topic:
+        size = len(key)
+        return _NAMED[size](ONE, size + 1, key, ONE, single.index, 0, base_offset, append_time_ms, log_start_offset, 1)
+    return _WITH_ID(ONE, key, ONE, single.index, 0, base_offset, append_time_ms, log_start_offset, 1)

@@ -1,0 +1,133 @@
+"""The offset up to which a replica knows its metadata log to be committed, also after a restart.
+
+Raft lets a follower truncate whatever the leader lacks, because a majority never forgets. Voters that lost their disks
+do forget: they start another log, with the same epochs and offsets. So a follower compares its last committed batch
+with that of each new leader, and never truncates below it.
+
+The file `committed-offset` beside the log holds "OFFSET EPOCH": the committed end offset and the epoch of its last
+batch. Crash safety: it is replaced atomically, at most once a second. It is a lower bound, and is ignored if it is
+missing, unreadable or does not match the log.
+"""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+from typing import NamedTuple, Protocol
+
+from moldau.core.log.partition_log import PartitionLog
+from moldau.core.protocol.batch import RecordBatch
+from moldau.core.protocol.stored.raft import LeaderChangeMessage
+from moldau.core.quorum.entries import read_entries
+from moldau.core.quorum.environment import QuorumEnvironment
+from moldau.core.quorum.raft import LogEnd, Raft
+from moldau.core.quorum.snapshot import SnapshotId
+
+log = logging.getLogger("moldau.quorum")
+
+FILE = "committed-offset"
+WRITE_INTERVAL_MS = 1000
+
+
+class CommittedBatch(NamedTuple):
+    """A committed batch that every legitimate leader has. `before` is the log end just before it."""
+
+    before: LogEnd
+    batch: bytes
+
+
+class _Owner(Protocol):
+    """The replica, which may replace its `log` and `raft` at any time."""
+
+    host: QuorumEnvironment
+    log: PartitionLog
+    raft: Raft
+    oldest: SnapshotId | None
+    retired: bool
+
+
+class CommittedOffsetFile:
+    """The highest offset below which this replica's log is known to be committed."""
+
+    def __init__(self, owner: _Owner, directory: str) -> None:
+        self._owner = owner
+        self._path = f"{directory}/{FILE}"
+        self._loaded = 0  # from the file and the log, at startup
+        self._epoch_opened = 0
+        self._written = 0
+        self._writing = False
+
+    @property
+    def offset(self) -> int:
+        return max(self._loaded, self._owner.raft.high_watermark)
+
+    def scan(self, batch: bytes) -> None:
+        """Examine a stored batch, in log order. This covers directories without the file, such as backups.
+
+        A leader of several voters appends data only after the batch that opens its epoch is committed.
+        """
+        view = RecordBatch(batch)
+        if not view.is_control:
+            self._loaded = max(self._loaded, self._epoch_opened)
+            return
+        for entry in read_entries(batch):
+            for _, record in entry.control:
+                if isinstance(record, LeaderChangeMessage) and len(record.voters) > 1:
+                    self._epoch_opened = view.next_offset
+                elif isinstance(record, LeaderChangeMessage):
+                    self._epoch_opened = 0
+
+    def load(self) -> None:
+        """Read the file."""
+        own = self._owner.log
+        try:
+            offset, epoch = map(int, self._owner.host.files.read_file(self._path).split())
+        except FileNotFoundError:
+            return
+        except (OSError, ValueError) as error:
+            log.warning("%s is ignored: %s", self._path, error)
+            return
+        if own.start_offset < offset <= own.end_offset and own.leader_epochs.epoch_at(offset - 1) == epoch:
+            self._loaded = max(self._loaded, offset)
+            self._written = offset
+
+    def advanced(self) -> None:
+        """Save the new high watermark. The only voter never follows, so it needs no file."""
+        owner = self._owner
+        offset = min(owner.raft.high_watermark, owner.log.synced_offset)
+        if self._writing or owner.retired or owner.raft.alone:
+            return
+        if offset <= max(self._written, owner.log.start_offset):
+            return
+        self._writing = True
+        content = f"{offset} {owner.log.leader_epochs.epoch_at(offset - 1)}\n".encode()
+        write = partial(owner.host.files.write_file, self._path, content)
+        owner.host.worker.submit(write, partial(self._done, offset))
+
+    def _done(self, offset: int, _result: None, error: BaseException | None) -> None:
+        if error is not None:
+            log.warning("%s cannot be written: %s", self._path, error)
+        self._written = offset  # after a failure the next commit tries again
+        self._owner.host.after(WRITE_INTERVAL_MS, self._write_again)
+
+    def _write_again(self) -> None:
+        self._writing = False
+        self.advanced()
+
+    def anchor(self) -> CommittedBatch | None:
+        """The last committed batch; None if only a snapshot has it. Raises CorruptData, OSError."""
+        owner = self._owner
+        own, offset = owner.log, self.offset
+        if not own.start_offset < offset <= own.end_offset:
+            return None
+        batch = next(iter(own.batches(offset - 1, offset)), None)
+        if batch is None:
+            return None
+        base = RecordBatch(batch).base_offset
+        epoch_before = own.leader_epochs.epoch_at(base - 1)  # unknown for batches that a snapshot has replaced
+        if base > own.start_offset and epoch_before >= 0:
+            return CommittedBatch(LogEnd(epoch_before, base), bytes(batch))
+        if base == 0:
+            return CommittedBatch(LogEnd(0, 0), bytes(batch))
+        oldest = owner.oldest
+        return CommittedBatch(LogEnd(oldest.epoch, base), bytes(batch)) if oldest and oldest.offset == base else None

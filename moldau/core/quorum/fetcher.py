@@ -1,0 +1,309 @@
+"""Fetches the metadata log from the leader, and discovers the leader if it is unknown.
+
+One request is in flight at a time. The next is sent only after the last response is synced, because the leader treats
+the fetch offset as durable.
+"""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any
+
+from moldau.core.base.errors import CorruptData, ErrorCode
+from moldau.core.net.node_client import NodeAddress, RequestFailure
+from moldau.core.protocol.batch import read_batches
+from moldau.core.protocol.messages.add_raft_voter import AddRaftVoterRequest, AddRaftVoterResponse, Listener
+from moldau.core.protocol.messages.fetch import PartitionData
+from moldau.core.protocol.messages.fetch_snapshot import PartitionSnapshot
+from moldau.core.protocol.messages.remove_raft_voter import RemoveRaftVoterRequest, RemoveRaftVoterResponse
+from moldau.core.protocol.messages.update_raft_voter import UpdateRaftVoterResponse
+from moldau.core.quorum import raft_messages
+from moldau.core.quorum.committed_offset import CommittedBatch
+from moldau.core.quorum.raft import RaftRole
+from moldau.core.quorum.replica import QuorumReplica
+from moldau.core.quorum.snapshot import SnapshotId
+from moldau.core.quorum.voters import DYNAMIC_VOTERS, Voter
+
+log = logging.getLogger("moldau.quorum")
+
+# The fetch's max wait, as in Kafka.
+MAX_WAIT_MS = 500
+
+# The minimum backoff after a failed fetch.
+RETRY_MS = 50
+
+
+@dataclass(slots=True)
+class _SnapshotDownload:
+    """A snapshot that is being downloaded."""
+
+    id: SnapshotId
+    content: bytearray = field(default_factory=bytearray)
+    size: int = -1
+
+    @property
+    def is_whole(self) -> bool:
+        return len(self.content) == self.size
+
+
+class QuorumFetcher:
+    """Call `poll` whenever something may have changed."""
+
+    def __init__(self, quorum: QuorumReplica) -> None:
+        self._quorum = quorum
+        self._round = 0  # rises with each role change; responses of older rounds are ignored
+        self._busy = False  # a request is in flight, a snapshot is being written, or a backoff runs
+        self._failures = 0  # in a row
+        self._snapshot: _SnapshotDownload | None = None
+        self._update_due_ms = 0
+        self._introduced = False  # a static voter sends UpdateRaftVoter to each leader, for a later upgrade
+        self._verified = False  # this leader has what is committed here
+        self._anchor: CommittedBatch | None = None  # the batch that the current request fetches, to compare it
+
+    def role_changed(self) -> None:
+        """Reset after a change of role, epoch or leader."""
+        self._round += 1
+        self._busy = False
+        self._failures = 0
+        self._snapshot = None
+        self._update_due_ms = 0
+        self._introduced = False
+        self._verified = False
+        self._anchor = None
+
+    def back_off_after_write_failure(self) -> None:
+        """Back off after a failed write: the disk may be full, and the leader would resend at once."""
+        if not self._busy:
+            self._busy = True
+            self._quorum.host.after(self._quorum.config.fetch_timeout_ms // 2, partial(self._try_again, self._round))
+
+    def poll(self) -> None:
+        """Send the next request, if one is due."""
+        quorum = self._quorum
+        links = quorum.host.links
+        if (
+            self._busy
+            or links is None
+            or quorum.retired
+            or quorum.raft.role not in (RaftRole.FOLLOWER, RaftRole.UNATTACHED)
+        ):
+            return
+        if quorum.log.offline or quorum.log.synced_offset < quorum.log.end_offset:
+            return  # `on_synced` comes back here
+        address = self._address()
+        if address is None:
+            return
+        self._busy = True
+        request, timeout_ms = self._request(), quorum.config.request_timeout_ms + MAX_WAIT_MS
+        links.send(address, request, partial(self._on_response, self._round, address), timeout_ms, "metadata")
+
+    def _address(self) -> NodeAddress | None:
+        """The leader's address; if it is unknown or failing, the other voters and bootstrap servers in turn."""
+        quorum = self._quorum
+        leader = quorum.address_of(quorum.raft.leader_endpoints)
+        if leader is not None and self._failures % 2 == 0:
+            return leader
+        voters = [quorum.address_of(voter.endpoints) for voter in quorum.voters.voters if voter.key != quorum.me]
+        others = [each for each in dict.fromkeys([*voters, *quorum.nodes.bootstrap]) if each not in (None, leader)]
+        return others[self._failures // 2 % len(others)] if others else leader
+
+    def _request(self) -> Any:
+        quorum = self._quorum
+        epoch, config, name = quorum.epoch, quorum.config, quorum.nodes.cluster_id
+        if self._snapshot is not None:
+            id, position = self._snapshot.id, len(self._snapshot.content)
+            return raft_messages.fetch_snapshot_request(
+                name, quorum.me, epoch, id, position, config.fetch_snapshot_max_bytes
+            )
+        self._anchor = None if self._verified else self._last_committed()
+        if self._anchor is not None:
+            # Without a replica id, so that the leader does not take this offset for the end of this log.
+            anonymous, before = quorum.me._replace(id=-1), self._anchor.before
+            return raft_messages.fetch_request(name, anonymous, epoch, before, -1, -1, max_wait_ms=0, max_bytes=1)
+        self._verified = True
+        now_ms = quorum.host.clock.monotonic_ms()
+        if quorum.raft.role is RaftRole.FOLLOWER and quorum.nodes.endpoints and now_ms >= self._update_due_ms:
+            self._update_due_ms = now_ms + config.fetch_timeout_ms
+            news = self._voter_request(Voter(quorum.me, quorum.nodes.endpoints))
+            if news is not None:
+                return news
+        return raft_messages.fetch_request(
+            name,
+            quorum.me,
+            epoch,
+            quorum.log_end(),
+            quorum.log.start_offset,
+            quorum.high_watermark,
+            max_wait_ms=MAX_WAIT_MS,
+            max_bytes=config.fetch_max_bytes,
+        )
+
+    def _last_committed(self) -> CommittedBatch | None:
+        try:
+            return self._quorum.committed.anchor()
+        except (CorruptData, OSError) as error:
+            log.error("the metadata log cannot be read: %s", error)
+            return None
+
+    def _voter_request(self, mine: Voter) -> Any | None:
+        """The UpdateRaftVoter, AddRaftVoter or RemoveRaftVoter request that this controller needs, if any."""
+        quorum = self._quorum
+        voters, name = quorum.voters, quorum.nodes.cluster_id
+        known = voters.find(mine.key.id)
+        is_logged = voters.kraft_version >= DYNAMIC_VOTERS
+        if quorum.raft.votes:
+            is_known = known == mine if is_logged else self._introduced
+            return None if is_known else raft_messages.update_voter_request(name, quorum.epoch, mine)
+        if not is_logged or not quorum.config.auto_join:
+            return None
+        if not quorum.may_join():
+            self._update_due_ms = 0  # check again before the next fetch
+            return None
+        if known is not None:  # an earlier directory of this node
+            return RemoveRaftVoterRequest(name, *known.key)
+        listeners = [Listener(*endpoint) for endpoint in mine.endpoints]
+        return AddRaftVoterRequest(name, quorum.config.request_timeout_ms, *mine.key, listeners, False)
+
+    def _on_response(self, round: int, address: NodeAddress, answer: Any) -> None:
+        if round != self._round:
+            return
+        quorum = self._quorum
+        now_ms = quorum.host.clock.monotonic_ms()
+        if isinstance(answer, RequestFailure) or not self._take(answer, address, now_ms):
+            if answer is RequestFailure.REFUSED and address == quorum.address_of(quorum.raft.leader_endpoints):
+                quorum.raft.on_leader_exited(now_ms)
+            self._failures += 1
+            quorum.host.after(max(RETRY_MS, quorum.config.retry_backoff_ms), partial(self._try_again, round))
+        elif round == self._round:
+            self._failures = 0
+            self._busy = self._snapshot is not None and self._snapshot.is_whole  # it is being written
+        quorum.process_ready()
+
+    def _try_again(self, round: int) -> None:
+        if round == self._round:
+            self._busy = False
+            self.poll()
+
+    def _take(self, answer: Any, address: NodeAddress, now_ms: int) -> bool:
+        """Process a response; False means back off."""
+        quorum = self._quorum
+        raft = quorum.raft
+        if isinstance(answer, AddRaftVoterResponse | RemoveRaftVoterResponse):
+            if answer.error_code:
+                log.info("not a voter yet: %s", answer.error_message or ErrorCode(answer.error_code).name)
+            return True
+        if isinstance(answer, UpdateRaftVoterResponse):  # the next fetch says more
+            self._introduced = answer.error_code in (ErrorCode.NONE, ErrorCode.UNSUPPORTED_VERSION)
+            if answer.error_code == ErrorCode.REQUEST_TIMED_OUT:  # the leader is busy with another change
+                self._update_due_ms = now_ms + RETRY_MS
+            return True
+        leads = None if answer.error_code else raft_messages.leadership_of(answer, quorum.nodes.listener)
+        if leads is None:
+            if not self._failures:
+                code = ErrorCode(answer.error_code)
+                log.warning("%s:%d rejects metadata fetches: %s", address.host, address.port, code.name)
+            return False
+        if not raft.observe_leader(*leads, now_ms):
+            if quorum.committed.offset:  # only voters that forgot an epoch can give it a second leader
+                quorum.halt_diverged(leads.leader_id)
+            return False
+        partition = raft_messages.partition_of(answer)
+        if leads.epoch != quorum.epoch or raft.role is not RaftRole.FOLLOWER:
+            return False
+        try:
+            if hasattr(partition, "unaligned_records"):
+                self._take_snapshot(partition)
+            elif partition.error_code:
+                return False
+            elif self._anchor is not None:
+                self._compare(self._anchor, partition)
+            else:
+                self._take_records(partition)
+        except (CorruptData, OSError) as error:
+            if not self._failures:  # retried many times a second
+                log.error("the metadata that node %d sent cannot be appended: %s", leads.leader_id, error)
+            self._snapshot = None
+            return False
+        raft.fetched(now_ms)
+        return True
+
+    def _compare(self, anchor: CommittedBatch, partition: PartitionData) -> None:
+        """Stop unless the leader has this committed batch. A snapshot in its place cannot be compared."""
+        theirs = next(iter(read_batches(bytes(partition.records or b""), cut_tail=True)), None)
+        same = theirs is not None and bytes(theirs.data()) == anchor.batch
+        if same or partition.snapshot_id.end_offset > 0:
+            self._verified = True
+        elif theirs is None and partition.diverging_epoch.epoch < 0:
+            raise CorruptData(f"the response lacks offset {anchor.before.offset}, which is committed")
+        else:
+            self._quorum.halt_diverged(self._quorum.leader_id)
+
+    def _take_records(self, partition: PartitionData) -> None:
+        quorum = self._quorum
+        diverging, snapshot = partition.diverging_epoch, partition.snapshot_id
+        if diverging.epoch >= 0:
+            self._truncate(diverging.epoch, diverging.end_offset)
+        elif snapshot.epoch >= 0 and snapshot.end_offset >= 0:
+            if snapshot.end_offset < quorum.committed.offset:
+                quorum.halt_diverged(quorum.leader_id)
+            else:
+                self._snapshot = _SnapshotDownload(SnapshotId(snapshot.end_offset, snapshot.epoch))
+        else:
+            if partition.records:
+                quorum.append_fetched(bytes(partition.records))
+            quorum.adopt_leader_watermark(partition.high_watermark)
+
+    def _truncate(self, epoch: int, end_offset: int) -> None:
+        """Truncate to where this log diverges from the leader's, in which `epoch` ends at `end_offset`."""
+        quorum = self._quorum
+        own = quorum.log
+        known, end = own.leader_epochs.end_offset_for(epoch, own.end_offset)
+        if epoch > quorum.log_end().epoch:  # a leader whose log is only a snapshot can name no older epoch
+            known, end = epoch, own.end_offset
+        at = min(end, end_offset) if known == epoch or end < 0 else end
+        if at < quorum.committed.offset:
+            quorum.halt_diverged(quorum.leader_id)
+        elif at < own.end_offset:
+            log.info("truncating the metadata log from offset %d to %d, to match the leader", own.end_offset, at)
+            own.truncate_to(at)
+            quorum.truncated()
+
+    # --- FetchSnapshot, when the leader's log no longer has the missing offsets --------------------------------------
+
+    def _take_snapshot(self, piece: PartitionSnapshot) -> None:
+        asked = self._snapshot
+        if asked is None:
+            return
+        id = SnapshotId(piece.snapshot_id.end_offset, piece.snapshot_id.epoch)
+        if piece.error_code or id != asked.id or piece.position != len(asked.content):
+            self._snapshot = None  # the leader has a newer one: the next fetch names it
+            return
+        asked.content += piece.unaligned_records
+        asked.size = piece.size
+        if asked.is_whole:
+            whole = bytes(asked.content)
+            self._quorum.host.worker.submit(
+                partial(self._store, id, whole), partial(self._written, self._round, id, whole)
+            )
+
+    def _store(self, id: SnapshotId, content: bytes) -> None:
+        """Runs on the worker. Raises OSError, or CorruptData for a snapshot that would break the next start."""
+        for _ in read_batches(content):
+            pass  # reading verifies the checksums
+        self._quorum.snapshots.write(id, content)
+
+    def _written(self, round: int, id: SnapshotId, content: bytes, _none: None, error: BaseException | None) -> None:
+        if round != self._round:
+            return
+        self._snapshot = None
+        self._busy = False
+        try:
+            if error is not None:
+                raise error
+            self._quorum.install_snapshot(id, content)
+        except (CorruptData, OSError) as problem:
+            log.error("the leader's snapshot %s cannot be installed: %s", id.file, problem)
+            self.back_off_after_write_failure()
+        self._quorum.process_ready()

@@ -1,0 +1,66 @@
+"""Decides when a metadata snapshot is due, and writes it without blocking the loop."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterator
+
+from moldau.core.base.options import KIB
+from moldau.core.quorum import snapshot
+from moldau.core.quorum.environment import QuorumEnvironment
+from moldau.core.quorum.snapshot import SnapshotId, SnapshotStore
+from moldau.core.quorum.voters import VoterSet
+
+log = logging.getLogger("moldau.quorum")
+
+# Every start appends a record per partition. A start that replayed more than this, and more than twice the size of the
+# newest snapshot, triggers a snapshot. Otherwise each start would be slower than the last.
+REPLAY_BYTES = 256 * KIB
+
+
+class SnapshotGenerator:
+    """`appended_bytes` counts the log since the last snapshot. `on_taken` is called once a snapshot is on disk."""
+
+    def __init__(
+        self, store: SnapshotStore, host: QuorumEnvironment, due_bytes: int, on_taken: Callable[[SnapshotId], None]
+    ) -> None:
+        self.appended_bytes = 0
+        self._store = store
+        self._host = host
+        self._due_bytes = due_bytes
+        self._on_taken = on_taken
+        self._replayed_too_much = False
+        self._running = False
+
+    def replayed(self, snapshot_size: int) -> None:
+        """Note that startup replayed the whole log after a snapshot of this size."""
+        self._replayed_too_much = self.appended_bytes > max(REPLAY_BYTES, 2 * snapshot_size)
+
+    @property
+    def due(self) -> bool:
+        """Whether a snapshot is due, and none is being written."""
+        return (self._replayed_too_much or self.appended_bytes >= self._due_bytes) and not self._running
+
+    def take(self, id: SnapshotId, voters: VoterSet, values: Iterator[bytes], timestamp_ms: int) -> None:
+        """Write a snapshot, one batch per loop iteration. A failure is logged, and retried when the next is due."""
+        self._running = True
+        self._replayed_too_much = False
+        self.appended_bytes = 0
+        # Use the last record's timestamp, so that loading the snapshot gives the same image as replaying the log.
+        self._go_on(id, snapshot.encode(id, voters, values, timestamp_ms, timestamp_ms), [])
+
+    def _go_on(self, id: SnapshotId, batches: Iterator[bytes], done: list[bytes]) -> None:
+        batch = next(batches, None)
+        if batch is not None:
+            done.append(batch)
+            self._host.defer(lambda: self._go_on(id, batches, done))
+            return
+        content = b"".join(done)
+        self._host.worker.submit(lambda: self._store.write(id, content), lambda _none, error: self._written(id, error))
+
+    def _written(self, id: SnapshotId, error: BaseException | None) -> None:
+        self._running = False
+        if error is None:
+            self._on_taken(id)
+        else:
+            log.error("snapshot %s could not be written: %s; the log is kept until the next snapshot", id.file, error)

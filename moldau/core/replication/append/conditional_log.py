@@ -1,0 +1,145 @@
+"""Conditional append: a log wrapper that accepts records only if they continue the versions of their keys.
+
+It replaces the log as `Partition.appends`, so other topics pay nothing. The check is against the log end, not the high
+watermark, so two writers that expect the same version cannot both succeed. The response still waits for the commit.
+
+A new leader has most of the `VersionIndex` from its time as follower. It loads the rest in slices, and rejects appends
+until then.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterator
+from functools import partial
+
+from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
+from moldau.core.base.files import Buffer
+from moldau.core.log.cleaner.transaction_metadata import COMMIT, marker_type
+from moldau.core.log.conditional_append.claims import claims_of
+from moldau.core.log.conditional_append.index_store import InBackground
+from moldau.core.log.conditional_append.version_index import NO_PRODUCER
+from moldau.core.log.partition_log import PartitionLog
+from moldau.core.log.producer_state.state_manager import SEQUENCE_MASK, DuplicateBatch
+from moldau.core.log.segments.batch_scan import ATTRIBUTES, PRODUCER_ID
+from moldau.core.protocol.batch import CONTROL, HEADER, HEADER_SIZE, NO_TIMESTAMP, TRANSACTIONAL
+from moldau.core.replication.append.standby_versions import StandbyVersions
+
+log = logging.getLogger("moldau.replication")
+
+# Clients refresh their metadata and retry.
+_LOADING = Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER, "The versions of its keys are being loaded")
+
+
+def _nothing() -> None:
+    """Empty work, to schedule its callback."""
+
+
+class ConditionalLog:
+    """Has the `append` of `PartitionLog`, for batches that have passed the validation queue."""
+
+    __slots__ = ("_end_offset", "_in_background", "_keeper", "_log", "_refusal", "index")
+
+    def __init__(
+        self,
+        partition_log: PartitionLog,
+        partitions: int,
+        in_background: InBackground,
+        *,
+        at_once: bool = True,
+        has_time: bool = True,
+        standby: StandbyVersions | None = None,
+    ) -> None:
+        """`at_once`: load everything now, at startup. `has_time`: a slice fits into this loop iteration.
+
+        `standby`: the index that this broker built as a follower.
+        """
+        self._log = partition_log
+        self._in_background = in_background
+        if standby is None or standby.log is not partition_log:
+            standby = StandbyVersions(partition_log, partitions, in_background)
+        self.index, self._keeper, slices = standby.take_over()
+        self._refusal: Refusal | None = _LOADING
+        self._end_offset = partition_log.end_offset
+        has_time = has_time or not partition_log.end_offset  # a new topic accepts records at once
+        while has_time and self._load(slices) and at_once and partition_log.written_offset == partition_log.end_offset:
+            pass
+        if self._refusal is _LOADING:
+            in_background(_nothing, partial(self._load_on, slices))
+
+    def _load(self, slices: Iterator[None]) -> bool:
+        """Load a slice; True if more remain."""
+        partition_log = self._log
+        try:
+            next(slices)
+        except StopIteration:
+            if self._keeper.replayed:
+                replayed = self._keeper.replayed
+                log.info("%s: %d records replayed for the versions of keys", partition_log.directory, replayed)
+            self._end_offset = partition_log.end_offset
+            self._refusal = None
+        except (CorruptData, OSError) as error:
+            # An incomplete index would accept a version twice.
+            text = f"The versions of its keys are not known, since the log cannot be read: {error}"
+            log.error("%s rejects all records: %s", partition_log.directory, text)
+            self._refusal = Refusal(ErrorCode.KAFKA_STORAGE_ERROR, text)
+        return self._refusal is _LOADING
+
+    def _load_on(self, slices: Iterator[None], _: object, _failure: BaseException | None) -> None:
+        """Load the next slice, in a later loop iteration."""
+        if not self._log.offline and self._load(slices):
+            self._in_background(_nothing, partial(self._load_on, slices))
+
+    def append(
+        self, batch: Buffer, leader_epoch: int, *, internal: bool = False, transactional: bool = False
+    ) -> int | DuplicateBatch | Refusal:
+        """As `PartitionLog.append`."""
+        if self._refusal is not None:
+            return self._refusal
+        whole = batch if isinstance(batch, bytes) else bytes(batch)
+        self.catch_up()
+        header = HEADER.unpack_from(whole)
+        if internal and header[ATTRIBUTES] & CONTROL:
+            return self._end_transaction(whole, leader_epoch, header[PRODUCER_ID])
+        claims = claims_of(whole)
+        if isinstance(claims, Refusal):
+            return claims
+        producer_id = header[PRODUCER_ID] if header[ATTRIBUTES] & TRANSACTIONAL else NO_PRODUCER
+        if not self._is_known(header):  # a producer's retry is left to the log's duplicate check
+            verdict = self.index.check_claims(claims, producer_id)
+            if isinstance(verdict, Refusal):
+                return verdict
+            if verdict is not None:
+                return DuplicateBatch(verdict, NO_TIMESTAMP, verdict + len(claims))
+        outcome = self._log.append(whole, leader_epoch, internal=internal, transactional=transactional)
+        if type(outcome) is int:
+            self.index.take(claims, outcome, producer_id)
+            self._end_offset = self._log.end_offset
+            self._keeper.save_some()
+        return outcome
+
+    def catch_up(self) -> None:
+        """Update the index after failed writes and deleted records."""
+        partition_log, index = self._log, self.index
+        if partition_log.end_offset < self._end_offset:
+            index.roll_back(partition_log.end_offset)
+            self._end_offset = partition_log.end_offset
+        index.settle(partition_log.written_offset)
+        index.start_offset = partition_log.start_offset
+        index.keys_max = partition_log.config.append_keys_max
+
+    def _is_known(self, header: tuple[int, ...]) -> bool:
+        """Whether the sequence numbers show that this batch is a retry."""
+        _, _, _, _, _, _, delta, _, _, producer_id, epoch, sequence, _ = header
+        state = self._log.producers.state(producer_id) if producer_id >= 0 else None
+        if state is None or state[0] != epoch or sequence < 0:
+            return False
+        last = (sequence + delta) & SEQUENCE_MASK
+        return any(known[0] == sequence and known[1] == last for known in state[1])
+
+    def _end_transaction(self, marker: bytes, leader_epoch: int, producer_id: int) -> int | DuplicateBatch | Refusal:
+        outcome = self._log.append(marker, leader_epoch, internal=True)
+        if type(outcome) is int:
+            self.index.end(producer_id, outcome, commit=marker_type(marker[HEADER_SIZE:]) == COMMIT)
+            self._end_offset = self._log.end_offset
+        return outcome

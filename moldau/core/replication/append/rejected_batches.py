@@ -1,0 +1,161 @@
+"""Keeps a producer's pipelined batches in order after one was rejected with a retriable error. Pure.
+
+Clients send several batches without waiting. If the first is rejected (too few in-sync replicas, no leader yet), the
+following ones get the same error until the first arrives again, so the client retries them all. Otherwise:
+
+* A log accepts any first sequence from an unknown producer. It would accept the second batch, and then never the first.
+* A log that knows the producer would return OUT_OF_ORDER_SEQUENCE_NUMBER. librdkafka then bumps its epoch for all
+  partitions and resends everything unacknowledged, which duplicates a stored batch whose response was lost.
+
+Apache Kafka returns OUT_OF_ORDER_SEQUENCE_NUMBER, and outside transactions accepts an unknown producer's second batch.
+"""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple, TypeVar
+
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.log.producer_state.state_manager import SEQUENCE_MASK, ProducerStateManager
+from moldau.core.log.segments.batch_scan import BASE_SEQUENCE, LAST_OFFSET_DELTA, PRODUCER_EPOCH, PRODUCER_ID
+from moldau.core.protocol.batch import HEADER, HEADER_SIZE
+
+# Pipelined batches arrive within this time: clients give up a request after 30 s (request.timeout.ms).
+RETENTION_MS = 30_000
+ENTRIES_MAX = 10_000
+
+K = TypeVar("K")
+
+RETRIABLE_ERRORS = frozenset(
+    {
+        ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+        ErrorCode.UNKNOWN_TOPIC_ID,
+        ErrorCode.NOT_LEADER_OR_FOLLOWER,
+        ErrorCode.NOT_ENOUGH_REPLICAS,
+        ErrorCode.KAFKA_STORAGE_ERROR,
+        ErrorCode.REQUEST_TIMED_OUT,
+    }
+)
+
+_WHY = "An earlier batch of this producer was rejected, and must be retried first"
+
+
+class RejectedSequences(NamedTuple):
+    """A producer's rejected sequences, from `sequence` up to but excluding `following`. Later ones get `answer`."""
+
+    epoch: int
+    sequence: int
+    following: int
+    until_ms: int
+    answer: Refusal
+
+
+Key = tuple[str | bytes, int, int]  # topic as the request names it, partition, producer id
+
+
+class RejectedBatches(dict[Key, RejectedSequences]):
+    """The first rejected batch of each producer that the log does not know.
+
+    Nearly always empty, which is all that a request checks. `of_known` has the rejected batches of known producers, and
+    is read only for a batch that the log found out of order.
+    """
+
+    __slots__ = ("_now_ms", "of_known")
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._now_ms = 0
+        self.of_known: dict[tuple[ProducerStateManager, int], RejectedSequences] = {}
+
+    def note(
+        self, topic: str | bytes, index: int, records: Any, code: int, producers: ProducerStateManager | None
+    ) -> None:
+        """Record a rejected batch. `producers` is the log's producer state, if there is a log."""
+        if code not in RETRIABLE_ERRORS or records is None or len(records) < HEADER_SIZE:
+            return
+        header = HEADER.unpack_from(records)
+        producer_id, epoch, sequence = header[PRODUCER_ID], header[PRODUCER_EPOCH], header[BASE_SEQUENCE]
+        if producer_id < 0 or sequence < 0 or (producers is not None and producers.gaps):
+            return
+        following = (sequence + header[LAST_OFFSET_DELTA] + 1) & SEQUENCE_MASK
+        refused = RejectedSequences(
+            epoch, sequence, following, self._now_ms + RETENTION_MS, Refusal(ErrorCode(code), _WHY)
+        )
+        if producers is None or producers.state(producer_id) is None:
+            self._note_unknown((topic, index, producer_id), refused)
+        else:
+            self._note_known((producers, producer_id), refused)
+
+    def note_rolled_back(
+        self, topics: tuple[str | bytes, ...], index: int, code: ErrorCode, producers: ProducerStateManager
+    ) -> None:
+        """Record batches that were rolled back after a failed write. `topics` has the topic's name and id."""
+        if producers.gaps:
+            return
+        for producer_id, (epoch, sequence, following) in producers.rolled_back.items():
+            refused = RejectedSequences(epoch, sequence, following, self._now_ms + RETENTION_MS, Refusal(code, _WHY))
+            if producers.state(producer_id) is not None:
+                self._note_known((producers, producer_id), refused)
+                continue
+            for topic in topics:
+                self._note_unknown((topic, index, producer_id), refused)
+
+    def _note_unknown(self, key: Key, refused: RejectedSequences) -> None:
+        before = self.get(key)
+        if before is None or before.epoch != refused.epoch or _precedes(refused.sequence, before.sequence):
+            _keep(self, key, refused)
+
+    def _note_known(self, key: tuple[ProducerStateManager, int], refused: RejectedSequences) -> None:
+        before = self.of_known.get(key)
+        if before is not None and before.epoch == refused.epoch and before.following == refused.sequence:
+            refused = refused._replace(sequence=before.sequence)
+        _keep(self.of_known, key, refused)
+
+    def problem(self, topic: str | bytes, index: int, records: Any, producers: ProducerStateManager) -> Refusal | None:
+        """The error for an unknown producer's batch that must wait for an earlier, rejected one."""
+        if records is None or len(records) < HEADER_SIZE:
+            return None
+        header = HEADER.unpack_from(records)
+        producer_id = header[PRODUCER_ID]
+        key = (topic, index, producer_id)
+        refused = self.get(key)
+        if refused is None:
+            return None
+        known = producers.state(producer_id) is not None
+        if not known and header[PRODUCER_EPOCH] == refused.epoch and _precedes(refused.sequence, header[BASE_SEQUENCE]):
+            return refused.answer
+        del self[key]
+        return None
+
+    def cause(self, records: Any, producers: ProducerStateManager) -> Refusal | None:
+        """The error for an out-of-order batch, if the missing batch was rejected here."""
+        header = HEADER.unpack_from(records)
+        producer_id, epoch = header[PRODUCER_ID], header[PRODUCER_EPOCH]
+        refused, state = self.of_known.get((producers, producer_id)), producers.state(producer_id)
+        if refused is None or state is None or refused.epoch != epoch:
+            return None
+        missing = (state[1][-1][1] + 1) & SEQUENCE_MASK if state[0] == epoch else 0
+        since, count = missing - refused.sequence, refused.following - refused.sequence
+        was_refused = since & SEQUENCE_MASK < count & SEQUENCE_MASK
+        return refused.answer if was_refused and _precedes(missing, header[BASE_SEQUENCE]) else None
+
+    def forget(self, now_ms: int) -> None:
+        """Drop expired entries. Call it often: it is also this class's clock."""
+        self._now_ms = now_ms
+        _forget(self, now_ms)
+        _forget(self.of_known, now_ms)
+
+
+def _keep(batches: dict[K, RejectedSequences], key: K, refused: RejectedSequences) -> None:
+    if key not in batches and len(batches) >= ENTRIES_MAX:
+        del batches[next(iter(batches))]
+    batches[key] = refused
+
+
+def _forget(batches: dict[K, RejectedSequences], now_ms: int) -> None:
+    for key in [key for key, refused in batches.items() if refused.until_ms <= now_ms]:
+        del batches[key]
+
+
+def _precedes(one: int, other: int) -> bool:
+    """Whether one sequence number comes before another, allowing for wraparound."""
+    return 0 < (other - one) & SEQUENCE_MASK <= SEQUENCE_MASK // 2

@@ -1,0 +1,113 @@
+"""Keeps the key versions of a followed partition current, so that a failover is fast.
+
+Reading them from the log at failover would block writers for half a minute per gigabyte. So a follower reads along, a
+few milliseconds at a time. It reads only committed records; after an unclean election removes some, it starts over.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterator
+from itertools import chain
+from typing import NamedTuple
+
+from moldau.core.base.errors import CorruptData
+from moldau.core.base.options import LONG_MAX
+from moldau.core.log.conditional_append.index_store import UNREAD, InBackground, VersionIndexStore
+from moldau.core.log.conditional_append.version_index import VersionIndex
+from moldau.core.log.partition_log import PartitionLog
+
+log = logging.getLogger("moldau.replication")
+
+SLICES_PER_TICK = 10  # each takes a millisecond or two
+
+
+class LoadedVersions(NamedTuple):
+    """The index so far, and the slices that remain to be loaded."""
+
+    entries: VersionIndex
+    keeper: VersionIndexStore
+    slices: Iterator[None]
+
+
+class StandbyVersions:
+    """Call `follow` often."""
+
+    __slots__ = ("_broken", "_busy", "_in_background", "_left", "_partitions", "_slices", "index", "keeper", "log")
+
+    def __init__(self, partition_log: PartitionLog, partitions: int, in_background: InBackground) -> None:
+        self.log = partition_log
+        self._partitions = partitions
+        self._in_background = in_background
+        self._busy = False
+        self._broken = False  # the log is unreadable; as leader it tries again and reports the error to writers
+        self._left = 0
+        self._begin()
+
+    def _begin(self) -> None:
+        self.index = VersionIndex(self.log.partition, self._partitions)
+        self.keeper = VersionIndexStore(self.log, self.index, self._in_background)
+        self.keeper.follows = True
+        self._slices: Iterator[None] | None = self.keeper.read_slices()  # None: all of them were loaded
+        self.log.least_end = LONG_MAX
+
+    def over(self, partition_log: PartitionLog) -> StandbyVersions:
+        """A new instance for the log that replaced this one."""
+        self._busy = False
+        return StandbyVersions(partition_log, self._partitions, self._in_background)
+
+    def follow(self, committed: int) -> None:
+        """Continue reading up to `committed`."""
+        partition_log = self.log
+        if self._busy or self._broken or partition_log.offline or partition_log.truncation is not None:
+            return
+        self._handle_truncation()
+        if self._slices is None and committed > self.keeper.offset:
+            self._slices = self.keeper.replay_slices(committed)
+        if self._slices is not None:
+            self._busy, self._left = True, SLICES_PER_TICK
+            self._in_background(_nothing, self._go_on)
+
+    def _handle_truncation(self) -> None:
+        least_end, offset = self.log.least_end, self.keeper.offset
+        if least_end < offset or (least_end < LONG_MAX and offset == UNREAD):
+            self._begin()
+        elif least_end < LONG_MAX:
+            self.log.least_end = LONG_MAX
+            self._slices = None  # they may have read truncated records
+            self.keeper.file_deleted()
+
+    def _go_on(self, _: object, _failure: BaseException | None) -> None:
+        """Read the next slice, in a later loop iteration."""
+        if not self._busy:
+            return  # this broker leads by now
+        self._left -= 1
+        self._busy = False
+        if self._slices is None or self.log.offline or self.log.least_end < LONG_MAX:
+            return
+        try:
+            next(self._slices)
+        except StopIteration:
+            self._slices = None
+            self.keeper.save_some()
+            return
+        except (CorruptData, OSError) as error:
+            log.error("%s: the versions of its keys cannot be read: %s", self.log.directory, error)
+            self._begin()
+            self._broken = True
+            return
+        if self._left:
+            self._busy = True
+            self._in_background(_nothing, self._go_on)
+
+    def take_over(self) -> LoadedVersions:
+        """Hand the index over when this broker becomes leader."""
+        self._busy = False
+        self._handle_truncation()
+        self.keeper.follows = False
+        self.keeper.replayed = 0  # count only what writers wait for
+        return LoadedVersions(self.index, self.keeper, chain(self._slices or (), self.keeper.replay_slices()))
+
+
+def _nothing() -> None:
+    """Empty work, to schedule its callback."""

@@ -1,0 +1,165 @@
+"""Keeps a partition's batches in order while their records are validated or recompressed. Pure.
+
+A small batch is validated inline. A larger one is processed off the loop, and later batches wait for it, within a
+memory limit. Topics without record rules have no queue (`Partition.gate` is None).
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import deque
+from collections.abc import Callable
+from typing import Protocol
+
+from moldau.core.base.clock import Clock
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.base.files import Buffer
+from moldau.core.base.options import KIB
+from moldau.core.log.conditional_append.claims import BatchWithClaims
+from moldau.core.log.config import LogConfig
+from moldau.core.log.validation import batch_validator, record_validator
+from moldau.core.log.validation.record_validator import RecordRules
+from moldau.core.log.validation.validation_jobs import ValidationJob, ValidationResult
+from moldau.core.protocol.batch import HEADER
+from moldau.core.protocol.compression import DecompressedSizeExceeded
+
+log = logging.getLogger("moldau.replication")
+
+# The limits for inline validation: a round trip to another process costs about as much.
+SMALL_BYTES = 4 * KIB
+SMALL_UNPACKED = 8 * KIB
+SMALL_COUNT = 32
+
+QUEUE_FULL = Refusal(ErrorCode.REQUEST_TIMED_OUT, "Too many batches are waiting for record validation")
+
+OutcomeCallback = Callable[[ValidationResult], None]
+
+
+class BatchProcessor(Protocol):
+    """Validates and recompresses large batches off the loop."""
+
+    def submit(self, job: ValidationJob, done: OutcomeCallback) -> None:
+        """Call `done` later, on the loop. Jobs may complete in any order."""
+
+
+class ValidationQueues:
+    """What all validation queues of a broker share. `bytes_max` limits their total size."""
+
+    def __init__(self, recoder: BatchProcessor, clock: Clock, bytes_max: int) -> None:
+        self.recoder = recoder
+        self.clock = clock
+        self.bytes_max = bytes_max
+        self.bytes_held = 0
+
+
+class _QueuedBatch:
+    """A batch that waits for its own validation, or for earlier batches."""
+
+    __slots__ = ("deadline_ms", "outcome", "size", "then")
+
+    def __init__(self, size: int, then: OutcomeCallback, deadline_ms: int) -> None:
+        self.size = size
+        self.then: OutcomeCallback | None = then
+        self.deadline_ms = deadline_ms
+        self.outcome: ValidationResult | None = None
+
+
+class ValidationQueue:
+    """One partition's queue. `rules` is None if the topic's rules were removed while batches still wait."""
+
+    __slots__ = ("_gates", "_queue", "_releasing", "_report_directory", "config", "rules")
+
+    def __init__(self, gates: ValidationQueues, place: str, config: LogConfig, rules: RecordRules | None) -> None:
+        self._gates = gates
+        self._report_directory = place
+        self._queue: deque[_QueuedBatch] = deque()
+        self._releasing = False
+        self.config = config
+        self.rules = rules
+
+    @property
+    def waiting(self) -> bool:
+        """Whether any batch is queued."""
+        return bool(self._queue)
+
+    def peek(self, batch: Buffer) -> BatchWithClaims | None:
+        """The fast path for a small batch whose only rule is key versions. None: use `take`."""
+        if self._queue or self.rules is not record_validator.VERSIONS_ONLY or len(batch) > SMALL_BYTES:
+            return None
+        return record_validator.validate_small_batch(bytes(batch), SMALL_COUNT)
+
+    def take(
+        self, batch: Buffer, then: OutcomeCallback, deadline_ms: int, *, transactional: bool = False
+    ) -> ValidationResult | None:
+        """The batch to append now, or an error. None if it was queued; `then` is later called once with either.
+
+        `transactional`: the request has a transactional id.
+        """
+        config, gates = self.config, self._gates
+        size = batch_validator.validate_batch(
+            batch, config.max_message_bytes, config.segment_size, internal=False, transactional=transactional
+        )
+        if isinstance(size, Refusal):
+            return size
+        rules = self.rules
+        free = not self._queue
+        if free and rules is None:
+            return bytes(batch[:size])
+        if free and rules is not None and _is_small(rules, batch, size):
+            try:
+                now_ms = gates.clock.wall_ms()
+                return record_validator.validate_records(
+                    rules, batch[:size], now_ms, self._report_directory, SMALL_UNPACKED
+                )
+            except DecompressedSizeExceeded:
+                pass  # small only while compressed
+        if gates.bytes_held + size > gates.bytes_max:
+            return QUEUE_FULL
+        held = _QueuedBatch(size, then, deadline_ms)
+        gates.bytes_held += size
+        self._queue.append(held)
+        whole = bytes(batch[:size])
+        if rules is None:
+            held.outcome = whole
+        else:
+            job = ValidationJob(rules, whole, gates.clock.wall_ms(), self._report_directory)
+            gates.recoder.submit(job, lambda outcome: self._on_outcome(held, outcome))
+        return None
+
+    def expire(self, now_ms: int) -> None:
+        """Fail the batches whose timeout has passed; they are not appended."""
+        for held in self._queue:
+            if held.deadline_ms <= now_ms:
+                self._answer(held, Refusal(ErrorCode.REQUEST_TIMED_OUT))
+
+    def close(self, code: ErrorCode) -> None:
+        """Fail all queued batches with `code`."""
+        while self._queue:
+            held = self._queue.popleft()
+            self._gates.bytes_held -= held.size
+            self._answer(held, Refusal(code))
+
+    def _on_outcome(self, held: _QueuedBatch, outcome: ValidationResult) -> None:
+        held.outcome = outcome
+        if self._releasing:
+            return
+        queue = self._queue
+        self._releasing = True
+        while queue and (ready := queue[0].outcome) is not None:
+            first = queue.popleft()
+            self._gates.bytes_held -= first.size
+            self._answer(first, ready)
+        self._releasing = False
+
+    def _answer(self, held: _QueuedBatch, outcome: ValidationResult) -> None:
+        then, held.then = held.then, None
+        if then is None:
+            return  # it has timed out already
+        try:
+            then(outcome)
+        except Exception:
+            log.exception("appending a queued batch to %s failed", self._report_directory)
+
+
+def _is_small(rules: RecordRules, batch: Buffer, size: int) -> bool:
+    return size <= SMALL_BYTES and rules.level is None and HEADER.unpack_from(batch)[12] <= SMALL_COUNT

@@ -1,0 +1,225 @@
+"""A follower replica: applies the leader's fetch responses to the local log, with the batches unchanged."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.log.config import LogConfig
+from moldau.core.log.follower_append import append_replicated, first_offsets
+from moldau.core.log.partition_log import PartitionLog
+from moldau.core.protocol.messages.fetch import FetchPartition, PartitionData
+from moldau.core.replication.fetcher.truncation import truncation_offset
+from moldau.core.replication.replica import LocalReplica
+
+log = logging.getLogger("moldau.replication")
+
+FIRST_BACKOFF_MS = 50
+
+_LOG_IS_MOVING = Refusal(ErrorCode.REQUEST_TIMED_OUT, "The log is being moved, and cannot be truncated meanwhile")
+
+
+class Follower(LocalReplica):
+    """The follower of one partition, and the listener of its log."""
+
+    __slots__ = (
+        "_committed",
+        "_heard",
+        "_leader_start",
+        "_renew",
+        "backoff_ms",
+        "directory_id",
+        "failed",
+        "leader",
+        "on_log_start_moved",
+        "on_settled",
+        "retry_at_ms",
+    )
+
+    def __init__(
+        self,
+        partition_log: PartitionLog,
+        leader: int,
+        leader_epoch: int,
+        *,
+        internal: bool,
+        committed: int,
+        renew: Callable[[Follower, int], PartitionLog],
+    ) -> None:
+        """`committed`: the last known high watermark. `renew` replaces the log with an empty one."""
+        super().__init__(partition_log, leader_epoch, internal=internal)
+        self.leader = leader
+        self._committed = committed
+        self._leader_start = 0  # the leader's last reported log start offset
+        self._heard = False  # the leader has reported its high watermark
+        self._renew = renew
+        self.on_settled: Callable[[Follower], None] | None = None
+        self.on_log_start_moved: Callable[[Follower], None] | None = None  # to report a new log start offset
+        self.failed = False  # a write failed since the fetcher last checked
+        self.backoff_ms = 0
+        self.retry_at_ms = 0
+        self.directory_id = bytes(16)
+        partition_log.listener = self
+        partition_log.replicated_offset = self.high_watermark
+        self._follow_watermark()
+
+    # -- fetching
+
+    @property
+    def settled(self) -> bool:
+        """Whether everything fetched is synced, or for page-cache topics written."""
+        return self.own_end == self.log.end_offset and not self.log.file_pending
+
+    @property
+    def truncating(self) -> bool:
+        """Whether a truncation is still running, so that fetching must wait."""
+        return self.log.truncation is not None
+
+    @property
+    def caught_up(self) -> bool:
+        """Whether the log reaches the leader's last reported high watermark."""
+        return self.log.end_offset >= self._committed
+
+    @property
+    def has_committed(self) -> bool:
+        """Whether everything below the leader's high watermark is stored here."""
+        return self._heard and self.own_end >= self._committed
+
+    def ask(self, bytes_max: int) -> FetchPartition:
+        """This partition's part of the next Fetch request."""
+        partition_log = self.log
+        return FetchPartition(
+            self.index,
+            current_leader_epoch=self.leader_epoch,
+            fetch_offset=partition_log.end_offset,
+            last_fetched_epoch=partition_log.leader_epochs.latest,
+            log_start_offset=partition_log.start_offset,
+            partition_max_bytes=bytes_max,
+            replica_directory_id=self.directory_id,
+        )
+
+    def delay(self, now_ms: int, backoff_max_ms: int) -> None:
+        """Back off; each consecutive failure doubles the wait."""
+        self.backoff_ms = min(max(2 * self.backoff_ms, FIRST_BACKOFF_MS), backoff_max_ms)
+        self.retry_at_ms = now_ms + self.backoff_ms
+
+    # -- applying responses
+
+    def take(self, answer: PartitionData) -> Refusal | None:
+        """Apply a successful fetch response."""
+        if answer.diverging_epoch.epoch >= 0:
+            if self.log.in_flight is not None:
+                return _LOG_IS_MOVING
+            diverging = answer.diverging_epoch
+            partition_log = self.log
+            ends = truncation_offset(
+                partition_log.leader_epochs, partition_log.end_offset, diverging.epoch, diverging.end_offset
+            )
+            self.truncate_to(ends, answer.log_start_offset)
+            return None
+        refusal = self._append(answer) if answer.records else None
+        if refusal is None and not answer.records:
+            self.backoff_ms = 0
+        self._committed = max(self._committed, answer.high_watermark)
+        self._heard = True
+        self._leader_start = answer.log_start_offset
+        self._follow_watermark()
+        self._follow_start()
+        return refusal
+
+    def _append(self, answer: PartitionData) -> Refusal | None:
+        records, own = answer.records, self.log
+        found = first_offsets(records)
+        if found is not None and found[0] < own.end_offset <= found[1] and own.start_offset == own.end_offset:
+            # The leader's log starts inside this batch, and the local records before it were deleted.
+            self.reset(found[0])
+        return append_replicated(self.log, records, self.leader_epoch)
+
+    def truncate_to(self, offset: int, leader_start: int = 0) -> None:
+        """Truncate to `offset`. A log that starts after it is emptied, and restarts at `leader_start`."""
+        partition_log = self.log
+        if offset >= partition_log.end_offset:
+            return
+        level = logging.WARNING if offset < self.high_watermark else logging.INFO
+        log.log(
+            level,
+            "%s-%d: truncating from offset %d to %d to match its leader (broker %d, epoch %d)",
+            self.topic,
+            self.index,
+            partition_log.end_offset,
+            offset,
+            self.leader,
+            self.leader_epoch,
+        )
+        if offset < partition_log.start_offset:
+            self.reset(leader_start)
+            return
+        self._committed = min(self._committed, offset)
+        self.high_watermark = partition_log.replicated_offset = min(self.high_watermark, offset)
+        partition_log.truncate_async(offset)
+        self.notify_fetchers()
+
+    def reset(self, offset: int) -> None:
+        """Replace the log with an empty one that starts at `offset`."""
+        self.log.listener = None
+        self.log = self._renew(self, offset)
+        self.log.listener = self
+        self._heard = False
+        self.high_watermark = self._committed = self.log.replicated_offset = offset
+        self.notify_fetchers()
+
+    def _follow_watermark(self) -> None:
+        partition_log = self.log
+        committed = min(self._committed, partition_log.written_offset)
+        if committed > self.high_watermark:
+            self.high_watermark = partition_log.replicated_offset = committed
+            if self.fetch_waiters:
+                self.notify_fetchers()
+
+    def _follow_start(self) -> None:
+        """Adopt the leader's log start offset, up to the local high watermark."""
+        start_offset = min(self._leader_start, self.high_watermark)
+        if start_offset > self.log.start_offset:
+            self.log.advance_start_offset(start_offset)
+
+    def reconfigure(self, config: LogConfig) -> None:
+        """Use this config from the next append on."""
+        self.log.reconfigure(config)
+        self.synced_only = self.log.durable
+        self._notify_fetcher()
+
+    def close(self) -> None:
+        """Stop following: the replica is removed, or becomes leader."""
+        self.closed = True
+        self.log.finish_truncation()
+        self.log.last_watermark = self.high_watermark
+        self.on_settled = self.on_log_start_moved = None
+        if self.log.listener is self:
+            self.log.listener = None
+        self.notify_fetchers()
+
+    # -- LogListener
+
+    def on_written(self) -> None:
+        self.backoff_ms = 0
+        self._follow_watermark()
+        self._follow_start()
+        self._notify_fetcher()
+
+    def on_synced(self) -> None:
+        self._notify_fetcher()
+
+    def on_start_moved(self) -> None:
+        self.notify_fetchers()
+        if self.on_log_start_moved is not None:
+            self.on_log_start_moved(self)
+
+    def on_failed(self, error: ErrorCode) -> None:  # noqa: ARG002 - the lost records are fetched again
+        self.failed = True
+        self.notify_fetchers()
+        self._notify_fetcher()
+
+    def _notify_fetcher(self) -> None:
+        if self.on_settled is not None and (self.settled or self.log.offline):
+            self.on_settled(self)

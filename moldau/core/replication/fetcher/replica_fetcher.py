@@ -1,0 +1,300 @@
+"""The replica fetcher for one leader: one Fetch after another, for all partitions that are followed there.
+
+The next request is sent once the last response is written (page-cache topics) or synced (`synced` topics). So a fetch
+offset covers only records that this broker cannot lose, and at most one response is in memory. Each durability has its
+own fetcher, so that page-cache topics do not wait for syncs.
+
+A request may wait half a second at the leader. New partitions are sent in a second request at once, which makes a
+Moldau leader complete the first.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from functools import partial
+from typing import Any, NamedTuple
+
+from moldau.core.base.errors import ErrorCode, MoldauError, Refusal
+from moldau.core.net.node_client import RequestFailure
+from moldau.core.protocol.messages.fetch import (
+    FetchPartition,
+    FetchRequest,
+    FetchResponse,
+    PartitionData,
+    ReplicaState,
+)
+from moldau.core.protocol.messages.list_offsets import (
+    ListOffsetsPartition,
+    ListOffsetsRequest,
+    ListOffsetsResponse,
+    ListOffsetsTopic,
+)
+from moldau.core.replication.config import ReplicationConfig
+from moldau.core.replication.fetcher.fetch_session_client import FetchSessionClient, Key
+from moldau.core.replication.fetcher.follower import FIRST_BACKOFF_MS, Follower
+from moldau.core.replication.fetcher.truncation import OutOfRangeAction, after_out_of_range
+from moldau.core.replication.throttle import ReplicationThrottle
+
+log = logging.getLogger("moldau.replication")
+
+LATEST, EARLIEST_LOCAL = -1, -4
+
+Send = Callable[[Any, Callable[[Any], None], int], None]
+ThrottleOf = Callable[[Follower], ReplicationThrottle | None]
+
+# Transient errors while metadata propagates; not worth a warning.
+_TRANSIENT_ERRORS = frozenset(
+    {
+        ErrorCode.NOT_LEADER_OR_FOLLOWER,
+        ErrorCode.UNKNOWN_LEADER_EPOCH,
+        ErrorCode.FENCED_LEADER_EPOCH,
+        ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+        ErrorCode.UNKNOWN_TOPIC_ID,
+        ErrorCode.INCONSISTENT_TOPIC_ID,
+    }
+)
+
+_SESSION_ERRORS = frozenset(
+    {
+        ErrorCode.FETCH_SESSION_ID_NOT_FOUND,
+        ErrorCode.INVALID_FETCH_SESSION_EPOCH,
+        ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR,
+    }
+)
+
+
+class FetchingBroker(NamedTuple):
+    """The fetching broker."""
+
+    node_id: int
+    broker_epoch: Callable[[], int]
+    now_ms: Callable[[], int]  # monotonic
+
+
+class ReplicaFetcher:
+    """`send(request, callback, timeout_ms)` sends a request to the leader."""
+
+    def __init__(
+        self, leader: int, send: Send, reader: FetchingBroker, config: ReplicationConfig, throttle_of: ThrottleOf
+    ) -> None:
+        self.leader = leader
+        self._send = send
+        self._reader = reader
+        self._config = config
+        self._throttle_of = throttle_of
+        self._followers: dict[Key, Follower] = {}
+        self._asked = FetchSessionClient()
+        self._positions: dict[Key, tuple[int, int, int]] = {}  # as last sent to the leader: see `_position_of`
+        self._named: dict[Key, int] = {}  # the number of the request that sent the position
+        self._sent = 0
+        self._delayed: dict[Key, Follower] = {}
+        self._unsettled: dict[Key, Follower] = {}
+        self._waiting = 0  # requests in flight
+        self._generation = 0  # rises when the requests in flight become obsolete
+        self._failures = 0
+        self._retry_at_ms = 0
+
+    def __len__(self) -> int:
+        return len(self._followers)
+
+    @property
+    def idle(self) -> bool:
+        """Whether there is no partition to fetch and no request in flight."""
+        return not self._followers and not self._waiting
+
+    def add(self, follower: Follower) -> None:
+        """Add a partition. Call `maybe_fetch` after adding all."""
+        key = _key(follower)
+        self._followers[key] = follower
+        follower.on_settled = self._settled
+        follower.on_log_start_moved = self.repeat
+        self._schedule_fetch(key, follower)
+
+    def remove(self, follower: Follower) -> None:
+        follower.on_settled = follower.on_log_start_moved = None
+        key = _key(follower)
+        if self._followers.get(key) is follower:
+            del self._followers[key]
+            self._asked.forget(key)
+            for waiting in (self._positions, self._named, self._delayed, self._unsettled):
+                waiting.pop(key, None)
+            self.maybe_fetch()
+
+    def repeat(self, follower: Follower) -> None:
+        """Resend a partition's offsets: its log start offset moved, or the leader may have stale ones."""
+        key = _key(follower)
+        if key in self._positions:
+            self._asked.want(key)
+
+    def tick(self, now_ms: int) -> None:
+        """Retry the delayed partitions that are due. Call it often."""
+        for key, follower in list(self._delayed.items()):
+            if follower.retry_at_ms <= now_ms:
+                del self._delayed[key]
+                self._schedule_fetch(key, follower)
+        self.maybe_fetch()
+
+    def _schedule_fetch(self, key: Key, follower: Follower) -> None:
+        """Include the partition in the next request, which waits until its last records are stored."""
+        if follower.log.offline:
+            self._asked.forget(key)
+        elif follower.truncating:
+            self._asked.forget(key)
+            self._positions.pop(key, None)
+            self._delayed[key] = follower  # until the truncation is done
+        elif not follower.settled:
+            self._unsettled[key] = follower
+        elif (throttle := self._throttle_of(follower)) is not None and throttle.exceeded(self._reader.now_ms()):
+            self._asked.forget(key)
+            self._positions.pop(key, None)
+            self._delayed[key] = follower  # until the throttle allows more
+        elif self._positions.get(key) != _position_of(follower):
+            self._asked.want(key)
+
+    def _settled(self, follower: Follower) -> None:
+        key = _key(follower)
+        if self._unsettled.pop(key, None) is not None:
+            if follower.failed and not follower.log.offline:  # back off, or the leader resends at once
+                follower.failed = False
+                self._delay(key, follower)
+            else:
+                self._schedule_fetch(key, follower)
+            self.maybe_fetch()
+
+    def maybe_fetch(self) -> None:
+        """Send the next request, if one is due."""
+        if self._unsettled or not self._asked or self._reader.now_ms() < self._retry_at_ms:
+            return
+        if self._waiting > 1 or (self._waiting and not self._asked.has_new):
+            return
+        config, reader = self._config, self._reader
+        request = FetchRequest(
+            replica_state=ReplicaState(reader.node_id, reader.broker_epoch()),
+            max_wait_ms=config.fetch_wait_max_ms,
+            min_bytes=config.fetch_min_bytes,
+            max_bytes=config.fetch_response_max_bytes,
+        )
+        self._sent += 1
+        self._asked.fill_request(request, self._ask)
+        self._waiting += 1
+        self._send(request, partial(self._on_response, self._generation, self._sent), config.socket_timeout_ms)
+
+    def _ask(self, key: Key) -> FetchPartition:
+        follower = self._followers[key]
+        self._positions[key], self._named[key] = _position_of(follower), self._sent
+        return follower.ask(self._config.fetch_max_bytes)
+
+    # -- responses
+
+    def _on_response(self, generation: int, number: int, outcome: FetchResponse | RequestFailure) -> None:
+        if generation != self._generation:
+            return
+        self._waiting -= 1
+        if isinstance(outcome, RequestFailure) or outcome.error_code:
+            self._failed(outcome if isinstance(outcome, RequestFailure) else ErrorCode(outcome.error_code))
+            return
+        self._failures = 0
+        self._asked.answered(outcome)
+        alone = len(outcome.responses) == 1 and len(outcome.responses[0].partitions) == 1
+        for topic in outcome.responses:
+            for answer in topic.partitions:
+                key = (topic.topic_id, answer.partition_index)
+                follower = self._followers.get(key)
+                if follower is None or key in self._delayed:
+                    continue
+                if self._named.get(key, number + 1) > number or self._positions.get(key) != _position_of(follower):
+                    continue  # it changed while the request was in flight, and is fetched again
+                take = partial(self._take, key, follower, answer)
+                if alone:  # no other partition to batch the write with
+                    follower.log.writer.write_at_once(take)
+                else:
+                    take()
+        self.maybe_fetch()
+
+    def _failed(self, why: RequestFailure | ErrorCode) -> None:
+        """The whole request failed, so the state of the leader's session is unknown."""
+        self._asked.reset()
+        self._waiting = 0
+        self._generation += 1
+        self._failures += 1
+        if self._failures == 1 and why in _SESSION_ERRORS:
+            self.maybe_fetch()
+            return
+        wait_ms = min(FIRST_BACKOFF_MS << min(self._failures - 1, 10), self._config.fetch_backoff_ms)
+        self._retry_at_ms = self._reader.now_ms() + wait_ms
+        if self._failures == 1:
+            log.info("replicas cannot be fetched from broker %d, trying again: %s", self.leader, why.name)
+
+    def _take(self, key: Key, follower: Follower, answer: PartitionData) -> None:
+        code = ErrorCode(answer.error_code) if answer.error_code else ErrorCode.NONE
+        if code is ErrorCode.OFFSET_OUT_OF_RANGE:
+            self._asked.forget(key)
+            self._positions.pop(key, None)
+            self._find_range(key, follower)
+            return
+        why = code.name
+        if code is ErrorCode.NONE:
+            try:
+                refusal = follower.take(answer)
+            except (MoldauError, OSError) as error:
+                refusal = Refusal(ErrorCode.KAFKA_STORAGE_ERROR, str(error))
+            if refusal is None:
+                if answer.records and (throttle := self._throttle_of(follower)) is not None:
+                    throttle.record(len(answer.records), self._reader.now_ms())
+                self._schedule_fetch(key, follower)
+                return
+            code, why = refusal.code, refusal.message or refusal.code.name
+        if code not in _TRANSIENT_ERRORS and not follower.backoff_ms:
+            log.warning("%s-%d cannot be copied from broker %d: %s", follower.topic, follower.index, self.leader, why)
+        self._delay(key, follower)
+
+    def _delay(self, key: Key, follower: Follower) -> None:
+        self._asked.forget(key)
+        self._positions.pop(key, None)
+        follower.delay(self._reader.now_ms(), self._config.fetch_backoff_ms)
+        self._delayed[key] = follower
+
+    # -- OFFSET_OUT_OF_RANGE
+
+    def _find_range(self, key: Key, follower: Follower) -> None:
+        """Get the leader's log start and end offsets, then truncate or restart the log to match."""
+
+        def ask(timestamp: int, then: Callable[[int], None]) -> None:
+            part = ListOffsetsPartition(follower.index, follower.leader_epoch, timestamp)
+            request = ListOffsetsRequest(self._reader.node_id, topics=[ListOffsetsTopic(follower.topic, [part])])
+            self._send(request, lambda outcome: answered(outcome, then), self._config.socket_timeout_ms)
+
+        def answered(outcome: ListOffsetsResponse | RequestFailure, then: Callable[[int], None]) -> None:
+            if self._followers.get(key) is not follower:
+                return
+            found = None if isinstance(outcome, RequestFailure) else outcome.topics[0].partitions[0]
+            if found is None or found.error_code or found.offset < 0:
+                self._delay(key, follower)
+            else:
+                then(found.offset)
+
+        def go_on(leader_end: int, leader_start: int) -> None:
+            step = after_out_of_range(follower.log.end_offset, leader_start, leader_end)
+            try:
+                if step.way is OutOfRangeAction.CUT:
+                    follower.truncate_to(step.offset, leader_start)
+                elif step.way is OutOfRangeAction.ANEW:
+                    follower.reset(step.offset)
+            except (MoldauError, OSError) as error:
+                log.warning("%s-%d cannot be truncated: %s", follower.topic, follower.index, error)
+                self._delay(key, follower)
+                return
+            self._schedule_fetch(key, follower)
+            self.maybe_fetch()
+
+        ask(LATEST, lambda leader_end: ask(EARLIEST_LOCAL, lambda leader_start: go_on(leader_end, leader_start)))
+
+
+def _key(follower: Follower) -> Key:
+    return follower.topic_id, follower.index
+
+
+def _position_of(follower: Follower) -> tuple[int, int, int]:
+    """A partition is resent in an incremental fetch when one of these changes."""
+    return follower.log.end_offset, follower.log.start_offset, follower.leader_epoch

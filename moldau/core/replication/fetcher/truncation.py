@@ -1,0 +1,46 @@
+"""Where a follower truncates its log, or restarts it, to match the leader. Pure.
+
+Two logs are identical as far as they have the same leader epochs at the same offsets (KIP-101, KIP-595).
+"""
+
+from __future__ import annotations
+
+from enum import Enum
+from typing import NamedTuple
+
+from moldau.core.log.leader_epoch_cache import UNDEFINED, LeaderEpochCache
+
+
+def truncation_offset(epochs: LeaderEpochCache, end_offset: int, leader_epoch: int, leader_end: int) -> int:
+    """The offset to truncate to, given that `leader_epoch` ends at `leader_end` on the leader.
+
+    If this log lacks that epoch, it is truncated to the end of the previous one, and the follower fetches again.
+    """
+    known, known_end = epochs.end_offset_for(leader_epoch, end_offset)
+    if known == UNDEFINED:
+        return min(leader_end, end_offset)
+    if known != leader_epoch:
+        return min(known_end, end_offset)
+    return min(known_end, leader_end, end_offset)
+
+
+class OutOfRangeAction(Enum):
+    """What a follower does after OFFSET_OUT_OF_RANGE."""
+
+    CUT = "truncate the log to the offset"
+    ANEW = "empty the log, and begin at the offset"
+    GO_ON = "fetch again"
+
+
+class OutOfRangeStep(NamedTuple):
+    way: OutOfRangeAction
+    offset: int
+
+
+def after_out_of_range(end_offset: int, leader_start: int, leader_end: int) -> OutOfRangeStep:
+    """The action for a follower whose `end_offset` is outside the leader's log."""
+    if leader_end < end_offset:  # an unclean election lost the records after it
+        return OutOfRangeStep(OutOfRangeAction.CUT, leader_end)
+    if leader_start > end_offset:
+        return OutOfRangeStep(OutOfRangeAction.ANEW, leader_start)
+    return OutOfRangeStep(OutOfRangeAction.GO_ON, end_offset)  # the leader has moved on since

@@ -1,0 +1,274 @@
+"""A leader's view of its ISR: follower offsets, the high watermark and the pending ISR change. Pure.
+
+While a change is pending, the high watermark uses the maximal ISR (KIP-497): a replica that is being added counts at
+once, and one that is being removed counts until the controller confirms.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from enum import Enum
+from typing import NamedTuple
+
+from moldau.core.base.errors import ErrorCode
+from moldau.core.metadata.image.metadata_image import PartitionImage
+
+UNKNOWN = -1
+
+# Kafka's DirectoryId.LOST. A replica is assigned to it while it is being repaired.
+LOST_DIRECTORY = bytes(15) + b"\x02"
+
+# Whether a broker may join the ISR, given its id and the broker epoch of its fetches.
+IsrEligibility = Callable[[int, int], bool]
+
+
+class FollowerState:
+    """The leader's state for one follower."""
+
+    __slots__ = ("broker_epoch", "caught_up_ms", "end_offset", "fetched_ms", "repeats", "seen_end", "start_offset")
+
+    def __init__(self, caught_up_ms: int) -> None:
+        self.end_offset = UNKNOWN  # unknown until its first fetch in this leader epoch
+        self.start_offset = UNKNOWN
+        self.caught_up_ms = caught_up_ms  # when it last had the leader's whole log
+        self.fetched_ms = 0
+        self.repeats = 0  # fetches in a row at the same offset although there were records
+        self.seen_end = UNKNOWN  # the leader's log end offset at that fetch
+        self.broker_epoch = UNKNOWN
+
+    def fetched(self, offset: int, leader_end: int, now_ms: int) -> None:
+        """Record a fetch from `offset`."""
+        if offset >= leader_end:
+            self.caught_up_ms = max(self.caught_up_ms, now_ms)
+        elif self.seen_end != UNKNOWN and offset >= self.seen_end:
+            self.caught_up_ms = max(self.caught_up_ms, self.fetched_ms)
+        self.repeats = self.repeats + 1 if offset == self.end_offset < self.seen_end else 0
+        self.end_offset = offset
+        self.seen_end = leader_end
+        self.fetched_ms = now_ms
+
+    def silent(self, now_ms: int, silence_max_ms: int) -> bool:
+        """Whether it has neither fetched nor been caught up for `silence_max_ms`."""
+        return now_ms - max(self.fetched_ms, self.caught_up_ms) > silence_max_ms
+
+    def caught_up(self, leader_end: int, now_ms: int, lag_max_ms: int) -> bool:
+        """Whether it is at the leader's log end, or was within `lag_max_ms`."""
+        return self.end_offset == leader_end or now_ms - self.caught_up_ms <= lag_max_ms
+
+
+class IsrTimeouts(NamedTuple):
+    """When a follower is removed from the ISR."""
+
+    lag_max_ms: int  # if it lags
+    silence_max_ms: int  # if it does not fetch while acknowledgements wait
+
+
+class IsrChange(NamedTuple):
+    """A proposed ISR."""
+
+    isr: tuple[int, ...]
+    leader_epoch: int
+    partition_epoch: int
+
+
+class IsrChangeRetry(Enum):
+    """What to do after a failed AlterPartition."""
+
+    DONE = "nothing more is to be done"
+    AGAIN = "ask again"
+
+
+# The controller has newer metadata, which resolves the pending change when it arrives.
+_AWAIT_METADATA = frozenset(
+    {
+        ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+        ErrorCode.UNKNOWN_TOPIC_ID,
+        ErrorCode.FENCED_LEADER_EPOCH,
+        ErrorCode.INVALID_UPDATE_VERSION,
+        ErrorCode.INVALID_REQUEST,
+        ErrorCode.NEW_LEADER_ELECTED,
+    }
+)
+# The change was definitely not made, and our state is current.
+_REJECTED = frozenset({ErrorCode.OPERATION_NOT_ATTEMPTED, ErrorCode.INELIGIBLE_REPLICA})
+
+
+class IsrState:
+    """The ISR state for one leader epoch of a partition with several replicas."""
+
+    __slots__ = (
+        "_eligible",
+        "_end_offset",
+        "_me",
+        "epoch_start",
+        "followers",
+        "isr",
+        "leader_epoch",
+        "lost",
+        "maximal",
+        "partition_epoch",
+        "pending",
+        "replicas",
+        "successor",
+    )
+
+    def __init__(self, me: int, state: PartitionImage, epoch_start: int, now_ms: int, eligible: IsrEligibility) -> None:
+        """`epoch_start`: where the log ended when the epoch began."""
+        self._me = me
+        self._eligible = eligible
+        self.epoch_start = self._end_offset = epoch_start
+        self.leader_epoch = state.leader_epoch
+        self.followers: dict[int, FollowerState] = {}
+        self.pending: IsrChange | None = None
+        self.successor = UNKNOWN  # the follower that leadership is being handed over to
+        self._take(state, now_ms)
+
+    def _take(self, state: PartitionImage, now_ms: int) -> None:
+        self.replicas = state.replicas
+        self.isr = state.isr
+        self.maximal = frozenset(state.isr)
+        self.partition_epoch = state.partition_epoch
+        self.pending = None
+        self.lost = tuple(id for id, at in zip(state.replicas, state.directories, strict=False) if at == LOST_DIRECTORY)
+        followers = {id: progress for id, progress in self.followers.items() if id not in self.lost}
+        self.followers = {
+            id: followers.get(id) or FollowerState(now_ms if id in state.isr else -(1 << 62))
+            for id in state.replicas
+            if id != self._me
+        }
+
+    def update(self, state: PartitionImage, now_ms: int) -> None:
+        """Adopt the metadata of the same leader epoch, if its partition epoch is newer."""
+        if state.partition_epoch > self.partition_epoch:
+            self._take(state, now_ms)
+
+    @property
+    def complete(self) -> bool:
+        """Whether all replicas are in the ISR."""
+        return len(self.isr) > len(self.followers)
+
+    def least_end(self, own_end: int) -> int:
+        """The lowest end offset of all replicas."""
+        for progress in self.followers.values():
+            if progress.end_offset < own_end:
+                own_end = progress.end_offset
+        return own_end
+
+    def committed(self, own_end: int, now_ms: int, patience: IsrTimeouts) -> int:
+        """The high watermark: the lowest end offset in the maximal ISR.
+
+        A follower outside it that is nearly caught up counts too. Otherwise it might never reach the high watermark.
+        """
+        committed = own_end
+        for id, progress in self.followers.items():
+            end = progress.end_offset
+            if end < committed and (
+                id in self.maximal
+                or (
+                    progress.caught_up(own_end, now_ms, patience.lag_max_ms)
+                    and not progress.silent(now_ms, patience.silence_max_ms)
+                    and self._may_join(id, progress)
+                )
+            ):
+                committed = end
+        return committed
+
+    def _may_join(self, id: int, progress: FollowerState) -> bool:
+        return id not in self.lost and self._eligible(id, progress.broker_epoch)
+
+    def wrote(self, end_offset: int, now_ms: int) -> None:
+        """The leader's log grew to `end_offset`. Followers at the old end were caught up until now."""
+        for progress in self.followers.values():
+            if progress.end_offset == self._end_offset:
+                progress.caught_up_ms = now_ms
+        self._end_offset = end_offset
+
+    def expansion(self, high_watermark: int) -> IsrChange | None:
+        """The change that adds a follower which has caught up."""
+        if self.pending is not None or self.handing_over:
+            return None
+        self.successor = UNKNOWN
+        least = max(high_watermark, self.epoch_start)
+        for id, progress in self.followers.items():
+            if id not in self.isr and progress.end_offset >= least and self._may_join(id, progress):
+                self.maximal = frozenset((*self.isr, id))
+                return self._propose((*self.isr, id))
+        return None
+
+    @property
+    def handing_over(self) -> bool:
+        """Whether a successor is in the ISR, or may be."""
+        return self.successor in self.maximal
+
+    def with_successor(self, id: int, broker_epoch: int, now_ms: int) -> IsrChange | None:
+        """The change that adds a follower with a longer log. Its end stays unknown, so nothing more is committed."""
+        if self.pending is not None or not self._eligible(id, broker_epoch):
+            return None
+        progress = self.followers[id] = FollowerState(now_ms)
+        progress.broker_epoch, progress.fetched_ms = broker_epoch, now_ms
+        self.successor = id
+        self.maximal = frozenset((*self.isr, id))
+        return self._propose((*self.isr, id))
+
+    def without(self, id: int) -> IsrChange | None:
+        """The change that removes a follower which has lost records."""
+        if self.pending is not None or id not in self.isr:
+            return None
+        return self._propose(tuple(each for each in self.isr if each != id))
+
+    def shrink_lagging(self, leader_end: int, now_ms: int, lag_max_ms: int) -> IsrChange | None:
+        """The change that removes followers which have not caught up for too long."""
+        if self.pending is not None:
+            return None
+        followers = self.followers
+        left = tuple(
+            id
+            for id in self.isr
+            if id == self._me or (id in followers and followers[id].caught_up(leader_end, now_ms, lag_max_ms))
+        )
+        return self._propose(left) if len(left) < len(self.isr) else None
+
+    def without_silent(self, leader_end: int, now_ms: int, silence_max_ms: int, least: int) -> IsrChange | None:
+        """The change that removes lagging followers which have stopped fetching, if `least` replicas remain."""
+        if self.pending is not None or len(self.isr) <= least:
+            return None
+        followers = self.followers
+        left = tuple(
+            id
+            for id in self.isr
+            if id == self._me
+            or (id in followers and followers[id].end_offset >= leader_end)
+            or (id in followers and not followers[id].silent(now_ms, silence_max_ms))
+        )
+        return self._propose(left) if least <= len(left) < len(self.isr) else None
+
+    def _propose(self, isr: tuple[int, ...]) -> IsrChange:
+        self.pending = IsrChange(isr, self.leader_epoch, self.partition_epoch)
+        return self.pending
+
+    def agreed(self, change: IsrChange, isr: tuple[int, ...], leader_epoch: int, partition_epoch: int) -> None:
+        """The controller accepted a change, and returned this ISR."""
+        if self.pending is change and leader_epoch == self.leader_epoch and partition_epoch >= self.partition_epoch:
+            self.isr, self.maximal = isr, frozenset(isr)
+            self.partition_epoch = partition_epoch
+            self.pending = None
+
+    def refused(self, change: IsrChange, code: int) -> IsrChangeRetry:
+        """The controller rejected a change, or its outcome is unknown."""
+        if self.pending is not change or code in _AWAIT_METADATA:
+            return IsrChangeRetry.DONE
+        if code in _REJECTED:
+            self.pending = None
+            self.maximal = frozenset(self.isr)
+            return IsrChangeRetry.DONE
+        return IsrChangeRetry.AGAIN
+
+    def low_watermark(self, own_start: int) -> int:
+        """The lowest log start offset of all live replicas."""
+        starts = [each.start_offset for id, each in self.followers.items() if self._eligible(id, UNKNOWN)]
+        return min([own_start, *starts])
+
+    def broker_epoch(self, id: int) -> int:
+        """The broker epoch of a follower's fetches, or -1."""
+        progress = self.followers.get(id)
+        return UNKNOWN if progress is None else progress.broker_epoch

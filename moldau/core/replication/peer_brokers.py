@@ -1,0 +1,158 @@
+"""Replication's link to other brokers: replica fetchers, ISR changes, throttles and rack-aware reads.
+
+A single broker has none of this.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any
+
+from moldau.core.base.clock import Clock
+from moldau.core.metadata.brokers.heartbeat_manager import BrokerEpoch
+from moldau.core.metadata.controller import controller_client
+from moldau.core.metadata.image.metadata_image import CLUSTER_DEFAULT, BrokerImage, MetadataImage, ResourceType
+from moldau.core.net.node_client import ControllerChannel, NodeAddress, NodeClient, RequestFailure
+from moldau.core.replication.config import ReplicationConfig
+from moldau.core.replication.fetcher.follower import Follower
+from moldau.core.replication.fetcher.replica_fetcher import FetchingBroker, ReplicaFetcher
+from moldau.core.replication.isr.alter_partition_manager import AlterPartitionManager
+from moldau.core.replication.isr.isr_state import UNKNOWN, IsrChange, IsrTimeouts
+from moldau.core.replication.partition import Partition
+from moldau.core.replication.replica import LocalReplica
+from moldau.core.replication.throttle import FOLLOWER_RATE, LEADER_RATE, ReplicationThrottle, is_throttled, parse_rate
+
+SYNCED, PAGE_CACHE = "replication-synced", "replication-page-cache"  # purposes of connections
+
+
+class PeerBrokers:
+    def __init__(
+        self,
+        node_id: int,
+        links: NodeClient,
+        controller: ControllerChannel,
+        *,
+        listener: str,
+        broker_epoch: Callable[[], int],
+        clock: Clock,
+        config: ReplicationConfig,
+    ) -> None:
+        """`listener`: the name of the brokers' listener for other brokers (`inter.broker.listener.name`)."""
+        self._links = links
+        self._controller = controller
+        self._listener = listener
+        self._clock = clock
+        self._config = config
+        self._reader = FetchingBroker(node_id, broker_epoch, clock.monotonic_ms)
+        self._fetchers: dict[tuple[int, bool], ReplicaFetcher] = {}
+        self._brokers: Mapping[int, BrokerImage] = {}
+        self.changes = AlterPartitionManager(node_id, controller, broker_epoch)
+        self.isr_timeouts = IsrTimeouts(config.lag_time_max_ms, config.silence_max_ms)
+        self._leader_throttle, self._follower_throttle = ReplicationThrottle(), ReplicationThrottle()
+
+    @property
+    def now_ms(self) -> int:
+        """Monotonic."""
+        return self._clock.monotonic_ms()
+
+    def apply_image(self, image: MetadataImage) -> None:
+        """Take the brokers and throttle rates from a newly committed image."""
+        self._brokers = image.brokers
+        own = image.config(ResourceType.BROKER, str(self._reader.node_id))
+        common = image.config(ResourceType.BROKER, CLUSTER_DEFAULT)
+        self._leader_throttle.rate = parse_rate(own.get(LEADER_RATE, common.get(LEADER_RATE)))
+        self._follower_throttle.rate = parse_rate(own.get(FOLLOWER_RATE, common.get(FOLLOWER_RATE)))
+
+    def throttle_of(self, partition: LocalReplica, follower: int) -> ReplicationThrottle | None:
+        """The leader throttle that applies to a follower of this partition, if any."""
+        listed = partition.log.config.leader_replication_throttled_replicas
+        in_sync = partition.in_sync
+        if not is_throttled(listed, partition.index, self._reader.node_id):
+            return None
+        return None if in_sync is None or follower in in_sync.isr else self._leader_throttle
+
+    def _own_throttle_of(self, follower: Follower) -> ReplicationThrottle | None:
+        listed = follower.log.config.follower_replication_throttled_replicas
+        if follower.caught_up or not is_throttled(listed, follower.index, self._reader.node_id):
+            return None
+        return self._follower_throttle
+
+    def eligible(self, id: int, epoch: int) -> bool:
+        """Whether a follower that fetches with this broker epoch may join the ISR."""
+        broker = self._brokers.get(id)
+        return broker is not None and broker.live and epoch in (UNKNOWN, broker.epoch)
+
+    def preferred_read_replica(self, partition: LocalReplica, rack: str, offset: int) -> int:
+        """The preferred read replica (KIP-392) for a consumer in `rack` at `offset`; -1 for this broker."""
+        in_sync, brokers = partition.in_sync, self._brokers
+        here = brokers.get(self._reader.node_id)
+        if not self._config.replica_selector or in_sync is None or here is None or here.rack == rack:
+            return UNKNOWN
+        near = [
+            (progress.end_offset, id)
+            for id, progress in in_sync.followers.items()
+            if id in in_sync.isr
+            and progress.start_offset <= offset <= progress.end_offset
+            and id in brokers
+            and brokers[id].rack == rack
+            and brokers[id].live
+        ]
+        return max(near)[1] if near else UNKNOWN
+
+    def propose(self, partition: Partition, change: IsrChange) -> None:
+        """Ask the controller for an ISR change."""
+        self.changes.propose(partition, change)
+
+    def assign_directories(self, wanted: Mapping[tuple[bytes, int], bytes]) -> None:
+        """Send AssignReplicasToDirs. The caller repeats it until the metadata shows the result."""
+        broker = BrokerEpoch(self._reader.node_id, self._reader.broker_epoch())
+        controller_client.assign_directories(self._controller, broker, wanted)
+
+    # -- followers
+
+    def follow(self, follower: Follower) -> None:
+        """Add a partition to its leader's fetcher; fetching starts with the next `flush`."""
+        place = (follower.leader, follower.synced_only)
+        stream = self._fetchers.get(place)
+        if stream is None:
+            send = partial(self.send, follower.leader, SYNCED if follower.synced_only else PAGE_CACHE)
+            stream = self._fetchers[place] = ReplicaFetcher(
+                follower.leader, send, self._reader, self._config, self._own_throttle_of
+            )
+        stream.add(follower)
+
+    def repeat(self, follower: Follower) -> None:
+        """Resend the fetch offset of a follower that is not in the ISR."""
+        for stream in self._fetchers.values():
+            stream.repeat(follower)
+
+    def flush(self) -> None:
+        """Send the fetches that are due."""
+        for stream in self._fetchers.values():
+            stream.maybe_fetch()
+
+    def unfollow(self, follower: Follower) -> None:
+        """Remove a partition from its fetcher."""
+        for stream in self._fetchers.values():
+            stream.remove(follower)
+
+    def tick(self, now_ms: int) -> None:
+        """Retry what is due, and drop idle fetchers. Call it often."""
+        self.changes.send()
+        for place, stream in list(self._fetchers.items()):
+            if len(stream):
+                stream.tick(now_ms)
+            elif stream.idle:
+                del self._fetchers[place]
+
+    def send(self, broker_id: int, purpose: str, request: Any, then: Callable[[Any], None], timeout_ms: int) -> None:
+        """Send a request to another broker. `then` is called at once if that broker has no known endpoint."""
+        broker = self._brokers.get(broker_id)
+        endpoint = None if broker is None else broker.endpoints.get(self._listener)
+        if endpoint is None:
+            then(RequestFailure.UNSUPPORTED)
+        else:
+            self._links.send(
+                NodeAddress(endpoint.host, endpoint.port, endpoint.name), request, then, timeout_ms, purpose
+            )

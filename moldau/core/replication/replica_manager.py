@@ -1,0 +1,532 @@
+"""Manages this broker's leader and follower replicas according to the committed metadata."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from functools import partial
+
+from moldau.core.base.errors import ErrorCode
+from moldau.core.base.executors import DoneCallback, Work
+from moldau.core.log.config import LogConfig
+from moldau.core.log.file_names import METADATA_TOPIC
+from moldau.core.log.log_dirs.log_directory import LogDirectory
+from moldau.core.log.log_dirs.log_manager import LogManager
+from moldau.core.log.partition_log import PartitionLog
+from moldau.core.log.segments.damage import DamageKind, missing_records
+from moldau.core.metadata.brokers.log_directories import directory_of
+from moldau.core.metadata.image.metadata_image import NO_LEADER, MetadataImage, PartitionImage, ResourceType, TopicImage
+from moldau.core.metadata.topics.topic_names import INTERNAL_TOPICS
+from moldau.core.replication.append.conditional_log import ConditionalLog
+from moldau.core.replication.append.rejected_batches import RejectedBatches
+from moldau.core.replication.append.standby_versions import StandbyVersions
+from moldau.core.replication.append.time_budget import LoopTimeBudget
+from moldau.core.replication.append.validation_queue import ValidationQueues
+from moldau.core.replication.fetcher.follower import Follower
+from moldau.core.replication.isr.handover import is_successor
+from moldau.core.replication.isr.isr_state import LOST_DIRECTORY, IsrState
+from moldau.core.replication.partition import Partition
+from moldau.core.replication.peer_brokers import PeerBrokers
+from moldau.core.replication.repairs import ReplicaRepairs
+from moldau.core.replication.replica import LocalReplica
+
+log = logging.getLogger("moldau.replication")
+
+# The log of a replica that was reassigned away is kept this long. If it is assigned back, its leader may still rely on
+# the old fetch offset.
+REMOVED_REPLICA_RETENTION_MS = 10_000
+
+# None: this broker does not lead the partition.
+LedPartition = Partition | None
+
+
+class ReplicaManager:
+    """A lookup by topic name or id costs one dictionary access: a topic's partitions are a list."""
+
+    __slots__ = (
+        "_config_of",
+        "_image",
+        "_laggards_due_ms",
+        "_removed_replicas",
+        "_standbys",
+        "_starting",
+        "_unassigned",
+        "by_id",
+        "by_name",
+        "directories",
+        "failures",
+        "followed",
+        "node_id",
+        "now_ms",
+        "on_became_leader",
+        "on_directories_assigned",
+        "on_lost_leadership",
+        "peers",
+        "refused",
+        "repairs",
+        "turns",
+        "validation_queues",
+    )
+
+    def __init__(
+        self, node_id: int, directories: LogManager, config_of: Callable[[MetadataImage, str], LogConfig]
+    ) -> None:
+        self.node_id = node_id
+        self.directories = directories
+        self._config_of = config_of
+        self._laggards_due_ms = 0
+        self._removed_replicas: dict[tuple[bytes, int], tuple[str, int]] = {}  # topic name, and when to delete the log
+        self._standbys: dict[tuple[bytes, int], StandbyVersions] = {}  # of partitions that others lead
+        self._starting = True  # no client is served yet
+        self.by_name: dict[str, list[LedPartition]] = {}
+        self.by_id: dict[bytes, list[LedPartition]] = {}
+        self.peers: PeerBrokers | None = None  # set before the first image, or never
+        self.followed: dict[tuple[bytes, int], Follower] = {}  # partitions that others lead, by topic id and index
+        self.validation_queues: ValidationQueues | None = (
+            None  # for topics that validate records; set at startup, or never
+        )
+        self.turns: LoopTimeBudget | None = None  # for loading key versions; set at startup, or never
+        self.failures: dict[int, int] = {}  # batches for partitions that are not here, by error code
+        self.refused = RejectedBatches()
+        self.repairs = ReplicaRepairs(node_id, directories, self.get, self.followed.get, self._replace_damaged)
+        self._image: MetadataImage | None = None  # None before the first one, and once closed
+        self.now_ms = 0  # as of the last tick: coarse, and free on the hot path
+        self.on_became_leader: Callable[[Partition], None] | None = None
+        self.on_lost_leadership: Callable[[Partition], None] | None = None
+        # Called with the directories of replicas, by (topic id, partition), that the metadata does not have yet.
+        self.on_directories_assigned: Callable[[dict[tuple[bytes, int], bytes]], None] | None = None
+        self._unassigned: dict[tuple[bytes, int], bytes] = {}
+
+    def get(self, topic: str, index: int) -> Partition | None:
+        """The partition, if this broker leads it."""
+        partitions = self.by_name.get(topic)
+        if partitions is None or not 0 <= index < len(partitions):
+            return None
+        return partitions[index]
+
+    def replica(self, topic: str, index: int) -> LocalReplica | None:
+        """The local replica, leader or follower."""
+        partition = self.get(topic, index)
+        if partition is not None or not self.followed:
+            return partition
+        partition_log = self.directories.get(topic, index)
+        return None if partition_log is None else self.followed.get((partition_log.topic_id, index))
+
+    def named(self, topic: str | bytes, index: int) -> LocalReplica | None:
+        """Like `replica`, where the topic may be an id."""
+        if isinstance(topic, str):
+            return self.replica(topic, index)
+        partitions = self.by_id.get(topic)
+        partition = partitions[index] if partitions is not None and 0 <= index < len(partitions) else None
+        return partition or self.followed.get((topic, index))
+
+    def yields_to(self, partition: Partition, follower: int, broker_epoch: int, offset: int, last_epoch: int) -> bool:
+        """Whether a follower's fetch must be rejected because it should lead instead. Starts the handover."""
+        topic = None if self._image is None else self._image.topics_by_id.get(partition.topic_id)
+        if topic is None or not is_successor(
+            partition, topic.partitions[partition.index], follower, offset, last_epoch
+        ):
+            return False
+        if partition.add_successor(follower, broker_epoch):
+            log.warning(
+                "%s-%d ends at offset %d here and at %d on broker %d, which takes over as leader",
+                *(partition.topic, partition.index, partition.log.end_offset, offset, follower),
+            )
+            self.repairs.handovers.add((topic.id, partition.index))
+        return True
+
+    def count_failure(self, code: int) -> None:
+        """Count a batch that was rejected because its partition is not led here."""
+        self.failures[code] = self.failures.get(code, 0) + 1
+
+    def all(self) -> list[Partition]:
+        """Every partition that this broker leads."""
+        return [partition for partitions in self.by_name.values() for partition in partitions if partition is not None]
+
+    def apply(self, image: MetadataImage, before: MetadataImage | None) -> None:
+        """Update the replicas to match a newly committed image."""
+        if self.peers is not None:
+            self.peers.apply_image(image)
+        self._starting = before is None
+        self._image = image
+        old = before.topics_by_id if before is not None else {}
+        for topic_id, gone in old.items():
+            if topic_id not in image.topics_by_id:
+                self._remove(gone)
+        for topic_id, topic in image.topics_by_id.items():
+            if old.get(topic_id) is not topic:
+                self._update(image, topic)
+        if before is not None and image.configs is not before.configs:
+            self._reconfigure(image, before)
+        if self.peers is not None:
+            self.peers.flush()
+        if image.topics_by_id:
+            for directory in self.directories.all:
+                directory.vanished.clear()  # a later topic of the same name has lost nothing
+        if self._unassigned:
+            placed, self._unassigned = self._unassigned, {}
+            if self.on_directories_assigned is not None:
+                self.on_directories_assigned(placed)
+
+    @property
+    def waiting(self) -> bool:
+        """Whether any request is waiting on a partition."""
+        return any(partition.waiting for partition in self.all())
+
+    def tick(self, now_ms: int) -> None:
+        """Expire delayed requests, maintain ISRs, and run the periodic work of followers and repairs."""
+        self.now_ms = now_ms
+        laggards = self.peers is not None and now_ms >= self._laggards_due_ms
+        if laggards and self.peers is not None:
+            self._laggards_due_ms = now_ms + self.peers.isr_timeouts.lag_max_ms // 2
+        for partitions in self.by_name.values():
+            for partition in partitions:
+                if partition is not None:
+                    partition.expire(now_ms)
+                    if partition.in_sync is not None:
+                        _maintain_isr(partition, partition.in_sync, laggards=laggards)
+        if self._standbys:
+            self._read_versions()
+        if self._removed_replicas:
+            self._delete_removed_replicas(now_ms)
+        self.refused.forget(now_ms)
+        if self._image is not None:
+            self.repairs.tick(self._image, self.peers, now_ms)
+        if self.peers is not None:
+            self.peers.tick(now_ms)
+
+    def _read_versions(self) -> None:
+        """Advance the key versions of follower replicas."""
+        for key, standby in list(self._standbys.items()):
+            follower = self.followed.get(key)
+            if follower is None:
+                del self._standbys[key]
+            elif follower.log is not standby.log:  # the log was replaced
+                self._standbys[key] = standby.over(follower.log)
+            else:
+                standby.follow(follower.high_watermark)
+
+    def _delete_removed_replicas(self, now_ms: int) -> None:
+        for key, (name, due_ms) in list(self._removed_replicas.items()):
+            if due_ms <= now_ms:
+                del self._removed_replicas[key]
+                self._delete_log_of(key, name)
+
+    def _delete_log_of(self, key: tuple[bytes, int], name: str) -> None:
+        """Delete a partition's log, unless it belongs to a newer topic of the same name."""
+        topic_id, index = key
+        partition_log = self.directories.get(name, index)
+        if partition_log is not None and partition_log.topic_id == topic_id:
+            self.directories.delete_log(name, index)
+
+    def close(self, code: ErrorCode) -> None:
+        """Fail every waiting request with `code`, and stop fetching from leaders."""
+        self._image = None
+        followers = list(self.followed.values())
+        self.followed.clear()
+        for follower in followers:
+            self._stop_following(follower)
+        for partition in self.all():
+            partition.close(code)
+
+    def _reconfigure(self, image: MetadataImage, before: MetadataImage) -> None:
+        """Apply changed configs to the open logs."""
+        changed = {resource for resource, own in image.configs.items() if before.configs.get(resource) is not own}
+        changed |= before.configs.keys() - image.configs.keys()
+        everywhere = any(kind == ResourceType.BROKER for kind, _ in changed)
+        names = list(self.by_name) if everywhere else [name for kind, name in changed if kind == ResourceType.TOPIC]
+        for name in names:
+            config = self._config_of(image, name)
+            for partition in self.by_name.get(name, ()):
+                if partition is not None and partition.log.config is not config:
+                    partition.reconfigure(config)
+        for follower in self.followed.values():
+            if everywhere or (ResourceType.TOPIC, follower.topic) in changed:
+                synced_only = follower.synced_only
+                follower.reconfigure(self._config_of(image, follower.topic))
+                if follower.synced_only != synced_only and follower.leader != NO_LEADER and self.peers is not None:
+                    self.peers.unfollow(follower)  # each durability has its own fetcher
+                    self.peers.follow(follower)
+
+    def _update(self, image: MetadataImage, topic: TopicImage) -> None:
+        hosted = self.by_name.get(topic.name)
+        if hosted is None or self.by_id.get(topic.id) is not hosted:
+            hosted = []
+            self.by_name[topic.name] = hosted
+            self.by_id[topic.id] = hosted
+        for index, state in enumerate(topic.partitions):
+            if index == len(hosted):
+                hosted.append(None)
+            self._note_state(topic, index, state)
+            if state.leader == self.node_id:
+                hosted[index] = self._lead(image, topic, index, hosted[index])
+            else:
+                hosted[index] = self._stop_leading(hosted[index])
+                if self.peers is not None:
+                    self._follow(image, topic, index, self.peers)
+
+    def _note_state(self, topic: TopicImage, index: int, state: PartitionImage) -> None:
+        """Pass on what compaction and repairs need to know of a partition."""
+        partition_log = self.directories.get(topic.name, index)
+        if partition_log is not None:
+            partition_log.under_replicated = len(state.isr) < len(state.replicas)
+        if LOST_DIRECTORY in state.directories and directory_of(state, self.node_id) == LOST_DIRECTORY:
+            self.repairs.lost.add((topic.id, index))
+        elif self.repairs.lost:
+            self.repairs.lost.discard((topic.id, index))
+
+    def _lead(self, image: MetadataImage, topic: TopicImage, index: int, partition: LedPartition) -> Partition:
+        state = topic.partitions[index]
+        follower = self.followed.pop((topic.id, index), None)
+        if follower is not None:
+            self._stop_following(follower)
+        self._removed_replicas.pop((topic.id, index), None)
+        if partition is not None and partition.closed:
+            # Its directory failed, and an unclean election recreates it in another.
+            self.directories.delete_log(topic.name, index)
+            partition = None
+        if partition is None:
+            return self._create_leader(image, topic, index)
+        if partition.leader_epoch != state.leader_epoch:
+            partition.leader_epoch = state.leader_epoch
+            self._update_replication(partition, state, partition.high_watermark)
+            partition.notify_fetchers()
+        elif partition.in_sync is not None and len(state.replicas) > 1:
+            partition.in_sync.update(state, self.now_ms)
+            partition.advance()
+        else:
+            self._update_replication(partition, state, partition.high_watermark)
+        return partition
+
+    def _update_replication(self, partition: Partition, state: PartitionImage, committed: int) -> None:
+        """Start or stop tracking a leader's followers, depending on its replica count."""
+        peers = self.peers
+        if peers is not None and len(state.replicas) > 1:
+            end_offset = partition.log.end_offset
+            in_sync = IsrState(self.node_id, state, end_offset, peers.now_ms, peers.eligible)
+            partition.start_replication(in_sync, peers, committed)
+        elif partition.in_sync is not None:
+            partition.stop_replication()
+
+    def _stop_leading(self, partition: LedPartition) -> LedPartition:
+        """Stop leading a partition."""
+        if partition is None or partition.closed:
+            return partition
+        if partition.log.offline:
+            # It stays listed, and returns this error until it is recreated in another directory.
+            partition.close(ErrorCode.KAFKA_STORAGE_ERROR)
+            if self.on_lost_leadership is not None:
+                self.on_lost_leadership(partition)
+            return partition
+        if self.on_lost_leadership is not None:
+            self.on_lost_leadership(partition)  # first, so that a coordinator unloads its shard instead of reloading it
+        partition.close(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        return None
+
+    def _follow(self, image: MetadataImage, topic: TopicImage, index: int, peers: PeerBrokers) -> None:
+        """Follow the partition if it is assigned to this broker; otherwise schedule its deletion."""
+        state = topic.partitions[index]
+        key = (topic.id, index)
+        follower = self.followed.get(key)
+        if follower is not None:
+            if self.node_id in state.replicas and follower.leader_epoch == state.leader_epoch:
+                if self.node_id not in state.isr:
+                    peers.repeat(follower)
+                return
+            del self.followed[key]
+            self._stop_following(follower)
+        if self.node_id not in state.replicas:
+            if self.directories.get(topic.name, index) is not None:
+                self._removed_replicas.setdefault(key, (topic.name, self.now_ms + REMOVED_REPLICA_RETENTION_MS))
+            return
+        self._removed_replicas.pop(key, None)
+        absent = self.directories.get(topic.name, index) is None
+        if state.leader == NO_LEADER and absent and self._vanished_from(topic, index, state) is None:
+            return  # no leader to copy from, and the old log may return with its directory
+        partition_log = self._log_of(image, topic, index, state)
+        if partition_log.offline:
+            return
+        follower = self.followed[key] = Follower(
+            partition_log,
+            state.leader,
+            state.leader_epoch,
+            internal=topic.name in INTERNAL_TOPICS,
+            committed=partition_log.last_watermark,
+            renew=self._renew,
+        )
+        if partition_log.config.conditional and key not in self._standbys:
+            in_background = partial(self._in_background, topic.name, index)
+            self._standbys[key] = StandbyVersions(partition_log, len(topic.partitions), in_background)
+        self._report_directory(topic, index, state)
+        if state.leader != NO_LEADER:
+            peers.follow(follower)
+
+    def _stop_following(self, follower: Follower) -> None:
+        if self.peers is not None:
+            self.peers.unfollow(follower)
+        follower.close()
+
+    def _renew(self, follower: Follower, offset: int) -> PartitionLog:
+        """Replace the log of a follower by an empty one that begins at `offset`."""
+        old, directories = follower.log, self.directories
+        home = directories.directory_of(follower.topic, follower.index)
+        directories.delete_log(follower.topic, follower.index)
+        wanted = bytes(16) if home is None else home.id
+        fresh = directories.create_log(follower.topic, follower.index, follower.topic_id, old.config, wanted)
+        fresh.under_replicated = old.under_replicated
+        fresh.begin_at(offset)
+        fresh.make_file()
+        return fresh
+
+    def _replace_damaged(self, key: tuple[bytes, int]) -> None:
+        """Set a follower's files aside, and copy the partition from the beginning."""
+        follower, image, peers = self.followed[key], self._image, self.peers
+        home = self.directories.directory_of(follower.topic, follower.index)
+        if home is None or image is None or peers is None or follower.log.in_flight is not None:
+            return  # it is being written or moved: the next check tries again
+        del self.followed[key]
+        self._stop_following(follower)
+        try:
+            home.keep_damaged_copy(follower.log)
+        except OSError as error:
+            log.error("%s cannot be set aside, trying again: %s", follower.log.directory, error)
+        else:
+            log.warning(
+                "%s-%d is copied from broker %d again; until then its old files are kept in %s",
+                *(follower.topic, follower.index, follower.leader, home.damaged_copies[key]),
+            )
+            self.directories.delete_log(follower.topic, follower.index)
+            self.directories.create_log(follower.topic, follower.index, key[0], follower.log.config, home.id)
+        self._follow(image, image.topics_by_id[key[0]], follower.index, peers)
+        peers.flush()
+
+    def _create_leader(self, image: MetadataImage, topic: TopicImage, index: int) -> Partition:
+        state = topic.partitions[index]
+        partition_log = self._log_of(image, topic, index, state)
+        partition = Partition(
+            partition_log,
+            state.leader_epoch,
+            internal=topic.name in INTERNAL_TOPICS,
+            gates=self.validation_queues,
+            refused=self.refused,
+        )
+        self._update_replication(partition, state, partition_log.last_watermark)
+        home = self.directories.directory_of(topic.name, index)
+        if partition_log.config.conditional:
+            in_background = partial(self._in_background, topic.name, index)
+            partition.appends = ConditionalLog(
+                partition_log,
+                len(topic.partitions),
+                in_background,
+                at_once=self._starting,
+                has_time=self._starting or self.turns is None or self.turns.has_time(),
+                standby=self._standbys.pop((topic.id, index), None),
+            )
+        if home is not None and not home.offline:
+            self._report_directory(topic, index, state)
+            if self.on_became_leader is not None:
+                self.on_became_leader(partition)
+        return partition
+
+    def _report_directory(self, topic: TopicImage, index: int, state: PartitionImage) -> None:
+        """Queue the replica's directory for AssignReplicasToDirs, if the metadata has another."""
+        home = self.directories.directory_of(topic.name, index)
+        # `ReplicaRepairs` decides when a replica leaves the LOST directory.
+        if home is not None and directory_of(state, self.node_id) not in (home.id, LOST_DIRECTORY):
+            self._unassigned[topic.id, index] = home.id
+
+    def _in_background(self, topic: str, index: int, work: Work, done: DoneCallback) -> None:
+        """Run `work` off the loop, in order with the other file operations of the partition's directory."""
+        home = self.directories.directory_of(topic, index)
+        if home is None or home.offline:
+            done(None, FileNotFoundError(f"{topic}-{index}"))
+        elif (turns := self.turns) is None:
+            home.in_background(work, done)
+        else:
+            home.in_background(work, lambda result, failure: turns.run(partial(done, result, failure)))
+
+    def _vanished_from(self, topic: TopicImage, index: int, state: PartitionImage) -> LogDirectory | None:
+        """The log directory that had the partition in the last run and should still have it, but does not."""
+        home = self.directories.by_id(directory_of(state, self.node_id))
+        return home if home is not None and (topic.name, index) in home.vanished else None
+
+    def _log_of(self, image: MetadataImage, topic: TopicImage, index: int, state: PartitionImage) -> PartitionLog:
+        """Open the partition's log, and mark the losses found at startup as damage where they matter."""
+        partition_log = self._open_log(image, topic, index, state)
+        partition_log.under_replicated = len(state.isr) < len(state.replicas)
+        home = self._vanished_from(topic, index, state)
+        if home is not None:
+            end_offset = home.vanished.pop((topic.name, index))
+            if not partition_log.end_offset:
+                partition_log.mark_missing(missing_records(DamageKind.TAIL, 0, end_offset))
+        gaps, partition_log.gaps = partition_log.gaps, ()
+        if not partition_log.config.compacted:
+            for start, end in gaps:
+                partition_log.mark_missing(missing_records(DamageKind.GAP, start, end))
+        damage = partition_log.damage
+        if damage is not None and damage.kind is DamageKind.TAIL and len(state.replicas) == 1:
+            # No other replica has them, and new records are about to get their offsets.
+            log.error("%s: %s, and there is no other replica", partition_log.directory, damage.reason)
+            partition_log.clear_damage()
+        return partition_log
+
+    def _open_log(self, image: MetadataImage, topic: TopicImage, index: int, state: PartitionImage) -> PartitionLog:
+        config = self._config_of(image, topic.name)
+        directories = self.directories
+        assigned = directory_of(state, self.node_id)
+        existing = directories.get(topic.name, index)
+        if existing is not None and existing.topic_id not in (topic.id, bytes(16)):
+            log.warning("%s-%d on the disk belongs to an older topic of that name: deleting it", topic.name, index)
+            directories.delete_log(topic.name, index)
+            existing = None
+        if existing is None:
+            return directories.create_log(topic.name, index, topic.id, config, assigned)
+        existing.topic_id = topic.id  # it may have had none: a crash can take the file that keeps it
+        existing.reconfigure(config)
+        return existing
+
+    def belongs(self, image: MetadataImage, partition_log: PartitionLog) -> bool:
+        """Whether the metadata has this log's partition on this broker, whoever leads it.
+
+        The log of a replica that was reassigned away counts too: `_departed` deletes it, also after a crash.
+        """
+        if partition_log.topic == METADATA_TOPIC:
+            return True
+        id = partition_log.topic_id
+        # A crash can take the file that keeps the id.
+        topic = image.topics_by_id.get(id) if any(id) else image.topics_by_name.get(partition_log.topic)
+        if topic is None or topic.name != partition_log.topic or partition_log.partition >= len(topic.partitions):
+            return False
+        return any(id) or self.node_id in topic.partitions[partition_log.partition].replicas
+
+    def _remove(self, topic: TopicImage) -> None:
+        for index in range(len(topic.partitions)):
+            if self._removed_replicas.pop((topic.id, index), None) is not None:
+                self._delete_log_of((topic.id, index), topic.name)
+            follower = self.followed.pop((topic.id, index), None)
+            if follower is not None:
+                self._stop_following(follower)
+                self.directories.delete_log(topic.name, index)
+        hosted = self.by_id.pop(topic.id, [])
+        if self.by_name.get(topic.name) is hosted:
+            del self.by_name[topic.name]
+        for partition in hosted:
+            if partition is None:
+                continue
+            led = not partition.closed
+            partition.close(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+            if led and self.on_lost_leadership is not None:
+                self.on_lost_leadership(partition)
+            self.directories.delete_log(topic.name, partition.index)
+
+
+def _maintain_isr(partition: Partition, in_sync: IsrState, *, laggards: bool) -> None:
+    if len(in_sync.isr) < len(in_sync.replicas):
+        # A caught-up follower does not resend its offset when it becomes eligible, so check here.
+        partition.maybe_expand_isr()
+        if partition.high_watermark < partition.end_offset:
+            # A nearly caught-up follower stops counting once it is fenced or silent, and no request signals that.
+            partition.advance()
+    partition.maybe_remove_silent()
+    if laggards:
+        partition.maybe_shrink_isr()

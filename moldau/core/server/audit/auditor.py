@@ -1,0 +1,203 @@
+"""Writes the audit log of a running broker.
+
+    trail --> journal (hash chain) --> files, in their own thread --> topic --> removed from the trail
+
+One batch is in flight at a time. A failed write is retried in order while new events accumulate in the trail.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from typing import TYPE_CHECKING, NamedTuple
+
+from moldau.core.base.clock import Clock
+from moldau.core.base.errors import ErrorCode, KafkaError, StorageError
+from moldau.core.base.executors import Executor
+from moldau.core.base.files import Files
+from moldau.core.base.pending import Pending
+from moldau.core.protocol.batch import Record, build_batch
+from moldau.core.replication.partition import Partition
+from moldau.core.server.audit.request_events import install_audit
+from moldau.security.audit.config import AuditConfig
+from moldau.security.audit.event_queue import AuditEventQueue
+from moldau.security.audit.events import CONTENT_TYPE, AuditEventFactory, AuditEventType
+from moldau.security.audit.files import AuditFiles
+from moldau.security.audit.journal import AuditFileEnd, AuditJournal, AuditWrite
+
+if TYPE_CHECKING:
+    from moldau.core.server.dispatch.api_registry import DispatchTable
+    from moldau.core.server.dispatch.services import BrokerServices
+
+log = logging.getLogger("moldau.audit")
+
+BATCH_EVENTS_MAX = 500
+LINGER_MS = 50  # events within this time form one batch
+RETRY_MS = 1000
+TOPIC_LOOKUPS_MAX = 40
+TOO_LARGE = frozenset({ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE})
+HEADERS = (("content-type", CONTENT_TYPE.encode()),)
+
+
+class AuditorDependencies(NamedTuple):
+    """What the auditor needs from its broker. `later` schedules a call in ms; `partition` finds the audit topic's."""
+
+    files: Files
+    clock: Clock
+    worker: Executor
+    later: Callable[[int, Callable[[], None]], object]
+    partition: Callable[[str], Partition | None]
+
+
+class Auditor:
+    """Raises StorageError where the directory cannot be used."""
+
+    def __init__(self, config: AuditConfig, maker: AuditEventFactory, around: AuditorDependencies) -> None:
+        self._config = config
+        self._around = around
+        self._files = AuditFiles(around.files, config.directory, config.bytes_max) if config.directory else None
+        try:
+            before = AuditFileEnd() if self._files is None else self._files.end()
+        except OSError as error:
+            raise StorageError(
+                f"{config.directory}: cannot write the audit log there: {error.strerror or error}"
+            ) from error
+        self._journal = AuditJournal(
+            before,
+            config.file_bytes_max,
+            lambda fields: maker.event(AuditEventType.OPENED, around.clock.wall_ms(), fields),
+        )
+        self.trail = AuditEventQueue(config, maker, around.clock, self._wake)
+        self._busy = False  # a batch is in flight or scheduled
+        self._looked = 0  # failed lookups of the topic
+        self._closing: Pending[bool] | None = None
+
+    def tick(self, now_ms: int) -> None:
+        self.trail.tick(now_ms)
+
+    def close(self) -> Pending[bool]:
+        """Add the final event. Completes when everything is written."""
+        closing: Pending[bool] = Pending()
+        self._closing = closing
+        self.trail.closed()
+        return closing
+
+    def _wake(self) -> None:
+        if not self._busy:
+            self._busy = True
+            self._around.later(0 if self._closing is not None else LINGER_MS, self._go)
+
+    def _go(self) -> None:
+        """Write the next batch, or go idle if there is none."""
+        events = self.trail.take(BATCH_EVENTS_MAX)
+        if events:
+            self._write(events, self._journal.write(events))
+            return
+        self._busy = False
+        if self._closing is not None:
+            log.info("the audit log ends with line %d, hash %s", self._journal.sequence, self._journal.chain)
+            if self._files is not None:
+                self._files.close()
+            self._closing.complete(True)
+
+    def _write(self, events: list[bytes], writes: list[AuditWrite]) -> None:
+        files = self._files
+        lines = [line[:-1] for each in writes for line in each.lines]
+        if files is None:
+            self._publish(events, lines)
+            return
+
+        def written(_: object, error: BaseException | None) -> None:
+            if error is None:
+                self._publish(events, lines)
+            else:
+                self._failed(str(error), lambda: self._write(events, writes))
+
+        self._around.worker.submit(lambda: files.write(writes), written)
+
+    def _publish(self, events: list[bytes], lines: list[bytes]) -> None:
+        """Append the lines that are not in the audit topic yet."""
+        if not self._config.topic:
+            self._done(events)
+            return
+
+        def again() -> None:
+            self._publish(events, lines)
+
+        partition = self._around.partition(self._config.topic)
+        if partition is None:
+            self._looked += 1
+            if self._looked < TOPIC_LOOKUPS_MAX:  # the topic is being created
+                self._around.later(LINGER_MS, again)
+            else:
+                self._failed(f"topic {self._config.topic} has no partition on this broker", again)
+            return
+        self._looked = 0
+        try:
+            while lines:
+                lines = lines[_append(partition, lines, self._around.clock.wall_ms()) :]
+        except KafkaError as error:
+            self._failed(error.message or error.code.name, again)
+            return
+        partition.when_committed(
+            partition.end_offset,
+            lambda code: self._done(events) if code is ErrorCode.NONE else self._failed(ErrorCode(code).name, again),
+        )
+
+    def _done(self, events: list[bytes]) -> None:
+        if self.trail.failing:
+            log.info("the audit log can be written again")
+        self.trail.failing = False
+        self.trail.written(events)
+        self._go()
+
+    def _failed(self, why: str, again: Callable[[], None]) -> None:
+        if not self.trail.failing:
+            log.error("the audit log cannot be written: %s", why)
+        self.trail.failing = True
+        self._around.later(RETRY_MS, again)
+
+
+def _append(partition: Partition, lines: list[bytes], now_ms: int) -> int:
+    """Append as many lines as fit in one batch and return their number. Raises KafkaError."""
+    count = len(lines)
+    while True:
+        batch = build_batch([Record(at, now_ms, None, line, HEADERS) for at, line in enumerate(lines[:count])])
+        try:
+            partition.append(batch)
+        except KafkaError as error:
+            if error.code not in TOO_LARGE or count == 1:
+                raise  # the operator must raise the topic's size limit
+            count //= 2
+        else:
+            return count
+
+
+def create_auditor(
+    configs: AuditConfig,
+    services: BrokerServices,
+    table: DispatchTable,
+    around: tuple[Files, Callable[[str], Executor]],
+    run: str,
+) -> Auditor | None:
+    """Create the auditor and wrap the table's handlers; None if the audit log is disabled."""
+    if not configs.enabled:
+        return None
+    files, make_worker = around
+
+    def partition(name: str) -> Partition | None:
+        found = services.replicas.get(name, 0)
+        if found is None:
+            services.controller.ensure_topics([name])
+        return found
+
+    def later(ms: int, call: Callable[[], None]) -> None:
+        services.loop.call_later(ms / 1000, call)
+
+    maker = AuditEventFactory(services.controller.image.cluster_id, services.config.node_id, run)
+    auditor = Auditor(
+        configs, maker, AuditorDependencies(files, services.clock, make_worker("audit"), later, partition)
+    )
+    services.audit = auditor.trail
+    install_audit(table, auditor.trail, configs)
+    return auditor

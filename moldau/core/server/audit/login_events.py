@@ -1,0 +1,56 @@
+"""Audit events for successful and failed logins. They never contain a password, proof or token."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from moldau.core.server.dispatch.services import ClientIdentity
+
+CLIENT_ID_MAX = 256  # characters
+
+
+def login_succeeded(ctx: ClientIdentity, mechanism: str) -> None:
+    """Record the login of `ctx.principal`."""
+    trail = ctx.services.audit
+    if trail is not None:
+        trail.authenticated(
+            ctx.client_host, {**peer_fields(ctx), "mechanism": mechanism, "result": "success"}, failed=False
+        )
+
+
+def tls_login_succeeded(ctx: ClientIdentity, principal: str) -> None:
+    """Set and record the principal from a client certificate. Raises PermissionError while logins are blocked."""
+    if not login_allowed(ctx):
+        raise PermissionError("the audit log cannot be written")
+    ctx.principal = principal
+    login_succeeded(ctx, "TLS")
+
+
+def login_allowed(ctx: ClientIdentity) -> bool:
+    """False while the audit log is full and configured to block logins."""
+    trail = ctx.services.audit
+    return trail is None or not trail.full
+
+
+def login_failed(ctx: ClientIdentity, mechanism: str, why: str, claimed: str | None = None) -> None:
+    """Record a failed login. `claimed`: the existing user that the client claimed to be.
+
+    An unknown user name is omitted, because it may be a password entered in the wrong field.
+    """
+    trail = ctx.services.audit
+    if trail is not None:
+        principal = None if claimed is None else f"User:{claimed}"
+        fields = {
+            **peer_fields(ctx),
+            "principal": principal,
+            "mechanism": mechanism,
+            "result": "failure",
+            "reason": why,
+        }
+        trail.authenticated(ctx.client_host, fields, failed=True)
+
+
+def peer_fields(ctx: ClientIdentity) -> dict[str, Any]:
+    """The client's identity and address, as event fields."""
+    fields = {"principal": ctx.principal, "host": ctx.client_host, "listener": ctx.listener_name}
+    return fields if ctx.client_id is None else {**fields, "client_id": ctx.client_id[:CLIENT_ID_MAX]}

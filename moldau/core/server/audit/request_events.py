@@ -1,0 +1,124 @@
+"""Wraps handlers to record denied and administrative requests in the audit log."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.coordinators.pending_results import map_pending
+from moldau.core.protocol.api_keys import ApiSpec
+from moldau.core.server.audit.login_events import peer_fields
+from moldau.core.server.audit.request_summary import TEXT_MAX, summarize_request
+from moldau.core.server.dispatch.api_registry import DispatchTable, Handler
+from moldau.core.server.dispatch.context import Denial, RequestContext
+from moldau.core.server.dispatch.error_responses import error_response
+from moldau.core.server.metrics.counters import error_fields
+from moldau.core.server.network.session import CloseConnection
+from moldau.security.acl import AclOperation, AclResourceType
+from moldau.security.acl_text import word
+from moldau.security.audit.config import ALL, OFF, AuditConfig
+from moldau.security.audit.event_queue import AuditEventQueue
+
+# APIs that change something other than records, committed offsets and group membership.
+MUTATING_APIS = frozenset(
+    {
+        *(19, 20, 21, 37),  # topics, their records and partitions
+        *(30, 31, 38, 39, 40, 51),  # ACLs, delegation tokens, users
+        *(33, 34, 44, 49, 57),  # settings, directories, quotas, features
+        *(42, 47, 91, 92),  # groups and their offsets
+        *(43, 45, 64, 80, 81),  # leaders, replicas, brokers, voters
+        27,  # aborting hanging transactions
+    }
+)
+# Read-only administrative APIs.
+READ_ONLY_APIS = frozenset({15, 16, 29, 32, 35, 41, 46, 48, 50, 55, 60, 61, 65, 66, 69, 74, 75, 77, 89, 90})
+DENIED = frozenset(code for code in ErrorCode if code.name.endswith("AUTHORIZATION_FAILED"))
+DENIALS_MAX = 50  # in one event
+
+Codes = Callable[[Any], set[int]]
+
+
+def install_audit(table: DispatchTable, trail: AuditEventQueue, config: AuditConfig) -> None:
+    """Wrap the table's handlers. Call after adding the guards."""
+    wanted = {OFF: frozenset[int](), ALL: MUTATING_APIS | READ_ONLY_APIS}.get(config.administration, MUTATING_APIS)
+    for key, api in table.apis.items():
+        handler = table.handler(key)
+        if trail.watches_denials:
+            handler = _audit_denials(api, handler, trail)
+        if key in wanted:
+            handler = _audit_administration(api, handler, trail)
+        if handler is not table.handler(key):
+            table.set_handler(key, handler)
+
+
+def _codes(api: ApiSpec) -> Codes:
+    places = error_fields(api.response)
+    return lambda answer: set() if places is None or type(answer) is not api.response else set(places.codes(answer))
+
+
+def _audit_denials(api: ApiSpec, handler: Handler, trail: AuditEventQueue) -> Handler:
+    """Guards record denials in the context. They are audited only if the response has an authorization error."""
+    codes = _codes(api)
+
+    def watched(ctx: RequestContext, request: Any, version: int) -> Any:
+        denials: list[Denial] = []
+        ctx.denials = denials
+        try:
+            answer = handler(ctx, request, version)
+        except (KafkaError, CloseConnection):
+            if denials:
+                tell(ctx, denials)
+            raise
+        finally:
+            ctx.denials = None
+        if not denials:
+            return answer
+
+        def look(given: Any) -> Any:
+            if not DENIED.isdisjoint(codes(given)):
+                tell(ctx, denials)
+            return given
+
+        return map_pending(answer, look)
+
+    def tell(ctx: RequestContext, denials: list[Denial]) -> None:
+        denied = [
+            {
+                "operation": word(AclOperation(operation)),
+                "resource": word(AclResourceType(kind)),
+                "name": name[:TEXT_MAX],
+            }
+            for operation, kind, name in dict.fromkeys(denials)
+        ]
+        trail.denied(ctx.client_host, {**peer_fields(ctx), "request": api.name, "denied": denied[:DENIALS_MAX]})
+
+    return watched
+
+
+def _audit_administration(api: ApiSpec, handler: Handler, trail: AuditEventQueue) -> Handler:
+    codes = _codes(api)
+
+    def watched(ctx: RequestContext, request: Any, version: int) -> Any:
+        if trail.full:
+            return (
+                error_response(api, request, version, ErrorCode.KAFKA_STORAGE_ERROR) or api.response()
+            )  # or an empty request
+        asked = summarize_request(request)  # now, because guards remove denied parts
+
+        def tell(found: set[int]) -> None:
+            errors = sorted(ErrorCode(code).name for code in found)
+            trail.administered({**peer_fields(ctx), "request": api.name, "asked": asked, "errors": errors})
+
+        def look(answer: Any) -> Any:
+            tell(codes(answer))
+            return answer
+
+        try:
+            answer = handler(ctx, request, version)
+        except KafkaError as error:
+            tell({error.code})
+            raise
+        return map_pending(answer, look)
+
+    return watched

@@ -1,0 +1,118 @@
+"""Summarizes a request for the audit log, with a size limit and without secrets.
+
+Only values known to be harmless are included: no bytes (passwords, tokens), strings only from allowed fields, and
+config values only for known settings that are not secret.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from enum import IntEnum
+from functools import cache
+from typing import Any
+
+from moldau.core.base.ids import ZERO_UUID, uuid_text
+from moldau.core.base.options import Option
+from moldau.core.metadata.configs.config_alteration import AlterConfigOp
+from moldau.core.metadata.configs.config_records import topic_options
+from moldau.core.metadata.image.metadata_image import ResourceType
+from moldau.core.protocol.schema import FieldSpec, schema_of
+from moldau.core.server.config.node_config import options
+from moldau.security.acl import AclOperation, AclPermissionType, AclResourceType, PatternType
+from moldau.security.acl_text import word
+
+VALUES_MAX = 200  # in one event
+TEXT_MAX = 256  # characters of one value
+ENTITIES = frozenset({"topicName", "groupId", "transactionalId"})
+SAFE_TEXT_FIELDS = frozenset(
+    {
+        *("name", "resource_name", "resource_name_filter", "principal", "principal_filter", "host", "host_filter"),
+        *("principal_type", "principal_name", "owner_principal_type", "owner_principal_name"),
+        *("entity_type", "entity_name", "key", "feature", "topic"),
+        *("groups", "groups_names", "group_ids", "configuration_keys"),
+    }
+)
+_ACL_WORDS: dict[str, type[IntEnum]] = {
+    "resource_type": AclResourceType,
+    "resource_type_filter": AclResourceType,
+    "resource_pattern_type": PatternType,
+    "pattern_type_filter": PatternType,
+    "operation": AclOperation,
+    "permission_type": AclPermissionType,
+}
+_CONFIG_WORDS: dict[str, type[IntEnum]] = {"resource_type": ResourceType, "config_operation": AlterConfigOp}
+_WORDS = {29: _ACL_WORDS, 30: _ACL_WORDS, 31: _ACL_WORDS, 32: _CONFIG_WORDS, 33: _CONFIG_WORDS, 44: _CONFIG_WORDS}
+
+
+def summarize_request(request: Any) -> dict[str, Any]:
+    """An administrative request as plain values. Fields with default values are omitted."""
+    return _RequestSummarizer(_WORDS.get(schema_of(type(request)).key, {})).part(request)
+
+
+class _RequestSummarizer:
+    """Summarizes one request and tracks how many values still fit."""
+
+    def __init__(self, words: dict[str, type[IntEnum]]) -> None:
+        self._words = words
+        self._left = VALUES_MAX
+
+    def part(self, part: Any) -> dict[str, Any]:
+        found: dict[str, Any] = {}
+        for field in schema_of(type(part)).fields:
+            value = getattr(part, field.name)
+            if self._left <= 0:
+                found["more"] = True
+                break
+            if field.name == "value" and isinstance(value, str):
+                value = _setting(getattr(part, "name", ""), value)
+            else:
+                value = self._value(field, value)
+            if value is not None:
+                found[field.name] = value
+        return found
+
+    def _value(self, field: FieldSpec, value: Any) -> Any:
+        """A field's value; None to leave it out."""
+        if value is None or (field.item is None and value == field.default):
+            return None
+        if field.item is not None:
+            return self._many(field, field.item, value) or None
+        if field.struct is not None:
+            return self.part(value) or None
+        self._left -= 1
+        if isinstance(value, bytes):
+            return uuid_text(value) if field.type == "uuid" and value != ZERO_UUID else None
+        if isinstance(value, str):
+            return value[:TEXT_MAX] if is_safe_to_log(field) else None
+        kind = self._words.get(field.name)
+        return word(kind(value)) if kind is not None and value in kind._value2member_map_ else value
+
+    def _many(self, field: FieldSpec, item: FieldSpec, values: list[Any]) -> list[Any]:
+        found: list[Any] = []
+        for value in values:
+            if self._left <= 0:
+                found.append("more")
+                break
+            if item.struct is not None:
+                found.append(self.part(value))
+            elif isinstance(value, int) or is_safe_to_log(field):
+                self._left -= 1
+                found.append(value[:TEXT_MAX] if isinstance(value, str) else value)
+        return found
+
+
+def is_safe_to_log(field: FieldSpec) -> bool:
+    """Whether the string or strings in this field are safe to log."""
+    entity = field.entity or (field.item.entity if field.item is not None else None)
+    return field.type != "bytes" and (entity in ENTITIES or field.name in SAFE_TEXT_FIELDS)
+
+
+@cache
+def _options() -> Mapping[str, Option]:
+    return {**options(), **topic_options()}
+
+
+def _setting(name: str, value: str) -> str | None:
+    """A setting's value if it is known to be safe to log; otherwise None."""
+    option = _options().get(name)
+    return None if option is None or option.secret else value[:TEXT_MAX]

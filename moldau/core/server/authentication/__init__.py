@@ -1,0 +1,1 @@
+"""SASL logins, OAuth token validation, delegation tokens, and this node's own credentials."""

@@ -1,0 +1,144 @@
+"""Delegation tokens on a broker: their settings, their SCRAM credentials, and the removal of expired ones."""
+
+from __future__ import annotations
+
+import base64
+import os
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+
+from moldau.core.base.clock import Clock
+from moldau.core.base.errors import Refusal
+from moldau.core.base.executors import Executor
+from moldau.core.base.options import MS_PER_DAY, MS_PER_HOUR, option
+from moldau.core.base.pending import Pending
+from moldau.core.metadata.controller.quorum_controller import QuorumController
+from moldau.core.metadata.decision import Decision
+from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.metadata.security import delegation_tokens
+from moldau.core.metadata.security.delegation_tokens import DelegationTokenConfig, NewToken, Token
+from moldau.core.metadata.topics.topic_creation import RandomBytes
+from moldau.security.sasl.scram import (
+    ITERATIONS_MIN,
+    SALT_BYTES,
+    ScramCredential,
+    ScramLookupResult,
+    ScramMechanism,
+    credential,
+    salted_password,
+)
+
+CACHED_MAX = 10_000
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DelegationTokenOptions:
+    """Delegation tokens are disabled without a secret key."""
+
+    secret: str = option(
+        "delegation.token.secret.key",
+        "",
+        nullable=True,
+        secret=True,
+        doc="The secret from which the secrets of delegation tokens are derived. Without it delegation tokens are "
+        "disabled.",
+    )
+    lifetime_max_ms: int = option(
+        "delegation.token.max.lifetime.ms",
+        7 * MS_PER_DAY,
+        at_least=1,
+        doc="The maximum lifetime of a delegation token, including renewals.",
+    )
+    renewal_ms: int = option(
+        "delegation.token.expiry.time.ms",
+        MS_PER_DAY,
+        at_least=1,
+        doc="The time after which a delegation token expires if it is not renewed.",
+    )
+    check_interval_ms: int = option(
+        "delegation.token.expiry.check.interval.ms",
+        MS_PER_HOUR,
+        at_least=1,
+        doc="How often expired delegation tokens are removed.",
+    )
+
+
+class DelegationTokenManager:
+    """Token operations for handlers. `worker` derives credentials, which takes milliseconds and releases the GIL."""
+
+    def __init__(
+        self,
+        config: DelegationTokenOptions,
+        controller: QuorumController,
+        clock: Clock,
+        random: RandomBytes,
+        worker: Executor,
+    ) -> None:
+        self.terms = DelegationTokenConfig(config.secret, config.lifetime_max_ms, config.renewal_ms)
+        self._interval_ms = config.check_interval_ms
+        self._controller = controller
+        self._clock = clock
+        self._random = random
+        self._worker = worker
+        self._credentials: dict[tuple[str, ScramMechanism], ScramCredential] = {}
+        self._due_ms = 0
+
+    def create(self, wanted: NewToken) -> Pending[Token | Refusal]:
+        return self._controller.decide(
+            lambda _, now_ms: delegation_tokens.decide_creation(wanted, self.terms, now_ms, self._random)
+        )
+
+    def renew(self, secret: bytes, principal: str, period_ms: int) -> Pending[int | Refusal]:
+        """Extend a token's lifetime; completes with its new expiry time."""
+        return self._change(delegation_tokens.decide_renewal, secret, principal, period_ms)
+
+    def expire(self, secret: bytes, principal: str, period_ms: int) -> Pending[int | Refusal]:
+        """Expire a token now or after `period_ms`; completes with its new expiry time."""
+        return self._change(delegation_tokens.decide_expiry, secret, principal, period_ms)
+
+    def known(
+        self, image: MetadataImage, token_id: str, mechanism: ScramMechanism
+    ) -> ScramLookupResult | Pending[ScramLookupResult]:
+        """A token's SCRAM credential. Its password is its HMAC in base64."""
+        token = delegation_tokens.find(image, token_id, self._clock.wall_ms())
+        if token is None or not token.owner.startswith(delegation_tokens.USER):
+            return ScramLookupResult(None)
+        place = (token_id, mechanism)
+        user = token.owner.removeprefix(delegation_tokens.USER)
+        expires_ms = min(token.expiration_timestamp, token.max_timestamp)
+        if place in self._credentials:
+            return ScramLookupResult(self._credentials[place], user, expires_ms)
+        answer: Pending[ScramLookupResult] = Pending()
+
+        def done(made: ScramCredential | None, _error: BaseException | None) -> None:
+            if made is not None:
+                while len(self._credentials) >= CACHED_MAX:
+                    del self._credentials[next(iter(self._credentials))]
+                self._credentials[place] = made
+            answer.complete(ScramLookupResult(made, user, expires_ms))
+
+        self._worker.submit(partial(_credential, self.terms.secret, token_id, mechanism), done)
+        return answer
+
+    def tick(self, now_ms: int) -> None:
+        """Remove expired tokens periodically."""
+        if now_ms >= self._due_ms:
+            self._due_ms = now_ms + self._interval_ms
+            image, wall_ms = self._controller.image, self._clock.wall_ms()
+            if any(delegation_tokens.is_expired(each, wall_ms) for each in delegation_tokens.tokens(image)):
+                self._controller.decide(delegation_tokens.decide_removal)
+
+    def _change(
+        self, decide: Callable[..., Decision[int | Refusal]], secret: bytes, principal: str, period_ms: int
+    ) -> Pending[int | Refusal]:
+        return self._controller.decide(
+            lambda image, now_ms: decide(image, secret, principal, period_ms, self.terms, now_ms)
+        )
+
+
+def _credential(key: str, token_id: str, mechanism: ScramMechanism) -> ScramCredential:
+    """Runs in a thread."""
+    password = base64.b64encode(delegation_tokens.token_hmac(key, token_id)).decode()
+    salt = os.urandom(SALT_BYTES)
+    return credential(mechanism, salted_password(mechanism, password, salt, ITERATIONS_MIN), salt, ITERATIONS_MIN)

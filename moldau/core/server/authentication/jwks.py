@@ -1,0 +1,79 @@
+"""Fetches the token signing keys (JWKS) from a file or by one HTTPS GET, limited in time and size. Blocking.
+
+No redirects, proxies or cookies: only the configured address is trusted. It does not share
+`moldau.client.net.http_client`: the broker may not import that layer, and needs a deadline for the whole response.
+"""
+
+from __future__ import annotations
+
+import socket
+import threading
+from pathlib import Path
+from urllib.parse import unquote, urlsplit
+
+BYTES_MAX = 1 << 20
+OK = 200
+
+
+class JwksFetchError(Exception):
+    """The keys could not be fetched. The message never quotes the server's response."""
+
+
+def fetch_jwks(url: str, timeout_ms: int, ca_path: str = "") -> bytes:
+    """The content at an https:// or file:// URL. `ca_path`: PEM file of trusted CAs; empty for the system's."""
+    parts = urlsplit(url)
+    try:
+        if parts.scheme == "file":
+            with Path(unquote(parts.path)).open("rb") as file:
+                return _bounded(file.read(BYTES_MAX + 1))
+        return _get(url, timeout_ms / 1000, ca_path)
+    except OSError as error:  # includes TLS errors
+        raise JwksFetchError(f"{error.strerror or type(error).__name__}") from None
+
+
+def _get(url: str, timeout_s: float, ca_path: str) -> bytes:
+    from http.client import HTTPException, HTTPSConnection
+
+    from moldau.security.tls.trust import client_context
+
+    parts = urlsplit(url)
+    context = client_context(ca_path or None)
+    connection = HTTPSConnection(parts.hostname or "", parts.port, timeout=timeout_s, context=context)
+    try:
+        connection.connect()
+    except OSError:
+        connection.close()
+        raise
+    # A socket timeout applies to each read, so a server that trickles bytes could block forever.
+    guard = threading.Timer(timeout_s, _interrupt, [connection.sock])
+    guard.daemon = True
+    guard.start()
+    try:
+        target = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
+        connection.request("GET", target, headers={"Accept": "application/json", "User-Agent": "moldau"})
+        with connection.getresponse() as answer:  # it holds the socket too
+            if answer.status != OK:
+                raise JwksFetchError(f"the server responded with status {answer.status}")
+            data = _bounded(answer.read(BYTES_MAX + 1))
+            if answer.length:
+                raise JwksFetchError("the response was incomplete or timed out")
+            return data
+    except HTTPException as error:
+        raise JwksFetchError(f"invalid or incomplete HTTP response: {type(error).__name__}") from None
+    finally:
+        guard.cancel()
+        connection.close()
+
+
+def _interrupt(connection: socket.socket) -> None:
+    """Shut down a connection that another thread is reading, so that the read returns."""
+    try:
+        socket.socket.shutdown(connection, socket.SHUT_RDWR)  # SSLSocket.shutdown would discard the TLS state first
+    except OSError:
+        pass  # already closed
+
+
+def _bounded(data: bytes) -> bytes:
+    if len(data) > BYTES_MAX:
+        raise JwksFetchError(f"the key set is larger than {BYTES_MAX} bytes")
+    return data

@@ -1,0 +1,54 @@
+"""Authentication state shared by all connections: failed-login counts, OAuth validators and delegation tokens.
+
+Threads are started only for the features that are enabled.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from moldau.core.base.clock import Clock
+from moldau.core.base.executors import Executor
+from moldau.core.metadata.controller.quorum_controller import QuorumController
+from moldau.core.metadata.topics.topic_creation import RandomBytes
+from moldau.core.server.authentication.delegation_tokens import DelegationTokenManager
+from moldau.core.server.config.node_config import NodeConfig
+from moldau.security.sasl.failed_logins import FailedLoginLimiter
+
+if TYPE_CHECKING:
+    from moldau.core.server.authentication.oauth_validator import OAuthTokenValidator
+
+
+class LoginServices:
+    """`make_worker` creates a named thread. Raises ConfigError if a needed package is not installed."""
+
+    def __init__(
+        self,
+        configs: NodeConfig,
+        controller: QuorumController,
+        clock: Clock,
+        random: RandomBytes,
+        make_worker: Callable[[str], Executor],
+    ) -> None:
+        self.failed = FailedLoginLimiter(configs.security.failures_per_ip_max)
+        self.tokens: DelegationTokenManager | None = None
+        self.bearers: dict[str, OAuthTokenValidator] = {}  # by the listener's name
+        if configs.tokens.secret:
+            self.tokens = DelegationTokenManager(configs.tokens, controller, clock, random, make_worker("delegation"))
+        asked = {name: each.bearer for name, each in configs.sasl.items() if each.bearer is not None}
+        if asked:
+            from moldau.core.server.authentication.oauth_validator import (
+                OAuthTokenValidator,  # keeps startup fast without OAuth
+            )
+
+            workers = (make_worker("signatures"), make_worker("signature-keys"))
+            self.bearers = {name: OAuthTokenValidator(bearer, clock, workers) for name, bearer in asked.items()}
+        self.tick(clock.monotonic_ms())
+
+    def tick(self, now_ms: int) -> None:
+        """Refresh signing keys and remove expired delegation tokens. Call periodically."""
+        for bearer in self.bearers.values():
+            bearer.tick(now_ms)
+        if self.tokens is not None:
+            self.tokens.tick(now_ms)

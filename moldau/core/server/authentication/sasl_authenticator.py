@@ -1,0 +1,209 @@
+"""SASL authentication of one connection: drives the SASL exchange and applies its result to the connection.
+
+    gate shut (one ApiVersions, then only SASL) --authenticated--> gate open --session expired--> gate shut
+
+A failure is reported after a delay, then the connection is closed.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from secrets import token_urlsafe
+
+from moldau.core.base.errors import InvariantBroken
+from moldau.core.base.pending import Pending
+from moldau.core.metadata.security import scram
+from moldau.core.server.audit import login_events as audited
+from moldau.core.server.config.sasl_config import PLAIN, SCRAM, SaslSettings
+from moldau.core.server.dispatch.services import ClientIdentity
+from moldau.security.errors import AuthenticationFailed, IllegalSaslState
+from moldau.security.sasl.authenticator import SaslResult, SaslServer, SaslServerAuthenticator, SaslState
+from moldau.security.sasl.oauthbearer import MECHANISM as OAUTHBEARER
+from moldau.security.sasl.oauthbearer import OAuthBearerSaslServer
+from moldau.security.sasl.plain import PlainSaslServer
+from moldau.security.sasl.scram import ScramLookup, ScramLookupResult, ScramMechanism, ScramSaslServer
+
+NONCE_BYTES = 24
+# Minimum time between two re-authentications, as in Kafka. The first one of an expiring session is allowed at any time.
+# Kafka rejects it altogether for a session that never expires.
+REAUTH_INTERVAL_MIN_MS = 1000
+
+# Seeds the fake salts of unknown users, which only need to be stable within one process.
+_SECRET = os.urandom(32)
+
+
+# The server's reply and the session lifetime in ms (0: unlimited, or not authenticated yet); or a failure.
+SaslOutcome = tuple[bytes, int] | AuthenticationFailed
+
+
+class SaslAuthenticator:
+    """`open_gate` allows all APIs on the connection, `shut_gate` only SASL.
+
+    `session_over` is called when the client has not re-authenticated in time.
+    """
+
+    def __init__(
+        self,
+        ctx: ClientIdentity,
+        settings: SaslSettings,
+        open_gate: Callable[[], None],
+        shut_gate: Callable[[], None],
+        session_over: Callable[[], None],
+    ) -> None:
+        logins = ctx.services.logins
+        if logins is None:
+            raise InvariantBroken("a SASL listener has no login services")
+        self._ctx = ctx
+        self._logins = logins
+        self._settings = settings
+        self._open_gate = open_gate
+        self._shut_gate = shut_gate
+        self._session_expired = session_over
+        self._expiry: Callable[[], None] | None = None
+        self._checking: Pending[SaslOutcome] | None = None
+        self._authenticated_ms = 0
+        self._renewable_from_ms = 0
+        self._session_ms = 0  # session lifetime, counted from authentication; 0: unlimited
+        self.api_versions_requested = False
+        self.raw_tokens = False  # after SaslHandshake v0, tokens have no request header
+        self.dialogue = SaslServerAuthenticator(
+            {name: self._exchange_factory(name) for name in settings.mechanisms}, settings.token_bytes_max
+        )
+
+    @property
+    def authenticated(self) -> bool:
+        """Whether the client has authenticated. Stays true after the session expires."""
+        return self.dialogue.user is not None
+
+    @property
+    def delay_ms(self) -> int:
+        """The delay before a failure is reported."""
+        return self._settings.failure_delay_ms
+
+    def handshake(self, mechanism: str, version: int) -> bool:
+        """Choose a mechanism; False for one that is not enabled. Raises OutOfTurn."""
+        if self.authenticated:
+            now_ms = self._ctx.clock.monotonic_ms()
+            if version == 0 or now_ms < self._renewable_from_ms:
+                raise IllegalSaslState("SaslHandshake was repeated too soon")
+            self._renewable_from_ms = now_ms + REAUTH_INTERVAL_MIN_MS
+            self._shut_gate()
+        chosen = self.dialogue.handshake(mechanism)
+        self.raw_tokens = chosen and version == 0
+        return chosen
+
+    @property
+    def by_token(self) -> bool:
+        """Whether the client authenticated with a delegation token."""
+        return self.dialogue.by_token
+
+    def step(self, token: bytes) -> SaslOutcome | Pending[SaslOutcome]:
+        """Process one SASL token from the client. Raises if none is expected."""
+        # Failures of other clients at the same address do not block re-authentication.
+        waits = self.dialogue.state is SaslState.TOKENS and not self.authenticated
+        if waits and self._logins.failed.too_many(self._ctx.client_host, self._ctx.clock.monotonic_ms()):
+            self.dialogue.state = SaslState.FAILED
+            refusal = AuthenticationFailed("Authentication failed: too many logins from this address have failed")
+            audited.login_failed(self._ctx, self.dialogue.mechanism, str(refusal), self.dialogue.claimed)
+            return refusal
+        answer = self._step(token)
+        if not isinstance(answer, Pending):
+            return self._on_step_result(answer)
+        outcome: Pending[SaslOutcome] = Pending(answer.abandon)
+        self._checking = outcome
+        answer.then(lambda value: outcome.complete(self._on_step_result(value)))
+        return outcome
+
+    def _step(self, token: bytes) -> SaslResult | Pending[SaslResult]:
+        try:
+            return self.dialogue.step(token)
+        except AuthenticationFailed as error:
+            return error
+
+    def _on_step_result(self, answer: SaslResult) -> SaslOutcome:
+        if self.dialogue.state is SaslState.DONE:
+            problem = self._rejection_reason()
+            if problem:
+                self.dialogue.state = SaslState.FAILED
+                answer = AuthenticationFailed(f"Authentication failed: {problem}")
+        if isinstance(answer, AuthenticationFailed):
+            audited.login_failed(self._ctx, self.dialogue.mechanism, str(answer), self.dialogue.claimed)
+            self._logins.failed.failed(self._ctx.client_host, self._ctx.clock.monotonic_ms())
+            return answer
+        if self.dialogue.state is not SaslState.DONE:
+            return answer, 0
+        self.raw_tokens = False
+        self._ctx.principal = f"User:{self.dialogue.user}"
+        self._authenticated_ms = self._ctx.clock.monotonic_ms()
+        lifetime_ms = self._session_ms = self._lifetime_ms()
+        self._cancel_expiry()
+        if not lifetime_ms:
+            self._renewable_from_ms = self._authenticated_ms + REAUTH_INTERVAL_MIN_MS
+        else:
+            self._expiry = self._ctx.services.loop.call_later(lifetime_ms / 1000, self._session_expired).cancel
+        self._open_gate()
+        audited.login_succeeded(self._ctx, self.dialogue.mechanism)
+        return answer, lifetime_ms
+
+    def _rejection_reason(self) -> str:
+        """Why a client with valid credentials is rejected anyway; empty if it is not."""
+        expires_ms = self.dialogue.expires_ms
+        if expires_ms is not None and expires_ms <= self._ctx.clock.wall_ms():  # it can expire during the exchange
+            return "the token has expired"
+        return "" if audited.login_allowed(self._ctx) else "the broker cannot write its audit log"
+
+    def _lifetime_ms(self) -> int:
+        """The session lifetime, capped at the expiry of the token."""
+        allowed_ms = self._settings.reauth_max_ms[self.dialogue.mechanism]
+        if self.dialogue.expires_ms is None:
+            return allowed_ms
+        left_ms = max(1, self.dialogue.expires_ms - self._ctx.clock.wall_ms())  # 0 would mean unlimited
+        return min(allowed_ms, left_ms) if allowed_ms else left_ms
+
+    def cap_wait_ms(self, wait_ms: int) -> int:
+        """Cap a request's wait time at half of the remaining session lifetime.
+
+        Clients re-authenticate when a tenth is left, but cannot finish until they have all earlier responses.
+        """
+        if not self._session_ms:
+            return wait_ms
+        left_ms = self._authenticated_ms + self._session_ms - self._ctx.clock.monotonic_ms()
+        return min(wait_ms, max(0, left_ms // 2))
+
+    def later(self, then: Callable[[], None]) -> None:
+        """Call `then` after the failed-authentication delay."""
+        self._ctx.services.loop.call_later(self.delay_ms / 1000, then)
+
+    def close(self) -> None:
+        """Cancel the session timer and any running check: the connection has closed."""
+        self._cancel_expiry()
+        if self._checking is not None:
+            self._checking.abandon()
+
+    def _cancel_expiry(self) -> None:
+        if self._expiry is not None:
+            self._expiry()
+            self._expiry = None
+
+    def _exchange_factory(self, name: str) -> Callable[[], SaslServer]:
+        if name == PLAIN:
+            return lambda: PlainSaslServer(self._settings.plain_users)
+        if name == OAUTHBEARER:
+            return lambda: OAuthBearerSaslServer(self._logins.bearers[self._ctx.listener_name].check)
+        mechanism = SCRAM[name]
+        return lambda: ScramSaslServer(mechanism, self._lookup(mechanism), token_urlsafe(NONCE_BYTES), _SECRET)
+
+    def _lookup(self, mechanism: ScramMechanism) -> ScramLookup:
+        def known(name: str, by_token: bool) -> ScramLookupResult | Pending[ScramLookupResult]:
+            if not by_token:
+                found = scram.find(self._ctx.image, name, mechanism)
+                return (
+                    ScramLookupResult(None, like=scram.any_credential(self._ctx.image, mechanism))
+                    if found is None
+                    else ScramLookupResult(found, name)
+                )
+            tokens = self._logins.tokens
+            return ScramLookupResult(None) if tokens is None else tokens.known(self._ctx.image, name, mechanism)
+
+        return known

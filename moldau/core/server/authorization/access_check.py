@@ -1,0 +1,78 @@
+"""ACL checks for the principal and host of one request."""
+
+from __future__ import annotations
+
+import ipaddress
+from functools import lru_cache
+
+from moldau.core.base.errors import ErrorCode, InvariantBroken, KafkaError
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.security.acl import CLUSTER_NAME, AclOperation, AclResourceType
+
+DENIED: dict[AclResourceType, ErrorCode] = {
+    AclResourceType.TOPIC: ErrorCode.TOPIC_AUTHORIZATION_FAILED,
+    AclResourceType.GROUP: ErrorCode.GROUP_AUTHORIZATION_FAILED,
+    AclResourceType.CLUSTER: ErrorCode.CLUSTER_AUTHORIZATION_FAILED,
+    AclResourceType.TRANSACTIONAL_ID: ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+}
+
+
+class AccessCheck:
+    """Checks permissions and records denials for the audit log."""
+
+    __slots__ = ("_authorizer", "_denials", "_host", "_principal")
+
+    def __init__(self, ctx: RequestContext) -> None:
+        authorizer = ctx.services.authorizer
+        if authorizer is None:
+            raise InvariantBroken("guarded without an authorizer")
+        self._authorizer = authorizer
+        self._principal = ctx.principal
+        self._host = java_host(ctx.client_host)
+        self._denials = ctx.denials
+
+    def may(self, operation: AclOperation, resource: AclResourceType, name: str) -> bool:
+        allowed = self._authorizer.allows(self._principal, self._host, operation, resource, name)
+        if not allowed and self._denials is not None:
+            self._denials.append((operation, resource, name))
+        return allowed
+
+    def topic(self, operation: AclOperation, name: str) -> bool:
+        return self.may(operation, AclResourceType.TOPIC, name)
+
+    def group(self, operation: AclOperation, name: str) -> bool:
+        return self.may(operation, AclResourceType.GROUP, name)
+
+    def cluster(self, operation: AclOperation) -> bool:
+        return self.may(operation, AclResourceType.CLUSTER, CLUSTER_NAME)
+
+    def any_topic(self, operation: AclOperation) -> bool:
+        """Whether the operation may be allowed on at least one topic."""
+        return self._authorizer.allows_any_resource(self._principal, self._host, operation, AclResourceType.TOPIC)
+
+    def operations(self, resource: AclResourceType, name: str) -> int:
+        """`authorized_operations` of a resource."""
+        return self._authorizer.operations(self._principal, self._host, resource, name)
+
+    def cluster_operations(self) -> int:
+        """`authorized_operations` of the cluster; none without DESCRIBE on it, as in Kafka."""
+        return self.operations(AclResourceType.CLUSTER, CLUSTER_NAME) if self.cluster(AclOperation.DESCRIBE) else 0
+
+    def require_cluster(self, operation: AclOperation) -> None:
+        """Raises KafkaError unless the operation is allowed on the cluster."""
+        if not self.cluster(operation):
+            raise KafkaError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
+
+
+@lru_cache(maxsize=4096)
+def java_host(host: str) -> str:
+    """A client address as ACLs store it: Java writes all eight groups of an IPv6 address, without leading zeros."""
+    if ":" not in host:
+        return host
+    try:
+        address = ipaddress.IPv6Address(host.partition("%")[0])
+    except ValueError:
+        return host
+    if address.ipv4_mapped is not None:
+        return str(address.ipv4_mapped)
+    return ":".join(f"{int(group, 16):x}" for group in address.exploded.split(":"))

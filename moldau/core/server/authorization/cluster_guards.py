@@ -1,0 +1,201 @@
+"""Guards for the cluster, config and producer id APIs."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from moldau.core.base.errors import ErrorCode
+from moldau.core.coordinators.pending_results import map_pending
+from moldau.core.metadata.image.metadata_image import ResourceType
+from moldau.core.protocol.api_keys import APIS
+from moldau.core.protocol.messages.alter_replica_log_dirs import AlterReplicaLogDirsRequest
+from moldau.core.protocol.messages.create_acls import AclCreationResult, CreateAclsRequest, CreateAclsResponse
+from moldau.core.protocol.messages.delete_acls import DeleteAclsFilterResult, DeleteAclsRequest, DeleteAclsResponse
+from moldau.core.protocol.messages.describe_cluster import DescribeClusterRequest, DescribeClusterResponse
+from moldau.core.protocol.messages.describe_log_dirs import DescribeLogDirsRequest, DescribeLogDirsResponse
+from moldau.core.protocol.messages.elect_leaders import (
+    ElectLeadersRequest,
+    ElectLeadersResponse,
+    PartitionResult,
+    ReplicaElectionResult,
+)
+from moldau.core.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
+from moldau.core.protocol.schema import schema_of
+from moldau.core.server.authorization.access_check import DENIED, AccessCheck
+from moldau.core.server.dispatch.api_registry import Handler, HandlerWrapper
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.handlers.alter_replica_log_dirs import answer_all
+from moldau.security.acl import CLUSTER_NAME, AclOperation, AclResourceType
+
+CLUSTER_DENIED = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
+CLUSTER_DENIED_TEXT = "Cluster authorization failed."
+ELECTION_ERROR_SINCE = 1
+
+
+def unguarded(handler: Handler) -> Handler:
+    """For an API that is open to everyone, or whose handler checks ACLs itself."""
+    return handler
+
+
+def cluster(operation: AclOperation) -> HandlerWrapper:
+    """A guard for a cluster API with a top-level error code."""
+
+    def guard(handler: Handler) -> Handler:
+        def guarded(ctx: RequestContext, request: Any, version: int) -> Any:
+            AccessCheck(ctx).require_cluster(operation)
+            return handler(ctx, request, version)
+
+        return guarded
+
+    return guard
+
+
+def create_acls(handler: Handler) -> Handler:
+    """ALTER on the cluster."""
+
+    def guarded(ctx: RequestContext, request: CreateAclsRequest, version: int) -> Any:
+        if AccessCheck(ctx).cluster(AclOperation.ALTER):
+            return handler(ctx, request, version)
+        return CreateAclsResponse(
+            results=[AclCreationResult(CLUSTER_DENIED, CLUSTER_DENIED_TEXT) for _ in request.creations]
+        )
+
+    return guarded
+
+
+def delete_acls(handler: Handler) -> Handler:
+    """ALTER on the cluster."""
+
+    def guarded(ctx: RequestContext, request: DeleteAclsRequest, version: int) -> Any:
+        if AccessCheck(ctx).cluster(AclOperation.ALTER):
+            return handler(ctx, request, version)
+        return DeleteAclsResponse(
+            filter_results=[DeleteAclsFilterResult(CLUSTER_DENIED, CLUSTER_DENIED_TEXT) for _ in request.filters]
+        )
+
+    return guarded
+
+
+def describe_cluster(handler: Handler) -> Handler:
+    """Open to everyone; fills in the client's authorized operations."""
+
+    def guarded(ctx: RequestContext, request: DescribeClusterRequest, version: int) -> Any:
+        answer: DescribeClusterResponse = handler(ctx, request, version)
+        if request.include_cluster_authorized_operations and not answer.error_code:
+            answer.cluster_authorized_operations = AccessCheck(ctx).cluster_operations()
+        return answer
+
+    return guarded
+
+
+def describe_log_dirs(handler: Handler) -> Handler:
+    """DESCRIBE on the cluster. Old versions have no error field and get an empty response."""
+
+    def guarded(ctx: RequestContext, request: DescribeLogDirsRequest, version: int) -> Any:
+        if AccessCheck(ctx).cluster(AclOperation.DESCRIBE):
+            return handler(ctx, request, version)
+        return DescribeLogDirsResponse(error_code=CLUSTER_DENIED)
+
+    return guarded
+
+
+def alter_replica_log_dirs(handler: Handler) -> Handler:
+    """ALTER on the cluster. The response has only per-partition errors."""
+
+    def guarded(ctx: RequestContext, request: AlterReplicaLogDirsRequest, version: int) -> Any:
+        if AccessCheck(ctx).cluster(AclOperation.ALTER):
+            return handler(ctx, request, version)
+        return answer_all(request, CLUSTER_DENIED)
+
+    return guarded
+
+
+def elect_leaders(handler: Handler) -> Handler:
+    """ALTER on the cluster."""
+
+    def guarded(ctx: RequestContext, request: ElectLeadersRequest, version: int) -> Any:
+        if AccessCheck(ctx).cluster(AclOperation.ALTER):
+            return handler(ctx, request, version)
+        answer = ElectLeadersResponse()
+        if version >= ELECTION_ERROR_SINCE:
+            answer.error_code = CLUSTER_DENIED
+        for topic in request.topic_partitions or ():
+            parts = [PartitionResult(index, CLUSTER_DENIED, None) for index in topic.partitions]
+            answer.replica_election_results.append(ReplicaElectionResult(topic.topic, parts))
+        return answer
+
+    return guarded
+
+
+def configs(operation: AclOperation) -> HandlerWrapper:
+    """A guard for a config API: checks topics and groups individually, and other resources against the cluster."""
+
+    def guard(handler: Handler) -> Handler:
+        def guarded(ctx: RequestContext, request: Any, version: int) -> Any:
+            ask = AccessCheck(ctx)
+            kept: list[Any] = []
+            refused: list[Any] = []
+            for each in request.resources:
+                kind = _resource_of(each.resource_type)
+                name = CLUSTER_NAME if kind == AclResourceType.CLUSTER else each.resource_name
+                (kept if ask.may(operation, kind, name) else refused).append(each)
+            if not refused:
+                return handler(ctx, request, version)
+            request.resources = kept
+            response = APIS[schema_of(type(request)).key].response
+            # The first array of the response has a row for each resource.
+            field = next(field for field in schema_of(response).fields if field.item is not None)
+            assert field.item is not None
+            row = field.item.struct
+            assert row is not None
+            rows = []
+            for each in refused:
+                code = DENIED[_resource_of(each.resource_type)]
+                rows.append(row(code, _TEXTS[code], each.resource_type, each.resource_name))
+
+            def add(answer: Any) -> Any:
+                setattr(answer, field.name, getattr(answer, field.name) + rows)
+                return answer
+
+            return map_pending(handler(ctx, request, version), add) if kept else add(response())
+
+        return guarded
+
+    return guard
+
+
+_TEXTS = {
+    ErrorCode.TOPIC_AUTHORIZATION_FAILED: "Topic authorization failed.",
+    ErrorCode.GROUP_AUTHORIZATION_FAILED: "Group authorization failed.",
+    ErrorCode.CLUSTER_AUTHORIZATION_FAILED: CLUSTER_DENIED_TEXT,
+}
+
+
+def _resource_of(kind: int) -> AclResourceType:
+    return {ResourceType.TOPIC: AclResourceType.TOPIC, ResourceType.GROUP: AclResourceType.GROUP}.get(
+        kind, AclResourceType.CLUSTER
+    )  # type: ignore[call-overload,no-any-return]
+
+
+def init_producer_id(handler: Handler) -> Handler:
+    """WRITE on the transactional id; without one IDEMPOTENT_WRITE on the cluster, or WRITE on some topic (KIP-679)."""
+
+    def guarded(ctx: RequestContext, request: InitProducerIdRequest, version: int) -> Any:
+        ask = AccessCheck(ctx)
+        name = request.transactional_id
+        if name is not None:
+            if not ask.may(AclOperation.WRITE, AclResourceType.TRANSACTIONAL_ID, name):
+                return _no_producer(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
+            if request.enable2_pc and not ask.may(
+                AclOperation.TWO_PHASE_COMMIT, AclResourceType.TRANSACTIONAL_ID, name
+            ):
+                return _no_producer(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
+        elif not ask.cluster(AclOperation.IDEMPOTENT_WRITE) and not ask.any_topic(AclOperation.WRITE):
+            return _no_producer(CLUSTER_DENIED)
+        return handler(ctx, request, version)
+
+    return guarded
+
+
+def _no_producer(code: ErrorCode) -> InitProducerIdResponse:
+    return InitProducerIdResponse(error_code=code, producer_epoch=-1)

@@ -1,0 +1,72 @@
+"""Guards for the consumer group APIs of KIP-848."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.coordinators.pending_results import map_pending
+from moldau.core.protocol.messages.consumer_group_describe import (
+    ConsumerGroupDescribeRequest,
+    ConsumerGroupDescribeResponse,
+    DescribedGroup,
+)
+from moldau.core.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
+from moldau.core.server.authorization.access_check import AccessCheck
+from moldau.core.server.dispatch.api_registry import Handler
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.security.acl import AclOperation, AclResourceType
+
+HIDDEN_TOPICS = "The group has described topic(s) that the client is not authorized to describe."
+
+
+def heartbeat(handler: Handler) -> Handler:
+    """READ on the group, DESCRIBE on each topic that is subscribed by its name."""
+
+    def guarded(ctx: RequestContext, request: ConsumerGroupHeartbeatRequest, version: int) -> Any:
+        ask = AccessCheck(ctx)
+        if not ask.group(AclOperation.READ, request.group_id):
+            raise KafkaError(ErrorCode.GROUP_AUTHORIZATION_FAILED)
+        if not all(ask.topic(AclOperation.DESCRIBE, name) for name in request.subscribed_topic_names or ()):
+            raise KafkaError(ErrorCode.TOPIC_AUTHORIZATION_FAILED)
+        return handler(ctx, request, version)
+
+    return guarded
+
+
+def describe(handler: Handler) -> Handler:
+    """DESCRIBE on each group and on all topics assigned to its members."""
+
+    def guarded(ctx: RequestContext, request: ConsumerGroupDescribeRequest, version: int) -> Any:
+        ask = AccessCheck(ctx)
+        refused = {name for name in request.group_ids if not ask.group(AclOperation.DESCRIBE, name)}
+        rows = [
+            DescribedGroup(ErrorCode.GROUP_AUTHORIZATION_FAILED, group_id=name)
+            for name in request.group_ids
+            if name in refused
+        ]
+        request.group_ids = [name for name in request.group_ids if name not in refused]
+
+        def look(answer: ConsumerGroupDescribeResponse) -> ConsumerGroupDescribeResponse:
+            answer.groups = rows + [_described(ask, group) for group in answer.groups]
+            if request.include_authorized_operations:
+                for group in answer.groups:
+                    if not group.error_code:
+                        group.authorized_operations = ask.operations(AclResourceType.GROUP, group.group_id)
+            return answer
+
+        return map_pending(handler(ctx, request, version), look)
+
+    return guarded
+
+
+def _described(ask: AccessCheck, group: DescribedGroup) -> DescribedGroup:
+    topics = {
+        topic.topic_name
+        for member in group.members
+        for assignment in (member.assignment, member.target_assignment)
+        for topic in assignment.topic_partitions
+    }
+    if all(ask.topic(AclOperation.DESCRIBE, name) for name in topics):
+        return group
+    return DescribedGroup(ErrorCode.TOPIC_AUTHORIZATION_FAILED, HIDDEN_TOPICS, group.group_id)

@@ -1,0 +1,261 @@
+"""Guards for the classic group and offset APIs."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError
+from moldau.core.coordinators.group.classic.subscription import CONSUMER
+from moldau.core.coordinators.pending_results import gather_pending, map_pending
+from moldau.core.protocol.codec import decoder
+from moldau.core.protocol.messages.consumer_protocol import ConsumerProtocolAssignment, ConsumerProtocolSubscription
+from moldau.core.protocol.messages.delete_groups import (
+    DeletableGroupResult,
+    DeleteGroupsRequest,
+    DeleteGroupsResponse,
+)
+from moldau.core.protocol.messages.describe_groups import (
+    DescribedGroup,
+    DescribeGroupsRequest,
+    DescribeGroupsResponse,
+)
+from moldau.core.protocol.messages.find_coordinator import (
+    Coordinator,
+    FindCoordinatorRequest,
+    FindCoordinatorResponse,
+)
+from moldau.core.protocol.messages.list_groups import ListGroupsRequest, ListGroupsResponse
+from moldau.core.protocol.messages.offset_commit import OffsetCommitRequest, OffsetCommitResponse
+from moldau.core.protocol.messages.offset_delete import OffsetDeleteRequest
+from moldau.core.protocol.messages.offset_fetch import (
+    OffsetFetchRequest,
+    OffsetFetchRequestGroup,
+    OffsetFetchResponse,
+    OffsetFetchResponseGroup,
+)
+from moldau.core.server.authorization.access_check import AccessCheck
+from moldau.core.server.authorization.denied_topics import (
+    add_denied_topics,
+    remove_denied_topics,
+    topic_fields,
+    topic_name_of,
+)
+from moldau.core.server.authorization.topic_guards import serve_allowed_topics
+from moldau.core.server.dispatch.api_registry import Handler, HandlerWrapper
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.security.acl import AclOperation, AclResourceType
+
+DENIED = ErrorCode.GROUP_AUTHORIZATION_FAILED
+TOPIC_DENIED = ErrorCode.TOPIC_AUTHORIZATION_FAILED
+DENIED_TEXT = "Group authorization failed."
+SEVERAL_SINCE = 8  # groups in one OffsetFetch
+WHOLE_ERROR_SINCE = 2  # of OffsetFetch
+KEYS_SINCE = 4  # of FindCoordinator
+VERSION_BYTES = 2  # prefix of a member's subscription or assignment
+NO_OFFSET = {"committed_offset": -1, "metadata": ""}
+
+
+def group(operation: AclOperation) -> HandlerWrapper:
+    """A guard for an API with one group id and a top-level error code."""
+
+    def guard(handler: Handler) -> Handler:
+        def guarded(ctx: RequestContext, request: Any, version: int) -> Any:
+            if not AccessCheck(ctx).group(operation, request.group_id):
+                raise KafkaError(DENIED)
+            return handler(ctx, request, version)
+
+        return guarded
+
+    return guard
+
+
+def offset_commit(handler: Handler) -> Handler:
+    """READ on the group and on the topics."""
+
+    def guarded(ctx: RequestContext, request: OffsetCommitRequest, version: int) -> Any:
+        ask = AccessCheck(ctx)
+        if not ask.group(AclOperation.READ, request.group_id):
+            answer = OffsetCommitResponse()
+            add_denied_topics(answer, type(request), request.topics, DENIED)
+            return answer
+        return serve_allowed_topics(ctx, (handler, request, version), lambda name: ask.topic(AclOperation.READ, name))
+
+    return guarded
+
+
+def offset_delete(handler: Handler) -> Handler:
+    """DELETE on the group, READ on the topics."""
+
+    def guarded(ctx: RequestContext, request: OffsetDeleteRequest, version: int) -> Any:
+        ask = AccessCheck(ctx)
+        if not ask.group(AclOperation.DELETE, request.group_id):
+            raise KafkaError(DENIED)
+        return serve_allowed_topics(ctx, (handler, request, version), lambda name: ask.topic(AclOperation.READ, name))
+
+    return guarded
+
+
+def offset_fetch(handler: Handler) -> Handler:
+    """DESCRIBE on the groups and topics. A request for all topics silently omits unauthorized ones."""
+
+    def guarded(ctx: RequestContext, request: OffsetFetchRequest, version: int) -> Any:
+        ask = AccessCheck(ctx)
+        if version < SEVERAL_SINCE:
+            return _fetch_one(ctx, ask, (handler, request, version))
+        answers = gather_pending([_fetch_group(ctx, ask, (handler, request, version), each) for each in request.groups])
+        return map_pending(answers, lambda groups: OffsetFetchResponse(groups=groups))
+
+    return guarded
+
+
+def _fetch_one(ctx: RequestContext, ask: AccessCheck, call: tuple[Handler, OffsetFetchRequest, int]) -> Any:
+    handler, request, version = call
+    if not ask.group(AclOperation.DESCRIBE, request.group_id):
+        if version >= WHOLE_ERROR_SINCE:
+            raise KafkaError(DENIED)
+        answer = OffsetFetchResponse()
+        add_denied_topics(answer, type(request), request.topics or [], DENIED, **NO_OFFSET)
+        return answer
+    return _fetch_topics(ctx, ask, request, lambda: handler(ctx, request, version))
+
+
+def _fetch_group(
+    ctx: RequestContext, ask: AccessCheck, call: tuple[Handler, OffsetFetchRequest, int], group: OffsetFetchRequestGroup
+) -> Any:
+    handler, request, version = call
+    if not ask.group(AclOperation.DESCRIBE, group.group_id):
+        return OffsetFetchResponseGroup(group.group_id, error_code=DENIED)
+    alone = OffsetFetchRequest(groups=[group], require_stable=request.require_stable)
+    return _fetch_topics(
+        ctx, ask, group, lambda: map_pending(handler(ctx, alone, version), lambda answer: answer.groups[0])
+    )
+
+
+def _fetch_topics(ctx: RequestContext, ask: AccessCheck, asked: Any, fetch: Any) -> Any:
+    def allowed(name: str) -> bool:
+        return ask.topic(AclOperation.DESCRIBE, name)
+
+    everything = asked.topics is None
+    kind = type(asked)
+    refused = remove_denied_topics(ctx, asked, allowed)
+
+    def add(answer: Any) -> Any:
+        if everything:
+            place = topic_fields(type(answer))
+            named = [(topic, topic_name_of(ctx, topic, place)) for topic in answer.topics]
+            answer.topics = [topic for topic, name in named if name is not None and allowed(name)]
+        elif not answer.error_code:
+            add_denied_topics(answer, kind, refused, TOPIC_DENIED, **NO_OFFSET)
+        return answer
+
+    return map_pending(fetch(), add)
+
+
+def find_coordinator(handler: Handler) -> Handler:
+    """DESCRIBE on the group or transactional id."""
+    kinds = {0: AclResourceType.GROUP, 1: AclResourceType.TRANSACTIONAL_ID}
+
+    def guarded(ctx: RequestContext, request: FindCoordinatorRequest, version: int) -> Any:
+        ask = AccessCheck(ctx)
+        kind = kinds.get(request.key_type)
+        if kind is None:
+            ask.require_cluster(AclOperation.CLUSTER_ACTION)
+            return handler(ctx, request, version)
+        code = DENIED if kind == AclResourceType.GROUP else ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
+        if version < KEYS_SINCE:
+            if ask.may(AclOperation.DESCRIBE, kind, request.key):
+                return handler(ctx, request, version)
+            return FindCoordinatorResponse(error_code=code, error_message=code.name, node_id=-1, port=-1)
+        rows = [
+            Coordinator(key, -1, "", -1, code, "")
+            for key in request.coordinator_keys
+            if not ask.may(AclOperation.DESCRIBE, kind, key)
+        ]
+        denied = {row.key for row in rows}
+        request.coordinator_keys = [key for key in request.coordinator_keys if key not in denied]
+
+        def add(answer: FindCoordinatorResponse) -> FindCoordinatorResponse:
+            answer.coordinators += rows
+            return answer
+
+        if rows and not request.coordinator_keys:
+            return add(FindCoordinatorResponse())
+        return map_pending(handler(ctx, request, version), add)
+
+    return guarded
+
+
+def list_groups(handler: Handler) -> Handler:
+    """All groups with DESCRIBE on the cluster; otherwise those that the client may describe."""
+
+    def guarded(ctx: RequestContext, request: ListGroupsRequest, version: int) -> Any:
+        ask = AccessCheck(ctx)
+
+        def narrow(answer: ListGroupsResponse) -> ListGroupsResponse:
+            answer.groups = [each for each in answer.groups if ask.group(AclOperation.DESCRIBE, each.group_id)]
+            return answer
+
+        answer = handler(ctx, request, version)
+        return answer if ask.cluster(AclOperation.DESCRIBE) else map_pending(answer, narrow)
+
+    return guarded
+
+
+def describe_groups(handler: Handler) -> Handler:
+    """DESCRIBE on each group. Subscriptions and assignments with unauthorized topics are omitted."""
+
+    def guarded(ctx: RequestContext, request: DescribeGroupsRequest, version: int) -> Any:
+        ask = AccessCheck(ctx)
+        rows = [
+            DescribedGroup(DENIED, None, name) for name in request.groups if not ask.group(AclOperation.DESCRIBE, name)
+        ]
+        denied = {row.group_id for row in rows}
+        request.groups = [name for name in request.groups if name not in denied]
+
+        def add(answer: DescribeGroupsResponse) -> DescribeGroupsResponse:
+            if request.include_authorized_operations:
+                for each in answer.groups:
+                    if not each.error_code:
+                        each.authorized_operations = ask.operations(AclResourceType.GROUP, each.group_id)
+            for each in answer.groups:
+                for member in each.members if each.protocol_type == CONSUMER else ():
+                    if not _may_read(ask, member.member_metadata, ConsumerProtocolSubscription):
+                        member.member_metadata = b""
+                    if not _may_read(ask, member.member_assignment, ConsumerProtocolAssignment):
+                        member.member_assignment = b""
+            answer.groups += rows
+            return answer
+
+        return map_pending(handler(ctx, request, version), add)
+
+    return guarded
+
+
+def _may_read(ask: AccessCheck, said: bytes, kind: type[Any]) -> bool:
+    """Whether the client may describe all topics in a subscription or assignment. False if it cannot be decoded."""
+    if not said:
+        return True
+    try:
+        message, _ = decoder(kind, 0)(said, VERSION_BYTES, len(said))  # newer versions begin like the first
+    except CorruptData:
+        return False
+    names = message.topics if kind is ConsumerProtocolSubscription else [t.topic for t in message.assigned_partitions]
+    return all(ask.topic(AclOperation.DESCRIBE, name) for name in names)
+
+
+def delete_groups(handler: Handler) -> Handler:
+    """DELETE on each group."""
+
+    def guarded(ctx: RequestContext, request: DeleteGroupsRequest, version: int) -> Any:
+        ask = AccessCheck(ctx)
+        names = dict.fromkeys(request.groups_names)
+        denied = {name: None for name in names if not ask.group(AclOperation.DELETE, name)}
+        request.groups_names = [name for name in request.groups_names if name not in denied]
+
+        def add(answer: DeleteGroupsResponse) -> DeleteGroupsResponse:
+            answer.results += [DeletableGroupResult(name, DENIED) for name in denied]
+            return answer
+
+        return map_pending(handler(ctx, request, version), add)
+
+    return guarded

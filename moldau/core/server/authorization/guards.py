@@ -1,0 +1,131 @@
+"""Assigns a guard to each API. With an authorizer, an API without a guard is disabled."""
+
+from __future__ import annotations
+
+import logging
+
+from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.protocol.api_keys import ListenerKind
+from moldau.core.server.authorization import (
+    cluster_guards,
+    consumer_group_guards,
+    group_guards,
+    metadata_guards,
+    topic_guards,
+    transaction_guards,
+    user_guards,
+)
+from moldau.core.server.authorization.cluster_guards import cluster, configs, unguarded
+from moldau.core.server.authorization.group_guards import group
+from moldau.core.server.authorization.redaction import with_redaction
+from moldau.core.server.authorization.topic_guards import topics
+from moldau.core.server.config.broker_config import BrokerConfig, parse_super_users
+from moldau.core.server.dispatch.api_registry import DispatchTable, HandlerWrapper
+from moldau.security.acl import AclOperation, Authorizer
+
+log = logging.getLogger("moldau.server")
+
+GUARDS: dict[int, HandlerWrapper] = {
+    0: topic_guards.produce,
+    1: unguarded,  # Fetch checks each read, because sessions outlive requests
+    2: topics(AclOperation.DESCRIBE),  # ListOffsets
+    3: metadata_guards.metadata,
+    8: group_guards.offset_commit,
+    9: group_guards.offset_fetch,
+    10: group_guards.find_coordinator,
+    11: group(AclOperation.READ),  # JoinGroup
+    12: group(AclOperation.READ),  # Heartbeat
+    13: group(AclOperation.READ),  # LeaveGroup
+    14: group(AclOperation.READ),  # SyncGroup
+    15: group_guards.describe_groups,
+    16: group_guards.list_groups,
+    17: unguarded,  # SaslHandshake
+    18: unguarded,  # ApiVersions
+    19: topic_guards.create_topics,
+    20: topic_guards.delete_topics,
+    21: topics(AclOperation.DELETE, low_watermark=-1),  # DeleteRecords
+    22: cluster_guards.init_producer_id,
+    23: topic_guards.offset_for_leader_epoch,
+    24: transaction_guards.add_partitions,
+    25: transaction_guards.add_offsets,
+    26: transaction_guards.end,
+    27: transaction_guards.write_markers,
+    28: transaction_guards.commit_offsets,
+    29: cluster(AclOperation.DESCRIBE),  # DescribeAcls
+    30: cluster_guards.create_acls,
+    31: cluster_guards.delete_acls,
+    32: configs(AclOperation.DESCRIBE_CONFIGS),
+    33: configs(AclOperation.ALTER_CONFIGS),
+    34: cluster_guards.alter_replica_log_dirs,
+    35: cluster_guards.describe_log_dirs,
+    36: unguarded,  # SaslAuthenticate
+    37: topics(AclOperation.ALTER),  # CreatePartitions
+    38: user_guards.create_token,
+    39: unguarded,  # RenewDelegationToken: the token lists its renewers
+    40: unguarded,  # ExpireDelegationToken
+    41: unguarded,  # DescribeDelegationToken checks each token
+    42: group_guards.delete_groups,
+    43: cluster_guards.elect_leaders,
+    44: configs(AclOperation.ALTER_CONFIGS),
+    45: cluster(AclOperation.ALTER),  # AlterPartitionReassignments
+    46: cluster(AclOperation.DESCRIBE),  # ListPartitionReassignments
+    47: group_guards.offset_delete,
+    48: cluster(AclOperation.DESCRIBE_CONFIGS),  # DescribeClientQuotas
+    49: user_guards.alter_quotas,
+    50: cluster(AclOperation.DESCRIBE),  # DescribeUserScramCredentials
+    51: user_guards.alter_scram_credentials,
+    52: cluster(AclOperation.CLUSTER_ACTION),  # Vote
+    53: cluster(AclOperation.CLUSTER_ACTION),  # BeginQuorumEpoch
+    54: cluster(AclOperation.CLUSTER_ACTION),  # EndQuorumEpoch
+    55: cluster(AclOperation.DESCRIBE),  # DescribeQuorum
+    56: cluster(AclOperation.CLUSTER_ACTION),  # AlterPartition
+    57: cluster(AclOperation.ALTER),  # UpdateFeatures
+    58: cluster(AclOperation.CLUSTER_ACTION),  # Envelope; the enclosed request has its own guard
+    59: cluster(AclOperation.CLUSTER_ACTION),  # FetchSnapshot
+    60: cluster_guards.describe_cluster,
+    61: topics(AclOperation.READ),  # DescribeProducers
+    62: cluster(AclOperation.CLUSTER_ACTION),  # BrokerRegistration
+    63: cluster(AclOperation.CLUSTER_ACTION),  # BrokerHeartbeat
+    64: cluster(AclOperation.ALTER),  # UnregisterBroker
+    65: transaction_guards.describe,
+    66: transaction_guards.list_all,
+    67: cluster(AclOperation.CLUSTER_ACTION),  # AllocateProducerIds
+    68: consumer_group_guards.heartbeat,
+    69: consumer_group_guards.describe,
+    70: cluster(AclOperation.CLUSTER_ACTION),  # ControllerRegistration
+    73: cluster(AclOperation.CLUSTER_ACTION),  # AssignReplicasToDirs
+    74: cluster(AclOperation.DESCRIBE_CONFIGS),  # ListConfigResources
+    75: metadata_guards.describe_topic_partitions,
+    80: cluster(AclOperation.ALTER),  # AddRaftVoter
+    81: cluster(AclOperation.ALTER),  # RemoveRaftVoter
+    82: cluster(AclOperation.CLUSTER_ACTION),  # UpdateRaftVoter
+}
+
+# Overrides for controller listeners.
+CONTROLLER_GUARDS: dict[int, HandlerWrapper] = {
+    1: cluster(AclOperation.CLUSTER_ACTION),  # Fetch, of the metadata
+    # Only administrators may list the controllers.
+    60: lambda handler: cluster(AclOperation.ALTER)(cluster_guards.describe_cluster(handler)),
+}
+
+
+def install_guards(table: DispatchTable) -> None:
+    """Wrap the table's handlers in their guards and in response redaction."""
+    guards = GUARDS if table.kind is ListenerKind.BROKER else {**GUARDS, **CONTROLLER_GUARDS}
+    for key, api in list(table.apis.items()):
+        if key in guards:
+            table.set_handler(key, with_redaction(api, guards[key](table.handler(key))))
+        else:
+            log.warning("%s is disabled because it has no authorization check", api.name)
+            table.remove(key)
+
+
+def create_authorizer(config: BrokerConfig, image: MetadataImage) -> Authorizer | None:
+    """The authorizer for the ACLs in `image`; None if none is configured."""
+    if not config.authorizer_class_name:
+        return None
+    return Authorizer(
+        image.acls.values(),
+        super_users=parse_super_users(config.super_users),
+        allow_without_acl=config.allow_everyone_without_acl,
+    )

@@ -1,0 +1,39 @@
+"""ACL checks that handlers make themselves, for topics that the request does not name.
+
+Fetch checks on each read, because a session can outlive a permission. ConsumerGroupHeartbeat checks the topics that
+match a regular expression.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from moldau.core.base.errors import ErrorCode
+from moldau.core.server.authorization.access_check import AccessCheck
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.security.acl import AclOperation
+
+DENIED = ErrorCode.TOPIC_AUTHORIZATION_FAILED
+
+
+def describable(ctx: RequestContext) -> Callable[[str], bool] | None:
+    """A predicate for the topics that the client may describe; None without an authorizer."""
+    if ctx.services.authorizer is None:
+        return None
+    ask = AccessCheck(ctx)
+    return lambda name: ask.topic(AclOperation.DESCRIBE, name)
+
+
+def may_read(ctx: RequestContext, topic: str, topic_id: bytes, *, follower: bool = False) -> bool:
+    """Whether the client may read a topic, given by name or else by id. An unknown id is not rejected here.
+
+    A follower needs CLUSTER_ACTION, which covers all topics.
+    """
+    if follower:
+        return AccessCheck(ctx).cluster(AclOperation.CLUSTER_ACTION)
+    if not topic:
+        image = ctx.services.controller.image.topics_by_id.get(topic_id)
+        if image is None:
+            return True
+        topic = image.name
+    return AccessCheck(ctx).topic(AclOperation.READ, topic)

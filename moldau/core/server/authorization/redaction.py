@@ -1,0 +1,185 @@
+"""Removes names that the client may not see from responses, as a safety net after the guards.
+
+Name fields are those declared with an entity type. A row, or a name in a list, is removed if the client may not see the
+name and did not send it in the request. An error message with such a topic name is replaced by the error's name.
+
+Responses to Produce and Fetch contain only names from the request, and are not checked.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Mapping
+from copy import copy
+from typing import Any, NamedTuple
+
+from msgspec.structs import force_setattr
+
+from moldau.core.base.errors import ErrorCode, InvariantBroken
+from moldau.core.coordinators.pending_results import map_pending
+from moldau.core.protocol.api_keys import ApiSpec
+from moldau.core.protocol.schema import schema_of
+from moldau.core.server.authorization.visibility import ENTITIES, NameVisibility, visibility_for
+from moldau.core.server.dispatch.api_registry import FETCH, PRODUCE, Handler
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.security.acl import AclResourceType
+
+_TOPIC = re.compile(r"[A-Za-z0-9._-]+")
+
+
+class NameFields(NamedTuple):
+    """The fields of a message or struct that hold names or error messages."""
+
+    own: tuple[tuple[str, AclResourceType], ...]  # fields that are names
+    lists: tuple[tuple[str, AclResourceType], ...]  # fields that are lists of names
+    inside: tuple[tuple[str, bool, NameFields], ...]  # nested structs: field, is a list, their layout
+    has_message: bool  # it has an error message
+    has_code: bool
+
+
+_PLACES: dict[type[Any], NameFields | None] = {}  # by message class, so it is bounded
+
+
+def name_fields(message: type[Any]) -> NameFields | None:
+    """Where a message type has names; None if it has none."""
+    if message not in _PLACES:
+        _PLACES[message] = _find(message)
+    return _PLACES[message]
+
+
+def _find(message: type[Any]) -> NameFields | None:
+    own: list[tuple[str, AclResourceType]] = []
+    lists: list[tuple[str, AclResourceType]] = []
+    inside: list[tuple[str, bool, NameFields]] = []
+    fields = schema_of(message).fields
+    for field in fields:
+        item = field.item if field.item is not None else field
+        if item.struct is not None:
+            places = name_fields(item.struct)
+            if places is not None:
+                inside.append((field.name, field.item is not None, places))
+            continue
+        kind = ENTITIES.get(field.entity or item.entity or "brokerId")
+        if kind is not None:
+            (own if field.item is None else lists).append((field.name, kind))
+    known = {field.name for field in fields}
+    has_message = "error_message" in known
+    if not (own or lists or inside or has_message):
+        return None
+    return NameFields(tuple(own), tuple(lists), tuple(inside), has_message, "error_code" in known)
+
+
+def names_of(places: NameFields | None, part: Any) -> Iterator[tuple[AclResourceType, str]]:
+    """The names that a message holds."""
+    if places is None or part is None:
+        return
+    for field, kind in places.own:
+        yield kind, getattr(part, field)
+    for field, kind in places.lists:
+        yield from ((kind, name) for name in getattr(part, field) or ())
+    for field, many, inner in places.inside:
+        for each in (getattr(part, field) or ()) if many else (getattr(part, field),):
+            yield from names_of(inner, each)
+
+
+class ResponseRedactor:
+    """For one response. Its lists may belong to the server: they are replaced, never changed.
+
+    `requested`: finds the names in the request. `topics`: the topics that exist, by name.
+    """
+
+    __slots__ = ("_find_requested", "_requested", "_topics", "_visibility")
+
+    def __init__(
+        self,
+        visibility: NameVisibility,
+        requested: Callable[[], frozenset[tuple[AclResourceType, str]]],
+        topics: Mapping[str, Any],
+    ) -> None:
+        self._visibility = visibility
+        self._find_requested = requested
+        self._topics = topics
+        self._requested: frozenset[tuple[AclResourceType, str]] | None = None
+
+    def redact(self, part: Any, places: NameFields) -> bool:
+        """Remove from a part what the reader may not see; False if the part itself has to go."""
+        for field, kind in places.own:
+            name = getattr(part, field)
+            if name and not self._may_be_named(kind, name):
+                return False
+        for field, kind in places.lists:
+            names = getattr(part, field)
+            if names and not all(self._may_be_named(kind, name) for name in names):
+                force_setattr(part, field, [name for name in names if self._may_be_named(kind, name)])
+        for field, many, inner in places.inside:
+            value = getattr(part, field)
+            if not value:
+                continue
+            if not many:
+                if not self.redact(value, inner):
+                    force_setattr(part, field, None)
+                continue
+            left = [each for each in value if self.redact(each, inner)]
+            if len(left) != len(value):
+                force_setattr(part, field, left)
+        if places.has_message and part.error_message and not self._text_allowed(part.error_message):
+            part.error_message = ErrorCode(part.error_code).name if places.has_code else None
+        return True
+
+    def _may_be_named(self, kind: AclResourceType, name: str) -> bool:
+        if self._visibility.sees(kind, name):
+            return True
+        if self._requested is None:
+            self._requested = self._find_requested()
+        return (kind, name) in self._requested
+
+    def _text_allowed(self, text: str) -> bool:
+        words = {form for word in _TOPIC.findall(text) for form in (word, word.rstrip("."))}
+        return all(word not in self._topics or self._may_be_named(AclResourceType.TOPIC, word) for word in words)
+
+
+class RedactedResponse(NamedTuple):
+    """An encoded response with only those names that this reader may see. Whoever makes one has checked each name."""
+
+    encoded: bytes
+
+
+def redact(ctx: RequestContext, request: Any, answer: Any) -> None:
+    """Remove what its reader may not see from a response, before it is encoded and cached."""
+    visibility, places = visibility_for(ctx), name_fields(type(answer))
+    if visibility is not None and places is not None:
+        in_request = name_fields(type(request))
+        ResponseRedactor(visibility, lambda: frozenset(names_of(in_request, request)), ctx.image.topics_by_name).redact(
+            answer, places
+        )
+
+
+def with_redaction(api: ApiSpec, handler: Handler) -> Handler:
+    """The handler with its responses redacted."""
+    places = name_fields(api.response)
+    if places is None or api.key in (PRODUCE, FETCH):
+        return handler
+    in_request = name_fields(api.request)
+    nested = in_request is not None and any(inner.inside for _, _, inner in in_request.inside)
+
+    def redacting(ctx: RequestContext, request: Any, version: int) -> Any:
+        # Guards replace lists in the request and its nested structs, so keep what the client sent.
+        before = copy(request)
+        found = frozenset(names_of(in_request, request)) if nested else None
+
+        def requested() -> frozenset[tuple[AclResourceType, str]]:
+            return frozenset(names_of(in_request, before)) if found is None else found
+
+        def redacted(answer: Any) -> Any:
+            if type(answer) is RedactedResponse:
+                return answer.encoded
+            if type(answer) is bytes:
+                raise InvariantBroken(f"a {api.name} response was encoded before it was redacted")
+            visibility = visibility_for(ctx)
+            if visibility is not None and type(answer) is api.response:
+                ResponseRedactor(visibility, requested, ctx.image.topics_by_name).redact(answer, places)
+            return answer
+
+        return map_pending(handler(ctx, request, version), redacted)
+
+    return redacting

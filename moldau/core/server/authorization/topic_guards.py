@@ -1,0 +1,250 @@
+"""Guards for the APIs that list topics in the request."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from moldau.core.base.errors import ErrorCode
+from moldau.core.base.ids import ZERO_UUID
+from moldau.core.coordinators.pending_results import map_pending
+from moldau.core.protocol import produce_fast_path
+from moldau.core.protocol.api_keys import APIS
+from moldau.core.protocol.messages.create_topics import CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse
+from moldau.core.protocol.messages.delete_topics import (
+    DeletableTopicResult,
+    DeleteTopicsRequest,
+    DeleteTopicsResponse,
+    DeleteTopicState,
+)
+from moldau.core.protocol.messages.offset_for_leader_epoch import OffsetForLeaderEpochRequest
+from moldau.core.protocol.messages.produce import ProduceRequest, ProduceResponse, TopicProduceData
+from moldau.core.protocol.produce_fast_path import SingleBatchProduce
+from moldau.core.protocol.schema import schema_of
+from moldau.core.server.authorization.access_check import AccessCheck
+from moldau.core.server.authorization.denied_topics import add_denied_topics, remove_denied_topics, topic_fields
+from moldau.core.server.dispatch.api_registry import PRODUCE, DispatchTable, Handler, HandlerWrapper, decodes_with
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.network.session import NO_RESPONSE, CloseConnection
+from moldau.security.acl import AclOperation, AclResourceType
+
+DENIED = ErrorCode.TOPIC_AUTHORIZATION_FAILED
+DENIED_TEXT = "Topic authorization failed."
+
+ATTRIBUTES_LOW_BYTE = 22  # of a batch header
+TRANSACTIONAL = 0x10
+WRITABLE_MAX = 16  # cached writable topics per connection
+IDS_SINCE = 6
+
+
+def topics(operation: AclOperation, **values: Any) -> HandlerWrapper:
+    """A guard that requires `operation` on each topic. `values`: extra fields of an error row."""
+
+    def guard(handler: Handler) -> Handler:
+        def guarded(ctx: RequestContext, request: Any, version: int) -> Any:
+            ask = AccessCheck(ctx)
+            return serve_allowed_topics(
+                ctx, (handler, request, version), lambda name: ask.topic(operation, name), **values
+            )
+
+        return guarded
+
+    return guard
+
+
+def serve_allowed_topics(ctx: RequestContext, call: tuple[Handler, Any, int], allowed: Any, **values: Any) -> Any:
+    """Let the handler serve the allowed topics, and add errors for the others."""
+    handler, request, version = call
+    kind = type(request)
+    refused = remove_denied_topics(ctx, request, allowed)
+    if not refused:
+        return handler(ctx, request, version)
+
+    def add(answer: Any) -> Any:
+        add_denied_topics(answer, kind, refused, DENIED, **values)
+        return answer
+
+    if not any_left(request):
+        return add(APIS[schema_of(kind).key].response())
+    return map_pending(handler(ctx, request, version), add)
+
+
+def any_left(request: Any) -> bool:
+    """Whether any topic is left in a request."""
+    return bool(getattr(request, topic_fields(type(request)).array))
+
+
+def offset_for_leader_epoch(handler: Handler) -> Handler:
+    """CLUSTER_ACTION, or DESCRIBE on each topic."""
+
+    def guarded(ctx: RequestContext, request: OffsetForLeaderEpochRequest, version: int) -> Any:
+        ask = AccessCheck(ctx)
+        if ask.cluster(AclOperation.CLUSTER_ACTION):
+            return handler(ctx, request, version)
+        return serve_allowed_topics(
+            ctx, (handler, request, version), lambda name: ask.topic(AclOperation.DESCRIBE, name)
+        )
+
+    return guarded
+
+
+def produce(handler: Handler) -> Handler:
+    """WRITE on the topics, and on the transactional id if a batch is transactional."""
+
+    def guarded(ctx: RequestContext, request: ProduceRequest, version: int) -> Any:
+        ask = AccessCheck(ctx)
+        code = DENIED
+        allowed = _by_topic(ask)
+        if _transactional(request):
+            name = request.transactional_id
+            if name is None or not ask.may(AclOperation.WRITE, AclResourceType.TRANSACTIONAL_ID, name):
+                code, allowed = ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED, _nothing
+        kind = type(request)
+        refused = remove_denied_topics(ctx, request, allowed)
+        if code != DENIED and request.topic_data:  # unknown topic ids are rejected too
+            refused += request.topic_data
+            request.topic_data = []
+        if not refused:
+            return handler(ctx, request, version)
+
+        def add(answer: ProduceResponse) -> ProduceResponse:
+            add_denied_topics(answer, kind, refused, code, base_offset=-1)
+            return answer
+
+        answer = handler(ctx, request, version) if request.topic_data else ProduceResponse()
+        if answer is NO_RESPONSE or request.acks == 0:
+            raise CloseConnection(f"acks=0 was rejected: {code.name}")
+        return map_pending(answer, add)
+
+    return guarded
+
+
+def install_produce_fast_path(table: DispatchTable) -> None:
+    """Add a fast path that takes a fully authorized Produce directly to its handler.
+
+    Call this last: it bypasses all other wrappers, none of which acts on such a request.
+    """
+    handler, guarded = table.unwrapped_handler(PRODUCE), table.handler(PRODUCE)
+
+    @decodes_with(produce_fast_path.decoder)
+    def produce(ctx: RequestContext, request: ProduceRequest | SingleBatchProduce, version: int) -> Any:
+        known = ctx.writable
+        if known is None or known[0] is not ctx.services.authorizer or known[1] is not ctx.principal:
+            known = ctx.writable = (ctx.services.authorizer, ctx.principal, set())
+        topics = known[2]
+        if isinstance(request, SingleBatchProduce):
+            if (request.topic or request.key) in topics and not _is_transactional_batch(request.records):
+                return handler(ctx, request, version)
+            request = request.whole()
+        for topic in request.topic_data:
+            key = topic.name or topic.topic_id
+            if key not in topics:
+                if not _may_write(ctx, topic):
+                    return guarded(ctx, request, version)
+                if len(topics) >= WRITABLE_MAX:
+                    topics.clear()
+                topics.add(key)
+        return (guarded if _transactional(request) else handler)(ctx, request, version)
+
+    table.set_handler(PRODUCE, produce)
+
+
+def _may_write(ctx: RequestContext, topic: TopicProduceData) -> bool:
+    name = topic.name
+    if not name:
+        image = ctx.image.topics_by_id.get(topic.topic_id)
+        if image is None:
+            return False
+        name = image.name
+    return AccessCheck(ctx).topic(AclOperation.WRITE, name)
+
+
+def _by_topic(ask: AccessCheck) -> Any:
+    return lambda name: ask.topic(AclOperation.WRITE, name)
+
+
+def _nothing(_name: str) -> bool:
+    return False
+
+
+def _transactional(request: ProduceRequest) -> bool:
+    """Whether any batch is transactional."""
+    for topic in request.topic_data:
+        for part in topic.partition_data:
+            if part.records is not None and _is_transactional_batch(part.records):
+                return True
+    return False
+
+
+def _is_transactional_batch(records: Any) -> bool:
+    return len(records) > ATTRIBUTES_LOW_BYTE and bool(records[ATTRIBUTES_LOW_BYTE] & TRANSACTIONAL)
+
+
+def create_topics(handler: Handler) -> Handler:
+    """CREATE on the cluster or the topic. Its configs are returned only with DESCRIBE_CONFIGS."""
+
+    def guarded(ctx: RequestContext, request: CreateTopicsRequest, version: int) -> Any:
+        ask = AccessCheck(ctx)
+        everywhere = ask.cluster(AclOperation.CREATE)
+        refused = [
+            topic.name for topic in request.topics if not everywhere and not ask.topic(AclOperation.CREATE, topic.name)
+        ]
+        denied = set(refused)
+        request.topics = [topic for topic in request.topics if topic.name not in denied]
+
+        def add(answer: CreateTopicsResponse) -> CreateTopicsResponse:
+            for row in answer.topics:
+                if not row.error_code and not ask.topic(AclOperation.DESCRIBE_CONFIGS, row.name):
+                    row.topic_config_error_code = DENIED
+                    row.num_partitions = row.replication_factor = -1
+                    row.configs = []
+            answer.topics += [
+                CreatableTopicResult(name, error_code=DENIED, error_message="Authorization failed.", configs=[])
+                for name in dict.fromkeys(refused)
+            ]
+            return answer
+
+        if not request.topics:
+            return add(CreateTopicsResponse())
+        return map_pending(handler(ctx, request, version), add)
+
+    return guarded
+
+
+def delete_topics(handler: Handler) -> Handler:
+    """DELETE on the cluster or the topic. Without DESCRIBE, the name for a topic id is not revealed."""
+
+    def guarded(ctx: RequestContext, request: DeleteTopicsRequest, version: int) -> Any:
+        ask = AccessCheck(ctx)
+        if ask.cluster(AclOperation.DELETE):
+            return handler(ctx, request, version)
+        rows: list[DeletableTopicResult] = []
+
+        def passes(topic: DeleteTopicState) -> bool:
+            name, by_id = topic.name, topic.topic_id != ZERO_UUID and topic.name is None
+            image = ctx.image.topics_by_id.get(topic.topic_id) if by_id else ctx.image.topics_by_name.get(name or "")
+            if by_id and image is not None:
+                name = image.name
+            if name is None:
+                return True
+            described = ask.topic(AclOperation.DESCRIBE, name)
+            # A client with DESCRIBE may learn that the topic does not exist.
+            if described and (image is None or ask.topic(AclOperation.DELETE, name)):
+                return True
+            shown_name = None if by_id and not described else name
+            rows.append(DeletableTopicResult(shown_name, topic.topic_id, DENIED, DENIED_TEXT))
+            return False
+
+        if version < IDS_SINCE:
+            request.topic_names = [name for name in request.topic_names if passes(DeleteTopicState(name))]
+        else:
+            request.topics = [topic for topic in request.topics if passes(topic)]
+
+        def add(answer: DeleteTopicsResponse) -> DeleteTopicsResponse:
+            answer.responses += rows
+            return answer
+
+        if rows and not (request.topics or request.topic_names):
+            return add(DeleteTopicsResponse())
+        return map_pending(handler(ctx, request, version), add)
+
+    return guarded

@@ -1,0 +1,168 @@
+"""Guards for the transaction APIs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.coordinators.pending_results import map_pending
+from moldau.core.protocol.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
+from moldau.core.protocol.messages.add_partitions_to_txn import (
+    AddPartitionsToTxnPartitionResult,
+    AddPartitionsToTxnRequest,
+    AddPartitionsToTxnResponse,
+    AddPartitionsToTxnTopicResult,
+)
+from moldau.core.protocol.messages.describe_transactions import (
+    DescribeTransactionsRequest,
+    DescribeTransactionsResponse,
+    TransactionState,
+)
+from moldau.core.protocol.messages.end_txn import EndTxnRequest
+from moldau.core.protocol.messages.list_transactions import ListTransactionsResponse
+from moldau.core.protocol.messages.txn_offset_commit import TxnOffsetCommitRequest, TxnOffsetCommitResponse
+from moldau.core.server.authorization.access_check import AccessCheck
+from moldau.core.server.authorization.denied_topics import add_denied_topics
+from moldau.core.server.authorization.topic_guards import serve_allowed_topics
+from moldau.core.server.dispatch.api_registry import Handler
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.handlers.add_partitions_to_txn import SEVERAL_SINCE, problem_of
+from moldau.security.acl import AclOperation, AclResourceType
+
+DENIED = ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
+
+
+def _may(ask: AccessCheck, operation: AclOperation, name: str) -> bool:
+    return ask.may(operation, AclResourceType.TRANSACTIONAL_ID, name)
+
+
+def add_partitions(handler: Handler) -> Handler:
+    """WRITE on the transactional id and on every topic. From version 4, which brokers send, CLUSTER_ACTION."""
+
+    def guarded(ctx: RequestContext, request: AddPartitionsToTxnRequest, version: int) -> Any:
+        ask = AccessCheck(ctx)
+        if version >= SEVERAL_SINCE:
+            ask.require_cluster(AclOperation.CLUSTER_ACTION)
+            return handler(ctx, request, version)
+        if not _may(ask, AclOperation.WRITE, request.v3_and_below_transactional_id):
+            return _refused(request, lambda _name, _index: DENIED)
+        names = {topic.name for topic in request.v3_and_below_topics}
+        denied = {name for name in names if not ask.topic(AclOperation.WRITE, name)}
+        if not denied:
+            return handler(ctx, request, version)
+
+        def error(name: str, index: int) -> ErrorCode:
+            if name in denied:
+                return ErrorCode.TOPIC_AUTHORIZATION_FAILED
+            return problem_of(ctx, (name, index), of_client=True) or ErrorCode.OPERATION_NOT_ATTEMPTED
+
+        return _refused(request, error)
+
+    return guarded
+
+
+def _refused(request: AddPartitionsToTxnRequest, error: Callable[[str, int], ErrorCode]) -> AddPartitionsToTxnResponse:
+    return AddPartitionsToTxnResponse(
+        results_by_topic_v3_and_below=[
+            AddPartitionsToTxnTopicResult(
+                topic.name,
+                [AddPartitionsToTxnPartitionResult(index, error(topic.name, index)) for index in topic.partitions],
+            )
+            for topic in request.v3_and_below_topics
+        ]
+    )
+
+
+def add_offsets(handler: Handler) -> Handler:
+    """WRITE on the transactional id, READ on the group."""
+
+    def guarded(ctx: RequestContext, request: AddOffsetsToTxnRequest, version: int) -> Any:
+        ask = AccessCheck(ctx)
+        if not _may(ask, AclOperation.WRITE, request.transactional_id):
+            raise KafkaError(DENIED)
+        if not ask.group(AclOperation.READ, request.group_id):
+            raise KafkaError(ErrorCode.GROUP_AUTHORIZATION_FAILED)
+        return handler(ctx, request, version)
+
+    return guarded
+
+
+def end(handler: Handler) -> Handler:
+    """WRITE on the transactional id."""
+
+    def guarded(ctx: RequestContext, request: EndTxnRequest, version: int) -> Any:
+        if not _may(AccessCheck(ctx), AclOperation.WRITE, request.transactional_id):
+            raise KafkaError(DENIED)
+        return handler(ctx, request, version)
+
+    return guarded
+
+
+def write_markers(handler: Handler) -> Handler:
+    """ALTER on the cluster, for administrators, or CLUSTER_ACTION, for brokers."""
+
+    def guarded(ctx: RequestContext, request: Any, version: int) -> Any:
+        ask = AccessCheck(ctx)
+        if not ask.cluster(AclOperation.ALTER):
+            ask.require_cluster(AclOperation.CLUSTER_ACTION)
+        return handler(ctx, request, version)
+
+    return guarded
+
+
+def commit_offsets(handler: Handler) -> Handler:
+    """WRITE on the transactional id, READ on the group and on the topics."""
+
+    def guarded(ctx: RequestContext, request: TxnOffsetCommitRequest, version: int) -> Any:
+        ask = AccessCheck(ctx)
+        code = ErrorCode.NONE
+        if not _may(ask, AclOperation.WRITE, request.transactional_id):
+            code = DENIED
+        elif not ask.group(AclOperation.READ, request.group_id):
+            code = ErrorCode.GROUP_AUTHORIZATION_FAILED
+        if code:
+            answer = TxnOffsetCommitResponse()
+            add_denied_topics(answer, type(request), request.topics, code)
+            return answer
+        return serve_allowed_topics(ctx, (handler, request, version), lambda name: ask.topic(AclOperation.READ, name))
+
+    return guarded
+
+
+def describe(handler: Handler) -> Handler:
+    """DESCRIBE on each transactional id. Unauthorized topics are omitted."""
+
+    def guarded(ctx: RequestContext, request: DescribeTransactionsRequest, version: int) -> Any:
+        ask = AccessCheck(ctx)
+        allowed: list[str] = []
+        denied: list[str] = []
+        for name in request.transactional_ids:
+            (allowed if _may(ask, AclOperation.DESCRIBE, name) else denied).append(name)
+        request.transactional_ids = allowed
+
+        def add(answer: DescribeTransactionsResponse) -> DescribeTransactionsResponse:
+            for state in answer.transaction_states:
+                state.topics = [each for each in state.topics if ask.topic(AclOperation.DESCRIBE, each.topic)]
+            answer.transaction_states += [TransactionState(DENIED, name) for name in denied]
+            return answer
+
+        return map_pending(handler(ctx, request, version), add)
+
+    return guarded
+
+
+def list_all(handler: Handler) -> Handler:
+    """Lists only the transactional ids that the client may describe."""
+
+    def guarded(ctx: RequestContext, request: Any, version: int) -> Any:
+        ask = AccessCheck(ctx)
+
+        def narrow(answer: ListTransactionsResponse) -> ListTransactionsResponse:
+            rows = answer.transaction_states
+            answer.transaction_states = [row for row in rows if _may(ask, AclOperation.DESCRIBE, row.transactional_id)]
+            return answer
+
+        return map_pending(handler(ctx, request, version), narrow)
+
+    return guarded

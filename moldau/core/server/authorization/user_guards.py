@@ -1,0 +1,74 @@
+"""Guards for the SCRAM credential, quota and delegation token APIs."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from moldau.core.base.errors import ErrorCode
+from moldau.core.protocol.messages.alter_client_quotas import (
+    AlterClientQuotasRequest,
+    AlterClientQuotasResponse,
+    AlterResponseEntryData,
+)
+from moldau.core.protocol.messages.alter_user_scram_credentials import (
+    AlterUserScramCredentialsRequest,
+    AlterUserScramCredentialsResponse,
+    AlterUserScramCredentialsResult,
+)
+from moldau.core.protocol.messages.create_delegation_token import (
+    CreateDelegationTokenRequest,
+    CreateDelegationTokenResponse,
+)
+from moldau.core.server.authorization.access_check import AccessCheck
+from moldau.core.server.authorization.cluster_guards import CLUSTER_DENIED, CLUSTER_DENIED_TEXT
+from moldau.core.server.dispatch.api_registry import Handler
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.handlers.common.delegation_tokens import requester, split_principal, token_request_error
+from moldau.core.server.handlers.create_delegation_token import owner_of, refused
+from moldau.security.acl import AclOperation, AclResourceType
+
+
+def alter_scram_credentials(handler: Handler) -> Handler:
+    """ALTER on the cluster."""
+
+    def guarded(ctx: RequestContext, request: AlterUserScramCredentialsRequest, version: int) -> Any:
+        if AccessCheck(ctx).cluster(AclOperation.ALTER):
+            return handler(ctx, request, version)
+        names = dict.fromkeys([*(each.name for each in request.deletions), *(each.name for each in request.upsertions)])
+        return AlterUserScramCredentialsResponse(
+            results=[AlterUserScramCredentialsResult(name, CLUSTER_DENIED, CLUSTER_DENIED_TEXT) for name in names]
+        )
+
+    return guarded
+
+
+def alter_quotas(handler: Handler) -> Handler:
+    """ALTER_CONFIGS on the cluster."""
+
+    def guarded(ctx: RequestContext, request: AlterClientQuotasRequest, version: int) -> Any:
+        if AccessCheck(ctx).cluster(AclOperation.ALTER_CONFIGS):
+            return handler(ctx, request, version)
+        return AlterClientQuotasResponse(
+            entries=[
+                AlterResponseEntryData(CLUSTER_DENIED, CLUSTER_DENIED_TEXT, each.entity) for each in request.entries
+            ]
+        )
+
+    return guarded
+
+
+def create_token(handler: Handler) -> Handler:
+    """Users may create tokens for themselves; for another user they need CREATE_TOKENS on that user (KIP-373)."""
+
+    def guarded(ctx: RequestContext, request: CreateDelegationTokenRequest, version: int) -> Any:
+        owner = owner_of(ctx, request)
+        if (
+            token_request_error(ctx)
+            or owner == ctx.principal
+            or AccessCheck(ctx).may(AclOperation.CREATE_TOKENS, AclResourceType.USER, owner)
+        ):
+            return handler(ctx, request, version)
+        response = CreateDelegationTokenResponse(0, *split_principal(owner), *requester(ctx.principal, version))
+        return refused(response, ErrorCode.DELEGATION_TOKEN_AUTHORIZATION_FAILED)
+
+    return guarded

@@ -1,0 +1,45 @@
+"""Decides which names a client may see, in responses and in metrics.
+
+A topic, group or transactional id is visible with DESCRIBE on it, or with DESCRIBE or DESCRIBE_CONFIGS on the cluster,
+because Kafka's listings for administrators contain everything.
+"""
+
+from __future__ import annotations
+
+from moldau.core.protocol.schema import EntityType
+from moldau.core.server.authorization.access_check import java_host
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.security.acl import CLUSTER_NAME, AclOperation, AclResourceType, Authorizer
+
+# The resource type for each entity type of a message field.
+ENTITIES: dict[EntityType, AclResourceType] = {
+    "topicName": AclResourceType.TOPIC,
+    "groupId": AclResourceType.GROUP,
+    "transactionalId": AclResourceType.TRANSACTIONAL_ID,
+}
+
+
+class NameVisibility:
+    """What one reader may see."""
+
+    __slots__ = ("_authorizer", "_host", "_principal")
+
+    def __init__(self, authorizer: Authorizer, principal: str, host: str) -> None:
+        self._authorizer = authorizer
+        self._principal = principal
+        self._host = host
+
+    def sees(self, kind: AclResourceType, name: str) -> bool:
+        """Whether the client may learn that this resource exists."""
+        allows = self._authorizer.allows
+        return (
+            allows(self._principal, self._host, AclOperation.DESCRIBE, kind, name)
+            or allows(self._principal, self._host, AclOperation.DESCRIBE, AclResourceType.CLUSTER, CLUSTER_NAME)
+            or allows(self._principal, self._host, AclOperation.DESCRIBE_CONFIGS, AclResourceType.CLUSTER, CLUSTER_NAME)
+        )
+
+
+def visibility_for(ctx: RequestContext) -> NameVisibility | None:
+    """What the sender of a request may see; None without an authorizer, when everything is visible."""
+    authorizer = ctx.services.authorizer
+    return None if authorizer is None else NameVisibility(authorizer, ctx.principal, java_host(ctx.client_host))

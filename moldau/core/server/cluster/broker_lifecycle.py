@@ -1,0 +1,282 @@
+"""A broker's lifecycle in the cluster: registration, heartbeats and controlled shutdown.
+
+    STARTING                     registers, then waits for the metadata up to its registration
+    RECOVERY                     caught up but still fenced, until `ready` is called
+    RUNNING                      unfenced, except while it asks to be fenced because its disk is full
+    PENDING_CONTROLLED_SHUTDOWN  the controller moves its leaderships, then lets it shut down
+
+States and waits are the same as in Kafka.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Sequence
+from enum import IntEnum
+from typing import Any
+
+from moldau.core.base.errors import ErrorCode
+from moldau.core.base.pending import Pending
+from moldau.core.net.node_client import ControllerChannel, RequestFailure
+from moldau.core.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest
+from moldau.core.protocol.messages.broker_registration import BrokerRegistrationRequest
+
+log = logging.getLogger("moldau.server")
+
+CATCH_UP_MS = 10  # heartbeat interval while catching up with the metadata
+CONTROLLED_SHUTDOWN_HEARTBEAT_MS = 50
+RETRY_MS = 250  # short, so that a restarted broker registers soon after its old session expires
+
+
+class BrokerLifecycleState(IntEnum):
+    """The values are those of Kafka's BrokerState metric."""
+
+    STARTING = 1
+    RECOVERY = 2
+    RUNNING = 3
+    PENDING_CONTROLLED_SHUTDOWN = 6
+    SHUTTING_DOWN = 7
+
+
+class BrokerLifecycleManager:
+    """`later` schedules a call in ms. `metadata_offset` returns the last offset that this broker has applied.
+
+    `alone`: whether this node is the only broker and the only voter, in which case heartbeats are skipped.
+    """
+
+    def __init__(
+        self,
+        broker_id: int,
+        channel: ControllerChannel,
+        later: Callable[[int, Callable[[], None]], None],
+        metadata_offset: Callable[[], int],
+        interval_ms: int,
+        alone: Callable[[], bool],
+    ) -> None:
+        self.state = BrokerLifecycleState.STARTING
+        self.epoch = -1
+        self.on_epoch: Callable[[int], None] = _ignore_epoch  # called after each registration
+        self.hint: Callable[[], str] = str  # advice for when this broker lacks a feature of the cluster
+        self.replaced: Callable[[], bool] = _never  # an unknown registration has this broker's id
+        self.is_unregistered: Callable[[], bool] = _never  # this broker was unregistered
+        self.predecessor: Callable[[], int] = _no_epoch  # epoch of a dead incarnation that is still registered
+        self.registered: Pending[bool] = Pending()
+        self.caught_up: Pending[bool] = Pending()
+        self.unfenced: Pending[bool] = Pending()
+        self.released: Pending[bool] = Pending()
+        self.offline: list[bytes] = []  # directories that failed while it ran
+        self.cordoned: Sequence[bytes] | None = None
+        self._broker_id = broker_id
+        self._channel = channel
+        self._later = later
+        self._metadata_offset = metadata_offset
+        self._interval_ms = interval_ms
+        self._registration: BrokerRegistrationRequest | None = None
+        self._registers = False  # the next request is the registration
+        self._alone = alone
+        self._ready = False
+        self._aside = False
+        self._in_flight = False
+        self._hurry = False
+        self._problem = ""  # why the last request failed
+        self._reported = -1  # epoch of the dead incarnation that was reported to the controller
+        self._turn = 0  # only the most recently scheduled heartbeat is sent
+
+    # -- called by the broker
+
+    def register(self, registration: BrokerRegistrationRequest) -> None:
+        """Send the registration, retrying until a controller accepts it."""
+        self._registration = registration
+        self._registers = True
+        self._send_next()
+
+    def resume(self, epoch: int, registration: BrokerRegistrationRequest | None = None) -> None:
+        """Start in RUNNING: this node's own controller has already registered and unfenced the broker."""
+        self._registration = registration
+        self.epoch = epoch
+        self._ready = True
+        self.state = BrokerLifecycleState.RUNNING
+        self.registered.complete(True)
+        self.caught_up.complete(True)
+        self.unfenced.complete(True)
+        self._schedule(self._interval_ms)
+
+    def ready(self) -> None:
+        """Ask to be unfenced: the broker can serve clients."""
+        self._ready = True
+        self.run_now()
+
+    def request_fencing(self, aside: bool) -> None:
+        """Ask to be fenced while running, or withdraw that request."""
+        aside = (
+            aside and self.state is BrokerLifecycleState.RUNNING
+        )  # startup waits for unfencing; shutdown has its own handover
+        if aside != self._aside:
+            self._aside = aside
+            self.run_now()
+
+    def begin_controlled_shutdown(self) -> None:
+        """Begin a controlled shutdown. `released` completes when the leaderships have moved."""
+        if self.state is BrokerLifecycleState.RUNNING and not self._is_alone():
+            self.state = BrokerLifecycleState.PENDING_CONTROLLED_SHUTDOWN
+            self.run_now()
+        else:
+            self.stop()
+
+    def stop(self) -> None:
+        """Stop sending heartbeats."""
+        self.state = BrokerLifecycleState.SHUTTING_DOWN
+        self._turn += 1
+        self.released.complete(True)
+
+    def run_now(self) -> None:
+        """Send the next heartbeat as soon as possible."""
+        if self._in_flight:
+            self._hurry = True
+        else:
+            self._send_next()
+
+    # -- heartbeats
+
+    def _schedule(self, wait_ms: int) -> None:
+        self._turn += 1
+        turn = self._turn
+        if self._hurry:
+            self._hurry = False
+            wait_ms = 0
+        self._later(wait_ms, lambda: self._send_next() if turn == self._turn else None)
+
+    def _is_alone(self) -> bool:
+        """Once another node has joined, heartbeats are never skipped again."""
+        if self._alone is not _never and not self._alone():
+            self._alone = _never
+        return self._alone()
+
+    def _send_next(self) -> None:
+        introduced = self.epoch >= 0 or self._registration is not None
+        if self._in_flight or self.state is BrokerLifecycleState.SHUTTING_DOWN or not introduced:
+            return
+        if self.epoch >= 0 and self._is_alone():
+            self._schedule(self._interval_ms)
+            return
+        self._in_flight = True
+        if self._registers and self._registration is not None:
+            self._channel.ask(self._registration, self._on_registration_response, self._interval_ms)
+            return
+        request = BrokerHeartbeatRequest(
+            broker_id=self._broker_id,
+            broker_epoch=self.epoch,
+            current_metadata_offset=self._metadata_offset(),
+            want_fence=self._aside or not self._ready,
+            want_shut_down=self.state is BrokerLifecycleState.PENDING_CONTROLLED_SHUTDOWN,
+            offline_log_dirs=list(self.offline),
+            cordoned_log_dirs=None if self.cordoned is None else list(self.cordoned),
+        )
+        self._channel.ask(request, self._on_heartbeat_response, self._interval_ms)
+
+    def _on_registration_response(self, outcome: Any) -> None:
+        self._in_flight = False
+        if self._failed("register", outcome):
+            self._hurry = False
+            if not self._report_predecessor(outcome):
+                self._schedule(min(RETRY_MS, self._interval_ms))
+            return
+        self._registers = False
+        self.epoch = outcome.broker_epoch
+        log.info("registered as broker %d with epoch %d", self._broker_id, self.epoch)
+        self.on_epoch(self.epoch)
+        self.registered.complete(True)
+        self._schedule(0)
+
+    def _report_predecessor(self, outcome: Any) -> bool:
+        """Ask the controller, once, to fence this broker's dead incarnation, so that its leaderships move.
+
+        Apache Kafka's controller would wait for the session timeout, and accepts no new registration until then.
+        """
+        if isinstance(outcome, RequestFailure) or outcome.error_code != ErrorCode.DUPLICATE_BROKER_REGISTRATION:
+            return False
+        epoch = self.predecessor()
+        if epoch in (-1, self._reported):
+            return False
+        self._reported = epoch
+        self._in_flight = True
+        request = BrokerHeartbeatRequest(self._broker_id, epoch, self._metadata_offset(), want_fence=True)
+        self._channel.ask(request, self._on_predecessor_response, self._interval_ms)
+        return True
+
+    def _on_predecessor_response(self, _outcome: Any) -> None:
+        self._in_flight = False
+        self._schedule(min(RETRY_MS, self._interval_ms))
+
+    def _on_heartbeat_response(self, outcome: Any) -> None:
+        self._in_flight = False
+        if self._failed("send a heartbeat", outcome):
+            self._hurry = False
+            if not isinstance(outcome, RequestFailure) and outcome.error_code == ErrorCode.STALE_BROKER_EPOCH:
+                self._check_registration()
+            self._schedule(min(RETRY_MS, self._interval_ms))
+            return
+        if self.state is BrokerLifecycleState.STARTING:
+            if outcome.is_caught_up:
+                self.state = BrokerLifecycleState.RECOVERY
+                self.caught_up.complete(True)
+            self._schedule(CATCH_UP_MS)
+        elif self.state is BrokerLifecycleState.RECOVERY:
+            if not outcome.is_fenced:
+                self.state = BrokerLifecycleState.RUNNING
+                self.unfenced.complete(True)
+            self._schedule(
+                CATCH_UP_MS if self._ready and self.state is BrokerLifecycleState.RECOVERY else self._interval_ms
+            )
+        elif self.state is BrokerLifecycleState.PENDING_CONTROLLED_SHUTDOWN:
+            if outcome.should_shut_down:
+                self.stop()
+            else:
+                self._schedule(CONTROLLED_SHUTDOWN_HEARTBEAT_MS)
+        else:
+            waits = outcome.is_fenced and not self._aside
+            self._schedule(min(RETRY_MS, self._interval_ms) if waits else self._interval_ms)
+
+    def _check_registration(self) -> None:
+        """Register again if this process's registration was replaced, or removed by an operator.
+
+        It is replaced if a dead incarnation's request arrives late, possibly followed by a retry of ours whose response
+        is lost. The controller never replaces a broker that sends heartbeats: that would be two nodes with one id.
+        """
+        if self.state is BrokerLifecycleState.PENDING_CONTROLLED_SHUTDOWN and self.is_unregistered():
+            self.stop()  # it has nothing to hand over
+        elif self._registration is None or self._registers:
+            return
+        elif self.replaced():
+            log.warning("the registration of broker %d was replaced: registering again", self._broker_id)
+            self._registers = True
+        elif self.is_unregistered():
+            log.warning("broker %d was unregistered while running: registering again", self._broker_id)
+            self._registers = True
+
+    def _failed(self, what: str, outcome: Any) -> bool:
+        """Whether the request failed. Each cause is logged once, however often it repeats."""
+        if isinstance(outcome, RequestFailure):
+            problem = f"could not {what}: {outcome.value}"
+        elif outcome.error_code:
+            problem = f"could not {what}: the controller responded with {ErrorCode(outcome.error_code).name}"
+            if outcome.error_code == ErrorCode.UNSUPPORTED_VERSION:
+                problem += self.hint()
+        else:
+            problem = ""
+        if problem and problem != self._problem:
+            log.warning("%s; trying again", problem)
+        self._problem = problem
+        return bool(problem)
+
+
+def _never() -> bool:
+    return False
+
+
+def _no_epoch() -> int:
+    return -1
+
+
+def _ignore_epoch(epoch: int) -> None:
+    """The default callback."""

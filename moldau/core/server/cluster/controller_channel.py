@@ -1,0 +1,90 @@
+"""Sends a broker's requests to the active controller, wherever it is.
+
+If that is this node, the handler is called directly. If there is no active controller, or it responds with
+NOT_CONTROLLER, the request is retried until its timeout, as in Kafka. It may already have been applied, so requests
+must be idempotent.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from enum import Enum
+from typing import Any, NamedTuple
+
+from moldau.core.base.clock import Clock
+from moldau.core.base.errors import ErrorCode
+from moldau.core.base.pending import Pending
+from moldau.core.net.node_client import NodeAddress, NodeClient, RequestFailure, RequestOutcome
+
+RETRY_MS = 50
+NOT_RETRIED = (RequestFailure.TIMED_OUT, RequestFailure.LOGIN, RequestFailure.UNSUPPORTED)
+
+
+class LocalController(Enum):
+    """The active controller is this node."""
+
+    HERE = "here"
+
+
+class ControllerLocator(NamedTuple):
+    """`active` locates the active controller (None if unknown); `handle` processes a request on this node."""
+
+    active: Callable[[], NodeAddress | LocalController | None]
+    handle: Callable[[Any], Any]
+
+
+class NodeToControllerChannel:
+    """A `ControllerChannel` for one purpose, whose responses arrive in order. `later` schedules a call in ms."""
+
+    __slots__ = ("_clock", "_controllers", "_later", "_links", "_purpose")
+
+    def __init__(
+        self,
+        controllers: ControllerLocator,
+        links: NodeClient,
+        clock: Clock,
+        later: Callable[[int, Callable[[], None]], None],
+        purpose: str,
+    ) -> None:
+        self._controllers = controllers
+        self._links = links
+        self._clock = clock
+        self._later = later
+        self._purpose = purpose
+
+    def ask(self, request: Any, then: Callable[[RequestOutcome], None], timeout_ms: int) -> None:
+        self._send(request, then, self._clock.monotonic_ms() + timeout_ms)
+
+    def _send(self, request: Any, then: Callable[[RequestOutcome], None], deadline_ms: int) -> None:
+        left_ms = deadline_ms - self._clock.monotonic_ms()
+        if left_ms <= 0:
+            self._later(0, lambda: then(RequestFailure.TIMED_OUT))
+            return
+
+        def heard(outcome: RequestOutcome) -> None:
+            if outcome in NOT_RETRIED if isinstance(outcome, RequestFailure) else not _is_not_controller(outcome):
+                then(outcome)
+            else:
+                again()
+
+        def again() -> None:
+            self._later(min(RETRY_MS, left_ms), lambda: self._send(request, then, deadline_ms))
+
+        active = self._controllers.active()
+        if active is None:
+            again()
+        elif isinstance(active, LocalController):
+            self._later(0, lambda: self._handle_locally(request, heard))
+        else:
+            self._links.send(active, request, heard, left_ms, self._purpose)
+
+    def _handle_locally(self, request: Any, heard: Callable[[RequestOutcome], None]) -> None:
+        answer = self._controllers.handle(request)
+        if isinstance(answer, Pending):
+            answer.then(heard)
+        else:
+            heard(answer)
+
+
+def _is_not_controller(response: Any) -> bool:
+    return getattr(response, "error_code", 0) == ErrorCode.NOT_CONTROLLER

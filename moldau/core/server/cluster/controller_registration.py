@@ -1,0 +1,54 @@
+"""Registers this node's controller, with its listeners and supported features, at the active controller.
+
+It does so whenever the metadata lacks this incarnation. A single-node cluster skips it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.net.node_client import ControllerChannel, RequestFailure
+from moldau.core.protocol.messages.controller_registration import ControllerRegistrationRequest
+
+WAIT_MS = 30_000
+RETRY_MS = 1000
+
+
+class ControllerRegistrationManager:
+    """`image_changed` must be called for every image. `later` schedules a call in ms."""
+
+    def __init__(
+        self,
+        request: ControllerRegistrationRequest,
+        channel: ControllerChannel,
+        later: Callable[[int, Callable[[], None]], None],
+        is_alone: Callable[[], bool],
+    ) -> None:
+        self._request = request
+        self._channel = channel
+        self._later = later
+        self._is_alone = is_alone
+        self._in_flight = False
+        self._known = False
+
+    def image_changed(self, image: MetadataImage, _before: MetadataImage) -> None:
+        found = image.kept.get(("controller", self._request.controller_id))
+        self._known = found is not None and found.incarnation_id == self._request.incarnation_id
+        self._register()
+
+    def _register(self) -> None:
+        if self._known or self._in_flight or self._is_alone():
+            return
+        self._in_flight = True
+        self._channel.ask(self._request, self._on_response, WAIT_MS)
+
+    def _on_response(self, outcome: Any) -> None:
+        failed = isinstance(outcome, RequestFailure) or outcome.error_code
+        self._later(RETRY_MS if failed else WAIT_MS, self._again)
+
+    def _again(self) -> None:
+        """Retry if still needed. Delayed even after a success, because the metadata arrives after the response."""
+        self._in_flight = False
+        self._register()

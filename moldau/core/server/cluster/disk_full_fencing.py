@@ -1,0 +1,83 @@
+"""Decides whether a broker with a full disk asks to be fenced, so that the other replicas continue without it.
+
+As a leader it would reject records, and as a follower it would delay acknowledgements. While fenced it still applies
+topic and record deletions, which free space. It stays unfenced, or returns, if the cluster would be worse off without
+it: the disks of all replicas tend to fill together, and some broker must still serve reads and deletions.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+
+from moldau.core.metadata.image.metadata_image import NO_LEADER, MetadataImage, PartitionImage
+from moldau.core.metadata.partitions.partition_change import TopicConfigLookup, election_rules
+
+log = logging.getLogger("moldau.server")
+
+# Replicas whose disks fill at the same time are fenced one by one, so that each sees whether enough remain.
+STAGGER_MS = 500
+
+IsFull = Callable[[str, int], bool]  # whether a replica's disk is full, by topic and partition
+
+
+class DiskFullFencing:
+    """Call `evaluate` often while a disk is full, and `reset` while none is. `wanted` is the result."""
+
+    def __init__(self, broker_id: int, settings: TopicConfigLookup, is_full: IsFull) -> None:
+        self._me = broker_id
+        self._settings = settings
+        self._is_full = is_full
+        self.wanted = False
+        self._due_ms: int | None = None  # when this broker's turn to be fenced comes
+        self._seen: tuple[int, int] | None = None  # metadata offset and number of full disks at the last evaluation
+
+    def reset(self) -> None:
+        if self.wanted:
+            log.info("there is free space again: this broker returns to the cluster")
+        self.wanted, self._due_ms, self._seen = False, None, None
+
+    def evaluate(self, image: MetadataImage, full_disks: int, now_ms: int) -> None:
+        if self._seen != (image.offset, full_disks):
+            self._seen = (image.offset, full_disks)
+            self._reconsider(image, now_ms)
+        if self._due_ms is not None and now_ms >= self._due_ms:
+            log.warning(
+                "the disk is full: fencing this broker until there is free space, so that other replicas take over"
+            )
+            self.wanted, self._due_ms = True, None
+
+    def _reconsider(self, image: MetadataImage, now_ms: int) -> None:
+        if any(self._is_needed(each) for topic in image.topics_by_id.values() for each in topic.partitions):
+            if self.wanted:
+                log.warning("the disk is still full, but a partition has no other leader: unfencing this broker")
+            self.wanted, self._due_ms = False, None
+        elif not self.wanted:
+            turn = self._turn(image)
+            if turn is None:
+                self._due_ms = None
+            elif self._due_ms is None:
+                self._due_ms = now_ms + turn * STAGGER_MS
+
+    def _is_needed(self, partition: PartitionImage) -> bool:
+        """Whether a partition has other replicas, none of which can lead it now."""
+        if len(partition.replicas) == 1:
+            return False
+        if partition.leader == NO_LEADER:
+            return self._me in (*partition.isr, *partition.eligible, *partition.last_known_eligible)
+        return partition.isr == (self._me,)
+
+    def _turn(self, image: MetadataImage) -> int | None:
+        """How many replicas go before this one. None if fencing helps no partition, or stops a healthy one."""
+        turn = None
+        for topic in image.topics_by_id.values():
+            least = election_rules(image, topic, self._settings).min_in_sync
+            for index, partition in enumerate(topic.partitions):
+                if self._me not in partition.isr:
+                    continue
+                if not self._is_full(topic.name, index):
+                    if len(partition.isr) == least:
+                        return None
+                elif len(partition.isr) > least and turn is None:
+                    turn = sorted(partition.isr).index(self._me)
+        return turn

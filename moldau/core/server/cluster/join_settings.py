@@ -1,0 +1,93 @@
+"""Derives the settings of a node that joins an existing cluster, or the reason why it cannot. Does no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from moldau.core.base.errors import ConfigError
+from moldau.core.metadata.features import KRAFT_VERSION, unsupported_features
+from moldau.core.server.config.broker_config import WILDCARDS
+from moldau.core.server.config.cluster_config import BOOTSTRAP, VOTERS, parse_address
+
+HostPort = tuple[str, int]
+
+
+class ExistingCluster(NamedTuple):
+    """A running cluster. `brokers` includes fenced ones; `controllers` are the voters."""
+
+    id: str
+    levels: Mapping[str, int]
+    brokers: Mapping[int, HostPort]
+    controllers: Mapping[int, HostPort]
+    listener: str  # of the controllers
+
+
+def next_node_id(cluster: ExistingCluster) -> int:
+    """An unused node id."""
+    return max((*cluster.brokers, *cluster.controllers), default=0) + 1
+
+
+def static_quorum_problem(levels: Mapping[str, int]) -> str | None:
+    """Why the set of voters cannot change at these feature levels; None if it can."""
+    if levels.get(KRAFT_VERSION, 0) > 0:
+        return None
+    return (
+        f"the controllers are fixed by {VOTERS}: `moldau cluster upgrade --feature {KRAFT_VERSION}=1` lets them "
+        "join and leave"
+    )
+
+
+def settings_to_join(cluster: ExistingCluster, node_id: int, controller: str = "") -> dict[str, str]:
+    """The settings of a new node. `controller`: its controller address; empty for a broker-only node.
+
+    Raises ConfigError if it cannot join.
+    """
+    if node_id in cluster.brokers or node_id in cluster.controllers:
+        raise ConfigError(f"the cluster already has a node {node_id}: choose another id, or remove that node first")
+    if controller:
+        _check_controller_address(cluster, controller)
+    wanted = unsupported_features(cluster.levels)
+    if wanted:
+        flags = " ".join(f"--feature {name}={level}" for name, level in wanted.items())
+        raise ConfigError(
+            f"the cluster has features that this release does not support: moldau cluster downgrade {flags}"
+        )
+    # A node without a controller listener reports its client address instead.
+    alone = [id for id, place in cluster.controllers.items() if place in cluster.brokers.values() or not place[1]]
+    if alone:
+        raise ConfigError(
+            f"node {alone[0]} has no listener for other nodes: restart it with --listener CONTROLLER://HOST:PORT "
+            "-X controller.listener.names=CONTROLLER"
+        )
+    fixed = static_quorum_problem(cluster.levels)
+    if controller and fixed:
+        raise ConfigError(fixed)
+    places = {id: f"{host}:{port}" for id, (host, port) in sorted(cluster.controllers.items())}
+    found = {
+        "moldau.cluster.id": cluster.id,
+        "node.id": str(node_id),
+        "process.roles": "broker,controller" if controller else "broker",
+        "controller.listener.names": cluster.listener,
+    }
+    if fixed:
+        return {**found, VOTERS: ",".join(f"{id}@{place}" for id, place in places.items())}
+    if not controller:
+        return {**found, BOOTSTRAP: ",".join(places.values())}
+    own = {BOOTSTRAP: ",".join((*places.values(), controller)), "controller.quorum.auto.join.enable": "true"}
+    return {**found, **own}
+
+
+def _check_controller_address(cluster: ExistingCluster, controller: str) -> None:
+    """Raises ConfigError if other nodes could not reach a new controller at this address."""
+    try:
+        host, port = parse_address(BOOTSTRAP, controller)
+    except ConfigError:
+        host, port = "", 0
+    if host in WILDCARDS or not port:
+        raise ConfigError(f"--controller {controller}: expected the HOST:PORT at which other nodes reach the new one")
+    for id, place in cluster.controllers.items():
+        if place == (host, port):
+            raise ConfigError(
+                f"node {id} already has the address {controller}: choose another one, or remove that node first"
+            )

@@ -1,0 +1,228 @@
+"""This node's membership in its cluster: locating the active controller, registration, and the controller listeners."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any
+
+from moldau.core.base.clock import Clock
+from moldau.core.metadata.brokers.liveness_probe import LivenessProbe
+from moldau.core.metadata.controller.quorum_controller import QuorumController
+from moldau.core.metadata.features import METADATA_VERSION, SUPPORTED, downgrade_hint, unsupported_features
+from moldau.core.metadata.image.metadata_image import EndpointImage
+from moldau.core.metadata.partitions.leader_changes import shares_an_isr
+from moldau.core.net.node_client import NodeAddress, NodeClient
+from moldau.core.protocol.api_keys import ListenerKind
+from moldau.core.protocol.messages.broker_registration import BrokerRegistrationRequest, Feature, Listener
+from moldau.core.protocol.messages.controller_registration import ControllerRegistrationRequest
+from moldau.core.protocol.messages.controller_registration import Feature as ControllerFeature
+from moldau.core.protocol.messages.controller_registration import Listener as ControllerListener
+from moldau.core.protocol.schema import schema_of
+from moldau.core.server.authorization.guards import install_guards
+from moldau.core.server.cluster.broker_lifecycle import BrokerLifecycleManager
+from moldau.core.server.cluster.controller_channel import ControllerLocator, LocalController, NodeToControllerChannel
+from moldau.core.server.cluster.controller_registration import ControllerRegistrationManager
+from moldau.core.server.config.broker_config import BROKER, CONTROLLER, security_protocol_id
+from moldau.core.server.config.cluster_config import advertised_controllers, controller_listener, inter_broker_listener
+from moldau.core.server.dispatch.api_registry import DispatchTable
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.network.connections import ConnectionManager
+from moldau.core.server.quotas.client_quotas import ClientQuotaManager
+
+if TYPE_CHECKING:
+    from moldau.core.base.executors import Executor
+    from moldau.core.metadata.brokers.broker_records import LocalRegistration
+    from moldau.core.server.config.node_config import NodeConfig
+    from moldau.core.server.dispatch.services import BrokerServices
+
+log = logging.getLogger("moldau.server")
+
+
+class ClusterMembership:
+    """Owns the broker's lifecycle manager and the controller's dispatch table."""
+
+    def __init__(
+        self,
+        configs: NodeConfig,
+        clock: Clock,
+        loop: asyncio.AbstractEventLoop,
+        links: NodeClient,
+        controller: QuorumController,
+    ) -> None:
+        self._configs = configs
+        self._clock = clock
+        self._loop = loop
+        self._links = links
+        self._controller = controller
+        self._listener = controller_listener(configs.broker)
+        self._ctx: RequestContext | None = None
+        self.table = DispatchTable(ListenerKind.CONTROLLER)
+        self.services: BrokerServices | None = None  # for the controller listeners
+        self.lifecycle = BrokerLifecycleManager(
+            configs.broker.node_id,
+            self.channel("heartbeat"),
+            self._later,
+            lambda: controller.image.offset,
+            configs.cluster.heartbeat_interval_ms,
+            self._is_alone,
+        )
+        self.lifecycle.on_epoch = self._registered
+        self.lifecycle.hint = lambda: downgrade_hint(controller.image)
+        self.lifecycle.replaced = self._is_replaced
+        self.lifecycle.is_unregistered = self._is_unregistered
+        self.lifecycle.predecessor = self._predecessor
+        self._incarnation_id = b""  # set with the broker's registration request
+        self._directories: frozenset[bytes] = frozenset()  # likewise
+        self._vote_warning_logged = False  # the warning about not becoming a voter was logged
+        controller.quorum.may_join = self._may_vote
+
+    def channel(self, purpose: str) -> NodeToControllerChannel:
+        """A channel to the active controller. Responses for one purpose arrive in order."""
+        return NodeToControllerChannel(
+            ControllerLocator(self._active, self._handle), self._links, self._clock, self._later, purpose
+        )
+
+    def _later(self, ms: int, call: Callable[[], None]) -> None:
+        if ms > 0:
+            self._loop.call_later(ms / 1000, call)
+        else:
+            self._loop.call_soon(call)
+
+    def _is_alone(self) -> bool:
+        me = self._configs.broker.node_id
+        return self._controller.quorum.voters.ids == (me,) and not self._controller.image.brokers.keys() - {me}
+
+    def _is_replaced(self) -> bool:
+        known = self._controller.image.brokers.get(self._configs.broker.node_id)
+        return known is not None and (
+            known.incarnation_id != self._incarnation_id or known.epoch > self.lifecycle.epoch
+        )
+
+    def _is_unregistered(self) -> bool:
+        """Whether this broker was unregistered. False while the image is older than its registration."""
+        image = self._controller.image
+        return image.offset >= self.lifecycle.epoch >= 0 and self._configs.broker.node_id not in image.brokers
+
+    def _predecessor(self) -> int:
+        """The epoch of a dead incarnation of this broker that still shares an ISR with other brokers, or -1.
+
+        It must be dead if it used one of our log directories, because only one process can lock those.
+        """
+        image = self._controller.image
+        known = image.brokers.get(self._configs.broker.node_id)
+        if known is None or known.fenced or known.incarnation_id == self._incarnation_id:
+            return -1
+        ended = not self._directories.isdisjoint(known.directories)
+        return known.epoch if ended and shares_an_isr(image, known.id) else -1
+
+    def _may_vote(self) -> bool:
+        """Whether this node may become a voter: it supports the cluster's features and its broker is registered."""
+        levels = self._controller.image.features
+        if unsupported_features(levels):
+            if not self._vote_warning_logged:
+                log.warning("this controller cannot become a voter%s", downgrade_hint(self._controller.image))
+            self._vote_warning_logged = True
+            return False
+        registered = self.lifecycle.epoch >= 0 or BROKER not in self._configs.broker.process_roles
+        return registered and METADATA_VERSION in levels
+
+    def _registered(self, epoch: int) -> None:
+        self._controller.broker_id, self._controller.broker_epoch = self._configs.broker.node_id, epoch
+
+    # -- the active controller
+
+    @property
+    def knows_controller(self) -> bool:
+        """Whether an active controller is known."""
+        return self._active() is not None
+
+    @property
+    def other_controller(self) -> NodeAddress | None:
+        """Where the active controller is, if it is another node."""
+        active = self._active()
+        return active if isinstance(active, NodeAddress) else None
+
+    def _active(self) -> NodeAddress | LocalController | None:
+        if self._controller.writer.active:
+            return None if self._ctx is None else LocalController.HERE  # it can be active before its handlers exist
+        found = self._controller.quorum.leadership.at(self._listener)
+        return (
+            None
+            if found is None or found[0] == self._configs.broker.node_id
+            else NodeAddress(*found[1:], self._listener)
+        )
+
+    def _handle(self, request: Any) -> Any:
+        """Handle one of this node's own requests directly, without authorization."""
+        key = schema_of(type(request)).key
+        return self.table.unwrapped_handler(key)(self._ctx, request, self.table.apis[key].max_version)
+
+    def watch_brokers(self) -> None:
+        """Let this node's controller probe and fence unresponsive brokers."""
+        config, membership = self._configs.broker, self._controller.membership
+        listener = inter_broker_listener(config, self._configs.cluster)
+        known = [*config.advertised_endpoints(), *config.endpoints(), *advertised_controllers(config)]
+        host = next((each.host for each in known if each.name == listener), known[0].host)
+        membership.own_id = config.node_id
+        membership.defer = self._loop.call_soon
+        membership.liveness_probe = LivenessProbe(self._links, listener, host or "localhost", membership.fence)
+
+    def register_controller(self, incarnation_id: bytes) -> None:
+        """Register this node's controller with the active one, unless it is the only node."""
+        config = self._configs.broker
+        if CONTROLLER not in config.process_roles:
+            return
+        request = ControllerRegistrationRequest(
+            config.node_id,
+            incarnation_id,
+            listeners=[
+                ControllerListener(each.name, each.host, each.port, security_protocol_id(config.protocol(each.name)))
+                for each in advertised_controllers(config)
+            ],
+            features=[ControllerFeature(name, *levels) for name, levels in SUPPORTED.items()],
+        )
+        introduction = ControllerRegistrationManager(request, self.channel("introduction"), self._later, self._is_alone)
+        self._controller.on_image.append(introduction.image_changed)
+
+    def enable_local_requests(self, services: BrokerServices) -> None:
+        """Start handling this node's requests to its own controller, even without a controller listener.
+
+        Client quotas do not apply to nodes.
+        """
+        if self._configs.broker.authorizer_class_name:
+            install_guards(self.table)
+        self.services = replace(services, apis=self.table.apis, quotas=None, of_clients=services)
+        self._ctx = RequestContext(self.services, self._listener, "localhost", ("localhost", 0))
+
+    # -- the controllers' listeners
+
+    def serve(self, cold_reads: Executor) -> ConnectionManager:
+        """Create the shared state of the controller listeners."""
+        assert self.services is not None
+        return ConnectionManager(self.services, self.table, cold_reads, ClientQuotaManager(self._configs.quotas))
+
+    # -- the broker
+
+    def registration_request(
+        self, registration: LocalRegistration, cluster_id: str, previous_epoch: int
+    ) -> BrokerRegistrationRequest:
+        """Build this broker's registration request. `previous_epoch`: from a clean shutdown, or -1."""
+        self._incarnation_id = registration.incarnation_id
+        self._directories = frozenset(registration.directories)
+        return BrokerRegistrationRequest(
+            broker_id=registration.broker_id,
+            cluster_id=cluster_id,
+            incarnation_id=registration.incarnation_id,
+            listeners=[_listener(endpoint) for endpoint in registration.endpoints],
+            features=[Feature(name, *levels) for name, levels in registration.features.items()],
+            rack=registration.rack,
+            log_dirs=sorted(registration.directories),
+            previous_broker_epoch=previous_epoch,
+        )
+
+
+def _listener(endpoint: EndpointImage) -> Listener:
+    return Listener(endpoint.name, endpoint.host, endpoint.port, endpoint.security_protocol)

@@ -1,0 +1,130 @@
+"""Builds this node's replica of the cluster metadata from its settings: log, quorum driver and controller."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from moldau.core.base.clock import Clock
+from moldau.core.base.executors import Executor
+from moldau.core.base.files import Files
+from moldau.core.coordinators.group.config import OFFSETS_TOPIC
+from moldau.core.coordinators.transaction.config import TRANSACTIONS_TOPIC
+from moldau.core.log.log_dirs.log_directory import LogDirectory
+from moldau.core.log.partition_log import PartitionLog
+from moldau.core.metadata import formatter
+from moldau.core.metadata.configs.config_view import ConfigView
+from moldau.core.metadata.controller.quorum_controller import ControllerSettings, QuorumController
+from moldau.core.metadata.topics.topic_creation import NewTopic, TopicDefaults
+from moldau.core.metadata.topics.topic_names import CLUSTER_METADATA
+from moldau.core.net.node_client import NodeAddress, NodeClient
+from moldau.core.quorum.driver import QuorumDriver
+from moldau.core.quorum.environment import QuorumEnvironment, QuorumNodes
+from moldau.core.quorum.raft_messages import METADATA_TOPIC_ID
+from moldau.core.quorum.voters import ReplicaKey, Voter, VoterEndpoint
+from moldau.core.server.config.cluster_config import (
+    BOOTSTRAP,
+    advertised_controllers,
+    controller_listener,
+    parse_address,
+    parse_voters,
+)
+from moldau.core.server.config.node_config import NodeConfig
+
+CHOICE_BYTES = 8  # random bytes for one choice of timeout jitter
+
+
+class MetadataReplicaDependencies(NamedTuple):
+    """What the metadata replica needs from its process. `fail` stops the node with a reason."""
+
+    files: Files
+    clock: Clock
+    worker: Executor
+    links: NodeClient
+    soon: Callable[[Callable[[], None]], None]
+    later: Callable[[int, Callable[[], None]], None]
+    random: Callable[[int], bytes]
+    fail: Callable[[str], None]
+
+
+def make_controller(
+    configs: NodeConfig,
+    view: ConfigView,
+    identity: formatter.StorageIdentity,
+    home: LogDirectory,
+    around: MetadataReplicaDependencies,
+) -> QuorumController:
+    """Create the controller on the metadata log in `home`, without loading it yet."""
+    metadata_log = home.logs.get((CLUSTER_METADATA, 0)) or home.create_log(
+        CLUSTER_METADATA, 0, METADATA_TOPIC_ID, configs.quorum.log_config()
+    )
+
+    def renew(offset: int) -> PartitionLog:
+        return home.renew_log(home.logs[CLUSTER_METADATA, 0], offset)
+
+    host = QuorumEnvironment(
+        around.files,
+        around.clock,
+        around.worker,
+        around.soon,
+        around.links,
+        around.later,
+        lambda count: int.from_bytes(around.random(CHOICE_BYTES)) % count,
+        renew,
+        around.fail,
+    )
+    quorum = QuorumDriver(
+        metadata_log,
+        f"{home.path}/{formatter.METADATA_DIRECTORY}",
+        host,
+        ReplicaKey(identity.node_id, identity.metadata_directory_id),
+        configs.quorum,
+        known_nodes(configs, identity.cluster_id),
+    )
+    config = configs.broker
+    settings = ControllerSettings(
+        identity.cluster_id,
+        TopicDefaults(config.num_partitions, config.default_replication_factor),
+        _internal_topics(configs),
+        formatter.read_bootstrap(around.files, home.path),
+        configs.groups.limits(),
+        configs.controller,
+        view.log_config,
+        side_by_side=bool(config.shared_endpoints()),
+    )
+    return QuorumController(quorum, settings, around.clock, around.random)
+
+
+def known_nodes(configs: NodeConfig, cluster_id: str) -> QuorumNodes:
+    """The metadata quorum according to the settings."""
+    config = configs.broker
+    listener = controller_listener(config) or "CONTROLLER"
+    return QuorumNodes(
+        cluster_id,
+        tuple(
+            Voter(ReplicaKey(id, bytes(16)), (VoterEndpoint(listener, host, port),))
+            for id, host, port in parse_voters(config.quorum_voters)
+        ),
+        tuple(NodeAddress(*parse_address(BOOTSTRAP, text), listener) for text in config.quorum_bootstrap_servers),
+        tuple(VoterEndpoint(*endpoint) for endpoint in advertised_controllers(config)),
+        listener,
+    )
+
+
+def _internal_topics(configs: NodeConfig) -> dict[str, NewTopic]:
+    """How to create the coordinators' internal topics."""
+    groups, transactions = configs.groups, configs.transactions
+    return {
+        TRANSACTIONS_TOPIC: NewTopic(
+            TRANSACTIONS_TOPIC,
+            transactions.topic_partitions,
+            transactions.topic_replication_factor,
+            configs=tuple(transactions.topic_configs().items()),
+        ),
+        OFFSETS_TOPIC: NewTopic(
+            OFFSETS_TOPIC,
+            groups.offsets_topic_partitions,
+            groups.offsets_topic_replication_factor,
+            configs=tuple(groups.offsets_topic_configs().items()),
+        ),
+    }

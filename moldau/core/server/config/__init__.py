@@ -1,0 +1,1 @@
+"""Broker settings: their definitions, sources, validation and dynamic changes."""

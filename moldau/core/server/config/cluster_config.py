@@ -1,0 +1,233 @@
+"""Cluster settings of a node: roles, controllers and inter-node listeners, with Kafka's names, defaults and checks.
+
+A single node needs none of them. Once the settings name other nodes, Kafka's rules apply, so that an unreachable node
+fails at startup.
+"""
+
+from __future__ import annotations
+
+import re
+import socket
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from moldau.core.base.errors import ConfigError
+from moldau.core.base.options import INT_MAX, option
+from moldau.core.server.config.broker_config import (
+    BROKER,
+    CONTROLLER,
+    PLAINTEXT,
+    WILDCARDS,
+    BrokerConfig,
+    ListenerAddress,
+)
+
+VOTERS, BOOTSTRAP = "controller.quorum.voters", "controller.quorum.bootstrap.servers"
+_ADDRESS = re.compile(r"(?:\[([^\[\]]+)\]|([^\[\]:/\s]+)):(\d+)")
+
+
+class ConfiguredVoter(NamedTuple):
+    """One entry of `controller.quorum.voters`."""
+
+    id: int
+    host: str
+    port: int
+
+
+def parse_address(key: str, text: str) -> tuple[str, int]:
+    """Parse HOST:PORT. Raises ConfigError."""
+    match = _ADDRESS.fullmatch(text)
+    if match is None or int(match[3]) > 65535:
+        raise ConfigError(f"Invalid value {text} for configuration {key}: expected HOST:PORT")
+    return match[1] or match[2], int(match[3])
+
+
+def parse_voters(texts: Sequence[str]) -> tuple[ConfiguredVoter, ...]:
+    """Parse ID@HOST:PORT entries. Raises ConfigError."""
+    found: dict[int, ConfiguredVoter] = {}
+    for text in texts:
+        id, at, address = text.partition("@")
+        if not at or not id.isdecimal():
+            raise ConfigError(f"Invalid value {text} for configuration {VOTERS}: expected ID@HOST:PORT")
+        found[int(id)] = ConfiguredVoter(int(id), *parse_address(VOTERS, address))
+    return tuple(found.values())
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterConfig:
+    """How this node takes part in its cluster."""
+
+    security_inter_broker_protocol: str = option(
+        "security.inter.broker.protocol",
+        PLAINTEXT,
+        choices=(PLAINTEXT, "SSL", "SASL_PLAINTEXT", "SASL_SSL"),
+        doc="The security protocol between brokers. It selects the listener of that name, unless "
+        "inter.broker.listener.name does.",
+    )
+    inter_broker_mechanism: str = option(
+        "sasl.mechanism.inter.broker.protocol",
+        "GSSAPI",
+        doc="The SASL mechanism that brokers use to log in to each other: PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512.",
+    )
+    controller_mechanism: str = option(
+        "sasl.mechanism.controller.protocol",
+        "GSSAPI",
+        doc="The SASL mechanism for logging in to controllers: PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512.",
+    )
+    heartbeat_interval_ms: int = option(
+        "broker.heartbeat.interval.ms",
+        2000,
+        at_most=INT_MAX,
+        doc="How often a broker sends heartbeats to the active controller.",
+    )
+    registration_timeout_ms: int = option(
+        "initial.broker.registration.timeout.ms",
+        60_000,
+        at_most=INT_MAX,
+        doc="How long a starting broker tries to register with the controllers before it gives up.",
+    )
+    controlled_shutdown_enable: bool = option(
+        "controlled.shutdown.enable",
+        True,
+        doc="Whether a stopping broker hands over its partitions first.",
+    )
+
+
+def is_multi_node(config: BrokerConfig) -> bool:
+    """Whether the settings make this node depend on other nodes."""
+    return (
+        set(config.process_roles) != {BROKER, CONTROLLER}
+        or len(config.quorum_voters) > 1
+        or len(config.quorum_bootstrap_servers) > 1
+    )
+
+
+def bootstraps_quorum(config: BrokerConfig) -> bool:
+    """Whether formatting this node creates a new quorum with it as the only voter."""
+    servers = [parse_address(BOOTSTRAP, text) for text in config.quorum_bootstrap_servers]
+    ports = {endpoint.port for endpoint in config.controller_endpoints()}
+    # A bootstrap server is another node if its port is not one of our controller ports, or its host is not local.
+    elsewhere = any(
+        (bool(ports) and 0 not in ports and port not in ports) or not _is_local_host(host, config)
+        for host, port in servers
+    )
+    several = len(config.quorum_voters) > 1 or len(servers) > 1
+    return CONTROLLER in config.process_roles and not several and not elsewhere
+
+
+def _is_local_host(host: str, config: BrokerConfig) -> bool:
+    """Whether `host` is this machine."""
+    names = {each.host for each in (*config.controller_endpoints(), *config.advertised_endpoints())}
+    names |= {"localhost", "127.0.0.1", "::1", socket.gethostname(), socket.getfqdn()}
+    if host in names or host.partition(".")[0] == socket.gethostname().partition(".")[0]:
+        return True  # even if the name does not resolve yet
+    try:
+        (family, _, _, _, address), *_ = socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM)
+        with socket.socket(family, socket.SOCK_STREAM) as probe:
+            probe.bind(address)  # only addresses of this machine can be bound
+    except OSError:
+        return False
+    return True
+
+
+def inter_broker_listener(config: BrokerConfig, cluster: ClusterConfig) -> str:
+    """The name of the listener that other brokers connect to."""
+    if config.inter_broker_listener_name:
+        return config.inter_broker_listener_name.upper()
+    name = cluster.security_inter_broker_protocol
+    listeners = [endpoint.name for endpoint in config.endpoints()]
+    # A single node may lack that listener: brokers that join later use its first one.
+    return name if name in listeners or is_multi_node(config) or not listeners else listeners[0]
+
+
+def default_advertised_host(config: BrokerConfig) -> str:
+    """The host to advertise for a wildcard listener that has no advertised address."""
+    return socket.getfqdn() if is_multi_node(config) else "localhost"
+
+
+def controller_listener(config: BrokerConfig) -> str:
+    """The name of the listener used to reach controllers; "" if none is configured."""
+    return config.controller_listener_names[0].upper() if config.controller_listener_names else ""
+
+
+def advertised_controllers(config: BrokerConfig) -> list[ListenerAddress]:
+    """The advertised endpoints of this node's controller, chosen as in Kafka.
+
+    In this order: advertised.listeners, the host that controller.quorum.voters has for this node, the listener itself.
+    """
+    advertised = {each.name: each for each in config.advertised_endpoints()}
+    voters = {voter.id: voter for voter in parse_voters(config.quorum_voters)}
+    found = []
+    for at, endpoint in enumerate(config.controller_endpoints()):
+        here = voters.get(config.node_id) if at == 0 else None
+        if endpoint.name in advertised:
+            found.append(advertised[endpoint.name])
+        elif endpoint.host in WILDCARDS:
+            host, port = (
+                (here.host, here.port) if here is not None else (default_advertised_host(config), endpoint.port)
+            )
+            found.append(ListenerAddress(endpoint.name, host, port))
+        else:
+            found.append(endpoint)
+    return found
+
+
+def check(config: BrokerConfig, cluster: ClusterConfig) -> None:
+    """Raises ConfigError for an invalid combination of settings."""
+    voters = [voter.id for voter in parse_voters(config.quorum_voters)]
+    for text in config.quorum_bootstrap_servers:
+        parse_address(BOOTSTRAP, text)
+    if CONTROLLER in config.process_roles and voters and config.node_id not in voters:
+        raise ConfigError(
+            f"If process.roles contains the 'controller' role, the node id {config.node_id} must be included in the "
+            f"set of voters {VOTERS}={','.join(config.quorum_voters)}"
+        )
+    if not is_multi_node(config):
+        return
+    if not voters and not config.quorum_bootstrap_servers:
+        raise ConfigError(
+            f"process.roles is {','.join(config.process_roles)}: set {BOOTSTRAP} or {VOTERS} to the addresses of the "
+            "controllers"
+        )
+    if not config.controller_listener_names:
+        raise ConfigError(
+            "controller.listener.names must contain at least one value: the listener at which controllers are reached"
+        )
+    _check_controllers(config, voters)
+    if BROKER in config.process_roles:
+        name = inter_broker_listener(config, cluster)
+        names = [endpoint.name for endpoint in config.endpoints()]
+        if name not in names:
+            raise ConfigError(
+                f"inter.broker.listener.name must be a listener name defined in advertised.listeners: {name} is not "
+                f"among {','.join(names)}"
+            )
+
+
+def _check_controllers(config: BrokerConfig, voters: Sequence[int]) -> None:
+    here = [endpoint.name for endpoint in config.controller_endpoints()]
+    if CONTROLLER not in config.process_roles:
+        if config.node_id in voters:
+            raise ConfigError(
+                f"If process.roles contains just the 'broker' role, the node id {config.node_id} must not be included "
+                f"in the set of voters {VOTERS}={','.join(config.quorum_voters)}"
+            )
+        if here:
+            raise ConfigError(
+                "controller.listener.names must not contain a value appearing in the 'listeners' configuration when "
+                f"running KRaft with just the broker role: {','.join(here)}"
+            )
+        config.protocol(controller_listener(config))
+        return
+    missing = [name for name in config.controller_listener_names if name.upper() not in here]
+    if missing:
+        raise ConfigError(
+            "controller.listener.names must only contain values appearing in the 'listeners' configuration when "
+            f"running the KRaft controller role: {','.join(missing)} is not there"
+        )
+    if BROKER not in config.process_roles and config.client_listeners():
+        raise ConfigError(
+            "The listeners config must only contain KRaft controller listeners from controller.listener.names when "
+            "process.roles=controller"
+        )

@@ -1,0 +1,168 @@
+"""Dynamic broker configuration: validates changes and applies committed ones.
+
+A component that keeps a config for longer than one request subscribes to `on_change`.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Mapping, Sequence
+
+from moldau.core.base.errors import ConfigError, ErrorCode, Refusal
+from moldau.core.base.options import PER_BROKER, READ_ONLY, Option
+from moldau.core.metadata.configs.config_alteration import AlterConfigOp, ConfigAlteration, apply_alteration
+from moldau.core.metadata.configs.config_view import ConfigView
+from moldau.core.metadata.image.metadata_image import CLUSTER_DEFAULT, MetadataImage, ResourceType
+from moldau.core.replication.throttle import RATES
+from moldau.core.server.config import kafka_keys
+from moldau.core.server.config.broker_config import cordon_problem
+from moldau.core.server.config.node_config import NodeConfig, misplaced_setting_hint, parse_node_config
+from moldau.core.server.config.tls_config import DYNAMIC_TLS_KEYS, LISTENER_PREFIX
+
+log = logging.getLogger("moldau.server")
+
+SHOWN_MAX = 100
+CORDONED = "cordoned.log.dirs"
+
+# Called with the new configuration.
+ConfigListener = Callable[[NodeConfig], None]
+# Returns why the broker could not run with these settings, or None.
+SettingsCheck = Callable[[Mapping[str, str]], str | None]
+
+
+class DynamicBrokerConfig:
+    """The current configuration: the static settings, overridden by those in the metadata."""
+
+    def __init__(self, static: NodeConfig, view: ConfigView) -> None:
+        self.current = static
+        self.on_change: list[ConfigListener] = []
+        self._view = view
+        self._settings: Mapping[str, str] = static.given
+
+    def image_changed(self, image: MetadataImage) -> None:
+        """Apply this broker's dynamic settings from a newly committed image."""
+        settings = self._view.settings(image)
+        if settings is self._settings:
+            return
+        self._settings = settings
+        try:
+            configs = parse_node_config(settings)
+        except ConfigError as error:
+            log.error("cannot apply the dynamic settings: %s", error)
+            return
+        self.current = configs
+        for listener in self.on_change:
+            listener(configs)
+
+
+def alteration_problem(
+    image: MetadataImage,
+    alteration: ConfigAlteration,
+    options: Mapping[str, Option],
+    node_id: int,
+    log_dirs: Sequence[str] = (),
+) -> Refusal | None:
+    """The error for an invalid change of broker settings, with Kafka's message; None if it is valid."""
+    name = alteration.name
+    if name != CLUSTER_DEFAULT:
+        problem = node_problem(name, node_id)
+        if problem is not None:
+            return Refusal(ErrorCode.INVALID_REQUEST, problem)
+    for key, op, _ in alteration.changes:
+        if op in (AlterConfigOp.APPEND, AlterConfigOp.SUBTRACT):
+            option = options.get(key)
+            if option is None and not kafka_keys.is_kafka_setting(key):
+                return Refusal(ErrorCode.INVALID_CONFIG, f"Unknown config name: {key}")
+            if option is None or option.kind != "LIST":
+                text = f"Config value {AlterConfigOp(op).name.lower()} is not allowed for config key: {key}"
+                return Refusal(ErrorCode.INVALID_CONFIG, text)
+    stored = image.config(ResourceType.BROKER, name)
+    before = {key: text for key, text in stored.items() if _is_dynamic(options, key)}
+    after = apply_alteration(before, alteration, options)
+    if isinstance(after, Refusal):
+        return after
+    problem = _settings_problem(after, options, at_cluster=name == CLUSTER_DEFAULT)
+    if problem is None and CORDONED in after:
+        problem = cordon_problem(after[CORDONED].replace(" ", "").split(",") if after[CORDONED] else [], log_dirs)
+    return None if problem is None else Refusal(ErrorCode.INVALID_REQUEST, problem)
+
+
+def listener_settings_problem(
+    image: MetadataImage, alteration: ConfigAlteration, view: ConfigView, trial: SettingsCheck | None
+) -> Refusal | None:
+    """Try out changed listener settings, to detect an unusable key or certificate."""
+    if trial is None or not any(change.name.startswith(LISTENER_PREFIX) for change in alteration.changes):
+        return None
+    after = apply_alteration(image.config(ResourceType.BROKER, alteration.name), alteration, view.options)
+    if isinstance(after, Refusal):
+        return after
+    problem = trial({**view.given, **after})
+    return None if problem is None else Refusal(ErrorCode.INVALID_REQUEST, problem)
+
+
+def node_problem(name: str, node_id: int) -> str | None:
+    """The error message if a resource name is not this node's id."""
+    try:
+        given = int(name)
+    except ValueError:
+        return f"Node id must be an integer, but it is: {name}"
+    return (
+        None
+        if given == node_id and name == str(node_id)
+        else f"Unexpected broker id, expected {node_id}, but received {name}"
+    )
+
+
+def no_effect_warnings(alteration: ConfigAlteration, options: Mapping[str, Option]) -> list[str]:
+    """Warnings about changed settings that are stored but have no effect."""
+    found: list[str] = []
+    for key, op, text in alteration.changes:
+        option = options.get(key)
+        if op in (AlterConfigOp.DELETE, AlterConfigOp.SUBTRACT) or text is None or key in RATES:
+            continue
+        if option is not None:
+            found += [f"{key}: has no effect in this release"] * option.has_no_effect(text)
+        elif kafka_keys.is_kafka_setting(key):
+            found.append(f"{key}: {kafka_keys.no_effect_reason(key)}")
+        else:
+            found.append(f"{_printable(key)}: {misplaced_setting_hint(key) or 'neither Kafka nor Moldau knows it'}")
+    return found
+
+
+def _settings_problem(settings: Mapping[str, str], options: Mapping[str, Option], *, at_cluster: bool) -> str | None:
+    fixed = [key for key in settings if not _is_dynamic(options, key) and not kafka_keys.is_security(key)]
+    if fixed:
+        return f"Cannot update these configs dynamically: [{', '.join(fixed)}]"
+    secured = [key for key in settings if kafka_keys.is_security(key) and not _is_dynamic(options, key)]
+    general = [key for key in secured if key in DYNAMIC_TLS_KEYS]
+    if general:
+        return (
+            "These security configs can be dynamically updated only per-listener using the listener prefix: "
+            f"[{', '.join(general)}]"
+        )
+    if secured:
+        return f"{kafka_keys.no_effect_reason(secured[0])}: [{', '.join(secured)}]"
+    for key, text in settings.items():
+        option = options.get(key) or RATES.get(key)
+        if option is not None:
+            try:
+                option.parse(text)
+            except ConfigError as error:
+                return str(error)
+    own = [key for key in settings if key in options and options[key].update == PER_BROKER]
+    if at_cluster and own:
+        return f"Cannot update these configs at default cluster level, broker id must be specified: [{', '.join(own)}]"
+    return None
+
+
+def _is_dynamic(options: Mapping[str, Option], key: str) -> bool:
+    """Unknown keys count as dynamic: Kafka stores them for plugins."""
+    option = options.get(key)
+    if option is not None:
+        return option.update != READ_ONLY
+    return key in kafka_keys.DYNAMIC or not kafka_keys.is_kafka_setting(key)
+
+
+def _printable(key: str) -> str:
+    """A client-supplied key, escaped and shortened for the log."""
+    return repr(key)[1:-1][:SHOWN_MAX]

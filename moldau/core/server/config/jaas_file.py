@@ -1,0 +1,56 @@
+"""Reads the JAAS file that KAFKA_OPTS names with -Djava.security.auth.login.config.
+
+    KafkaServer { org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="secret"; };
+
+Compose files often use one in place of `listener.name.NAME.plain.sasl.jaas.config`. Its entries become those settings,
+with the lowest precedence. As in Kafka, a section `name.KafkaServer` applies to one listener.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Mapping
+from pathlib import Path
+
+from moldau.core.base.errors import ConfigError
+from moldau.core.base.text import TextDecodeError, decode_text
+from moldau.core.server.config.tls_config import LISTENER_PREFIX
+from moldau.security.sasl.jaas import parse_jaas, parse_sections
+
+PROPERTY = "-Djava.security.auth.login.config="
+SECTION = "KafkaServer"
+# SCRAM users are stored in the metadata; a SCRAM entry only holds this node's credentials for other nodes.
+_MECHANISMS = {
+    "PlainLoginModule": ("plain",),
+    "ScramLoginModule": ("scram-sha-256", "scram-sha-512"),
+    "OAuthBearerLoginModule": ("oauthbearer",),
+}
+
+
+def path_in(environment: Mapping[str, str]) -> str:
+    """The JAAS file that KAFKA_OPTS names; empty for none."""
+    try:
+        options = shlex.split(environment.get("KAFKA_OPTS", ""))
+    except ValueError:  # a quote that is not closed
+        return ""
+    return next((each.removeprefix(PROPERTY).lstrip("=") for each in options if each.startswith(PROPERTY)), "")
+
+
+def settings_in(path: str, listeners: str) -> dict[str, str]:
+    """The settings that the file at `path` defines for `listeners`. Raises ConfigError.
+
+    `listeners`: comma-separated listener addresses or names.
+    """
+    try:
+        sections = parse_sections(decode_text(Path(path).read_bytes(), path))
+    except TextDecodeError:
+        raise
+    except (OSError, ConfigError) as error:
+        raise ConfigError(f"{path}: {error.strerror if isinstance(error, OSError) else error}") from None
+    found: dict[str, str] = {}
+    for listener in listeners.split(","):
+        name = listener.partition("://")[0].strip().lower()
+        for entry in sections.get(f"{name}.{SECTION}") or sections.get(SECTION, []):
+            for mechanism in _MECHANISMS.get(parse_jaas(entry).name, ()) if name else ():
+                found.setdefault(f"{LISTENER_PREFIX}{name}.{mechanism}.sasl.jaas.config", entry)
+    return found

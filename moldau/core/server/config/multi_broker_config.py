@@ -1,0 +1,211 @@
+"""Derives the settings of several brokers on one machine (`moldau serve --brokers N`) from those of one.
+
+    port P             shared bootstrap port: any of the brokers accepts
+    port P + 1         the first broker's controller listener
+    port P + 2, ...    each broker's own port, advertised in metadata
+
+Only the first broker is a controller, since controllers on one machine would fail together. It uses the configured
+directories, so a former single broker continues as the first. The others append their node id to the paths.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from moldau.core.base.errors import ConfigError, CorruptData
+from moldau.core.base.files import OsFiles
+from moldau.core.base.ids import random_uuid, uuid_text
+from moldau.core.log.file_names import META_FILE, partition_directory
+from moldau.core.log.recovery.checkpoint_files import MetaProperties, decode_meta_properties
+from moldau.core.server.cluster.stored_metadata import stored_image
+from moldau.core.server.config.broker_config import (
+    BROKER,
+    CONTROLLER,
+    PLAINTEXT,
+    WILDCARDS,
+    BrokerConfig,
+    ListenerAddress,
+    metrics_endpoint,
+)
+from moldau.core.server.config.cluster_config import BOOTSTRAP, default_advertised_host, inter_broker_listener
+from moldau.core.server.config.node_config import parse_node_config
+from moldau.core.server.log_directories import log_dir_paths
+
+BROKERS_MAX = 256
+SHARED = "moldau.shared.listeners"
+CONTROLLERS = "CONTROLLER"
+PROTOCOLS = "listener.security.protocol.map"
+
+
+def multi_broker_settings(settings: Mapping[str, str], count: int, cluster_id: str) -> list[dict[str, str]]:
+    """The settings of each broker, in node id order. Raises ConfigError."""
+    if not 1 <= count <= BROKERS_MAX:
+        raise ConfigError(f"--brokers is {count}: expected a number from 1 to {BROKERS_MAX}")
+    configs = parse_node_config(settings)
+    config = configs.broker
+    if BROKER not in config.process_roles:
+        raise ConfigError("--brokers needs the broker role, but process.roles is controller only")
+    shared = config.endpoints()
+    if any(endpoint.port == 0 for endpoint in shared):
+        raise ConfigError("--brokers needs a listener with a fixed port: the other ports are derived from it")
+    common = {
+        "broker.rack": socket.gethostname(),
+        "inter.broker.listener.name": inter_broker_listener(config, configs.cluster),
+        **settings,
+        "moldau.cluster.id": cluster_id,
+        SHARED: ",".join(map(str, shared)),
+    }
+    controllers = _controllers(config, shared[0])
+    made = [_broker_settings(config, common, controllers, number) for number in range(count)]
+    _check_ports(made, shared)
+    return made
+
+
+def _controllers(config: BrokerConfig, first: ListenerAddress) -> list[ListenerAddress]:
+    """This machine's controller listeners; empty if the controllers run elsewhere. Raises ConfigError.
+
+    If none is configured, the default one is bound to loopback.
+    """
+    if CONTROLLER not in config.process_roles:
+        return []
+    named = config.controller_endpoints()
+    if not named and any(config.protocol(endpoint.name) != PLAINTEXT for endpoint in config.endpoints()):
+        raise ConfigError(
+            "--brokers with TLS or SASL needs a controller listener: add CONTROLLER://HOST:PORT to listeners, "
+            "controller.listener.names=CONTROLLER, and its protocol to listener.security.protocol.map"
+        )
+    return named or [ListenerAddress(CONTROLLERS, "127.0.0.1", first.port + 1)]
+
+
+def _broker_settings(
+    config: BrokerConfig, common: Mapping[str, str], controllers: list[ListenerAddress], number: int
+) -> dict[str, str]:
+    """The settings of broker `number`, counted from 0."""
+    node_id = config.node_id + number
+    own = [endpoint._replace(port=endpoint.port + 2 + number) for endpoint in config.endpoints()]
+    advertised = config.advertised()
+    places = [
+        ListenerAddress(each.name, _reachable(config, advertised.get(each.name, each)), port)
+        for each in own
+        for port in [advertised[each.name].port + 2 + number if each.name in advertised else each.port]
+    ]
+    listeners = own if number else [*own, *controllers]
+    if not number:
+        places += [each for each in config.advertised_endpoints() if each.name in {one.name for one in controllers}]
+    found = {
+        **common,
+        "node.id": str(node_id),
+        "process.roles": ",".join(config.process_roles) if not number else BROKER,
+        "listeners": ",".join(map(str, listeners)),
+        "advertised.listeners": ",".join(map(str, places)),
+    }
+    if controllers and not config.controller_listener_names and PROTOCOLS in common:
+        found[PROTOCOLS] = f"{common[PROTOCOLS]},{CONTROLLERS}:{PLAINTEXT}"
+    if controllers:
+        found["controller.listener.names"] = ",".join(config.controller_listener_names) or CONTROLLERS
+        if number and not config.quorum_voters and not config.quorum_bootstrap_servers:
+            found[BOOTSTRAP] = str(controllers[0]._replace(host=_reachable(config, controllers[0]))).partition("://")[2]
+    if number:
+        found |= _unshared_settings(config, common, node_id, number)
+    return found
+
+
+def _reachable(config: BrokerConfig, endpoint: ListenerAddress) -> str:
+    return default_advertised_host(config) if endpoint.host in WILDCARDS else endpoint.host
+
+
+def _unshared_settings(config: BrokerConfig, common: Mapping[str, str], node_id: int, number: int) -> dict[str, str]:
+    """The directories and ports that brokers cannot share. Only the first broker runs the console."""
+    found = {
+        "moldau.console.listener": "",
+        "log.dirs": ",".join(f"{os.path.abspath(path)}-{node_id}" for path in config.log_dirs),
+    }
+    for key in ("metadata.log.dir", "moldau.audit.dir"):
+        if common.get(key):
+            found[key] = f"{os.path.abspath(common[key])}-{node_id}"
+    metrics = metrics_endpoint(config)
+    if metrics is not None and metrics.port:
+        moved = metrics._replace(port=metrics.port + number)
+        found["moldau.metrics.listener"] = str(moved).partition("://")[2]
+    return found
+
+
+def cluster_id_of(config: BrokerConfig) -> str:
+    """The cluster id from the settings or the first broker's directory, or a new one. Raises ConfigError."""
+    if config.cluster_id:
+        return config.cluster_id
+    for path in config.log_dirs:
+        meta = _meta(path)
+        if meta is not None:
+            return meta.cluster_id
+    return uuid_text(random_uuid(os.urandom(16)))
+
+
+class OmittedBroker(NamedTuple):
+    """A broker that would not be started although it owns a partition."""
+
+    broker_id: int
+    path: str
+    partition: str
+
+
+def find_omitted_broker(config: BrokerConfig, count: int) -> OmittedBroker | None:
+    """The highest broker beyond the first `count` that still owns partitions. Raises ConfigError.
+
+    This reads the metadata, because an empty partition has no directory yet and a moved one may still have one.
+    """
+    places = {
+        id: path
+        for id in range(config.node_id + count, config.node_id + BROKERS_MAX)
+        for path in [f"{os.path.abspath(config.log_dirs[0])}-{id}"]
+        if (meta := _meta(path)) is not None and meta.node_id == id
+    }
+    if not places:
+        return None
+    topics = stored_image(OsFiles(), log_dir_paths(config)[1]).topics_by_name.values()
+    held = {
+        replica: partition_directory(topic.name, index)
+        for topic in topics
+        for index, partition in enumerate(topic.partitions)
+        for replica in partition.replicas
+    }
+    last = max(places.keys() & held.keys(), default=None)
+    return None if last is None else OmittedBroker(last, places[last], held[last])
+
+
+def check_no_broker_omitted(config: BrokerConfig, count: int) -> None:
+    """Raises ConfigError if a broker that still owns partitions would not be started."""
+    found = find_omitted_broker(config, count)
+    if found is not None:
+        raise ConfigError(
+            f"--brokers {count} leaves out broker {found.broker_id}, and {found.path} holds {found.partition}: move "
+            f"its partitions to the other brokers first, or start with --brokers {found.broker_id - config.node_id + 1}"
+        )
+
+
+def _meta(path: str) -> MetaProperties | None:
+    """A directory's meta.properties; None for a new directory. Raises ConfigError."""
+    try:
+        with open(f"{path}/{META_FILE}", "rb") as file:
+            return decode_meta_properties(file.read())
+    except FileNotFoundError:
+        return None
+    except (OSError, CorruptData) as error:
+        raise ConfigError(f"{path}/{META_FILE}: {error}") from None
+
+
+def _check_ports(made: list[dict[str, str]], shared: list[ListenerAddress]) -> None:
+    """Raises ConfigError where two listeners of the machine would need the same port."""
+    ports = [endpoint.port for endpoint in shared]
+    for settings in made:
+        config = parse_node_config(settings).broker
+        ports += [endpoint.port for endpoint in (*config.endpoints(), *config.controller_endpoints())]
+    twice = sorted({port for port in ports if ports.count(port) > 1})
+    if twice:
+        raise ConfigError(
+            f"--brokers {len(made)}: port {twice[0]} would be needed twice. Each listener needs the {len(made) + 1} "
+            "ports after its own"
+        )

@@ -1,0 +1,153 @@
+"""Combines the option tables of all layers into the complete configuration of a node."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, TypeVar
+
+from moldau.core.base.errors import ConfigError
+from moldau.core.base.options import Option, parse, table
+from moldau.core.coordinators.group.config import GroupConfig
+from moldau.core.coordinators.transaction.config import TransactionConfig
+from moldau.core.log.broker_config import TOPIC_CONFIG_SYNONYMS, CleanerConfig, topic_default_options, topic_defaults
+from moldau.core.log.config import DirectoryConfig, LogConfig
+from moldau.core.metadata.configs.config_records import topic_options
+from moldau.core.metadata.configs.resource_configs import client_metrics_options, group_options
+from moldau.core.metadata.controller.config import ControllerConfig
+from moldau.core.quorum.config import QuorumConfig
+from moldau.core.replication.config import ReplicationConfig
+from moldau.core.server.authentication.delegation_tokens import DelegationTokenOptions
+from moldau.core.server.config import cluster_config
+from moldau.core.server.config.broker_config import CONTROLLER, SASL_PLAINTEXT, SASL_SSL, SSL, BrokerConfig
+from moldau.core.server.config.cluster_config import ClusterConfig
+from moldau.core.server.config.oauth_config import OAuthConfig
+from moldau.core.server.config.sasl_config import SaslConfig, SaslSettings, listener_options, sasl_settings
+from moldau.core.server.config.tls_config import TlsConfig, TlsLimits, TlsSettings, tls_settings
+from moldau.core.server.quotas.rates import QuotaConfig
+from moldau.security.audit.config import AuditConfig
+
+C = TypeVar("C")
+
+_TABLES: tuple[type[Any], ...] = (
+    BrokerConfig,
+    ClusterConfig,
+    DirectoryConfig,
+    CleanerConfig,
+    GroupConfig,
+    TransactionConfig,
+    QuorumConfig,
+    ReplicationConfig,
+    SaslConfig,
+    QuotaConfig,
+    TlsConfig,
+    TlsLimits,
+    OAuthConfig,
+    DelegationTokenOptions,
+    AuditConfig,
+    ControllerConfig,
+)
+
+
+@dataclass(frozen=True, slots=True)
+class NodeConfig:
+    """The parsed configuration of one node. `given`: the explicitly set values, as strings."""
+
+    broker: BrokerConfig
+    directory: DirectoryConfig
+    cleaner: CleanerConfig
+    groups: GroupConfig
+    transactions: TransactionConfig
+    quorum: QuorumConfig
+    replication: ReplicationConfig
+    topics: LogConfig  # topic defaults
+    given: Mapping[str, str]
+    sasl: Mapping[str, SaslSettings]  # by listener name
+    quotas: QuotaConfig
+    tls: Mapping[str, TlsSettings]
+    tls_limits: TlsLimits
+    security: SaslConfig
+    tokens: DelegationTokenOptions
+    audit: AuditConfig
+    cluster: ClusterConfig = ClusterConfig()  # noqa: RUF009 - frozen
+    controller: ControllerConfig = ControllerConfig()  # noqa: RUF009 - frozen
+
+
+def options() -> dict[str, Option]:
+    """Every broker setting. Topic defaults appear under their broker-level names."""
+    rows: dict[str, Option] = {}
+    for each in _TABLES:
+        rows.update(table(each))
+    return {**topic_default_options(), **rows}
+
+
+def parse_node_config(settings: Mapping[str, str]) -> NodeConfig:
+    """Parse and validate `settings`. Raises ConfigError for an invalid value or an unknown key."""
+    known = {**options(), **listener_options(settings)}
+    for key, text in settings.items():
+        if key not in known:
+            raise ConfigError(f"Unknown config name: {key}")
+        known[key].parse(text)
+    broker = _pick(BrokerConfig, settings)
+    if not broker.log_dirs:
+        raise ConfigError("log.dirs is not set: specify a data directory (moldau serve --data-dir DIR)")
+    broker.check()
+    cluster = _pick(ClusterConfig, settings)
+    cluster_config.check(broker, cluster)
+    opened = broker.endpoints() + (broker.controller_endpoints() if CONTROLLER in broker.process_roles else [])
+    groups = _pick(GroupConfig, settings)
+    groups.check()
+    return NodeConfig(
+        broker,
+        _pick(DirectoryConfig, settings),
+        _pick(CleanerConfig, settings),
+        groups,
+        _pick(TransactionConfig, settings),
+        _pick(QuorumConfig, settings),
+        _pick(ReplicationConfig, settings),
+        parse(LogConfig, topic_defaults(settings)),
+        dict(settings),
+        {
+            each.name: sasl_settings(settings, each.name)
+            for each in opened
+            if broker.protocol(each.name) in (SASL_PLAINTEXT, SASL_SSL)
+        },
+        _pick(QuotaConfig, settings),
+        {
+            each.name: tls_settings(settings, each.name, sasl=broker.protocol(each.name) == SASL_SSL)
+            for each in opened
+            if broker.protocol(each.name) in (SSL, SASL_SSL)
+        },
+        _pick(TlsLimits, settings),
+        _pick(SaslConfig, settings),
+        _pick(DelegationTokenOptions, settings),
+        _pick(AuditConfig, settings),
+        cluster,
+        _pick(ControllerConfig, settings),
+    )
+
+
+def _pick(config: type[C], settings: Mapping[str, str]) -> C:
+    rows = table(config)
+    return parse(config, {key: text for key, text in settings.items() if key in rows})
+
+
+def config_warnings(configs: NodeConfig) -> list[str]:
+    """Warnings about settings that are valid but unsafe."""
+    found: list[str] = []
+    for name, sasl in configs.sasl.items():
+        if sasl.bearer is not None and sasl.bearer.unsigned:
+            found.append(
+                f"listener {name} accepts unsigned tokens, which anyone can forge: use this for development only"
+            )
+    return found
+
+
+def misplaced_setting_hint(key: str) -> str | None:
+    """A hint if `key` is a topic, group or client metrics setting, not a broker setting; otherwise None."""
+    if key in topic_options():
+        names = TOPIC_CONFIG_SYNONYMS.get(key)
+        return "a topic setting" + (f" (its broker default is {names[0][0]})" if names else "")
+    if key in group_options():
+        return "a group setting"
+    return "a client metrics setting" if key in client_metrics_options() else None

@@ -1,0 +1,147 @@
+"""OAUTHBEARER settings, under Kafka's names, and their effective values for one listener.
+
+    sasl.oauthbearer.jwks.endpoint.url=https://login.example.org/keys       or file:///etc/moldau/keys.json
+
+Unsigned tokens are accepted only if `sasl.server.callback.handler.class` names Kafka's class for them. Anyone can forge
+such a token, so this is for development only.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from moldau.core.base.errors import ConfigError
+from moldau.core.base.options import INT_MAX, Option, option, table
+from moldau.security.sasl.jaas import parse_jaas
+from moldau.security.sasl.oauthbearer import ExpectedClaims
+
+JWKS_URL_KEY = "sasl.oauthbearer.jwks.endpoint.url"
+CALLBACK_HANDLER_KEY = "sasl.server.callback.handler.class"
+_PACKAGE = "org.apache.kafka.common.security.oauthbearer"
+SIGNED_HANDLERS = (f"{_PACKAGE}.OAuthBearerValidatorCallbackHandler",)
+UNSIGNED_HANDLER = f"{_PACKAGE}.internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler"
+MS_PER_S = 1000
+_LOGIN_MODULE = "OAuthBearerLoginModule"
+_CA = "ssl.truststore.location"
+_CA_KIND = "ssl.truststore.type"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class OAuthConfig:
+    """Defaults for all OAUTHBEARER listeners."""
+
+    keys_url: str = option(
+        JWKS_URL_KEY,
+        "",
+        nullable=True,
+        doc="The https:// or file:// URL of the keys that sign OAUTHBEARER tokens (JWKS).",
+    )
+    refresh_ms: int = option(
+        "sasl.oauthbearer.jwks.endpoint.refresh.ms",
+        3_600_000,
+        at_least=1000,
+        doc="How often the keys that sign tokens are fetched.",
+    )
+    backoff_ms: int = option(
+        "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms",
+        100,
+        at_least=1,
+        doc="The wait after the first failed attempt to fetch the keys. It doubles with each further failure.",
+    )
+    backoff_max_ms: int = option(
+        "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms",
+        10_000,
+        at_least=1,
+        doc="The longest wait between two attempts to fetch the keys.",
+    )
+    fetch_timeout_ms: int = option(
+        "moldau.oauthbearer.jwks.timeout.ms",
+        10_000,
+        at_least=1,
+        at_most=INT_MAX,
+        doc="Timeout for fetching the keys.",
+    )
+    issuer: str = option(
+        "sasl.oauthbearer.expected.issuer", "", nullable=True, doc="The issuer (iss) that tokens must contain."
+    )
+    audiences: tuple[str, ...] = option(
+        "sasl.oauthbearer.expected.audience",
+        (),
+        doc="Tokens must contain one of these audiences (aud). If empty, tokens that contain an audience are rejected.",
+    )
+    clock_skew_s: int = option(
+        "sasl.oauthbearer.clock.skew.seconds",
+        30,
+        at_least=0,
+        at_most=INT_MAX,
+        doc="The maximum difference between the clocks of the issuer and the broker in seconds.",
+    )
+    subject_claim: str = option(
+        "sasl.oauthbearer.sub.claim.name",
+        "sub",
+        doc="The claim that contains the user name. The principal is User:NAME.",
+    )
+    handler: str = option(
+        CALLBACK_HANDLER_KEY,
+        "",
+        nullable=True,
+        choices=("", *SIGNED_HANDLERS, UNSIGNED_HANDLER),
+        doc="Kafka's class for OAUTHBEARER tokens. The class with Unsecured in its name accepts unsigned tokens, which "
+        "anyone can write: for development only.",
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class OAuthListenerSettings:
+    """One listener's token requirements. `ca_path`: PEM file of CAs for the key server; empty for the system's."""
+
+    config: OAuthConfig
+    wanted: ExpectedClaims
+    unsigned: bool
+    ca_path: str = ""
+
+
+def oauth_listener_settings(
+    value: Callable[[str], str | None], jaas: str | None, listener: str
+) -> OAuthListenerSettings:
+    """A listener's effective settings. `value` looks up a key's most specific value. Raises ConfigError."""
+    given = {row.field: row.parse(text) for key, row in table(OAuthConfig).items() if (text := value(key)) is not None}
+    config = OAuthConfig(**given)  # type: ignore[arg-type]  # each text was parsed to its field's type
+    unsigned = config.handler == UNSIGNED_HANDLER
+    if not unsigned:
+        _check_url(config.keys_url, listener)
+    wanted = ExpectedClaims(config.issuer, config.audiences, config.subject_claim, config.clock_skew_s * MS_PER_S)
+    return OAuthListenerSettings(config, wanted, unsigned, _ca_path(jaas) if jaas else "")
+
+
+def rows() -> dict[str, Option]:
+    """The options that can be overridden per listener."""
+    return dict(table(OAuthConfig))
+
+
+def _check_url(url: str, listener: str) -> None:
+    if not url:
+        raise ConfigError(
+            f"listener {listener} has OAUTHBEARER enabled, but {JWKS_URL_KEY} is not set (for development, "
+            f"{CALLBACK_HANDLER_KEY}={UNSIGNED_HANDLER} accepts unsigned tokens)"
+        )
+    from urllib.parse import urlsplit  # keeps startup fast without OAUTHBEARER
+
+    parts = urlsplit(url)
+    if parts.scheme == "file" and parts.path and parts.netloc in ("", "localhost"):
+        return
+    if parts.scheme != "https" or not parts.hostname or parts.username is not None:
+        raise ConfigError(
+            f"{JWKS_URL_KEY} of listener {listener} must be https://HOST/PATH or file:///PATH, without a password"
+        )
+
+
+def _ca_path(jaas: str) -> str:
+    module = parse_jaas(jaas)
+    if module.name != _LOGIN_MODULE:
+        raise ConfigError(f"the JAAS configuration for OAUTHBEARER names {module.name}, not {_LOGIN_MODULE}")
+    path = module.options.get(_CA, "")
+    if path and module.options.get(_CA_KIND, "JKS").upper() != "PEM":
+        raise ConfigError(f"{_CA} of the JAAS configuration for OAUTHBEARER must be a PEM file: {_CA_KIND}=PEM")
+    return path

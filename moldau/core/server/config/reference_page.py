@@ -1,0 +1,144 @@
+"""Generates docs/reference/config.md from the option tables, for `moldau config reference`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+
+from moldau.core.base.options import INT_MAX, LONG_MAX, SHORT_MAX, Option
+from moldau.core.log.broker_config import TOPIC_CONFIG_SYNONYMS
+from moldau.core.metadata.configs.config_records import topic_options
+from moldau.core.metadata.configs.resource_configs import client_metrics_options, group_options
+from moldau.core.server.config import kafka_keys
+from moldau.core.server.config.node_config import options
+
+_HEAD = """# Settings
+
+`moldau config reference` generates this page from the tables that parse and check the settings. Do not edit it.
+
+Names, defaults and ranges are those of Apache Kafka 4.3. Settings that only Moldau has begin with `moldau.`.
+
+**Sources.** A broker reads its settings from options of `moldau serve`, `MOLDAU_...` variables, `KAFKA_...` variables
+as in Kafka's container image, and the files of `-c` (Java properties or TOML). The first source that has a setting
+wins. In variables a key is written in upper case, `.` as `_`, `_` as `__` and `-` as `___`: `KAFKA_LOG_DIRS`,
+`MOLDAU_DURABILITY` (without the leading `moldau.`).
+
+**Commands.** `moldau config show` prints the effective settings with their sources. `moldau config validate` checks
+them. `moldau config migrate` translates a `server.properties` of Apache Kafka.
+
+**References.** As in Kafka, `${file:/etc/secrets.properties:password}` reads a value from a file, with
+`config.providers=file` and
+`config.providers.file.class=org.apache.kafka.common.config.provider.FileConfigProvider`. `DirectoryConfigProvider` and
+`EnvVarConfigProvider` are available too.
+
+A setting in *italics* is accepted, validated and shown, but has no effect in this release."""
+
+_BROKER = """The column "changes" says how a setting is altered. `read-only` settings need a restart. `cluster-wide`
+ones can be altered at runtime, for one broker or for all (`moldau cluster alter`).
+`per-broker` ones can be altered for one broker."""
+
+_TOPIC = """All topic settings can be altered at runtime. The second column is the broker setting with the default."""
+
+_NAMED = 4
+
+
+def page() -> str:
+    """The whole page, Markdown."""
+    return "\n".join(_lines()) + "\n"
+
+
+def _lines() -> Iterator[str]:
+    yield _HEAD
+    yield from ("", "## Brokers", "", _BROKER, "")
+    yield from _table(("key", "type", "default", "valid", "changes", ""), map(_broker_row, _shown(options())))
+    yield from ("", "## Topics", "", _TOPIC, "")
+    yield from _table(
+        ("key", "at the broker", "type", "default", "valid", ""), map(_topic_row, _shown(topic_options()))
+    )
+    yield from ("", "## Groups", "", "For `kafka-configs --entity-type groups`.", "")
+    yield from _table(("key", "type", "default", "valid", ""), map(_row, _shown(group_options())))
+    yield from ("", "## Client metrics", "", "For `kafka-client-metrics` (KIP-714).", "")
+    yield from _table(("key", "type", "default", "valid", ""), map(_row, _shown(client_metrics_options())))
+    yield from ("", "## Settings of Kafka without effect", "")
+    yield "These settings are accepted in files and variables. A warning names each one with the reason."
+    for why, keys in sorted(_keys_without_effect().items()):
+        yield from ("", f"**{why[0].upper()}{why[1:]}:** {_listed(keys)}.")
+
+
+def _shown(rows: Mapping[str, Option]) -> list[Option]:
+    return [row for _, row in sorted(rows.items()) if not row.internal]
+
+
+def _table(head: tuple[str, ...], rows: Iterable[tuple[str, ...]]) -> Iterator[str]:
+    yield f"| {' | '.join(head)} |"
+    yield "|---" * len(head) + "|"
+    for row in rows:
+        yield f"| {' | '.join(cell.replace('|', chr(92) + '|') for cell in row)} |"
+
+
+def _broker_row(option: Option) -> tuple[str, ...]:
+    return (_key(option), option.kind, _default(option), _valid(option), option.update, option.doc)
+
+
+def _topic_row(option: Option) -> tuple[str, ...]:
+    names = "<br>".join(f"`{name}`" for name, _ in TOPIC_CONFIG_SYNONYMS.get(option.key, ()))
+    return (_key(option), names, option.kind, _default(option), _valid(option), option.doc)
+
+
+def _row(option: Option) -> tuple[str, ...]:
+    return (_key(option), option.kind, _default(option), _valid(option), option.doc)
+
+
+def _key(option: Option) -> str:
+    return f"`{option.key}`" if option.acted_on else f"*`{option.key}`*"
+
+
+def _default(option: Option) -> str:
+    text = "" if option.nullable else option.text(option.default)
+    return f"`{text}`" if text else "none"
+
+
+def _valid(option: Option) -> str:
+    if option.choices:
+        return ", ".join(f"`{choice}`" for choice in option.choices)
+    lowest, highest = option.at_least, option.at_most
+    if highest in (SHORT_MAX, INT_MAX, LONG_MAX):
+        highest = None
+    if lowest is not None and highest is not None:
+        return f"{lowest} to {highest}"
+    if lowest is not None:
+        return f"{lowest} or more"
+    return "" if highest is None else f"up to {highest}"
+
+
+def _keys_without_effect() -> dict[str, list[str]]:
+    known = options()
+    found: dict[str, list[str]] = {}
+    for key in sorted((kafka_keys.PUBLIC | kafka_keys.PLUGINS | kafka_keys.REMOVED) - set(known)):
+        if key not in kafka_keys.ALIASES and key != kafka_keys.PROVIDERS:
+            found.setdefault(kafka_keys.no_effect_reason(key), []).append(key)
+    return found
+
+
+def _listed(keys: list[str]) -> str:
+    """List the keys. A large family is shown by its prefix, unless a supported key shares that prefix."""
+    known = [*options(), *kafka_keys.ALIASES]
+    families: dict[str, list[str]] = {}
+    for key in keys:
+        families.setdefault(key.partition(".")[0], []).append(key)
+    parts: list[str] = []
+    for members in families.values():
+        beginning = _common(members)
+        if len(members) >= _NAMED and not any(key.startswith(beginning) for key in known):
+            parts.append(f"`{beginning}*`")
+        else:
+            parts += [f"`{key}`" for key in members]
+    return ", ".join(parts)
+
+
+def _common(keys: list[str]) -> str:
+    """The common dotted prefix of the keys, with the final dot."""
+    first, *others = [key.split(".") for key in keys]
+    count = 0
+    while all(count < len(parts) and parts[count] == first[count] for parts in others) and count < len(first) - 1:
+        count += 1
+    return ".".join(first[:count]) + "."

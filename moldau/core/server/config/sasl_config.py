@@ -1,0 +1,167 @@
+"""SASL settings, under Kafka's names, and the per-listener overrides of SASL and TLS settings.
+
+A key can be set for one listener (`listener.name.inside.sasl.enabled.mechanisms`), and some for one of its mechanisms
+(`listener.name.inside.plain.sasl.jaas.config`). The most specific one wins.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+
+from moldau.core.base.errors import ConfigError
+from moldau.core.base.options import INT_MAX, KIB, Option, option, table
+from moldau.core.server.config import oauth_config
+from moldau.core.server.config.oauth_config import OAuthListenerSettings
+from moldau.core.server.config.tls_config import LISTENER_PREFIX, TlsConfig
+from moldau.security.sasl.jaas import plain_users
+from moldau.security.sasl.oauthbearer import MECHANISM as OAUTHBEARER
+from moldau.security.sasl.scram import ScramMechanism
+
+PLAIN = "PLAIN"
+SCRAM = {each.sasl_name: each for each in ScramMechanism}
+MECHANISMS = (PLAIN, *SCRAM, OAUTHBEARER)
+JAAS = "sasl.jaas.config"
+REAUTH = "connections.max.reauth.ms"
+_BROKER_WIDE_KEYS = ("connection.failed.authentication.delay.ms", "moldau.sasl.max.failures.per.ip")
+ENABLED = "sasl.enabled.mechanisms"
+# Suffixes of Kafka's settings of type PASSWORD.
+_SECRET_SUFFIXES = (
+    *(JAAS, ".password", ".passphrase", ".keystore.key", ".certificate.chain", ".truststore.certificates"),
+    *(".secret", ".secret.key", ".master.key"),
+)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SaslConfig:
+    """Defaults for all SASL listeners."""
+
+    mechanisms: tuple[str, ...] = option(
+        ENABLED,
+        ("GSSAPI",),
+        doc=f"The enabled SASL mechanisms: {', '.join(MECHANISMS)}. GSSAPI (Kerberos) is not supported.",
+    )
+    token_bytes_max: int = option(
+        "sasl.server.max.receive.size",
+        512 * KIB,
+        at_least=1,
+        at_most=INT_MAX,
+        doc="The maximum size of a SASL message in bytes.",
+    )
+    failure_delay_ms: int = option(
+        "connection.failed.authentication.delay.ms",
+        100,
+        at_least=0,
+        at_most=INT_MAX,
+        doc="The delay of the response to a failed login, against password guessing.",
+    )
+    reauth_max_ms: int = option(
+        REAUTH,
+        0,
+        at_least=0,
+        doc="The maximum duration of a SASL session. Then the client must re-authenticate; 0: no limit.",
+    )
+    failures_per_ip_max: int = option(
+        "moldau.sasl.max.failures.per.ip",
+        0,
+        at_least=0,
+        at_most=INT_MAX,
+        doc="The maximum number of failed logins per address and minute. Further logins are rejected without a "
+        "check; 0: no limit.",
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class SaslSettings:
+    """The effective settings of one SASL listener. `plain_users` holds passwords and must never be shown."""
+
+    mechanisms: tuple[str, ...]
+    plain_users: Mapping[str, str]
+    reauth_max_ms: Mapping[str, int]
+    token_bytes_max: int
+    failure_delay_ms: int
+    bearer: OAuthListenerSettings | None = None  # where OAUTHBEARER is enabled
+
+    def __repr__(self) -> str:
+        return f"SaslSettings(mechanisms={self.mechanisms})"
+
+
+def _jaas_problem(text: str) -> str | None:
+    try:
+        plain_users(text)
+    except ConfigError as error:
+        return str(error)
+    return None
+
+
+def listener_options(keys: Iterable[str]) -> dict[str, Option]:
+    """The options for those of `keys` that are supported per-listener TLS or SASL settings."""
+    found: dict[str, Option] = {}
+    rows, bearer_rows = {**table(SaslConfig), **table(TlsConfig)}, oauth_config.rows()
+    for key in keys:
+        if not key.startswith(LISTENER_PREFIX):
+            continue
+        _, _, rest = key.removeprefix(LISTENER_PREFIX).partition(".")
+        mechanism, _, plain = rest.partition(".")
+        if rest in rows and rest not in _BROKER_WIDE_KEYS:
+            found[key] = rows[rest]
+        elif plain in bearer_rows and mechanism.upper() == OAUTHBEARER:
+            found[key] = bearer_rows[plain]
+        elif rest in bearer_rows:
+            found[key] = bearer_rows[rest]
+        elif mechanism.upper() in MECHANISMS and plain == REAUTH:
+            found[key] = rows[REAUTH]
+        elif plain == JAAS and mechanism.upper() in MECHANISMS:
+            found[key] = Option(key, "", str, "", f"A login module for {mechanism.upper()}.", secret=True)
+    return found
+
+
+def is_secret(key: str) -> bool:
+    """Whether a setting's value must never be shown."""
+    return key.endswith(_SECRET_SUFFIXES)
+
+
+def sasl_settings(given: Mapping[str, str], listener: str) -> SaslSettings:
+    """The effective settings of a SASL listener. Raises ConfigError."""
+    name = listener.lower()
+
+    def value(key: str, mechanism: str = "") -> str | None:
+        places = [f"{LISTENER_PREFIX}{name}.{mechanism.lower()}.{key}"] if mechanism else []
+        return next((given[each] for each in (*places, f"{LISTENER_PREFIX}{name}.{key}", key) if each in given), None)
+
+    rows = table(SaslConfig)
+
+    def parsed(key: str, mechanism: str = "") -> object:
+        text = value(key, mechanism)
+        return rows[key].default if text is None else rows[key].parse(text)
+
+    mechanisms = parsed(ENABLED)
+    assert isinstance(mechanisms, tuple)
+    strange = [each for each in mechanisms if each not in MECHANISMS]
+    if strange or not mechanisms:
+        kerberos = "; Kerberos (GSSAPI, the default of Kafka) is not supported" if "GSSAPI" in strange else ""
+        raise ConfigError(
+            f"listener {listener} has {ENABLED}={','.join(mechanisms)}: this release supports {', '.join(MECHANISMS)}"
+            + kerberos
+        )
+    users: dict[str, str] = {}
+    if PLAIN in mechanisms:
+        key = f"{LISTENER_PREFIX}{name}.plain.{JAAS}"
+        if key not in given:
+            raise ConfigError(f"listener {listener} has PLAIN in {ENABLED}, but {key} is not set")
+        problem = _jaas_problem(given[key])
+        if problem is not None:
+            raise ConfigError(f"{key}: {problem}")
+        users = plain_users(given[key])
+    bearer = None
+    if OAUTHBEARER in mechanisms:
+        jaas = given.get(f"{LISTENER_PREFIX}{name}.{OAUTHBEARER.lower()}.{JAAS}")
+        bearer = oauth_config.oauth_listener_settings(lambda key: value(key, OAUTHBEARER), jaas, listener)
+    return SaslSettings(
+        mechanisms,
+        users,
+        {each: int(str(parsed(REAUTH, each))) for each in mechanisms},
+        int(str(parsed("sasl.server.max.receive.size"))),
+        int(str(parsed("connection.failed.authentication.delay.ms"))),
+        bearer,
+    )

@@ -1,0 +1,160 @@
+"""The context that handlers receive: the client's identity and the broker's services.
+
+There is one context per connection; `client_id` is updated for each request.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from moldau.core.base.errors import ErrorCode
+from moldau.core.server.dispatch.services import BrokerServices, ClientIdentity
+from moldau.core.server.quotas.client_quotas import ClientMeters, ClientQuotaManager, MutationQuota, QuotaIdentity
+
+if TYPE_CHECKING:
+    from moldau.core.coordinators.group.coordinator import GroupCoordinator
+    from moldau.core.metadata.configs.config_view import ConfigView
+    from moldau.core.metadata.controller.quorum_controller import QuorumController
+    from moldau.core.replication.replica_manager import ReplicaManager
+    from moldau.core.server.authentication.sasl_authenticator import SaslAuthenticator
+    from moldau.core.server.config.broker_config import BrokerConfig
+    from moldau.security.acl import Authorizer
+
+CLIENT_ID_MAX = 1000  # quotas track thousands of client ids, so their length is capped
+
+# A denied access: operation, resource type, resource name.
+Denial = tuple[int, int, str]
+
+# Cached write permissions: the authorizer, the principal, and the allowed topics by name or id.
+WritableTopics = tuple["Authorizer | None", str, set[str | bytes]]
+
+
+class RequestContext(ClientIdentity):
+    """One connection as handlers see it."""
+
+    __slots__ = (
+        "_client",
+        "authentication",
+        "client_software",
+        "denials",
+        "forwarded",
+        "hang_up",
+        "local_address",
+        "on_closed",
+        "token_login",
+        "writable",
+    )
+
+    def __init__(self, services: BrokerServices, listener_name: str, client_host: str, local: tuple[str, int]) -> None:
+        super().__init__(services, listener_name, client_host)
+        self.local_address = local
+        self.client_software = ("", "")
+        self.authentication: SaslAuthenticator | None = None  # on SASL listeners
+        self.forwarded = False  # the request came in an Envelope from another broker
+        self.token_login = False  # the forwarded principal used a delegation token
+        self.denials: list[Denial] | None = None  # collected for the current request if denials are audited
+        self.writable: WritableTopics | None = None  # maintained by the Produce guard
+        self._client: ClientMeters | None = None  # cache for `client`
+        self.on_closed: Callable[[], None] | None = None  # called when the connection closes
+        self.hang_up: Callable[[str], None] = _no_connection  # closes the connection, given a reason
+
+    @property
+    def by_token(self) -> bool:
+        """Whether the client authenticated with a delegation token."""
+        return self.token_login or (self.authentication is not None and self.authentication.by_token)
+
+    @property
+    def on_controller_listener(self) -> bool:
+        """Whether the request arrived on a controller listener."""
+        return self.services.of_clients is not None
+
+    @property
+    def config(self) -> BrokerConfig:
+        return self.services.config
+
+    @property
+    def controller(self) -> QuorumController:
+        return self.services.controller
+
+    @property
+    def config_view(self) -> ConfigView:
+        return self.services.config_view
+
+    @property
+    def replicas(self) -> ReplicaManager:
+        return self.services.replicas
+
+    @property
+    def groups(self) -> GroupCoordinator:
+        return self.services.groups
+
+    @property
+    def quota_identity(self) -> QuotaIdentity:
+        """The user name and client id, for quotas."""
+        return self.principal.partition(":")[2], (self.client_id or "")[:CLIENT_ID_MAX]
+
+    def client(self, quotas: ClientQuotaManager) -> ClientMeters:
+        """This client's quota meters; nearly always reused from the previous request."""
+        known = self._client
+        if (
+            known is None
+            or known.epoch != quotas.epoch
+            or known.client_id != self.client_id
+            or known.principal != self.principal
+        ):
+            known = self._client = ClientMeters(quotas, self.clock, self.principal, self.client_id)
+        return known
+
+    def mutations(self, *, strict: bool) -> MutationQuota:
+        """The controller mutation quota for this request."""
+        quotas = self.services.quotas
+        if quotas is None:
+            return MutationQuota(None, 0, 0, strict=strict)
+        return quotas.mutations(self.quota_identity, self.clock.monotonic_ms(), strict=strict)
+
+    def leader_of(self, topic: str, topic_id: bytes, index: int) -> tuple[int, int]:
+        """A partition's committed leader and leader epoch. The topic is given by name, or else by id."""
+        image = self.services.controller.image
+        found = image.topics_by_name.get(topic) or image.topics_by_id.get(topic_id)
+        if found is None or not 0 <= index < len(found.partitions):
+            return -1, -1
+        state = found.partitions[index]
+        return state.leader, state.leader_epoch
+
+    def nodes(self, leader: int) -> list[tuple[int, str, int, str | None]]:
+        """The leader as [(id, host, port, rack)]; empty if there is none or it lacks this client's listener."""
+        address = self.address_of(leader)
+        if address is None:
+            return []
+        broker = self.image.brokers.get(leader)
+        return [(leader, *address, self.config.broker_rack or None if broker is None else broker.rack)]
+
+    def address_of(self, broker_id: int) -> tuple[str, int] | None:
+        """A broker's address on the listener that this client uses; None if it has none."""
+        if broker_id == self.services.config.node_id:
+            return self.advertised_host()
+        broker = self.image.brokers.get(broker_id)
+        endpoint = None if broker is None else broker.endpoints.get(self.listener_name)
+        return None if endpoint is None else (endpoint.host, endpoint.port)
+
+    def live_nodes(self) -> list[tuple[int, str, int, str | None]]:
+        """The unfenced brokers that have this client's listener; at least this broker."""
+        brokers = self.image.brokers
+        serving = [node for id in sorted(brokers) if not brokers[id].fenced for node in self.nodes(id)]
+        return serving or self.nodes(self.services.config.node_id)
+
+    def not_leader_error(self, topic: str, index: int) -> ErrorCode:
+        """The error code for a partition that this broker does not lead."""
+        known = self.services.replicas.by_name.get(topic)
+        there = known is not None and 0 <= index < len(known)
+        return ErrorCode.NOT_LEADER_OR_FOLLOWER if there else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+
+    def advertised_host(self) -> tuple[str, int]:
+        """This broker's advertised address, or else the address that the client connected to."""
+        endpoint = self.services.advertised.get(self.listener_name)
+        return self.local_address if endpoint is None else (endpoint.host, endpoint.port)
+
+
+def _no_connection(why: str) -> None:
+    """For a context without a connection."""

@@ -1,0 +1,64 @@
+"""Caches encoded responses, so that a thousand clients that reconnect at once do not stall the event loop.
+
+Entries stay valid while the committed topics, brokers and ACLs are unchanged. These are compared by identity, so
+unrelated metadata changes (a producer id block, a group config) do not invalidate the cache.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable
+
+from moldau.core.base.options import KIB, MIB
+from moldau.core.metadata.image.metadata_image import MetadataImage
+
+# Clients must not be able to fill the memory with one-off requests.
+ENTRIES_MAX = 5000
+ENTRY_BYTES_MAX = 128 * KIB
+BYTES_MAX = 32 * MIB
+
+
+class ResponseCache:
+    """Encoded responses by request key, all for the same topics, brokers and ACLs."""
+
+    __slots__ = ("_answers", "_authorizer", "_brokers", "_bytes", "_topics")
+
+    def __init__(self) -> None:
+        self._answers: dict[Hashable, bytes] = {}
+        self._bytes = 0
+        self._topics: object = None
+        self._brokers: object = None
+        self._authorizer: object = None
+
+    def __len__(self) -> int:
+        return len(self._answers)
+
+    def get(self, image: MetadataImage, authorizer: object, question: Hashable) -> bytes | None:
+        """The cached response, if it is still valid for `image` and `authorizer` (None without ACLs)."""
+        if (
+            image.topics_by_id is not self._topics
+            or image.brokers is not self._brokers
+            or authorizer is not self._authorizer
+        ):
+            self.clear()
+            self._topics, self._brokers, self._authorizer = image.topics_by_id, image.brokers, authorizer
+            return None
+        return self._answers.get(question)
+
+    def put(self, question: Hashable, answer: bytes, *, popular: bool) -> None:
+        """Cache a response built from the image of the last `get`. `popular`: ignore the size limit for entries."""
+        if len(answer) > ENTRY_BYTES_MAX and not popular:
+            return
+        if len(self._answers) >= ENTRIES_MAX or self._bytes + len(answer) > BYTES_MAX:
+            self.clear()
+        self._answers[question] = answer
+        self._bytes += len(answer)
+
+    def share(self, question: Hashable, answer: bytes) -> None:
+        """Add another key for a response that was just cached."""
+        if len(self._answers) >= ENTRIES_MAX:
+            self.clear()
+        self._answers[question] = answer
+
+    def clear(self) -> None:
+        self._answers.clear()
+        self._bytes = 0

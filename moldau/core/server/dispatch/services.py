@@ -1,0 +1,87 @@
+"""The services that all connections share, and the identity of one connection's client.
+
+Authentication and auditing need only these; the handlers' context builds on them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    import asyncio
+
+    from moldau.core.base.clock import Clock
+    from moldau.core.coordinators.group.coordinator import GroupCoordinator
+    from moldau.core.coordinators.transaction.coordinator import TransactionCoordinator
+    from moldau.core.metadata.configs.config_view import ConfigView
+    from moldau.core.metadata.controller.quorum_controller import QuorumController
+    from moldau.core.metadata.image.metadata_image import MetadataImage
+    from moldau.core.net.node_client import ControllerChannel
+    from moldau.core.protocol.api_keys import ApiSpec
+    from moldau.core.replication.fetch_sessions import FetchSessionCache
+    from moldau.core.replication.replica_manager import ReplicaManager
+    from moldau.core.server.authentication.login_services import LoginServices
+    from moldau.core.server.config.broker_config import BrokerConfig, ListenerAddress
+    from moldau.core.server.dispatch.api_registry import DispatchTable
+    from moldau.core.server.dispatch.response_cache import ResponseCache
+    from moldau.core.server.quotas.client_quotas import ClientQuotaManager
+    from moldau.core.server.transactions.marker_writer import TxnMarkerWriter
+    from moldau.core.server.transactions.partition_verification import PartitionVerifier
+    from moldau.core.server.transactions.producer_ids import ProducerIdManager
+    from moldau.security.acl import Authorizer
+    from moldau.security.audit.event_queue import AuditEventQueue
+
+ANONYMOUS = "User:ANONYMOUS"  # Kafka's principal for unauthenticated clients
+
+
+@dataclass(slots=True)
+class BrokerServices:
+    """The broker's components, as handlers see them."""
+
+    config: BrokerConfig
+    clock: Clock
+    loop: asyncio.AbstractEventLoop
+    controller: QuorumController
+    replicas: ReplicaManager
+    groups: GroupCoordinator
+    transactions: TransactionCoordinator
+    config_view: ConfigView
+    apis: dict[int, ApiSpec]
+    advertised: dict[str, ListenerAddress]
+    answer_cache: ResponseCache
+    producer_ids: ProducerIdManager
+    admissions: PartitionVerifier
+    marker_writer: TxnMarkerWriter
+    fetch_sessions: FetchSessionCache
+    authorizer: Authorizer | None = None
+    audit: AuditEventQueue | None = None
+    trial: Callable[[Mapping[str, str]], str | None] | None = None  # checks new settings against the running broker
+    quotas: ClientQuotaManager | None = None  # None while no client quota is defined
+    logins: LoginServices | None = None  # for SASL listeners
+    to_controller: ControllerChannel | None = None  # forwards requests to the active controller
+    controller_table: DispatchTable | None = None  # the guarded handlers of the controller listeners
+    of_clients: BrokerServices | None = None  # on controller listeners: the services for forwarded client requests
+
+
+class ClientIdentity:
+    """`client_id` is updated for each request, `principal` by authentication."""
+
+    __slots__ = ("client_host", "client_id", "listener_name", "principal", "services")
+
+    def __init__(self, services: BrokerServices, listener_name: str, client_host: str) -> None:
+        self.services = services
+        self.listener_name = listener_name
+        self.client_host = client_host
+        self.client_id: str | None = None
+        self.principal = ANONYMOUS  # as Kafka writes principals: "User:alice"
+
+    @property
+    def clock(self) -> Clock:
+        return self.services.clock
+
+    @property
+    def image(self) -> MetadataImage:
+        """The committed metadata."""
+        return self.services.controller.image

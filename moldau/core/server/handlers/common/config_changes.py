@@ -1,0 +1,117 @@
+"""Shared by AlterConfigs and IncrementalAlterConfigs: where each resource is validated and applied.
+
+Broker resources are first validated here, by the broker they name. Logger levels are changed here and not persisted.
+Everything else goes to the active controller, which may be another node.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Sequence
+from typing import Any
+
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.base.pending import Pending
+from moldau.core.metadata.configs.config_alteration import (
+    AlterConfigOp,
+    AlterConfigResult,
+    ConfigAlteration,
+    request_problems,
+)
+from moldau.core.metadata.configs.config_records import ineffective_configs
+from moldau.core.metadata.image.metadata_image import ResourceType
+from moldau.core.server.config import dynamic_config
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.dispatch.forwarding import forward_to_controller, is_active_controller
+from moldau.core.server.monitoring import log_levels
+
+log = logging.getLogger("moldau.server")
+
+_PERSISTED = frozenset({ResourceType.TOPIC, ResourceType.BROKER, ResourceType.CLIENT_METRICS, ResourceType.GROUP})
+
+
+def alter(
+    ctx: RequestContext, request: Any, alterations: Sequence[ConfigAlteration], version: int
+) -> Pending[list[AlterConfigResult]]:
+    """One outcome per alteration, in request order, once the changes are committed."""
+    validate_only = request.validate_only
+    outcomes: list[AlterConfigResult] = request_problems(alterations)
+    left: list[int] = []
+    for at, each in enumerate(alterations):
+        if outcomes[at] is None:
+            outcomes[at] = _validate_locally(ctx, each, validate_only=validate_only)
+            if outcomes[at] is None and each.resource_type in _PERSISTED:
+                left.append(at)
+    answer: Pending[list[AlterConfigResult]] = Pending()
+    wanted = [alterations[at] for at in left]
+
+    def decided(found: list[AlterConfigResult] | Refusal) -> None:
+        for index, at in enumerate(left):
+            outcomes[at] = found if isinstance(found, Refusal) else found[index]
+            if outcomes[at] is None and not validate_only:
+                _warn_about_ignored(ctx, alterations[at])
+        answer.complete(outcomes)
+
+    if is_active_controller(ctx) or ctx.on_controller_listener:
+        ctx.controller.alter_configs(wanted, ctx.config_view.options, validate_only=validate_only).then(decided)
+    elif not left:
+        decided([])
+    else:
+        rest = type(request)([request.resources[at] for at in left], validate_only=validate_only)
+        forward_to_controller(ctx, rest, version).then(lambda response: decided(_outcomes(wanted, response)))
+    return answer
+
+
+def _outcomes(wanted: Sequence[ConfigAlteration], response: Any) -> list[AlterConfigResult]:
+    """The outcomes from a forwarded request's response, in request order."""
+    codes = {(each.resource_type, each.resource_name): each for each in response.responses}
+    found = [codes.get((each.resource_type, each.name)) for each in wanted]
+    return [
+        Refusal(ErrorCode.UNKNOWN_SERVER_ERROR)
+        if each is None
+        else Refusal(ErrorCode(each.error_code), each.error_message)
+        if each.error_code
+        else None
+        for each in found
+    ]
+
+
+def result_fields(alteration: ConfigAlteration, outcome: AlterConfigResult) -> tuple[int, str | None, int, str]:
+    """Error code, message, resource type and name, as both responses hold them."""
+    if outcome is None:
+        return ErrorCode.NONE, None, alteration.resource_type, alteration.name
+    return outcome.code, outcome.message, alteration.resource_type, alteration.name
+
+
+def _validate_locally(ctx: RequestContext, alteration: ConfigAlteration, *, validate_only: bool) -> AlterConfigResult:
+    kind = alteration.resource_type
+    if kind == ResourceType.BROKER and (ctx.forwarded or ctx.on_controller_listener):
+        return None  # the named broker has validated it, or is skipped because it may be down
+    if kind == ResourceType.BROKER:
+        config, view = ctx.config, ctx.config_view
+        found = dynamic_config.alteration_problem(ctx.image, alteration, view.options, config.node_id, config.log_dirs)
+        return found or dynamic_config.listener_settings_problem(ctx.image, alteration, view, ctx.services.trial)
+    if kind == ResourceType.BROKER_LOGGER and not alteration.whole:
+        problem = log_levels.node_problem(alteration.name, ctx.config.node_id)
+        if problem is not None:
+            return Refusal(ErrorCode.INVALID_REQUEST, problem)
+        return log_levels.alter(alteration.changes, validate_only=validate_only)
+    if kind not in _PERSISTED:
+        return Refusal(ErrorCode.INVALID_REQUEST, f"Unknown resource type {kind}")
+    return None
+
+
+def _warn_about_ignored(ctx: RequestContext, alteration: ConfigAlteration) -> None:
+    """Warn about settings that are stored but have no effect."""
+    if alteration.resource_type == ResourceType.TOPIC:
+        named = {
+            name: text
+            for name, op, text in alteration.changes
+            if op in (AlterConfigOp.SET, AlterConfigOp.APPEND) and text is not None
+        }
+        idle = ineffective_configs(named)
+        if idle:
+            log.warning("topic %s: accepted but not acted on in this release: %s", alteration.name, ", ".join(idle))
+    elif alteration.resource_type == ResourceType.BROKER:
+        for sentence in dynamic_config.no_effect_warnings(alteration, ctx.config_view.options):
+            log.warning("dynamic setting kept, but it changes nothing: %s", sentence)

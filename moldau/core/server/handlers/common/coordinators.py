@@ -1,0 +1,32 @@
+"""Shared by the handlers that call a coordinator."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TypeVar
+
+from moldau.core.base.errors import ErrorCode
+from moldau.core.base.pending import Pending
+from moldau.core.coordinators.pending_results import map_pending
+
+T = TypeVar("T")
+R = TypeVar("R")
+
+# The authorized operations on a group without an authorizer (one bit per AclOperation code).
+GROUP_OPERATIONS = 3400
+
+
+def to_response(
+    answer: T | ErrorCode | Pending[T | ErrorCode], accepted: Callable[[T], R], refused: Callable[[ErrorCode], R]
+) -> R | Pending[R]:
+    """Map a coordinator's result or error code to a response, now or once it is complete."""
+
+    def respond(value: T | ErrorCode) -> R:
+        return refused(value) if isinstance(value, ErrorCode) else accepted(value)
+
+    return map_pending(answer, respond)  # type: ignore[arg-type]  # a Pending is never a T
+
+
+def client_host(host: str) -> str:
+    """A client's address as groups show it: Kafka stores Java's form, with a slash."""
+    return f"/{host}"

@@ -1,0 +1,55 @@
+"""Shared by the delegation token handlers."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TypeVar
+
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.base.pending import Pending
+from moldau.core.coordinators.pending_results import map_pending
+from moldau.core.server.authentication.delegation_tokens import DelegationTokenManager
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.dispatch.services import ANONYMOUS
+
+R = TypeVar("R")
+
+NO_TIME = -1  # the timestamps of an error response
+REQUESTER_SINCE = 3  # responses include the token's requester
+
+
+def token_request_error(ctx: RequestContext) -> ErrorCode:
+    """The error for a connection that may not use the token APIs: anonymous, or authenticated by a token."""
+    if ctx.principal == ANONYMOUS or ctx.by_token:
+        return ErrorCode.DELEGATION_TOKEN_REQUEST_NOT_ALLOWED
+    return ErrorCode.NONE
+
+
+def split_principal(principal: str) -> tuple[str, str]:
+    """`User:alice` -> its type and its name."""
+    kind, _, name = principal.partition(":")
+    return kind, name
+
+
+def requester(principal: str, version: int) -> tuple[str, str]:
+    """The requester's principal type and name, if this version has the fields."""
+    return split_principal(principal) if version >= REQUESTER_SINCE else ("", "")
+
+
+def change_expiry(
+    ctx: RequestContext,
+    response: Callable[[int, int], R],
+    change: Callable[[DelegationTokenManager], Pending[int | Refusal]],
+) -> R | Pending[R]:
+    """Renew or expire a token; `response` is called with the error code and the new expiry time."""
+    code = token_request_error(ctx)
+    if code:
+        return response(code, NO_TIME)
+    tokens = ctx.services.logins and ctx.services.logins.tokens
+    if not tokens:
+        return response(ErrorCode.DELEGATION_TOKEN_AUTH_DISABLED, 0)
+
+    def answered(outcome: int | Refusal) -> R:
+        return response(outcome.code, 0) if isinstance(outcome, Refusal) else response(ErrorCode.NONE, outcome)
+
+    return map_pending(change(tokens), answered)

@@ -1,0 +1,18 @@
+"""Limits duplicate names in a request. Up to the limit each duplicate is answered, as in Kafka."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Hashable
+
+from moldau.core.server.network.session import CloseConnection
+
+DUPLICATES_MAX = 10
+
+
+def limit_duplicates(names: Collection[Hashable]) -> None:
+    """Raise CloseConnection if `names` has more than `DUPLICATES_MAX` duplicates.
+
+    Call it where a short name has a large result, so that a small request cannot cause gigabytes of response.
+    """
+    if len(names) > DUPLICATES_MAX and len(names) - len(set(names)) > DUPLICATES_MAX:
+        raise CloseConnection(f"too many duplicates in a request: {len(names)} names, {len(set(names))} distinct")

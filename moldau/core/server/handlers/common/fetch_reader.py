@@ -1,0 +1,493 @@
+"""Reads the partitions of a Fetch request, and parks a sessionless fetch until there is enough data."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import logging
+import struct
+from collections.abc import Callable
+from typing import Any
+
+from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
+from moldau.core.base.pending import Pending
+from moldau.core.log.producer_state.transactions import collect_aborted_transactions
+from moldau.core.log.segments.damage import Damage, DamageKind
+from moldau.core.protocol.messages.fetch import (
+    AbortedTransaction,
+    EpochEndOffset,
+    FetchableTopicResponse,
+    FetchPartition,
+    FetchRequest,
+    FetchResponse,
+    FetchTopic,
+    LeaderIdAndEpoch,
+    NodeEndpoint,
+    PartitionData,
+)
+from moldau.core.replication.partition import Partition
+from moldau.core.replication.replica import LocalReplica
+from moldau.core.replication.replica_manager import LedPartition
+from moldau.core.server.authorization.handler_checks import DENIED, may_read
+from moldau.core.server.dispatch.context import RequestContext
+
+logger = logging.getLogger("moldau.server")
+
+RACK_SINCE = 11
+TOPIC_IDS_SINCE = 13
+LEADER_HINT_SINCE = 16
+UNCHECKED = -1  # a reader that does not know the leader's epoch
+READ_COMMITTED = 1
+
+WEIGHT_EACH = 400  # bytes of memory that one partition of a waiting request takes
+
+# A fetch that waits less than HURRY_MS may directly follow an acks=1 produce whose records are not synced yet. It gets
+# them if the sync takes at most SYNC_WAIT_MS.
+HURRY_MS = 100
+SYNC_WAIT_MS = 1000
+
+# The minimum interval between re-checks of a fetch with min_bytes > 1.
+LOOK_INTERVAL_S = 0.005
+
+
+def deduplicate_partitions(request: FetchRequest) -> None:
+    """Deduplicate partitions: each keeps its first place in the request and its last fetch offset."""
+    topics = request.topics
+    if len(topics) > 1 and len({(topic.topic, topic.topic_id) for topic in topics}) < len(topics):
+        last = {(topic.topic, topic.topic_id, part.partition): part for topic in topics for part in topic.partitions}
+        request.topics = pieces = list[FetchTopic]()
+        for (name, topic_id, _), part in last.items():
+            if not pieces or (pieces[-1].topic, pieces[-1].topic_id) != (name, topic_id):
+                pieces.append(FetchTopic(name, topic_id))
+            pieces[-1].partitions.append(part)
+        return
+    for topic in topics:
+        if len(topic.partitions) > 1:
+            topic.partitions = list({part.partition: part for part in topic.partitions}.values())
+
+
+class FetchReader:
+    """One pass over the requested partitions."""
+
+    __slots__ = (
+        "_bytes_max",
+        "_max_wait_ms",
+        "bytes_min",
+        "ctx",
+        "enough",
+        "follower",
+        "offset_unrecorded",
+        "partitions",
+        "records_follower_offsets",
+        "request",
+        "response",
+        "size",
+        "syncing",
+        "version",
+    )
+
+    def __init__(self, ctx: RequestContext, request: FetchRequest, version: int) -> None:
+        self.ctx = ctx
+        self.request = request
+        self.version = version
+        self._bytes_max = min(request.max_bytes, ctx.services.config.fetch_max_bytes)
+        self.bytes_min = min(request.min_bytes, self._bytes_max)
+        follower = request.replica_id
+        self.follower = follower if follower >= 0 else request.replica_state.replica_id  # -1 for a consumer
+        self.records_follower_offsets = False  # whether the fetch offsets update the follower's state: once per request
+        self.offset_unrecorded = False  # a fetch offset is beyond the written offset, and cannot count yet
+        self.response = FetchResponse()
+        self.partitions: dict[LocalReplica, FetchPartition] = {}  # those that may yield records
+        self.size = 0
+        self.syncing = False  # some partition has written records that cannot be read before they are synced
+        self.enough = False
+        self._max_wait_ms = request.max_wait_ms
+
+    def read(self) -> None:
+        """Fill `response`; `enough` tells whether it can be sent at once."""
+        replicas = self.ctx.services.replicas
+        authorizer = self.ctx.services.authorizer
+        by_id = self.version >= TOPIC_IDS_SINCE
+        unknown: list[FetchableTopicResponse] = []
+        failed = False
+        for topic in self.request.topics:
+            hosted = replicas.by_id.get(topic.topic_id) if by_id else replicas.by_name.get(topic.topic)
+            if authorizer is not None and not self.may_read(topic.topic, topic.topic_id):
+                denied = [partition_error(part.partition, DENIED, []) for part in topic.partitions]
+                unknown.append(FetchableTopicResponse(topic.topic, topic.topic_id, denied))
+            elif hosted is None:
+                code = ErrorCode.UNKNOWN_TOPIC_ID if by_id else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+                absent = [partition_error(part.partition, code, []) for part in topic.partitions]
+                unknown.append(FetchableTopicResponse(topic.topic, topic.topic_id, absent))
+            else:
+                failed |= self._read_topic(topic, hosted, unknown)
+        self._add_last(unknown)
+        if self.syncing:
+            self.wait_for_sync()
+        self.enough = failed or self.size >= self.bytes_min
+
+    def readable(self, partition: LocalReplica) -> int:
+        """The offset up to which this client may read."""
+        if self.follower >= 0:
+            return -1 if self._is_throttled(partition) else partition.log.written_offset
+        if self.request.isolation_level == READ_COMMITTED:
+            return partition.last_stable_offset
+        return partition.high_watermark
+
+    def may_read(self, topic: str, topic_id: bytes) -> bool:
+        """Whether the client is authorized. Call it only if there is an authorizer."""
+        return may_read(self.ctx, topic, topic_id, follower=self.follower >= 0)
+
+    @property
+    def wait_ms(self) -> int:
+        """The maximum wait, shortened so that the client can re-authenticate in time."""
+        authentication = self.ctx.authentication
+        asked_ms = self._max_wait_ms
+        return asked_ms if authentication is None else authentication.cap_wait_ms(asked_ms)
+
+    def wait_for_sync(self) -> None:
+        """Let a fetch with a short wait and no data wait for the records that are being synced."""
+        in_a_hurry = self._max_wait_ms < HURRY_MS or self.bytes_min <= 0
+        if in_a_hurry and not self.size:
+            self._max_wait_ms, self.bytes_min = SYNC_WAIT_MS, 1
+
+    def again(self) -> FetchReader:
+        """A fresh pass over the same request."""
+        fresh = FetchReader(self.ctx, self.request, self.version)
+        fresh.read()
+        return fresh
+
+    def measure(self, partition: LocalReplica, part: FetchPartition) -> int:
+        """The bytes that this partition alone would return now; -1 if it ends the wait."""
+        if partition.closed:
+            return -1
+        answer = FetchReader(self.ctx, self.request, self.version).read_partition(partition, part)
+        if must_respond(answer):
+            return -1
+        size = len(answer.records)
+        if size:
+            answer.records.release()
+        return size
+
+    def forget(self) -> None:
+        """Drop the response and release its file slices; keep the request."""
+        for topic in self.response.responses:
+            for part in topic.partitions:
+                if part.records:
+                    part.records.release()
+        self.response = FetchResponse()
+
+    def _add_last(self, unknown: list[FetchableTopicResponse]) -> None:
+        """Append unknown partitions after all others, merging adjacent entries of one topic."""
+        responses = self.response.responses
+        for answers in unknown:
+            last = responses[-1] if responses else None
+            if last is not None and (last.topic, last.topic_id) == (answers.topic, answers.topic_id):
+                last.partitions += answers.partitions
+            elif answers.partitions:
+                responses.append(answers)
+
+    def _read_topic(self, topic: FetchTopic, hosted: list[LedPartition], unknown: list[FetchableTopicResponse]) -> bool:
+        """Read one topic; return whether a partition's result ends the wait."""
+        answers = FetchableTopicResponse(topic.topic, topic.topic_id)
+        absent: list[PartitionData] = []
+        failed = False
+        for part in topic.partitions:
+            index = part.partition
+            if not 0 <= index < len(hosted):
+                absent.append(partition_error(index, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, []))
+                continue
+            partition = hosted[index] or self.follower_replica(topic.topic, topic.topic_id, index)
+            if partition is None:
+                answer = self.not_leader(topic.topic, topic.topic_id, index)
+            else:
+                self.partitions[partition] = part
+                answer = self.read_partition(partition, part)
+                if self.follower >= 0 and answer.records:
+                    self.record_replicated_bytes(partition, len(answer.records))
+            if answer.error_code or answer.diverging_epoch.epoch >= 0 or answer.preferred_read_replica >= 0:
+                failed = True
+            answers.partitions.append(answer)
+        if answers.partitions:
+            self.response.responses.append(answers)
+        if absent:
+            unknown.append(FetchableTopicResponse(topic.topic, topic.topic_id, absent))
+        return failed
+
+    def read_partition(self, partition: LocalReplica, part: FetchPartition) -> PartitionData:
+        """Read one partition, within the remaining size limit of the response."""
+        epoch = part.current_leader_epoch
+        if epoch != partition.leader_epoch and epoch != UNCHECKED:
+            return self._wrong_epoch(partition, epoch)
+        log = partition.log
+        if log.offline:
+            return partition_error(partition.index, ErrorCode.KAFKA_STORAGE_ERROR)
+        damage = log.damage
+        if damage is not None and self._would_spread_damage(partition, damage, part.fetch_offset):
+            return partition_error(partition.index, ErrorCode.NOT_LEADER_OR_FOLLOWER)  # every client retries this
+        if partition.closed:  # closing wakes the waiting fetches while the partition can still be looked up
+            return self.not_leader(partition.topic, partition.topic_id, partition.index)
+        if partition.in_sync is not None or self.follower >= 0:
+            early = self._early_result(partition, part)
+            if early is not None:
+                return early
+        upto = high_watermark = partition.high_watermark
+        producers = log.producers
+        stable = partition.last_stable_offset if producers.unstable else high_watermark
+        isolated = self.request.isolation_level == READ_COMMITTED
+        if self.follower >= 0:
+            upto = (
+                log.written_offset if not self._is_throttled(partition) else min(part.fetch_offset, log.written_offset)
+            )
+        elif isolated:
+            upto = stable
+        answer = PartitionData(
+            partition.index,
+            high_watermark=high_watermark,
+            last_stable_offset=stable,
+            log_start_offset=log.start_offset,
+            aborted_transactions=[] if isolated else None,
+            records=b"",
+        )
+        if damage is not None and damage.kind is DamageKind.HEAD and self.follower >= 0:
+            answer.log_start_offset = damage.start  # else the follower would delete the records that are missing here
+        if part.last_fetched_epoch >= 0:
+            known, end_offset = log.end_offset_for(part.last_fetched_epoch, partition.leader_epoch)
+            if known < 0:
+                return partition_error(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE)
+            if known < part.last_fetched_epoch or end_offset < part.fetch_offset:
+                # The fetcher's log has diverged (KIP-595): return the last offset that both share.
+                answer.diverging_epoch = EpochEndOffset(known, end_offset)
+                answer.aborted_transactions = None
+                return answer
+        bytes_max = min(part.partition_max_bytes, self._bytes_max - self.size)
+        if bytes_max <= 0:
+            offset = part.fetch_offset
+            if part.partition_max_bytes < 0 or self._bytes_max < 0:
+                self._bytes_max = max(self._bytes_max, 0)
+                if log.start_offset <= offset < upto:  # else there is nothing that it would limit
+                    return partition_error(partition.index, ErrorCode.UNKNOWN_SERVER_ERROR)
+            elif self.size and log.start_offset <= offset <= log.end_offset:
+                return answer
+            bytes_max = 0
+        try:
+            found = log.read(part.fetch_offset, bytes_max, upto=upto, at_least_one=not self.size)
+        except CorruptData as error:
+            logger.error("%s-%d cannot be read: %s", partition.topic, partition.index, error)
+            log.mark_damaged(str(error))
+            return partition_error(partition.index, ErrorCode.CORRUPT_MESSAGE)
+        except (OSError, struct.error) as error:
+            logger.error("%s-%d cannot be read: %s", partition.topic, partition.index, error)
+            if not isinstance(error, OSError) or error.errno == errno.EIO:  # not a lack of descriptors or memory
+                log.mark_damaged(f"it cannot be read: {error}")
+            return partition_error(partition.index, ErrorCode.KAFKA_STORAGE_ERROR)
+        if found is None:
+            if high_watermark <= part.fetch_offset < log.written_offset and not (isolated and producers.unstable):
+                self.syncing = True
+            return answer
+        if isinstance(found, Refusal):
+            return partition_error(partition.index, found.code)
+        answer.records = found
+        if isolated:
+            answer.aborted_transactions = [
+                AbortedTransaction(each.producer_id, each.first_offset)
+                for each in collect_aborted_transactions(log, part.fetch_offset, found, upto)
+            ]
+        self.size += len(found)
+        return answer
+
+    def _would_spread_damage(self, partition: LocalReplica, damage: Damage, offset: int) -> bool:
+        """Whether the reader would skip, or truncate, records that are missing here and that another replica has."""
+        if damage.kind is DamageKind.CORRUPT:
+            return False  # the read itself stops at the broken batch
+        in_sync = partition.in_sync
+        if damage.kind is DamageKind.TAIL:
+            return True
+        if self.follower >= 0:
+            return offset < damage.end and (damage.kind is DamageKind.HEAD or offset >= damage.start)
+        replaceable = not isinstance(partition, Partition) or (in_sync is not None and len(in_sync.isr) > 1)
+        return replaceable and damage.start <= offset < damage.end
+
+    def _early_result(self, partition: LocalReplica, part: FetchPartition) -> PartitionData | None:
+        """An early result: an error for an unknown follower, or a preferred read replica for a consumer."""
+        if self.follower < 0:
+            return self._preferred_read_replica(partition, part) if self.request.rack_id else None
+        unknown = self._record_follower_offset(partition, part)
+        return None if unknown is None else partition_error(partition.index, unknown)
+
+    def _is_throttled(self, partition: LocalReplica) -> bool:
+        """Whether a follower gets nothing for now, since its replica is throttled."""
+        peers = self.ctx.services.replicas.peers
+        throttle = None if peers is None else peers.throttle_of(partition, self.follower)
+        return throttle is not None and throttle.exceeded(self.ctx.services.replicas.now_ms)
+
+    def record_replicated_bytes(self, partition: LocalReplica, size: int) -> None:
+        """Count replicated bytes against the replication throttle."""
+        peers = self.ctx.services.replicas.peers
+        throttle = None if peers is None else peers.throttle_of(partition, self.follower)
+        if throttle is not None:
+            throttle.record(size, self.ctx.services.replicas.now_ms)
+
+    def _preferred_read_replica(self, partition: LocalReplica, part: FetchPartition) -> PartitionData | None:
+        """Send a consumer to a replica in its rack, if there is one that has what it wants (KIP-392)."""
+        peers = self.ctx.services.replicas.peers
+        assert peers is not None
+        replica = peers.preferred_read_replica(partition, self.request.rack_id, part.fetch_offset)
+        if replica < 0:
+            return None
+        return PartitionData(
+            partition.index,
+            high_watermark=partition.high_watermark,
+            last_stable_offset=partition.last_stable_offset,
+            log_start_offset=partition.log.start_offset,
+            preferred_read_replica=replica,
+            aborted_transactions=None,
+            records=b"",
+        )
+
+    def _record_follower_offset(self, partition: LocalReplica, part: FetchPartition) -> ErrorCode | None:
+        """Record a follower's fetch offset; an error if that broker is not a replica of the partition."""
+        in_sync = partition.in_sync
+        if not isinstance(partition, Partition) or in_sync is None or self.follower not in in_sync.followers:
+            # It may know a newer assignment than we do.
+            known = part.current_leader_epoch == UNCHECKED
+            return ErrorCode.NOT_LEADER_OR_FOLLOWER if known else ErrorCode.UNKNOWN_LEADER_EPOCH
+        log, offset = partition.log, part.fetch_offset
+        if in_sync.handing_over:
+            return ErrorCode.NOT_LEADER_OR_FOLLOWER
+        if offset > log.end_offset and self.ctx.services.replicas.yields_to(
+            partition, self.follower, self.request.replica_state.replica_epoch, offset, part.last_fetched_epoch
+        ):
+            return ErrorCode.NOT_LEADER_OR_FOLLOWER
+        if self.records_follower_offsets and log.start_offset <= offset <= log.written_offset:
+            epoch, end_offset = part.last_fetched_epoch, offset
+            if epoch >= 0:
+                epoch, end_offset = log.end_offset_for(epoch, partition.leader_epoch)
+            if epoch == part.last_fetched_epoch and offset <= end_offset:  # else its log has diverged
+                broker_epoch = self.request.replica_state.replica_epoch
+                partition.fetched_by(self.follower, broker_epoch, offset, part.log_start_offset)
+        elif log.written_offset < offset <= log.end_offset:  # both had it from the last leader
+            self.offset_unrecorded = True
+        return None
+
+    def _wrong_epoch(self, partition: LocalReplica, epoch: int) -> PartitionData:
+        if epoch > partition.leader_epoch:
+            return partition_error(partition.index, ErrorCode.UNKNOWN_LEADER_EPOCH)
+        answer = partition_error(partition.index, ErrorCode.FENCED_LEADER_EPOCH)
+        self._hint(answer, (self.ctx.config.node_id, partition.leader_epoch))
+        return answer
+
+    def follower_replica(self, topic: str, topic_id: bytes, index: int) -> LocalReplica | None:
+        """The local follower replica of the partition, which consumers may fetch from (KIP-392)."""
+        followed = self.ctx.services.replicas.followed
+        if not followed or self.follower >= 0 or self.version < RACK_SINCE:
+            return None
+        if self.version < TOPIC_IDS_SINCE:
+            named = self.ctx.services.controller.image.topics_by_name.get(topic)
+            topic_id = topic_id if named is None else named.id
+        return followed.get((topic_id, index))
+
+    def not_leader(self, topic: str, topic_id: bytes, index: int) -> PartitionData:
+        """The result for a partition that this broker does not lead."""
+        answer = partition_error(index, ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        self._hint(answer, self.ctx.leader_of(topic, topic_id, index))
+        return answer
+
+    def _hint(self, answer: PartitionData, leader: tuple[int, int]) -> None:
+        """Add the current leader and its endpoint (KIP-951)."""
+        if self.version < LEADER_HINT_SINCE:
+            return
+        answer.current_leader = LeaderIdAndEpoch(*leader)
+        if not self.response.node_endpoints:
+            self.response.node_endpoints = [NodeEndpoint(*node) for node in self.ctx.nodes(leader[0])]
+
+
+class DelayedFetch(Pending[FetchResponse]):
+    """A sessionless fetch that waits for data. It tracks the bytes available in each partition that changed.
+
+    A request may name 100,000 partitions, so only changed ones are checked. All are read once more for the response.
+    """
+
+    __slots__ = ("_finish", "_look", "_loop", "_moved", "_needs_min_bytes", "_reading", "_sizes", "_timer")
+
+    def __init__(
+        self, reading: FetchReader, loop: asyncio.AbstractEventLoop, finish: Callable[[FetchReader], None] | None
+    ) -> None:
+        """`finish` is called with the last pass, before its response is sent."""
+        super().__init__(self._leave)
+        self._finish = finish
+        self.weight += WEIGHT_EACH * sum(len(topic.partitions) for topic in reading.response.responses)
+        self._sizes = {
+            partition: size
+            for partition, part in reading.partitions.items()
+            if reading.size and (size := reading.measure(partition, part)) > 0
+        }
+        reading.forget()
+        self._reading = reading
+        self._loop = loop
+        self._needs_min_bytes = reading.bytes_min > 1
+        self._moved: dict[LocalReplica, None] = {}
+        self._look: asyncio.TimerHandle | None = None
+        for partition in reading.partitions:
+            partition.waiters_of(reading.follower)[self] = None
+        self._timer = loop.call_later(reading.wait_ms / 1000, self._answer)
+
+    def advanced(self, partition: LocalReplica) -> None:
+        """The readable range of `partition` has changed."""
+        if self.done:
+            return
+        if not self._needs_min_bytes:
+            part = self._reading.partitions[partition]
+            if part.fetch_offset < self._reading.readable(partition) or ends_wait(partition, part):
+                self._answer()
+            return
+        self._moved[partition] = None
+        if self._look is None:
+            self._look = self._loop.call_later(LOOK_INTERVAL_S, self._look_again)
+
+    def committed(self) -> None:
+        """Nothing to do: without a session every response contains the high watermark."""
+
+    def _look_again(self) -> None:
+        self._look = None
+        reading, sizes = self._reading, self._sizes
+        moved, self._moved = self._moved, {}
+        for partition in moved:
+            size = reading.measure(partition, reading.partitions[partition])
+            if size < 0:
+                self._answer()
+                return
+            sizes[partition] = size
+        if sum(sizes.values()) >= reading.bytes_min:
+            self._answer()
+
+    def _answer(self) -> None:
+        """Respond: there is enough data, an error, or the wait is over."""
+        if not self.done:
+            self._leave()
+            reading = self._reading.again()
+            if self._finish is not None:
+                self._finish(reading)
+            self.complete(reading.response)
+
+    def _leave(self) -> None:
+        self._timer.cancel()
+        if self._look is not None:
+            self._look.cancel()
+        for partition in self._reading.partitions:
+            partition.waiters_of(self._reading.follower).pop(self, None)
+
+
+def ends_wait(partition: LocalReplica, part: FetchPartition) -> bool:
+    """Whether a partition fails now that was fine when the wait began."""
+    epoch = part.current_leader_epoch
+    return partition.closed or partition.log.offline or epoch not in (UNCHECKED, partition.leader_epoch)
+
+
+def must_respond(answer: PartitionData) -> bool:
+    """Whether this result must be sent at once, whatever max_wait_ms is."""
+    return bool(answer.error_code or answer.diverging_epoch.epoch >= 0 or answer.preferred_read_replica >= 0)
+
+
+def partition_error(index: int, code: ErrorCode, aborted: list[Any] | None = None) -> PartitionData:
+    return PartitionData(index, code, -1, aborted_transactions=aborted, records=b"")

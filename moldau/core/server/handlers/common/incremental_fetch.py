@@ -1,0 +1,320 @@
+"""Incremental fetch sessions (KIP-227): opens, continues and closes them, and parks their fetches.
+
+Only due partitions (named in the request, or changed) are read, and unchanged results are omitted. So an idle partition
+costs nothing, however large the session. The sessions themselves are in `moldau.core.replication.fetch_sessions`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+from moldau.core.base.errors import ErrorCode
+from moldau.core.base.pending import Pending
+from moldau.core.log.partition_log import PartitionLog
+from moldau.core.protocol.fetch_fast_path import SinglePartitionFetchResponse
+from moldau.core.protocol.messages.fetch import (
+    FetchableTopicResponse,
+    FetchRequest,
+    FetchResponse,
+    PartitionData,
+)
+from moldau.core.replication.fetch_sessions import (
+    FINAL_EPOCH,
+    FULL_EPOCH,
+    FetchSession,
+    SessionPartition,
+    next_epoch,
+)
+from moldau.core.replication.replica import LocalReplica
+from moldau.core.server.authorization.handler_checks import DENIED
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.handlers.common.fetch_reader import (
+    LOOK_INTERVAL_S,
+    TOPIC_IDS_SINCE,
+    FetchReader,
+    ends_wait,
+    must_respond,
+    partition_error,
+)
+
+GATHERING_TURNS = 8  # loop iterations (tens of microseconds each) that a follower's response may wait
+ALONE_MAX = 4  # after this many responses that gathered nothing, stop waiting
+ALONE_TRIES = 31  # but try again every so many responses; odd, so that it does not always hit the second of a pair
+WEIGHT_DUE = 200  # bytes of memory that one due partition of a waiting request takes
+
+
+def fetch_in_session(ctx: RequestContext, request: FetchRequest, version: int) -> Any:
+    """The response, or None if the request is to be handled as a full fetch."""
+    sessions = ctx.services.fetch_sessions
+    epoch = request.session_epoch
+    if epoch in (FULL_EPOCH, FINAL_EPOCH):
+        ended = sessions.get(request.session_id)
+        if ended is not None and ended.owner == ctx.principal:
+            sessions.remove(ended.id)
+        return None
+    session = sessions.resume(request.session_id, epoch, by_id=version >= TOPIC_IDS_SINCE)
+    if not isinstance(session, FetchSession):
+        return FetchResponse(error_code=session)
+    if session.owner != ctx.principal:  # a guessed session id must not reveal another client's topics
+        return FetchResponse(error_code=ErrorCode.FETCH_SESSION_ID_NOT_FOUND)
+    if session.waiter is not None and session.follower >= 0:
+        session.waiter.answer()  # it follows more partitions now, and expects its responses in order
+    elif session.waiter is not None:
+        session.waiter.replaced()
+    now_ms = ctx.services.replicas.now_ms
+    if not sessions.update(session, request.topics, request.forgotten_topics_data, now_ms):
+        # An emptied session ends. One that grew too large starts over, if the cache has room.
+        return FetchResponse(error_code=ErrorCode.FETCH_SESSION_ID_NOT_FOUND) if session.partitions else None
+    session.epoch = next_epoch(epoch)
+    session.set_follower_epoch(request.replica_state.replica_epoch)
+    looked = IncrementalFetchReader(FetchReader(ctx, request, version), session)
+    looked.reading.records_follower_offsets = True
+    looked.look()
+    if looked.enough or looked.reading.wait_ms <= 0:
+        return looked.finish()
+    return DelayedIncrementalFetch(looked, ctx.services.loop)
+
+
+def open_session(reading: FetchReader) -> None:
+    """Open a session for a full fetch that is about to be answered, if the cache has room."""
+    response, request = reading.response, reading.request
+    asked = {
+        (topic.topic, topic.topic_id, part.partition): part for topic in request.topics for part in topic.partitions
+    }
+    answers = [(topic.topic, topic.topic_id, part) for topic in response.responses for part in topic.partitions]
+    places = [(name, topic_id, asked[name, topic_id, part.partition_index]) for name, topic_id, part in answers]
+    services = reading.ctx.services
+    by_id = reading.version >= TOPIC_IDS_SINCE
+    session = services.fetch_sessions.create(places, services.replicas.now_ms, by_id=by_id)
+    if session is None:
+        return
+    session.owner = reading.ctx.principal
+    session.follower = reading.follower
+    session.follower_epoch = request.replica_state.replica_epoch
+    response.session_id = session.id
+    for part, (_, topic_id, answer) in zip(session.partitions.values(), answers, strict=True):
+        part.known_as = _name_of(reading.ctx, topic_id)
+        part.high_watermark = -1 if must_respond(answer) else answer.high_watermark
+        part.log_start_offset = answer.log_start_offset
+
+
+def _name_of(ctx: RequestContext, topic_id: bytes) -> str:
+    topic = ctx.image.topics_by_id.get(topic_id)
+    return "" if topic is None else topic.name
+
+
+class IncrementalFetchReader:
+    """One pass over the due partitions of a session."""
+
+    __slots__ = ("answers", "enough", "reading", "session")
+
+    def __init__(self, reading: FetchReader, session: FetchSession) -> None:
+        self.reading = reading
+        self.session = session
+        self.answers: list[tuple[SessionPartition, PartitionData]] = []
+        self.enough = False
+
+    def look(self) -> None:
+        """Read the due partitions; `enough` tells whether the response can be sent at once."""
+        session, reading, answers = self.session, self.reading, self.answers
+        # These affect every partition, not only the due ones.
+        if reading.follower != session.follower or reading.request.max_bytes < 0:
+            session.due = dict.fromkeys(session.partitions.values())
+        unknown: list[tuple[SessionPartition, PartitionData]] = []
+        failed = False
+        guarded = reading.ctx.services.authorizer is not None
+        for part in session.due_in_order():
+            partition = part.partition
+            if guarded and not reading.may_read(part.topic or part.known_as, part.topic_id):
+                unknown.append((part, partition_error(part.asked.partition, DENIED, [])))
+                continue
+            if partition is None or partition.closed:
+                known, answer = self._find(part)
+                if not known:
+                    unknown.append((part, answer))
+                    continue
+            else:
+                answer = reading.read_partition(partition, part.asked)
+                if reading.follower >= 0 and answer.records:
+                    reading.record_replicated_bytes(partition, len(answer.records))
+            if must_respond(answer):
+                failed = True
+            answers.append((part, answer))
+        answers += unknown
+        if reading.syncing:
+            reading.wait_for_sync()
+        if reading.offset_unrecorded:  # the follower does not name it again
+            session.invalidate_offsets()
+        self.enough = failed or reading.size >= reading.bytes_min or len(unknown) == len(session.partitions)
+
+    def finish(self) -> FetchResponse:
+        """Build the response from the partitions that have something new."""
+        session, response = self.session, self.reading.response
+        response.session_id = session.id
+        responses = response.responses
+        for part, answer in self.answers:
+            if not session.must_send(part, answer):
+                continue
+            last = responses[-1] if responses else None
+            if last is not None and (last.topic, last.topic_id) == (part.topic, part.topic_id):
+                last.partitions.append(answer)
+            else:
+                responses.append(FetchableTopicResponse(part.topic, part.topic_id, [answer]))
+        return response
+
+    def again(self) -> IncrementalFetchReader:
+        """A fresh pass over the same session."""
+        reading = self.reading
+        fresh = IncrementalFetchReader(FetchReader(reading.ctx, reading.request, reading.version), self.session)
+        fresh.look()
+        return fresh
+
+    def forget(self) -> None:
+        """Drop the results and release their file slices; keep the request."""
+        for _, answer in self.answers:
+            if answer.records:
+                answer.records.release()
+        self.answers = []
+
+    def _find(self, part: SessionPartition) -> tuple[bool, PartitionData]:
+        """Look up a partition that was missing or closed; return whether it is known, and its result."""
+        reading, index = self.reading, part.asked.partition
+        replicas = reading.ctx.services.replicas
+        part.partition = None
+        by_id = self.session.by_id
+        hosted = replicas.by_id.get(part.topic_id) if by_id else replicas.by_name.get(part.topic)
+        if hosted is None:
+            if 0 <= index < len(replicas.by_name.get(part.known_as, ())):  # deleted and recreated since
+                return True, partition_error(index, ErrorCode.INCONSISTENT_TOPIC_ID)
+            was_there = not by_id or part.known_as
+            code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if was_there else ErrorCode.UNKNOWN_TOPIC_ID
+            return False, partition_error(index, code, [])
+        if by_id and not part.known_as:
+            part.known_as = _name_of(reading.ctx, part.topic_id)
+        if not 0 <= index < len(hosted):
+            return False, partition_error(index, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, [])
+        partition = hosted[index] or reading.follower_replica(part.topic, part.topic_id, index)
+        if partition is None:
+            return True, reading.not_leader(part.topic, part.topic_id, index)
+        part.partition = partition
+        # The follower may have fetched before this broker became the leader, so its offset is not recorded yet.
+        counted, reading.records_follower_offsets = reading.records_follower_offsets, True
+        answer = reading.read_partition(partition, part.asked)
+        reading.records_follower_offsets = counted
+        return True, answer
+
+
+class DelayedIncrementalFetch(Pending[FetchResponse | SinglePartitionFetchResponse]):
+    """An incremental fetch that waits for data. The session's partitions notify it when they change."""
+
+    __slots__ = (
+        "_gathering",
+        "_joined",
+        "_look",
+        "_looked",
+        "_loop",
+        "_moved",
+        "_needs_min_bytes",
+        "_session",
+        "_sizes",
+        "_timer",
+    )
+
+    def __init__(self, looked: IncrementalFetchReader, loop: asyncio.AbstractEventLoop) -> None:
+        super().__init__(self._leave)
+        self._looked = looked
+        self._session = looked.session
+        self._loop = loop
+        reading = looked.reading
+        self._needs_min_bytes = reading.bytes_min > 1
+        self._gathering = self._joined = False
+        self._sizes: dict[SessionPartition, int] = {}
+        self._moved: dict[SessionPartition, None] = {}
+        self._look: asyncio.TimerHandle | None = None
+        for part, answer in looked.answers:
+            if part.partition is not None:
+                part.watch()
+                if answer.records:
+                    self._sizes[part] = max(0, reading.measure(part.partition, part.asked))
+        self.weight += WEIGHT_DUE * len(looked.answers)
+        looked.forget()
+        looked.session.waiter = self
+        self._timer = loop.call_later(reading.wait_ms / 1000, self.answer)
+
+    def moved(self, part: SessionPartition) -> None:
+        if not self._needs_min_bytes:
+            partition, asked = part.partition, part.asked
+            if ends_wait(partition, asked):
+                self.answer()
+            elif asked.fetch_offset >= self._readable(partition):
+                part.watch()
+            elif self._session.follower < 0:
+                self.answer()
+            elif self._gathering:
+                self._joined = True
+            else:
+                session = self._session
+                if session.alone >= ALONE_MAX and session.alone % ALONE_TRIES:
+                    session.alone += 1
+                    self.answer()
+                else:
+                    self._gathering = True
+                    log = partition.log
+                    self._loop.call_soon(self._gather, log, log.end_offset, GATHERING_TURNS)
+            return
+        self._moved[part] = None
+        if self._look is None:
+            self._look = self._loop.call_later(LOOK_INTERVAL_S, self._look_again)
+
+    def _gather(self, log: PartitionLog, first_end: int, turns: int) -> None:
+        """Respond to a follower once no more records are waiting to be written.
+
+        A response costs three nodes more than the records in it, so batching helps with concurrent producers. A single
+        producer would only be delayed: see `ALONE_MAX`.
+        """
+        if turns and log.end_offset > log.written_offset:
+            self._loop.call_soon(self._gather, log, first_end, turns - 1)
+        else:
+            session = self._session
+            session.alone = 0 if self._joined or log.end_offset > first_end else session.alone + 1
+            self.answer()
+
+    def _look_again(self) -> None:
+        self._look = None
+        reading, sizes = self._looked.reading, self._sizes
+        moved, self._moved = self._moved, {}
+        for part in moved:
+            size = reading.measure(part.partition, part.asked)
+            if size < 0:
+                self.answer()
+                return
+            sizes[part] = size
+            part.watch()
+        if sum(sizes.values()) >= reading.bytes_min:
+            self.answer()
+
+    def replaced(self) -> None:
+        self._leave()
+        code, session_id = ErrorCode.INVALID_FETCH_SESSION_EPOCH, self._session.id
+        self.complete(FetchResponse(error_code=code, session_id=session_id))
+
+    def answer(self) -> None:
+        """Respond: there is enough data, an error, the wait is over, or the session ends."""
+        if not self.done:
+            self._leave()
+            self.complete(self._read())
+
+    def _readable(self, partition: LocalReplica) -> int:
+        return self._looked.reading.readable(partition)
+
+    def _read(self) -> FetchResponse | SinglePartitionFetchResponse:
+        return self._looked.again().finish()
+
+    def _leave(self) -> None:
+        self._timer.cancel()
+        if self._look is not None:
+            self._look.cancel()
+        session = self._session
+        if session.waiter is self:
+            session.waiter = None

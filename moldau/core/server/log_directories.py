@@ -1,0 +1,127 @@
+"""Checks, formats and opens a node's log directories at startup.
+
+A directory with a disk fault starts offline while the others serve. Startup fails if the metadata log directory, or
+every directory, is unusable.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import Callable
+
+from moldau.core.base.clock import Clock
+from moldau.core.base.errors import StorageError
+from moldau.core.base.files import Files
+from moldau.core.log.log_dirs.log_directory import LogDirectory
+from moldau.core.log.log_dirs.log_manager import LogManager
+from moldau.core.log.log_dirs.startup import DirectoryInUse
+from moldau.core.metadata import formatter as metadata_formatter
+from moldau.core.metadata.brokers.log_directories import leaderless_in_offline_dirs
+from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.quorum.voters import VoterEndpoint
+from moldau.core.server.config.broker_config import BrokerConfig
+from moldau.core.server.config.cluster_config import advertised_controllers, bootstraps_quorum
+
+NAMED_PARTITIONS_MAX = 5
+
+log = logging.getLogger("moldau.server")
+
+
+def log_dir_paths(config: BrokerConfig) -> tuple[list[str], str]:
+    """The log directories and the metadata log directory, which may be one of them."""
+    paths = [os.path.abspath(path) for path in config.log_dirs]
+    return paths, os.path.abspath(config.metadata_log_dir) if config.metadata_log_dir else paths[0]
+
+
+def create_formatter(
+    config: BrokerConfig, files: Files, clock: Clock, random: Callable[[int], bytes]
+) -> metadata_formatter.StorageFormatter:
+    """The formatter for this node's new directories."""
+    if not bootstraps_quorum(config):
+        return metadata_formatter.StorageFormatter(files, clock, random, None)
+    # A single node may have no controller listener; its voter endpoint is then unused.
+    first = next(iter(advertised_controllers(config)), None) or config.endpoints()[0]._replace(name="CONTROLLER")
+    return metadata_formatter.StorageFormatter(
+        files, clock, random, VoterEndpoint(first.name, first.host or "localhost", first.port)
+    )
+
+
+def open_directories(
+    config: BrokerConfig, formatter: metadata_formatter.StorageFormatter, make: Callable[[str], LogDirectory]
+) -> tuple[LogManager, metadata_formatter.StorageIdentity]:
+    """Open all directories. Closes them again if it raises ConfigError or StorageError."""
+    paths, metadata_path = log_dir_paths(config)
+    formatter = formatter._replace(automatic=True, forbidden=_why_not_format(config, formatter.files))
+    identity = metadata_formatter.prepare_directories(
+        formatter, paths, config.node_id, config.cluster_id, metadata_path
+    )
+    _write_format_marker(config, formatter.files, identity.cluster_id)
+    made = {path: make(path) for path in dict.fromkeys([metadata_path, *paths])}
+    for path, directory in made.items():
+        directory.siblings = [each for each in paths if each != path]
+    problems = dict(zip(paths, identity.problems, strict=True))
+    directories = LogManager([made[path] for path in paths], made[metadata_path])
+    try:
+        for path, directory in made.items():
+            _open(directory, problems.get(path, ""), needed=path == metadata_path)
+        if not directories.online:
+            raise StorageError("no log dir can be used: " + "; ".join(each.problem for each in directories.all))
+        directories.check_duplicates()
+    except StorageError:
+        for directory in made.values():
+            directory.close()
+        raise
+    return directories, identity
+
+
+def _why_not_format(config: BrokerConfig, files: Files) -> str:
+    if not config.auto_format:
+        return (
+            "moldau.auto.format.enable is false. For a new node or a replaced disk, run `moldau storage format`, or "
+            "start once with that setting true (Helm: --set storage.format=always)"
+        )
+    if config.format_marker_dir and files.exists(_format_marker(config)):
+        return f"This node had data. If its disk was replaced, remove {_format_marker(config)} and start it again"
+    return ""
+
+
+def _format_marker(config: BrokerConfig) -> str:
+    return os.path.abspath(f"{config.format_marker_dir}/node-{config.node_id}")
+
+
+def _write_format_marker(config: BrokerConfig, files: Files, cluster_id: str) -> None:
+    path = _format_marker(config)
+    try:
+        if config.format_marker_dir and not files.exists(path):
+            files.make_directory(os.path.dirname(path))
+            files.write_file(path, f"cluster.id={cluster_id}\n".encode())
+    except OSError as error:
+        raise StorageError(f"moldau.auto.format.marker.dir: {path} cannot be written: {error}") from error
+
+
+def warn_about_missing_log_dirs(image: MetadataImage, node_id: int) -> None:
+    """Warn about partitions that are offline because their log directory is missing."""
+    missing = leaderless_in_offline_dirs(image, node_id)
+    if missing:
+        named = ", ".join(missing[:NAMED_PARTITIONS_MAX]) + (", ..." if len(missing) > NAMED_PARTITIONS_MAX else "")
+        log.warning(
+            "%d partitions are offline because their log directory is missing: %s. If it is lost for good, `moldau "
+            "cluster elect --unclean` elects new leaders; records may be lost",
+            len(missing),
+            named,
+        )
+
+
+def _open(directory: LogDirectory, problem: str, *, needed: bool) -> None:
+    if not problem:
+        try:
+            directory.open()
+        except DirectoryInUse:
+            raise
+        except StorageError as error:
+            if needed:
+                raise
+            problem = str(error)
+    if problem:
+        directory.mark_offline(problem)

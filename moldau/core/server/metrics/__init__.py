@@ -1,0 +1,1 @@
+"""Prometheus metrics: their declarations and collectors."""

@@ -1,0 +1,75 @@
+"""Disk metrics: writes, sync rounds, free space and compaction."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING
+
+from moldau.core.base.prometheus import Histogram, Metric
+from moldau.core.server.metrics import definitions as names
+
+if TYPE_CHECKING:
+    from moldau.core.base.clock import Clock
+    from moldau.core.log.cleaner.log_cleaner import CleanerStats
+    from moldau.core.log.log_dirs.log_directory import LogDirectory
+
+SYNC_BOUNDS_MS = (1, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 5000)
+
+
+class DiskMetrics:
+    """All log directories of a broker, and its cleaner. `cleaner`: None before there is one."""
+
+    def __init__(self, directories: Callable[[], list[LogDirectory]], clock: Clock) -> None:
+        self.directories = directories
+        self.cleaner: CleanerStats | None = None
+        self._clock = clock
+        self._syncs = Histogram(SYNC_BOUNDS_MS)
+        for directory in directories():
+            directory.writer.durable_rounds.on_timed = self._syncs.add
+
+    def pieces(self) -> Iterator[str]:
+        directories = self.directories()
+        writers = [directory.writer for directory in directories]
+        yield names.OFFLINE_DIRECTORIES.alone(sum(directory.offline for directory in directories))
+        metric = names.SYNC_ROUNDS
+        durable = sum(writer.durable_rounds.rounds for writer in writers)
+        background = sum(writer.background_rounds.rounds for writer in writers)
+        yield metric.head() + metric.line(durable, "true") + metric.line(background, "false")
+        yield names.UNSYNCED.alone(sum(writer.durable_rounds.unsynced_bytes for writer in writers))
+        yield names.WRITES.alone(sum(writer.writes for writer in writers))
+        yield names.WRITE_FAILURES.alone(sum(writer.write_failures for writer in writers))
+        yield self._syncs.text(names.FSYNC)
+        yield from disk_space([directory.path for directory in directories if not directory.offline])
+        if self.cleaner is not None:
+            yield from compaction(self.cleaner, self._clock.monotonic_ms())
+
+
+def disk_space(paths: list[str]) -> Iterator[str]:
+    """Total and free space of each directory's file system. Unreadable ones are skipped."""
+    sizes: dict[str, tuple[int, int]] = {}
+    for path in paths:
+        try:
+            found = os.statvfs(path)
+        except OSError:
+            continue
+        sizes[path] = (found.f_blocks * found.f_frsize, found.f_bavail * found.f_frsize)
+    both: tuple[tuple[Metric, int], ...] = ((names.DIRECTORY_SIZE, 0), (names.DIRECTORY_FREE, 1))
+    for metric, which in both:
+        yield metric.head() + "".join(metric.line(values[which], path) for path, values in sizes.items())
+
+
+def compaction(stats: CleanerStats, now_ms: int) -> Iterator[str]:
+    """The cleaner's metrics. Per-round values are from the last round."""
+    yield names.DIRTIEST.alone(percent(stats.dirtiest))
+    yield names.SINCE_LOOKED.alone(max(0, now_ms - stats.looked_ms))
+    yield names.UNCLEANABLE.alone(stats.uncleanable)
+    yield names.CLEAN_TIME.alone(stats.last_ms / 1000)
+    yield names.RECOPY.alone(percent(stats.last_recopy))
+    yield names.BUFFER_USED.alone(percent(stats.last_map_used))
+    yield names.CLEAN_ROUNDS.alone(stats.rounds)
+    yield names.CLEAN_FAILURES.alone(stats.failures)
+
+
+def percent(part: float) -> float:
+    return round(100 * part, 2)

@@ -1,0 +1,374 @@
+"""Generates the `/metrics` response in Prometheus' text format.
+
+Values are read from the components that already keep them. The response is generated in pieces of a fraction of a
+millisecond, so that the broker keeps working during a scrape of ten thousand partitions. The values of one scrape are
+therefore not from a single instant.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, TypeVar
+
+from moldau.core.base.errors import ErrorCode
+from moldau.core.base.prometheus import Metric
+from moldau.core.metadata.image.metadata_image import NO_LEADER, PartitionImage
+from moldau.core.quorum.raft import RaftRole
+from moldau.core.replication.append.conditional_log import ConditionalLog
+from moldau.core.replication.partition import Partition
+from moldau.core.server.metrics import definitions as names
+from moldau.core.server.metrics import disk_metrics, group_metrics, process_metrics, quota_metrics
+from moldau.core.server.metrics.counters import EventLoopMeter, FetchCounters, TopicFetchCounters, quantiles
+from moldau.core.server.metrics.lag_seconds import LagSecondsMetrics
+from moldau.core.server.metrics.leader_offsets import LeaderOffsets
+from moldau.core.server.monitoring.http_server import BodyPiece
+from moldau.security.acl import CLUSTER_NAME, AclResourceType
+
+if TYPE_CHECKING:
+    from moldau.core.server.dispatch.services import BrokerServices
+    from moldau.core.server.network.connections import ConnectionManager
+
+# Lines per piece: about a tenth of a millisecond.
+LINES_PER_PIECE = 100
+QUANTILES = (0.5, 0.75, 0.95, 0.98, 0.99, 0.999)  # Kafka's
+RUNNING, STOPPING = 3, 6  # values of Kafka's BrokerState
+
+FETCH, PRODUCE = 1, 0
+
+PartitionWithImage = tuple[Partition, PartitionImage]
+NameFilter = Callable[[AclResourceType, str], bool]  # whether a resource's name may appear in the metrics
+T = TypeVar("T")
+
+
+def _everything(_kind: AclResourceType, _name: str) -> bool:
+    return True
+
+
+@dataclass(slots=True)
+class DeletedTopicCounts:
+    """The counts of deleted topics, so that totals never decrease."""
+
+    messages: int = 0
+    bytes_in: int = 0
+    batches: int = 0
+    failures: dict[int, int] = field(default_factory=dict)
+
+
+@dataclass(slots=True)
+class MetricSources:
+    """The components that metrics are read from."""
+
+    services: BrokerServices
+    connections: ConnectionManager
+    disk: disk_metrics.DiskMetrics
+    loop: EventLoopMeter
+    process: process_metrics.ProcessMetrics
+    stopping: Callable[[], bool]
+
+
+class MetricsExporter:
+    """`partitions_max` limits the per-partition series; `sees` filters topic and group names."""
+
+    def __init__(self, sources: MetricSources, partitions_max: int, sees: NameFilter = _everything) -> None:
+        self._sources = sources
+        self._partitions_max = partitions_max
+        self._sees = sees
+        self._gone = DeletedTopicCounts()
+        services = sources.services
+        self._leaders = LeaderOffsets(services.replicas, services.clock, lambda: services.controller.image)
+        self._ages = LagSecondsMetrics(self._leaders)
+        self.more: Callable[[], Iterator[str]] = lambda: iter(())  # additional metrics
+        self._messages_before = sum(part.log.end_offset for part in sources.services.replicas.all())
+
+    def lost(self, partition: Partition) -> None:
+        """Keep the counts of a partition that is no longer hosted in the totals."""
+        gone, log = self._gone, partition.log
+        gone.messages += log.end_offset
+        gone.bytes_in += log.appended_bytes
+        gone.batches += log.appended_batches
+        for code, count in partition.failures.items():
+            gone.failures[code] = gone.failures.get(code, 0) + count
+        fetches = self._sources.connections.table.counts.get(FETCH)
+        if isinstance(fetches, FetchCounters):
+            fetches.forget(partition.topic)
+            fetches.forget(partition.topic_id)
+
+    def pieces(self) -> Iterator[BodyPiece]:
+        yield from self._broker()
+        yield from self._requests()
+        led: list[PartitionWithImage] = []
+        yield from self._look_up(led)
+        hidden: set[str] = set()
+        for some in in_parts(list(self._sources.services.replicas.by_name)):
+            hidden.update(name for name in some if not self._sees(AclResourceType.TOPIC, name))
+            yield ""
+        yield from self._topics([partition for partition, _ in led], hidden)
+        led = [each for each in led if each[0].topic not in hidden]
+        left_out = max(0, len(led) - self._partitions_max)
+        yield from partition_lines(led[: self._partitions_max])
+        yield from append_key_lines(led[: self._partitions_max])
+        services = self._sources.services
+        groups = group_metrics.GroupMetrics(
+            services.groups,
+            services.replicas,
+            self._leaders,
+            services.controller.image,
+            positions_max=self._partitions_max,
+            sees=self._sees,
+        )
+        yield from groups.pieces()
+        yield from self._ages.pieces(groups.positions, services.clock.wall_ms())
+        shown = services.quotas if self._sees(AclResourceType.CLUSTER, CLUSTER_NAME) else None
+        clients = quota_metrics.QuotaMetrics(shown, self._partitions_max, services.clock.monotonic_ms())
+        yield from clients.pieces()
+        yield names.SERIES_LEFT_OUT.alone(left_out + groups.left_out + clients.left_out)
+        yield from self._transactions()
+        yield from self._sources.disk.pieces()
+        yield from self._sources.process.pieces()
+        yield from self.more()
+
+    # -- the broker
+
+    def _transactions(self) -> Iterator[str]:
+        coordinator = self._sources.services.transactions
+        yield names.TRANSACTIONS.head()
+        yield "".join(names.TRANSACTIONS.line(count, state) for state, count in coordinator.counts().items())
+        yield names.TRANSACTION_ENDS.alone(coordinator.pending_marker_count)
+
+    def _broker(self) -> Iterator[str]:
+        controller = self._sources.services.controller
+        image = controller.image
+        live = len(image.live_brokers())
+        quorum = controller.quorum
+        topics = image.topics_by_name.values()
+        yield names.BROKERS.alone(live)
+        metric = names.BROKER_INFO
+        places = [(each.id, place) for each in image.live_brokers() for place in list(each.endpoints.values())[:1]]
+        yield metric.head() + "".join(metric.line(1, id, f"{place.host}:{place.port}") for id, place in places)
+        yield names.BROKER_STATE.alone(STOPPING if self._sources.stopping() else RUNNING)
+        yield names.ACTIVE_CONTROLLERS.alone(int(quorum.leading))
+        yield names.ACTIVE_BROKERS.alone(live)
+        yield names.FENCED_BROKERS.alone(len(image.brokers) - live)
+        yield names.GLOBAL_TOPICS.alone(len(topics))
+        yield names.GLOBAL_PARTITIONS.alone(sum(len(topic.partitions) for topic in topics))
+        yield names.UNCLEAN_ELECTIONS.alone(controller.writer.unclean_elections)
+        peers = self._sources.services.replicas.peers
+        yield names.ISR_SHRINKS.alone(0 if peers is None else peers.changes.shrinks)
+        yield names.ISR_EXPANDS.alone(0 if peers is None else peers.changes.expansions)
+        yield names.APPLIED.alone(image.offset)
+        yield names.COMMITTED.alone(image.offset)
+        role = quorum.raft.role
+        state = role.value if quorum.raft.votes or role is not RaftRole.FOLLOWER else "observer"
+        yield names.RAFT_STATE.head() + names.RAFT_STATE.line(1, state)
+        yield names.RAFT_VOTERS.alone(len(quorum.voters.voters))
+        yield names.RAFT_EPOCH.alone(quorum.epoch)
+        yield names.RAFT_LEADER.alone(quorum.leader_id)
+        yield names.RAFT_VOTE.alone(
+            quorum.me.id if quorum.raft.role is RaftRole.LEADER else quorum.raft.election.voted_id
+        )
+        yield names.RAFT_HIGH_WATERMARK.alone(quorum.high_watermark)
+        yield names.RAFT_LOG_END.alone(quorum.end_offset)
+        now_ms = self._sources.services.clock.monotonic_ms()
+        yield names.RAFT_COMMIT_TIME.alone(round(quorum.commit_ms.average(now_ms), 3))
+        yield names.RAFT_APPENDS.alone(round(quorum.appended.per_second(now_ms), 3))
+
+    def _requests(self) -> Iterator[str]:
+        connections = self._sources.connections
+        metric = names.CONNECTIONS
+        listeners = connections.by_listener().items()
+        yield metric.head() + "".join(metric.line(count, name) for name, count in sorted(listeners))
+        yield names.CONNECTIONS_MADE.alone(connections.accepted)
+        yield names.CONNECTIONS_REFUSED.alone(connections.refused)
+        yield names.RECEIVE_BYTES.alone(connections.pool.budget.used)
+        yield names.SEND_BYTES.alone(connections.send_budget.used)
+        trail = self._sources.services.audit
+        yield names.AUDIT_EVENTS.alone(0 if trail is None else trail.events)
+        yield names.AUDIT_LOST.alone(0 if trail is None else trail.lost)
+        yield names.AUDIT_WAITING.alone(0 if trail is None else trail.waiting_bytes)
+        sessions = self._sources.services.fetch_sessions
+        yield names.FETCH_SESSIONS.alone(len(sessions))
+        yield names.FETCH_SESSION_PARTITIONS.alone(sessions.partitions)
+        yield names.FETCH_SESSION_EVICTIONS.alone(sessions.evictions)
+        metric = names.REQUESTS
+        endpoints = sorted(connections.table.ready.items())
+        yield metric.head()
+        yield "".join(metric.line(each.requests, each.api.name, each.version) for _, each in endpoints)
+        metric = names.ERRORS
+        yield metric.head()
+        for key, counts in sorted(connections.table.counts.items()):
+            codes = self._produce_errors() if key == PRODUCE else counts.errors
+            api = connections.table.apis[key].name
+            yield "".join(metric.line(count, api, ErrorCode(code).name) for code, count in sorted(codes.items()))
+        metric = names.TOTAL_TIME_COUNT
+        by_api: Counter[str] = Counter()
+        for _, each in endpoints:
+            by_api[each.api.name] += each.requests
+        yield metric.head() + "".join(metric.line(count, api) for api, count in by_api.items())
+        metric = names.TOTAL_TIME
+        yield metric.head()
+        for key, counts in sorted(connections.table.counts.items()):
+            found = zip(QUANTILES, quantiles(counts.times, QUANTILES), strict=False)
+            api = connections.table.apis[key].name
+            yield "".join(metric.line(value, api, part) for part, value in found)
+        loop = self._sources.loop
+        yield names.HANDLER_IDLE.alone(loop.idle)
+        yield names.NETWORK_IDLE.alone(loop.idle)
+        yield names.LOOP_BUSY.alone(loop.busy_s)
+        yield loop.lag.text(names.LOOP_LAG)
+
+    def _produce_errors(self) -> dict[int, int]:
+        """Produce errors by code, including those of deleted and unknown partitions."""
+        replicas = self._sources.services.replicas
+        total = dict(self._gone.failures)
+        for failures in [replicas.failures, *(part.failures for part in replicas.all() if part.failures)]:
+            for code, count in failures.items():
+                total[code] = total.get(code, 0) + count
+        return total
+
+    # -- topics and partitions
+
+    def _look_up(self, led: list[PartitionWithImage]) -> Iterator[str]:
+        """Collect the partitions led here into `led`, and yield the partition health gauges."""
+        image = self._sources.services.controller.image
+        partitions = self._sources.services.replicas.all()
+        behind = too_few = just_enough = offline = 0
+        for some in in_parts(partitions):
+            for partition in some:
+                state = image.partition(partition.topic, partition.index)
+                if state is not None:
+                    each = (partition, state)
+                    led.append(each)
+                    behind += under_replicated(each)
+                    too_few += under_min_isr(each)
+                    just_enough += at_min_isr(each)
+                    offline += partition.log.offline
+            yield ""
+        offline += sum(
+            state.leader == NO_LEADER for topic in image.topics_by_name.values() for state in topic.partitions
+        )
+        yield names.PARTITION_COUNT.alone(len(led) + len(self._sources.services.replicas.followed))
+        yield names.LEADER_COUNT.alone(len(led))
+        yield names.UNDER_REPLICATED.alone(behind)
+        yield names.UNDER_MIN_ISR.alone(too_few)
+        yield names.AT_MIN_ISR.alone(just_enough)
+        yield names.OFFLINE_PARTITIONS.alone(offline)
+
+    def _topics(self, partitions: list[Partition], hidden: Collection[str]) -> Iterator[str]:
+        """Totals include hidden topics."""
+        topics: dict[str, list[Partition]] = {}
+        for partition in partitions:
+            topics.setdefault(partition.topic, []).append(partition)
+        yield ""
+        gone, replicas = self._gone, self._sources.services.replicas
+        appended: list[tuple[Metric, Callable[[Partition], int], int]] = [
+            (names.BYTES_IN, lambda part: part.log.appended_bytes, gone.bytes_in),
+            (names.MESSAGES_IN, lambda part: part.log.end_offset, gone.messages - self._messages_before),
+            (names.PRODUCES, _batches, gone.batches + sum(gone.failures.values()) + sum(replicas.failures.values())),
+            (names.FAILED_PRODUCES, _failures, sum(gone.failures.values()) + sum(replicas.failures.values())),
+        ]
+        for metric, read, before in appended:
+            yield metric.head()
+            total = before
+            for some in in_parts(list(topics.items())):
+                sums = [(topic, sum(map(read, parts))) for topic, parts in some]
+                total += sum(value for _, value in sums)
+                visible = [each for each in sums if each[0] not in hidden]
+                yield "".join(f'{metric.name}{{topic="{topic}"}} {value}\n' for topic, value in visible)
+            yield f"{metric.name} {total}\n"
+        yield from self._fetched(topics, hidden)
+        metric = names.TOPIC_PARTITIONS
+        yield metric.head()
+        for some in in_parts([each for each in topics.items() if each[0] not in hidden]):
+            yield "".join(f'{metric.name}{{topic="{topic}"}} {len(parts)}\n' for topic, parts in some)
+
+    def _fetched(self, topics: dict[str, list[Partition]], hidden: Collection[str]) -> Iterator[str]:
+        counts = self._sources.connections.table.counts.get(FETCH)
+        if not isinstance(counts, FetchCounters):
+            return
+        found: list[tuple[str, TopicFetchCounters]] = []
+        for some in in_parts(list(topics.items())):
+            found += [(topic, counts.of(topic, parts[0].topic_id)) for topic, parts in some]
+            yield ""
+        readers: tuple[tuple[Metric, Callable[[TopicFetchCounters], int], int], ...] = (
+            (names.FETCHES, lambda each: each.answers, 0),
+            (names.BYTES_OUT, lambda each: each.sent, 0),
+            (names.FAILED_FETCHES, lambda each: each.failed, counts.failed_unknown),
+        )
+        for metric, read, more in readers:
+            yield metric.head()
+            total = read(counts.gone) + more
+            for part in in_parts(found):
+                total += sum(read(each) for _, each in part)
+                visible = [each for each in part if each[0] not in hidden]
+                yield "".join(f'{metric.name}{{topic="{topic}"}} {read(each)}\n' for topic, each in visible)
+            yield f"{metric.name} {total}\n"
+
+
+def _batches(partition: Partition) -> int:
+    return partition.log.appended_batches + sum(partition.failures.values())
+
+
+def _failures(partition: Partition) -> int:
+    return sum(partition.failures.values())
+
+
+def under_replicated(each: PartitionWithImage) -> bool:
+    return len(each[1].isr) < len(each[1].replicas)
+
+
+def _min_isr(each: PartitionWithImage) -> int:
+    """The effective minimum, capped at the replication factor."""
+    return min(each[0].log.config.min_insync_replicas, len(each[1].replicas))
+
+
+def under_min_isr(each: PartitionWithImage) -> bool:
+    return len(each[1].isr) < _min_isr(each)
+
+
+def at_min_isr(each: PartitionWithImage) -> bool:
+    return len(each[1].isr) == _min_isr(each)
+
+
+PER_PARTITION: tuple[tuple[Metric, Callable[[PartitionWithImage], int]], ...] = (
+    (names.CURRENT_OFFSET, lambda each: each[0].high_watermark),
+    (names.OLDEST_OFFSET, lambda each: each[0].log.start_offset),
+    (names.LEADER, lambda each: each[1].leader),
+    (names.REPLICAS, lambda each: len(each[1].replicas)),
+    (names.IN_SYNC, lambda each: len(each[1].isr)),
+    (names.PREFERRED, lambda each: int(each[1].replicas[:1] == (each[1].leader,))),
+    (names.PARTITION_UNDER_REPLICATED, lambda each: int(under_replicated(each))),
+    (names.PARTITION_UNDER_MIN_ISR, lambda each: int(under_min_isr(each))),
+    (names.PARTITION_AT_MIN_ISR, lambda each: int(at_min_isr(each))),
+    (names.PARTITION_REPLICAS, lambda each: len(each[1].replicas)),
+    (names.LOG_SIZE, lambda each: each[0].log.size),
+    (names.LOG_START, lambda each: each[0].log.start_offset),
+    (names.LOG_END, lambda each: each[0].log.end_offset),
+    (names.LOG_SEGMENTS, lambda each: len(each[0].log.segments)),
+)
+
+
+def append_key_lines(led: list[PartitionWithImage]) -> Iterator[str]:
+    """The number of tracked keys in each partition with conditional appends."""
+    yield names.APPEND_KEYS.head()
+    for partition, _ in led:
+        if isinstance(partition.appends, ConditionalLog):
+            where = f'{{topic="{partition.topic}",partition="{partition.index}"}}'
+            yield f"{names.APPEND_KEYS.name}{where} {len(partition.appends.index)}\n"
+
+
+def partition_lines(led: list[PartitionWithImage]) -> Iterator[str]:
+    """The per-partition series. Legal topic names need no escaping."""
+    for metric, read in PER_PARTITION:
+        name = metric.name
+        yield metric.head()
+        for some in in_parts(led):
+            yield "".join(
+                [f'{name}{{topic="{each[0].topic}",partition="{each[0].index}"}} {read(each)}\n' for each in some]
+            )
+
+
+def in_parts(items: list[T]) -> Iterator[list[T]]:
+    """Split `items` into slices of one piece each."""
+    return (items[start : start + LINES_PER_PIECE] for start in range(0, len(items), LINES_PER_PIECE))

@@ -1,0 +1,123 @@
+"""Consumer lag in seconds: the age of the first record after each committed offset.
+
+A lookup reads one batch header from the local log, or asks the leader if there is no local replica. Results are cached,
+so a stalled group costs one lookup and a caught-up group none. Each scrape looks up at most `LOOK_UPS_MAX` changed
+offsets, in rotation; the others report the age at their previous offset, which is too high.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from moldau.core.base.errors import CorruptData
+from moldau.core.log import timestamp_lookup
+from moldau.core.replication.replica import LocalReplica
+from moldau.core.server.metrics import definitions as names
+from moldau.core.server.metrics.leader_offsets import LeaderOffsets, MetricsPartition
+from moldau.core.server.monitoring.http_server import BodyPiece
+
+LINES_PER_PIECE = 50
+LOOK_UPS_MAX = 100  # per scrape; each takes well under a millisecond
+
+
+class GroupOffset(NamedTuple):
+    """A group's committed offset in one partition. `labels`: group and topic."""
+
+    labels: str
+    number: int
+    offset: int
+    lag: int | None  # None if the high watermark is unknown
+    place: MetricsPartition | None  # None for a partition that the metadata does not know
+    replica: LocalReplica | None  # the local replica
+
+    @property
+    def key(self) -> tuple[str, int, bytes]:
+        """Includes the topic id, which changes when a topic is recreated."""
+        return self.labels, self.number, b"" if self.place is None else self.place.topic_id
+
+
+class OffsetTimestamp(NamedTuple):
+    """The timestamp of the first record at or after an offset."""
+
+    offset: int
+    timestamp: int
+
+
+class LagSecondsMetrics:
+    """For all groups; kept between scrapes."""
+
+    def __init__(self, leaders: LeaderOffsets) -> None:
+        self._leaders = leaders
+        self._seen: dict[tuple[str, int, bytes], OffsetTimestamp] = {}
+        self._turn = 0
+
+    def pieces(self, positions: Sequence[GroupOffset], now_ms: int) -> Iterator[BodyPiece]:
+        """`now_ms` is wall-clock time, like record timestamps."""
+        seen: dict[tuple[str, int, bytes], OffsetTimestamp] = {}
+        moved: list[GroupOffset] = []
+        for start in range(0, len(positions), LINES_PER_PIECE):
+            for each in positions[start : start + LINES_PER_PIECE]:
+                if each.lag:
+                    before = self._seen.get(each.key)
+                    if before is not None and before.offset <= each.offset:
+                        seen[each.key] = before
+                    if before is None or before.offset != each.offset:
+                        moved.append(each)
+            yield ""
+        elsewhere: list[GroupOffset] = []
+        for each in self._chosen(moved):
+            if not _is_local(each):
+                elsewhere.append(each)
+            elif (timestamp := _timestamp(each)) is not None:
+                seen[each.key] = OffsetTimestamp(each.offset, timestamp)
+            yield ""
+        if elsewhere:
+            asked = self._leaders.times([(each.place, each.offset) for each in elsewhere if each.place is not None])
+            yield asked
+            for each in elsewhere:
+                found = None if each.place is None else (asked.value or {}).get((each.place, each.offset))
+                if found is not None:
+                    seen[each.key] = OffsetTimestamp(each.offset, found)
+        self._seen = seen
+        name = names.GROUP_LAG_SECONDS.name
+        yield names.GROUP_LAG_SECONDS.head()
+        for start in range(0, len(positions), LINES_PER_PIECE):
+            yield "".join(
+                f'{name}{{{each.labels},partition="{each.number}"}} {age}\n'
+                for each in positions[start : start + LINES_PER_PIECE]
+                if (age := _age(each, seen, now_ms)) is not None
+            )
+
+    def _chosen(self, moved: list[GroupOffset]) -> list[GroupOffset]:
+        """The offsets to look up in this scrape."""
+        if len(moved) <= LOOK_UPS_MAX:
+            return moved
+        start = self._turn % len(moved)
+        self._turn = start + LOOK_UPS_MAX
+        return (moved[start:] + moved[:start])[:LOOK_UPS_MAX]
+
+
+def _age(position: GroupOffset, seen: dict[tuple[str, int, bytes], OffsetTimestamp], now_ms: int) -> float | None:
+    if position.lag == 0:
+        return 0
+    found = seen.get(position.key)
+    return None if found is None else max(0, now_ms - found.timestamp) / 1000
+
+
+def _is_local(position: GroupOffset) -> bool:
+    """Whether this broker has the record, as leader or follower."""
+    replica = position.replica
+    if replica is None or replica.closed or replica.log.offline:
+        return False
+    return position.offset < replica.log.end_offset
+
+
+def _timestamp(position: GroupOffset) -> int | None:
+    """None if it cannot be read."""
+    if position.replica is None:
+        return None
+    try:
+        return timestamp_lookup.timestamp_at_offset(position.replica.log, position.offset)
+    except (OSError, CorruptData):
+        return None  # the error is reported to consumers when they fetch

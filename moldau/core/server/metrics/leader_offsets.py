@@ -1,0 +1,208 @@
+"""Fetches offsets and timestamps from other leaders, for the lag of the groups that this broker coordinates.
+
+A scrape sends one ListOffsets per leader for high watermarks, and one small Fetch per committed offset for its age. It
+waits at most `TIMEOUT_MS` for each of the two. Leaders may be Moldau or Apache Kafka brokers.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING, NamedTuple
+
+from moldau.core.base.errors import CorruptData, ErrorCode
+from moldau.core.base.pending import Pending
+from moldau.core.metadata.image.metadata_image import NO_LEADER
+from moldau.core.net.node_client import RequestFailure
+from moldau.core.protocol.batch import RecordBatch
+from moldau.core.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
+from moldau.core.protocol.messages.list_offsets import (
+    ListOffsetsPartition,
+    ListOffsetsRequest,
+    ListOffsetsResponse,
+    ListOffsetsTopic,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from moldau.core.base.clock import Clock
+    from moldau.core.metadata.image.metadata_image import MetadataImage
+    from moldau.core.replication.replica_manager import ReplicaManager
+
+log = logging.getLogger("moldau.server")
+
+PURPOSE = "metrics"  # of the connections
+TIMEOUT_MS = 2_000  # per phase of a scrape; Prometheus waits 10 s by default
+PARTITIONS_AT_ONCE = 500  # in one request
+BYTES_MAX = 4 << 20  # fetched per scrape for timestamps; each response is a whole batch
+LATEST, CONSUMER = -1, -1
+
+_AUTHORIZATION_ERRORS = frozenset({ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.CLUSTER_AUTHORIZATION_FAILED})
+
+
+class MetricsPartition(NamedTuple):
+    """A partition, with the topic id to detect recreated topics."""
+
+    topic: str
+    topic_id: bytes
+    partition: int
+
+
+class LeaderOffsets:
+    """Kept between scrapes: the last known high watermark is used when a leader does not respond."""
+
+    def __init__(self, replicas: ReplicaManager, clock: Clock, image: Callable[[], MetadataImage]) -> None:
+        self._replicas = replicas
+        self._clock = clock
+        self._image = image
+        self._ends: dict[MetricsPartition, int] = {}
+        self._refusal_logged = False
+
+    def ends(self, places: Iterable[MetricsPartition]) -> Pending[dict[MetricsPartition, int]]:
+        """The high watermarks, except those that were never known."""
+        wanted = set(places)
+        self._ends = {place: end for place, end in self._ends.items() if place in wanted}
+        answer: Pending[dict[MetricsPartition, int]] = Pending()
+        by_leader: dict[int, list[MetricsPartition]] = {}
+        for place in wanted:
+            leader = self._leader_of(place)
+            if leader != NO_LEADER:
+                by_leader.setdefault(leader, []).append(place)
+        asked = [
+            (leader, some[start : start + PARTITIONS_AT_ONCE])
+            for leader, some in by_leader.items()
+            for start in range(0, len(some), PARTITIONS_AT_ONCE)
+        ]
+        remaining = len(asked) + 1
+
+        def done() -> None:
+            nonlocal remaining
+            remaining -= 1
+            if not remaining:
+                answer.complete(self._ends)
+
+        for leader, some in asked:
+            self._ask_ends(leader, some, done)
+        done()
+        return answer
+
+    def _ask_ends(self, leader: int, places: list[MetricsPartition], done: Callable[[], None]) -> None:
+        topics: dict[str, ListOffsetsTopic] = {}
+        by_name: dict[tuple[str, int], MetricsPartition] = {}
+        for place in places:
+            topic = topics.setdefault(place.topic, ListOffsetsTopic(place.topic))
+            topic.partitions.append(ListOffsetsPartition(place.partition, timestamp=LATEST))
+            by_name[place.topic, place.partition] = place
+        request = ListOffsetsRequest(CONSUMER, topics=list(topics.values()), timeout_ms=TIMEOUT_MS)
+
+        def answered(outcome: ListOffsetsResponse | RequestFailure) -> None:
+            if not isinstance(outcome, RequestFailure):
+                for topic in outcome.topics:
+                    for part in topic.partitions:
+                        place = by_name.get((topic.name, part.partition_index))
+                        if part.error_code:
+                            self._failed(leader, part.error_code)
+                        elif place is not None:
+                            self._ends[place] = part.offset
+            done()
+
+        self._send(leader, request, answered, TIMEOUT_MS)
+
+    def times(
+        self, positions: Sequence[tuple[MetricsPartition, int]]
+    ) -> Pending[dict[tuple[MetricsPartition, int], int]]:
+        """The timestamps of the batches at these offsets, as far as the time limit and `BYTES_MAX` allow."""
+        answer: Pending[dict[tuple[MetricsPartition, int], int]] = Pending()
+        _TimestampLookup(self, positions, answer, self._clock.monotonic_ms() + TIMEOUT_MS).go_on()
+        return answer
+
+    # -- shared with the timestamp lookup
+
+    def _leader_of(self, place: MetricsPartition) -> int:
+        partition = self._image().partition(place.topic, place.partition)
+        leader = NO_LEADER if partition is None else partition.leader
+        return NO_LEADER if leader == self._replicas.node_id else leader
+
+    def _send(self, leader: int, request: object, then: Callable[..., None], timeout_ms: int) -> None:
+        peers = self._replicas.peers
+        if peers is None:
+            then(RequestFailure.UNSUPPORTED)
+        else:
+            peers.send(leader, PURPOSE, request, then, timeout_ms)
+
+    def _failed(self, leader: int, code: int) -> None:
+        """Log an authorization failure once. Other errors resolve as metadata propagates."""
+        if code in _AUTHORIZATION_ERRORS and not self._refusal_logged:
+            self._refusal_logged = True
+            log.warning(
+                "consumer lag metrics are missing for partitions led by broker %d, which responded with %s. Add this "
+                "broker's principal to super.users, or allow it to DESCRIBE and READ all topics",
+                *(leader, ErrorCode(code).name),
+            )
+
+
+class _TimestampLookup:
+    """Looks up timestamps one by one, so that at most one batch is in memory."""
+
+    def __init__(
+        self,
+        leaders: LeaderOffsets,
+        positions: Sequence[tuple[MetricsPartition, int]],
+        answer: Pending[dict[tuple[MetricsPartition, int], int]],
+        deadline_ms: int,
+    ) -> None:
+        self._leaders = leaders
+        self._left = list(reversed(positions))
+        self._answer = answer
+        self._deadline_ms = deadline_ms
+        self._found: dict[tuple[MetricsPartition, int], int] = {}
+        self._silent: set[int] = {NO_LEADER}  # unresponsive leaders are not asked again
+        self._bytes = 0
+
+    def go_on(self) -> None:
+        """Look up the next offset."""
+        while self._left:
+            left_ms = self._deadline_ms - self._leaders._clock.monotonic_ms()
+            place, offset = self._left.pop()
+            leader = self._leaders._leader_of(place)
+            if left_ms <= 0 or self._bytes >= BYTES_MAX:
+                break
+            if leader not in self._silent:
+                part = FetchPartition(place.partition, fetch_offset=offset, partition_max_bytes=1)
+                topic = FetchTopic(place.topic, place.topic_id, [part])
+                request = FetchRequest(min_bytes=1, max_bytes=1, topics=[topic])
+
+                def answered(outcome: FetchResponse | RequestFailure) -> None:
+                    self._take(leader, (place, offset), outcome)  # noqa: B023 - the loop ends here
+                    self.go_on()
+
+                self._leaders._send(leader, request, answered, left_ms)
+                return
+        self._answer.complete(self._found)
+
+    def _take(
+        self, leader: int, position: tuple[MetricsPartition, int], outcome: FetchResponse | RequestFailure
+    ) -> None:
+        if isinstance(outcome, RequestFailure):
+            self._silent.add(leader)
+            return
+        for topic in outcome.responses:
+            for part in topic.partitions:
+                if part.error_code:
+                    self._leaders._failed(leader, part.error_code)
+                elif part.records:
+                    self._bytes += len(part.records)
+                    timestamp = _first_timestamp(part.records)
+                    if timestamp is not None:
+                        self._found[position] = timestamp
+
+
+def _first_timestamp(records: bytes) -> int | None:
+    """The timestamp of a batch's first record, as for a lookup in the local log."""
+    try:
+        batch = RecordBatch(records)
+    except CorruptData:
+        return None
+    timestamp = batch.max_timestamp if batch.is_append_time else batch.base_timestamp
+    return None if timestamp < 0 else timestamp

@@ -1,0 +1,162 @@
+"""The control socket of a running broker, used by `moldau backup` and `moldau debug bundle`.
+
+It is a Unix socket in the metadata log directory, with mode 0600, and cannot change any data. Each request is one line,
+each response one line of JSON:
+
+    cut         take a snapshot of all logs; their files are kept until `release`, disconnection or HOLD_S
+    changed     the partitions whose files no longer match the snapshot
+    release     let the files go
+    state       diagnostics: threads, tasks, directories, settings without secrets
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import os
+import socket
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from moldau.core.log.file_names import CONTROL_FILE
+from moldau.core.log.log_dirs.backup_snapshot import BackupSnapshot
+
+if TYPE_CHECKING:
+    from moldau.core.log.log_dirs.log_directory import LogDirectory
+
+log = logging.getLogger("moldau.server")
+
+CONNECTIONS_MAX = 4
+LINE_MAX = 1024
+HOLD_S = 600.0
+CHECKPOINT_S = 30.0  # without a checkpoint, a restored backup only takes longer to start
+ADDRESS_MAX = 100  # bytes; the system's limit is 104 or 108
+
+
+class ControlSocket:
+    def __init__(
+        self, directories: Callable[[], Sequence[LogDirectory]], state: Callable[[], Mapping[str, Any]]
+    ) -> None:
+        self._directories = directories
+        self._state = state
+        self._server: asyncio.Server | None = None
+        self._path = ""
+        self._tasks: set[asyncio.Task[Any]] = set()
+        self.hold_s = HOLD_S
+
+    async def listen(self, directory: str) -> None:
+        """Listen in `directory`, which this process has locked. Only warns if the socket cannot be created."""
+        path = f"{directory}/{CONTROL_FILE}"
+        listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+        try:
+            with contextlib.suppress(FileNotFoundError):
+                os.unlink(path)  # left by a broker that was killed
+            with socket_address(path) as address:
+                listener.bind(address)
+            os.chmod(path, 0o600)  # before listening
+            self._server = await asyncio.start_unix_server(self._serve, sock=listener, limit=LINE_MAX)
+        except OSError as error:
+            listener.close()
+            log.warning("cannot create %s, so `moldau backup` only works while the broker is stopped: %s", path, error)
+            return
+        self._path = path
+
+    def close(self) -> None:
+        """Stop listening and release all held files."""
+        if self._server is None:
+            return
+        self._server.close()
+        self._server = None
+        for task in self._tasks:
+            task.cancel()
+        with contextlib.suppress(OSError):
+            os.unlink(self._path)
+
+    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        task = asyncio.current_task()
+        assert task is not None
+        try:
+            if len(self._tasks) >= CONNECTIONS_MAX:
+                await _respond(writer, {"error": f"{CONNECTIONS_MAX} other clients are connected: try again later"})
+                return
+            self._tasks.add(task)
+            await self._talk(reader, writer)
+        except (OSError, asyncio.CancelledError):
+            pass  # the client disconnected, or the broker is stopping
+        finally:
+            self._tasks.discard(task)
+            writer.close()
+
+    async def _talk(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        hold: BackupSnapshot | None = None
+        try:
+            async with asyncio.timeout(self.hold_s):
+                while line := await _line(reader):
+                    request = line.decode(errors="replace").strip()
+                    if request == "cut" and hold is None:
+                        await self._checkpoint()
+                        hold = BackupSnapshot(self._directories())
+                        for _ in hold.describe():
+                            await asyncio.sleep(0)
+                        await _respond(writer, hold.directories)
+                    elif request == "changed" and hold is not None:
+                        await _respond(writer, hold.changed())
+                    elif request == "release" and hold is not None:
+                        hold.release()
+                        hold = None
+                        await _respond(writer, True)
+                    elif request == "state":
+                        await _respond(writer, self._state())
+                    else:
+                        await _respond(writer, {"error": f"unexpected request: {request!r}"})
+        except TimeoutError:
+            log.warning("a backup took more than %d s to copy its files: they are no longer held for it", self.hold_s)
+        finally:
+            if hold is not None:
+                hold.release()
+
+    async def _checkpoint(self) -> None:
+        """Write indexes and producer snapshots first, so that a restored backup has little to recover."""
+        loop = asyncio.get_running_loop()
+        written: list[asyncio.Future[bool]] = []
+        for directory in self._directories():
+            written.append(loop.create_future())
+            directory.checkpoints.when_saved(partial(_set, written[-1]))
+        if written:
+            await asyncio.wait(written, timeout=CHECKPOINT_S)
+
+
+def _set(future: asyncio.Future[bool], saved: bool) -> None:
+    if not future.done():
+        future.set_result(saved)
+
+
+async def _line(reader: asyncio.StreamReader) -> bytes:
+    """Read one line; empty at the end of input or if the line is too long."""
+    try:
+        return await reader.readline()
+    except ValueError:
+        return b""
+
+
+async def _respond(writer: asyncio.StreamWriter, answer: Any) -> None:
+    writer.write(msgspec.json.encode(answer) + b"\n")
+    await writer.drain()
+
+
+@contextlib.contextmanager
+def socket_address(path: str) -> Iterator[str]:
+    """An address for the socket at `path`. Its length is limited, so a long path goes through /proc/self/fd."""
+    if len(os.fsencode(path)) <= ADDRESS_MAX:
+        yield path
+        return
+    directory, _, name = path.rpartition("/")
+    handle = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        yield f"/proc/self/fd/{handle}/{name}"
+    finally:
+        os.close(handle)

@@ -1,0 +1,151 @@
+"""The HTTP endpoints for monitoring. Disabled unless `moldau.metrics.listener` is set.
+
+    /metrics          Prometheus metrics
+    /livez            200 while the event loop responds
+    /readyz           200 while the broker can serve clients, else 503; the JSON body gives the reasons
+    /readyz/replicas  like /readyz, but only once all its replicas have been in sync since the start
+
+The last one is for rolling restarts. Falling behind later does not make a broker unready.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING
+
+import moldau
+from moldau.core.base.prometheus import CONTENT_TYPE
+from moldau.core.metadata.image.metadata_image import NO_LEADER, MetadataImage
+from moldau.core.server.authorization.visibility import NameVisibility
+from moldau.core.server.metrics import tls_metrics
+from moldau.core.server.metrics.counters import EventLoopMeter
+from moldau.core.server.metrics.disk_metrics import DiskMetrics
+from moldau.core.server.metrics.exporter import MetricsExporter, MetricSources
+from moldau.core.server.metrics.process_metrics import ProcessMetrics
+from moldau.core.server.monitoring.http_server import MonitoringHttpServer, MonitoringResponse
+from moldau.core.server.ticker import INTERVAL_MS
+from moldau.security.acl import AclResourceType
+
+if TYPE_CHECKING:
+    from moldau.core.log.cleaner.log_cleaner import CleanerStats
+    from moldau.core.log.log_dirs.log_directory import LogDirectory
+    from moldau.core.replication.partition import Partition
+    from moldau.core.server.config.broker_config import ListenerAddress
+    from moldau.core.server.dispatch.services import BrokerServices
+    from moldau.core.server.network.connections import ConnectionManager
+    from moldau.core.server.network.tls_listeners import TlsListeners
+
+JSON = "application/json"
+
+
+class MonitoringEndpoints:
+    """`endpoint` is the address of the HTTP listener; None before `listen`."""
+
+    def __init__(
+        self, services: BrokerServices, connections: ConnectionManager, directories: Callable[[], list[LogDirectory]]
+    ) -> None:
+        self._services = services
+        self._connections = connections
+        self._meter = EventLoopMeter(INTERVAL_MS)
+        self._disk = DiskMetrics(directories, services.clock)
+        kind = type(services.loop).__module__.partition(".")[0]
+        self._process = ProcessMetrics(kind)
+        sources = MetricSources(
+            services, connections, self._disk, self._meter, self._process, lambda: connections.quiescing
+        )
+        self._exporter = MetricsExporter(sources, services.config.metrics_partitions_max, self._sees)
+        self._http = MonitoringHttpServer(
+            services.loop,
+            {
+                "/metrics": self._metrics,
+                "/livez": self._livez,
+                "/readyz": self._readyz,
+                "/readyz/replicas": partial(self._readyz, replicas=True),
+            },
+        )
+        self._caught_up = False
+        self.endpoint: ListenerAddress | None = None
+        self.lost: Callable[[Partition], None] = self._exporter.lost
+
+    def tick(self, now_ms: int) -> None:
+        self._meter.tick(now_ms)
+        if self.endpoint is not None:
+            for each in self._connections.table.ready.values():
+                each.sampling = True
+
+    async def listen(self, endpoint: ListenerAddress) -> None:
+        """Open the HTTP listener. Raises OSError."""
+        port = await self._http.listen(endpoint.host, endpoint.port)
+        self.endpoint = endpoint._replace(port=port)
+        self._process.watch_gc()
+
+    def watch_cleaner(self, stats: CleanerStats) -> None:
+        """Also export compaction metrics."""
+        self._disk.cleaner = stats
+
+    def watch_tls(self, tls: TlsListeners) -> None:
+        """Also export TLS metrics."""
+        self._exporter.more = lambda: tls_metrics.pieces(tls)
+
+    def close(self) -> None:
+        self._http.close()
+        self._process.close()
+
+    def why_not_ready(self) -> list[str]:
+        """The reasons why this broker cannot serve clients; empty if it is ready."""
+        reasons = []
+        if self._connections.quiescing:
+            reasons.append("it is stopping")
+        homes = self._services.replicas.directories
+        if homes.metadata.offline or not homes.online:  # losing one of several only shows in the metrics
+            reasons += [f"the log directory {each.path} is offline" for each in homes.opened if each.offline]
+        node_id = self._services.config.node_id
+        registered = self._services.controller.image.brokers.get(node_id)
+        if registered is None:
+            reasons.append(f"broker {node_id} is not registered")
+        elif registered.fenced:
+            reasons.append(f"broker {node_id} is fenced")
+        return reasons
+
+    def _sees(self, kind: AclResourceType, name: str) -> bool:
+        """Whether `moldau.metrics.principal` may see a topic or group name."""
+        authorizer = self._services.authorizer
+        return authorizer is None or NameVisibility(authorizer, self._services.config.metrics_principal, "").sees(
+            kind, name
+        )
+
+    def _metrics(self) -> MonitoringResponse:
+        return MonitoringResponse(200, self._exporter.pieces(), CONTENT_TYPE)
+
+    def _livez(self) -> MonitoringResponse:
+        return MonitoringResponse(200, "ok\n")
+
+    def _readyz(self, *, replicas: bool = False) -> MonitoringResponse:
+        reasons = self.why_not_ready()
+        if replicas and not reasons and not self._caught_up:
+            behind = out_of_sync_replica(self._services.controller.image, self._services.config.node_id)
+            reasons += [f"its replica of {behind} is not in sync yet"] if behind else []
+            self._caught_up = not behind
+        facts = {
+            "ready": not reasons,
+            "reasons": reasons,
+            "node_id": self._services.config.node_id,
+            "cluster_id": self._services.controller.image.cluster_id,
+            "version": moldau.__version__,
+        }
+        return MonitoringResponse(503 if reasons else 200, json.dumps(facts) + "\n", JSON)
+
+
+def out_of_sync_replica(image: MetadataImage, node_id: int) -> str:
+    """A partition whose local replica is not in sync; empty if there is none.
+
+    Replicas being added by a reassignment and partitions without a leader are ignored.
+    """
+    for topic in image.topics_by_name.values():
+        for index, each in enumerate(topic.partitions):
+            is_behind = node_id not in each.isr and node_id in each.replicas
+            if is_behind and each.leader != NO_LEADER and node_id not in each.adding:
+                return f"{topic.name}-{index}"
+    return ""

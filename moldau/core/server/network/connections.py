@@ -1,0 +1,294 @@
+"""The listeners and connections of a node: connection limits, shared buffers and budgets, idle timeouts."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import logging
+import socket
+from collections import Counter
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from typing import TYPE_CHECKING, Protocol
+
+from moldau.core.base import file_descriptors
+from moldau.core.base.errors import StorageError
+from moldau.core.base.executors import Executor
+from moldau.core.base.options import INT_MAX
+from moldau.core.metadata.image.metadata_image import QuotaEntity
+from moldau.core.net.receive_buffers import MemoryBudget, ReceivePool
+from moldau.core.server.dispatch.api_registry import DispatchTable
+from moldau.core.server.dispatch.services import BrokerServices
+from moldau.core.server.quotas.client_quotas import ClientQuotaManager
+
+if TYPE_CHECKING:
+    from moldau.core.server.config.broker_config import ListenerAddress
+
+log = logging.getLogger("moldau.server")
+
+REJECTION_LOG_INTERVAL_MS = 10_000
+DUAL_STACK_HOSTS = ("", "::")  # bind both IPv4 and IPv6, as Kafka does; an asyncio socket has only one family
+# Timeout checks are spread over this many ticks, so that ten thousand connections do not stall the loop.
+TICKS_PER_SWEEP = 5
+CHECKED_PER_TICK_MIN = 250
+
+
+class ManagedSession(Protocol):
+    """What the connection manager needs from a session."""
+
+    peer_host: str
+    listener_name: str
+
+    @property
+    def held_bytes(self) -> int:
+        """Bytes of its responses in memory."""
+
+    @property
+    def has_unsent_responses(self) -> bool:
+        """Whether completed responses are still unsent."""
+
+    def timeout_reason(self, now_ms: int) -> str:
+        """Why it has timed out; empty if it has not."""
+
+    def quiesce(self) -> None:
+        """Stop processing requests."""
+
+    def drop(self) -> None:
+        """Abort the connection."""
+
+    def close(self) -> None:
+        """Close the connection gracefully."""
+
+
+# Creates the protocol object of a new connection, given the listener name.
+SessionFactory = Callable[["ConnectionManager", str], asyncio.BaseProtocol]
+
+
+class ConnectionManager:
+    """The open connections and what they share: buffers, budgets, limits and the dispatch table."""
+
+    __slots__ = (
+        "_by_host",
+        "_client_quotas",
+        "_descriptor_limit",
+        "_listeners",
+        "_refusal_log_due_ms",
+        "_relieving",
+        "_servers",
+        "_sessions",
+        "_unchecked",
+        "accepted",
+        "cold_reads",
+        "now_ms",
+        "pool",
+        "quiescing",
+        "refused",
+        "requests",
+        "response_bytes_max",
+        "responses_max",
+        "send_budget",
+        "services",
+        "table",
+    )
+
+    def __init__(
+        self, services: BrokerServices, table: DispatchTable, cold_reads: Executor, quotas: ClientQuotaManager
+    ) -> None:
+        config = services.config
+        self.services = services
+        self.table = table
+        self.cold_reads = cold_reads
+        self.pool = ReceivePool(MemoryBudget(config.receive_budget_bytes), config.socket_request_max_bytes)
+        self.send_budget = MemoryBudget(config.send_budget_bytes)
+        self.send_budget.on_exceeded = self._budget_exceeded
+        self.responses_max = config.pipeline_max_answers
+        self.response_bytes_max = config.pipeline_max_bytes
+        self.now_ms = services.clock.monotonic_ms()
+        self.quiescing = False  # shutting down: no new requests are processed
+        self._client_quotas = quotas
+        self._sessions: set[ManagedSession] = set()
+        self._by_host: dict[str, int] = {}
+        self._descriptor_limit = file_descriptors.soft_limit()
+        self._servers: list[asyncio.Server] = []
+        self._listeners: list[str] = []
+        self._refusal_log_due_ms = self.now_ms
+        self._relieving = False
+        self._unchecked: list[ManagedSession] = []
+        self.accepted = 0
+        self.refused = 0
+        self.requests = 0  # received so far
+
+    @property
+    def count(self) -> int:
+        return len(self._sessions)
+
+    def by_listener(self) -> dict[str, int]:
+        """The number of open connections per listener, including zeros."""
+        open_by = Counter(session.listener_name for session in self._sessions)
+        return dict.fromkeys(self._listeners, 0) | open_by
+
+    # -- listeners
+
+    async def listen(self, endpoint: ListenerAddress, make_session: SessionFactory, *, shared: bool = False) -> int:
+        """Accept connections at `endpoint`. Returns the port, which the kernel chooses if 0 was given.
+
+        `shared`: use SO_REUSEPORT, so that the kernel spreads connections over several processes.
+        """
+        server = await self.services.loop.create_server(
+            lambda: make_session(self, endpoint.name),
+            None if endpoint.host in DUAL_STACK_HOSTS else endpoint.host,
+            endpoint.port,
+            reuse_port=shared or None,
+            backlog=min(
+                self.services.config.socket_listen_backlog_size,
+                file_descriptors.accept_batch_size(file_descriptors.soft_limit()),
+            ),
+        )
+        for listener in server.sockets:
+            _disable_loopback_pacing(listener)
+        self._servers.append(server)
+        self._listeners.append(endpoint.name)
+        port: int = server.sockets[0].getsockname()[1]
+        return port
+
+    def stop_listening(self) -> None:
+        """Stop accepting connections; open ones continue."""
+        for server in self._servers:
+            server.close()
+        self._servers.clear()
+
+    # -- connections
+
+    def admit(self, session: ManagedSession, descriptor: int = 0) -> bool:
+        """Register a new connection, unless a connection limit is reached or file descriptors run low."""
+        config = self.services.config
+        host = session.peer_host
+        from_host = self._by_host.get(host, 0)
+        quotas = self.services.quotas
+        if quotas is not None and not quotas.may_connect(host, self.services.clock.monotonic_ms()):
+            self.refused += 1
+            self._log_rejected(host, "its connection_creation_rate quota is exceeded")
+            return False
+        scarce = not file_descriptors.admits_connection(
+            self._descriptor_limit, descriptor, len(self._sessions), config.reserved_descriptors
+        )
+        if scarce or len(self._sessions) >= config.max_connections or from_host >= config.max_connections_per_ip:
+            self.refused += 1
+            self._log_rejected(
+                host,
+                "few file descriptors are left (see ulimit -n)"
+                if scarce
+                else "max.connections or max.connections.per.ip is reached",
+            )
+            return False
+        self.accepted += 1
+        self._sessions.add(session)
+        self._by_host[host] = from_host + 1
+        return True
+
+    def connection_delay_ms(self) -> int:
+        """How long to mute a new connection to stay within `max.connection.creation.rate`."""
+        limit = self.services.config.connections_per_second
+        if limit == INT_MAX:
+            return 0
+        return self._client_quotas.connected(max(limit, 1), self.services.clock.monotonic_ms())
+
+    def apply_quotas(self, quotas: Mapping[QuotaEntity, Mapping[str, float]]) -> None:
+        """Apply new client quotas."""
+        there = self._client_quotas.update(quotas)
+        self.services.quotas = self._client_quotas if there else None
+
+    def serialize_requests(self, wanted: bool) -> None:
+        """Whether a connection's next request waits for the previous response, as it always does in Kafka."""
+        self.responses_max = 0 if wanted else self.services.config.pipeline_max_answers
+
+    def remove(self, session: ManagedSession) -> None:
+        """Unregister a closed connection."""
+        self._sessions.discard(session)
+        left = self._by_host[session.peer_host] - 1
+        if left:
+            self._by_host[session.peer_host] = left
+        else:
+            del self._by_host[session.peer_host]
+
+    def _log_rejected(self, host: str, why: str) -> None:
+        if self.now_ms >= self._refusal_log_due_ms:
+            self._refusal_log_due_ms = self.now_ms + REJECTION_LOG_INTERVAL_MS
+            log.warning("rejected a connection from %s: %d are open, %s", host, len(self._sessions), why)
+
+    # -- memory
+
+    def _budget_exceeded(self) -> None:
+        """Unsent responses exceed the send budget: free memory after this loop iteration."""
+        if not self._relieving:
+            self._relieving = True
+            self.services.loop.call_soon(self._drop_largest)
+
+    def _drop_largest(self) -> None:
+        """Drop the connections that hold the most memory, so that the others can continue."""
+        self._relieving = False
+        while self.send_budget.exceeded and self._sessions:
+            session = max(self._sessions, key=_held_bytes)
+            if not session.held_bytes:
+                break
+            log.warning(
+                "closing %s: it holds %d bytes of responses, and moldau.send.budget.bytes is exceeded",
+                session.peer_host,
+                session.held_bytes,
+            )
+            session.drop()
+
+    # -- time
+
+    def tick(self, now_ms: int) -> None:
+        """Close stalled and idle connections."""
+        self.now_ms = now_ms
+        if self.send_budget.exceeded:
+            self._budget_exceeded()
+        if not self._unchecked:
+            self._unchecked = list(self._sessions)
+        for _ in range(min(len(self._unchecked), max(CHECKED_PER_TICK_MIN, len(self._sessions) // TICKS_PER_SWEEP))):
+            session = self._unchecked.pop()
+            why = session.timeout_reason(now_ms) if session in self._sessions else ""
+            if why:
+                log.info("closing %s: %s", session.peer_host, why)
+                session.close()
+
+    # -- shutdown
+
+    def quiesce(self) -> None:
+        """Stop reading requests; those in progress still get their responses."""
+        self.quiescing = True
+        for session in self._sessions:
+            session.quiesce()
+
+    @property
+    def has_unsent_responses(self) -> bool:
+        return any(session.has_unsent_responses for session in self._sessions)
+
+    def close(self) -> None:
+        for session in list(self._sessions):
+            session.close()
+
+
+def _held_bytes(session: ManagedSession) -> int:
+    return session.held_bytes
+
+
+def listen_error(endpoint: ListenerAddress, error: OSError | UnicodeError) -> StorageError:
+    """The error to report for an endpoint that cannot be opened."""
+    why = getattr(error, "strerror", None) or str(error)
+    if getattr(error, "errno", None) == errno.EADDRINUSE:
+        why = "another process listens there; stop it, or choose another port"
+    return StorageError(f"cannot listen on {endpoint}: {why}")
+
+
+def _disable_loopback_pacing(listener: socket.socket) -> None:
+    """Use Reno on loopback listeners, where nothing is lost and pacing only costs time.
+
+    With BBR as the system default, its timers cost a sixth of consumer throughput. Connections inherit the setting.
+    """
+    host = str(listener.getsockname()[0])
+    if hasattr(socket, "TCP_CONGESTION") and (host.startswith("127.") or host == "::1"):
+        with suppress(OSError):
+            listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, b"reno")

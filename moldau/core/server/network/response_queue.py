@@ -1,0 +1,196 @@
+"""Sends one connection's responses in request order.
+
+A pending response holds back later ones, which are kept encoded, with counted references to file slices. Responses that
+complete in the same loop iteration are written together, because a system call costs more than a response. Pending and
+held responses count against the send budget.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import deque
+from collections.abc import Callable
+from typing import Any
+
+from moldau.core.base.options import KIB
+from moldau.core.base.pending import Pending
+from moldau.core.net.receive_buffers import MemoryBudget
+from moldau.core.net.send_queue import SendQueue, release_slices
+from moldau.core.protocol.framing import response_chunks, response_frame
+from moldau.core.server.dispatch.api_registry import ApiEndpoint
+
+log = logging.getLogger("moldau.server")
+
+LARGE_RESPONSE_BYTES = (
+    64 * KIB
+)  # a pending response of this size is checked against the budget at once, not at the next tick
+
+
+class ResponseQueue:
+    """`on_fewer_waiting` is called when the queue shrinks, `on_broken` when a response cannot be encoded."""
+
+    __slots__ = (
+        "_budget",
+        "_call_soon",
+        "_on_broken",
+        "_on_completed",
+        "_on_fewer_waiting",
+        "_outbox",
+        "closed",
+        "due",
+        "held_bytes",
+        "queue",
+        "waiting_bytes",
+    )
+
+    def __init__(
+        self,
+        outbox: SendQueue,
+        budget: MemoryBudget,
+        on_fewer_waiting: Callable[[], None],
+        on_broken: Callable[[], None],
+        call_soon: Callable[[Callable[[], None]], object],
+    ) -> None:
+        self._outbox = outbox
+        self._budget = budget
+        self._on_fewer_waiting = on_fewer_waiting
+        self._on_broken = on_broken
+        self._on_completed = self._completed
+        self._call_soon = call_soon
+        self.due = False  # the head is complete and a send is scheduled
+        # (Pending, correlation id, endpoint) or (encoded chunks, 0, None), oldest first. The head is always a Pending,
+        # and is not done unless a send is scheduled. Read-only for other classes.
+        self.queue: deque[tuple[Any, int, Any]] = deque()
+        self.held_bytes = 0
+        self.waiting_bytes = 0  # total weight of the pending responses
+        self.closed = False
+
+    def send(self, answer: Any, correlation: int, endpoint: ApiEndpoint) -> None:
+        """Send a completed response now, or queue it after the pending ones."""
+        if self.queue:
+            self.queue.append((self._held(answer, correlation, endpoint), 0, None))
+            return
+        chunks = self._encode(answer, correlation, endpoint)
+        if len(chunks) == 1:
+            self._outbox.write(chunks[0])
+        elif chunks:
+            self._outbox.write_chunks(chunks)
+
+    def wait(self, answer: Pending[Any], correlation: int, endpoint: ApiEndpoint) -> None:
+        """Queue a pending response."""
+        self.queue.append((answer, correlation, endpoint))
+        weight = answer.weight
+        self.waiting_bytes += weight
+        if weight < LARGE_RESPONSE_BYTES:
+            self._budget.used += weight  # `charge`, without the call: this is the hot path
+        else:
+            self._budget.charge(weight)
+        answer.then(self._on_completed)
+
+    def close(self) -> None:
+        """Release held responses and abandon pending ones."""
+        self.closed = True
+        queue, self.queue = self.queue, deque()
+        for answer, correlation, endpoint in queue:
+            if endpoint is None:
+                release_slices(answer)
+            elif answer.done:
+                release_slices(self._encode(answer.value, correlation, endpoint))
+            else:
+                answer.abandon()
+        self._budget.give_back(self.held_bytes + self.waiting_bytes)
+        self.held_bytes = self.waiting_bytes = 0
+
+    def _completed(self, value: Any) -> None:
+        """Send a completed response: now if it is the only one, else with the others in the next loop iteration."""
+        if self.closed:
+            return
+        queue = self.queue
+        if len(queue) == 1:
+            answer, correlation, endpoint = queue.popleft()
+            weight = answer.weight
+            self.waiting_bytes -= weight
+            self._budget.used -= weight
+            if type(value) is bytes:
+                self._outbox.write(response_frame(correlation, value, endpoint.response_flexible))
+                self._on_fewer_waiting()
+                return
+            self._send(self._encode(value, correlation, endpoint))
+        elif not queue[0][0].done:
+            self._encode_completed()
+        elif not self.due:
+            self.due = True
+            self._call_soon(self.send_due)
+
+    def send_due(self) -> None:
+        """Perform the scheduled send, if any. Called in the next loop iteration, or when the connection closes."""
+        if self.due:
+            self.due = False
+            self._send(self._ready())
+
+    def _send(self, ready: list[Any]) -> None:
+        if self.closed:
+            release_slices(ready)
+            return
+        if len(ready) == 1:
+            self._outbox.write(ready[0])
+        elif ready:
+            self._outbox.write_chunks(ready)
+        self._on_fewer_waiting()
+
+    def _ready(self) -> list[Any]:
+        """Take the completed responses from the head of the queue."""
+        queue = self.queue
+        ready: list[Any] = []
+        held = waited = 0
+        while queue:
+            answer, correlation, endpoint = queue[0]
+            if endpoint is None:
+                held += _bytes_in(answer)
+                ready.extend(answer)
+            elif answer.done:
+                waited += answer.weight
+                ready.extend(self._encode(answer.value, correlation, endpoint))
+            else:
+                break
+            queue.popleft()
+        self.held_bytes -= held
+        self.waiting_bytes -= waited
+        self._budget.give_back(held + waited)
+        return ready
+
+    def _encode_completed(self) -> None:
+        """Encode and hold responses that completed while an earlier one is still pending."""
+        for at, (answer, correlation, endpoint) in enumerate(self.queue):
+            if endpoint is not None and answer.done:
+                self.queue[at] = (self._held(answer.value, correlation, endpoint), 0, None)
+                self.waiting_bytes -= answer.weight
+                self._budget.give_back(answer.weight)
+
+    def _held(self, answer: Any, correlation: int, endpoint: ApiEndpoint) -> list[Any]:
+        chunks = self._encode(answer, correlation, endpoint)
+        size = _bytes_in(chunks)
+        self.held_bytes += size
+        self._budget.charge(size)
+        return chunks
+
+    def _encode(self, answer: Any, correlation: int, endpoint: ApiEndpoint) -> list[Any]:
+        """The response frame as chunks: bytes, and file slices for records.
+
+        Never raises: the caller that completed a pending response has other waiters to complete.
+        """
+        encode = endpoint.encode
+        try:
+            if encode is None:
+                return response_chunks(correlation, endpoint.encode_chunks(answer), endpoint.response_flexible)
+            body = answer if type(answer) is bytes else encode(answer)
+        except Exception:
+            log.exception("cannot encode a %s response: closing the connection", endpoint.api.name)
+            self.closed = True
+            self._on_broken()
+            return []
+        return [response_frame(correlation, body, endpoint.response_flexible)]
+
+
+def _bytes_in(chunks: list[Any]) -> int:
+    return sum(len(chunk) for chunk in chunks if isinstance(chunk, bytes))

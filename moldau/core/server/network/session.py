@@ -1,0 +1,472 @@
+"""One client connection: reads request frames, dispatches them, and sends the responses in request order.
+
+A request is handled in the call that received it. A pending response (long poll, join, sync) does not block later
+requests; their responses are queued up to a limit, and then reading pauses. Reading also pauses while the client is not
+reading its responses, or while the receive budget is used up.
+
+After an error that no response can carry (a malformed frame, an unsupported API, a failed acks=0 produce), no more
+requests are handled, and the connection closes once all earlier responses are sent.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from time import thread_time_ns
+from typing import TYPE_CHECKING, Any
+
+from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError, MoldauError
+from moldau.core.base.pending import Pending
+from moldau.core.net.receive_buffers import SIZE, PartialFrame, invalid_frame_size
+from moldau.core.net.send_queue import SendQueue
+from moldau.core.protocol.api_keys import API_VERSIONS_KEY
+from moldau.core.protocol.framing import HEAD, HeaderReader, parse_request_header
+from moldau.core.protocol.messages.api_versions import ApiVersion
+from moldau.core.server.audit import login_events
+from moldau.core.server.dispatch.api_registry import ApiEndpoint
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.network.response_queue import ResponseQueue
+from moldau.core.server.quotas.throttling import apply_quotas
+
+if TYPE_CHECKING:
+    from moldau.core.server.network.connections import ConnectionManager
+
+log = logging.getLogger("moldau.server")
+
+SIZE_BYTES = SIZE.size
+HEAVY_MS = 20  # a request that blocks the loop this long mutes its connection equally long, leaving others half
+TURN_MAX = 256  # requests handled for one connection before yielding to the others
+_unpack_size = SIZE.unpack_from
+_unpack_head = HEAD.unpack_from
+HEAD_BYTES = HEAD.size
+
+
+class NoResponse:
+    """What a handler returns when the client expects nothing (Produce with acks=0)."""
+
+
+class CloseConnection(MoldauError):
+    """Close the connection: Kafka's way to reject a request when no response can carry the error."""
+
+
+NO_RESPONSE = NoResponse()
+
+
+class ClientSession(asyncio.BufferedProtocol):
+    """The protocol object of one connection."""
+
+    __slots__ = (
+        "_admitted",
+        "_awaits_memory",
+        "_backlog",
+        "_closed",
+        "_connections",
+        "_ctx",
+        "_finishing",
+        "_headers",
+        "_last_progress",
+        "_mutes",
+        "_outbox",
+        "_paused",
+        "_responses",
+        "_table",
+        "_transport",
+        "_unfinished",
+        "last_active_ms",
+        "listener_name",
+        "peer_host",
+    )
+
+    def __init__(self, connections: ConnectionManager, listener_name: str) -> None:
+        self._connections = connections
+        self._table = connections.table
+        self.listener_name = listener_name
+        self._transport: asyncio.Transport
+        self._ctx: RequestContext
+        self._responses: ResponseQueue
+        self._outbox: SendQueue
+        self._unfinished: PartialFrame | None = None
+        self._awaits_memory = False  # the unfinished frame waits for room in the budget
+        self._backlog = b""  # frames received but not handled when reading paused
+        self._headers = HeaderReader()
+        self._mutes = 0  # active throttle timers
+        self._paused = False
+        self._admitted = False
+        self._closed = False  # no more requests are handled
+        self._finishing = False  # close once all responses are sent
+        self._last_progress = (0, 0)
+        self.peer_host = ""
+        self.last_active_ms = 0
+
+    # -- asyncio callbacks
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        assert isinstance(transport, asyncio.Transport) or hasattr(transport, "pause_reading")
+        self._transport = transport  # type: ignore[assignment]
+        peer = transport.get_extra_info("peername") or ("", 0)
+        local = transport.get_extra_info("sockname") or ("", 0)
+        self.peer_host = str(peer[0])
+        descriptor = transport.get_extra_info("socket").fileno()
+        if not self._connections.admit(self, descriptor):
+            self._closed = True
+            self._transport.abort()
+            return
+        self._admitted = True
+        services = self._connections.services
+        self.last_active_ms = self._connections.now_ms
+        self._ctx = RequestContext(services, self.listener_name, self.peer_host, (str(local[0]), int(local[1])))
+        self._ctx.hang_up = self._hang_up
+        budget = self._connections.send_budget
+        make_outbox = transport.get_extra_info("outbox") or SendQueue  # a connection under TLS brings its own
+        self._outbox = make_outbox(
+            services.loop,
+            descriptor,
+            self._connections.cold_reads,
+            budget,
+            self._resume_reading,
+            self._abort,
+        )
+        self._responses = ResponseQueue(
+            self._outbox, budget, self._resume_reading, self._abort, services.loop.call_soon
+        )
+        self._mute(self._connections.connection_delay_ms())
+
+    def login_succeeded(self, principal: str) -> None:
+        """A TLS certificate authenticated the client. Raises PermissionError while the audit log blocks logins."""
+        login_events.tls_login_succeeded(self._ctx, principal)
+
+    def login_failed(self, why: str) -> None:
+        """TLS client authentication failed."""
+        login_events.login_failed(self._ctx, "TLS", why)
+
+    def connection_lost(self, _error: Exception | None) -> None:
+        self._closed = True
+        if self._admitted:
+            self._connections.remove(self)
+            self._free_resources()
+            if self._ctx.on_closed is not None:
+                self._ctx.on_closed()
+
+    def get_buffer(self, _sizehint: int) -> memoryview:
+        unfinished = self._unfinished
+        if unfinished is None:
+            return self._connections.pool.room
+        return unfinished.view()
+
+    def buffer_updated(self, size: int) -> None:
+        """No error from receiving or handling a request propagates beyond this method."""
+        try:
+            if self._unfinished is None:
+                self._receive(self._connections.pool.shared_view, size)
+            else:
+                self._receive_more(size)
+        except CorruptData as error:
+            self._log_and_finish(error)
+        except Exception:
+            log.exception("closing %s", self.peer_host)
+            self._abort()
+
+    def missing(self) -> int:
+        """The number of bytes still missing from a partly received request."""
+        return self._unfinished.missing if self._unfinished is not None else 0
+
+    def eof_received(self) -> bool:
+        self._closed = True
+        return False  # half-closed connections are not supported
+
+    # -- receiving
+
+    def _receive(self, view: memoryview, end: int) -> None:
+        """Handle the complete frames in `view` and buffer a trailing partial one."""
+        at = 0
+        connections, answers, outbox = self._connections, self._responses, self._outbox
+        self.last_active_ms = connections.now_ms
+        frame_max = connections.pool.frame_max
+        left = TURN_MAX
+        while end - at >= SIZE_BYTES:
+            (size,) = _unpack_size(view, at)
+            if not 0 < size <= frame_max:
+                raise invalid_frame_size(size, frame_max)
+            start = at + SIZE_BYTES
+            at = start + size
+            if at > end:
+                at = start - SIZE_BYTES
+                break
+            self._dispatch(view, start, at)
+            if self._closed:
+                return
+            left -= 1
+            full = answers.held_bytes or len(answers.queue) > connections.responses_max
+            if (full or outbox.waiting or self._mutes or connections.quiescing) and self._must_wait():
+                self._postpone(view[at:end])
+                return
+            if left == 0 and at < end:
+                self._postpone(view[at:end])
+                connections.services.loop.call_soon(self._resume_if_clear)
+                return
+        if at < end:
+            self._unfinished = PartialFrame(connections.pool, view[at:end])
+            self._reserve_memory()
+
+    def _receive_more(self, size: int) -> None:
+        unfinished = self._unfinished
+        assert unfinished is not None
+        unfinished.received(size)
+        self.last_active_ms = self._connections.now_ms
+        if not unfinished.complete:
+            self._reserve_memory()
+            return
+        frame = unfinished.frame
+        self._unfinished = None
+        began_ns = thread_time_ns()
+        try:
+            self._dispatch(frame, 0, len(frame))
+            took_ms = (thread_time_ns() - began_ns) // 1_000_000
+            if took_ms >= HEAVY_MS:
+                self._mute(took_ms)
+        finally:
+            frame.release()
+            unfinished.close()
+        if not self._closed and self._must_wait():
+            self._pause()
+
+    def _reserve_memory(self) -> None:
+        """Reserve the next bytes of the unfinished frame, or stop reading until the budget has them."""
+        if self._unfinished is not None and not self._unfinished.reserve():
+            self._awaits_memory = True
+            self._pause()
+            self._connections.pool.budget.wait(self._memory_freed)
+
+    def _memory_freed(self) -> bool:
+        """Called when the receive budget has room again. Returns whether it is enough to continue."""
+        if self._unfinished is not None and not self._unfinished.reserve():
+            return False
+        self._awaits_memory = False
+        self._resume_if_clear()
+        return True
+
+    def _postpone(self, rest: memoryview) -> None:
+        """Pause reading and keep the unprocessed bytes for later."""
+        if rest:
+            self._backlog = bytes(rest)
+            self._connections.pool.charge(len(rest))
+        self._pause()
+
+    # -- dispatch
+
+    def _dispatch(self, view: memoryview, start: int, end: int) -> None:
+        """Decode and handle one request, then send or queue its response."""
+        if start + HEAD_BYTES > end:
+            raise CorruptData("a request shorter than its header")
+        key, version, correlation = _unpack_head(view, start)
+        endpoint = self._table.ready.get(key << 16 | version)
+        if endpoint is None:
+            endpoint = self._table.resolve(key, version)
+            if endpoint is None:
+                self._reject_version(key, version, correlation, (view, start, end))
+                return
+        endpoint.requests += 1
+        self._connections.requests += 1
+        if endpoint.sampling:
+            endpoint = endpoint.timed()
+        ctx = self._ctx
+        headers = self._headers
+        body = headers.body_start(view, start, end, endpoint.request_flexible)
+        ctx.client_id = headers.client_id
+        request = endpoint.decode(view, body, end)[0]
+        quotas = ctx.services.quotas
+        begun = None if quotas is None else ctx.client(quotas).begin(request, end - start, self.last_active_ms)
+        try:
+            answer = endpoint.handle(ctx, request, version)
+        except KafkaError as error:
+            answer = self._error_response(endpoint, error.code, error.message)
+        except CloseConnection as error:
+            self._log_and_finish(error)
+            return
+        except Exception:
+            log.exception("%s failed", endpoint.api.name)
+            answer = self._error_response(endpoint, ErrorCode.UNKNOWN_SERVER_ERROR, None)
+        if quotas is not None and begun is not None:
+            answer = apply_quotas(ctx, quotas, endpoint, answer, begun, self._mute)
+        if answer is NO_RESPONSE:
+            return
+        if isinstance(answer, Pending):
+            if not answer.done:
+                self._responses.wait(answer, correlation, endpoint)
+                return
+            answer = answer.value
+        self._responses.send(answer, correlation, endpoint)
+
+    def _error_response(self, endpoint: ApiEndpoint, code: ErrorCode, message: str | None) -> Any:
+        """An error-only response, if the API has a top-level error code; otherwise closes the connection."""
+        if not endpoint.has_error_code:
+            self._finish()
+            return NO_RESPONSE
+        answer = endpoint.api.response()
+        answer.error_code = code
+        if message is not None and endpoint.has_error_message:
+            answer.error_message = message
+        return answer
+
+    def _reject_version(self, key: int, version: int, correlation: int, frame: tuple[memoryview, int, int]) -> None:
+        """As in Kafka: ApiVersions gets a v0 response with UNSUPPORTED_VERSION; other APIs close the connection."""
+        if key != API_VERSIONS_KEY:
+            self._log_and_finish(CloseConnection(self._rejection_reason(key, version)))
+            return
+        parse_request_header(*frame, self._table.flexible_request(key, version))
+        oldest = self._table.ready.get(key << 16) or self._table.resolve(key, 0)
+        assert oldest is not None
+        answer = oldest.api.response()
+        answer.error_code = ErrorCode.UNSUPPORTED_VERSION
+        answer.api_keys = [ApiVersion(key, oldest.api.min_version, oldest.api.max_version)]
+        self._responses.send(answer, correlation, oldest)
+
+    def _rejection_reason(self, key: int, version: int) -> str:
+        """Why a request is rejected, for the log."""
+        return f"API {key} version {version} is not supported"
+
+    # -- throttling
+
+    def _mute(self, wait_ms: int) -> None:
+        """Stop reading for `wait_ms`; responses are still sent."""
+        if wait_ms > 0 and not self._closed:
+            self._mutes += 1
+            self._pause()
+            self._connections.services.loop.call_later(wait_ms / 1000, self._unmute)
+
+    def _unmute(self) -> None:
+        self._mutes -= 1
+        if not self._mutes:
+            self._resume_reading()
+
+    # -- backpressure
+
+    def _must_wait(self) -> bool:
+        """Whether the next request must wait: throttling, shutdown, or too many unsent or queued responses."""
+        connections = self._connections
+        if self._outbox.waiting or connections.quiescing or self._mutes:
+            return True
+        answers = self._responses
+        return len(answers.queue) > connections.responses_max or answers.held_bytes > connections.response_bytes_max
+
+    def _pause(self) -> None:
+        if not self._paused and not self._closed:
+            self._paused = True
+            self._transport.pause_reading()
+
+    def _resume_reading(self) -> None:
+        """Responses were sent: resume reading, or finish closing."""
+        if self._finishing:
+            self._finish()
+        elif self._paused:
+            self._resume_if_clear()
+
+    def _resume_if_clear(self) -> None:
+        """If nothing blocks it, handle the backlog and resume reading."""
+        if not self._paused or self._closed or self._awaits_memory or self._must_wait():
+            return
+        self._paused = False
+        backlog, self._backlog = self._backlog, b""
+        if backlog:
+            self._connections.pool.give_back(len(backlog))
+            try:
+                self._receive(memoryview(backlog), len(backlog))
+            except CorruptData as error:
+                self._log_and_finish(error)
+            except Exception:
+                log.exception("closing %s", self.peer_host)
+                self._abort()
+            if self._paused or self._closed:
+                return
+        self.last_active_ms = self._connections.now_ms
+        self._transport.resume_reading()
+
+    # -- closing
+
+    def quiesce(self) -> None:
+        """Stop handling requests; those in progress still get their responses."""
+        self._pause()
+
+    @property
+    def has_unsent_responses(self) -> bool:
+        return self._responses.due or bool(self._outbox.waiting)
+
+    @property
+    def held_bytes(self) -> int:
+        """Bytes of pending, queued and unsent responses."""
+        return self._responses.held_bytes + self._responses.waiting_bytes + self._outbox.waiting_bytes
+
+    def timeout_reason(self, now_ms: int) -> str:
+        """Why the connection has timed out; empty if it has not."""
+        config = self._connections.services.config
+        stall_ms, idle_ms = config.frame_stall_timeout_ms, config.connections_max_idle_ms
+        progress = self._outbox.progress
+        if progress != self._last_progress:
+            self._last_progress = progress
+            self.last_active_ms = now_ms
+        silent_ms = now_ms - self.last_active_ms
+        unfinished = self._unfinished
+        if unfinished is not None and not self._paused:
+            if silent_ms > stall_ms:
+                return "its request stalled"
+            if unfinished.too_slow(now_ms, stall_ms):
+                return "its request arrives too slowly while other connections wait for memory"
+        if self._finishing and silent_ms > stall_ms:
+            return "it did not read its last responses"
+        return "it was idle for longer than connections.max.idle.ms" if 0 <= idle_ms < silent_ms else ""
+
+    def close(self) -> None:
+        """Close the connection without waiting for pending responses."""
+        self._closed = True
+        self._responses.send_due()
+        self._responses.closed = True
+        self._finishing = False
+        self._transport.close()
+
+    def drop(self) -> None:
+        """Abort the connection and free its memory at once."""
+        self._abort()
+        self._free_resources()
+
+    def _hang_up(self, why: str) -> None:
+        """Close the connection on behalf of a handler that has already returned."""
+        if not self._closed:
+            self._log_and_finish(CloseConnection(why))
+
+    def _log_and_finish(self, why: MoldauError) -> None:
+        log.info("closing %s: %s", self.peer_host, why)
+        self._finish()
+
+    def _finish(self) -> None:
+        """Stop handling requests, and close once all responses are sent."""
+        self._closed = True
+        self._drop_input()
+        if self._responses.queue or self._outbox.waiting:
+            self._finishing = self._paused = True
+            self._transport.pause_reading()
+        else:
+            self._finishing = False
+            self._transport.close()
+
+    def _abort(self) -> None:
+        self._closed = self._responses.closed = True
+        self._finishing = False
+        self._transport.abort()
+
+    def _drop_input(self) -> None:
+        """Discard received bytes that were not handled."""
+        pool = self._connections.pool
+        if self._awaits_memory:
+            self._awaits_memory = False
+            pool.budget.stop_waiting(self._memory_freed)
+        if self._unfinished is not None:
+            self._unfinished.close()
+            self._unfinished = None
+        if self._backlog:
+            pool.give_back(len(self._backlog))
+            self._backlog = b""
+
+    def _free_resources(self) -> None:
+        self._outbox.close()
+        self._drop_input()
+        self._responses.close()

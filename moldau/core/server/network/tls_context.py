@@ -1,0 +1,160 @@
+"""Builds SSL contexts from PEM files or inline PEM text.
+
+The files are read once and in full, so that an old key is never mixed with a new certificate during rotation.
+"""
+
+from __future__ import annotations
+
+import os
+import ssl
+import tempfile
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+from moldau.core.base.errors import ConfigError
+from moldau.core.server.config.tls_config import TlsSettings
+from moldau.security.tls.trust import client_context
+from moldau.security.tls.x509 import pem_lines
+
+_BEGIN = "-----BEGIN "
+_KEY, _CERTIFICATE = "tls.key", "tls.crt"  # the files of a Kubernetes TLS secret, as cert-manager creates them
+_MODES = {"none": ssl.CERT_NONE, "requested": ssl.CERT_OPTIONAL, "required": ssl.CERT_REQUIRED}
+SUITES_OF_1_3 = ("TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256", "TLS_AES_128_GCM_SHA256")
+_VERSIONS = {"TLSv1.2": ssl.TLSVersion.TLSv1_2, "TLSv1.3": ssl.TLSVersion.TLSv1_3}
+
+
+def is_inline_pem(place: str) -> bool:
+    """Whether a setting holds PEM itself, not a path."""
+    return _BEGIN in place
+
+
+def files_of(place: str) -> list[Path]:
+    """The files behind a setting's value."""
+    if not place or is_inline_pem(place):
+        return []
+    path = Path(place)
+    return [path / _KEY, path / _CERTIFICATE] if path.is_dir() else [path]
+
+
+def read(place: str) -> bytes:
+    """The PEM text at a path, or the inline text itself; empty for an empty value. Raises ConfigError."""
+    if not place or is_inline_pem(place):
+        return pem_lines(place).encode()
+    try:
+        path = Path(place)
+        if path.is_dir():
+            # Kubernetes swaps a mounted secret atomically through a symlink: resolve it once for both files.
+            behind = (path / _KEY).resolve(strict=True).parent
+            return (behind / _KEY).read_bytes() + b"\n" + (behind / _CERTIFICATE).read_bytes()
+        return path.read_bytes()
+    except OSError as error:
+        raise ConfigError(f"{place}: {error.strerror}") from None
+
+
+def make_context(settings: TlsSettings, own: bytes, trusted: bytes) -> ssl.SSLContext:
+    """The context of a listener. Raises ConfigError; no message holds a key."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.minimum_version = _VERSIONS[min(settings.versions)]
+    context.maximum_version = _VERSIONS[max(settings.versions)]
+    if settings.cipher_suites:
+        _choose_suites(context, settings.cipher_suites)
+    context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_COMPRESSION
+    # As in Java, every certificate in the trust store is trusted, including intermediate ones.
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    try:
+        with _as_file(own) as path:
+            context.load_cert_chain(path, password=lambda: settings.key_password)
+    except (OSError, ValueError) as error:
+        raise ConfigError(
+            f"the key and certificate cannot be used: {_likely_key_problem(own) or _reason(error)}"
+        ) from None
+    if settings.client_auth != "none":
+        if not trusted:
+            raise ConfigError("ssl.client.auth asks for client certificates, but ssl.truststore.location is not set")
+        try:
+            # Python rejects non-ASCII characters, which occur in comments between certificates.
+            context.load_verify_locations(cadata=trusted.decode("ascii", "ignore"))
+        except (OSError, ValueError) as error:
+            raise ConfigError(f"the trusted certificates cannot be used: {_reason(error)}") from None
+        context.verify_mode = _MODES[settings.client_auth]
+    return context
+
+
+def make_client_context(settings: TlsSettings) -> ssl.SSLContext:
+    """The context of a connection to another node. Raises ConfigError; no message holds a key."""
+    own, trusted = read(settings.own), read(settings.trusted)
+    try:
+        context = client_context(ca_text=trusted.decode("ascii", "ignore") or None)
+        if own:
+            with _as_file(own) as path:
+                context.load_cert_chain(path, password=lambda: settings.key_password)
+    except (OSError, ValueError) as error:
+        why = (own and _likely_key_problem(own)) or _reason(error)
+        raise ConfigError(f"the key or the trusted certificates cannot be used: {why}") from None
+    context.minimum_version = _VERSIONS[min(settings.versions)]
+    context.maximum_version = _VERSIONS[max(settings.versions)]
+    if settings.cipher_suites:
+        _choose_suites(context, settings.cipher_suites)
+    context.check_hostname = settings.checks_names
+    return context
+
+
+def _choose_suites(context: ssl.SSLContext, names: Sequence[str]) -> None:
+    """Enable only these cipher suites. Raises ConfigError for an unknown one, or if no TLS version is left.
+
+    Python cannot select among the three TLS 1.3 suites, all of which are safe: naming one enables all.
+    """
+    older = [openssl_name(name) for name in names if name not in SUITES_OF_1_3]
+    if len(older) == len(names):
+        context.maximum_version = min(context.maximum_version, ssl.TLSVersion.TLSv1_2)
+    if not older:
+        context.minimum_version = max(context.minimum_version, ssl.TLSVersion.TLSv1_3)
+    if context.minimum_version > context.maximum_version:
+        raise ConfigError("ssl.cipher.suites has none for the versions in ssl.enabled.protocols")
+    for name in older:
+        try:
+            context.set_ciphers(name)
+        except ssl.SSLError:
+            raise ConfigError(f"ssl.cipher.suites: {name} is not supported") from None
+    if older:
+        context.set_ciphers(":".join(older))
+
+
+def openssl_name(name: str) -> str:
+    """TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 -> ECDHE-RSA-AES128-GCM-SHA256."""
+    name = name.removeprefix("TLS_").replace("WITH_", "").removeprefix("RSA_").replace("AES_", "AES")
+    if "CHACHA20" in name:
+        name = name.removesuffix("_SHA256")
+    return name.replace("CBC_", "").replace("_", "-")
+
+
+@contextmanager
+def _as_file(text: bytes) -> Iterator[str]:
+    """OpenSSL reads keys only from files: use an in-memory file if possible, else a private temporary one."""
+    if hasattr(os, "memfd_create"):
+        descriptor = os.memfd_create("pem")
+        try:
+            os.write(descriptor, text)
+            yield f"/proc/self/fd/{descriptor}"
+        finally:
+            os.close(descriptor)
+    else:
+        with tempfile.NamedTemporaryFile() as file:
+            file.write(text)
+            file.flush()
+            yield file.name
+
+
+def _likely_key_problem(own: bytes) -> str:
+    """The likely reason why a key and certificate cannot be loaded; empty if none is evident."""
+    if b"PRIVATE KEY-----" not in own:
+        return "there is no private key in PEM form"
+    if b"BEGIN CERTIFICATE-----" not in own:
+        return "there is no certificate in PEM form"
+    return "the key is encrypted, and ssl.key.password does not open it" if b"ENCRYPTED" in own else ""
+
+
+def _reason(error: Exception) -> str:
+    reason = getattr(error, "reason", None) or str(error)
+    return str(reason).lower().replace("_", " ")

@@ -1,0 +1,239 @@
+"""TLS on the broker's listeners: certificates, handshake limits and client principals.
+
+Unfinished handshakes cannot block other clients: their number and duration are limited, and the oldest is dropped for a
+new one. They count as connections from the start.
+
+Keys and certificates are reloaded when their files change, on SIGHUP, and through dynamic settings. Open connections
+are not affected, and unusable new ones are ignored.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import socket
+import ssl
+from collections.abc import Callable, Mapping
+
+from moldau.core.base.clock import Clock
+from moldau.core.base.errors import ConfigError
+from moldau.core.base.options import MS_PER_DAY
+from moldau.core.net.tls_send_queue import TlsBuffers
+from moldau.core.net.tls_transport import CLIENT_DISCONNECTED, TlsAcceptor, TlsTransport
+from moldau.core.server.config.tls_config import TlsLimits, TlsSettings
+from moldau.core.server.network.connections import REJECTION_LOG_INTERVAL_MS, ConnectionManager, SessionFactory
+from moldau.core.server.network.session import ClientSession
+from moldau.core.server.network.tls_context import files_of, make_context, read
+from moldau.security.tls import x509
+from moldau.security.tls.principal_mapping import NoRuleMatches, SslPrincipalMapper
+
+log = logging.getLogger("moldau.server")
+
+WARN_DAYS = 30  # warn daily from this long before a certificate expires
+
+
+class PendingHandshakes:
+    """The connections with an unfinished handshake, oldest first."""
+
+    def __init__(self, clock: Clock, limits: TlsLimits) -> None:
+        self._clock = clock
+        self._limits = limits
+        self._since: dict[TlsTransport, int] = {}
+        self._log_due_ms = 0
+        self.done = 0
+        self.failed = 0
+
+    def __len__(self) -> int:
+        return len(self._since)
+
+    def began(self, transport: TlsTransport) -> None:
+        """Track a new handshake, dropping the oldest if there are too many."""
+        self._since[transport] = self._clock.monotonic_ms()
+        if len(self._since) > self._limits.handshakes_max:
+            oldest = next(iter(self._since))
+            del self._since[oldest]  # it closes later, and more connections may arrive before then
+            oldest.abort()
+
+    def ended(self, transport: TlsTransport, host: str, problem: str) -> None:
+        """Record a handshake's outcome. Logging of failures is rate-limited."""
+        self._since.pop(transport, None)
+        if not problem:
+            self.done += 1
+            return
+        self.failed += 1
+        now_ms = self._clock.monotonic_ms()
+        if problem != CLIENT_DISCONNECTED and now_ms >= self._log_due_ms:
+            self._log_due_ms = now_ms + REJECTION_LOG_INTERVAL_MS
+            log.info("TLS handshake with %s failed: %s (%d failures so far)", host, problem, self.failed)
+
+    def tick(self, now_ms: int) -> None:
+        """Abort handshakes that have timed out."""
+        for transport, since_ms in list(self._since.items()):
+            if now_ms - since_ms <= self._limits.handshake_timeout_ms:
+                break
+            transport.abort()
+
+
+class TlsListener:
+    """One listener's TLS context. `ends_at`: the earliest expiry in its certificate chain, in seconds since 1970."""
+
+    def __init__(self, name: str, settings: TlsSettings) -> None:
+        """Raises ConfigError."""
+        self.name = name
+        self.settings = settings
+        self._rules = SslPrincipalMapper(settings.principal_rules) if settings.identifies else None
+        self.context: ssl.SSLContext
+        self.ends_at = 0
+        self._seen: object = None
+        self.load(settings)
+
+    def load(self, settings: TlsSettings) -> None:
+        """Load these keys and certificates. Raises ConfigError and keeps the old ones if they are unusable."""
+        self._seen = _file_fingerprints(
+            settings
+        )  # before reading, so that a concurrent change is seen at the next check
+        try:
+            own = read(settings.own)
+            context = make_context(settings, own, read(settings.trusted))
+            ends_at = min(each.ends_at for each in x509.in_pem(own))
+        except (ConfigError, ValueError) as error:
+            raise ConfigError(f"listener {self.name}: {error}") from None
+        self.settings, self.context, self.ends_at = settings, context, ends_at
+
+    def reload(self, *, changed_only: bool) -> None:
+        """Reload the files of the current settings."""
+        if changed_only and self._seen == _file_fingerprints(self.settings):
+            return
+        try:
+            self.load(self.settings)
+        except ConfigError as error:
+            log.error("%s; keeping the current keys and certificates", error)
+        else:
+            log.info("listener %s reloaded its keys and certificates", self.name)
+
+    @property
+    def identifies(self) -> bool:
+        """Whether client certificates determine the principal."""
+        return self._rules is not None
+
+    def principal(self, connection: ssl.SSLObject) -> str | None:
+        """The principal from the client's certificate; None if there is none or it is not used.
+
+        Raises PermissionError if it maps to no user.
+        """
+        der = connection.getpeercert(binary_form=True) if self._rules is not None else None
+        if der is None or self._rules is None:
+            return None
+        try:
+            return f"User:{self._rules.user(x509.certificate(der).subject)}"
+        except (NoRuleMatches, ValueError) as error:
+            raise PermissionError(str(error)) from None
+
+
+class TlsListeners:
+    """The broker's TLS listeners, by name."""
+
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, clock: Clock, limits: TlsLimits, settings: Mapping[str, TlsSettings]
+    ) -> None:
+        """Raises ConfigError."""
+        self._loop = loop
+        self._clock = clock
+        self._limits = limits
+        self._scratch = TlsBuffers()
+        self._look_due_ms = 0
+        self._warn_due_ms = 0
+        self.handshakes = PendingHandshakes(clock, limits)
+        self.listeners = {name: TlsListener(name, each) for name, each in settings.items()}
+
+    # -- connections
+
+    def secured(self, make_session: Callable[[ConnectionManager, str], ClientSession]) -> SessionFactory:
+        """Wrap a session factory in TLS."""
+        return lambda connections, name: TlsAcceptor(
+            lambda accepted: self._accept(accepted, self.listeners[name], make_session(connections, name))
+        )
+
+    def _accept(self, accepted: socket.socket, listener: TlsListener, session: ClientSession) -> None:
+        transport = TlsTransport(self._loop, accepted, listener.context, session, self._scratch, session.missing)
+
+        def settled(problem: str) -> None:
+            self.handshakes.ended(transport, session.peer_host, problem)
+            if problem:
+                if listener.identifies and problem != CLIENT_DISCONNECTED:  # a port probe is not a failed login
+                    session.login_failed(f"the TLS handshake failed: {problem}")
+                return
+            try:
+                who = listener.principal(transport.tls)
+            except PermissionError as error:
+                session.login_failed(str(error))
+                raise
+            if who is not None:
+                session.login_succeeded(who)
+
+        session.connection_made(transport)  # type: ignore[arg-type]
+        if not transport.is_closing():
+            self.handshakes.began(transport)
+            transport.begin(settled)
+
+    # -- keys and certificates
+
+    def problem(self, settings: Mapping[str, TlsSettings]) -> str | None:
+        """Why new settings are unusable; None if they work."""
+        try:
+            for name, each in settings.items():
+                if name in self.listeners and each != self.listeners[name].settings:
+                    TlsListener(name, each)
+        except ConfigError as error:
+            return str(error)
+        return None
+
+    def load(self, settings: Mapping[str, TlsSettings]) -> None:
+        """Apply dynamically changed settings."""
+        for name, listener in self.listeners.items():
+            if name in settings and settings[name] != listener.settings:
+                try:
+                    listener.load(settings[name])
+                except ConfigError as error:
+                    log.error("%s; keeping the current TLS settings", error)
+                else:
+                    log.info("listener %s applied new TLS settings", name)
+
+    def reload(self) -> None:
+        """Reload all files, even if they seem unchanged."""
+        for listener in self.listeners.values():
+            listener.reload(changed_only=False)
+
+    def tick(self, now_ms: int) -> None:
+        """Time out handshakes, reload changed files, and warn about expiring certificates."""
+        if self.handshakes:
+            self.handshakes.tick(now_ms)
+        if self.listeners and now_ms >= self._look_due_ms:
+            self._look_due_ms = now_ms + self._limits.look_interval_ms
+            for listener in self.listeners.values():
+                listener.reload(changed_only=True)
+            if now_ms >= self._warn_due_ms:
+                self._warn_due_ms = now_ms + MS_PER_DAY
+                self._warn()
+
+    def _warn(self) -> None:
+        for listener in self.listeners.values():
+            days = (listener.ends_at * 1000 - self._clock.wall_ms()) // MS_PER_DAY
+            if days < 0:
+                log.error("the certificate of listener %s has expired: clients will reject it", listener.name)
+            elif days < WARN_DAYS:
+                log.warning("the certificate of listener %s expires in %d days", listener.name, days)
+
+
+def _file_fingerprints(settings: TlsSettings) -> list[object]:
+    """A fingerprint of each file, to detect changes; None for a missing file."""
+    marks: list[object] = []
+    for path in (*files_of(settings.own), *files_of(settings.trusted)):
+        try:
+            found = os.stat(path)
+        except OSError:
+            marks.append(None)
+        else:
+            marks.append((found.st_mtime_ns, found.st_ino, found.st_size))
+    return marks

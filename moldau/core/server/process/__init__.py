@@ -1,0 +1,1 @@
+"""A broker as an operating system process: main loop, signals, systemd, and the multi-broker supervisor."""

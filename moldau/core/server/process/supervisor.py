@@ -1,0 +1,170 @@
+"""Supervises several broker processes on one machine.
+
+A broker that dies is restarted, and the controller is notified at once. A stop signal stops all of them. If a broker
+fails before it was ever ready, all are stopped, just as a single broker would exit.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import logging
+import os
+import signal
+import sys
+import time
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
+
+from moldau.core.server.process.container_init import reap
+from moldau.core.server.process.systemd_notify import ALIVE, READY, STOPPING, notifier
+
+log = logging.getLogger("moldau.supervisor")
+
+POLL_S = 0.05
+AGAIN_FIRST_S, AGAIN_MOST_S = 0.2, 10.0
+STOP_OTHERS_TIMEOUT_S = 10.0  # how long the first broker waits for the others to stop
+STEADY_S = 60.0  # running this long resets the restart backoff
+PR_SET_PDEATHSIG = 1  # Linux: prctl.h
+STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
+READ_BYTES = 65536
+
+
+class SupervisedBroker(NamedTuple):
+    """One broker to supervise.
+
+    `run` runs it and returns the exit status. It calls its argument with a one-line note once it is ready, and whenever
+    the note changes. If it dies, `died` is called in a new process with the last note, unless that is empty.
+    """
+
+    id: int
+    run: Callable[[Callable[[str], None]], int]
+    died: Callable[[str], None]
+
+
+class _BrokerProcess:
+    """One broker's process: `pid` is 0 while there is none."""
+
+    def __init__(self, broker: SupervisedBroker) -> None:
+        self.broker = broker
+        self.pid = 0
+        self.ready = False
+        self.was_ready = False  # at any time, including before a restart
+        self.started = 0.0
+        self.due = 0.0
+        self._wait_s = 0.0
+        self._reports = -1
+        self._received = b""  # its last complete note, and any partial next one
+
+    def fork(self) -> bool:
+        """Fork its process. Returns True in the child."""
+        reading, writing = os.pipe()
+        parent = os.getpid()
+        self.pid = os.fork()
+        if self.pid:
+            os.close(writing)
+            os.set_blocking(reading, False)
+            self._reports, self._received, self.ready, self.started = reading, b"", False, time.monotonic()
+            return False
+        os.close(reading)
+        self._reports = writing
+        if sys.platform == "linux":  # an orphaned broker would block the next start
+            ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGTERM)
+            if os.getppid() != parent:
+                os.kill(os.getpid(), signal.SIGTERM)
+        return True
+
+    def report(self, note: str) -> None:
+        """In the child: report readiness and the current note."""
+        with contextlib.suppress(BrokenPipeError):  # the supervisor is gone, and this process is about to exit
+            os.write(self._reports, f"{note}\n".encode())
+
+    def read_reports(self) -> None:
+        """Read its readiness and latest note from the pipe."""
+        if self.pid:
+            with contextlib.suppress(BlockingIOError):
+                lines = (self._received + os.read(self._reports, READ_BYTES)).split(b"\n")
+                self._received = b"\n".join(lines[-2:])
+                self.ready = len(lines) > 1
+                self.was_ready |= self.ready
+
+    def report_crash(self) -> None:
+        """Call `died` with its last note, in a new process so that the supervisor never blocks on the network."""
+        note = self._received.rpartition(b"\n")[0].decode()
+        if note and not os.fork():
+            try:
+                self.broker.died(note)
+            except Exception:
+                log.exception("could not notify the controller that broker %d has exited", self.broker.id)
+            finally:
+                os._exit(0)
+
+    def ended(self) -> float:
+        """Record its exit and return the delay before the restart."""
+        self.read_reports()
+        os.close(self._reports)
+        steady = time.monotonic() - self.started > STEADY_S
+        self._wait_s = AGAIN_FIRST_S if steady else min(max(2 * self._wait_s, AGAIN_FIRST_S), AGAIN_MOST_S)
+        self.pid, self.ready, self.due = 0, False, time.monotonic() + self._wait_s
+        return self._wait_s
+
+
+def supervise(brokers: Sequence[SupervisedBroker], say_ready: Callable[[], None]) -> int:
+    """Run all brokers until SIGTERM or SIGINT and return the exit status. No thread may be running.
+
+    `say_ready` is called once all are ready. The first broker is stopped last, because the others need its controller.
+    Closing the terminal stops them, as it does a single broker.
+    """
+    stops = {*STOP_SIGNALS, signal.SIGHUP} if os.isatty(0) else {*STOP_SIGNALS}
+    watched = {*STOP_SIGNALS, signal.SIGHUP, signal.SIGCHLD}
+    before = signal.pthread_sigmask(signal.SIG_BLOCK, watched)  # signals now stay pending until `sigtimedwait`
+    tell = notifier()
+    children = [_BrokerProcess(broker) for broker in brokers]
+    stopping = last_told = said = False
+    status, alive_due, last_due = 0, 0.0, 0.0
+    while not stopping or any(child.pid for child in children):
+        now = time.monotonic()
+        for child in children:
+            if not stopping and not child.pid and now >= child.due and child.fork():
+                signal.pthread_sigmask(signal.SIG_SETMASK, before)
+                tell.close()
+                return child.broker.run(child.report)
+            child.read_reports()
+        if not said and not stopping and all(child.ready for child in children):
+            said = True
+            say_ready()
+            tell.send(READY, f"STATUS=serving with {len(children)} brokers")
+        if said and tell.interval_s is not None and now >= alive_due:
+            tell.send(ALIVE)
+            alive_due = now + tell.interval_s
+        if stopping and not last_told and (now >= last_due or not any(child.pid for child in children[1:])):
+            last_told = True
+            _send_signal(children[:1], signal.SIGTERM)
+        heard = signal.sigtimedwait(watched, POLL_S)
+        if heard is not None and heard.si_signo in stops and not stopping:
+            stopping, last_due = True, now + STOP_OTHERS_TIMEOUT_S
+            _send_signal(children[1:], signal.SIGTERM)
+            tell.send(STOPPING, "STATUS=stopping")
+        elif heard is not None and heard.si_signo == signal.SIGHUP and not stopping:
+            _send_signal(children, signal.SIGHUP)
+        exited = reap()
+        for child, code in [(child, exited[child.pid]) for child in children if child.pid in exited]:
+            wait_s = child.ended()
+            if stopping:
+                status = status or code
+            elif not child.was_ready:  # it has printed the cause
+                stopping, last_told, status = True, True, code or 1
+                _send_signal(children, signal.SIGTERM)
+            else:
+                log.error("broker %d exited with code %d: restarting it in %.1f s", child.broker.id, code, wait_s)
+                child.report_crash()
+    signal.pthread_sigmask(signal.SIG_SETMASK, before)
+    tell.close()
+    return status
+
+
+def _send_signal(children: Sequence[_BrokerProcess], number: int) -> None:
+    for child in children:
+        if child.pid:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(child.pid, number)

@@ -1,0 +1,1 @@
+"""Client quotas: rate measurement and throttling."""

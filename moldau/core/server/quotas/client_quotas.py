@@ -1,0 +1,288 @@
+"""Client quota enforcement: each client's limit, usage and throttle time.
+
+A throttled client gets its response at once, with the throttle time, and is then muted for that time (KIP-219).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from time import perf_counter_ns
+from typing import Any, TypeVar
+
+from moldau.core.base.clock import Clock
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.metadata.image.metadata_image import QuotaEntity
+from moldau.core.metadata.security.client_quotas import (
+    CLIENT_ID,
+    CONNECTION,
+    FETCH,
+    IP,
+    MUTATION,
+    PRODUCE,
+    REQUEST,
+    USER,
+    address_of,
+)
+from moldau.core.protocol.fetch_fast_path import SinglePartitionFetch
+from moldau.core.protocol.messages.fetch import FetchRequest
+from moldau.core.protocol.messages.produce import ProduceRequest
+from moldau.core.protocol.produce_fast_path import SingleBatchProduce
+from moldau.core.server.quotas.rates import QuotaConfig, TokenBucket, WindowedRate
+
+METERS_MAX = 10_000  # above this, idle meters are dropped; if most are active, all are
+UNLIMITED = float(1 << 62)
+
+K = TypeVar("K")
+M = TypeVar("M")
+
+QuotaIdentity = tuple[str, str]  # the user's name, and the client id
+MeteredLimit = tuple[float, WindowedRate]  # a limit, and the meter that counts for it
+RequestStart = tuple[int, int]  # a request's throttle time so far in ms, and its start time in ns
+QuotaLimit = tuple[float, tuple[str, str | None, str | None]]  # the limit, and the key of its meter
+
+EXCEEDED = Refusal(ErrorCode.THROTTLING_QUOTA_EXCEEDED)
+
+
+class MutationQuota:
+    """The controller mutation quota of one request, counted in partitions (KIP-599).
+
+    A strict quota rejects mutations while the bucket is overdrawn. A permissive one, for API versions without that
+    error, accepts them and throttles the client.
+    """
+
+    __slots__ = ("_bucket", "_now_ms", "_rate", "_strict", "wait_ms")
+
+    def __init__(self, bucket: TokenBucket | None, rate: float, now_ms: int, *, strict: bool) -> None:
+        self._bucket = bucket
+        self._rate = rate
+        self._now_ms = now_ms
+        self._strict = strict
+        self.wait_ms = 0  # the throttle time
+
+    def admit(self, partitions: int) -> Refusal | None:
+        """Charge for partitions that are about to be created or deleted, or return the error."""
+        bucket, rate, now_ms = self._bucket, self._rate, self._now_ms
+        if bucket is None:
+            return None
+        if self._strict and bucket.overdrawn(rate, now_ms):
+            self.wait_ms = bucket.wait_ms(rate, now_ms)
+            return EXCEEDED
+        bucket.take(partitions, rate, now_ms)
+        if not self._strict:
+            self.wait_ms = bucket.wait_ms(rate, now_ms)
+        return None
+
+
+class ClientMeters:
+    """One client's quota meters, cached across its requests.
+
+    Valid while `epoch` matches the quota manager's, and the principal and client id are unchanged.
+    """
+
+    __slots__ = ("_clock", "_meters", "_quotas", "client_id", "epoch", "principal", "quota_identity")
+
+    def __init__(self, quotas: ClientQuotaManager, clock: Clock, principal: str, client_id: str | None) -> None:
+        self._quotas = quotas
+        self._clock = clock
+        self._meters: dict[str, MeteredLimit | None] = {}  # by quota key; None if there is no limit
+        self.epoch = quotas.epoch
+        self.principal = principal
+        self.client_id = client_id
+        self.quota_identity = principal.partition(":")[2], client_id or ""
+
+    def begin(self, request: Any, size: int, lately_ms: int) -> RequestStart | None:
+        """Called before handling a request of `size` bytes. Returns None if no further accounting is needed.
+
+        Charges a Produce at once, and caps a Fetch at what the client's rate allows. `lately_ms` is the time of the
+        last tick, which is accurate enough far below the limit.
+        """
+        held_ms = 0
+        if type(request) is SingleBatchProduce or type(request) is ProduceRequest:
+            meters = self._meters
+            found = meters[PRODUCE] if PRODUCE in meters else self._find(PRODUCE)
+            if found is not None and not found[1].record_if_below(size, found[0], lately_ms):
+                now_ms = self._clock.monotonic_ms()
+                held_ms = found[1].use(size, found[0], now_ms)
+                if held_ms:
+                    found[1].held(held_ms, now_ms)
+            if not held_ms and not self._quotas.timing:
+                return None
+        elif type(request) is FetchRequest or type(request) is SinglePartitionFetch:
+            readable = self._quotas.max_fetch_bytes(self.quota_identity)
+            if readable is not None:
+                request.max_bytes = min(request.max_bytes, readable)
+            elif not self._quotas.timing:
+                return None
+            if type(request) is SinglePartitionFetch:
+                request.metered = True
+        return held_ms, perf_counter_ns()
+
+    def record_request_time(self, held_ms: int, took_ns: int) -> int:
+        """Charge the handling time of a request and return the throttle time."""
+        found = self._find(REQUEST) if self._quotas.timing else None
+        if found is None:
+            return held_ms
+        # As in Kafka, the request quota throttles for at most one window.
+        now_ms = self._clock.monotonic_ms()
+        wait_ms = min(found[1].use(took_ns * 100 / 1e9, found[0], now_ms), self._quotas.window_ms)
+        if wait_ms:
+            found[1].held(wait_ms, now_ms)
+        return max(held_ms, wait_ms)
+
+    def _find(self, key: str) -> MeteredLimit | None:
+        if key not in self._meters:
+            self._meters[key] = self._quotas.metered(key, self.quota_identity, self._clock.monotonic_ms())
+        return self._meters[key]
+
+
+class ClientQuotaManager:
+    """The configured quotas, and the meters of the clients they apply to."""
+
+    __slots__ = (
+        "_buckets",
+        "_config",
+        "_connection_rates",
+        "_limits",
+        "_meters",
+        "_quotas",
+        "epoch",
+        "timing",
+        "window_ms",
+    )
+
+    def __init__(self, config: QuotaConfig) -> None:
+        self._config = config
+        self.window_ms = config.window_s * 1000
+        self._quotas: Mapping[QuotaEntity, Mapping[str, float]] = {}
+        self._connection_rates: dict[str | None, float] = {}  # by address; None is the default
+        self._limits: dict[tuple[str, str, str], QuotaLimit | None] = {}
+        self._meters: dict[tuple[str, str | None, str | None], WindowedRate] = {}
+        self._buckets: dict[tuple[str, str | None, str | None], TokenBucket] = {}
+        self.epoch = 0  # incremented to invalidate cached lookups
+        self.timing = False  # whether any request quota exists
+
+    def update(self, quotas: Mapping[QuotaEntity, Mapping[str, float]]) -> bool:
+        """Replace the quotas, keeping recorded usage. Returns whether there are any."""
+        self._quotas = quotas
+        self._connection_rates = {
+            None if name is None else address_of(name): each[CONNECTION]
+            for entity, each in quotas.items()
+            for kind, name in entity
+            if kind == IP and CONNECTION in each
+        }
+        self._limits.clear()
+        self.epoch += 1
+        self.timing = any(REQUEST in each for each in quotas.values())
+        return bool(quotas)
+
+    def limit(self, key: str, user: str, client_id: str) -> QuotaLimit | None:
+        """The limit by Kafka's eight precedence levels: user before client id, name before default."""
+        asked = (key, user, client_id)
+        if asked not in self._limits:
+            if len(self._limits) >= METERS_MAX:
+                self._limits.clear()
+            self._limits[asked] = self._look_up(key, user, client_id)
+        return self._limits[asked]
+
+    def metered(self, key: str, who: QuotaIdentity, now_ms: int) -> MeteredLimit | None:
+        """A client's limit and its meter."""
+        limit = self.limit(key, *who)
+        return None if limit is None else (limit[0], self._meter(limit[1], now_ms))
+
+    def meters(self) -> list[tuple[tuple[str, str | None, str | None], WindowedRate]]:
+        """All meters, by quota key, user and client id."""
+        return list(self._meters.items())
+
+    def may_connect(self, host: str, now_ms: int) -> bool:
+        """Record a connection from `host` if it is within that address's rate; otherwise return False."""
+        limit = self._connection_rates.get(host.partition("%")[0], self._connection_rates.get(None))
+        if limit is None:
+            return True
+        meter = self._meter((CONNECTION, host, None), now_ms)
+        meter.record(1, now_ms)
+        if not meter.wait_ms(_finite_limit(limit), now_ms):
+            return True
+        meter.record(-1, now_ms)
+        return False
+
+    def connected(self, limit: int, now_ms: int) -> int:
+        """Record a connection against the broker-wide rate `limit`, and return its delay in ms."""
+        meter = self._meter((CONNECTION, None, None), now_ms)
+        meter.record(1, now_ms)
+        return meter.wait_ms(limit, now_ms)
+
+    def max_fetch_bytes(self, who: QuotaIdentity) -> int | None:
+        """The size limit of one Fetch: the quota of all windows but one. A larger one would always be throttled."""
+        limit = self.limit(FETCH, *who)
+        return None if limit is None else int(limit[0] * max(1, self._config.samples - 1) * self._config.window_s)
+
+    def read(self, who: QuotaIdentity, size: int, held_ms: int, now_ms: int) -> int:
+        """Charge a Fetch response and return the throttle time, given the `held_ms` so far.
+
+        If it is not 0, the records are neither sent nor charged. An idle client gets them whatever their size, so that
+        a batch larger than the quota cannot block it forever.
+        """
+        limit = self.limit(FETCH, *who)
+        if limit is None or held_ms:
+            return held_ms
+        rate, whose = limit
+        meter = self._meter(whose, now_ms)
+        alone = meter.idle(now_ms)
+        meter.record(size, now_ms)
+        wait_ms = 0 if alone else meter.wait_ms(rate, now_ms)
+        if wait_ms:
+            meter.record(-size, now_ms)
+            meter.held(wait_ms, now_ms)
+        return wait_ms
+
+    def mutations(self, who: QuotaIdentity, now_ms: int, *, strict: bool) -> MutationQuota:
+        """The mutation quota for one request of a client."""
+        limit = self.limit(MUTATION, *who)
+        if limit is None:
+            return MutationQuota(None, 0, now_ms, strict=strict)
+        rate, whose = limit
+        bucket = self._buckets.get(whose)
+        if bucket is None:
+            if len(self._buckets) >= METERS_MAX:
+                self._buckets = _active_meters(self._buckets, lambda each: each.overdrawn(rate, now_ms))
+            span_s = self._config.mutation_samples * self._config.mutation_window_s
+            bucket = self._buckets[whose] = TokenBucket(rate, span_s, now_ms)
+        return MutationQuota(bucket, rate, now_ms, strict=strict)
+
+    def _meter(self, whose: tuple[str, str | None, str | None], now_ms: int) -> WindowedRate:
+        meter = self._meters.get(whose)
+        if meter is None:
+            if len(self._meters) >= METERS_MAX:
+                self.epoch += 1
+                self._meters = _active_meters(self._meters, lambda each: not each.idle(now_ms))
+            meter = self._meters[whose] = WindowedRate(self._config.samples, self.window_ms)
+        return meter
+
+    def _look_up(self, key: str, user: str, client_id: str) -> QuotaLimit | None:
+        both, one_user, one_client = (user, client_id), (user, None), (None, client_id)
+        levels: tuple[tuple[tuple[tuple[str, str | None], ...], tuple[str | None, str | None]], ...] = (
+            (((USER, user), (CLIENT_ID, client_id)), both),
+            (((USER, user), (CLIENT_ID, None)), both),
+            (((USER, user),), one_user),
+            (((USER, None), (CLIENT_ID, client_id)), both),
+            (((USER, None), (CLIENT_ID, None)), both),
+            (((USER, None),), one_user),
+            (((CLIENT_ID, client_id),), one_client),
+            (((CLIENT_ID, None),), one_client),
+        )
+        for entity, whose in levels:
+            limit = self._quotas.get(frozenset(entity), {}).get(key)
+            if limit is not None:
+                return _finite_limit(limit), (key, *whose)
+        return None
+
+
+def _finite_limit(limit: float) -> float:
+    """A finite limit. Kafka also accepts infinity and NaN, which are never reached."""
+    return limit if limit < UNLIMITED else UNLIMITED
+
+
+def _active_meters(meters: dict[K, M], is_busy: Callable[[M], bool]) -> dict[K, M]:
+    """The meters to keep from a full table: at most half, so that eviction is rare."""
+    kept = {whose: meter for whose, meter in meters.items() if is_busy(meter)}
+    return kept if len(kept) <= METERS_MAX // 2 else {}

@@ -1,0 +1,155 @@
+"""Rate measurement for quotas: a windowed rate and a token bucket. Times are monotonic milliseconds.
+
+The formulas are Kafka's (`Rate`, `TokenBucket`, `QuotaUtils`), so the same load gets about the same throttle time.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from dataclasses import dataclass
+
+from moldau.core.base.options import INT_MAX, option
+from moldau.core.base.windowed_stat import WindowedStat
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class QuotaConfig:
+    """The windows over which quotas are measured."""
+
+    samples: int = option(
+        "quota.window.num",
+        11,
+        at_least=1,
+        at_most=INT_MAX,
+        doc="The number of time windows over which client quotas are measured.",
+    )
+    window_s: int = option(
+        "quota.window.size.seconds", 1, at_least=1, at_most=INT_MAX, doc="The length of each window in seconds."
+    )
+    mutation_samples: int = option(
+        "controller.quota.window.num",
+        11,
+        at_least=1,
+        at_most=INT_MAX,
+        doc="The number of time windows whose controller_mutation_rate can be used at once.",
+    )
+    mutation_window_s: int = option(
+        "controller.quota.window.size.seconds",
+        1,
+        at_least=1,
+        at_most=INT_MAX,
+        doc="The length of each window in seconds.",
+    )
+
+
+class WindowedRate:
+    """Amounts per second, over the last `samples` windows of `window_ms`."""
+
+    __slots__ = ("_fresh_until_ms", "_held", "_span_ms", "_sum", "_window", "_windows", "samples", "window_ms")
+
+    def __init__(self, samples: int, window_ms: int) -> None:
+        self.samples = samples
+        self.window_ms = window_ms
+        self._span_ms = (samples - 1) * window_ms
+        self._windows: deque[list[float]] = deque()  # [start, amount], oldest first
+        self._sum = 0.0
+        self._window = [0.0, 0.0]  # the newest one
+        self._fresh_until_ms = 0.0  # until then no window starts or expires
+        self._held: WindowedStat | None = None  # recent throttle times; None if never throttled
+
+    def record(self, amount: float, now_ms: int) -> None:
+        self._forget(now_ms)
+        windows = self._windows
+        if not windows or now_ms - windows[-1][0] >= self.window_ms:
+            self._window = [now_ms, 0.0]
+            windows.append(self._window)
+        self._fresh_until_ms = min(windows[-1][0] + self.window_ms, windows[0][0] + self.samples * self.window_ms)
+        self._window[1] += amount
+        self._sum += amount
+
+    def record_if_below(self, amount: float, limit: float, lately_ms: int) -> bool:
+        """Fast path: record the amount and return True if the rate certainly stays below the limit.
+
+        `lately_ms` may be slightly stale: this far below the limit, counting into the previous window does no harm.
+        """
+        used = self._sum + amount
+        # The rate is measured over at least all windows but one.
+        if lately_ms >= self._fresh_until_ms or used * 1000 > limit * self._span_ms:
+            return False
+        self._window[1] += amount
+        self._sum = used
+        return True
+
+    def use(self, amount: float, limit: float, now_ms: int) -> int:
+        """Record an amount and return the throttle time."""
+        self.record(amount, now_ms)
+        return self.wait_ms(limit, now_ms)
+
+    def wait_ms(self, limit: float, now_ms: int) -> int:
+        """The throttle time that brings the rate back to the limit; 0 if it is not above it."""
+        rate = self.rate(now_ms)
+        return round((rate - limit) / limit * self._elapsed_ms(now_ms)) if rate > limit else 0
+
+    def rate(self, now_ms: int) -> float:
+        """Amounts per second."""
+        self._forget(now_ms)
+        return self._sum * 1000 / self._elapsed_ms(now_ms) if self._windows else 0.0
+
+    def held(self, wait_ms: int, now_ms: int) -> None:
+        """Record a throttle time."""
+        if self._held is None:
+            self._held = WindowedStat()
+        self._held.add(wait_ms, now_ms)
+
+    def held_ms(self, now_ms: int) -> float:
+        """The average throttle time of the last minute."""
+        return 0.0 if self._held is None else self._held.average(now_ms)
+
+    def idle(self, now_ms: int) -> bool:
+        """Whether all windows are empty."""
+        self._forget(now_ms)
+        return self._sum <= 0
+
+    def _elapsed_ms(self, now_ms: int) -> float:
+        """The time over which the rate is measured: at least all windows but one."""
+        elapsed = now_ms - self._windows[0][0]
+        missing = self.samples - 1 - elapsed // self.window_ms
+        if missing > 0:
+            elapsed += missing * self.window_ms
+        return max(elapsed, 1)
+
+    def _forget(self, now_ms: int) -> None:
+        windows = self._windows
+        oldest = now_ms - self.samples * self.window_ms
+        while windows and windows[0][0] <= oldest:
+            self._sum -= windows.popleft()[1]
+        if not windows:
+            self._sum = 0.0  # reset accumulated rounding errors
+
+
+class TokenBucket:
+    """Gains `limit` tokens per second, up to `span_s` seconds' worth. May be overdrawn (KIP-599)."""
+
+    __slots__ = ("_at_ms", "_span_s", "_tokens")
+
+    def __init__(self, limit: float, span_s: float, now_ms: int) -> None:
+        self._span_s = span_s
+        self._tokens = limit * span_s
+        self._at_ms = now_ms
+
+    def take(self, amount: float, limit: float, now_ms: int) -> None:
+        """Take tokens, even if that overdraws the bucket."""
+        self._tokens = self._tokens_at(limit, now_ms) - amount
+
+    def overdrawn(self, limit: float, now_ms: int) -> bool:
+        return self._tokens_at(limit, now_ms) < 0
+
+    def wait_ms(self, limit: float, now_ms: int) -> int:
+        """How long until it is not overdrawn any more."""
+        tokens = self._tokens_at(limit, now_ms)
+        return round(-tokens / limit * 1000) if tokens < 0 else 0
+
+    def _tokens_at(self, limit: float, now_ms: int) -> float:
+        self._tokens = min(limit * self._span_s, self._tokens + limit * (now_ms - self._at_ms) / 1000)
+        self._at_ms = now_ms
+        return self._tokens

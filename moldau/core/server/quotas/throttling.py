@@ -1,0 +1,83 @@
+"""Applies client quotas to one request: charges its usage and throttles the client (KIP-219).
+
+The response is sent at once and carries the throttle time; the connection is muted for that long.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from time import perf_counter_ns
+from typing import Any
+
+from moldau.core.base.pending import Pending
+from moldau.core.coordinators.pending_results import map_pending
+from moldau.core.protocol.messages.fetch import FetchResponse
+from moldau.core.replication.fetch_sessions import NO_SESSION, FetchSessionCache
+from moldau.core.server.dispatch.api_registry import FETCH, PRODUCE, ApiEndpoint
+from moldau.core.server.dispatch.context import RequestContext
+from moldau.core.server.quotas.client_quotas import ClientQuotaManager, RequestStart
+
+
+def apply_quotas(
+    ctx: RequestContext,
+    quotas: ClientQuotaManager,
+    endpoint: ApiEndpoint,
+    answer: Any,
+    begun: RequestStart,
+    mute: Callable[[int], None],
+) -> Any:
+    """The response with its throttle time, set now or when a pending response completes.
+
+    `begun`: the meters' result before the request was handled. `mute` stops reading from the client for that many ms.
+    """
+    clock = ctx.services.clock
+    held_ms, began_ns = begun
+    client = ctx.client(quotas)  # looked up again: the request may have changed the principal
+    decided_ms = client.record_request_time(held_ms, perf_counter_ns() - began_ns)
+    if not decided_ms and endpoint.api.key == PRODUCE:
+        return answer  # its records were counted before
+    mute(decided_ms)
+
+    def with_throttle_time(value: Any) -> Any:
+        if not endpoint.has_throttle_time(value):
+            return value
+        # Handlers set the throttle time of mutations; an already encoded response has none.
+        wait_ms = decided_ms if type(value) is bytes else max(decided_ms, value.throttle_time_ms)
+        if endpoint.api.key == FETCH:
+            wait_ms = quotas.read(client.quota_identity, bytes_read(value), wait_ms, clock.monotonic_ms())
+            if wait_ms:
+                value = throttled_fetch_response(value, ctx.services.fetch_sessions)
+        if wait_ms > decided_ms:
+            mute(wait_ms)
+        return endpoint.throttled(value, wait_ms) if wait_ms else value
+
+    made = map_pending(answer.value if isinstance(answer, Pending) and answer.done else answer, with_throttle_time)
+    if isinstance(made, Pending):
+        made.weight = answer.weight
+    return made
+
+
+def bytes_read(answer: FetchResponse) -> int:
+    """The bytes of records in a response."""
+    return sum(len(part.records) for topic in answer.responses for part in topic.partitions if part.records)
+
+
+def throttled_fetch_response(answer: FetchResponse, sessions: FetchSessionCache) -> FetchResponse:
+    """The empty response that a throttled consumer gets, as in Kafka.
+
+    An existing fetch session will send the dropped partitions again; one that this response would have created is
+    removed.
+    """
+    if answer.error_code:
+        return answer
+    session = sessions.get(answer.session_id)
+    if session is not None and session.fresh:
+        sessions.remove(session.id)
+        session = None
+    for topic in answer.responses:
+        for part in topic.partitions:
+            if part.records:
+                part.records.release()
+            if session is not None:
+                session.send_again(topic.topic, topic.topic_id, part.partition_index)
+    return FetchResponse(session_id=NO_SESSION if session is None else session.id)

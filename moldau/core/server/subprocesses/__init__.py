@@ -1,0 +1,1 @@
+"""A broker's child processes: log cleaner, record validation and recompression, web console."""

@@ -1,0 +1,171 @@
+"""Manages the log cleaner's child process: starts it for the first job and stops it when it is idle."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import subprocess
+import sys
+from collections.abc import Callable
+
+from moldau.core.base.errors import CorruptData
+from moldau.core.log.cleaner.job import CleanerJob, CleanerReport, RoundDone, RoundFailed, decode_report, encode_job
+from moldau.core.server.subprocesses.recompression_pool import child_environment
+
+IDLE_S = 30.0  # a process without a job is ended after this time, which frees its memory
+EXIT_POLL_S = 0.005
+EXIT_POLLS_MAX = 400  # a hung disk can keep a killed process alive
+COMMAND = (sys.executable, "-m", "moldau.core.server.subprocesses.cleaner_child")
+
+OnReport = Callable[[CleanerReport], None]
+
+
+class CleanerProcess:
+    """Runs cleaner jobs in one child process, restarted on demand. All methods run on the event loop."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, command: tuple[str, ...] = COMMAND) -> None:
+        self._loop = loop
+        self._command = command
+        self._process: _CleanerPipes | None = None
+        self._on_report: OnReport | None = None
+        self._first_job: bytes | None = None  # for a process that is being started
+        self._starting: asyncio.Task[None] | None = None
+        self._ending: set[_CleanerPipes] = set()
+        self._idle: asyncio.TimerHandle | None = None
+        self.started = 0  # processes so far
+
+    @property
+    def pid(self) -> int | None:
+        return self._process.popen.pid if self._process is not None else None
+
+    def clean(self, job: CleanerJob, on_report: OnReport) -> None:
+        self._on_report = on_report
+        if self._idle is not None:
+            self._idle.cancel()
+            self._idle = None
+        if self._process is not None:
+            self._process.send(encode_job(job))
+            return
+        self._first_job = encode_job(job)
+        if self._starting is None:
+            self._starting = self._loop.create_task(self._start())
+
+    def stop(self) -> None:
+        self._on_report = self._first_job = None
+        self._kill()
+
+    async def wait_ended(self) -> None:
+        """After `stop`: wait up to two seconds for the process to exit."""
+        for _ in range(EXIT_POLLS_MAX):
+            if not self._ending and self._starting is None:
+                return
+            await asyncio.sleep(EXIT_POLL_S)
+
+    async def _start(self) -> None:
+        try:
+            process = _CleanerPipes(self._command, self._received, self._ended)
+            await process.connect(self._loop)
+        except OSError as error:
+            self._report(RoundFailed(f"the cleaner process cannot be started: {error}", corrupt=False))
+            return
+        finally:
+            self._starting = None
+        self.started += 1
+        self._process = process
+        job, self._first_job = self._first_job, None
+        if job is None:
+            self._kill()  # stopped meanwhile
+        else:
+            process.send(job)
+
+    def _received(self, process: _CleanerPipes, line: bytes) -> None:
+        if process is not self._process:
+            return
+        try:
+            report = decode_report(line)
+        except CorruptData as error:
+            report = RoundFailed(f"the cleaner process sent a report that cannot be read: {error}", corrupt=False)
+        self._report(report)
+
+    def _ended(self, process: _CleanerPipes) -> None:
+        """The process closed its stdout: poll until it has exited."""
+        self._ending.add(process)
+        code = process.popen.poll()
+        if code is None:
+            self._loop.call_later(EXIT_POLL_S, self._ended, process)
+            return
+        self._ending.discard(process)
+        process.close()
+        if process is self._process:
+            self._process = None
+            self._report(RoundFailed(f"the cleaner process exited with code {code}", corrupt=False))
+
+    def _report(self, report: CleanerReport) -> None:
+        on_report = self._on_report
+        if isinstance(report, (RoundDone, RoundFailed)):
+            self._on_report = None
+            self._idle = self._loop.call_later(IDLE_S, self._kill)
+        if on_report is not None:
+            on_report(report)
+
+    def _kill(self) -> None:
+        if self._idle is not None:
+            self._idle.cancel()
+            self._idle = None
+        process, self._process = self._process, None
+        if process is not None:
+            self._ending.add(process)
+            process.popen.kill()
+
+
+class _CleanerPipes(asyncio.Protocol):
+    """The child process and its two pipes; delivers complete lines.
+
+    Uses `subprocess`, not the loop: uvloop forks the whole broker (45 ms or more at 800 MB), while this takes 3 ms at
+    any size.
+    """
+
+    def __init__(
+        self,
+        command: tuple[str, ...],
+        on_line: Callable[[_CleanerPipes, bytes], None],
+        on_end: Callable[[_CleanerPipes], None],
+    ) -> None:
+        """Raises OSError when it cannot be started."""
+        self._on_line = on_line
+        self._on_end = on_end
+        self._rest = b""
+        self._stdin: asyncio.WriteTransport | None = None
+        self._stdout: asyncio.ReadTransport | None = None
+        environment = {**child_environment(), "PYTHONHASHSEED": "random"}  # record keys are told apart by hashes
+        self.popen = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment)
+
+    async def connect(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Attach the pipes to the loop. Raises OSError."""
+        try:
+            self._stdin, _ = await loop.connect_write_pipe(asyncio.BaseProtocol, self.popen.stdin)
+            self._stdout, _ = await loop.connect_read_pipe(lambda: self, self.popen.stdout)
+        except BaseException:
+            self.popen.kill()
+            raise
+
+    def data_received(self, data: bytes) -> None:
+        *lines, self._rest = (self._rest + data).split(b"\n")
+        for line in lines:
+            self._on_line(self, line)
+
+    def connection_lost(self, _: Exception | None) -> None:
+        self._on_end(self)
+
+    def send(self, line: bytes) -> None:
+        if self._stdin is not None:
+            self._stdin.write(line)
+
+    def close(self) -> None:
+        for transport in (self._stdin, self._stdout):
+            if transport is not None:
+                transport.close()
+        for pipe in (self.popen.stdin, self.popen.stdout):
+            if pipe is not None:
+                with contextlib.suppress(OSError):
+                    pipe.close()

@@ -1,0 +1,221 @@
+"""A pool of child processes that validate and recompress record batches, started on demand and stopped when idle.
+
+If a process dies or hangs, its jobs move to another one. A job that was running during two such failures is rejected,
+because it may be the cause. All methods run on the event loop.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import os
+import sys
+from collections import deque
+from collections.abc import Callable
+from pathlib import Path
+from typing import cast
+
+import moldau
+from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
+from moldau.core.log.validation.validation_jobs import (
+    ValidationJob,
+    ValidationResult,
+    ValidationResultReader,
+    encode_job,
+)
+
+log = logging.getLogger("moldau.server")
+
+COMMAND = (sys.executable, "-m", "moldau.core.server.subprocesses.recompression_child")
+IDLE_S = 60.0
+HUNG_S = 30.0
+TRIES = 2
+REAP_S = 0.01  # poll interval while waiting for a killed process
+REAP_TRIES = 500
+
+JobCallback = Callable[[ValidationResult], None]
+
+
+class _QueuedJob:
+    """An unfinished job."""
+
+    __slots__ = ("done", "frame", "tries")
+
+    def __init__(self, frame: bytes, done: JobCallback) -> None:
+        self.frame = frame
+        self.done = done
+        self.tries = 0
+
+
+class RecompressionPool:
+    """At most `processes_max` processes, each with its own job queue."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, processes_max: int, command: tuple[str, ...] = COMMAND) -> None:
+        self.loop = loop
+        self.command = command
+        self._processes_max = processes_max
+        self._processes: list[_PoolProcess] = []
+        self._ending: list[_PoolProcess] = []
+        self._closed = False
+        self.started = 0  # processes so far
+
+    @property
+    def pids(self) -> list[int]:
+        return [each.pid for each in self._processes if each.pid is not None]
+
+    def submit(self, job: ValidationJob, done: JobCallback) -> None:
+        self._give(_QueuedJob(encode_job(job), done))
+
+    def close(self) -> None:
+        """Kill all processes and drop unfinished jobs."""
+        self._closed = True
+        for process in self._processes:
+            process.end()
+        self._ending += self._processes
+        self._processes.clear()
+
+    async def ended(self) -> None:
+        """After `close`: wait briefly for the processes to exit, or closing the loop would warn about them."""
+        for _ in range(REAP_TRIES):
+            if all(process.over for process in self._ending):
+                return
+            await asyncio.sleep(REAP_S)
+
+    def _give(self, work: _QueuedJob) -> None:
+        if self._closed:
+            return
+        least = min(self._processes, key=len, default=None)
+        if least is None or (len(least) and len(self._processes) < self._processes_max):
+            least = _PoolProcess(self)
+            self._processes.append(least)
+            self.started += 1
+        least.give(work)
+
+    def gone(self, process: _PoolProcess, why: str) -> None:
+        """Reassign the jobs of a process that exited or was killed."""
+        if process not in self._processes:
+            return
+        self._processes.remove(process)
+        self._ending = [each for each in (*self._ending, process) if not each.over]
+        left = list(process.works)
+        process.works.clear()
+        if left:
+            log.warning("a record validation process %s; it had %d batches", why, len(left))
+            left[0].tries += 1
+        for work in left:
+            if work.tries < TRIES:
+                self._give(work)
+            else:
+                text = "The records could not be validated: the validation process failed twice"
+                work.done(Refusal(ErrorCode.UNKNOWN_SERVER_ERROR, text))
+
+
+class _PoolProcess(asyncio.SubprocessProtocol):
+    """One child process. `works` are its jobs, the running one first."""
+
+    def __init__(self, owner: RecompressionPool) -> None:
+        self._owner = owner
+        self._outcomes = ValidationResultReader()
+        self._transport: asyncio.SubprocessTransport | None = None
+        self._ended = False
+        self._timer: asyncio.TimerHandle | None = None
+        self.works: deque[_QueuedJob] = deque()
+        self._starting = owner.loop.create_task(self._start())
+
+    def __len__(self) -> int:
+        return len(self.works)
+
+    @property
+    def pid(self) -> int | None:
+        return None if self._transport is None else self._transport.get_pid()
+
+    @property
+    def over(self) -> bool:
+        """Whether the process has exited or never started."""
+        return self._starting.done() and (self._transport is None or self._transport.get_returncode() is not None)
+
+    def give(self, work: _QueuedJob) -> None:
+        self.works.append(work)
+        if self._transport is not None:
+            self._write(work.frame)
+        if len(self.works) == 1:
+            self._watch()
+
+    def end(self) -> None:
+        """Kill the process and ignore its further output."""
+        self._ended = True
+        if self._timer is not None:
+            self._timer.cancel()
+        if self._transport is not None:
+            with contextlib.suppress(ProcessLookupError):
+                self._transport.kill()
+            self._transport.close()
+
+    async def _start(self) -> None:
+        owner = self._owner
+        try:
+            transport, _ = await owner.loop.subprocess_exec(
+                lambda: self, *owner.command, stderr=None, env=child_environment()
+            )
+        except OSError as error:
+            self._terminate(f"cannot be started: {error}")
+            return
+        self._transport = transport
+        if self._ended:
+            self.end()
+            return
+        if transport.get_returncode() is not None:
+            self.process_exited()
+            return
+        for work in self.works:
+            self._write(work.frame)
+
+    def _write(self, frame: bytes) -> None:
+        assert self._transport is not None
+        stdin = cast("asyncio.WriteTransport", self._transport.get_pipe_transport(0))
+        if not stdin.is_closing():  # otherwise its exit is about to be reported, and the job is reassigned
+            stdin.write(frame)
+
+    def _watch(self) -> None:
+        """Restart the timeout: for the running job, or for being idle."""
+        if self._timer is not None:
+            self._timer.cancel()
+        if self.works:
+            self._timer = self._owner.loop.call_later(HUNG_S, self._terminate, "hangs")
+        else:
+            self._timer = self._owner.loop.call_later(IDLE_S, self._terminate, "is idle")
+
+    def _terminate(self, why: str) -> None:
+        if not self._ended:
+            self.end()
+            self._owner.gone(self, why)
+
+    # -- asyncio callbacks
+
+    def pipe_data_received(self, _fd: int, data: bytes) -> None:
+        if self._ended:
+            return
+        try:
+            outcomes = self._outcomes.feed(data)
+        except CorruptData as error:
+            self._terminate(f"sent an invalid result ({error})")
+            return
+        for outcome in outcomes:
+            if not self.works:
+                self._terminate("sent more results than it had jobs")
+                return
+            self.works.popleft().done(outcome)
+        if outcomes and not self._ended:
+            self._watch()
+
+    def process_exited(self) -> None:
+        if self._transport is not None:  # else `_start` finds out
+            self._terminate(f"exited with code {self._transport.get_returncode()}")
+
+
+def child_environment() -> dict[str, str]:
+    """This process's environment, with a PYTHONPATH that makes a child import this copy of Moldau."""
+    home = str(Path(moldau.__file__).parent.parent)
+    path = os.environ.get("PYTHONPATH")
+    return {**os.environ, "PYTHONPATH": f"{home}{os.pathsep}{path}" if path else home}

@@ -1,0 +1,1 @@
+"""The broker's side of transactions: partition verification, markers and producer ids."""

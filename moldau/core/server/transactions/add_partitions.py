@@ -1,0 +1,107 @@
+"""Adds partitions to a transaction, or verifies them, at its coordinator: locally or by AddPartitionsToTxn."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from moldau.core.base.errors import ErrorCode
+from moldau.core.base.pending import Pending
+from moldau.core.coordinators.runtime import CoordinatorReply
+from moldau.core.coordinators.transaction.config import TRANSACTIONS_TOPIC
+from moldau.core.coordinators.transaction.coordinator import TransactionCoordinator
+from moldau.core.coordinators.transaction.state_machine import ProducerIdAndEpoch, TopicPartition
+from moldau.core.log.producer_state.state_manager import ProducerStateManager, ProducerTxnState
+from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.net.node_client import RequestFailure
+from moldau.core.protocol.messages.add_partitions_to_txn import (
+    AddPartitionsToTxnRequest,
+    AddPartitionsToTxnResponse,
+    AddPartitionsToTxnTopic,
+    AddPartitionsToTxnTransaction,
+)
+from moldau.core.replication.replica_manager import ReplicaManager
+
+PURPOSE = "transactions"  # of the connections
+TIMEOUT_MS = 10_000
+
+PartitionErrors = dict[TopicPartition, ErrorCode]
+
+
+class AddPartitionsToTxnManager:
+    """Used in place of the transaction coordinator by Produce and TxnOffsetCommit. `own` is the local one."""
+
+    __slots__ = ("_image", "_own", "_replicas")
+
+    def __init__(
+        self, own: TransactionCoordinator, replicas: ReplicaManager, image: Callable[[], MetadataImage]
+    ) -> None:
+        self._own = own
+        self._replicas = replicas
+        self._image = image
+
+    def add(
+        self, name: str, caller: ProducerIdAndEpoch, partitions: frozenset[TopicPartition], version: int
+    ) -> CoordinatorReply[ErrorCode] | CoordinatorReply[PartitionErrors]:
+        """Add partitions to the transaction. Returns one error for all, or one per partition."""
+        broker = self._remote_coordinator(name)
+        if broker is None:
+            return self._own.add(name, caller, partitions, version)
+        return self._ask(broker, name, caller, partitions, verify=False)
+
+    def verify(
+        self, name: str, caller: ProducerIdAndEpoch, partitions: frozenset[TopicPartition]
+    ) -> CoordinatorReply[PartitionErrors]:
+        """Whether partitions are in the transaction."""
+        broker = self._remote_coordinator(name)
+        if broker is None:
+            return self._own.verify(name, caller, partitions)
+        return self._ask(broker, name, caller, partitions, verify=True)
+
+    def is_open(self, name: str, caller: ProducerIdAndEpoch, partition: TopicPartition) -> bool:
+        """Whether the transaction is still open. Always True for a remote coordinator: see `ended_since`."""
+        return self._remote_coordinator(name) is not None or self._own.is_open(name, caller, partition)
+
+    def _remote_coordinator(self, name: str) -> int | None:
+        """The broker that coordinates a transactional id, or -1; None: this one."""
+        if self._replicas.peers is None:
+            return None
+        partition = self._image().partition(TRANSACTIONS_TOPIC, self._own.partition_for(name))
+        return None if partition is None or partition.leader == self._replicas.node_id else partition.leader
+
+    def _ask(
+        self, broker: int, name: str, caller: ProducerIdAndEpoch, partitions: frozenset[TopicPartition], *, verify: bool
+    ) -> Pending[PartitionErrors | ErrorCode]:
+        topics: dict[str, AddPartitionsToTxnTopic] = {}
+        for topic, index in sorted(partitions):
+            topics.setdefault(topic, AddPartitionsToTxnTopic(topic)).partitions.append(index)
+        transaction = AddPartitionsToTxnTransaction(
+            name, caller.producer_id, caller.epoch, verify_only=verify, topics=list(topics.values())
+        )
+        result: Pending[PartitionErrors | ErrorCode] = Pending()
+
+        def answered(outcome: AddPartitionsToTxnResponse | RequestFailure) -> None:
+            if isinstance(outcome, RequestFailure):
+                result.complete(ErrorCode.COORDINATOR_NOT_AVAILABLE)
+            elif outcome.error_code:
+                result.complete(ErrorCode(outcome.error_code))
+            else:
+                errors = dict.fromkeys(partitions, ErrorCode.COORDINATOR_NOT_AVAILABLE)
+                for each in outcome.results_by_transaction:
+                    for topic in each.topic_results:
+                        for part in topic.results_by_partition:
+                            errors[topic.name, part.partition_index] = ErrorCode(part.partition_error_code)
+                result.complete(errors)
+
+        peers = self._replicas.peers
+        assert peers is not None
+        peers.send(broker, PURPOSE, AddPartitionsToTxnRequest([transaction]), answered, TIMEOUT_MS)
+        return result
+
+
+def ended_since(producers: ProducerStateManager, caller: ProducerIdAndEpoch, known: ProducerTxnState | None) -> bool:
+    """Whether the partition has received the marker of the caller's transaction since `known` was read.
+
+    Needed for producers that keep one epoch across transactions. With KIP-890 the log itself rejects late batches.
+    """
+    now = producers.transactions.get(caller.producer_id)
+    return now is not None and now is not known and now.first_offset < 0 and now.epoch == caller.epoch

@@ -1,0 +1,149 @@
+"""Writes transaction markers to partitions: locally, or by WriteTxnMarkers to the leader.
+
+One request per broker is in flight at a time; markers that arrive meanwhile are batched into the next.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from moldau.core.base.clock import Clock
+from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.base.pending import Pending
+from moldau.core.coordinators.group.config import OFFSETS_TOPIC
+from moldau.core.coordinators.group.coordinator import GroupCoordinator
+from moldau.core.coordinators.pending_results import when_complete
+from moldau.core.coordinators.transaction.markers import TxnMarker
+from moldau.core.coordinators.transaction.state_machine import EPOCH_MAX, TV2, TopicPartition
+from moldau.core.log.producer_state.transactions import build_marker
+from moldau.core.metadata.image.metadata_image import NO_LEADER, MetadataImage
+from moldau.core.net.node_client import RequestFailure
+from moldau.core.protocol.messages.write_txn_markers import (
+    WritableTxnMarker,
+    WritableTxnMarkerTopic,
+    WriteTxnMarkersRequest,
+    WriteTxnMarkersResponse,
+)
+from moldau.core.replication.replica_manager import ReplicaManager
+
+PURPOSE = "transaction-markers"  # of the connections
+TIMEOUT_MS = 10_000
+NOT_READY = (
+    ErrorCode.COORDINATOR_NOT_AVAILABLE,
+    ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
+    ErrorCode.NOT_COORDINATOR,
+)
+
+
+class _RemoteMarker(NamedTuple):
+    """A marker for a partition that another broker leads."""
+
+    where: TopicPartition
+    marker: TxnMarker
+    written: Pending[ErrorCode]
+
+
+class TxnMarkerWriter:
+    """`image` returns the committed metadata."""
+
+    __slots__ = ("_clock", "_groups", "_image", "_replicas", "_sending", "_waiting")
+
+    def __init__(
+        self, replicas: ReplicaManager, groups: GroupCoordinator, clock: Clock, image: Callable[[], MetadataImage]
+    ) -> None:
+        self._replicas = replicas
+        self._image = image
+        self._groups = groups
+        self._clock = clock
+        self._waiting: dict[int, list[_RemoteMarker]] = {}  # by destination broker
+        self._sending: set[int] = set()
+
+    def write(self, where: TopicPartition, marker: TxnMarker) -> Pending[ErrorCode]:
+        """Write a marker to a partition on any broker. Completes with NONE once it is committed."""
+        partition = self._image().partition(*where)
+        if self._replicas.peers is None or partition is None or partition.leader in (NO_LEADER, self._replicas.node_id):
+            return self.write_local(where, marker)
+        sent = _RemoteMarker(where, marker, Pending())
+        self._waiting.setdefault(partition.leader, []).append(sent)
+        self._send(partition.leader)
+        return sent.written
+
+    def _send(self, broker: int) -> None:
+        peers, waiting = self._replicas.peers, self._waiting.get(broker)
+        if peers is None or not waiting or broker in self._sending:
+            return
+        del self._waiting[broker]
+        self._sending.add(broker)
+        request = WriteTxnMarkersRequest([_to_request_marker(each) for each in waiting])
+
+        def answered(outcome: WriteTxnMarkersResponse | RequestFailure) -> None:
+            self._sending.discard(broker)
+            errors = {} if isinstance(outcome, RequestFailure) else _errors(outcome)
+            for where, marker, written in waiting:
+                # Without a response the marker is retried. The producer's next transaction waits until then.
+                error = errors.get((marker.producer_id, where), ErrorCode.NOT_LEADER_OR_FOLLOWER)
+                # Apache Kafka also returns this just before it hosts the partition; our own metadata decides.
+                unknown = error is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+                written.complete(ErrorCode.NOT_LEADER_OR_FOLLOWER if unknown else error)
+            self._send(broker)
+
+        peers.send(broker, PURPOSE, request, answered, TIMEOUT_MS)
+
+    def write_local(self, where: TopicPartition, marker: TxnMarker) -> Pending[ErrorCode]:
+        """Write a marker to a partition that this broker leads."""
+        written: Pending[ErrorCode] = Pending()
+        topic, index = where
+        partition = self._replicas.get(topic, index)
+        if partition is None or partition.closed:
+            # A coordinator may load before this partition has a leader: only the metadata knows whether it exists.
+            image = self._image().topics_by_name.get(topic)
+            there = image is not None and 0 <= index < len(image.partitions)
+            written.complete(ErrorCode.NOT_LEADER_OR_FOLLOWER if there else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+            return written
+        known = partition.log.producers.transactions.get(marker.producer_id)
+        is_late = known is not None and known.first_offset >= 0 and marker.epoch <= known.epoch < EPOCH_MAX
+        if marker.version >= TV2 and is_late:
+            # With KIP-890 each marker bumps the epoch (up to the maximum), so this one is from an earlier transaction.
+            written.complete(ErrorCode.INVALID_PRODUCER_EPOCH)
+            return written
+        producer = (marker.producer_id, marker.epoch)
+        batch = build_marker(producer, marker.coordinator_epoch, self._clock.wall_ms(), commit=marker.commit)
+        if topic == OFFSETS_TOPIC:
+            answer = self._groups.end_transaction(index, batch)  # the group coordinator must see the outcome
+            when_complete(answer, lambda error: written.complete(_as_partition_error(error)))
+            return written
+        try:
+            partition.append(batch)
+        except KafkaError as error:
+            written.complete(error.code)
+        else:
+            partition.when_committed(partition.end_offset, written.complete)
+        return written
+
+
+def _as_partition_error(error: ErrorCode) -> ErrorCode:
+    """Map a coordinator error to a partition error: Apache Kafka does not retry markers after coordinator errors."""
+    return ErrorCode.NOT_LEADER_OR_FOLLOWER if error in NOT_READY else error
+
+
+def _to_request_marker(each: _RemoteMarker) -> WritableTxnMarker:
+    (topic, index), marker, _ = each
+    return WritableTxnMarker(
+        marker.producer_id,
+        marker.epoch,
+        marker.commit,
+        [WritableTxnMarkerTopic(topic, [index])],
+        marker.coordinator_epoch,
+        marker.version,
+    )
+
+
+def _errors(response: WriteTxnMarkersResponse) -> dict[tuple[int, TopicPartition], ErrorCode]:
+    """Each marker's error code, by producer id and partition."""
+    return {
+        (marker.producer_id, (topic.name, part.partition_index)): ErrorCode(part.error_code)
+        for marker in response.markers
+        for topic in marker.topics
+        for part in topic.partitions
+    }

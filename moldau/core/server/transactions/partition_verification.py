@@ -1,0 +1,213 @@
+"""Verifies that a partition is part of a transaction before a transactional batch is appended to it.
+
+Once a transaction is open in a partition's log, its batches are appended directly. The first batch is held until the
+coordinator has verified the partition (Produce up to v11) or added it (KIP-890, from v12) and has committed that
+result. This guarantees that the transaction's marker reaches the partition. Later batches of the same producer are held
+too, to keep their order.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any, NamedTuple
+
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.coordinators.pending_results import when_complete
+from moldau.core.coordinators.transaction.coordinator import TransactionCoordinator
+from moldau.core.coordinators.transaction.state_machine import TV2, ProducerIdAndEpoch
+from moldau.core.log.producer_state.state_manager import DuplicateBatch, ProducerTxnState
+from moldau.core.log.segments.batch_scan import ATTRIBUTES, BASE_SEQUENCE, PRODUCER_EPOCH, PRODUCER_ID
+from moldau.core.protocol.batch import HEADER, HEADER_SIZE, TRANSACTIONAL
+from moldau.core.replication.partition import Partition
+from moldau.core.server.transactions.add_partitions import AddPartitionsToTxnManager, PartitionErrors, ended_since
+
+ADDS_SINCE = 12
+ABORTABLE_SINCE = 11
+TOPIC_IDS_SINCE = 13
+
+AnyTransactionCoordinator = TransactionCoordinator | AddPartitionsToTxnManager  # local only, or on any broker
+AppendOutcome = int | DuplicateBatch | Refusal
+AppendCallback = Callable[[AppendOutcome, bytes], None]  # receives a held batch's outcome, and the batch
+
+
+class VerificationFailure(Refusal):
+    """The coordinator rejected the batch; no append was attempted."""
+
+    __slots__ = ()
+
+
+NOT_ADDED = "Partition was not added to the transaction"
+
+# Transient coordinator errors. Older clients may not retry them, but all clients retry NOT_ENOUGH_REPLICAS.
+_TRANSIENT_ERRORS = frozenset(
+    {
+        ErrorCode.CONCURRENT_TRANSACTIONS,
+        ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
+        ErrorCode.COORDINATOR_NOT_AVAILABLE,
+        ErrorCode.NOT_COORDINATOR,
+        ErrorCode.OPERATION_NOT_ATTEMPTED,  # the coordinator does not know another partition of the request yet
+    }
+)
+
+
+class _HeldBatch(NamedTuple):
+    """A batch that waits for the coordinator."""
+
+    partition: Partition
+    records: bytes
+    then: AppendCallback
+    known: ProducerTxnState | None  # the producer's transaction state in the partition when the batch arrived
+
+
+class PartitionVerifier:
+    """Counts the held batches of all connections, by partition and producer.
+
+    `verifies`: whether batches of older clients are verified (`transaction.partition.verification.enable`).
+    """
+
+    __slots__ = ("_held", "coordinator", "verifies")
+
+    def __init__(self, coordinator: AnyTransactionCoordinator, verifies: Callable[[], bool]) -> None:
+        self.coordinator = coordinator
+        self.verifies = verifies
+        self._held: dict[tuple[Partition, int], int] = {}
+
+    def is_held(self, partition: Partition, producer_id: int) -> bool:
+        return (partition, producer_id) in self._held
+
+    def hold(self, partition: Partition, producer_id: int) -> None:
+        key = partition, producer_id
+        self._held[key] = self._held.get(key, 0) + 1
+
+    def release(self, partition: Partition, producer_id: int) -> None:
+        key = partition, producer_id
+        left = self._held[key] - 1
+        if left:
+            self._held[key] = left
+        else:
+            del self._held[key]
+
+
+class TransactionalAppend:
+    """The appends of one transactional Produce request.
+
+    Batches held while `gathering` are verified in one coordinator request; later ones are verified one by one.
+    """
+
+    __slots__ = ("_admissions", "_gathered", "_name", "_version", "gathering")
+
+    def __init__(self, admissions: PartitionVerifier, name: str, version: int) -> None:
+        self._admissions = admissions
+        self._name = name
+        self._version = version
+        self._gathered: dict[ProducerIdAndEpoch, list[_HeldBatch]] = {}
+        self.gathering = True
+
+    def append(self, partition: Partition, records: Any, then: AppendCallback) -> AppendOutcome | None:
+        """Append a batch, like a log does. Returns None if it is held; `then` receives the outcome later."""
+        log = partition.appends
+        if len(records) < HEADER_SIZE:
+            return log.append(records, partition.leader_epoch)
+        header = HEADER.unpack_from(records)
+        if not header[ATTRIBUTES] & TRANSACTIONAL:
+            return log.append(records, partition.leader_epoch)
+        caller = ProducerIdAndEpoch(header[PRODUCER_ID], header[PRODUCER_EPOCH])
+        known = partition.log.producers.transactions.get(caller.producer_id)
+        is_open = known is not None and known.first_offset >= 0 and known.epoch == caller.epoch
+        passes = is_open or (self._version < ADDS_SINCE and not self._admissions.verifies())
+        if passes and not self._admissions.is_held(partition, caller.producer_id):
+            return log.append(records, partition.leader_epoch, transactional=True)
+        self._admissions.hold(partition, caller.producer_id)
+        kept = records if isinstance(records, bytes) else bytes(records)
+        self._gathered.setdefault(caller, []).append(_HeldBatch(partition, kept, then, known))
+        if not self.gathering:
+            self.ask()
+        return None
+
+    def ask(self) -> None:
+        """Ask the coordinator to verify or add the partitions of the held batches."""
+        self.gathering = False
+        gathered, self._gathered = self._gathered, {}
+        coordinator = self._admissions.coordinator
+        for caller, held in gathered.items():
+            partitions = frozenset((each.partition.topic, each.partition.index) for each in held)
+            answered = partial(self._answered, caller, held)
+            if self._version >= ADDS_SINCE:
+                when_complete(coordinator.add(self._name, caller, partitions, TV2), answered)
+            else:
+                when_complete(coordinator.verify(self._name, caller, partitions), answered)
+
+    def _answered(
+        self, caller: ProducerIdAndEpoch, held: list[_HeldBatch], answer: ErrorCode | PartitionErrors
+    ) -> None:
+        for each in held:
+            partition, records = each.partition, each.records
+            self._admissions.release(partition, caller.producer_id)
+            outcome = self._outcome(caller, each, answer)
+            if isinstance(outcome, Refusal) and partition.refused is not None:
+                topic, producers = self._key_of(partition), partition.log.producers
+                partition.refused.note(topic, partition.index, records, outcome.code, producers)
+            each.then(outcome, records)
+
+    def _outcome(
+        self, caller: ProducerIdAndEpoch, held: _HeldBatch, answer: ErrorCode | PartitionErrors
+    ) -> AppendOutcome:
+        partition, records, _, known = held
+        producers, refused = partition.log.producers, partition.refused
+        where = partition.topic, partition.index
+        error = answer if isinstance(answer, ErrorCode) else answer[where]
+        if error is ErrorCode.NONE and not self._admissions.coordinator.is_open(self._name, caller, where):
+            error = ErrorCode.CONCURRENT_TRANSACTIONS  # it ended while this batch waited
+        elif self._version < ADDS_SINCE and ended_since(producers, caller, known):
+            error = ErrorCode.CONCURRENT_TRANSACTIONS
+        if partition.closed:  # leadership moved, and the log now follows the new leader
+            return Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        if error is not ErrorCode.NONE:
+            return self.refusal(error)
+        # An earlier batch may have been rejected while this one waited.
+        if refused and (early := refused.problem(self._key_of(partition), partition.index, records, producers)):
+            return early
+        if self._version >= ADDS_SINCE and _skips_first_sequence(partition, records):
+            return Refusal(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)
+        return partition.appends.append(records, partition.leader_epoch, transactional=True)
+
+    def _key_of(self, partition: Partition) -> str | bytes:
+        """The topic as this request names it."""
+        return partition.topic if self._version < TOPIC_IDS_SINCE else partition.topic_id
+
+    def refusal(self, error: ErrorCode) -> VerificationFailure:
+        """Translate a coordinator error into the error for the producer."""
+        if error is ErrorCode.CONCURRENT_TRANSACTIONS and self._version >= ADDS_SINCE:
+            return VerificationFailure(error)  # these clients expect it while the previous transaction completes
+        if error in _TRANSIENT_ERRORS:
+            return VerificationFailure(
+                ErrorCode.NOT_ENOUGH_REPLICAS,
+                f"Unable to verify the partition has been added to the transaction. Underlying error: {error.name}",
+            )
+        if error is ErrorCode.PRODUCER_FENCED:
+            return VerificationFailure(ErrorCode.INVALID_PRODUCER_EPOCH)
+        if error is ErrorCode.TRANSACTION_ABORTABLE and self._version < ABORTABLE_SINCE:
+            return VerificationFailure(ErrorCode.INVALID_TXN_STATE, NOT_ADDED)
+        return VerificationFailure(error)
+
+
+def _skips_first_sequence(partition: Partition, records: bytes) -> bool:
+    """Whether a producer unknown to the partition starts with a sequence other than 0.
+
+    With KIP-890 that is always an error: each transaction has its own epoch, whose sequences start at 0.
+    """
+    header = HEADER.unpack_from(records)
+    return header[BASE_SEQUENCE] != 0 and partition.log.producers.state(header[PRODUCER_ID]) is None
+
+
+class CompletedAppend:
+    """Stands in for a `TransactionalAppend` when the outcome is already known."""
+
+    __slots__ = ("_outcome",)
+
+    def __init__(self, outcome: AppendOutcome) -> None:
+        self._outcome = outcome
+
+    def append(self, _partition: Partition, _records: Any, _then: AppendCallback) -> AppendOutcome:
+        return self._outcome

@@ -1,0 +1,1 @@
+"""Pure decisions on write requests: registration, deletion, configs and compatibility."""

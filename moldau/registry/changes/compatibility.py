@@ -1,0 +1,78 @@
+"""Checks a new schema against a subject's versions at the subject's compatibility level."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from moldau.registry.changes import compatibility_messages, data_contracts
+from moldau.registry.formats import ParsedSchema
+from moldau.registry.store.records import KeyType
+from moldau.registry.store.schema_parser import SchemaParser
+from moldau.registry.store.state import RegistryState, SchemaVersion
+
+
+def incompatibilities(
+    state: RegistryState,
+    parser: SchemaParser,
+    subject: str,
+    schema: ParsedSchema,
+    others: Sequence[SchemaVersion],
+    metadata: Any = None,
+) -> list[str]:
+    """Messages about the newest of `others` (oldest first) that `schema` is incompatible with; empty if none."""
+    config = state.effective_setting(KeyType.CONFIG, subject)
+    level, group = state.level(subject), config.get("compatibilityGroup")
+    validates = bool(config.get("validateFields"))
+    found = _reserved_field_violations(schema, metadata, others[-1].metadata if others else None) if validates else []
+    if group:
+        others = [
+            each
+            for each in others
+            if data_contracts.property_of(each.metadata, group) == data_contracts.property_of(metadata, group)
+        ]
+    if not level.endswith("_TRANSITIVE"):
+        others = others[-1:]
+    for version in reversed(others if level != "NONE" else ()):
+        reasons = _differences(parser, schema, version, level, lenient=config.get("compatibilityPolicy") == "LENIENT")
+        if reasons:
+            found += [*reasons, *compatibility_messages.old_schema(version.version, version.text)]
+            break
+    return [*found, compatibility_messages.settings(level, validates_fields=validates)] if found else []
+
+
+def _differences(
+    parser: SchemaParser, schema: ParsedSchema, version: SchemaVersion, level: str, *, lenient: bool
+) -> list[str]:
+    if version.kind != schema.kind:
+        why = f"the old schema has the type {version.kind}, the new one {schema.kind}"
+        return [compatibility_messages.difference(schema.kind, "SCHEMA_TYPE_CHANGED", why)]
+    old = parser.of(version)
+    found: list[str] = []
+    if level.startswith(("BACKWARD", "FULL")):
+        reasons = schema.incompatibilities(old, lenient=lenient)
+        found += [
+            compatibility_messages.format_reason(schema.kind, each, reader="new", writer="old") for each in reasons
+        ]
+    if level.startswith(("FORWARD", "FULL")):
+        reasons = old.incompatibilities(schema, lenient=lenient)
+        found += [
+            compatibility_messages.format_reason(schema.kind, each, reader="old", writer="new") for each in reasons
+        ]
+    return found
+
+
+def _reserved_field_violations(schema: ParsedSchema, metadata: Any, before: Any) -> list[str]:
+    """A name reserved in the metadata must stay reserved, and no field may use it."""
+    names = data_contracts.reserved_names(metadata)
+    lost, taken = data_contracts.reserved_names(before) - names, names.intersection(schema.fields)
+    return [
+        *(
+            compatibility_messages.difference(schema.kind, "RESERVED_FIELD_REMOVED", f"{name} was reserved before")
+            for name in sorted(lost)
+        ),
+        *(
+            compatibility_messages.difference(schema.kind, "FIELD_CONFLICTS_WITH_RESERVED_FIELD", f"{name} is reserved")
+            for name in sorted(taken)
+        ),
+    ]

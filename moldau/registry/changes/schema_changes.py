@@ -1,0 +1,313 @@
+"""Decides requests that register or delete schemas: returns the records to write and the response, or raises.
+
+The state is only read here. It changes when the written records are replayed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+from moldau.registry import errors, subjects
+from moldau.registry.changes import compatibility, data_contracts
+from moldau.registry.client import SchemaReference
+from moldau.registry.formats import ParsedSchema
+from moldau.registry.formats.errors import SchemaError
+from moldau.registry.store.records import TENANT, KeyType, SchemasKey, SchemasRecord, encode
+from moldau.registry.store.schema_parser import SchemaParser
+from moldau.registry.store.state import RegistryState, SchemaVersion, digest_of
+from moldau.registry.subjects import context_of
+
+INT32_MAX = 2**31 - 1
+ANY_VERSION = -1
+
+
+@dataclass(frozen=True, slots=True)
+class SubmittedSchema:
+    """A schema as a client sent it. `id` and `version` can be chosen only in IMPORT mode."""
+
+    text: str
+    kind: str = "AVRO"
+    references: tuple[SchemaReference, ...] = ()
+    metadata: Any = None
+    rule_set: Any = None
+    id: int | None = None
+    version: int | None = None
+    normalize: bool = False
+
+
+class RegistryDecision(NamedTuple):
+    records: list[SchemasRecord]
+    answer: Any
+
+
+class CanonicalSchema(NamedTuple):
+    """A submitted schema in the form in which it would be stored."""
+
+    schema: ParsedSchema
+    text: str
+    references: tuple[SchemaReference, ...]
+
+
+def canonical(
+    state: RegistryState, parser: SchemaParser, subject: str, given: SubmittedSchema, *, is_new: bool = True
+) -> CanonicalSchema:
+    """Raises Refusal. A new schema is checked more strictly than stored ones, for example the types of defaults."""
+    strict = is_new and state.mode(subject) != "IMPORT"  # an import accepts what another registry accepted
+    there = [parser.referred(subject, each, deleted=not strict) for each in given.references]
+    references = tuple(
+        each._replace(version=version.version) for each, version in zip(given.references, there, strict=True)
+    )
+    config = state.effective_setting(KeyType.CONFIG, subject)
+    validates = strict and config.get("validateNewSchemas") is not False
+    schema = parser.parse(subject, given.kind, given.text, references, strict=validates)
+    if given.normalize or config.get("normalize"):
+        try:
+            text = schema.normalized()
+        except SchemaError as error:
+            raise errors.invalid_schema(error) from None
+        references = tuple(sorted(set(references)))
+        schema = parser.parse(subject, given.kind, text, references, strict=False)
+        return CanonicalSchema(schema, text, references)
+    return CanonicalSchema(schema, schema.text, references)
+
+
+def find(
+    state: RegistryState, parser: SchemaParser, subject: str, given: SubmittedSchema, *, deleted: bool = False
+) -> SchemaVersion | None:
+    """The newest version of a subject that has this schema. Metadata and rules must match if they are given."""
+    return _newest(
+        *(state, parser, subject, given),
+        deleted=deleted,
+        fits=lambda version: given.metadata in (None, version.metadata) and given.rule_set in (None, version.rule_set),
+    )
+
+
+def _newest(
+    state: RegistryState,
+    parser: SchemaParser,
+    subject: str,
+    given: SubmittedSchema,
+    *,
+    fits: Callable[[SchemaVersion], bool],
+    deleted: bool = False,
+) -> SchemaVersion | None:
+    """The newest version with the schema that `fits`. Raises Refusal if the schema is invalid."""
+    versions = [each for each in reversed(state.versions(subject, deleted=deleted)) if fits(each)]
+    for version in versions:
+        # An exact match needs no parsing, so it also finds a schema that only another registry can parse.
+        if (version.kind, version.text, version.references) == (given.kind, given.text, given.references):
+            return version
+    wanted = canonical(state, parser, subject, given, is_new=False)
+    return next((version for version in versions if _is_same(parser, version, given.kind, wanted)), None)
+
+
+def _is_same(parser: SchemaParser, version: SchemaVersion, kind: str, wanted: CanonicalSchema) -> bool:
+    """Whether a version has this schema. Text written by another registry may differ in whitespace.
+
+    A client that generates its schema from classes inlines the types that the version only references.
+    """
+    is_resolved = bool(version.references) and not wanted.references
+    if version.kind != kind or (version.references != wanted.references and not is_resolved):
+        return False
+    try:
+        if is_resolved:
+            return parser.of(version).formatted("resolved") == wanted.text
+        return version.text == wanted.text or parser.of(version).text == wanted.text
+    except (errors.RegistryError, SchemaError):
+        return False  # it cannot be read
+
+
+def register(state: RegistryState, parser: SchemaParser, subject: str, given: SubmittedSchema) -> RegistryDecision:
+    """The response is the Version. Nothing is written if it already exists."""
+    if not subjects.is_valid(subject):
+        raise errors.invalid_subject(subject)
+    latest = state.latest(subject)
+    if not given.text.strip():
+        if latest is None:
+            raise errors.invalid_schema("it is empty")
+        given = _with_schema_of(latest, given)
+    # By default a version inherits the metadata and rules of the previous one.
+    config = state.effective_setting(KeyType.CONFIG, subject)
+    data_contracts.check_rules(given.rule_set)
+    metadata = given.metadata if given.metadata is not None or latest is None else latest.metadata
+    rule_set = given.rule_set if given.rule_set is not None or latest is None else latest.rule_set
+    mode = state.mode(subject)
+    if mode != "IMPORT":
+        metadata, rule_set = data_contracts.metadata_for(config, metadata), data_contracts.rules_for(config, rule_set)
+    extras = metadata or None, rule_set or None
+    only = given.version if mode == "IMPORT" else None  # an import may have a schema twice
+
+    def fits(version: SchemaVersion) -> bool:
+        return (
+            given.id in (None, version.id)
+            and (version.metadata or None, version.rule_set or None) == extras
+            and only in (None, ANY_VERSION, 0, version.version)
+        )
+
+    known = _newest(state, parser, subject, given, fits=fits)
+    if known is not None:
+        return RegistryDecision([], known)
+    _check_mode(state, subject, given)
+    wanted = canonical(state, parser, subject, given)
+    if mode != "IMPORT":
+        reasons = compatibility.incompatibilities(
+            state, parser, subject, wanted.schema, state.versions(subject), metadata
+        )
+        if reasons:
+            raise errors.incompatible(subject, reasons)
+    number = _version_number(state, subject, given, mode)
+    context = context_of(subject)
+    schema_id = _schema_id(state, context, given, digest_of(wanted.text, wanted.references, metadata, rule_set))
+    fields: dict[str, Any] = {"subject": subject, "version": number, "id": schema_id}
+    if given.kind != "AVRO":
+        fields["schemaType"] = given.kind
+    if wanted.references:
+        fields["references"] = [each.fields() for each in wanted.references]
+    fields |= {name: extra for name, extra in (("metadata", metadata), ("ruleSet", rule_set)) if extra}
+    fields |= {"schema": wanted.text, "deleted": False}
+    records = _put(state, SchemasKey(KeyType.SCHEMA, subject, number), fields)
+    if not state.has_context(context):
+        value = encode({"tenant": TENANT, "context": context})
+        records.insert(0, SchemasRecord(SchemasKey(KeyType.CONTEXT, context).encode(), value))
+    made = SchemaVersion(subject, number, schema_id, given.kind, wanted.text, wanted.references, False, fields)
+    return RegistryDecision(records, made)
+
+
+def _with_schema_of(latest: SchemaVersion, given: SubmittedSchema) -> SubmittedSchema:
+    return SubmittedSchema(
+        text=latest.text,
+        kind=latest.kind,
+        references=latest.references,
+        metadata=given.metadata,
+        rule_set=given.rule_set,
+        normalize=given.normalize,
+    )
+
+
+def _check_mode(state: RegistryState, subject: str, given: SubmittedSchema) -> None:
+    mode = check_writable(state, subject)
+    if given.id is not None and mode != "IMPORT":
+        raise errors.not_permitted(f"Subject {subject} is not in import mode")
+    if given.id is None and mode == "IMPORT":
+        raise errors.not_permitted(f"Subject {subject} is in import mode: the schema needs its id")
+
+
+def check_writable(state: RegistryState, subject: str | None) -> str:
+    mode = state.mode(subject)
+    if mode in ("READONLY", "READONLY_OVERRIDE"):
+        what = "The registry" if subject is None else f"Subject {subject}"
+        raise errors.not_permitted(f"{what} is in read-only mode")
+    return mode
+
+
+def _version_number(state: RegistryState, subject: str, given: SubmittedSchema, mode: str) -> int:
+    known = state.versions(subject, deleted=True)
+    following = known[-1].version + 1 if known else 1
+    if given.version in (None, ANY_VERSION, 0):
+        return following
+    assert given.version is not None
+    if mode != "IMPORT" and given.version != following:
+        raise errors.invalid_schema(f"version {given.version} cannot be given: the next one is {following}")
+    if not 0 < given.version <= INT32_MAX:
+        raise errors.invalid_version(given.version)
+    there = state.version(subject, given.version)
+    if there is not None and not there.is_deleted:
+        raise errors.not_permitted(f"Version {given.version} of subject {subject} has another schema")
+    return given.version
+
+
+def _schema_id(state: RegistryState, context: str, given: SubmittedSchema, digest: bytes) -> int:
+    known = state.id_of(given.kind, digest, context)
+    if given.id is None:
+        found = known if known is not None else state.largest_id(context) + 1
+        if found > INT32_MAX:
+            raise errors.store_error(f"context {context} has no ids left")
+        return found
+    if not 0 <= given.id <= INT32_MAX:
+        raise errors.invalid_schema(f"{given.id} is not an id")
+    if any((each.kind, each.digest) != (given.kind, digest) for each in state.with_id(given.id, context)):
+        raise errors.not_permitted(f"Overwrite new schema with id {given.id} is not permitted.")
+    return given.id
+
+
+def delete_version(state: RegistryState, subject: str, number: int, *, permanent: bool) -> RegistryDecision:
+    """The response is the version number."""
+    check_writable(state, subject)
+    version = state.version(subject, number)
+    if version is None:
+        known = state.versions(subject, deleted=True)
+        raise errors.version_not_found(number) if known else errors.subject_not_found(subject)
+    if permanent and not version.is_deleted:
+        raise errors.version_not_deleted(subject, number)
+    if not permanent and version.is_deleted:
+        raise errors.version_deleted(subject, number)
+    _check_unreferenced(state, [version], permanent=permanent)
+    key = SchemasKey(KeyType.SCHEMA, subject, number)
+    if permanent:
+        return RegistryDecision([SchemasRecord(each, None) for each in state.keys(key)], number)
+    records = _put(state, key, {**version.fields, "deleted": True})
+    if len(state.versions(subject)) == 1:
+        records += _setting_tombstones(state, subject)
+    return RegistryDecision(records, number)
+
+
+def delete_subject(state: RegistryState, subject: str, *, permanent: bool) -> RegistryDecision:
+    """The response is the deleted version numbers."""
+    check_writable(state, subject)
+    every = state.versions(subject, deleted=True)
+    left = [each for each in every if not each.is_deleted]
+    if not every:
+        raise errors.subject_not_found(subject)
+    if permanent and left:
+        raise errors.subject_not_deleted(subject)
+    if not permanent and not left:
+        raise errors.subject_deleted(subject)
+    chosen = every if permanent else left
+    _check_unreferenced(state, chosen, permanent=permanent)
+    numbers = [each.version for each in chosen]
+    if permanent:
+        keys = [each for number in numbers for each in state.keys(SchemasKey(KeyType.SCHEMA, subject, number))]
+        return RegistryDecision([SchemasRecord(each, None) for each in keys], numbers)
+    value = encode({"subject": subject, "version": numbers[-1]})
+    deletion = SchemasRecord(SchemasKey(KeyType.DELETE_SUBJECT, subject).encode(), value)
+    return RegistryDecision([deletion, *_setting_tombstones(state, subject)], numbers)
+
+
+def _check_unreferenced(state: RegistryState, versions: Sequence[SchemaVersion], *, permanent: bool) -> None:
+    """Raises if a version is referenced. A soft-deleted referrer blocks only permanent deletion."""
+    for version in versions:
+        users = [each for each in state.referring(*version.place, deleted=permanent) if each not in versions]
+        if users:
+            raise errors.VersionReferenced(
+                version.subject, version.version, [(each.subject, each.id) for each in users]
+            )
+
+
+def _setting_tombstones(state: RegistryState, subject: str) -> list[SchemasRecord]:
+    """A subject's level and mode are deleted with it."""
+    return [record for kind in (KeyType.CONFIG, KeyType.MODE) for record in unset_records(state, kind, subject)]
+
+
+def unset_records(state: RegistryState, kind: KeyType, scope: str | None) -> list[SchemasRecord]:
+    if state.setting(kind, scope) is None:
+        return []
+    return [SchemasRecord(key, None) for key in state.keys(SchemasKey(kind, scope))]
+
+
+def set_records(state: RegistryState, kind: KeyType, scope: str | None, fields: dict[str, Any]) -> list[SchemasRecord]:
+    there = {} if scope is None else {"subject": scope}
+    return _put(state, SchemasKey(kind, scope), {**there, **fields})
+
+
+def _put(state: RegistryState, key: SchemasKey, fields: Mapping[str, Any]) -> list[SchemasRecord]:
+    """Write under the current key bytes, and delete equivalent keys: they would reappear after a later deletion."""
+    *old, current = state.keys(key)
+    return [*(SchemasRecord(each, None) for each in old), SchemasRecord(current, encode(fields))]
+
+
+def leader_record(state: RegistryState, leader: str) -> SchemasRecord:
+    """The NOOP record with the leader and the largest ids. A leader writes it first, and with every tombstone."""
+    value = encode({"leader": leader, "largestIds": state.largest_ids()})
+    return SchemasRecord(SchemasKey(KeyType.NOOP).encode(), value)

@@ -1,0 +1,1 @@
+"""Leader election among registries, and forwarding of writes to the leader."""

@@ -1,0 +1,74 @@
+"""Detects whether Confluent's registry is active: its instances form a group with the protocol type `sr`."""
+
+from __future__ import annotations
+
+import time
+
+from moldau.client.config import Connection
+from moldau.client.errors import Unreachable, raise_for_error
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.protocol.messages.describe_groups import DescribeGroupsRequest, DescribeGroupsResponse
+from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
+
+GROUP = "schema-registry"
+PROTOCOL_TYPE = "sr"
+RETRY_S = 0.1
+
+# The coordinator has moved or is not ready.
+_COORDINATOR_ERRORS = (
+    ErrorCode.NOT_COORDINATOR,
+    ErrorCode.COORDINATOR_NOT_AVAILABLE,
+    ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
+)
+
+
+class ConfluentGroup:
+    """The group of Confluent's registries, described over a persistent connection. Not thread-safe."""
+
+    def __init__(self, connection: Connection, name: str = GROUP) -> None:
+        self.name = name
+        self._connection = connection
+        self._brokers: BrokerPool | None = None
+        self._coordinator = -1
+
+    def is_active(self) -> bool:
+        """Raises Unreachable, LoginFailed, KafkaError."""
+        deadline = time.monotonic() + self._connection.timeout_s
+        while True:
+            was_kept = self._brokers is not None
+            try:
+                return self._has_members()
+            except Unreachable:
+                self.close()
+                if not was_kept:  # else the broker had closed it, as it does with idle ones
+                    raise
+                continue
+            except KafkaError as error:
+                self.close()
+                if error.code not in _COORDINATOR_ERRORS or time.monotonic() > deadline:
+                    raise
+            except BaseException:
+                self.close()
+                raise
+            time.sleep(RETRY_S)
+
+    def close(self) -> None:
+        if self._brokers is not None:
+            self._brokers.__exit__(None, None, None)
+        self._brokers, self._coordinator = None, -1
+
+    def _has_members(self) -> bool:
+        if self._brokers is None:
+            self._brokers = BrokerPool(self._connection)
+        if self._coordinator < 0:
+            asked = FindCoordinatorRequest(coordinator_keys=[self.name])
+            (found,) = self._brokers.any.ask(asked, FindCoordinatorResponse).coordinators
+            raise_for_error(found.error_code, found.error_message)
+            self._coordinator = found.node_id
+        link = self._brokers.node(self._coordinator)
+        (group,) = link.ask(DescribeGroupsRequest([self.name]), DescribeGroupsResponse).groups
+        if group.error_code == ErrorCode.GROUP_ID_NOT_FOUND:
+            return False
+        raise_for_error(group.error_code, group.error_message)
+        return group.protocol_type == PROTOCOL_TYPE and bool(group.members)

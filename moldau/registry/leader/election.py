@@ -1,0 +1,246 @@
+"""Leader election: the registry to which a consumer group assigns the schemas partition is the only writer.
+
+A new leader fences the previous one with their shared transactional id, reads the topic to the end, and writes its
+address. Only then does it decide requests. The other registries forward writes to that address.
+
+While Confluent's registry is active on the topic, none becomes leader and the current leader does not write.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from collections.abc import Callable
+from typing import Any
+
+from confluent_kafka import Consumer, KafkaException
+
+from moldau.client.config import Connection
+from moldau.core.base.errors import MoldauError
+from moldau.registry import errors
+from moldau.registry.changes.schema_changes import RegistryDecision, leader_record
+from moldau.registry.errors import RegistryError
+from moldau.registry.leader.confluent_group import ConfluentGroup
+from moldau.registry.store.topic import RegistryView, SchemasTopic, read_to_end
+from moldau.registry.store.writer import NotWritten, SchemasWriter, WriteOutcomeUnknown
+from moldau.worker.backoff import Backoff
+
+logger = logging.getLogger("moldau.registry")
+
+SESSION_MS = 10_000  # how long after a crash another registry leads
+POLL_S = 0.2
+CONFLUENT_CHECK_S = 1.0  # how long the check for Confluent's registry is cached
+RETRY_S, RETRY_LONGEST_S = 0.2, 5.0
+READ_S = 120.0  # for a new leader to read the topic
+
+
+class NotRegistryLeader(MoldauError):
+    """Another registry writes. `address` is its URL; empty where none is known."""
+
+    def __init__(self, address: str) -> None:
+        super().__init__(f"the leader is {address or 'not known'}")
+        self.address = address
+
+
+class LeaderElection:
+    """`address`: the URL by which other registries reach this one. `write` may be called by any thread."""
+
+    def __init__(self, connection: Connection, topic: SchemasTopic, group: str, address: str) -> None:
+        self.read_only = ""  # why nothing can be written now
+        self.address = address
+        self._connection = connection
+        self._topic = topic
+        self.group = group
+        self._confluent = ConfluentGroup(connection)
+        self._confluent_checked_until_s = 0.0
+        self._writing = threading.Lock()
+        self._writer: SchemasWriter | None = None
+        self._is_assigned = False
+        self._stops = threading.Event()
+        self._backoff = Backoff(RETRY_S, RETRY_LONGEST_S)
+        self._retry_at_s = 0.0
+        self._thread = threading.Thread(target=self._run, name="leadership", daemon=True)
+
+    @property
+    def leads(self) -> bool:
+        return self._writer is not None
+
+    def start(self) -> None:
+        self._thread.start()
+
+    def close(self) -> None:
+        """Leave the group, so that another one leads at once."""
+        self._stops.set()
+        if self._thread.is_alive():
+            self._thread.join()
+        self._confluent.close()
+
+    def write(self, decide: Callable[[RegistryView], RegistryDecision]) -> Any:
+        """Decide a request, write its records and return its response.
+
+        Raises NotLeading, or Refusal, also if it is unknown whether the records were written.
+        """
+        with self._writing:
+            leader = self._topic.view.state.leader
+            if self._writer is not None or self._is_assigned or not leader:
+                self._check_confluent()  # which may be why nobody leads
+            writer = self._writer
+            if writer is None:
+                raise NotRegistryLeader("" if leader == self.address else leader)
+            try:
+                return self._decide_and_store(writer, decide)
+            except NotWritten as error:
+                self._resign(str(error))
+                if not self._is_assigned:
+                    raise _not_stored(error) from None
+            return self._retry_write(decide)
+
+    def _retry_write(self, decide: Callable[[RegistryView], RegistryDecision]) -> Any:
+        """Retry with a new producer after nothing was written: transactional ids expire after an idle week."""
+        try:
+            return self._decide_and_store(self._become_leader(), decide)
+        except RegistryError:
+            raise
+        except (KafkaException, MoldauError) as error:
+            self._resign(_text(error))
+            raise _not_stored(error) from None
+
+    def _decide_and_store(self, writer: SchemasWriter, decide: Callable[[RegistryView], RegistryDecision]) -> Any:
+        """Raises NotWritten, Refusal."""
+        decision = decide(self._topic.view)
+        if decision.records:
+            self._store(writer, decision)
+        return decision.answer
+
+    def _store(self, writer: SchemasWriter, decision: RegistryDecision) -> None:
+        records = decision.records
+        if any(each.value is None for each in records):
+            # A tombstone may remove the largest id, which must never be reused.
+            records = [*records, leader_record(self._topic.view.state, self.address)]
+        try:
+            last = writer.write(records)
+        except WriteOutcomeUnknown as error:
+            self._resign(str(error))
+            raise errors.timed_out(f"It is unknown whether the change was stored; retry the request: {error}") from None
+        if not self._topic.wait_until(last + 1, self._connection.timeout_s):
+            # No request may be decided against a state that lacks this write.
+            self._resign("the written records could not be read back")
+            raise errors.timed_out("The change was stored but is not readable yet; retry the request")
+
+    def _resign(self, why: str) -> None:
+        logger.warning("no longer leading: %s", why)
+        self._writer = None
+
+    def _check_confluent(self) -> None:
+        """Raises Refusal while Confluent's registry may write too."""
+        now_s = time.monotonic()
+        if now_s >= self._confluent_checked_until_s:
+            try:
+                at_work = self._confluent.is_active()
+            except MoldauError as error:
+                raise errors.store_error(f"Nothing can be written now: {error}") from None
+            self._confluent_checked_until_s = now_s + CONFLUENT_CHECK_S
+            self._set_read_only(
+                f"Confluent's registry is active on topic {self._topic.name} (group {self._confluent.name})"
+                if at_work
+                else ""
+            )
+        if self.read_only:
+            raise errors.not_permitted(f"This registry is read-only: {self.read_only}")
+
+    def _set_read_only(self, why: str) -> None:
+        if why and not self.read_only:
+            logger.warning("read-only: %s", why)
+        if self.read_only and not why:
+            logger.warning("no longer read-only")
+            if self._writer is not None:
+                self._resign("the topic has to be read to its end first")
+        self.read_only = why
+
+    # The group, on a thread of its own
+
+    def _run(self) -> None:
+        while not self._stops.is_set():
+            consumer: Consumer | None = None
+            try:
+                consumer = self._join()
+                while not self._stops.is_set():
+                    consumer.poll(POLL_S)
+                    self._lead_if_assigned()
+            except (KafkaException, MoldauError) as error:
+                logger.warning("cannot join group %s: %s", self.group, _text(error))
+                self._stops.wait(self._backoff.failed())
+            except Exception:
+                logger.exception("unexpected error; rejoining group %s", self.group)
+                self._stops.wait(self._backoff.failed())
+            finally:
+                self._revoked()
+                if consumer is not None:
+                    consumer.close()
+
+    def _join(self) -> Consumer:
+        settings = {
+            "group.id": self.group,
+            "enable.auto.commit": False,
+            "auto.offset.reset": "latest",
+            "session.timeout.ms": SESSION_MS,
+            "allow.auto.create.topics": False,
+        }
+        consumer = self._connection.consumer(settings)
+
+        def assigned(consumer: Consumer, partitions: list[Any]) -> None:
+            consumer.assign(partitions)
+            if partitions:
+                consumer.pause(partitions)  # the records are read elsewhere
+            self._is_assigned = bool(partitions)
+
+        consumer.subscribe(
+            [self._topic.name],
+            on_assign=assigned,
+            on_revoke=lambda *_: self._revoked(),
+            on_lost=lambda *_: self._revoked(),
+        )
+        return consumer
+
+    def _revoked(self) -> None:
+        self._is_assigned = False
+        if self._writer is not None:
+            with self._writing:
+                self._resign("shutting down" if self._stops.is_set() else "the partition was reassigned")
+
+    def _lead_if_assigned(self) -> None:
+        now_s = time.monotonic()
+        if self._writer is not None or not self._is_assigned or now_s < self._retry_at_s:
+            return
+        with self._writing:
+            if self._writer is not None:  # a request was faster
+                return
+            try:
+                self._check_confluent()
+                self._become_leader()
+                self._backoff.succeeded()
+            except RegistryError:
+                self._retry_at_s = now_s + CONFLUENT_CHECK_S  # `read_only` says why
+            except (KafkaException, MoldauError) as error:
+                logger.warning("cannot lead yet: %s", _text(error))
+                self._retry_at_s = time.monotonic() + self._backoff.failed()
+
+    def _become_leader(self) -> SchemasWriter:
+        writer = SchemasWriter(self._connection, self._topic.name, f"{self.group}-{self._topic.name}")
+        read_to_end(self._topic, READ_S)
+        last = writer.write([leader_record(self._topic.view.state, self.address)])
+        if not self._topic.wait_until(last + 1, self._connection.timeout_s):
+            raise NotWritten("the topic cannot be read")
+        self._writer = writer
+        logger.info("leading the registries of group %s", self.group)
+        return writer
+
+
+def _not_stored(error: BaseException) -> RegistryError:
+    return errors.store_error(f"Writing to the schemas topic failed: {_text(error)}")
+
+
+def _text(error: BaseException) -> str:
+    inner = error.args[0] if error.args else error
+    return str(inner.str()) if hasattr(inner, "str") else str(error)

@@ -1,0 +1,59 @@
+"""Forwards write requests unchanged to the leader."""
+
+from __future__ import annotations
+
+import threading
+
+from moldau.registry.client import RegistryClient, RegistryNotListening, RegistryUnreachable
+from moldau.registry.errors import forwarding_failed
+from moldau.worker.rest import RestRequest, RestResponse
+
+FORWARDED = "X-Moldau-Forwarded"  # such a request is not forwarded again
+OFFSET = "X-Moldau-Offset"  # the offset in the schemas topic at which the write is visible
+NOT_LEADING = "X-Moldau-Not-Leading"
+FORWARDED_HEADERS = ("Authorization", "Accept", "Content-Type", "Confluent-Accept-Unknown-Properties")
+TIMEOUT_S = 30.0
+
+
+class LeaderForwarder:
+    """Thread-safe. `ca_file`: the CA certificate of registries that use https."""
+
+    def __init__(self, ca_file: str | None = None) -> None:
+        self._ca_file = ca_file
+        self._address = ""
+        self._client: RegistryClient | None = None
+        self._lock = threading.Lock()
+
+    def forward(self, address: str, request: RestRequest) -> tuple[RestResponse, int] | None:
+        """The leader's response, and the offset at which the write is visible. Raises Refusal.
+
+        None if nothing was executed: the connection failed, or that registry is no longer the leader.
+        """
+        headers = {name: request.headers[name] for name in FORWARDED_HEADERS if name in request.headers}
+        headers[FORWARDED] = "true"
+        try:
+            answer = self._to(address).exchange(request.method, request.target, request.body, headers)
+        except RegistryNotListening:
+            return None
+        except RegistryUnreachable as error:
+            raise forwarding_failed(f"Forwarding to the leader failed; retry the request: {error}") from None
+        if NOT_LEADING in answer.headers:
+            return None
+        offset = answer.headers.get(OFFSET, "")
+        passed = {name: answer.headers[name] for name in ("WWW-Authenticate",) if name in answer.headers}
+        reply = RestResponse(answer.body, answer.status, answer.headers.get("Content-Type", "application/json"), passed)
+        return reply, int(offset) if offset.isdecimal() else 0
+
+    def close(self) -> None:
+        with self._lock:
+            if self._client is not None:
+                self._client.close()
+
+    def _to(self, address: str) -> RegistryClient:
+        with self._lock:
+            if self._client is None or self._address != address:
+                if self._client is not None:
+                    self._client.close()
+                self._client = RegistryClient(address, ca_file=self._ca_file, timeout_s=TIMEOUT_S)
+                self._address = address
+            return self._client

@@ -1,0 +1,46 @@
+"""Handlers of `/compatibility`: test a schema against existing versions."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from moldau.registry import errors
+from moldau.registry.changes import compatibility, schema_changes
+from moldau.registry.errors import RegistryError
+from moldau.registry.rest import versions
+from moldau.registry.rest.request_context import RegistryRequest, submitted_schema
+from moldau.registry.store.state import SchemaVersion
+from moldau.security.acl import AclOperation
+
+
+def against_all(asked: RegistryRequest) -> Any:
+    return _checked(asked, asked.state.versions(asked.subject))
+
+
+def against_one(asked: RegistryRequest) -> Any:
+    subject, text = asked.subject, asked.request.path["version"]
+    asked.caller.require(AclOperation.READ, subject)  # first, or the error would tell which versions exist
+    if text.lower() in ("latest", "-1"):
+        return _checked(asked, asked.state.versions(subject)[-1:])
+    number = versions.parse_version(asked.state, subject, text)
+    version = asked.state.version(subject, number)
+    if version is None or version.is_deleted:
+        raise errors.version_not_found(number)
+    return _checked(asked, [version])
+
+
+def _checked(asked: RegistryRequest, others: Sequence[SchemaVersion]) -> Any:
+    subject, given, verbose = asked.subject, submitted_schema(asked), asked.flag("verbose")
+    asked.caller.require(AclOperation.READ, subject)
+    asked.require_references(subject, given.references)
+    try:
+        wanted = schema_changes.canonical(*asked.view, subject, given)
+        reasons = compatibility.incompatibilities(*asked.view, subject, wanted.schema, others, given.metadata)
+        if reasons and not asked.may_read_references(others):
+            reasons = [errors.HIDDEN_REASONS]
+    except RegistryError as refusal:
+        if not verbose or refusal.code != errors.INVALID_SCHEMA:
+            raise
+        reasons = [str(refusal)]
+    return {"is_compatible": not reasons, **({"messages": reasons} if verbose else {})}

@@ -1,0 +1,56 @@
+"""Content negotiation. All media types are the same JSON, but clients and proxies check their names."""
+
+from __future__ import annotations
+
+from functools import lru_cache
+
+from moldau.registry.errors import RegistryError
+from moldau.worker.rest import JSON, RestRequest
+
+V1 = "application/vnd.schemaregistry.v1+json"
+RESPONSE_TYPES = (V1, "application/vnd.schemaregistry+json", JSON)  # among equally acceptable ones, the first wins
+# Java and curl send the last two if the user gives no type.
+REQUEST_TYPES = ("", *RESPONSE_TYPES, "application/octet-stream", "application/x-www-form-urlencoded")
+
+
+def check(request: RestRequest) -> None:
+    """Raises Refusal if the client does not accept JSON, or sends something else."""
+    if not _accepted(request.headers.get("Accept", "")):
+        raise RegistryError(406, "HTTP 406 Not Acceptable: responses are JSON")
+    if request.body and _name(request.headers.get("Content-Type", "")) not in REQUEST_TYPES:
+        raise RegistryError(415, f"HTTP 415 Unsupported Media Type: send {V1} or {JSON}")
+
+
+def content_type(request: RestRequest) -> str:
+    """The media type of the response."""
+    return _accepted(request.headers.get("Accept", "")) or V1
+
+
+@lru_cache(100)
+def _accepted(accept: str) -> str:
+    """The best media type for an `Accept` header; empty if none is acceptable."""
+    if not accept.strip():
+        return V1
+    weights = {_name(each): _weight(each) for each in accept.split(",")}
+
+    def liked(name: str) -> float:
+        kind = name.partition("/")[0]
+        return next((weights[each] for each in (name, f"{kind}/*", "*/*", "*") if each in weights), 0.0)
+
+    best = max(RESPONSE_TYPES, key=liked)
+    return best if liked(best) else ""
+
+
+def _name(text: str) -> str:
+    return text.partition(";")[0].strip().lower()
+
+
+def _weight(text: str) -> float:
+    for each in text.split(";")[1:]:
+        name, _, value = each.partition("=")
+        if name.strip().lower() == "q":
+            try:
+                return float(value)
+            except ValueError:
+                break
+    return 1.0

@@ -1,0 +1,60 @@
+"""The JSON form of schemas in responses."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from moldau.registry import errors
+from moldau.registry.client import SchemaReference
+from moldau.registry.formats.errors import SchemaError
+from moldau.registry.rest.media_types import content_type
+from moldau.registry.rest.request_context import RegistryRequest
+from moldau.registry.store.state import SchemaVersion
+from moldau.registry.subjects import qualify
+from moldau.worker.rest import RestResponse
+
+
+def raw_response(version: SchemaVersion, asked: RegistryRequest) -> RestResponse:
+    """The schema text alone, not wrapped in JSON."""
+    return RestResponse(text_of(version, asked).encode(), content_type=content_type(asked.request))
+
+
+def text_of(version: SchemaVersion, asked: RegistryRequest) -> str:
+    """The schema in the form that `format` names."""
+    form = asked.request.query.get("format", "")
+    if not form:
+        return version.text
+    if form.lower() == "resolved":  # this form contains the referenced schemas
+        asked.require_references(version.subject, version.references)
+    try:
+        return asked.view.parser.of(version).formatted(form)
+    except SchemaError as error:
+        raise errors.invalid_schema(error) from None
+
+
+def schema_fields(version: SchemaVersion, asked: RegistryRequest) -> dict[str, Any]:
+    """The response fields that belong to a schema id."""
+    found: dict[str, Any] = {}
+    if version.kind != "AVRO":
+        found["schemaType"] = version.kind
+    if version.references:
+        found["references"] = [each.fields() for each in _references(version, asked)]
+    if version.metadata:
+        found["metadata"] = version.metadata
+    if version.rule_set:
+        found["ruleSet"] = version.rule_set
+    if asked.accepts_unknown_fields:
+        found |= {"guid": version.guid, "ts": version.stored_at_ms, "deleted": version.is_deleted}
+    return {"schema": text_of(version, asked), **found}
+
+
+def _references(version: SchemaVersion, asked: RegistryRequest) -> Iterable[SchemaReference]:
+    if (asked.text("referenceFormat") or "").lower() != "qualified":
+        return version.references
+    return [each._replace(subject=qualify(each.subject, version.subject)) for each in version.references]
+
+
+def version_json(version: SchemaVersion, asked: RegistryRequest) -> dict[str, Any]:
+    place = {"subject": version.subject, "version": version.version, "id": version.id}
+    return {**place, **schema_fields(version, asked)}

@@ -1,0 +1,158 @@
+"""Handlers of write requests, which the leader decides.
+
+A follower forwards the request with the caller's credentials, and responds once it has read what the leader wrote.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable
+from typing import Any
+
+from moldau.registry import errors
+from moldau.registry.changes import config_changes, schema_changes
+from moldau.registry.changes.schema_changes import RegistryDecision
+from moldau.registry.errors import RegistryError
+from moldau.registry.leader.election import LeaderElection, NotRegistryLeader
+from moldau.registry.leader.forwarder import FORWARDED, NOT_LEADING, OFFSET, LeaderForwarder
+from moldau.registry.rest import configs, versions
+from moldau.registry.rest.media_types import content_type
+from moldau.registry.rest.request_context import RegistryRequest, json_body, submitted_schema
+from moldau.registry.rest.schema_json import version_json
+from moldau.registry.store.state import SchemaVersion
+from moldau.registry.store.topic import RegistryView, SchemasTopic
+from moldau.security.acl import AclOperation
+from moldau.worker.rest import NO_CONTENT, REQUESTS_MAX, RestResponse
+
+OK = 200
+LEADER_WAIT_S = 15.0  # for another registry to lead after a crash
+LEADER_POLL_S = 0.1
+WAITING_MAX = REQUESTS_MAX // 2
+CATCH_UP_S = 5.0  # for a follower to read what the leader wrote
+
+
+class WriteHandlers:
+    """Thread-safe. `ca_file`: the CA certificate of other registries that use https."""
+
+    def __init__(self, topic: SchemasTopic, leadership: LeaderElection, ca_file: str | None = None) -> None:
+        self._topic = topic
+        self._leadership = leadership
+        self._forwarder = LeaderForwarder(ca_file)
+        self._waiting = threading.BoundedSemaphore(WAITING_MAX)
+
+    def close(self) -> None:
+        self._forwarder.close()
+
+    def register(self, asked: RegistryRequest) -> Any:
+        subject, given = asked.subject, submitted_schema(asked)
+        asked.caller.require(AclOperation.WRITE, subject)
+        asked.require_references(subject, given.references)
+
+        def show(version: SchemaVersion) -> Any:
+            if not asked.accepts_unknown_fields:
+                return {"id": version.id}
+            found = {"id": version.id, "version": version.version, "guid": version.guid}
+            # Clients keep using the schema that they sent, so return it if metadata or rules may have been added.
+            return {**found, **version_json(version, asked)} if version.metadata or version.rule_set else found
+
+        # An existing schema needs no leader, and most requests of serializers are for one.
+        try:
+            known = schema_changes.register(*asked.view, subject, given)
+        except RegistryError:
+            known = None  # the leader may know more
+        if known is not None and not known.records:
+            return show(known.answer)
+        if given.id is not None:
+            # All subjects of a context share its ids: one large id would use them up for everybody.
+            asked.caller.require_cluster(AclOperation.ALTER)
+        try:
+            return self._write(asked, lambda view: schema_changes.register(*view, subject, given), show)
+        except RegistryError as refusal:
+            if refusal.code == errors.INCOMPATIBLE and not asked.may_read_references(asked.state.versions(subject)):
+                raise errors.incompatible(subject, [errors.HIDDEN_REASONS]) from None
+            raise
+
+    def delete_subject(self, asked: RegistryRequest) -> Any:
+        subject, permanent = asked.subject, asked.flag("permanent")
+        asked.caller.require(AclOperation.ALTER, subject)
+        return self._write(asked, lambda view: schema_changes.delete_subject(view.state, subject, permanent=permanent))
+
+    def delete_version(self, asked: RegistryRequest) -> Any:
+        subject, permanent, text = asked.subject, asked.flag("permanent"), asked.request.path["version"]
+        asked.caller.require(AclOperation.ALTER, subject)
+
+        def decide(view: RegistryView) -> RegistryDecision:
+            number = versions.parse_version(view.state, subject, text)
+            return schema_changes.delete_version(view.state, subject, number, permanent=permanent)
+
+        return self._write(asked, decide)
+
+    def set_level(self, asked: RegistryRequest) -> Any:
+        scope, body = asked.scope, json_body(asked.request)
+        configs.require_alter(asked, scope)
+        return self._write(asked, lambda view: config_changes.set_level(view.state, scope, body))
+
+    def delete_level(self, asked: RegistryRequest) -> Any:
+        scope = asked.scope
+        configs.require_alter(asked, scope)
+
+        def show(stored: dict[str, Any]) -> Any:
+            return {"compatibilityLevel": "BACKWARD", **stored}
+
+        return self._write(asked, lambda view: config_changes.delete_level(view.state, scope), show)
+
+    def set_mode(self, asked: RegistryRequest) -> Any:
+        scope, mode, force = asked.scope, json_body(asked.request).get("mode", ""), asked.flag("force")
+        configs.require_alter(asked, scope)
+        if str(mode).upper() == "IMPORT":
+            asked.caller.require_cluster(AclOperation.ALTER)
+        return self._write(asked, lambda view: config_changes.set_mode(view.state, scope, mode, force=force))
+
+    def delete_mode(self, asked: RegistryRequest) -> Any:
+        scope, recursive = asked.scope, asked.flag("recursive")
+        configs.require_alter(asked, scope)
+        return self._write(asked, lambda view: config_changes.delete_mode(view.state, scope, recursive=recursive))
+
+    def delete_context(self, asked: RegistryRequest) -> Any:
+        asked.caller.require_cluster(AclOperation.ALTER)
+        reply = self._write(asked, lambda view: config_changes.delete_context(view.state, asked.context))
+        return reply._replace(status=NO_CONTENT) if reply.status == OK else reply
+
+    def _write(
+        self,
+        asked: RegistryRequest,
+        decide: Callable[[RegistryView], RegistryDecision],
+        show: Callable[[Any], Any] | None = None,
+    ) -> RestResponse:
+        request = asked.request
+        deadline = time.monotonic() + LEADER_WAIT_S
+        while True:
+            try:
+                answer = self._leadership.write(decide)
+                break
+            except errors.VersionReferenced as used:
+                readable = asked.caller.allowed(AclOperation.READ, {name for name, _ in used.users})
+                raise errors.VersionReferenced(used.subject, used.version, used.users, readable) from None
+            except NotRegistryLeader as elsewhere:
+                if FORWARDED in request.headers:
+                    refusal = {"error_code": errors.NO_LEADER, "message": str(elsewhere)}
+                    return RestResponse(refusal, 500, content_type(request), {NOT_LEADING: "true"})
+                forwarded = elsewhere.address and self._forwarder.forward(elsewhere.address, request)
+            if forwarded:
+                reply, offset = forwarded
+                self._topic.wait_until(offset, CATCH_UP_S)
+                return reply
+            self._wait_for_leader(deadline)
+        body = answer if show is None else show(answer)
+        headers = {OFFSET: str(self._topic.position)} if FORWARDED in request.headers else {}
+        return RestResponse(body, OK, content_type(request), headers)
+
+    def _wait_for_leader(self, deadline: float) -> None:
+        """Sleep briefly. Raises Refusal after the deadline, or if so many wait that reads would be starved."""
+        if time.monotonic() > deadline or not self._waiting.acquire(blocking=False):
+            raise errors.no_leader("There is currently no leader; retry the request")
+        try:
+            time.sleep(LEADER_POLL_S)
+        finally:
+            self._waiting.release()

@@ -1,0 +1,125 @@
+"""The registry as a whole: starts and stops the topic reader, the leader election and the REST API."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Sequence
+from dataclasses import dataclass
+from urllib.parse import urlsplit
+
+from moldau.client.config import Connection
+from moldau.client.diagnostics import authorization_errors
+from moldau.client.diagnostics.permission_check import RequiredAcl, require_permissions
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.base.errors import ConfigError
+from moldau.registry.leader.election import LeaderElection
+from moldau.registry.rest.auth import AllowAll, BrokerAuthenticator
+from moldau.registry.rest.routes import RegistryRestApi
+from moldau.registry.store.topic import SchemasTopic, ensure_topic, read_to_end
+from moldau.worker.certificate import ReloadingCertificate
+from moldau.worker.rest import JSON_DEPTH_MAX
+from moldau.worker.rest_server import RestServer
+
+TOPIC = "_schemas"
+GROUP = "moldau-registry"
+PORT = 8081
+START_S = 120.0  # for the topic to be read
+
+
+@dataclass(frozen=True, slots=True)
+class RegistrySettings:
+    """`address`: the URL by which other registries reach this one; "" derives it from the listener.
+
+    `names`: accepted host names, if it requires no login. `certificate`: a PEM file with a key and
+    its certificates, or a directory with tls.key and tls.crt, for https.
+    """
+
+    host: str = "127.0.0.1"
+    port: int = PORT
+    address: str = ""
+    topic: str = TOPIC
+    group: str = GROUP
+    names: Sequence[str] = ()
+    certificate: str = ""
+    json_depth_max: int = JSON_DEPTH_MAX
+
+
+class RegistryServer:
+    """Serves from `start` to `close`. Raises OSError if it cannot listen, ConfigError for an unsuitable topic."""
+
+    def __init__(self, connection: Connection, settings: RegistrySettings) -> None:
+        self.asks_for_login = connection.settings.get("security.protocol", "").lower().startswith("sasl")
+        rights = [
+            RequiredAcl("read,describe-configs,create", authorization_errors.TOPIC, settings.topic),
+            # Without these it still serves reads.
+            RequiredAcl("write", authorization_errors.TOPIC, settings.topic, is_vital=False),
+            RequiredAcl("read", authorization_errors.GROUP, settings.group, is_vital=False),
+            RequiredAcl(
+                "write", authorization_errors.TRANSACTIONAL_ID, f"{settings.group}-{settings.topic}", is_vital=False
+            ),
+        ]
+        require_permissions(connection, rights)
+        ensure_topic(connection, settings.topic)
+        with BrokerPool(connection) as brokers:
+            cluster_id = brokers.metadata().cluster_id or ""
+        self._topic = SchemasTopic(connection, settings.topic)
+        self._leadership = LeaderElection(connection, self._topic, settings.group, settings.address)
+        access = BrokerAuthenticator(connection) if self.asks_for_login else AllowAll()
+        ca_file = connection.settings.get("ssl.ca.location")
+        self._api = RegistryRestApi(self._topic, self._leadership, access, cluster_id, ca_file=ca_file)
+        own = urlsplit(settings.address).hostname
+        names = ["*"] if self.asks_for_login else [*settings.names, *([own] if own else [])]
+        key_password = connection.settings.get("ssl.key.password", "")
+        tls = ReloadingCertificate(settings.certificate, key_password).context if settings.certificate else None
+        self._listener = RestServer(
+            settings.host,
+            settings.port,
+            self._api.routes(),
+            keep_alive=True,
+            names=names,
+            tls=tls,
+            json_depth_max=settings.json_depth_max,
+        )
+        scheme, port = "https" if tls else "http", self._listener.address.rpartition(":")[2]
+        self.url = f"{scheme}://{_bracketed(settings.host)}:{port}"  # where it listens
+        if not settings.address:
+            reached = socket.gethostname() if settings.host in ("0.0.0.0", "::", "") else settings.host
+            self._leadership.address = f"{scheme}://{_bracketed(reached)}:{port}"
+
+    @property
+    def leads(self) -> bool:
+        return self._leadership.leads
+
+    @property
+    def read_only(self) -> str:
+        """Why nothing can be written now."""
+        return self._leadership.read_only
+
+    def start(self) -> None:
+        """Returns once the topic has been read to its end. Raises Unreachable, KafkaError."""
+        self._topic.start()
+        read_to_end(self._topic, START_S)
+        self._listener.start()
+        self._leadership.start()
+
+    def close(self) -> None:
+        self._leadership.close()
+        self._listener.close()
+        self._api.close()
+        self._topic.close()
+
+
+def _bracketed(host: str) -> str:
+    return f"[{host}]" if ":" in host else host
+
+
+def parse_listener(text: str) -> tuple[str, int]:
+    """HOST:PORT, PORT or a URL. Raises ConfigError."""
+    name = f"127.0.0.1:{text}" if text.isdecimal() else text
+    try:
+        parts = urlsplit(name if "//" in name else f"//{name}")
+        if parts.scheme in ("", "http", "https") and parts.hostname and parts.path in ("", "/"):
+            return parts.hostname, PORT if parts.port is None else parts.port
+    except ValueError:
+        pass
+    raise ConfigError(f"{text!r} is not HOST:PORT")

@@ -1,0 +1,91 @@
+"""Parses schemas, resolves their references against the registry's state, and caches the results."""
+
+from __future__ import annotations
+
+import threading
+from collections import OrderedDict
+from collections.abc import Sequence
+
+from moldau.registry import subjects
+from moldau.registry.client import SchemaReference
+from moldau.registry.errors import invalid_schema
+from moldau.registry.formats import SCHEMA_TYPES, ParsedSchema, ReferencedText, parse
+from moldau.registry.formats.errors import SchemaError
+from moldau.registry.store.state import RegistryState, SchemaVersion
+
+CACHE_MAX = 1000
+DEPTH_MAX = 100  # of transitive references
+REFERENCES_MAX = 1000
+
+_Key = tuple[str, str, tuple[ReferencedText, ...], bool]
+
+
+class SchemaParser:
+    """Thread-safe."""
+
+    def __init__(self, state: RegistryState) -> None:
+        self._state = state
+        self._cache: OrderedDict[_Key, ParsedSchema] = OrderedDict()
+        self._lock = threading.Lock()
+
+    def parse(
+        self, subject: str, kind: str, text: str, references: Sequence[SchemaReference] = (), *, strict: bool = True
+    ) -> ParsedSchema:
+        """References are resolved in the context of `subject`. `strict`: see `formats.parse`. Raises Refusal."""
+        if kind not in SCHEMA_TYPES:
+            raise invalid_schema(f"{kind!r} is not a schema type; use AVRO, JSON or PROTOBUF")
+        key = kind, text, tuple(self._resolved(subject, references)), strict
+        with self._lock:
+            kept = self._cache.get(key)
+            if kept is not None:
+                self._cache.move_to_end(key)
+                return kept
+        try:
+            schema = parse(*key[:3], strict=strict)
+        except SchemaError as error:
+            raise invalid_schema(error) from None
+        except RecursionError:
+            raise invalid_schema("it is nested too deeply") from None
+        with self._lock:
+            self._cache[key] = schema
+            if len(self._cache) > CACHE_MAX:
+                self._cache.popitem(last=False)
+        return schema
+
+    def of(self, version: SchemaVersion) -> ParsedSchema:
+        """The schema of a stored version."""
+        return self.parse(version.subject, version.kind, version.text, version.references, strict=False)
+
+    def referred(self, subject: str, reference: SchemaReference, *, deleted: bool = True) -> SchemaVersion:
+        """The version that a reference points to; -1 means the latest. Raises Refusal.
+
+        `deleted` includes soft-deleted versions, which stored schemas may still need.
+        """
+        name = subjects.qualify(reference.subject, subject)
+        state = self._state
+        found = state.latest(name) if reference.version == -1 else state.version(name, reference.version)
+        if found is None or (found.is_deleted and not deleted):
+            number = "latest" if reference.version == -1 else reference.version
+            raise invalid_schema(f"it refers to version {number} of subject '{name}', which does not exist")
+        return found
+
+    def _resolved(self, subject: str, references: Sequence[SchemaReference]) -> list[ReferencedText]:
+        """All referenced schemas, dependencies first."""
+        found: dict[str, ReferencedText] = {}
+        seen: set[tuple[str, str, int]] = set()
+
+        def follow(parent: str, wanted: Sequence[SchemaReference], depth: int) -> None:
+            if depth > DEPTH_MAX or len(seen) > REFERENCES_MAX:
+                raise invalid_schema("it needs too many other schemas")
+            for each in wanted:
+                version = self.referred(parent, each)
+                if (place := (each.name, *version.place)) in seen:
+                    continue
+                seen.add(place)
+                follow(version.subject, version.references, depth + 1)
+                known = found.setdefault(each.name, ReferencedText(each.name, version.text))
+                if known.text != version.text:
+                    raise invalid_schema(f"it refers to two different schemas by the name '{each.name}'")
+
+        follow(subject, references, 0)
+        return list(found.values())

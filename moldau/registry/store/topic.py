@@ -1,0 +1,156 @@
+"""The topic `_schemas`: created if missing, and replayed continuously into the state by a background thread."""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from typing import NamedTuple
+
+from moldau.client.config import Connection
+from moldau.client.consumer.bulk_reader import BulkReader, OffsetOutOfRange
+from moldau.client.errors import NotFound, Unreachable
+from moldau.client.model import EARLIEST, LATEST
+from moldau.core.base.errors import ConfigError, MoldauError
+from moldau.registry.store.schema_parser import SchemaParser
+from moldau.registry.store.state import RegistryState
+
+logger = logging.getLogger("moldau.registry")
+
+RETRY_S = 1.0
+MAX_WAIT_MS = 1000  # of a fetch; also how long a stop may take
+
+
+class RegistryView(NamedTuple):
+    """The state and its parser. Both are replaced when the topic is read again from the beginning."""
+
+    state: RegistryState
+    parser: SchemaParser
+
+
+def ensure_topic(connection: Connection, name: str) -> None:
+    """Ensure that the topic exists, compacted, with one partition. Raises ConfigError, KafkaException, Unreachable."""
+    from confluent_kafka import KafkaException
+
+    from moldau.client.admin.admin_client import Admin
+
+    cluster = Admin(connection)
+    try:
+        (topic,) = cluster.topics([name])
+    except NotFound:
+        try:
+            cluster.create_replicated_topic(name, 1, -1, {"cleanup.policy": "compact"})
+        except KafkaException as error:
+            if error.args[0].name() != "TOPIC_ALREADY_EXISTS":  # another registry was faster
+                raise
+        cluster.new_topics([name])
+        return
+    if len(topic.partitions) != 1:
+        raise ConfigError(f"topic {name} has {len(topic.partitions)} partitions; schemas need a topic with one")
+    policy = next((each.value for each in cluster.topic_configs(name) if each.name == "cleanup.policy"), "compact")
+    if policy != "compact":
+        raise ConfigError(
+            f"topic {name} has cleanup.policy={policy}, with which schemas would be lost: "
+            f"`moldau topic alter {name} --set cleanup.policy=compact` fixes it"
+        )
+
+
+class SchemasTopic:
+    """`start` begins to read. `view` is empty until `wait_until` has seen the end."""
+
+    def __init__(self, connection: Connection, name: str) -> None:
+        self.name = name
+        self.problem = ""  # why nothing is read now
+        self._connection = connection
+        self._view = self._new_view()
+        self._position = -1
+        self._moved = threading.Condition()
+        self._stops = threading.Event()
+        self._thread = threading.Thread(target=self._run, name="schemas", daemon=True)
+
+    @property
+    def view(self) -> RegistryView:
+        return self._view
+
+    @property
+    def position(self) -> int:
+        """The offset up to which `view` is complete; -1 during the first read."""
+        return self._position
+
+    def start(self) -> None:
+        self._thread.start()
+
+    def close(self) -> None:
+        self._stops.set()
+        if self._thread.is_alive():
+            self._thread.join()
+
+    def wait_until(self, position: int, timeout_s: float) -> bool:
+        """Whether everything below an offset has been replayed in time."""
+        with self._moved:
+            return self._moved.wait_for(lambda: self._position >= position, timeout_s)
+
+    def end(self) -> int:
+        """The topic's current end offset. Raises Unreachable, KafkaError."""
+        key = self.name, 0
+        with BulkReader(self._connection) as reader:
+            return reader.offsets([key], LATEST, with_open=True)[key]
+
+    @staticmethod
+    def _new_view() -> RegistryView:
+        state = RegistryState()
+        return RegistryView(state, SchemaParser(state))
+
+    def _run(self) -> None:
+        while not self._stops.is_set():
+            try:
+                self._read()
+            except OffsetOutOfRange as error:
+                logger.warning("the schemas are read again from the beginning: %s", error)
+            except MoldauError as error:
+                self._report(str(error))
+                self._stops.wait(RETRY_S)
+            except Exception:
+                logger.exception("the schemas are read again from the beginning")
+                self._stops.wait(RETRY_S)
+
+    def _report(self, problem: str) -> None:
+        if problem and problem != self.problem:
+            logger.warning("topic %s cannot be read: %s", self.name, problem)
+        self.problem = problem
+
+    def _read(self) -> None:
+        """Runs until an error or `close`."""
+        key = self.name, 0
+        view = self._new_view()
+        with BulkReader(self._connection, max_wait_ms=MAX_WAIT_MS) as reader:
+            start = reader.offsets([key], EARLIEST)
+            end = reader.offsets([key], LATEST, with_open=True)[key]
+            reader.seek(start)
+            position = start[key]
+            if position >= end:
+                self._publish(view, position)
+            while not self._stops.is_set():
+                for part in reader.read(MAX_WAIT_MS / 1000):
+                    for record in part.records():
+                        view.state.replay(record.key, record.value, record.timestamp)
+                    position = part.next_position
+                self._report(reader.problem)
+                position = max(position, reader.positions[key])  # skip transaction markers
+                if position >= end or self._view is view:
+                    self._publish(view, position)
+
+    def _publish(self, view: RegistryView, position: int) -> None:
+        with self._moved:
+            self._view = view
+            if position != self._position:
+                self._position = position
+                self._moved.notify_all()
+
+
+def read_to_end(topic: SchemasTopic, timeout_s: float) -> None:
+    """Wait until the topic is replayed up to its current end. Raises Unreachable, KafkaError."""
+    deadline = time.monotonic() + timeout_s
+    end = topic.end()
+    if not topic.wait_until(end, max(0.0, deadline - time.monotonic())):
+        raise Unreachable(f"topic {topic.name} could not be read to its end in time: {topic.problem or 'it is long'}")

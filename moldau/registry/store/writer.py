@@ -1,0 +1,85 @@
+"""Writes the leader's records to the topic, one transaction per request.
+
+All leaders use the same transactional id, so each new leader fences the previous one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from confluent_kafka import KafkaError, KafkaException
+
+from moldau.client.config import Connection
+from moldau.core.base.errors import MoldauError
+from moldau.registry.errors import too_large
+from moldau.registry.store.records import SchemasRecord
+
+TRANSACTION_MS = 10_000
+LINGER_MS = 0
+
+
+class NotWritten(MoldauError):
+    """None of the records was written."""
+
+
+class WriteOutcomeUnknown(MoldauError):
+    """The writer is unusable, and it is unknown whether its last records were written."""
+
+
+class SchemasWriter:
+    """Creating one fences the previous writer. Raises KafkaException. Not thread-safe."""
+
+    def __init__(self, connection: Connection, topic: str, transactional_id: str) -> None:
+        self._topic = topic
+        self._timeout_s = connection.timeout_s
+        settings = {
+            "transactional.id": transactional_id,
+            "transaction.timeout.ms": TRANSACTION_MS,
+            "message.timeout.ms": TRANSACTION_MS,
+            "linger.ms": LINGER_MS,
+            "compression.type": "none",
+        }
+        self._producer = connection.producer(settings)
+        self._producer.init_transactions(self._timeout_s)
+
+    def write(self, records: Sequence[SchemasRecord]) -> int:
+        """Returns the last record's offset. Raises NotWritten, Uncertain, Refusal for a record that is too large."""
+        offsets: list[int] = []
+        failures: list[KafkaError] = []
+
+        def delivered(error: KafkaError | None, message: Any) -> None:
+            if error is None:
+                offsets.append(message.offset())
+            else:
+                failures.append(error)
+
+        try:
+            self._producer.begin_transaction()
+            for each in records:
+                self._producer.produce(self._topic, each.value, each.key, partition=0, on_delivery=delivered)
+            self._commit()
+        except KafkaException as error:
+            self._abort(failures[0] if failures else error.args[0])
+        return max(offsets)
+
+    def _commit(self) -> None:
+        """A commit that only timed out may be retried."""
+        for _ in range(2):
+            try:
+                self._producer.commit_transaction(self._timeout_s)
+                return
+            except KafkaException as error:
+                if not error.args[0].retriable():
+                    raise
+        self._producer.commit_transaction(self._timeout_s)
+
+    def _abort(self, error: KafkaError) -> None:
+        try:
+            self._producer.abort_transaction(self._timeout_s)
+        except KafkaException as other:
+            why = other.args[0].str() if other.args[0].fatal() else error.str()
+            raise WriteOutcomeUnknown(why) from None
+        if error.code() == KafkaError.MSG_SIZE_TOO_LARGE:
+            raise too_large(f"The schema is larger than a record of topic {self._topic} may be: {error.str()}")
+        raise NotWritten(error.str())

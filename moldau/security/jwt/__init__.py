@@ -1,0 +1,1 @@
+"""JSON Web Tokens for OAUTHBEARER: claims, signatures and key refresh."""

@@ -1,0 +1,1 @@
+"""SASL authentication: the state machine, the mechanisms and JAAS configurations."""

@@ -1,0 +1,94 @@
+r"""SASL OAUTHBEARER (RFC 7628), server side.
+
+    client: n,,\x01auth=Bearer TOKEN\x01traceId=123\x01\x01      server: empty on success, else
+                                                                 server: {"status":"invalid_token"}
+    client: \x01 (acknowledgement)                               server: authentication failed
+
+The token validator is an argument. An error message never contains a token.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from typing import NamedTuple
+
+from moldau.core.base.pending import Pending
+from moldau.security.errors import AuthenticationFailed, InvalidToken
+from moldau.security.sasl.authenticator import SaslResult, SaslServer
+from moldau.security.sasl.scram import saslname_decoded
+
+MECHANISM = "OAUTHBEARER"
+_ACKNOWLEDGED = b"\x01"
+_REFUSAL = '{"status":"invalid_token"}'
+
+_FIRST = re.compile(
+    r"n,(?:a=(?P<authzid>(?:[^=,\x00]|=2C|=3D)*))?,\x01(?P<pairs>(?:[A-Za-z]+=[\x20-\x7e\t\r\n]*\x01)*)\x01"
+)
+_AUTH = re.compile(r"(?P<scheme>\w+) +(?P<token>[-_~+/.A-Za-z0-9]+=*)", re.ASCII)
+
+
+class ValidatedToken(NamedTuple):
+    """The subject of a valid token, and its expiry time (wall clock)."""
+
+    subject: str
+    expires_ms: int
+
+
+class ExpectedClaims(NamedTuple):
+    """The requirements on a token's claims."""
+
+    issuer: str = ""  # empty: any
+    audiences: tuple[str, ...] = ()  # one must match; empty: the token must name no audience
+    subject_claim: str = "sub"
+    clock_skew_ms: int = 30_000
+
+
+# Validates a token.
+TokenValidator = Callable[[str], Pending[ValidatedToken | InvalidToken]]
+
+
+class OAuthBearerSaslServer(SaslServer):
+    """One authentication. The client is not told why its token is rejected."""
+
+    def __init__(self, check: TokenValidator) -> None:
+        self._check = check
+        self._refused = False
+
+    def step(self, token: bytes) -> bytes | Pending[SaslResult]:
+        if self._refused:
+            raise AuthenticationFailed(_REFUSAL if token == _ACKNOWLEDGED else "Invalid OAUTHBEARER message")
+        authzid, bearer_token = parse_first(token)
+        answer: Pending[SaslResult] = Pending()
+        checking = self._check(bearer_token)
+        answer.on_abandoned = checking.abandon
+        checking.then(lambda bearer: answer.complete(self._checked(authzid, bearer)))
+        return answer
+
+    def _checked(self, authzid: str, bearer: ValidatedToken | InvalidToken) -> SaslResult:
+        if isinstance(bearer, InvalidToken):
+            self._refused = True
+            return _REFUSAL.encode()
+        if authzid and authzid != bearer.subject:
+            return AuthenticationFailed(
+                "Authentication failed: Client requested an authorization id that is different from the token's "
+                "principal name"
+            )
+        self.user, self.expires_ms = bearer.subject, bearer.expires_ms
+        return b""
+
+
+def parse_first(message: bytes) -> tuple[str, str]:
+    """The authorization id and the token of a client's first message. Raises AuthenticationFailed."""
+    try:
+        match = _FIRST.fullmatch(message.decode())
+    except UnicodeDecodeError:
+        match = None
+    if match is None:
+        raise AuthenticationFailed("Invalid OAUTHBEARER client first message")
+    pairs = [pair.split("=", 1) for pair in match["pairs"].split("\x01") if pair]
+    values = dict(pairs)
+    auth = _AUTH.fullmatch(values.pop("auth", ""))
+    if auth is None or auth["scheme"].lower() != "bearer" or len(values) + 1 != len(pairs):
+        raise AuthenticationFailed("Invalid OAUTHBEARER client first message: 'auth' must be 'Bearer' and one token")
+    return saslname_decoded(match["authzid"] or ""), auth["token"]

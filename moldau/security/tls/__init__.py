@@ -1,0 +1,1 @@
+"""TLS certificates: issuing, parsing, trust and principal mapping."""

@@ -1,0 +1,1 @@
+"""Records as columns: decoding, batches, compiled expressions and numba kernels."""

@@ -1,0 +1,163 @@
+"""Decodes fetched record batches into columns: with numba kernels if installed, else record by record.
+
+The kernels put one value on each line of a buffer, so that JSON is decoded in one call.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import cache
+from types import ModuleType
+from typing import Any
+
+import numpy as np
+import numpy.typing as npt
+import polars as pl
+
+from moldau.client.consumer.bulk_reader import FetchedPartition
+from moldau.core.base.errors import CorruptData
+from moldau.core.protocol.batch import HEADER_SIZE, RecordBatch
+from moldau.core.protocol.compression import decompress
+
+Numbers = npt.NDArray[np.int64]
+
+
+class RecordColumns:
+    """Records of one partition. `lines` holds all values, where none is null and none has a line feed."""
+
+    __slots__ = ("_values", "keys", "lines", "offsets", "timestamps")
+
+    def __init__(self, keys: pl.Series, values: Any, timestamps: Numbers, offsets: Numbers, lines: Any = None) -> None:
+        self.keys = keys
+        self._values = values  # the values, or a function that gives them
+        self.timestamps = timestamps
+        self.offsets = offsets
+        self.lines = lines
+
+    def __len__(self) -> int:
+        return len(self.offsets)
+
+    @property
+    def values(self) -> Sequence[bytes | None]:
+        if callable(self._values):
+            self._values = self._values()
+        return self._values  # type: ignore[no-any-return]
+
+    def slice(self, start: int, stop: int) -> RecordColumns:
+        at = slice(start, stop)
+        return RecordColumns(self.keys[at], self.values[at], self.timestamps[at], self.offsets[at])
+
+    def only(self, places: Sequence[int]) -> RecordColumns:
+        """The records at the given indexes."""
+        values = self.values
+        at = np.asarray(places, dtype=np.int64)
+        return RecordColumns(self.keys[at], [values[place] for place in places], self.timestamps[at], self.offsets[at])
+
+
+def from_lists(
+    keys: Sequence[bytes | None], values: Sequence[bytes | None], timestamps: Sequence[int], offsets: Sequence[int]
+) -> RecordColumns:
+    return RecordColumns(
+        pl.Series(keys, dtype=pl.Binary), values, np.asarray(timestamps, np.int64), np.asarray(offsets, np.int64)
+    )
+
+
+def columns(part: FetchedPartition) -> RecordColumns:
+    """Raises CorruptData."""
+    kernels = _kernels()
+    return _one_by_one(part) if kernels is None else _compiled(part, kernels)
+
+
+@cache
+def _kernels() -> ModuleType | None:
+    try:
+        from moldau.streams.columnar import kernels
+    except ImportError:
+        return None
+    return kernels
+
+
+def _one_by_one(part: FetchedPartition) -> RecordColumns:
+    records = list(part.records())
+    return from_lists(
+        [record.key for record in records],
+        [record.value for record in records],
+        [record.timestamp for record in records],
+        [record.offset for record in records],
+    )
+
+
+def _compiled(part: FetchedPartition, kernels: ModuleType) -> RecordColumns:
+    packed = [(batch, _decompressed(batch)) for batch in part.batches]
+    total, count = sum(len(data) for _, data in packed), sum(batch.count for batch, _ in packed)
+    keys, values = np.empty(total, np.uint8), np.empty(total + count, np.uint8)
+    key_ends, value_ends = np.zeros(count + 1, np.int64), np.zeros(count + 1, np.int64)
+    key_there, value_there = np.empty(count, np.bool_), np.empty(count, np.bool_)
+    timestamps, offsets = np.empty(count, np.int64), np.empty(count, np.int64)
+    place = np.zeros(3, np.int64)
+    with_lines = 0
+    for batch, data in packed:
+        first = int(place[0])
+        found = kernels.read_records(
+            np.frombuffer(data, np.uint8),
+            batch.count,
+            place,
+            keys,
+            key_ends,
+            key_there,
+            values,
+            value_ends,
+            value_there,
+            timestamps,
+            offsets,
+        )
+        if found < 0:
+            raise CorruptData(f"a record of the batch at offset {batch.base_offset} is corrupt")
+        with_lines += found
+        of_batch = slice(first, int(place[0]))
+        offsets[of_batch] += batch.base_offset
+        if batch.is_append_time:
+            timestamps[of_batch] = batch.max_timestamp
+        else:
+            timestamps[of_batch] += batch.base_timestamp
+    one_line_each = with_lines == 0 and bool(value_there.all())
+    found_values = values[: int(place[2])].data
+    records = RecordColumns(
+        _binary(keys[: int(place[1])], key_ends, key_there),
+        lambda: _slices(found_values, value_ends, value_there),
+        timestamps,
+        offsets,
+        found_values if one_line_each else None,
+    )
+    new = offsets >= part.position
+    return records if new.all() else records.only(np.flatnonzero(new).tolist())
+
+
+def _decompressed(batch: RecordBatch) -> bytes:
+    packed = bytes(batch.data()[HEADER_SIZE:])
+    data = decompress(batch.codec, packed) if batch.codec else packed
+    if not 0 <= batch.count <= len(data):
+        raise CorruptData(f"a batch of {len(data)} bytes cannot hold {batch.count} records")
+    return data
+
+
+def _binary(data: npt.NDArray[np.uint8], ends: Numbers, there: npt.NDArray[np.bool_]) -> pl.Series:
+    """A column of byte strings without a Python object for each."""
+    import pyarrow as pa
+
+    validity = None if there.all() else pa.py_buffer(np.packbits(there, bitorder="little"))
+    array = pa.LargeBinaryArray.from_buffers(
+        pa.large_binary(), len(there), [validity, pa.py_buffer(ends), pa.py_buffer(data)]
+    )
+    found = pl.from_arrow(array)
+    assert isinstance(found, pl.Series)
+    return found
+
+
+def _slices(data: memoryview, ends: Numbers, there: npt.NDArray[np.bool_]) -> list[bytes | None]:
+    whole, marks = bytes(data), ends.tolist()
+    # Each value ends before its line feed.
+    return [
+        whole[begin : end - 1] if is_there else None
+        for begin, end, is_there in zip(marks, marks[1:], there.tolist(), strict=False)
+    ]

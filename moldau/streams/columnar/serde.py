@@ -1,0 +1,133 @@
+"""Serialization of keys and values: JSON for structs and numbers, UTF-8 for strings.
+
+A batch is decoded in one call if each value is a single line. Otherwise values are decoded one by one, which also
+identifies the invalid ones.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any
+
+import msgspec
+
+from moldau.streams.dsl.schema import PYTHON_TYPES, FieldType, ValueType
+
+_PLAIN: dict[Any, Callable[[bytes], Any]] = {str: lambda data: data.decode(), bytes: bytes}
+
+# JSON has no numbers for these floats. They are written as the strings that Jackson and Protobuf's JSON use.
+_NOT_FINITE = re.compile(rb'"(NaN|-?Infinity)"')
+_NOT_FINITE_MSGPACK = re.compile(rb"\xcb[\x7f\xff][\xf0-\xff]")
+
+
+class Broken(Exception):
+    """The value at `index` of a batch cannot be decoded. This class's name appears in dead letter headers."""
+
+    def __init__(self, index: int, reason: str) -> None:
+        super().__init__(reason)
+        self.index = index
+
+
+class ValueSerde:
+    """Reads and writes the values of one type."""
+
+    def __init__(self, value: ValueType) -> None:
+        self._plain = _PLAIN.get(value.type)
+        self._json = msgspec.json.Decoder(value.type)
+        self._lax = msgspec.json.Decoder(value.type, strict=False)
+        self._is_text = value.type is str
+
+    def decode_lines(self, lines: Any, count: int) -> list[Any] | None:
+        """Decode `count` values, one per line. Returns None if one is invalid or empty."""
+        if self._plain is not None:
+            return None
+        try:
+            found: list[Any] = self._json.decode_lines(lines)
+        except Exception:  # noqa: BLE001 - __post_init__ may raise anything
+            return None
+        return found if len(found) == count else None
+
+    def decode(self, values: Sequence[bytes]) -> list[Any]:
+        """Raises Broken."""
+        if self._plain is None:
+            joined = b"\n".join(values)
+            # If there are as many lines as values, no value contains a line feed.
+            if joined.count(b"\n") == len(values) - 1 and (found := self.decode_lines(joined, len(values))) is not None:
+                return found
+        rows = []
+        for value in self._each(values):
+            if isinstance(value, Broken):
+                raise value
+            rows.append(value)
+        return rows
+
+    def decode_valid(self, values: Sequence[bytes]) -> tuple[list[Any], list[Broken]]:
+        """The values that can be decoded, and those that cannot."""
+        rows, broken = [], []
+        for value in self._each(values):
+            if isinstance(value, Broken):
+                broken.append(value)
+            else:
+                rows.append(value)
+        return rows, broken
+
+    def _each(self, values: Sequence[bytes]) -> Iterator[Any]:
+        decode = self._plain or self._decode
+        for index, value in enumerate(values):
+            try:
+                found = decode(value)
+            except Exception as error:  # noqa: BLE001 - __post_init__ may raise anything
+                found = Broken(index, str(error))
+            yield found
+
+    def _decode(self, value: bytes) -> Any:
+        try:
+            return self._json.decode(value)
+        except msgspec.ValidationError:
+            if not _NOT_FINITE.search(value):
+                raise
+            return self._lax.decode(value)
+
+    def encode(self, value: Any) -> bytes:
+        if self._plain is None:
+            return to_json(value)
+        return value.encode() if self._is_text else bytes(value)
+
+
+def to_json(value: Any) -> bytes:
+    """JSON in which NaN and the infinities do not become null."""
+    found = msgspec.json.encode(value)
+    if b"null" not in found:
+        return found
+    try:
+        if not _NOT_FINITE_MSGPACK.search(msgspec.msgpack.encode(value)):  # far cheaper than a walk in Python
+            return found
+    except OverflowError:
+        pass  # an integer beyond 64 bits
+    return msgspec.json.encode(named_floats(msgspec.to_builtins(value)))
+
+
+def named_floats(value: Any) -> Any:
+    """Builtin values with NaN and the infinities as strings."""
+    if isinstance(value, float) and not math.isfinite(value):
+        return "NaN" if math.isnan(value) else "Infinity" if value > 0 else "-Infinity"
+    if isinstance(value, dict):
+        return {key: named_floats(each) for key, each in value.items()}
+    return [named_floats(each) for each in value] if isinstance(value, list | tuple) else value
+
+
+def key_of(values: Sequence[Any]) -> bytes:
+    """The record key of a group: a string or bytes unchanged, anything else as JSON."""
+    if len(values) > 1:
+        return to_json(values)
+    (value,) = values
+    if isinstance(value, bytes):
+        return value
+    return value.encode() if isinstance(value, str) else to_json(value)
+
+
+def stored_row(kinds: Sequence[FieldType]) -> Any:
+    """A type for a row of stored columns, as `msgspec.msgpack.Decoder` takes it."""
+    return tuple[tuple(PYTHON_TYPES[kind] | None for kind in kinds)]  # type: ignore[misc]

@@ -1,0 +1,119 @@
+"""`App`: a stream program and its inputs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from datetime import timedelta
+from typing import TYPE_CHECKING, Any
+
+from moldau.streams.dsl.plan import ExecutionPlan
+from moldau.streams.dsl.schema import FieldType, value_type
+from moldau.streams.dsl.topology import AHEAD, IDLE, SourceNode, Step, Stream, TableSource, checked_name
+from moldau.streams.dsl.windows import milliseconds
+from moldau.streams.errors import need_engine
+
+if TYPE_CHECKING:
+    from moldau.streams.engine.engine import StreamEngine
+    from moldau.streams.runtime.interactive_queries import TableView
+
+DEFAULT_SERVERS = "localhost:9092"
+ERRORS = ("stop", "skip")
+
+
+class App:
+    """A stream program. `name` is its consumer group id and the prefix of its internal topics.
+
+    `settings`: Kafka client settings. Command-line options override them.
+    """
+
+    def __init__(
+        self, name: str, *, bootstrap_servers: str | None = None, settings: Mapping[str, str] | None = None
+    ) -> None:
+        self.name = checked_name(name, "an app")
+        self.bootstrap_servers = bootstrap_servers
+        self.settings = dict(settings or {})
+        self._roots: list[Step] = []
+        self._tables: set[str] = set()
+        self._engine: Callable[[], StreamEngine | None] = lambda: None
+
+    def stream(
+        self,
+        topic: str,
+        *,
+        value: Any,
+        timestamp: str | None = None,
+        errors: str = "stop",
+        dead_letters: str | None = None,
+        partitioned_by_key: bool = False,
+        idle: timedelta | None = IDLE,
+        ahead: timedelta = AHEAD,
+    ) -> Stream:
+        """The records of a topic.
+
+        `value`: the value type, a msgspec.Struct for JSON, or str, bytes, int, float. `timestamp`: the field with the
+        event time in epoch milliseconds; by default the record's timestamp. `errors`: a record that cannot be processed
+        stops the program ("stop"), or is skipped and counted ("skip"). `dead_letters`: a topic that receives such
+        records unchanged, with the reason in their headers; the program then continues.
+
+        `partitioned_by_key`: the topic is partitioned as by Kafka's Java clients, so a join on the key needs no
+        repartitioning.
+
+        `idle`: a partition without records for this long keeps no window open; None means never. `ahead`: windows drop
+        a record whose time is further ahead of the clock.
+        """
+        found = value_type(value)
+        if timestamp is not None and not (found.is_struct and found.schema.get(timestamp) is FieldType.INT):
+            raise ValueError(f"timestamp={timestamp!r} must be an int field of {value.__name__}")
+        if errors not in ERRORS:
+            raise ValueError(f"errors must be {' or '.join(map(repr, ERRORS))}, not {errors!r}")
+        if dead_letters is not None:
+            checked_name(dead_letters, "a topic")
+        times = None if idle is None else milliseconds(idle, "idle"), milliseconds(ahead, "ahead")
+        source = SourceNode(checked_name(topic, "a topic"), timestamp, errors, dead_letters, partitioned_by_key, *times)
+        root = Step(source, found)
+        self._roots.append(root)
+        return Stream(root, self._register)
+
+    def table(self, topic: str, *, value: Any, partitioned_by_key: bool = False) -> TableSource:
+        """A topic read as a table, for joins: the latest value per key. A null value deletes its key.
+
+        `partitioned_by_key` is as for `stream`: a join then needs no copy of the table.
+        """
+        return TableSource(checked_name(topic, "a topic"), value_type(value), partitioned_by_key)
+
+    def plan(self) -> ExecutionPlan:
+        """The execution plan."""
+        if not self._roots:
+            raise ValueError(f"{self.name} reads nothing: it needs app.stream(...)")
+        return ExecutionPlan(self.name, self._roots)
+
+    def run(self, *, http: str | None = None, once: bool = False) -> None:
+        """Run until SIGTERM or Ctrl-C, or with `once` to the end of the input. Call it from the main thread.
+
+        `http`: the HOST:PORT for queries, "" for none; by default 127.0.0.1:8084, or a free port if that is in use.
+        Raises TaskFailed, StateMismatch, MissingExtra, and errors of the cluster.
+        """
+        need_engine()
+        from moldau.client.config import Connection, from_java
+        from moldau.streams.runtime.process import run
+
+        connection = Connection.build(self.bootstrap_servers, DEFAULT_SERVERS, "", from_java(self.settings))
+        run(self.plan(), self.attach, connection, http, once=once)
+
+    def view(self, table: str) -> TableView:
+        """The partitions of a table that this process computes. Query it from other threads while the program runs."""
+        if table not in self._tables:
+            raise ValueError(f"{self.name} has no table {table!r}; it has {', '.join(sorted(self._tables)) or 'none'}")
+        need_engine()
+        from moldau.streams.runtime.interactive_queries import TableView
+
+        return TableView(lambda: self._engine(), table)
+
+    def attach(self, engine: Callable[[], StreamEngine | None]) -> None:
+        """For runners: make views read from `engine`."""
+        self._engine = engine
+
+    def _register(self, table: str) -> None:
+        if table in self._tables:
+            raise ValueError(f"{self.name} has two tables named {table!r}; table names must be unique")
+        self._tables.add(table)

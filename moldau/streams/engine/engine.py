@@ -1,0 +1,229 @@
+"""The engine: all tasks of one process. It turns input records into writes, without cluster, clock or disk.
+
+A worker feeds it and performs the writes in transactions; the test driver does the same in memory. The outputs, state
+changes and input offsets of one commit must be written atomically.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping
+
+import polars as pl
+
+from moldau.streams.columnar.batch import KEY
+from moldau.streams.columnar.records import RecordColumns
+from moldau.streams.columnar.serde import ValueSerde
+from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan, TablePlan
+from moldau.streams.dsl.topology import AggregationNode, Step, steps
+from moldau.streams.engine.error_handling import DroppedRecords, ErrorPolicy, Headers, OriginalRecord, RecordWriter
+from moldau.streams.engine.joins import LOOKUP_SHAPE, JoinTable, StreamTableJoin
+from moldau.streams.engine.partial_aggregates import Aggregator
+from moldau.streams.engine.repartition import AggregateRepartitioner, JoinRepartitioner, TableCopier
+from moldau.streams.engine.step_runner import StepRunner, result_batch
+from moldau.streams.engine.stream_time import UNKNOWN, EngineClock, StreamTime
+from moldau.streams.engine.table_partition import TablePartition
+from moldau.streams.engine.tasks import (
+    JoinTask,
+    LookupTask,
+    MergeTask,
+    SourceTask,
+    StreamReader,
+    StreamTask,
+    Subtopology,
+)
+from moldau.streams.state.internal_formats import Changelog
+
+Partition = tuple[str, int]
+Logs = Mapping[str, Changelog]
+
+REVISION = "moldau.revision"
+
+
+class StreamEngine:
+    """Runs all tasks. `partitions`: the partition count of each topic. The caller keeps `clock` current."""
+
+    def __init__(
+        self,
+        plan: ExecutionPlan,
+        partitions: Mapping[str, int],
+        write: RecordWriter,
+        clock: EngineClock | None = None,
+        topic_ids: Mapping[str, str] | None = None,
+    ) -> None:
+        self.clock = clock or EngineClock()
+        self.topic_ids = topic_ids or {}
+        self._warned: set[str] = set()
+        self.plan = plan
+        self.write = write
+        self.dropped: Counter[str] = Counter()
+        self.fed: Counter[str] = Counter()  # records, by topic
+        self.tables: dict[tuple[str, int], TablePartition] = {}
+        self._lookups: dict[tuple[str, int], JoinTable] = {}
+        self.partitions = partitions
+        self._tasks: dict[Partition, StreamTask] = {}
+        self._merges = {table.repartition: table for table in plan.tables.values() if table.repartition}
+        self._joins = {join.repartition: join for join in plan.joins.values() if join.repartition}
+        self._sides: dict[str, list[JoinPlan]] = {}
+        self._waiting: dict[str, list[JoinPlan]] = {}
+        for join in plan.joins.values():
+            self._sides.setdefault(join.table, []).append(join)
+            self._waiting.setdefault(join.waiting, []).append(join)
+
+    def logs(self, topic: str) -> list[str]:
+        """The topics whose partition must be read completely before `open`."""
+        if topic in self._sides:
+            return [topic]
+        return [table.changelog for table in self.plan.tables.values() if (table.repartition or table.source) == topic]
+
+    def shape(self, log: str) -> str:
+        """The state schema that a snapshot of one of `logs` must have."""
+        for table in self.plan.tables.values():
+            if table.changelog == log:
+                return Aggregator(table.what).columns_shape
+        return LOOKUP_SHAPE
+
+    def states(self) -> dict[Partition, TablePartition | JoinTable]:
+        """The state that can be snapshotted, by changelog partition."""
+        tables = {(table.changelog, partition): table for (_, partition), table in self.tables.items()}
+        return {**tables, **{(self.plan.joins[name].table, at): each for (name, at), each in self._lookups.items()}}
+
+    def repartition_partitions(self) -> list[Partition]:
+        """The assigned partitions of repartition topics."""
+        return [place for place in list(self._tasks) if place[0] in self._merges or place[0] in self._joins]
+
+    def is_replayed(self, topic: str) -> bool:
+        """Whether a topic is replayed from the beginning at each start, ignoring its committed offset."""
+        return topic in self._sides
+
+    def ready(self, topic: str, partition: int) -> bool:
+        """Whether a partition may be fed: a join waits until its table is loaded."""
+        return all(self._lookup(join, partition).ready for join in self._waiting.get(topic, ()))
+
+    def open(self, topic: str, partition: int, times: str, logs: Logs) -> None:
+        """Start the task of a partition. `times` is what `times()` returned when its offset was committed.
+
+        Raises StateMismatch.
+        """
+        if topic in self._merges:
+            table = self._table(self._merges[topic], partition)
+            table.restore(logs[self._merges[topic].changelog], UNKNOWN)
+            self._tasks[topic, partition] = MergeTask(table)
+        elif topic in self._sides:
+            lookups = [self._lookup(join, partition) for join in self._sides[topic]]
+            for join, lookup in zip(self._sides[topic], lookups, strict=True):
+                lookup.restore(logs[topic], whole=not join.copied)
+            self._tasks[topic, partition] = LookupTask(lookups)
+        elif topic in self._joins:
+            join = self._joins[topic]
+            flow = self._flow(join.step, topic, partition, int(times) if times else UNKNOWN, logs)
+            joining = StreamTableJoin(join, self._lookup(join, partition))
+            self._tasks[topic, partition] = JoinTask(join.what.name, joining, flow, _step_before(join), times)
+        else:
+            self._tasks[topic, partition] = self._source(topic, partition, times, logs)
+
+    def close(self, topic: str, partition: int) -> None:
+        """Discard the task of a partition that was reassigned, or whose changes were not committed."""
+        self._tasks.pop((topic, partition), None)
+        for join in self._sides.get(topic, ()):
+            self._lookups.pop((join.what.name, partition), None)
+        for plan in self.plan.tables.values():
+            if (plan.repartition or plan.source) == topic:
+                self.tables.pop((plan.what.name, partition), None)
+
+    def feed(self, topic: str, partition: int, records: RecordColumns) -> None:
+        """Process records. Raises TaskFailed."""
+        self.fed[topic] += len(records)
+        self._tasks[topic, partition].feed(records)
+
+    def wait(self, topic: str, partition: int, now_ms: int | None) -> None:
+        """A partition was read to its end. `now_ms`: the time of the last empty fetch at its high watermark."""
+        self._tasks[topic, partition].wait(now_ms)
+
+    def commit(self, now_ms: int) -> None:
+        """Write the outputs and state changes of everything that was fed."""
+        for task in self._tasks.values():
+            task.commit(now_ms)
+
+    def times(self, topic: str, partition: int) -> str:
+        """The stream times to store with the partition's committed offset."""
+        return self._tasks[topic, partition].times()
+
+    def _source(self, topic: str, partition: int, times: str, logs: Logs) -> SourceTask:
+        known = times.split(",")
+        streams = []
+        for index, root in enumerate(self.plan.sources.get(topic, [])):
+            time = StreamTime(self.plan.stream_of(root), self.clock, known[index] if index < len(known) else "")
+            flow = self._flow(root, topic, partition, time.shown, logs)
+            streams.append(StreamReader((topic, partition), flow, time, self._warned))
+        place = (partition, self.partitions[topic])
+        copies = [
+            TableCopier(join, place, self.partitions[join.table], self.write, self._drop)
+            for join in self.plan.table_sources.get(topic, [])
+        ]
+        return SourceTask(streams, copies)
+
+    def _flow(self, root: Step, topic: str, partition: int, time: int, logs: Logs) -> Subtopology:
+        flow = Subtopology(root, self.write, self._policy(root))
+        place = (partition, self.partitions[topic])
+        for plan in self.plan.tables.values():
+            if plan.root is not root:
+                continue
+            if plan.repartition:
+                separate = plan.what.reduces and flow.policy.source.tolerant
+                targets = self.partitions[plan.repartition]
+                flow.attach(plan.step, AggregateRepartitioner(plan, place, targets, self.write, separate=separate))
+            else:
+                table = self._table(plan, partition)
+                table.restore(logs[plan.changelog], time)
+                flow.attach(plan.step, table)
+        for join in self.plan.joins.values():
+            if join.root is root and not join.repartition:
+                flow.attach(join.step, StreamTableJoin(join, self._lookup(join, partition)))
+            elif join.root is root:
+                later = [step.what.group for _, step in steps([join.step]) if isinstance(step.what, AggregationNode)]
+                targets = self.partitions[join.repartition]
+                flow.attach(join.step, JoinRepartitioner(join, place, targets, self.write, later))
+        return flow
+
+    def _lookup(self, join: JoinPlan, partition: int) -> JoinTable:
+        place = (join.what.name, partition)
+        if place not in self._lookups:
+            self._lookups[place] = JoinTable(join)
+        return self._lookups[place]
+
+    def _table(self, plan: TablePlan, partition: int) -> TablePartition:
+        runner = StepRunner(self.write, _no_aggregation)
+        policy = self._policy(plan.root)
+        table: TablePartition
+
+        def results(frame: pl.DataFrame, revision: int) -> None:
+            batch = result_batch(frame, plan.step, table.now_ms)
+
+            def original(at: int) -> OriginalRecord:
+                value = ValueSerde(batch.value).encode(batch.rows[at])
+                return OriginalRecord(plan.what.name, partition, None, batch.frame[KEY][at], value, None)
+
+            headers: Headers | None = [(REVISION, str(revision).encode())] if revision else None
+            runner.run(plan.step, batch, DroppedRecords(policy, len(batch), original), headers)
+
+        topics = (policy.source.topic, plan.repartition)
+        inputs = {topic: self.topic_ids[topic] for topic in topics if topic in self.topic_ids}
+        table = TablePartition(Aggregator(plan.what), (plan.changelog, partition), self.write, results, policy, inputs)
+        self.tables[plan.what.name, partition] = table
+        return table
+
+    def _policy(self, root: Step) -> ErrorPolicy:
+        return ErrorPolicy(self.plan.stream_of(root), self.write, self.dropped, self.clock)
+
+    def _drop(self, reason: str, number: int) -> None:
+        self.dropped[reason] += number
+
+
+def _step_before(join: JoinPlan) -> Step:
+    """The step whose values come into the join."""
+    return next(step for _, step in steps([join.root]) if join.step in step.next)
+
+
+def _no_aggregation(_step: Step, _batch: object, _rejections: object) -> None:
+    raise AssertionError("a table's results are not grouped again")

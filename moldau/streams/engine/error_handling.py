@@ -1,0 +1,149 @@
+"""Dropped and failed records: each is counted once, and handled as its stream's `errors` and `dead_letters` say."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+from typing import NamedTuple, Protocol, TypeVar
+
+import numpy as np
+import numpy.typing as npt
+
+from moldau.streams.columnar.batch import ORIGIN, ColumnBatch
+from moldau.streams.dsl.topology import SourceNode
+from moldau.streams.engine.stream_time import EngineClock
+from moldau.streams.errors import TaskFailed, Unwritable
+
+# The names of the counters.
+NULL_VALUE = "null-value"
+NULL_KEY = "null-key"
+UNMATCHED = "unmatched"
+LATE = "late"
+EXPIRED = "expired"
+FUTURE = "future"
+BROKEN = "broken"
+
+_HINT = '; errors="skip" skips such records, dead_letters="TOPIC" keeps them'
+_MESSAGE_MAX = 2000  # characters in a header
+
+T = TypeVar("T")
+Headers = list[tuple[str, str | bytes | None]]
+OffsetCallback = Callable[[int], None]
+Places = npt.NDArray[np.uint32]
+
+
+class RecordWriter(Protocol):
+    """Write a record. `partition` -1 partitions by key. `written` receives the offset before the commit.
+
+    Raises Unwritable for a record that the broker will never accept, and WriteFailed for a transient error.
+    """
+
+    def __call__(
+        self,
+        topic: str,
+        key: bytes | None,
+        value: bytes | None,
+        timestamp: int | None = None,
+        partition: int = -1,
+        headers: Headers | None = None,
+        written: OffsetCallback | None = None,
+    ) -> None: ...
+
+
+class OriginalRecord(NamedTuple):
+    """A record and where it was read. The result of a table has no offset, and `topic` names the table."""
+
+    topic: str
+    partition: int
+    offset: int | None
+    key: bytes | None
+    value: bytes | None
+    timestamp: int | None
+
+
+class ErrorPolicy:
+    """A stream's policy for records that fail."""
+
+    def __init__(self, source: SourceNode, write: RecordWriter, dropped: Counter[str], clock: EngineClock) -> None:
+        self.source = source
+        self.dropped = dropped
+        self._write = write
+        self._clock = clock
+
+    def fail(self, record: OriginalRecord, error: Exception) -> None:
+        """Raises TaskFailed unless the stream tolerates errors."""
+        if not self.source.tolerant:
+            raise TaskFailed(f"{_where(record)}: {str(error) or type(error).__name__}{_HINT}") from error
+        self.dead_letter(record, type(error).__name__, str(error))
+
+    def dead_letter(self, record: OriginalRecord, exception: str, message: str) -> None:
+        """Write a record to the dead letter topic, if there is one, with Kafka Streams' headers."""
+        if self.source.dead_letters is None:
+            return
+        if self.source.dead_letters == self.source.topic:
+            raise TaskFailed(
+                f"{_where(record)}: {message}; its dead letter would be read again forever, "
+                "so dead_letters= must name another topic than the stream's own"
+            )
+        told = {"exception": exception, "message": message[:_MESSAGE_MAX], "topic": record.topic}
+        told |= {"partition": str(record.partition), "offset": str(-1 if record.offset is None else record.offset)}
+        headers: Headers = [
+            (f"__streams.errors.{name}", text.encode(errors="replace").decode()) for name, text in told.items()
+        ]
+        # The timestamp may be the very reason why the broker rejected the record.
+        time = record.timestamp if 0 <= (record.timestamp or 0) <= self._clock.now_ms else None
+        try:
+            self._write(self.source.dead_letters, record.key, record.value, time, headers=headers)
+        except Unwritable as error:
+            raise TaskFailed(f"{_where(record)}: {message}; its dead letter was rejected: {error}") from error
+
+
+class DroppedRecords:
+    """The dropped records of one batch. A record counts once, however many branches drop it."""
+
+    def __init__(self, policy: ErrorPolicy, count: int, original: Callable[[int], OriginalRecord]) -> None:
+        self.original = original
+        self._policy = policy
+        self._counted = np.zeros(count, np.bool_)
+        self._reported: set[int] = set()
+
+    def count(self, reason: str, places: npt.ArrayLike) -> None:
+        at = np.unique(np.asarray(places, np.int64))
+        self._policy.dropped[reason] += int(np.count_nonzero(~self._counted[at]))
+        self._counted[at] = True
+
+    def fail(self, place: int, error: Exception) -> None:
+        """Raises TaskFailed unless the stream tolerates errors."""
+        if place not in self._reported:
+            self._reported.add(place)
+            self._policy.fail(self.original(place), error)
+            self._policy.dropped[BROKEN] += not self._counted[place]
+            self._counted[place] = True
+
+    def future(self, places: Places) -> None:
+        self.count(FUTURE, places)
+        message = f"the timestamp is more than {self._policy.source.ahead_ms} ms ahead of the clock"
+        for place in sorted(set(places.tolist()) - self._reported):
+            self._reported.add(place)
+            self._policy.dead_letter(self.original(place), "FutureTimestamp", message)
+
+    def attempt(self, batch: ColumnBatch, compute: Callable[[ColumnBatch], T]) -> Iterator[T]:
+        """Run a computation that has no side effects. If it raises, bisect the batch to find the failing records."""
+        try:
+            result = compute(batch)
+        except Exception as error:  # noqa: BLE001 - a user's function may raise anything
+            if len(batch) == 1:
+                self.fail(batch.frame[ORIGIN][0], error)
+                return
+        else:
+            yield result
+            return
+        half = len(batch) // 2
+        yield from self.attempt(batch.having(batch.frame[:half]), compute)
+        yield from self.attempt(batch.having(batch.frame[half:]), compute)
+
+
+def _where(record: OriginalRecord) -> str:
+    if record.offset is None:
+        return f"the result for key {record.key!r} of table {record.topic}"
+    return f"{record.topic}-{record.partition}, offset {record.offset}"

@@ -1,0 +1,232 @@
+"""Partial aggregates ("parts"): computed per batch, merged, and finished into results.
+
+    rows -> partial -> merge, merge, ... -> finish
+
+The result does not depend on order or batching, except for the rounding of float sums.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import reduce
+from typing import Any, NamedTuple
+
+import numpy as np
+import numpy.typing as npt
+import polars as pl
+
+from moldau.streams.columnar.batch import KEY, ORIGIN, ROW, STREAM_TIME, TIME, ColumnBatch
+from moldau.streams.columnar.polars_expressions import DTYPES, to_polars
+from moldau.streams.columnar.serde import ValueSerde
+from moldau.streams.dsl.aggregates import Aggregate
+from moldau.streams.dsl.expressions import FieldExpr, fields_of
+from moldau.streams.dsl.schema import FieldType
+from moldau.streams.dsl.topology import KEY_FIELD, WINDOW_END, WINDOW_START, AggregationNode
+from moldau.streams.engine.stream_time import FUTURE
+
+WINDOW = "\0window"
+NO_WINDOW = 0
+# Until they are merged into the state, parts carry their record count and the location of their first record.
+RECORDS = "\0records"
+PARTITION = "\0partition"
+OFFSET = "\0offset"
+PROVENANCE = (RECORDS, PARTITION, OFFSET)
+
+_HUGE_SUM = 1 << 56  # 128 of them overflow
+_NOTHING = np.empty(0, np.uint32)
+
+
+class PartialColumn(NamedTuple):
+    """A column of partial aggregates: how it is computed from rows, and how two are merged."""
+
+    name: str
+    kind: FieldType
+    compute: pl.Expr
+    merge: str  # sum, min, max or reduce
+
+
+class PartialAggregates(NamedTuple):
+    """The parts of one batch, a row per group and window with RECORDS and ORIGIN, and the dropped records' origins."""
+
+    frame: pl.DataFrame
+    late: npt.NDArray[np.uint32]
+    future: npt.NDArray[np.uint32]
+    without_key: npt.NDArray[np.uint32]
+
+
+class Aggregator:
+    """Computes, merges and finishes the parts of one aggregation."""
+
+    def __init__(self, what: AggregationNode) -> None:
+        self.what = what
+        self.group = list(what.group.kinds)
+        self.keys = [*self.group, WINDOW]
+        self.parts = [part for name, each in what.aggregates.items() for part in _parts(name, each, what)]
+        self.kinds = [*what.group.kinds.values(), FieldType.INT, *(part.kind for part in self.parts)]
+        self.columns = [*self.keys, *(part.name for part in self.parts)]
+        self.schema = {name: DTYPES[kind] for name, kind in zip(self.columns, self.kinds, strict=True)}
+        self.repartition_schema = self.schema | dict.fromkeys(PROVENANCE, pl.Int64)
+        self._format = ValueSerde(what.of)
+        sums = [name for name, each in what.aggregates.items() if each.kind == "sum"]
+        self._integer_sums = [name for name in sums if self.schema[name] == pl.Int64]
+        exprs = [*what.group.by.values(), *(each.of for each in what.aggregates.values() if each.of is not None)]
+        self._fields = list(dict.fromkeys(field for expr in exprs for field in fields_of(expr)))
+        # Group columns get a prefix, because a group's name may equal a field that an aggregate reads.
+        self._by = {f"\0by_{name}": expr for name, expr in what.group.by.items()}
+        self._computed = [
+            to_polars(expr, what.of.schema).alias(name)
+            for name, expr in self._by.items()
+            if not isinstance(expr, FieldExpr)
+        ]
+
+    @property
+    def shape(self) -> str:
+        """The state schema. It is stored, and state with another schema cannot be restored."""
+        what = self.what
+        groups = ", ".join(f"{name}: {kind.value}" for name, kind in what.group.kinds.items())
+        window = f" in {what.group.window!r}" if what.group.window is not None else ""
+        if what.reduces:
+            return f"a reduced {what.of.type.__name__} by ({groups}){window}"
+        return f"{', '.join(f'{name}={each!r}' for name, each in what.aggregates.items())} by ({groups}){window}"
+
+    @property
+    def grouping(self) -> str:
+        """How the groups are computed."""
+        return ", ".join(f"{name}={expr!r}" for name, expr in self.what.group.by.items()) or "key"
+
+    def check(self, parts: pl.DataFrame) -> None:
+        """Raises Broken if a stored value of a reduce does not have the program's type."""
+        if self.what.reduces:
+            for values in parts.select(self.parts[0].name).iter_slices():
+                self._format.decode(values.to_series().to_list())
+
+    @property
+    def columns_shape(self) -> str:
+        """The state schema with its column types, which a snapshot also depends on."""
+        return f"{self.shape} as ({', '.join(kind.value for kind in self.kinds)})"
+
+    def partial(self, batch: ColumnBatch, *, separate: bool = False) -> PartialAggregates:
+        """The parts of a batch. Raises pl.exceptions.InvalidOperationError where an integer overflows.
+
+        `separate`: one part for each record, so that a merge that fails can name the record.
+        """
+        # A polars call costs as much as a thousand rows, so unnecessary calls are avoided.
+        if self.what.reduces:
+            batch = batch.copied()  # the function may change its arguments
+        given = batch.with_fields(self._fields)
+        groups = self._groups(given)
+        frame = given.hstack(groups)
+        late = future = without_key = _NOTHING
+        if any(column.null_count() for column in groups):
+            has_null = frame.select(pl.any_horizontal(column.is_null() for column in groups)).to_series()
+            without_key, frame = frame[ORIGIN].filter(has_null).to_numpy(), frame.filter(~has_null)
+        starts = np.full(frame.height, NO_WINDOW)
+        window = self.what.group.window
+        if window is not None:
+            starts = frame[TIME].to_numpy() // window.size_ms * window.size_ms
+            times = frame[STREAM_TIME].to_numpy()
+            in_time = starts + (window.size_ms + self.what.group.grace_ms) > times
+            if not in_time.all():
+                origins = frame[ORIGIN].to_numpy()
+                late, future = origins[~in_time & (times != FUTURE)], origins[times == FUTURE]
+                starts, frame = starts[in_time], frame.filter(pl.Series(in_time))
+        frame = frame.hstack([pl.Series(WINDOW, starts)])
+        by: list[str | pl.Expr] = [*(column.name for column in groups), WINDOW]
+        if separate:
+            by.append(pl.col(ROW).alias(OFFSET))
+        computed = [part.compute.alias(part.name) for part in self.parts]
+        parts = frame.group_by(by, maintain_order=separate).agg(*computed, pl.len().alias(RECORDS), pl.first(ORIGIN))
+        if separate:
+            parts = parts.drop(OFFSET)
+        parts.columns = [*self.columns, RECORDS, ORIGIN]
+        if self.what.reduces:
+            parts = self._reduced(parts, lambda rows: [batch.rows[index] for index in rows])
+        return PartialAggregates(parts, late, future, without_key)
+
+    def has_huge_sum(self, parts: pl.DataFrame) -> bool:
+        """Whether a part is likely to overflow the state. Its records then stay separate, so that they fail alone."""
+        sums = (parts[name].to_numpy() for name in self._integer_sums)
+        return any(each.max(initial=0) > _HUGE_SUM or each.min(initial=0) < -_HUGE_SUM for each in sums)
+
+    def _groups(self, frame: pl.DataFrame) -> list[pl.Series]:
+        """The grouping columns."""
+        if not self._by:
+            return [frame[KEY].cast(pl.String).alias(f"\0by_{KEY_FIELD}")]
+        computed = frame.select(self._computed) if self._computed else frame
+        return [
+            frame[expr.name].alias(name) if isinstance(expr, FieldExpr) else computed[name]
+            for name, expr in self._by.items()
+        ]
+
+    def merge(self, frames: Sequence[pl.DataFrame]) -> pl.DataFrame:
+        """One row per group and window of several frames of parts."""
+        if len(frames) == 1:
+            return frames[0]
+        columns = list(map(_merged, self.parts))
+        if OFFSET in frames[0].columns:
+            columns += [pl.sum(RECORDS), pl.first(PARTITION), pl.first(OFFSET)]
+        merged = pl.concat(frames).group_by(self.keys, maintain_order=self.what.reduces).agg(columns)
+        if self.what.reduces:
+            merged = self._reduced(merged, lambda values: self._format.decode(values))
+        return merged
+
+    def finish(self, parts: pl.DataFrame) -> pl.DataFrame:
+        """The result rows, in a deterministic order."""
+        what = self.what
+        ends: list[pl.Expr] = []
+        if what.group.window is not None:
+            ends = [
+                pl.col(WINDOW).alias(WINDOW_START),
+                (pl.col(WINDOW) + what.group.window.size_ms).alias(WINDOW_END),
+            ]
+        results = [_finished(name, each) for name, each in what.aggregates.items()]
+        return parts.sort([WINDOW, *self.group]).select(*self.group, *ends, *results)
+
+    def _reduced(self, parts: pl.DataFrame, rows: Callable[[list[Any]], list[Any]]) -> pl.DataFrame:
+        """Fold the lists that a user's function has to reduce."""
+        (part,) = self.parts
+        function = self.what.aggregates[part.name].function
+        assert function is not None
+        folded = [self._format.encode(reduce(function, rows(each))) for each in parts[part.name].to_list()]
+        return parts.with_columns(pl.Series(part.name, folded, dtype=pl.Binary))
+
+
+def _parts(name: str, aggregate: Aggregate, what: AggregationNode) -> list[PartialColumn]:
+    if aggregate.kind == "reduce":
+        return [PartialColumn(name, FieldType.BYTES, pl.col(ROW), "reduce")]
+    if aggregate.of is None:
+        return [PartialColumn(name, FieldType.INT, pl.len().cast(pl.Int64), "sum")]
+    of, kind = to_polars(aggregate.of, what.of.schema), aggregate.result(what.of.schema)
+    present = of.count().cast(pl.Int64)
+    if aggregate.kind == "count":
+        return [PartialColumn(name, FieldType.INT, present, "sum")]
+    if aggregate.kind == "mean":
+        total = of.cast(pl.Float64).sum()
+        return [
+            PartialColumn(f"{name}\0sum", FieldType.FLOAT, total, "sum"),
+            PartialColumn(f"{name}\0count", FieldType.INT, present, "sum"),
+        ]
+    if aggregate.kind == "sum":
+        return [PartialColumn(name, kind, _sum(of, kind), "sum")]
+    return [PartialColumn(name, kind, of.min() if aggregate.kind == "min" else of.max(), aggregate.kind)]
+
+
+def _sum(of: pl.Expr, kind: FieldType) -> pl.Expr:
+    # Polars would wrap around; the strict cast back raises.
+    return of.cast(pl.Int128).sum().cast(pl.Int64) if kind is FieldType.INT else of.sum()
+
+
+def _merged(part: PartialColumn) -> pl.Expr:
+    column = pl.col(part.name)
+    if part.merge == "reduce":
+        return column
+    if part.merge == "sum":
+        return _sum(column, part.kind)
+    return column.min() if part.merge == "min" else column.max()
+
+
+def _finished(name: str, aggregate: Aggregate) -> pl.Expr:
+    if aggregate.kind != "mean":
+        return pl.col(name)
+    count = pl.col(f"{name}\0count")
+    return pl.when(count > 0).then(pl.col(f"{name}\0sum") / count).otherwise(None).alias(name)

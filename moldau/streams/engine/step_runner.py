@@ -1,0 +1,149 @@
+"""Runs the stateless steps (filters, maps, sinks) on batches, and passes aggregations and joins to their task.
+
+A record that fails is reported and the others continue. A user's function runs once per record.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from types import CoroutineType
+from typing import Any
+
+import numpy as np
+import polars as pl
+
+from moldau.streams.columnar.batch import (
+    INTERNAL_COLUMNS,
+    KEY,
+    ORIGIN,
+    ROW,
+    STREAM_TIME,
+    TIME,
+    ColumnBatch,
+    row_numbers,
+)
+from moldau.streams.columnar.polars_expressions import to_polars
+from moldau.streams.columnar.serde import ValueSerde, key_of
+from moldau.streams.dsl.expressions import Expr, fields_of
+from moldau.streams.dsl.schema import ValueType
+from moldau.streams.dsl.topology import (
+    REDUCED,
+    WINDOW_END,
+    AggregationNode,
+    FilterNode,
+    JoinNode,
+    MapNode,
+    SinkNode,
+    Step,
+    calls_functions,
+)
+from moldau.streams.engine.error_handling import DroppedRecords, Headers, RecordWriter
+from moldau.streams.errors import WriteFailed
+
+
+class StepRunner:
+    """`hand_over` takes the batches that reach an aggregation or a join."""
+
+    def __init__(self, write: RecordWriter, hand_over: Callable[[Step, ColumnBatch, DroppedRecords], None]) -> None:
+        self._write = write
+        self._forward = hand_over
+        self._formats: dict[int, ValueSerde] = {}  # cached by the id of their source object
+        self._conditions: dict[int, pl.Expr] = {}
+
+    def run(self, step: Step, batch: ColumnBatch, rejections: DroppedRecords, headers: Headers | None = None) -> None:
+        """Run the steps after `step` on its output `batch`. `headers` are added to the records that are written."""
+        if not len(batch):
+            return
+        for following in step.next:
+            what = following.what
+            # Branches run one after the other, so the last one may change the values.
+            own = batch.copied() if following is not step.next[-1] and calls_functions(following) else batch
+            if isinstance(what, FilterNode):
+                for kept in self._filtered(what.predicate, own, rejections):
+                    self.run(following, kept, rejections, headers)
+            elif isinstance(what, MapNode):
+                self.run(following, _mapped(what, following.value, own, rejections), rejections, headers)
+            elif isinstance(what, AggregationNode | JoinNode):
+                self._forward(following, own, rejections)
+            elif isinstance(what, SinkNode):
+                self._send(what.topic, own, rejections, headers)
+
+    def _send(self, topic: str, batch: ColumnBatch, rejections: DroppedRecords, headers: Headers | None) -> None:
+        form = self._formats.get(id(batch.value))
+        if form is None:
+            form = self._formats[id(batch.value)] = ValueSerde(batch.value)
+        keys, times = batch.frame[KEY].to_list(), batch.frame[TIME].to_list()
+        for place, (key, value, time) in enumerate(zip(keys, batch.selected(), times, strict=True)):
+            try:
+                self._write(topic, key, form.encode(value), time, -1, headers)
+            except WriteFailed:
+                raise
+            except Exception as error:  # noqa: BLE001 - the value cannot be encoded, or the broker will never accept it
+                rejections.fail(batch.frame[ORIGIN][place], error)
+
+    def _filtered(self, predicate: Any, batch: ColumnBatch, rejections: DroppedRecords) -> Iterator[ColumnBatch]:
+        if not isinstance(predicate, Expr):
+            kept = _called(lambda value: _truth(predicate(value)), batch, rejections)
+            return iter([batch.having(batch.frame.filter(pl.Series([each is True for each in kept])))])
+        condition = self._conditions.get(id(predicate))
+        if condition is None:
+            condition = self._conditions[id(predicate)] = to_polars(predicate, batch.value.schema)
+        fields = dict.fromkeys(fields_of(predicate))
+        return rejections.attempt(batch, lambda some: some.having(some.with_fields(fields).filter(condition)))
+
+
+_FAILED = object()
+
+
+def _truth(result: object) -> bool:
+    if type(result) is CoroutineType:  # of a lambda around an `async def`; it would always be true
+        result.close()
+        raise TypeError("the function of filter must be a plain function, but it returned a coroutine")
+    return bool(result)
+
+
+def _called(function: Callable[[Any], Any], batch: ColumnBatch, rejections: DroppedRecords) -> list[Any]:
+    """The function's result for each value, or _FAILED."""
+    results: list[Any] = []
+    for value in batch.selected():
+        try:
+            results.append(function(value))
+        except Exception as error:  # noqa: BLE001 - a user's function may raise anything
+            rejections.fail(batch.frame[ORIGIN][len(results)], error)
+            results.append(_FAILED)
+    return results
+
+
+def _mapped(what: MapNode, value: ValueType, batch: ColumnBatch, rejections: DroppedRecords) -> ColumnBatch:
+    own = batch.frame.select(INTERNAL_COLUMNS)
+    if what.many:
+        lists = _called(lambda each: list(what.function(each)), batch, rejections)
+        results = [each for found in lists if found is not _FAILED for each in found]
+        own = own[np.repeat(np.arange(len(lists)), [0 if found is _FAILED else len(found) for found in lists])]
+    else:
+        found = _called(what.function, batch, rejections)
+        results = [each for each in found if each is not _FAILED]
+        if len(results) < len(found):
+            own = own.filter(pl.Series([each is not _FAILED for each in found]))
+    return ColumnBatch(own.with_columns(row_numbers(ROW, len(results))), value, results)
+
+
+def result_batch(results: pl.DataFrame, table: Step, now: int) -> ColumnBatch:
+    """A table's results as records: the key is the group, the timestamp the window's last millisecond."""
+    what = table.what
+    assert isinstance(what, AggregationNode)
+    keys = [key_of(row) for row in results.select(list(what.group.kinds)).iter_rows()]
+    own = [
+        pl.Series(KEY, keys, dtype=pl.Binary),
+        pl.Series(
+            TIME, results[WINDOW_END] - 1 if what.group.window is not None else [now] * len(keys), dtype=pl.Int64
+        ),
+        pl.Series(STREAM_TIME, [now] * len(keys), dtype=pl.Int64),
+        row_numbers(ROW, len(keys)),
+        row_numbers(ORIGIN, len(keys)),
+    ]
+    if what.reduces:
+        values = ValueSerde(table.value).decode(results[REDUCED].to_list())
+        return ColumnBatch(pl.DataFrame(own), table.value, values)
+    row = table.value.type
+    return ColumnBatch(results.with_columns(own), table.value, lambda: [row(*each) for each in results.iter_rows()])

@@ -1,0 +1,119 @@
+"""Stream time: the highest timestamp seen in a partition, and whether the partition is idle.
+
+Only data makes a record late. Idleness and the clock may close a window sooner, but such a result can be corrected.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import dataclass
+from enum import Enum
+from typing import NamedTuple
+
+import numpy as np
+import numpy.typing as npt
+
+from moldau.streams.dsl.topology import SourceNode
+
+Timestamps = npt.NDArray[np.int64]
+
+UNKNOWN = -(1 << 62)  # below every timestamp
+FUTURE = 1 << 62  # replaces the stream time of a record that is too far ahead of the clock
+
+
+class ClockMode(Enum):
+    """Which future records move a test's clock forward. None move a real clock."""
+
+    NONE = 0
+    NEAR = 1  # those within the stream's `ahead` of the latest one
+    ALL = 2
+
+
+@dataclass(slots=True)
+class EngineClock:
+    """Shared by the tasks of an engine. `once`: the program ends at the end of its input, so no time passes."""
+
+    now_ms: int = FUTURE
+    once: bool = False
+    follows: ClockMode = ClockMode.NONE
+    followed_ms: int = UNKNOWN
+
+
+class TimeProgress(NamedTuple):
+    """Windows that end before `shown` are final. Those before `closing` get a result, which may be corrected."""
+
+    shown: int = UNKNOWN
+    closing: int = UNKNOWN
+    idle: bool = False
+
+
+def combined_progress(sources: Collection[TimeProgress]) -> TimeProgress:
+    """The progress of several partitions: an idle one keeps no window open."""
+    active = [each.closing for each in sources if not each.idle]
+    closing = min(active) if active else max(each.closing for each in sources)
+    return TimeProgress(min(each.shown for each in sources), closing, not active)
+
+
+class StreamTime:
+    """The time of one source partition. `stored` is what `encode` returned."""
+
+    def __init__(self, source: SourceNode, clock: EngineClock, stored: str = "") -> None:
+        shown, _, quiet = stored.partition("+")
+        self.shown = int(shown) if shown else UNKNOWN
+        self._source = source
+        self._clock = clock
+        self._earlier_quiet_ms = int(quiet or 0)  # before the restart
+        self._quiet_since_ms: int | None = None
+        self._quiet_ms = 0
+
+    def encode(self) -> str:
+        if self.shown == UNKNOWN:
+            return ""
+        quiet_ms = self._earlier_quiet_ms + self._quiet_ms
+        return f"{self.shown}+{quiet_ms}" if quiet_ms else str(self.shown)
+
+    def observe(self, timestamps: Timestamps) -> Timestamps:
+        """Advance by a batch's timestamps. Returns the stream time at each record, or FUTURE."""
+        self._quiet_since_ms, self._quiet_ms, self._earlier_quiet_ms = None, 0, 0
+        running = np.maximum.accumulate(timestamps)
+        future = None
+        if running[-1] > self._clock.now_ms:
+            future, limit = self._future(timestamps)
+            running = np.minimum(np.maximum.accumulate(np.where(future, UNKNOWN, timestamps)), limit)
+        running = np.maximum(running, self.shown)
+        self.shown = int(running[-1])
+        return running if future is None else np.where(future, FUTURE, running)
+
+    def _future(self, timestamps: Timestamps) -> tuple[npt.NDArray[np.bool_], int]:
+        """Which records are too far ahead, and the time that no record may move the partition beyond."""
+        clock, ahead_ms = self._clock, self._source.ahead_ms
+        if clock.follows is ClockMode.NONE:
+            return timestamps > clock.now_ms + ahead_ms, clock.now_ms
+        future = np.zeros(len(timestamps), np.bool_)
+        latest = max(clock.now_ms, clock.followed_ms)
+        for index, timestamp in enumerate(timestamps.tolist()):
+            if clock.follows is ClockMode.NEAR and timestamp > latest + ahead_ms:
+                future[index] = True
+            else:
+                latest = max(latest, timestamp)
+        clock.followed_ms = latest
+        return future, latest
+
+    def wait(self, fetched_ms: int) -> None:
+        """Note an empty fetch at the high watermark."""
+        if self._quiet_since_ms is None:
+            self._quiet_since_ms = fetched_ms
+        self._quiet_ms = max(self._quiet_ms, fetched_ms - self._quiet_since_ms)
+
+    def progress(self) -> TimeProgress:
+        idle_ms, empty = self._source.idle_ms, self.shown == UNKNOWN
+        if self._quiet_since_ms is not None:
+            if self._clock.once:
+                return TimeProgress(self.shown, self.shown, empty)
+            if idle_ms is not None and empty:
+                if self._clock.follows is ClockMode.ALL:  # a test that does not set the clock waits for nothing
+                    return TimeProgress(idle=True)
+                return TimeProgress(idle=max(self._quiet_ms, self._clock.followed_ms - self._quiet_since_ms) >= idle_ms)
+            if idle_ms is not None and self._quiet_ms >= idle_ms:
+                return TimeProgress(self.shown, self.shown + self._earlier_quiet_ms + self._quiet_ms, idle=True)
+        return TimeProgress(self.shown, self.shown)

@@ -1,0 +1,352 @@
+"""Tasks: one per input partition, of a class that depends on the topic.
+
+SourceTask   a source topic: streams, and tables that are copied for joins
+MergeTask    an aggregation's repartition topic: merges parts into the table
+LookupTask   the table side of a join
+JoinTask     the stream side of a join, and the steps after it
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from operator import attrgetter
+from typing import Any, Protocol
+
+import msgspec
+import numpy as np
+import polars as pl
+
+from moldau.streams.columnar.batch import KEY, ORIGIN, ROW, STREAM_TIME, TIME, ColumnBatch, row_numbers
+from moldau.streams.columnar.projection import projection_of
+from moldau.streams.columnar.records import RecordColumns
+from moldau.streams.columnar.serde import Broken, ValueSerde
+from moldau.streams.dsl.topology import Step
+from moldau.streams.engine.error_handling import (
+    LATE,
+    NULL_KEY,
+    NULL_VALUE,
+    DroppedRecords,
+    ErrorPolicy,
+    OriginalRecord,
+    RecordWriter,
+)
+from moldau.streams.engine.joins import JoinTable, StreamTableJoin
+from moldau.streams.engine.partial_aggregates import OFFSET, PARTITION, RECORDS, Aggregator, PartialAggregates
+from moldau.streams.engine.repartition import AggregateRepartitioner, JoinRepartitioner, TableCopier
+from moldau.streams.engine.step_runner import StepRunner
+from moldau.streams.engine.stream_time import UNKNOWN, StreamTime, TimeProgress, Timestamps
+from moldau.streams.engine.table_partition import TablePartition
+from moldau.streams.errors import StateMismatch
+from moldau.streams.state.internal_formats import NO_KEY, RepartitionFormat, SourceTimes, decode_join_record
+
+logger = logging.getLogger("moldau.streams")
+
+_LAST_MS = 1 << 61  # leaves room for the arithmetic of windows
+_SECONDS = range(10**9, 10**10)  # as seconds these are the years 2001 to 2286, as milliseconds early 1970
+
+
+class StreamTask(Protocol):
+    def feed(self, records: RecordColumns) -> None:
+        """Raises TaskFailed, and WriteFailed as `write` does."""
+
+    def wait(self, now_ms: int | None) -> None:
+        """Everything was read. `now_ms`: the time of the last empty fetch at the high watermark, if any."""
+
+    def commit(self, now_ms: int) -> None: ...
+
+    def times(self) -> str:
+        """The stream time to store with the committed offset."""
+
+
+Target = AggregateRepartitioner | TablePartition | JoinRepartitioner | StreamTableJoin
+
+
+class Subtopology:
+    """The steps after a source or a join, up to the next repartitioning."""
+
+    def __init__(self, root: Step, write: RecordWriter, policy: ErrorPolicy) -> None:
+        self.root = root
+        self.policy = policy
+        self._runner = StepRunner(write, self._forward)
+        self._targets: dict[int, Target] = {}  # by the id of their step
+        self._locate: Callable[[Any], tuple[Timestamps, Timestamps]]
+
+    def attach(self, step: Step, target: Target) -> None:
+        self._targets[id(step)] = target
+
+    def run(self, batch: ColumnBatch, rejections: DroppedRecords, partitions: Timestamps, offsets: Timestamps) -> None:
+        """`partitions` and `offsets`: where the records were read, by origin."""
+        self._locate = lambda origins: (partitions[origins], offsets[origins])
+        self._runner.run(self.root, batch, rejections)
+
+    def commit(self, progress: TimeProgress, now_ms: int) -> None:
+        for target in self._targets.values():
+            if not isinstance(target, StreamTableJoin):
+                target.commit(progress, now_ms)
+
+    def _forward(self, step: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
+        target = self._targets[id(step)]
+        if isinstance(target, StreamTableJoin):
+            self._runner.run(step, target.matched(batch, rejections), rejections)
+            return
+        if isinstance(target, JoinRepartitioner):
+            target.add(batch, rejections)
+            return
+        for parts in rejections.attempt(batch, partial(self._partial, target.aggregator)):
+            for reason, origins in ((NULL_KEY, parts.without_key), (LATE, parts.late)):
+                if len(origins):
+                    rejections.count(reason, origins)
+            if len(parts.future):
+                rejections.future(parts.future)
+            frame = parts.frame
+            partitions, offsets = self._locate(frame.drop_in_place(ORIGIN).to_numpy())
+            records = frame.drop_in_place(RECORDS).cast(pl.Int64)
+            target.add(frame.hstack([records, pl.Series(PARTITION, partitions), pl.Series(OFFSET, offsets)]))
+
+    def _partial(self, aggregator: Aggregator, batch: ColumnBatch) -> PartialAggregates:
+        """A reduce that raises is left to the table, which applies records in order and can name the failing one."""
+        if not aggregator.what.reduces:
+            parts = aggregator.partial(batch)
+            return aggregator.partial(batch, separate=True) if aggregator.has_huge_sum(parts.frame) else parts
+        if not self.policy.source.tolerant:
+            with suppress(Exception):
+                return aggregator.partial(batch)
+        return aggregator.partial(batch, separate=True)
+
+
+class StreamReader:
+    """One stream in one source partition: decodes its records, finds their time and runs its steps."""
+
+    def __init__(self, place: tuple[str, int], flow: Subtopology, time: StreamTime, warned: set[str]) -> None:
+        self.flow = flow
+        self.time = time
+        self._place = place
+        self._field = flow.policy.source.timestamp
+        self._format = ValueSerde(flow.root.value)
+        self._projection = projection_of(flow.root)
+        self._warned = warned  # topics whose timestamps look like seconds
+
+    def feed(self, records: RecordColumns) -> None:
+        def original(at: int) -> OriginalRecord:
+            offset, timestamp = int(records.offsets[at]), int(records.timestamps[at])
+            return OriginalRecord(*self._place, offset, records.keys[at], records.values[at], timestamp)
+
+        rejections = DroppedRecords(self.flow.policy, len(records), original)
+        batch = self._projected(records) or self._decoded(records) or self._one_by_one(records, rejections)
+        if batch is not None:
+            partitions = np.broadcast_to(np.int64(self._place[1]), len(records))
+            self.flow.run(batch, rejections, partitions, records.offsets)
+
+    def _projected(self, records: RecordColumns) -> ColumnBatch | None:
+        """A batch with only the columns that the steps need; None if whole values must be decoded."""
+        if self._projection is None or records.lines is None:
+            return None
+        columns = self._projection.read(records.lines, len(records))
+        if columns is None:
+            return None
+        timestamps = records.timestamps if self._field is None else columns[self._field].to_numpy()
+        if not _are_valid(timestamps):
+            return None
+        return ColumnBatch(
+            self._frame(records.keys, timestamps).hstack(list(columns.values())), self.flow.root.value, ()
+        )
+
+    def _decoded(self, records: RecordColumns) -> ColumnBatch | None:
+        """A batch of whole values; None if a record is invalid."""
+        rows = None if records.lines is None else self._format.decode_lines(records.lines, len(records))
+        timestamps = records.timestamps
+        try:
+            if rows is None:
+                if None in records.values:
+                    return None
+                rows = self._format.decode(records.values)  # type: ignore[arg-type]  # none is null
+            if self._field is not None:
+                timestamps = np.fromiter(map(attrgetter(self._field), rows), np.int64, len(rows))
+        except (Broken, TypeError, OverflowError):
+            return None
+        if not _are_valid(timestamps):
+            return None
+        return ColumnBatch(self._frame(records.keys, timestamps), self.flow.root.value, rows)
+
+    def _one_by_one(self, records: RecordColumns, rejections: DroppedRecords) -> ColumnBatch | None:
+        rows, places, times, nulls = [], [], [], []
+        for place, (value, time) in enumerate(zip(records.values, records.timestamps.tolist(), strict=True)):
+            if value is None:
+                nulls.append(place)
+                continue
+            try:
+                (row,) = self._format.decode([value])
+                times.append(_checked(time if self._field is None else getattr(row, self._field)))
+            except (Broken, ValueError) as error:
+                rejections.fail(place, error)
+                continue
+            rows.append(row)
+            places.append(place)
+        rejections.count(NULL_VALUE, nulls)
+        if not rows:
+            return None
+        frame = self._frame(records.keys[places], np.asarray(times, np.int64))
+        return ColumnBatch(frame.with_columns(pl.Series(ORIGIN, places, dtype=pl.UInt32)), self.flow.root.value, rows)
+
+    def _frame(self, keys: pl.Series, timestamps: Timestamps) -> pl.DataFrame:
+        """The columns that every batch has."""
+        topic = self._place[0]
+        if int(timestamps[0]) in _SECONDS and topic not in self._warned:
+            self._warned.add(topic)
+            logger.warning("%s: timestamp %d looks like seconds, but is read as milliseconds", topic, timestamps[0])
+        numbers = np.arange(len(keys), dtype=np.uint32)
+        return pl.DataFrame(
+            {KEY: keys, TIME: timestamps, STREAM_TIME: self.time.observe(timestamps), ROW: numbers, ORIGIN: numbers}
+        )
+
+
+def _are_valid(timestamps: Timestamps) -> bool:
+    return bool(timestamps.view(np.uint64).max() <= _LAST_MS)  # negative ones are huge without their sign
+
+
+def _checked(timestamp: int | None) -> int:
+    if not isinstance(timestamp, int) or not 0 <= timestamp <= _LAST_MS:
+        raise ValueError(f"the timestamp is {timestamp}, not a time in milliseconds since 1970")
+    return timestamp
+
+
+class SourceTask:
+    def __init__(self, streams: Sequence[StreamReader], copies: Sequence[TableCopier]) -> None:
+        self._streams = streams
+        self._copies = copies
+
+    def feed(self, records: RecordColumns) -> None:
+        for copy in self._copies:
+            copy.feed(records)
+        for stream in self._streams:
+            stream.feed(records)
+
+    def wait(self, now_ms: int | None) -> None:
+        if now_ms is not None:
+            for stream in self._streams:
+                stream.time.wait(now_ms)
+        for copy in self._copies:
+            copy.mark_copied()
+
+    def commit(self, now_ms: int) -> None:
+        for stream in self._streams:
+            stream.flow.commit(stream.time.progress(), now_ms)
+
+    def times(self) -> str:
+        return ",".join(stream.time.encode() for stream in self._streams)
+
+
+class MergeTask:
+    def __init__(self, table: TablePartition) -> None:
+        self._table = table
+        self._format = RepartitionFormat(table.aggregator)
+
+    def feed(self, records: RecordColumns) -> None:
+        try:
+            parts = self._format.decode(_without_time_records(records, self._table.times).values)  # type: ignore[arg-type]
+            self._table.aggregator.check(parts)
+        except (msgspec.ValidationError, Broken) as error:
+            raise self._table.mismatch(f"a value in its repartition topic has another type: {error}") from None
+        self._table.add(parts)
+
+    def wait(self, now_ms: int | None) -> None:
+        """Time comes from the source partitions."""
+
+    def commit(self, now_ms: int) -> None:
+        self._table.commit(self._table.times.progress(), now_ms)
+
+    def times(self) -> str:
+        return ""
+
+
+class LookupTask:
+    def __init__(self, lookups: Sequence[JoinTable]) -> None:
+        self._lookups = lookups
+
+    def feed(self, records: RecordColumns) -> None:
+        keys = records.keys.to_list()
+        for lookup in self._lookups:
+            lookup.put(zip(keys, records.values, strict=True))
+            lookup.offset = int(records.offsets[-1]) + 1
+
+    def wait(self, now_ms: int | None) -> None: ...
+
+    def commit(self, now_ms: int) -> None: ...
+
+    def times(self) -> str:
+        return ""
+
+
+class JoinTask:
+    def __init__(self, name: str, joining: StreamTableJoin, flow: Subtopology, left: Step, times: str) -> None:
+        self._name = name
+        self._joining = joining
+        self._flow = flow
+        self._value = left.value
+        self._left = ValueSerde(left.value)
+        self._times = SourceTimes()
+        self._shown = int(times) if times else UNKNOWN  # until every source partition has reported again
+
+    def feed(self, records: RecordColumns) -> None:
+        records = _without_time_records(records, self._times)
+        if not len(records):
+            return
+        carried = [decode_join_record(value or b"") for value in records.values]
+        try:
+            rows = self._left.decode([each.value for each in carried])
+        except Broken:
+            rows = None
+        keys = [None if key == NO_KEY else key for key in records.keys.to_list()]
+        written = zip(carried, records.timestamps.tolist(), strict=True)
+        times = [time if each.timestamp is None else each.timestamp for each, time in written]
+        topic = self._flow.policy.source.topic
+
+        def original(at: int) -> OriginalRecord:
+            return OriginalRecord(
+                topic, carried[at].partition, carried[at].offset, keys[at], carried[at].value, times[at]
+            )
+
+        rejections = DroppedRecords(self._flow.policy, len(records), original)
+        stream_times = np.asarray([each.stream_time for each in carried], np.int64)
+        own = {KEY: pl.Series(keys, dtype=pl.Binary), TIME: np.asarray(times, np.int64), STREAM_TIME: stream_times}
+        frame = pl.DataFrame(own).with_columns(row_numbers(ORIGIN, len(keys)))
+        if rows is None:
+            rows, broken = self._left.decode_valid([each.value for each in carried])
+            if not self._flow.policy.source.tolerant:
+                where = original(broken[0].index)
+                reason = f"the record of {topic}-{where.partition}, offset {where.offset} has another type"
+                raise StateMismatch(self._name, f"{reason}: {broken[0]}")
+            for each in broken:
+                rejections.fail(each.index, each)
+            frame = frame.filter(~pl.col(ORIGIN).is_in([each.index for each in broken]))
+        batch = ColumnBatch(frame.with_columns(row_numbers(ROW, len(rows))), self._value, rows)
+        partitions = np.asarray([each.partition for each in carried], np.int64)
+        offsets = np.asarray([each.offset for each in carried], np.int64)
+        self._flow.run(self._joining.matched(batch, rejections), rejections, partitions, offsets)
+
+    def wait(self, now_ms: int | None) -> None:
+        """Time comes from the source partitions."""
+
+    def commit(self, now_ms: int) -> None:
+        shown, closing, idle = self._times.progress()
+        self._shown = max(self._shown, shown)
+        self._flow.commit(TimeProgress(self._shown, max(self._shown, closing), idle), now_ms)
+
+    def times(self) -> str:
+        return "" if self._shown == UNKNOWN else str(self._shown)
+
+
+def _without_time_records(records: RecordColumns, times: SourceTimes) -> RecordColumns:
+    """Apply the stream time records (null key) to `times`, and return the others."""
+    if not records.keys.null_count():
+        return records
+    with_key = []
+    for place, (key, value) in enumerate(zip(records.keys.to_list(), records.values, strict=True)):
+        if key is None:
+            times.take(value or b"")
+        else:
+            with_key.append(place)
+    return records.only(with_key)

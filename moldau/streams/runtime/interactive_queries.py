@@ -1,0 +1,267 @@
+"""Interactive queries: the tables of a running program, from Python or over HTTP.
+
+A view covers this process's partitions as of the last commit. Over HTTP, any process serves the whole table by querying
+the others. Frames are immutable, so queries need no lock.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Annotated, Any
+
+import msgspec
+import polars as pl
+
+from moldau.core.base.prometheus import CONTENT_TYPE, Gauges, Sample
+from moldau.core.protocol.partitioner import partition_of
+from moldau.streams.columnar.serde import key_of, named_floats, stored_row
+from moldau.streams.dsl.schema import FieldType
+from moldau.streams.dsl.topology import REDUCED
+from moldau.streams.engine.engine import StreamEngine
+from moldau.streams.engine.table_partition import TablePartition
+from moldau.streams.runtime.peers import QueryPeers, QueryResponse, share_path
+from moldau.worker.rest import RestError, RestRequest, RestResponse, RestRoute, route
+
+MAX_ROWS = 10_000
+_NEVER = 1 << 62  # after every window
+_Milliseconds = Annotated[int, msgspec.Meta(ge=-(1 << 62), le=1 << 62)]
+
+Row = dict[str, Any]
+
+
+class TableView:
+    """One table. `engine` returns the running engine, or None."""
+
+    def __init__(self, engine: Callable[[], StreamEngine | None], name: str) -> None:
+        self._engine = engine
+        self._name = name
+
+    def windows(self) -> list[int]:
+        """The start times of the queryable windows, in ms."""
+        return sorted({window for table in self._tables() for window in table.state.windows()})
+
+    def closed(self) -> int | None:
+        """The start of the last closed window, or None."""
+        before = self.closed_before()
+        return next((window for window in reversed(self.windows()) if window < before), None)
+
+    def closed_before(self) -> int:
+        """The results of windows that begin earlier are final."""
+        return min((table.closed_before for table in self._tables() if not table.is_idle), default=_NEVER)
+
+    def partitions(self) -> list[int]:
+        """The partitions assigned to this process."""
+        return sorted(table.partition for table in self._tables())
+
+    def get(self, *group: Any, window: int | None = None) -> Row | None:
+        """The row of a group, or None. `window` is a window's start; by default the latest window."""
+
+        def is_wanted(names: Sequence[str]) -> pl.Expr:
+            return pl.all_horizontal(pl.col(name) == each for name, each in zip(names, group, strict=True))
+
+        start = self._latest() if window is None else window
+        found = (
+            table.aggregator.finish(table.state.find(start, is_wanted(table.aggregator.group)))
+            for table in self._tables()
+        )
+        return next((_readable(row) for frame in found for row in frame.to_dicts()), None)
+
+    def rows(self, window: int | None = None, *, by: str = "", first: int = 100) -> list[Row]:
+        """The `first` rows of a window, or of a table without windows, in descending order of column `by`.
+
+        Raises ValueError for an unknown column.
+        """
+        start = self._latest() if window is None else window
+        found: list[Row] = []
+        for table in self._tables():
+            frame = table.aggregator.finish(table.state.window(start))
+            if by in frame.columns:
+                frame = frame.sort(by, descending=True, nulls_last=True, maintain_order=True)
+            if not by or by in frame.columns:  # a table may have millions of rows: convert only these
+                frame = frame.head(first)
+            found += [_readable(row) for row in frame.to_dicts()]
+        if by:
+            if found and by not in found[0]:
+                raise ValueError(f"{self._name} has no column {by!r}; it has {', '.join(found[0])}")
+            found.sort(key=lambda row: _order(row, by), reverse=True)
+        return found[:first]
+
+    def _latest(self) -> int:
+        return max(self.windows(), default=0)
+
+    def _tables(self) -> Iterator[TablePartition]:
+        engine = self._engine()
+        if engine is not None:
+            yield from [table for (name, _), table in list(engine.tables.items()) if name == self._name]
+
+
+def _readable(row: Row) -> Row:
+    if REDUCED in row:
+        row["value"] = msgspec.json.decode(row.pop(REDUCED))
+    return row
+
+
+def http_routes(
+    engine: Callable[[], StreamEngine | None], metrics: Gauges, peers: QueryPeers | None = None
+) -> list[RestRoute]:
+    """`/`, `/tables/NAME`, `/tables/NAME/KEY`, `/metrics`, and `/shares/NAME` for the program's other processes."""
+
+    def running() -> StreamEngine:
+        found = engine()
+        if found is None:
+            raise RestError(503, "the program is not running yet")
+        return found
+
+    def status(_request: RestRequest) -> Any:
+        plan = running().plan
+        return {"app": plan.app, "tables": list(plan.tables), "dropped": dict(running().dropped)}
+
+    def asked(request: RestRequest) -> TableQuery:
+        name = request.path["name"]
+        if name not in running().plan.tables:
+            raise RestError(404, f"there is no table {name}; there is {', '.join(running().plan.tables) or 'none'}")
+        return TableQuery(running(), name, peers)
+
+    def table(request: RestRequest) -> Any:
+        first = _first(request.query.get("first", "100"))
+        return asked(request).rows(request.query.get("window", ""), request.query.get("by", ""), first)
+
+    def row(request: RestRequest) -> Any:
+        return asked(request).row(request.query.get("window", ""), request.path["key"])
+
+    return [
+        route("GET", "/", status),
+        route("GET", "/tables/{name}", table),
+        route("GET", "/tables/{name}/{key}", row),
+        route("GET", "/shares/{name}", lambda request: asked(request).share(request.query)),
+        route("GET", "/metrics", lambda _: RestResponse(metrics.text().encode(), content_type=CONTENT_TYPE)),
+    ]
+
+
+class TableQuery:
+    """A query of a whole table, across all processes."""
+
+    def __init__(self, engine: StreamEngine, name: str, peers: QueryPeers | None) -> None:
+        self._view = TableView(lambda: engine, name)
+        self._plan = engine.plan.tables[name]
+        self._topic = self._plan.repartition or self._plan.source
+        self._partitions = engine.partitions[self._topic]
+        self._peers = peers
+
+    def rows(self, window: str, by: str, first: int) -> Any:
+        """The first rows of all processes together."""
+        start = self._window(window)
+        shares = self._shares({"window": str(start), "by": by, "first": str(first)})
+        found = [row for share in shares for row in share.rows]
+        if by:
+            found.sort(key=lambda row: _order(row, by), reverse=True)
+        windows = sorted({each for share in shares for each in share.windows})
+        return {"window_start": start if windows else None, "windows": windows, "rows": named_floats(found[:first])}
+
+    def row(self, window: str, key: str) -> Row:
+        group = _key(key, list(self._plan.what.group.kinds.values()))
+        start = self._window(window)
+        for share in self._shares({"window": str(start), "key": key}, self._partition(group)):
+            if share.rows:
+                return dict(named_floats(share.rows[0]))
+        raise RestError(404, f"{self._plan.what.name} has no row {key}{f' in window {start}' if start else ''}")
+
+    def share(self, query: Mapping[str, str]) -> QueryResponse:
+        """This process's part of the response to a query from `rows` or `row`."""
+        view, window, first = self._view, _start(query.get("window", "0")), _first(query.get("first", "0"))
+        if "key" in query:
+            row = view.get(*_key(query["key"], list(self._plan.what.group.kinds.values())), window=window)
+            found = [] if row is None else [row]
+        else:
+            try:
+                found = view.rows(window, by=query.get("by", ""), first=first)
+            except ValueError as error:
+                raise RestError(400, str(error)) from None
+        own = self._peers.own() if self._peers is not None else ""
+        return QueryResponse(own, view.partitions(), view.windows(), view.closed_before(), found)
+
+    def _window(self, text: str) -> int:
+        """Resolve `latest` (the default), `closed` or a time in ms to a window's start."""
+        if text not in ("", "latest", "closed"):
+            return _start(text)
+        if self._plan.what.group.window is None and text != "closed":
+            return 0
+        shares = self._shares({})
+        windows = {window for share in shares for window in share.windows}
+        if text != "closed":
+            return max(windows, default=0)
+        before = min(share.closed_before for share in shares)
+        closed = max((window for window in windows if window < before), default=None)
+        if closed is None:
+            raise RestError(404, "no window has closed yet")
+        return closed
+
+    def _partition(self, group: Sequence[Any]) -> int | None:
+        """The partition of a group, or None if it cannot be computed from the key."""
+        is_exact = all(isinstance(each, str | int) for each in group)  # other values may be written in several ways
+        key = key_of(group) if self._plan.repartition and is_exact else b""
+        return partition_of(key, self._partitions) if key else None
+
+    def _shares(self, asked: Mapping[str, str], partition: int | None = None) -> list[QueryResponse]:
+        """The responses of the owners of one partition, or of all. Fails with 503 unless each has exactly one owner."""
+        wanted = set(range(self._partitions)) if partition is None else {partition}
+        shares = [self.share(asked)]
+        missing = wanted.difference(shares[0].partitions)
+        if missing and self._peers is not None:
+            shares += self._peers.shares(self._topic, missing, share_path(self._plan.what.name, asked))
+        found = sorted(each for share in shares for each in share.partitions if each in wanted)
+        if found != sorted(wanted):
+            moving = sorted(each for each in wanted if found.count(each) != 1)
+            name = self._plan.what.name
+            raise RestError(503, f"partitions {moving} of {name} are on their way to a process; ask again in a moment")
+        return sorted(shares, key=lambda share: share.partitions)
+
+
+def stream_metrics(engine: Callable[[], StreamEngine | None], program: str) -> Gauges:
+    """The program's Prometheus metrics."""
+    metrics = Gauges()
+
+    def fed() -> Iterator[Sample]:
+        found = engine()
+        for topic, number in ({} if found is None else dict(found.fed)).items():
+            yield Sample({"program": program, "topic": topic}, number)
+
+    def dropped() -> Iterator[Sample]:
+        found = engine()
+        for reason, number in ({} if found is None else dict(found.dropped)).items():
+            yield Sample({"program": program, "reason": reason}, number)
+
+    metrics.add("moldau_streams_records", "Records that were processed since the process began.", fed)
+    metrics.add("moldau_streams_dropped_records", "Records that were not processed since the process began.", dropped)
+    return metrics
+
+
+def _order(row: Row, by: str) -> tuple[bool, Any]:
+    return row[by] is not None, row[by]
+
+
+def _start(text: str) -> int:
+    """Parse a window's start."""
+    try:
+        return msgspec.json.decode(text, type=_Milliseconds)
+    except msgspec.DecodeError:
+        raise RestError(400, f"window is latest, closed or a time in ms, not {text!r}") from None
+
+
+def _first(text: str) -> int:
+    if not text.isdecimal() or int(text) > MAX_ROWS:
+        raise RestError(400, f"first is a number up to {MAX_ROWS}, not {text!r}")
+    return int(text)
+
+
+def _key(text: str, kinds: Sequence[FieldType]) -> tuple[Any, ...]:
+    """Parse a key in its record format: a string unchanged, anything else as JSON."""
+    if list(kinds) == [FieldType.STR]:
+        return (text,)
+    try:
+        found: tuple[Any, ...] = msgspec.json.decode(text if len(kinds) > 1 else f"[{text}]", type=stored_row(kinds))
+    except (msgspec.DecodeError, RecursionError) as error:
+        raise RestError(
+            400, f"{text!r} is no key: several fields are a JSON array, a number is a number ({error})"
+        ) from None
+    return found

@@ -1,0 +1,117 @@
+"""A program's topics: looks up the inputs, creates the internal topics, and deletes them on a reset."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping
+
+from confluent_kafka import KafkaException
+
+from moldau.client.admin.admin_client import Admin
+from moldau.client.errors import NotFound
+from moldau.core.base.errors import ErrorCode
+from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan
+from moldau.streams.errors import MissingSourceTopic, NotCopartitioned, StateMismatch
+
+logger = logging.getLogger("moldau.streams")
+
+# The active segment is neither compacted nor deleted, so small segments keep the topics small.
+_SEGMENT_BYTES = str(50 << 20)
+# Unlimited retention, because a program may be stopped for long. Consumed records are purged.
+_REPARTITION = {"cleanup.policy": "delete", "retention.ms": "-1", "segment.bytes": _SEGMENT_BYTES}
+_CHANGELOG = {"cleanup.policy": "compact", "segment.bytes": _SEGMENT_BYTES}
+
+
+def prepare_topics(cluster: Admin, plan: ExecutionPlan) -> dict[str, int]:
+    """Create missing internal topics, and return the partition count of each topic that the program reads.
+
+    Raises TopicMissing, StateMismatch, KafkaException.
+    """
+    partitions = {topic: _partitions(cluster, topic) for topic in [*plan.sources, *plan.table_sources]}
+    for join in plan.joins.values():
+        partitions.update(_prepare_join(cluster, join, partitions))
+    for table in plan.tables.values():
+        count = partitions[table.source]
+        if table.repartition:
+            partitions[table.repartition] = _ensure_topic(cluster, table.repartition, count, _REPARTITION)
+        needed = partitions[table.repartition or table.source]
+        found = _ensure_topic(cluster, table.changelog, needed, _CHANGELOG)
+        if found != needed:
+            raise StateMismatch(
+                table.what.name, f"{table.changelog} has {found} partitions, but its input has {needed}"
+            )
+    return partitions
+
+
+def topic_ids(cluster: Admin, plan: ExecutionPlan) -> dict[str, str]:
+    """The id of each topic that the program reads, after `prepare`."""
+    return {topic.name: topic.id for topic in cluster.new_topics(list({*plan.inputs, *plan.internal_topics}))}
+
+
+def _prepare_join(cluster: Admin, join: JoinPlan, known: Mapping[str, int]) -> dict[str, int]:
+    """The partition counts of both sides, which must be equal for co-partitioning."""
+    found = {}
+    if not join.repartition:
+        found[join.source] = known[join.source]
+    if not join.copied:
+        found[join.table] = _partitions(cluster, join.table)
+    if len(set(found.values())) > 1:
+        raise NotCopartitioned(join.what.name, join.source, found[join.source], join.table, found[join.table])
+    count = max(found.values(), default=0) or max(known[join.source], known[join.what.table.topic])
+    if join.repartition:
+        found[join.repartition] = _ensure_topic(cluster, join.repartition, count, _REPARTITION)
+    if join.copied:
+        found[join.table] = _ensure_topic(cluster, join.table, count, _CHANGELOG)
+    if len(set(found.values())) > 1:
+        sides = ", ".join(f"{topic} has {number}" for topic, number in found.items())
+        raise StateMismatch(join.what.name, f"both sides of a join need the same number of partitions, but {sides}")
+    return found
+
+
+def reset(cluster: Admin, plan: ExecutionPlan) -> list[str]:
+    """Delete the program's internal topics and consumer group. Returns the names of what was deleted."""
+    deleted = []
+    for topic in plan.internal_topics:
+        if _exists(cluster, topic):
+            cluster.delete_topic(topic)
+            deleted.append(topic)
+    if any(group.name == plan.app for group in cluster.groups()):
+        cluster.delete_group(plan.app)
+        deleted.append(f"group {plan.app}")
+    return deleted
+
+
+def delete_retention_ms(cluster: Admin, topic: str) -> int:
+    """A topic's delete.retention.ms; 0 if it cannot be read."""
+    try:
+        configs = cluster.topic_configs(topic)
+    except KafkaException as error:
+        logger.warning("the settings of %s cannot be read: %s", topic, error)
+        return 0
+    return next((int(each.value or 0) for each in configs if each.name == "delete.retention.ms"), 0)
+
+
+def _partitions(cluster: Admin, topic: str) -> int:
+    if not _exists(cluster, topic):
+        raise MissingSourceTopic(topic)
+    (found,) = cluster.topics([topic])
+    return len(found.partitions)
+
+
+def _exists(cluster: Admin, topic: str) -> bool:
+    try:
+        return bool(cluster.topics([topic]))
+    except NotFound:
+        return False
+
+
+def _ensure_topic(cluster: Admin, topic: str, partitions: int, configs: dict[str, str]) -> int:
+    if _exists(cluster, topic):  # CreateTopics would need the right to create it
+        return _partitions(cluster, topic)
+    try:
+        cluster.create_replicated_topic(topic, partitions, -1, configs)
+    except KafkaException as error:
+        if error.args[0].code() != ErrorCode.TOPIC_ALREADY_EXISTS:
+            raise
+        return _partitions(cluster, topic)
+    return partitions

@@ -1,0 +1,41 @@
+"""The topic ids in the metadata of a committed offset: `TIMES;NAME=ID,...`.
+
+Names and ids are stored as 32-bit checksums, because a broker limits the metadata to 4 KB.
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Mapping
+
+from moldau.streams.dsl.plan import ExecutionPlan
+from moldau.streams.errors import SourceTopicRecreated
+
+
+class OffsetMetadataCodec:
+    """An offset depends on its own topic, on the program's topics, and on the tables that were copied into those."""
+
+    def __init__(self, plan: ExecutionPlan, ids: Mapping[str, str]) -> None:
+        self._ids = ids
+        self._shared = [*plan.internal_topics, *plan.table_sources]
+        self._texts = {topic: ",".join(f"{name}={id_}" for name, (_, id_) in self._of(topic).items()) for topic in ids}
+
+    def _of(self, topic: str) -> dict[str, tuple[str, str]]:
+        known = [each for each in (topic, *self._shared) if each in self._ids]
+        return {_checksum(each): (each, _checksum(self._ids[each])) for each in known}
+
+    def metadata(self, topic: str, times: str) -> str:
+        return f"{times};{self._texts.get(topic, '')}"
+
+    def times(self, topic: str, metadata: str) -> str:
+        """The stream times in stored metadata. Raises TopicRecreated."""
+        times, _, text = metadata.partition(";")
+        stored = dict(each.partition("=")[::2] for each in text.split(","))
+        for name, (each, id_) in self._of(topic).items():
+            if stored.get(name, id_) != id_:
+                raise SourceTopicRecreated(each)
+        return times
+
+
+def _checksum(text: str) -> str:
+    return f"{zlib.crc32(text.encode()):x}"

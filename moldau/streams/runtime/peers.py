@@ -1,0 +1,109 @@
+"""Queries between a program's processes, so that any of them can serve a whole table.
+
+A process advertises its HTTP address after the last "@" of its consumer's client id. Any Kafka broker returns that in
+the group's description, and forgets it when the member leaves.
+
+    client.id  moldau@10.0.0.5:8084
+"""
+
+from __future__ import annotations
+
+import socket
+import time
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from threading import Lock
+from typing import Any
+from urllib.parse import quote, urlencode
+
+import msgspec
+
+from moldau.client.config import split_address
+from moldau.client.errors import InvalidAddress
+from moldau.client.model import MemberDescription
+from moldau.client.net.http_client import HttpClient, HttpFailure
+from moldau.core.base.errors import MoldauError
+from moldau.worker.rest import RestError
+
+_TIMEOUT_S = 10.0
+_KNOWN_S = 1.0  # how long a description of the group is used
+_RESPONSE_MAX = 64 << 20
+
+_ANYWHERE = ("0.0.0.0", "::")
+
+
+class QueryResponse(msgspec.Struct):
+    """One process's part of a table. `member`: its group member id. `closed_before`: earlier windows are final."""
+
+    member: str
+    partitions: list[int]
+    windows: list[int]
+    closed_before: int
+    rows: list[dict[str, Any]]
+
+
+_share = msgspec.json.Decoder(QueryResponse)
+
+
+def client_id_with_address(client_id: str, address: str) -> str:
+    """A client id that advertises `address`, which is empty if the process serves no queries."""
+    return f"{client_id}@{address}"
+
+
+def advertised_address(address: str) -> str:
+    """The address to advertise for a listener: this machine's name if it listens on all interfaces."""
+    host, port = split_address(address)
+    return f"{socket.gethostname()}:{port}" if host in _ANYWHERE else address
+
+
+def share_path(table: str, asked: Mapping[str, str]) -> str:
+    """The path at which a process serves only its own partitions."""
+    return f"/shares/{quote(table, safe='')}?{urlencode(asked)}"
+
+
+class QueryPeers:
+    """The other processes. `members` describes the group, and `own` returns this member's id. Thread-safe."""
+
+    def __init__(self, members: Callable[[], Sequence[MemberDescription]], own: Callable[[], str]) -> None:
+        self._members = members
+        self.own = own
+        self._lock = Lock()
+        self._known: list[MemberDescription] = []
+        self._known_until_s = 0.0
+
+    def shares(self, topic: str, partitions: Iterable[int], path: str) -> list[QueryResponse]:
+        """The responses of the owners of these partitions. Fails with 503 if one does not respond."""
+        wanted = {(topic, partition) for partition in partitions}
+        return [self._ask(member, path) for member in self._others() if wanted.intersection(member.assignment)]
+
+    def _others(self) -> list[MemberDescription]:
+        with self._lock:
+            if time.monotonic() > self._known_until_s:
+                try:
+                    self._known = [member for member in self._members() if member.id != self.own()]
+                except MoldauError as error:
+                    raise RestError(503, f"the program's other processes are not known: {error}") from None
+                self._known_until_s = time.monotonic() + _KNOWN_S
+            return self._known
+
+    def _ask(self, member: MemberDescription, path: str) -> QueryResponse:
+        address = member.client_id.rpartition("@")[2]
+        if "@" not in member.client_id or not address:
+            raise RestError(503, f"a process at {member.host} has a part of this table, and answers no queries")
+        try:
+            client = HttpClient(*split_address(address), timeout_s=_TIMEOUT_S, response_max=_RESPONSE_MAX)
+            # Every listener accepts this host name, whatever its address is called.
+            status, content, _ = client.request("GET", path, None, {"Host": "localhost"})
+            if status == 200:
+                found = _share.decode(content)
+                if found.member == member.id:
+                    return found
+            elif status == 400:
+                raise RestError(400, msgspec.json.decode(content)["message"])
+            reason = f"it answers with status {status}" if status != 200 else "another process answers there"
+        except (HttpFailure, msgspec.MsgspecError, InvalidAddress) as error:
+            reason = str(error) or type(error).__name__
+        raise RestError(
+            503,
+            f"a part of this table is with the process at {member.host}, and {address} cannot be asked: {reason}. "
+            "Start each process with an address that the others reach: --http HOST:PORT, or application.server",
+        )

@@ -1,0 +1,71 @@
+"""Runs a program as a process: the worker, signal handling, and the HTTP listener for queries."""
+
+from __future__ import annotations
+
+import errno
+import logging
+from collections.abc import Callable
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from moldau.client.config import Connection, split_address
+from moldau.client.groups.group_admin import CLASSIC, describe_group
+from moldau.core.base.memory import keep_freed_memory
+from moldau.streams.dsl.plan import ExecutionPlan
+from moldau.streams.engine.engine import StreamEngine
+from moldau.streams.runtime.interactive_queries import http_routes, stream_metrics
+from moldau.streams.runtime.peers import QueryPeers, advertised_address
+from moldau.streams.runtime.repartition_purger import RepartitionPurger
+from moldau.streams.runtime.worker import StreamWorker
+from moldau.worker.shutdown import ShutdownFlag, shutdown_on_signals
+
+if TYPE_CHECKING:
+    from moldau.worker.rest_server import RestServer
+
+logger = logging.getLogger("moldau.streams")
+
+HTTP_ADDRESS = "127.0.0.1:8084"
+
+
+def run(
+    plan: ExecutionPlan,
+    attach: Callable[[Callable[[], StreamEngine | None]], None],
+    connection: Connection,
+    http: str | None = None,
+    *,
+    once: bool = False,
+) -> None:
+    """Implements `App.run`; `attach` is `App.attach`. Raises OSError if the `http` address cannot be bound."""
+    keep_freed_memory()  # else a sixth of the CPU goes into mapping memory for each batch again
+    stopping = ShutdownFlag()
+    worker = StreamWorker(plan, connection, stopping, once=once)
+    attach(lambda: worker.engine)
+    listener = None if http == "" else _listener(plan.app, worker, http)
+    if listener is not None:
+        if not worker.options.application_server:
+            worker.options = replace(worker.options, application_server=advertised_address(listener.address))
+        listener.start()
+        logger.info("%s answers queries at http://%s/", plan.app, listener.address)
+    purging = RepartitionPurger(worker.connection, worker.purgeable_offsets, worker.options.purge_interval_ms)
+    purging.start()
+    try:
+        with shutdown_on_signals(stopping):
+            worker.run()
+    finally:
+        purging.close()
+        if listener is not None:
+            listener.close()
+
+
+def _listener(app: str, worker: StreamWorker, http: str | None) -> RestServer:
+    from moldau.worker.rest_server import RestServer
+
+    peers = QueryPeers(lambda: describe_group(worker.connection, app, CLASSIC).members, lambda: worker.member)
+    routes = http_routes(lambda: worker.engine, stream_metrics(lambda: worker.engine, app), peers)
+    host, port = split_address(http or HTTP_ADDRESS)
+    try:
+        return RestServer(host, port, routes)
+    except OSError as error:
+        if http is not None or error.errno != errno.EADDRINUSE:
+            raise
+        return RestServer(host, 0, routes)  # another process of the program has the default port

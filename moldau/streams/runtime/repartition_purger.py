@@ -1,0 +1,61 @@
+"""Deletes consumed records from repartition topics.
+
+These topics have unlimited retention, because a program may be stopped for a long time.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Mapping
+from threading import Event, Thread
+
+from moldau.client.admin.offsets import delete_records
+from moldau.client.config import Connection
+from moldau.core.base.errors import MoldauError
+
+logger = logging.getLogger("moldau.streams")
+
+_LAST_S = 3.0
+
+Partition = tuple[str, int]
+
+
+class RepartitionPurger:
+    """Purges on a thread every `interval_ms`, from `start` to `close`. `committed` returns the committed offsets."""
+
+    def __init__(
+        self, connection: Connection, committed: Callable[[], Mapping[Partition, int]], interval_ms: int
+    ) -> None:
+        self._connection = connection
+        self._committed = committed
+        self._interval_s = interval_ms / 1000
+        self._done: dict[Partition, int] = {}
+        self._closing = Event()
+        self._thread = Thread(target=self._run, name="purging", daemon=True)
+
+    def start(self) -> None:
+        self._thread.start()
+
+    def close(self) -> None:
+        """Purge once more and stop, so that short runs purge too."""
+        self._closing.set()
+        self._thread.join(_LAST_S)
+
+    def purge(self) -> None:
+        """Delete the records before the committed offsets. Raises MoldauError."""
+        new = {place: offset for place, offset in self._committed().items() if offset > self._done.get(place, 0)}
+        if new:
+            delete_records(self._connection, new)
+            self._done.update(new)
+
+    def _run(self) -> None:
+        said = ""
+        closing = False
+        while not closing:
+            closing = self._closing.wait(self._interval_s)
+            try:
+                self.purge()
+            except MoldauError as error:
+                if str(error) != said:
+                    said = str(error)
+                    logger.warning("cannot purge consumed records from the repartition topics: %s", said)

@@ -1,0 +1,577 @@
+"""The stream worker: consumes its assigned partitions in bulk and writes in transactions.
+
+confluent-kafka provides group membership (its partitions stay paused), the producer and transactions; the bulk reader
+fetches. The outputs, state changes and offsets of each commit interval are one transaction, so every record is
+processed exactly once, whenever a process is killed.
+
+    join the group -> restore state from changelogs -> fetch, process, commit, in a loop
+
+A cluster error ends the session: its transaction is aborted, and a new session resumes from the last commit.
+"""
+
+from __future__ import annotations
+
+import logging
+import sys
+import time
+from collections import Counter, deque
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing, suppress
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+from confluent_kafka import OFFSET_INVALID, Consumer, KafkaException, Message, Producer, TopicPartition
+
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
+from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition, OffsetOutOfRange
+from moldau.client.diagnostics.authorization_errors import (
+    GROUP,
+    TOPIC,
+    TRANSACTIONAL_ID,
+    authorization_error,
+    explain_authorization,
+)
+from moldau.client.diagnostics.permission_check import RequiredAcl, require_permissions
+from moldau.client.errors import Unreachable
+from moldau.client.model import EARLIEST, LATEST
+from moldau.client.producer.call_timeout import call_within
+from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.protocol.batch import RecordBatch
+from moldau.streams.columnar.records import RecordColumns, columns
+from moldau.streams.dsl.plan import ExecutionPlan
+from moldau.streams.dsl.topology import calls_functions
+from moldau.streams.engine.engine import Partition, StreamEngine
+from moldau.streams.engine.error_handling import Headers, OffsetCallback
+from moldau.streams.engine.stream_time import EngineClock
+from moldau.streams.errors import Unwritable, WriteFailed
+from moldau.streams.runtime.acls import required_acls
+from moldau.streams.runtime.config import StreamsConfig, split_settings
+from moldau.streams.runtime.internal_topics import delete_retention_ms, prepare_topics, topic_ids
+from moldau.streams.runtime.offset_metadata import OffsetMetadataCodec
+from moldau.streams.runtime.peers import client_id_with_address
+from moldau.streams.runtime.process_identity import ProcessIdentity
+from moldau.streams.runtime.rejected_records import PERMANENT, RejectedRecords, fingerprint
+from moldau.streams.state.internal_formats import Changelog
+from moldau.streams.state.snapshot_manager import ChangelogExtent, StateSnapshotManager
+from moldau.worker.backoff import Backoff
+from moldau.worker.shutdown import ShutdownFlag
+from moldau.worker.tracing import HEADER, Span, Tracer, tracer_from_environment
+
+logger = logging.getLogger("moldau.streams")
+
+_TRANSACTION_TIMEOUT_MS = 10_000  # the longest that a killed process's transaction blocks readers
+_REQUEST_TIMEOUT_S = 30.0
+_OFFSETS_S = _TRANSACTION_TIMEOUT_MS / 1000  # the broker aborts the transaction after this
+_GRACE_S = 1.0  # lets the client's own, more informative timeout fire first
+_READ_S = 0.02
+_ONCE_IDLE_S = 1.0  # records in internal topics arrive within this time
+_PIECE_RECORDS = 1 << 16  # fed at once; between pieces a commit may be due
+_PIECE_S = 0.3  # target time per piece if user functions run: several times a commit's duration
+_FIRST_PIECE, _LARGEST_PIECE = 1, 4096  # records; a function may become slow at any time
+_SLOW_PIECE_S = 1.0  # a piece that took longer may have made its transaction time out
+_SESSION_TIMEOUT_MS = 9000  # after which other processes take over from a killed one
+_FIRST_WAIT_S, _LONGEST_WAIT_S = 0.2, 10.0
+_ONCE_TRIES = 7  # consecutive failures (about 12 seconds) before a `once` run gives up
+
+
+class StreamWorker:
+    """Runs sessions until a stop is requested. Raises the errors that retrying cannot fix."""
+
+    def __init__(
+        self,
+        plan: ExecutionPlan,
+        connection: Connection,
+        stopping: ShutdownFlag,
+        *,
+        commit_interval_ms: int | None = None,
+        once: bool = False,
+    ) -> None:
+        """`once`: request a stop at the end of the input. Raises ConfigError."""
+        self.options, self.connection = split_settings(connection)
+        if commit_interval_ms is not None:
+            self.options = replace(self.options, commit_interval_ms=commit_interval_ms)
+        self._plan = plan
+        self._stopping = stopping
+        self._snapshots = StateSnapshotManager(self.options.directory(plan.app), self.options.snapshot_interval_ms)
+        self._once = once
+        self._tracer = tracer_from_environment(plan.app)
+        self._refusals = RejectedRecords()
+        self.engine: StreamEngine | None = None  # the current one, for queries
+        self._session: WorkerSession | None = None
+
+    @property
+    def member(self) -> str:
+        """This process's group member id, or empty."""
+        return "" if self._session is None else self._session.member
+
+    def purgeable_offsets(self) -> dict[Partition, int]:
+        """The committed offsets in repartition topics. Records before them are never read again."""
+        engine, session = self.engine, self._session
+        committed = {} if session is None else session.committed
+        return (
+            {}
+            if engine is None
+            else {place: committed[place] for place in engine.repartition_partitions() if place in committed}
+        )
+
+    def run(self) -> None:
+        """Raises TaskFailed, StateMismatch, TopicMissing, LoginFailed, CorruptData; with `once` also outages."""
+        # All sessions share one transactional id, so each immediately aborts what the last one left open.
+        with closing(ProcessIdentity(self._plan.app, self.options.directory(self._plan.app))) as identity:
+            require_permissions(self.connection, required_acls(self._plan, identity.transactional_id))
+            self._run(identity)
+
+    def _run(self, identity: ProcessIdentity) -> None:
+        backoff = Backoff(_FIRST_WAIT_S, _LONGEST_WAIT_S)
+        while not self._stopping.is_requested:
+            news = self._refusals.findings
+            try:
+                cluster = Admin(self.connection)
+                partitions = prepare_topics(cluster, self._plan)
+                self._snapshots.tombstones_ms = partial(delete_retention_ms, cluster)
+                ids = topic_ids(cluster, self._plan)
+                session = WorkerSession(
+                    self._plan.app,
+                    self.connection,
+                    self._stopping,
+                    self.options,
+                    self._snapshots,
+                    identity,
+                    self._refusals,
+                    self._tracer,
+                )
+                session.once = self._once
+                if self._session is not None:
+                    session.inherit(self._session)
+                self._session = session
+                engine = StreamEngine(self._plan, partitions, session.write, EngineClock(once=self._once), ids)
+                engine.fed.update(session.fed)
+                engine.dropped.update(session.dropped)
+                self.engine = engine
+                session.run(engine, self._plan.inputs, backoff.succeeded)
+                self._snapshots.take(self.engine.states, last=True)
+            except (KafkaException, KafkaError, Unreachable, WriteFailed) as error:
+                if self._refusals.findings > news:
+                    logger.info("the broker rejected a record; repeating the transaction to find it")
+                    continue
+                if self._session is not None and self._session.written_topics:
+                    # A denied write only shows as a failed delivery, and trying again cannot help.
+                    written = sorted(self._session.written_topics)
+                    require_permissions(self.connection, [RequiredAcl("write", TOPIC, topic) for topic in written])
+                wait_s = backoff.failed()
+                if self._once and backoff.tries == _ONCE_TRIES:
+                    raise
+                text = error.args[0].str() if isinstance(error, KafkaException) else error
+                logger.warning("%s; trying again in %.1f s", text, wait_s)
+                self._stopping.wait(wait_s)
+        if self._tracer is not None:
+            self._tracer.close()
+
+
+class WorkerSession:
+    """One membership of the group, with one producer."""
+
+    def __init__(
+        self,
+        app: str,
+        connection: Connection,
+        stopping: ShutdownFlag,
+        options: StreamsConfig,
+        snapshots: StateSnapshotManager,
+        identity: ProcessIdentity,
+        refusals: RejectedRecords,
+        tracer: Tracer | None = None,
+    ) -> None:
+        self._app = app
+        self._stopping = stopping
+        self._commit_interval_s = options.commit_interval_ms / 1000
+        self._snapshots = snapshots
+        self._connection = connection
+        client_id = client_id_with_address(connection.settings.get("client.id", "moldau"), options.application_server)
+        member = replace(connection, settings={**connection.settings, "client.id": client_id})
+        self._identity = identity
+        self._refusals = refusals
+        self._transactional_id = identity.transactional_id
+        self._consumer: Consumer = member.consumer(
+            {
+                "group.id": app,
+                "enable.auto.commit": False,
+                "auto.offset.reset": "earliest",
+                "isolation.level": "read_committed",
+                # The same partitions of a program's topics go to the same member.
+                "partition.assignment.strategy": "range",
+                "session.timeout.ms": _SESSION_TIMEOUT_MS,
+                "heartbeat.interval.ms": 1000,
+                "fetch.wait.max.ms": 100,
+                "queued.max.messages.kbytes": 1024,
+            }
+        )
+        self._producer: Producer = connection.producer(
+            {
+                "transactional.id": identity.transactional_id,
+                "on_delivery": refusals.delivered,
+                "transaction.timeout.ms": _TRANSACTION_TIMEOUT_MS,
+                "partitioner": "murmur2_random",
+                "compression.type": "lz4",
+                "linger.ms": 5,
+                "queue.buffering.max.messages": 10_000_000,
+            }
+        )
+        self.written_topics: set[str] = set()
+        self._reader = BulkReader(connection)
+        self._parts: deque[FetchedPartition] = deque()  # read and not yet fed
+        self._rest: RecordColumns | None = None  # of the first part, if it is fed in pieces
+        self._piece: dict[Partition, int] = {}  # how many records are fed at once
+        self._has_functions = False
+        self._engine: StreamEngine
+        self._ids: OffsetMetadataCodec
+        self._assigned: list[Partition] | None = None  # a new assignment that is not initialized yet
+        self._open: set[Partition] = set()
+        self._waiting: dict[Partition, int] = {}  # start offsets of joins that wait for their table
+        self._owns_partitions = False  # the open partitions are owned; false during a rebalance
+        self._in_transaction = False
+        self._fed = False
+        self._is_lost = False
+        self._tracer = tracer
+        self._span: Span | None = None  # covers the work of the next commit
+        self.committed: dict[Partition, int] = {}  # the offsets of the last commit
+        self.once = False  # end when nothing is left to do
+        # The engine's counters as of the last commit: the next session reads and counts later records again.
+        self.fed: Counter[str] = Counter()
+        self.dropped: Counter[str] = Counter()
+        self.slow_until: dict[Partition, int] = {}  # the last offset of a slow piece
+
+    def inherit(self, earlier: WorkerSession) -> None:
+        """Take over what outlasts a failed session."""
+        self.fed, self.dropped, self.slow_until = earlier.fed, earlier.dropped, earlier.slow_until
+
+    @property
+    def member(self) -> str:
+        try:
+            return self._consumer.memberid() or ""
+        except RuntimeError:  # it was closed
+            return ""
+
+    def write(
+        self,
+        topic: str,
+        key: bytes | None,
+        value: bytes | None,
+        timestamp: int | None = None,
+        partition: int = -1,
+        headers: Headers | None = None,
+        written: OffsetCallback | None = None,
+    ) -> None:
+        """Write a record in the open transaction, beginning one if needed. Raises WriteFailed, Unwritable."""
+        self.written_topics.add(topic)
+        delivered = self._refusals.delivered if written is None else _offset_callback(written, self._refusals)
+        suspect = None
+        if self._refusals.suspects and (found := fingerprint(topic, key, value)) in self._refusals.suspects:
+            if reason := self._refusals.reason(found, timestamp):
+                raise Unwritable(f"topic {topic} rejects the record: {reason}")
+            suspect = found
+            self._flush()
+        if self._tracer is not None:
+            headers = [*(headers or ()), (HEADER, self._traced(()).traceparent)]
+        try:
+            if not self._in_transaction:
+                self._producer.begin_transaction()
+                self._in_transaction = True
+            while True:
+                try:
+                    self._producer.produce(
+                        topic, value, key, partition, on_delivery=delivered, timestamp=timestamp or 0, headers=headers
+                    )
+                    break
+                except BufferError:
+                    self._producer.poll(0.1)
+        except KafkaException as error:
+            if error.args[0].code() in PERMANENT:
+                raise Unwritable(f"topic {topic} rejects the record: {error.args[0].str()}") from error
+            raise WriteFailed(f"{topic}: {error}") from error
+        if suspect is not None:
+            self._flush(suspect, timestamp)
+
+    def _flush(self, alone: int | None = None, timestamp: int | None = None) -> None:
+        """Wait for the delivery reports. `alone`: the fingerprint, if only one record is in flight."""
+        self._refusals.take_error()
+        try:
+            left = self._producer.flush(_REQUEST_TIMEOUT_S)
+        except KafkaException as error:
+            raise WriteFailed(str(error)) from error
+        if rejected := self._refusals.take_error():
+            if alone is not None:
+                self._refusals.reject(alone, timestamp, rejected)
+            raise WriteFailed(rejected.str())
+        if left:
+            raise WriteFailed("the broker does not respond")
+
+    def run(self, engine: StreamEngine, topics: list[str], committed: Any) -> None:
+        """Run until a stop is requested or an error is raised. `committed` is called after each commit."""
+        self._engine = engine
+        self._ids = OffsetMetadataCodec(engine.plan, engine.topic_ids)
+        self._has_functions = any(calls_functions(root) for roots in engine.plan.sources.values() for root in roots)
+        clean = False
+        try:
+            with explain_authorization("write", TRANSACTIONAL_ID, self._transactional_id):
+                self._producer.init_transactions(_REQUEST_TIMEOUT_S)
+            self._consumer.subscribe(topics, on_assign=self._assign, on_revoke=self._revoke, on_lost=self._lose)
+            due = busy_s = time.monotonic()
+            while not self._stopping.is_requested:
+                self._poll_group()
+                if self._is_lost:
+                    raise KafkaError(ErrorCode.UNKNOWN_MEMBER_ID, "our partitions were reassigned to other members")
+                if self._assigned is not None:
+                    self._begin()
+                self._read()
+                if self._owns_partitions and time.monotonic() >= due:
+                    is_busy = self._commit() or self._waiting or self._parts or self._reader.drained() < self._open
+                    committed()
+                    self._snapshots.take(engine.states)
+                    due = time.monotonic() + self._commit_interval_s
+                    busy_s = due if is_busy else busy_s
+                    if self.once and due - busy_s > _ONCE_IDLE_S:
+                        self._stopping.request()
+            if self._owns_partitions:
+                self._commit()
+            clean = True
+        finally:
+            self._end(clean=clean)
+
+    def _poll_group(self) -> None:
+        """Poll the consumer, which runs rebalances. Errors other than a denial pass, or fail a later request."""
+        # Only once this process is joining: a group that became empty would wait group.initial.rebalance.delay.ms.
+        if self._identity.has_predecessor and self.member:
+            self._identity.remove_predecessor(self._connection)
+        message = self._consumer.poll(0)
+        denied = message and authorization_error(message.error(), "read", GROUP, self._app)
+        if denied:
+            raise denied
+
+    def _read(self) -> None:
+        if not self._open or not self._owns_partitions:
+            time.sleep(_READ_S)
+            return
+        ready = {place: position for place, position in self._waiting.items() if self._engine.ready(*place)}
+        if ready:
+            self._reader.seek(ready)
+            self._waiting = {place: at for place, at in self._waiting.items() if place not in ready}
+        if not self._parts:
+            try:
+                self._parts.extend(piece for part in self._reader.read(_READ_S) for piece in pieces(part))
+            except OffsetOutOfRange as gone:
+                ((key, first),) = self._reader.offsets([gone.key], EARLIEST).items()
+                logger.warning(
+                    "%s-%d: offsets %d to %d were deleted before they were read", *key, gone.offset, first - 1
+                )
+                self._reader.seek({key: first})
+        if self._parts:
+            self._feed()
+
+    def _feed(self) -> None:
+        """Feed the first part, or as much of it as user functions can process in a short time."""
+        part = self._parts[0]
+        place, records = part[:2], self._rest
+        self._fed = True
+        if records is None:
+            if self._tracer is not None:
+                self._traced(value for each in part.records() for name, value in each.headers if name == HEADER)
+            records = columns(part)
+        size = self._piece.get(place, _FIRST_PIECE) if self._has_functions else len(records)
+        if self._has_functions and part.position <= self.slow_until.get(place, -1):
+            size = 1  # the same piece again would time out again
+        if size < len(records):
+            records, self._rest = records.slice(0, size), records.slice(size, len(records))
+            self._parts[0] = part._replace(position=int(self._rest.offsets[0]))
+        else:
+            self._rest = None
+            self._parts.popleft()
+        if len(records):
+            self._engine.clock.now_ms = time.time_ns() // 1_000_000
+            began_s = time.monotonic()
+            self._engine.feed(*place, records)
+            took_s = max(time.monotonic() - began_s, 1e-6)
+            if took_s > _SLOW_PIECE_S:
+                self.slow_until[place] = max(int(records.offsets[-1]), self.slow_until.get(place, -1))
+            fitting = int(len(records) * _PIECE_S / took_s)
+            self._piece[place] = max(1, min(fitting, 4 * size, _LARGEST_PIECE))
+
+    def _commit(self) -> bool:
+        """Commit the work since the last commit. Returns whether there was any."""
+        now_ms = time.time_ns() // 1_000_000
+        reached = {**self._reader.positions, **{part[:2]: part.position for part in reversed(self._parts)}}
+        for place in self._open & self._reader.drained() - {part[:2] for part in self._parts}:
+            self._engine.wait(*place, now_ms if self.once else self._reader.empty_at_ms.get(place))
+        self._engine.clock.now_ms = now_ms
+        self._engine.commit(now_ms)
+        if not self._fed and not self._in_transaction:
+            return False
+        if not self._in_transaction:
+            self._producer.begin_transaction()
+            self._in_transaction = True
+        positions = [
+            TopicPartition(
+                topic, partition, position, metadata=self._ids.metadata(topic, self._engine.times(topic, partition))
+            )
+            for (topic, partition), position in reached.items()
+            if (topic, partition) in self._open
+        ]
+        self._send_offsets(positions)
+        self._producer.commit_transaction(_REQUEST_TIMEOUT_S)
+        self.committed = reached
+        self.fed, self.dropped = self._engine.fed.copy(), self._engine.dropped.copy()
+        self._in_transaction = False
+        self._fed = False
+        self._end_span(None)
+        return True
+
+    def _send_offsets(self, positions: list[TopicPartition]) -> None:
+        """Add the offsets to the transaction, with a time limit of our own.
+
+        librdkafka looks for the group coordinator without a time limit, and meanwhile the group waits for this process.
+        """
+        producer, group = self._producer, self._consumer.consumer_group_metadata()
+        call_within(
+            _OFFSETS_S + _GRACE_S,
+            "send offsets",
+            lambda: producer.send_offsets_to_transaction(positions, group, _OFFSETS_S),
+        )
+
+    def _traced(self, parents: Iterable[bytes | None]) -> Span:
+        """The span of the next commit. It begins with the first batch, whose records have `parents`."""
+        assert self._tracer is not None
+        if self._span is None:
+            self._span = self._tracer.start(f"process {self._app}", parents, messaging__operation__type="process")
+        return self._span
+
+    def _end_span(self, error: BaseException | None) -> None:
+        if self._span is not None:
+            self._span.end(error)
+            self._span = None
+
+    # Partition assignment.
+
+    def _assign(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
+        consumer.assign(partitions)
+        self._identity.joined(self.member)
+        consumer.pause(partitions)  # the bulk reader fetches them
+        self._assigned = [(each.topic, each.partition) for each in partitions]
+        # Now, not later: the next assignment may return a partition after another member has advanced it.
+        self._release(self._open.difference(self._assigned))
+
+    def _revoke(self, consumer: Consumer, _partitions: list[TopicPartition]) -> None:
+        if self._owns_partitions:
+            self._commit()
+            self._owns_partitions = False
+        consumer.unassign()
+
+    def _lose(self, consumer: Consumer, _partitions: list[TopicPartition]) -> None:
+        # Other members reprocess what was not committed, and may already have advanced.
+        consumer.unassign()
+        self._is_lost = True
+
+    def _release(self, gone: set[Partition]) -> None:
+        self._reader.forget(gone)
+        if self._parts and self._parts[0][:2] in gone:
+            self._rest = None
+        self._parts = deque(part for part in self._parts if part[:2] not in gone)
+        for place in gone:
+            self._engine.close(*place)
+            self._waiting.pop(place, None)
+        self._open -= gone
+
+    def _begin(self) -> None:
+        """Initialize newly assigned partitions. Retained ones continue: they were committed when they were revoked."""
+        new, self._assigned = sorted(set(self._assigned or ()) - self._open), None
+        if not new:
+            self._owns_partitions = True
+            return
+        grown = {topic for topic, partition in new if partition >= self._engine.partitions[topic]}
+        if grown:  # internal topics carry the partition count, and other tasks wait for that many sources
+            raise KafkaError(
+                ErrorCode.REBALANCE_IN_PROGRESS,
+                f"{', '.join(sorted(grown))} has more partitions now: restarting the session",
+            )
+        asked = [TopicPartition(topic, partition) for topic, partition in new]
+        known = self._consumer.committed(asked, _REQUEST_TIMEOUT_S)
+        times = {place: self._ids.times(place[0], each.metadata or "") for place, each in zip(new, known, strict=True)}
+        logs = {place: [(log, place[1]) for log in self._engine.logs(place[0])] for place in new}
+        state = self._read_changelogs({log for each in logs.values() for log in each})
+        if state is None:
+            return
+        first = self._reader.offsets(new, EARLIEST)
+        for place, found in zip(new, known, strict=True):
+            self._engine.open(*place, times[place], {log[0]: state[log] for log in logs[place]})
+            self._waiting[place] = first[place] if found.offset == OFFSET_INVALID else found.offset
+            if self._engine.is_replayed(place[0]):
+                self._waiting[place] = state[place].end
+            self._open.add(place)
+        self._owns_partitions = True
+        logger.info("assigned %d partitions of %d topics", len(self._open), len({topic for topic, _ in self._open}))
+
+    def _read_changelogs(self, logs: set[Partition]) -> dict[Partition, Changelog] | None:
+        """Read changelog partitions to their end. Returns None if a rebalance or a stop interrupts."""
+        if not logs:
+            return {}
+        with BulkReader(self._connection) as reader:
+            # A killed process may have left a transaction open before its successor's committed records.
+            ends = reader.offsets(logs, LATEST, with_open=True)
+            first = reader.offsets(logs, EARLIEST)
+            saved = {}
+            for log in logs:
+                extent = ChangelogExtent(reader.topic_id(log[0]), first[log], ends[log])
+                saved[log] = self._snapshots.find(log, extent, self._engine.shape(log[0]))
+            reader.seek({log: first[log] if each is None else each.offset for log, each in saved.items()})
+            # Keep only the last record of a key: a source topic may hold years of changes.
+            latest: dict[Partition, dict[bytes | None, bytes | None]] = {log: {} for log in logs}
+            read = 0
+            while reader.forget_finished(ends):
+                self._consumer.poll(0)
+                if self._stopping.is_requested or self._assigned is not None or self._is_lost:
+                    return None
+                for part in reader.read(_READ_S):
+                    records = [(record.key, record.value) for record in part.records()]
+                    latest[part.topic, part.partition].update(records)
+                    read += len(records)
+        snapshots = sum(each is not None for each in saved.values())
+        logger.info("restored state from %d snapshots and %d records of %d changelogs", snapshots, read, len(logs))
+        return {log: Changelog(list(latest[log].items()), ends[log], saved[log]) for log in logs}
+
+    def _end(self, *, clean: bool) -> None:
+        self._reader.close()
+        self._end_span(sys.exc_info()[1])
+        try:
+            if self._in_transaction:
+                self._producer.abort_transaction(_REQUEST_TIMEOUT_S if clean else 1.0)
+        except KafkaException as error:
+            logger.debug("the last transaction was not aborted: %s", error)
+        self._owns_partitions = False  # do not commit when closing revokes the partitions
+        self._consumer.close()
+        with suppress(KafkaException):
+            self._producer.poll(0)  # the reports of rejected records
+
+
+def _offset_callback(written: OffsetCallback, refusals: RejectedRecords) -> Callable[[Any, Message], None]:
+    """A delivery callback that passes the offset to `written`."""
+
+    def delivered(error: Any, message: Message) -> None:
+        refusals.delivered(error, message)
+        if error is None:
+            written(message.offset() or 0)
+
+    return delivered
+
+
+def pieces(part: FetchedPartition, most: int = _PIECE_RECORDS) -> Iterator[FetchedPartition]:
+    """Split a part at batch boundaries into pieces of about `most` records."""
+    position, batches, count = part.position, list[RecordBatch](), 0
+    for batch in part.batches:
+        if batches and count + batch.count > most:
+            upto = batches[-1].next_offset
+            yield part._replace(position=position, next_position=upto, batches=batches)
+            position, batches, count = upto, [], 0
+        batches.append(batch)
+        count += batch.count
+    yield part._replace(position=position, batches=batches)

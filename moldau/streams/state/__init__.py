@@ -1,0 +1,1 @@
+"""State stores, the formats of their internal topics, and local snapshots."""

@@ -1,0 +1,156 @@
+r"""The snapshot file: the state of one partition of a table or of a join's table, on local disk.
+
+A restart then reads the changelog from the snapshot's offset instead of from the beginning.
+
+    magic     8 bytes
+    blocks    each: its length (u64) and the CRC-32C of its data (u32), both big-endian, then the data
+      first   the `SnapshotFileHeader`, in msgpack
+      others  the rows, each block an Arrow file
+    end       a block of length 0
+
+A snapshot is written to a temporary file, synced and renamed, so a crash leaves the old or the new one intact.
+Checksums detect later corruption.
+"""
+
+from __future__ import annotations
+
+import io
+import os
+import struct
+from collections.abc import Callable, Iterable, Iterator
+from threading import get_ident
+from typing import NamedTuple
+
+import google_crc32c
+import msgspec
+import polars as pl
+
+from moldau.core.base.files import Buffer, Files
+from moldau.streams.state.state_dir import TEMPORARY
+
+_MAGIC = b"MOLDSNP1"
+_BLOCK = struct.Struct(">QI")
+_BLOCK_BYTES = 16 << 20  # approximate; bounds the memory that writing needs
+
+
+class SnapshotFileHeader(msgspec.Struct, frozen=True):
+    """`offset`: where to resume reading the changelog. `times`: the changelog's "times" value, or empty."""
+
+    topic: str
+    partition: int
+    topic_id: bytes
+    offset: int
+    shape: str
+    times: bytes
+    taken_ms: int
+
+
+class PendingSnapshot(NamedTuple):
+    """State to save. `frames` returns the rows and may be called on another thread."""
+
+    offset: int
+    shape: str
+    times: bytes
+    frames: Callable[[], Iterable[pl.DataFrame]]
+
+
+class LoadedSnapshot(NamedTuple):
+    """A snapshot that was read."""
+
+    offset: int
+    times: bytes
+    frames: list[pl.DataFrame]
+
+
+class CorruptStateSnapshot(Exception):
+    """A snapshot file is corrupt or incomplete."""
+
+
+_header = msgspec.msgpack.Decoder(SnapshotFileHeader)
+
+
+def save(files: Files, path: str, header: SnapshotFileHeader, frames: Iterable[pl.DataFrame]) -> None:
+    """Replace the snapshot at `path`. On OSError the old one stays and no temporary file is left."""
+    temporary = f"{path}.{os.getpid()}-{get_ident()}{TEMPORARY}"  # another process may be writing it too
+    handle = files.open_write(temporary)
+    try:
+        try:
+            files.truncate(handle, 0)
+            position = _write(files, handle, _MAGIC, 0)
+            position = _write_block(files, handle, msgspec.msgpack.encode(header), position)
+            for frame in pieces(frames):
+                position = _write_block(files, handle, frame.write_ipc(None, compression="lz4").getbuffer(), position)
+            _write(files, handle, _BLOCK.pack(0, 0), position)
+            files.sync_data(handle)
+        finally:
+            files.close(handle)
+        files.rename(temporary, path)
+    except BaseException:
+        files.unlink(temporary)
+        raise
+    files.sync_directory(os.path.dirname(path))
+
+
+def load(files: Files, path: str) -> tuple[SnapshotFileHeader, Iterator[pl.DataFrame]]:
+    """The header and a lazy iterator of the rows. The call and the iterator raise Damaged and OSError."""
+    blocks = _blocks(files, path)
+    try:
+        header = _header.decode(next(blocks))
+    except (StopIteration, msgspec.MsgspecError) as error:
+        raise CorruptStateSnapshot(f"its header is invalid: {error}") from None
+    return header, (pl.read_ipc(io.BytesIO(block)) for block in blocks)
+
+
+def pieces(frames: Iterable[pl.DataFrame]) -> Iterator[pl.DataFrame]:
+    """Regroup rows into frames of about one block each, in any order."""
+    small: list[pl.DataFrame] = []
+    gathered = 0
+    for frame in frames:
+        size = int(frame.estimated_size())
+        if size > _BLOCK_BYTES:
+            yield from frame.iter_slices(max(1, frame.height * _BLOCK_BYTES // size))
+        elif frame.height:
+            small.append(frame)
+            gathered += size
+        if gathered > _BLOCK_BYTES:
+            yield pl.concat(small)
+            small, gathered = [], 0
+    if small:
+        yield pl.concat(small)
+
+
+def _write_block(files: Files, handle: int, data: Buffer, position: int) -> int:
+    position = _write(files, handle, _BLOCK.pack(len(data), google_crc32c.value(bytes(data))), position)
+    return _write(files, handle, data, position)
+
+
+def _write(files: Files, handle: int, data: Buffer, position: int) -> int:
+    """Returns the position after the data."""
+    left = memoryview(data)
+    while left:
+        written = files.pwrite(handle, left, position)
+        left, position = left[written:], position + written
+    return position
+
+
+def _blocks(files: Files, path: str) -> Iterator[bytes]:
+    handle = files.open_read(path)
+    try:
+        if files.pread(handle, len(_MAGIC), 0) != _MAGIC:
+            raise CorruptStateSnapshot("its magic bytes are wrong")
+        position, size = len(_MAGIC), files.size(handle)
+        while True:
+            head = files.pread(handle, _BLOCK.size, position)
+            position += _BLOCK.size
+            length, checksum = _BLOCK.unpack(head) if len(head) == _BLOCK.size else (size, 0)
+            if position + length > size:
+                raise CorruptStateSnapshot("it is truncated")
+            if not length and not checksum:
+                return
+            data = files.pread(handle, length, position)
+            if google_crc32c.value(data) != checksum:
+                raise CorruptStateSnapshot(f"the checksum at byte {position} does not match")
+            yield data
+            position += length
+    finally:
+        files.close(handle)

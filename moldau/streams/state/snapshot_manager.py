@@ -1,0 +1,153 @@
+"""Decides when to take snapshots, and which ones a restart may use.
+
+The processing loop only copies a few references; a thread writes the files. A snapshot failure is logged and costs only
+time, because the changelog has all state.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Callable, Mapping
+from threading import Thread
+from typing import NamedTuple, Protocol
+
+import polars as pl
+
+from moldau.core.base.files import Files, OsFiles
+from moldau.streams.state.snapshot_file import (
+    CorruptStateSnapshot,
+    LoadedSnapshot,
+    PendingSnapshot,
+    SnapshotFileHeader,
+    load,
+    save,
+)
+from moldau.streams.state.state_dir import MAX_SNAPSHOT_AGE_MS, clean, make, path_of
+
+logger = logging.getLogger("moldau.streams")
+
+# Unchanged state is saved again after this time, because old snapshots are not used.
+_REFRESH_MS = 3_600_000
+# Writing takes at most one part in this many of the time.
+_MIN_PAUSE_FACTOR = 10
+_LAST_WRITE_S = 10.0
+
+Partition = tuple[str, int]
+
+
+class Stateful(Protocol):
+    """A table or a join's table in one partition."""
+
+    @property
+    def offset(self) -> int:
+        """The state includes at least the changelog's records before this offset."""
+
+    def snapshot(self) -> PendingSnapshot:
+        """As of the last commit."""
+
+
+class ChangelogExtent(NamedTuple):
+    """The topic id, log start offset and log end offset of a changelog partition."""
+
+    topic_id: bytes
+    first: int
+    end: int
+
+
+class StateSnapshotManager:
+    """Not thread-safe. With `interval_ms` 0, snapshots are neither taken nor used."""
+
+    def __init__(
+        self,
+        directory: str,
+        interval_ms: int,
+        files: Files | None = None,
+        now_ms: Callable[[], int] = lambda: time.time_ns() // 1_000_000,
+    ) -> None:
+        self._directory = directory
+        self._interval_ms = interval_ms
+        self._files = files or OsFiles()
+        self._make_directory = make if files is None else files.make_directory
+        self._now_ms = now_ms
+        self._due_ms = now_ms() + interval_ms
+        self._topic_ids: dict[Partition, bytes] = {}
+        self._saved: dict[Partition, tuple[int, int]] = {}  # offset and time
+        self._writing: Thread | None = None
+        self.tombstones_ms: Callable[[str], int] = lambda _: MAX_SNAPSHOT_AGE_MS  # a topic's delete.retention.ms
+
+    def find(self, place: Partition, extent: ChangelogExtent, shape: str) -> LoadedSnapshot | None:
+        """A usable snapshot, or None. `shape`: the state schema that the program needs."""
+        self._topic_ids[place] = extent.topic_id
+        self._saved.pop(place, None)
+        path = path_of(self._directory, *place)
+        if not self._interval_ms or not self._files.exists(path):
+            return None
+        try:
+            header, frames = load(self._files, path)
+            reason = _why_unusable(header, place, extent, shape) or self._too_old(header)
+            if not reason:
+                saved = LoadedSnapshot(header.offset, header.times, list(frames))
+                self._saved[place] = header.offset, header.taken_ms
+                return saved
+        except CorruptStateSnapshot as damage:
+            reason = f"it is corrupt: {damage}"
+        except (OSError, pl.exceptions.PolarsError) as error:
+            reason = str(error)
+        logger.warning("%s is not used, the whole changelog is read instead: %s", path, reason)
+        return None
+
+    def take(self, states: Callable[[], Mapping[Partition, Stateful]], *, last: bool = False) -> None:
+        """Save changed state if a snapshot is due. Call it right after a commit. `last`: save now, and wait."""
+        now_ms = self._now_ms()
+        if not self._interval_ms or (now_ms < self._due_ms and not last):
+            return
+        if self._writing is not None:
+            if last:
+                self._writing.join(_LAST_WRITE_S)
+            if self._writing.is_alive():
+                return
+        wanted: dict[Partition, tuple[bytes, PendingSnapshot]] = {}
+        for place, state in states().items():
+            offset, saved_ms = self._saved.get(place, (-1, 0))
+            if place in self._topic_ids and (state.offset != offset or now_ms - saved_ms > _REFRESH_MS):
+                wanted[place] = self._topic_ids[place], state.snapshot()
+        self._due_ms = now_ms + self._interval_ms
+        self._writing = Thread(target=self._write, args=(wanted, now_ms), name="snapshots", daemon=True)
+        self._writing.start()
+        if last:
+            self._writing.join(_LAST_WRITE_S)
+
+    def _write(self, wanted: Mapping[Partition, tuple[bytes, PendingSnapshot]], now_ms: int) -> None:
+        try:
+            self._make_directory(self._directory)
+            for place, (topic_id, snapshot) in wanted.items():
+                header = SnapshotFileHeader(*place, topic_id, snapshot.offset, snapshot.shape, snapshot.times, now_ms)
+                save(self._files, path_of(self._directory, *place), header, snapshot.frames())
+                self._saved[place] = snapshot.offset, now_ms
+            clean(self._directory, self._files, now_ms)
+        except OSError as error:
+            logger.warning("cannot write snapshots to %s: %s", self._directory, error)
+        self._due_ms = max(self._due_ms, now_ms + _MIN_PAUSE_FACTOR * (self._now_ms() - now_ms))
+
+    def _too_old(self, header: SnapshotFileHeader) -> str:
+        """Compaction eventually removes tombstones, so an old snapshot could bring deleted keys back."""
+        age_ms, kept_ms = self._now_ms() - header.taken_ms, self.tombstones_ms(header.topic)
+        if 2 * abs(age_ms) > kept_ms:  # the brokers' clocks may differ from ours
+            return f"it is {age_ms // 1000} s old, and delete.retention.ms of {header.topic} is {kept_ms}"
+        return ""
+
+
+def _why_unusable(header: SnapshotFileHeader, place: Partition, extent: ChangelogExtent, shape: str) -> str:
+    """Why a snapshot is unusable; empty if it is usable."""
+    if (header.topic, header.partition) != place:
+        return f"it belongs to {header.topic}-{header.partition}"
+    if header.topic_id != extent.topic_id:
+        return f"topic {header.topic} was recreated"
+    if header.shape != shape:
+        return f"it holds {header.shape}, and the program needs {shape}"
+    if header.offset > extent.end:
+        return f"it is ahead of the changelog: it is at offset {header.offset}, and the changelog ends at {extent.end}"
+    if header.offset < extent.first:
+        return f"the changelog starts at offset {extent.first}, after the snapshot's offset {header.offset}"
+    return ""

@@ -1,0 +1,176 @@
+"""`TestDriver`: runs a program on the real engine, with in-memory topics and a clock that the test controls."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from datetime import timedelta
+from typing import Any, NamedTuple
+
+import msgspec
+
+from moldau.core.protocol.partitioner import partition_of
+from moldau.streams.columnar.records import from_lists
+from moldau.streams.dsl.app import App
+from moldau.streams.dsl.windows import milliseconds
+from moldau.streams.engine.engine import StreamEngine
+from moldau.streams.engine.error_handling import Headers, OffsetCallback
+from moldau.streams.engine.stream_time import ClockMode, EngineClock
+from moldau.streams.state.internal_formats import Changelog
+from moldau.streams.state.snapshot_file import LoadedSnapshot
+
+
+class DriverRecord(NamedTuple):
+    key: bytes | None
+    value: bytes | None
+    timestamp: int
+    partition: int = 0
+    headers: Sequence[tuple[str, str | bytes | None]] = ()
+
+    def json(self) -> Any:
+        """The value, decoded."""
+        return None if self.value is None else msgspec.json.decode(self.value)
+
+
+class TestDriver:
+    """`partitions`: the partition count of every topic. `now_ms`: the initial time.
+
+    Records may run ahead of the clock without `advance`: any distance if `now_ms` is not given, else in steps of up to
+    the stream's `ahead`. Without `now_ms`, a partition without records is idle at once. With `strict_clock` both are
+    treated as on a cluster.
+    """
+
+    __test__ = False  # not a test class for pytest
+
+    def __init__(self, app: App, *, partitions: int = 1, now_ms: int | None = None, strict_clock: bool = False) -> None:
+        self.now_ms = 1_700_000_000_000 if now_ms is None else now_ms
+        self._clock = EngineClock(
+            follows=ClockMode.NONE if strict_clock else ClockMode.ALL if now_ms is None else ClockMode.NEAR
+        )
+        self._plan = app.plan()
+        app.attach(lambda: self._engine)
+        self._partitions = partitions
+        self._topics: dict[str, list[list[DriverRecord]]] = {}
+        self._positions: dict[tuple[str, int], int] = {}
+        self._times: dict[tuple[str, int], str] = {}
+        self._read: dict[str, int] = {}
+        self._order: dict[str, list[DriverRecord]] = {}
+        self._saved: dict[tuple[str, int], LoadedSnapshot] = {}
+        self._start()
+
+    @property
+    def dropped(self) -> Mapping[str, int]:
+        """The number of dropped records, by reason."""
+        return {reason: number for reason, number in self._engine.dropped.items() if number}
+
+    def send(
+        self, topic: str, value: Any, *, key: str | bytes | None = None, at: int | None = None, partition: int = -1
+    ) -> None:
+        """Write a record and process it. A value other than str or bytes is encoded as JSON."""
+        self.put(topic, value, key=key, at=at, partition=partition)
+        self.run()
+
+    def put(
+        self, topic: str, value: Any, *, key: str | bytes | None = None, at: int | None = None, partition: int = -1
+    ) -> None:
+        """Write a record. The next `run`, `send` or `advance` processes all pending records as a batch."""
+        data = value.encode() if isinstance(value, str) else value
+        if data is not None and not isinstance(data, bytes):
+            data = msgspec.json.encode(data)
+        self._write(topic, key.encode() if isinstance(key, str) else key, data, at, partition)
+
+    def advance(self, time: timedelta) -> None:
+        """Advance the clock without new records."""
+        self.run()
+        passed_ms = milliseconds(time, "time")
+        self.now_ms += passed_ms
+        if self._clock.followed_ms > 0:
+            self._clock.followed_ms += passed_ms
+        self.run()
+
+    def run(self) -> None:
+        """Process all pending records."""
+        self._clock.now_ms = self.now_ms
+        while True:
+            worked = False
+            for (topic, partition), position in list(self._positions.items()):
+                if not self._engine.ready(topic, partition):
+                    continue
+                records = self._log(topic)[partition][position:]
+                if records:
+                    self._feed(topic, partition, position, records)
+                    worked = True
+                else:
+                    self._engine.wait(topic, partition, self.now_ms)
+            self._engine.commit(self.now_ms)
+            for place in self._positions:
+                self._times[place] = self._engine.times(*place)
+            if not worked and all(
+                position == len(self._log(topic)[partition]) for (topic, partition), position in self._positions.items()
+            ):
+                return
+
+    def restart(self) -> None:
+        """Simulate a restart: restore state from snapshots and changelogs, and resume at the committed offsets."""
+        self._start()
+
+    def save(self) -> None:
+        """Take snapshots of the state for the next `restart`."""
+        for place, state in self._engine.states().items():
+            taken = state.snapshot()
+            self._saved[place] = LoadedSnapshot(taken.offset, taken.times, list(taken.frames()))
+
+    def read(self, topic: str) -> list[DriverRecord]:
+        """The records written to a topic since the last call, in write order."""
+        records = self._order.get(topic, [])
+        begin = self._read.get(topic, 0)
+        self._read[topic] = len(records)
+        return records[begin:]
+
+    def _start(self) -> None:
+        inputs = self._plan.inputs
+        self._engine = StreamEngine(self._plan, dict.fromkeys(inputs, self._partitions), self._write, self._clock)
+        for topic in inputs:
+            for partition in range(self._partitions):
+                logs = {name: self._kept(name, partition) for name in self._engine.logs(topic)}
+                self._engine.open(topic, partition, self._times.get((topic, partition), ""), logs)
+                self._positions.setdefault((topic, partition), 0)
+                if self._engine.is_replayed(topic):
+                    self._positions[topic, partition] = logs[topic].end
+
+    def _kept(self, topic: str, partition: int) -> Changelog:
+        """A changelog, from its snapshot's offset if there is one."""
+        records = self._log(topic)[partition]
+        saved = self._saved.get((topic, partition))
+        begin = 0 if saved is None else saved.offset
+        return Changelog([(each.key, each.value) for each in records[begin:]], len(records), saved)
+
+    def _feed(self, topic: str, partition: int, position: int, records: list[DriverRecord]) -> None:
+        columns = from_lists(
+            [each.key for each in records],
+            [each.value for each in records],
+            [each.timestamp for each in records],
+            range(position, position + len(records)),
+        )
+        self._engine.feed(topic, partition, columns)
+        self._positions[topic, partition] = position + len(records)
+
+    def _log(self, topic: str) -> list[list[DriverRecord]]:
+        return self._topics.setdefault(topic, [[] for _ in range(self._partitions)])
+
+    def _write(
+        self,
+        topic: str,
+        key: bytes | None,
+        value: bytes | None,
+        timestamp: int | None = None,
+        partition: int = -1,
+        headers: Headers | None = None,
+        written: OffsetCallback | None = None,
+    ) -> None:
+        if partition < 0:
+            partition = 0 if key is None else partition_of(key, self._partitions)
+        record = DriverRecord(key, value, self.now_ms if timestamp is None else timestamp, partition, headers or ())
+        if written is not None:
+            written(len(self._log(topic)[partition]))
+        self._log(topic)[partition].append(record)
+        self._order.setdefault(topic, []).append(record)

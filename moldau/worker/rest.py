@@ -1,0 +1,106 @@
+"""Requests, responses and routes of the REST APIs. `moldau.worker.rest_server` serves them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, NamedTuple
+from urllib.parse import unquote
+
+import msgspec
+
+JSON_DEPTH_MAX = 100
+JSON_DEPTH_CEILING = 250  # of the setting: routes must copy and compare what they accept within the recursion limit
+REQUESTS_MAX = 32  # handled at the same time
+
+JSON = "application/json"
+NO_CONTENT = 204
+
+_NAME = re.compile(r"\{(\w+)\}")
+
+
+class RestError(Exception):
+    """Becomes an error response in Kafka Connect's format: `{"error_code", "message"}`."""
+
+    def __init__(self, status: int, message: str) -> None:
+        super().__init__(message)
+        self.status = status
+
+
+class RestRequest(NamedTuple):
+    """`path` and `query` hold the decoded parameters; `query_pairs` also has those that are repeated.
+
+    Header names are case-insensitive. `target` is the path and query string as received.
+    """
+
+    path: Mapping[str, str]
+    query: Mapping[str, str]
+    body: bytes
+    query_pairs: Sequence[tuple[str, str]] = ()
+    headers: Mapping[str, str] = {}
+    method: str = "GET"
+    target: str = "/"
+    json_depth_max: int = JSON_DEPTH_MAX
+
+    def json(self) -> Any:
+        """The decoded body. Raises Refused if it is not JSON or is nested too deeply."""
+        too_deep = RestError(400, f"the request's body is nested deeper than {self.json_depth_max} levels")
+        try:
+            value = msgspec.json.decode(self.body)
+        except (msgspec.DecodeError, UnicodeDecodeError) as error:
+            raise RestError(400, f"the request's body is not valid JSON: {error}") from None
+        except RecursionError:
+            raise too_deep from None
+        if _is_too_deep(value, self.json_depth_max):
+            raise too_deep
+        return value
+
+
+def _is_too_deep(value: Any, depth_max: int) -> bool:
+    level = [value]
+    for _ in range(depth_max):
+        containers = (each.values() if isinstance(each, dict) else each for each in level if type(each) in (dict, list))
+        level = [item for items in containers for item in items]
+    return any(isinstance(each, dict | list) for each in level)
+
+
+class RestResponse(NamedTuple):
+    """`body`: bytes are sent unchanged, None is an empty body, anything else is encoded as JSON."""
+
+    body: Any = None
+    status: int = 200
+    content_type: str = JSON
+    headers: Mapping[str, str] = {}
+
+
+RestHandler = Callable[[RestRequest], Any]
+
+
+class RestRoute(NamedTuple):
+    method: str
+    pattern: re.Pattern[str]
+    handler: RestHandler
+
+
+def route(method: str, path: str, handler: RestHandler) -> RestRoute:
+    """`path` is a template such as `/connectors/{name}/status`. `handler` may block; it returns a Reply or its body."""
+    pattern = "".join(
+        f"(?P<{piece}>[^/]+)" if index % 2 else re.escape(piece) for index, piece in enumerate(_NAME.split(path))
+    )
+    return RestRoute(method, re.compile(f"{pattern}/?"), handler)
+
+
+def find_route(routes: Sequence[RestRoute], method: str, path: str) -> tuple[RestHandler, dict[str, str]]:
+    """The handler and the decoded path parameters. Raises Refused.
+
+    `path` is matched while still percent-encoded, so a parameter may contain `/`. Starlette's router decodes it first.
+    """
+    allowed = set()
+    for each in routes:
+        if found := each.pattern.fullmatch(path):
+            if each.method == ("GET" if method == "HEAD" else method):
+                return each.handler, {name: unquote(value) for name, value in found.groupdict().items()}
+            allowed.add(each.method)
+    if allowed:
+        raise RestError(405, f"{path} takes {', '.join(sorted(allowed))}, not {method}")
+    raise RestError(404, f"there is nothing at {path}")

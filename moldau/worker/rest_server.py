@@ -1,0 +1,396 @@
+"""The HTTP server of the schema registry, Connect and stream programs: uvicorn and Starlette on a background thread.
+
+Connections, concurrent requests, body size and client inactivity are bounded. Cross-origin requests and unknown host
+names (DNS rebinding) are rejected, so a web page cannot reach the server through a browser.
+
+Connections are accepted here and handed to uvicorn's protocol class. `uvicorn.Server` cannot limit connections or
+reload a certificate, and it logs through process-wide loggers that a user's program may use itself.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ipaddress
+import logging
+import socket
+import ssl
+import threading
+from collections.abc import AsyncIterator, Callable, Collection, Sequence
+from concurrent.futures import Future
+from email.utils import formatdate
+from queue import SimpleQueue
+from typing import Any
+from urllib.parse import parse_qsl, urlsplit
+
+import h11
+import msgspec
+import uvicorn
+from starlette import requests
+from starlette.datastructures import Headers
+from starlette.responses import Response, StreamingResponse
+from starlette.types import Receive, Scope, Send
+from uvicorn.protocols.http.h11_impl import H11Protocol
+from uvicorn.server import ServerState
+
+from moldau.worker.rest import JSON_DEPTH_MAX, REQUESTS_MAX, RestError, RestRequest, RestResponse, RestRoute, find_route
+
+try:
+    from uvloop import new_event_loop
+except ImportError:
+    from asyncio import SelectorEventLoop as new_event_loop  # type: ignore[assignment]  # noqa: N813
+
+logger = logging.getLogger("moldau.worker")
+
+BODY_MAX = 1 << 20
+HEADERS_MAX = 1 << 16  # bytes
+CHUNK_SIZE = 1 << 16  # a larger response is written in parts, and each part that the client reads counts as activity
+CONNECTIONS_MAX = 1000  # with keep-alive; above half of it, each closes after its next response
+INACTIVITY_S = 30
+SHUTDOWN_S = 3.0  # for requests in progress
+BACKLOG = 2048
+METHODS = ("GET", "HEAD", "POST", "PUT", "PATCH", "DELETE")
+
+# uvicorn warns of every malformed request and of every HTTP/2 upgrade offer, which Java's client always sends.
+_uvicorn_logger = logging.Logger(logger.name, logging.ERROR)
+_uvicorn_logger.parent = logger
+
+
+def listen(host: str, port: int) -> socket.socket:
+    """A listening socket: clients can connect before the server runs. Raises OSError."""
+    listening = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET)
+    try:
+        listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        listening.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # inherited by its connections
+        listening.bind((host, port))
+        listening.listen(BACKLOG)
+    except OSError:
+        listening.close()
+        raise
+    return listening
+
+
+class RestServer:
+    """Serves `routes` from `start` to `close`. Raises OSError if it cannot listen.
+
+    `names`: accepted host names besides IP addresses and this machine's name; "*" accepts all, for routes that require
+    credentials. `tls` is called for every new connection, so that it can return a renewed certificate.
+    """
+
+    def __init__(
+        self,
+        host: str,
+        port: int,
+        routes: Sequence[RestRoute],
+        *,
+        keep_alive: bool = False,
+        names: Collection[str] = (),
+        tls: Callable[[], ssl.SSLContext] | None = None,
+        json_depth_max: int = JSON_DEPTH_MAX,
+    ) -> None:
+        self._socket = listen(host, port)
+        bound, port = self._socket.getsockname()[:2]
+        self.address = f"[{bound}]:{port}" if ":" in bound else f"{bound}:{port}"
+        self._tls = tls
+        self._keep_alive = keep_alive
+        self._connections_max = CONNECTIONS_MAX if keep_alive else REQUESTS_MAX
+        self._connections: set[asyncio.Task[None]] = set()  # including those in the TLS handshake
+        names = {"", "localhost", host, socket.gethostname(), *map(str.lower, names)}
+        self._app = _RestApplication(routes, names, json_depth_max, self._may_keep_alive)
+        self._config = uvicorn.Config(
+            self._app, ws="none", lifespan="off", log_config=None, proxy_headers=False, timeout_keep_alive=INACTIVITY_S
+        )
+        self._state = ServerState()
+        self._stop: Future[None] = Future()
+        self._thread = threading.Thread(target=self._run_loop, name="http", daemon=True)
+
+    def start(self) -> None:
+        self._config.load()
+        self._thread.start()
+
+    def close(self) -> None:
+        """Stop accepting requests, and wait briefly for those in progress."""
+        if not self._stop.done():
+            self._stop.set_result(None)
+        if self._thread.is_alive():
+            self._thread.join()
+        self._socket.close()
+        self._app.threads.close()
+
+    def _may_keep_alive(self) -> bool:
+        return self._keep_alive and len(self._connections) <= self._connections_max // 2
+
+    def _run_loop(self) -> None:
+        with asyncio.Runner(loop_factory=new_event_loop) as runner:
+            runner.run(self._run())
+
+    async def _run(self) -> None:
+        loop = asyncio.get_running_loop()
+        self._socket.setblocking(False)
+        loop.add_reader(self._socket.fileno(), self._accept)
+        await asyncio.wrap_future(self._stop)
+        loop.remove_reader(self._socket.fileno())
+        self._socket.close()
+        for connection in list(self._state.connections):
+            if not connection.transport.is_closing():
+                connection.shutdown()
+        if self._state.tasks:
+            await asyncio.wait(self._state.tasks, timeout=SHUTDOWN_S)
+        if self._connections:  # an idle TLS client never confirms the close, so the rest is cancelled
+            await asyncio.wait(self._connections, timeout=0.1)
+
+    def _accept(self) -> None:
+        try:
+            accepted, _ = self._socket.accept()
+        except OSError:
+            return
+        if len(self._connections) >= self._connections_max:
+            accepted.close()
+            return
+        task = asyncio.create_task(self._serve(accepted))
+        self._connections.add(task)
+        task.add_done_callback(self._connections.discard)
+
+    async def _serve(self, accepted: socket.socket) -> None:
+        tls: dict[str, Any] = {"ssl": self._tls(), "ssl_handshake_timeout": INACTIVITY_S} if self._tls else {}
+        connection = _HttpConnection(self._config, self._state)
+        try:
+            await asyncio.get_running_loop().connect_accepted_socket(lambda: connection, accepted, **tls)
+            await connection.closed.wait()
+        except OSError:
+            logger.debug("a connection failed before its first request", exc_info=True)
+        finally:
+            connection.abort()
+
+
+class _StrictParser(h11.Connection):
+    """Also rejects what a proxy might read differently, and large headers that arrive in one piece."""
+
+    def next_event(self) -> Any:
+        event = super().next_event()
+        if type(event) is h11.Request:
+            headers = dict(event.headers)
+            if (
+                sum(len(name) + len(value) for name, value in event.headers) > HEADERS_MAX
+                or (b"transfer-encoding" in headers and b"content-length" in headers)
+                or b" " in headers.get(b"host", b"")
+            ):
+                raise h11.RemoteProtocolError("invalid headers")
+        elif type(event) is h11.EndOfMessage and event.headers:
+            raise h11.RemoteProtocolError("trailers are not supported")
+        return event
+
+
+class _HttpConnection(H11Protocol):
+    """Adds a timeout for clients that send no request or read no response, and malformed-request errors in JSON."""
+
+    def __init__(self, config: uvicorn.Config, state: ServerState) -> None:
+        super().__init__(config, state, {})
+        self.conn = _StrictParser(h11.SERVER, HEADERS_MAX)
+        self.logger, self.access_log = _uvicorn_logger, False
+        self.closed = asyncio.Event()
+        self._active_s = self.loop.time()
+        self._timer = self.loop.call_later(INACTIVITY_S, self._check_activity)
+
+    def abort(self) -> None:
+        self._timer.cancel()
+        if self.cycle is not None:
+            self.cycle.disconnected = True
+        if self.transport is not None and not self.closed.is_set():
+            self.transport.abort()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        super().connection_lost(exc)
+        self.closed.set()
+
+    def data_received(self, data: bytes) -> None:
+        self._active_s = self.loop.time()
+        if not self.transport.is_closing():
+            super().data_received(data)
+
+    def pause_writing(self) -> None:
+        self._active_s = self.loop.time()
+        super().pause_writing()
+
+    def on_response_complete(self) -> None:
+        self._active_s = self.loop.time()
+        super().on_response_complete()
+
+    def eof_received(self) -> Any:
+        """Stay open for the response if the client half-closes after its request, as `nc` does."""
+        if self.scheme == "https" or not self._is_responding() or self.cycle.more_body:
+            return False
+        self.cycle.keep_alive = False
+        return True
+
+    def send_400_response(self, msg: str) -> None:
+        body = msgspec.json.encode({"error_code": 400, "message": msg})
+        head = b"HTTP/1.1 400 Bad Request\r\ncontent-type: application/json\r\nconnection: close\r\ncontent-length: %d"
+        if self.cycle is not None:
+            self.cycle.disconnected = True  # the application must not respond too
+        self.transport.write(head % len(body) + b"\r\n\r\n" + body)
+        self.transport.close()
+
+    def _is_responding(self) -> bool:
+        return self.cycle is not None and not (self.cycle.response_complete or self.cycle.disconnected)
+
+    def _check_activity(self) -> None:
+        is_our_turn = self._is_responding() and not self.flow.write_paused
+        left_s = INACTIVITY_S if is_our_turn else self._active_s + INACTIVITY_S - self.loop.time()
+        if left_s > 0:
+            self._timer = self.loop.call_later(left_s, self._check_activity)
+        else:
+            self.abort()
+
+
+class _RestApplication:
+    """The ASGI application. A request holds one of REQUESTS_MAX slots from reading its body to writing its response."""
+
+    def __init__(
+        self,
+        routes: Sequence[RestRoute],
+        names: Collection[str],
+        json_depth_max: int,
+        may_keep_alive: Callable[[], bool],
+    ) -> None:
+        self._routes = tuple(routes)
+        self._names = names
+        self._json_depth_max = json_depth_max
+        self._may_keep_alive = may_keep_alive
+        self._slots = asyncio.Semaphore(REQUESTS_MAX)
+        self.threads = _HandlerThreads()
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        try:
+            async with self._slots:
+                response = await self._respond(requests.Request(scope, receive))
+                await response(scope, receive, send)
+        except requests.ClientDisconnect:
+            pass
+        except asyncio.CancelledError:
+            await asyncio.sleep(0)  # the server stops: let the connection be aborted, or uvicorn logs an error
+
+    async def _respond(self, incoming: requests.Request) -> Response:
+        method, query, headers = incoming.method, incoming.scope["query_string"].decode(), _merged_headers(incoming)
+        path = incoming.scope["raw_path"].decode()
+        target = ("/" + path.lstrip("/") if path.startswith("//") else path) + (f"?{query}" if query else "")
+        has_unread_body = headers.get("Content-Length", "0") != "0" or "Transfer-Encoding" in headers
+        try:
+            if method not in METHODS:
+                raise RestError(501, f"the method {method} is not supported")
+            self._check_origin(headers)
+            handler, parameters = find_route(self._routes, method, urlsplit(target).path)
+            body = await _read_body(incoming) if has_unread_body else b""
+            has_unread_body = False
+            pairs = parse_qsl(query, keep_blank_values=True)
+            request = RestRequest(parameters, dict(pairs), body, pairs, headers, method, target, self._json_depth_max)
+            reply = await self.threads.run(lambda: _encoded(handler(request)))
+        except RestError as error:
+            reply = _error_reply(error.status, str(error))
+        except requests.ClientDisconnect:
+            raise
+        except Exception:
+            logger.exception("%s %s failed", method, target)
+            reply = _error_reply(500, "internal error: the worker's log has it")
+        return _response(reply, close=has_unread_body or not self._may_keep_alive())
+
+    def _check_origin(self, headers: Headers) -> None:
+        host = headers.get("Host", "")
+        name = urlsplit(f"//{host}").hostname or ""
+        if not (name in self._names or "*" in self._names or _is_address(name)):
+            raise RestError(403, f"this worker is not called {name}: use its address")
+        origin = headers.get("Origin")
+        if origin is not None and urlsplit(origin).netloc != host:
+            raise RestError(403, "a web page of another origin may not use this worker")
+
+
+class _HandlerThreads:
+    """Runs blocking handlers on daemon threads. With Starlette's pool, a stuck handler would block process exit."""
+
+    def __init__(self) -> None:
+        self._calls: SimpleQueue[tuple[Callable[[], RestResponse], Future[RestResponse]] | None] = SimpleQueue()
+        self._started = self._busy = 0
+
+    async def run(self, call: Callable[[], RestResponse]) -> RestResponse:
+        if self._busy == self._started:
+            threading.Thread(target=self._work, name="http-handler", daemon=True).start()
+            self._started += 1
+        result: Future[RestResponse] = Future()
+        result.set_running_or_notify_cancel()
+        self._calls.put((call, result))
+        self._busy += 1
+        try:
+            return await asyncio.wrap_future(result)
+        finally:
+            self._busy -= 1
+
+    def close(self) -> None:
+        for _ in range(self._started):
+            self._calls.put(None)
+
+    def _work(self) -> None:
+        for call, result in iter(self._calls.get, None):
+            try:
+                result.set_result(call())
+            except Exception as error:  # noqa: BLE001
+                result.set_exception(error)
+            except BaseException as error:  # noqa: BLE001  # a connector's sys.exit() must not end the event loop
+                result.set_exception(RuntimeError(repr(error)))
+
+
+def _merged_headers(incoming: requests.Request) -> Headers:
+    """The values of a repeated header are joined with commas."""
+    merged: dict[bytes, bytes] = {}
+    for name, value in incoming.scope["headers"]:
+        merged[name] = merged[name] + b", " + value if name in merged else value
+    return Headers(raw=list(merged.items()))
+
+
+async def _read_body(incoming: requests.Request) -> bytes:
+    too_large = RestError(413, f"a body may have {BODY_MAX} bytes")
+    if int(incoming.headers.get("Content-Length", "0")) > BODY_MAX:
+        raise too_large
+    body = bytearray()
+    try:
+        async with asyncio.timeout(INACTIVITY_S) as timeout:
+            async for chunk in incoming.stream():
+                body += chunk
+                if len(body) > BODY_MAX:
+                    raise too_large
+                timeout.reschedule(asyncio.get_running_loop().time() + INACTIVITY_S)
+    except TimeoutError:
+        raise RestError(408, f"the rest of the request's body did not arrive within {INACTIVITY_S} s") from None
+    return bytes(body)
+
+
+def _encoded(result: Any) -> RestResponse:
+    reply = result if isinstance(result, RestResponse) else RestResponse(result)
+    if isinstance(reply.body, bytes):
+        return reply
+    return reply._replace(body=b"" if reply.body is None else msgspec.json.encode(reply.body))
+
+
+def _error_reply(status: int, message: str) -> RestResponse:
+    return _encoded(RestResponse({"error_code": status, "message": message}, status))
+
+
+def _response(reply: RestResponse, *, close: bool) -> Response:
+    headers = {"Server": "moldau", "Date": formatdate(usegmt=True), "Content-Type": reply.content_type}
+    headers |= {**reply.headers, "X-Content-Type-Options": "nosniff"}
+    if close:
+        headers["Connection"] = "close"
+    if len(reply.body) <= CHUNK_SIZE:
+        return Response(reply.body, reply.status, headers)
+
+    async def chunks() -> AsyncIterator[bytes]:
+        for start in range(0, len(reply.body), CHUNK_SIZE):
+            yield reply.body[start : start + CHUNK_SIZE]
+
+    return StreamingResponse(chunks(), reply.status, {**headers, "Content-Length": str(len(reply.body))})
+
+
+def _is_address(name: str) -> bool:
+    try:
+        ipaddress.ip_address(name)
+    except ValueError:
+        return False
+    return True

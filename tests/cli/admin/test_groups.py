@@ -1,0 +1,186 @@
+"""`moldau group` as a command, against a cluster in memory."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from moldau.cli.admin import groups
+from moldau.cli.admin.groups import lag
+from moldau.cli.common.errors import Exit
+from moldau.cli.main import run
+from moldau.client.groups import group_admin
+from moldau.client.model import GroupDescription, MemberDescription
+from tests.support.cli.fake_cluster import FakeCluster, a_topic
+from tests.support.text_encodings import saved
+
+
+@pytest.fixture
+def cluster(monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
+    made = FakeCluster(ends={("a", 0): 10, ("a", 1): 5, ("b", 0): 3})
+    monkeypatch.setattr(groups, "Admin", made)
+    return made
+
+
+def test_list(cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(group_admin, "group_states", lambda _connection: {"billing": "stable", "next": "reconciling"})
+    assert run(["group", "list"]) == Exit.OK
+    assert capsys.readouterr().out.splitlines()[1:] == [
+        "billing  stable       classic",
+        "next     reconciling  consumer",
+        "old      empty        classic",
+    ]
+
+
+def test_describe_shows_members_offsets_and_lag(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+    assert run(["group", "describe", "billing"]) == Exit.OK
+    lines = capsys.readouterr().out.splitlines()
+    assert lines[0] == "Group billing  stable  classic  assignor range  coordinator 1  lag 3"
+    assert lines[2:6] == [
+        "TOPIC  PARTITION  COMMITTED  END  LAG  MEMBER",
+        "a              0          7   10    3  m-1",
+        "a              1          -    5    -  m-1",
+        "b              0          3    3    0  -",
+    ]
+    assert lines[-1] == "m-1     client     /127.0.0.1  a-0,a-1"
+
+
+def test_a_group_whose_members_wait_for_partitions(
+    cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    member = MemberDescription(
+        "m-1", "client", "/127.0.0.1", None, (("a", 0), ("a", 1)), (("a", 1),), epoch=4, classic=False
+    )
+    group = GroupDescription("next", "assigning", "consumer", 1, "uniform", (member,), epoch=6, assignment_epoch=5)
+    monkeypatch.setattr(group_admin, "describe_group", lambda _connection, _name, _kind: group)
+    assert run(["group", "describe", "next"]) == Exit.OK
+    lines = capsys.readouterr().out.splitlines()
+    assert lines[0] == (
+        "Group next  assigning  consumer  assignor uniform  coordinator 1  epoch 6  assignment of epoch 5  lag 3"
+    )
+    assert lines[-2:] == [
+        "MEMBER  CLIENT ID  HOST        ASSIGNMENT  PROTOCOL  EPOCH  TARGET",
+        "m-1     client     /127.0.0.1  a-0,a-1     consumer      4  a-1",
+    ]
+
+
+def test_describe_as_json(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+    assert run(["group", "describe", "billing", "--output", "json"]) == Exit.OK
+    item = json.loads(capsys.readouterr().out)
+    assert (item["name"], item["state"], item["lag"]) == ("billing", "stable", 3)
+    assert item["offsets"][1] == {
+        "topic": "a",
+        "partition": 1,
+        "committed": None,
+        "end": 5,
+        "lag": None,
+        "member": "m-1",
+    }
+    assert item["members"][0]["assignment"] == ["a-0", "a-1"]
+
+
+def test_what_is_not_there(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+    assert run(["group", "describe", "nope"]) == Exit.NOT_FOUND
+    assert "group nope does not exist" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(("committed", "end", "behind"), [(3, 10, 7), (10, 3, 0), (None, 3, None), (3, None, None)])
+def test_lag(committed: int | None, end: int | None, behind: int | None) -> None:
+    assert lag(committed, end) == behind
+
+
+def test_lag_of_all(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+    assert run(["group", "lag", "billing"]) == Exit.OK
+    assert capsys.readouterr().out.splitlines()[1].split() == ["billing", "stable", "1", "3", "1"]
+
+
+def test_reset_shows_its_plan_first(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+    assert run(["group", "reset", "new", "--to", "earliest", "--dry-run"]) == Exit.OK
+    shown = capsys.readouterr()
+    assert shown.out.splitlines() == [
+        "TOPIC  PARTITION  CURRENT  NEW  CHANGE",
+        "a              0        7    0      -7",
+        "b              0        3    0      -3",
+    ]
+    assert shown.err == "nothing was changed\n"
+    assert cluster.orders == []
+
+
+def test_reset(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+    cluster.held["a"] = a_topic("a")
+    assert run(["group", "reset", "new", "--to", "latest", "-t", "a", "--yes"]) == Exit.OK
+    assert cluster.orders == [("commit", "new", {("a", 0): 10, ("a", 1): 5})]
+    assert run(["group", "reset", "new", "--to", "@99", "-t", "a:1", "--yes", "--output", "json"]) == Exit.OK
+    assert cluster.orders[1:] == [("at", {("a", 1): 99}), ("commit", "new", {("a", 1): 4})]
+
+
+def test_reset_from_a_file(cluster: FakeCluster, tmp_path: Path) -> None:
+    file = tmp_path / "plan.csv"
+    cluster.held["a"] = a_topic("a", 2)
+    for form, content in {"plain": b"a,0,2\na,1,99\n", **saved("a,0,2\na,1,99\n")}.items():
+        file.write_bytes(content)
+        cluster.orders.clear()
+        assert run(["group", "reset", "new", "--from-file", str(file), "--yes"]) == Exit.OK
+        assert cluster.orders == [("commit", "new", {("a", 0): 2, ("a", 1): 5})], form
+
+
+def test_a_file_that_names_what_is_not_there(
+    cluster: FakeCluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    file = tmp_path / "plan.csv"
+    cluster.held["a"] = a_topic("a")
+    for line, code, words in (("a,7,2", Exit.USAGE, "no partition 7"), ("gone,0,2", Exit.NOT_FOUND, "topic gone")):
+        file.write_text(line)
+        assert run(["group", "reset", "new", "--from-file", str(file), "--yes"]) == code
+        assert words in capsys.readouterr().err
+    assert cluster.orders == []
+
+
+@pytest.mark.parametrize(
+    ("arguments", "code", "word"),
+    [
+        (["new"], Exit.USAGE, "--to or --from-file"),
+        (["new", "--to", "soon"], Exit.USAGE, "soon"),
+        (["new", "--to", "end", "-t", "a:9"], Exit.USAGE, "no partition 9"),
+        (["billing", "--to", "end", "--yes"], Exit.ERROR, "has 1 members"),
+        (["new", "--to", "end"], Exit.USAGE, "pass --yes"),
+    ],
+)
+def test_resets_that_are_refused(
+    cluster: FakeCluster, capsys: pytest.CaptureFixture[str], arguments: list[str], code: Exit, word: str
+) -> None:
+    cluster.held["a"] = a_topic("a")
+    assert run(["group", "reset", *arguments]) == code
+    assert word in capsys.readouterr().err
+    assert cluster.orders == []
+
+
+def test_partitions_without_a_leader_are_named(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+    cluster.leaderless = {("b", 0)}
+    assert run(["group", "reset", "new", "--to", "end", "--yes"]) == Exit.ERROR
+    assert "no leader: b-0" in capsys.readouterr().err
+    cluster.held["a"] = a_topic("a")
+    assert run(["group", "reset", "new", "--to", "end", "-t", "a:0", "--yes"]) == Exit.OK
+    assert cluster.orders == [("commit", "new", {("a", 0): 10})]
+
+
+def test_delete(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+    assert run(["group", "delete", "billing", "--dry-run"]) == Exit.OK
+    assert cluster.orders == []
+    assert run(["group", "delete", "billing", "--yes"]) == Exit.OK
+    assert cluster.orders == [("delete group", "billing")]
+    assert run(["group", "delete", "nope", "--yes"]) == Exit.NOT_FOUND
+
+
+def test_delete_offsets(
+    cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    asked: list[object] = []
+    monkeypatch.setattr(group_admin, "delete_offsets_of_group", lambda _, group, keys: asked.append((group, keys)))
+    assert run(["group", "delete-offsets", "billing", "-t", "a", "--dry-run"]) == Exit.OK
+    assert (asked, "would delete 1 offsets" in capsys.readouterr().err) == ([], True)
+    assert run(["group", "delete-offsets", "billing", "-t", "a:0", "-t", "b:5", "--yes"]) == Exit.OK
+    assert asked == [("billing", [("a", 0)])]
+    assert run(["group", "delete-offsets", "billing", "-t", ":", "--yes"]) == Exit.USAGE

@@ -1,0 +1,174 @@
+"""`moldau cluster` as a command, against a cluster in memory."""
+
+from __future__ import annotations
+
+import json
+from types import SimpleNamespace
+
+import pytest
+
+from moldau.cli.cluster import cluster as commands
+from moldau.cli.common.errors import Exit
+from moldau.cli.main import run
+from moldau.client.admin import features, log_dirs, quorum
+from moldau.client.admin.features import ApiVersionRange
+from moldau.client.admin.log_dirs import LogDirDescription
+from moldau.client.admin.quorum import QuorumInfo, QuorumNodeInfo
+from moldau.client.diagnostics import replica_health
+from moldau.client.errors import LoginFailed, NotListening
+from moldau.client.model import PartitionInfo, TopicDescription
+from moldau.core.base.errors import ErrorCode, KafkaError
+from tests.support.cli.fake_cluster import FakeCluster
+
+
+def topic(*partitions: PartitionInfo) -> TopicDescription:
+    return TopicDescription("t", "id", False, partitions)
+
+
+@pytest.fixture
+def cluster(monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
+    made = FakeCluster({"t": topic(PartitionInfo(0, 1, (1, 2), (1, 2)))})
+    monkeypatch.setattr(commands, "Admin", made)
+    monkeypatch.setattr(quorum, "quorum", lambda _: quorum_of(0))
+    monkeypatch.setattr(replica_health, "damaged_replicas", lambda _: [])
+    return made
+
+
+def quorum_of(*silent_ms: int) -> QuorumInfo:
+    """Voters that their leader, the first, heard of so long ago; and an observer that is gone."""
+    replicas = [QuorumNodeInfo(n, "dir", "voter", 9, 0, ms) for n, ms in enumerate(silent_ms, 1)]
+    return QuorumInfo(1, 5, 9, (*replicas, QuorumNodeInfo(9, "dir", "observer", 9, 0, 60_000)))
+
+
+def test_info_and_brokers(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+    assert run(["cluster", "info"]) == Exit.OK
+    assert capsys.readouterr().out.splitlines()[0] == "Cluster cluster  controller 1"
+    assert run(["cluster", "brokers", "--output", "json"]) == Exit.OK
+    first, second = json.loads(capsys.readouterr().out)
+    assert (first["id"], first["controller"], second["rack"], second["controller"]) == (1, True, "r", False)
+
+
+def test_health(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+    assert run(["cluster", "health"]) == Exit.OK
+    assert capsys.readouterr().out == "healthy  brokers 2  controller 1  partitions 1\n"
+    cluster.held["t"] = topic(PartitionInfo(0, -1, (1,), ()), PartitionInfo(1, 2, (1, 2), (2,)))
+    assert run(["cluster", "health"]) == Exit.CHECK_FAILED
+    assert capsys.readouterr().out.splitlines() == [
+        "NOT healthy  brokers 2  controller 1  partitions 2",
+        "  without a leader: t-0",
+        "    -> no running replica is known to have all records: start the other brokers, or accept a possible loss "
+        "with `moldau cluster elect --unclean --topic t --partition 0`",
+        "  under-replicated: t-1",
+    ]
+
+
+def test_no_unclean_election_is_suggested_while_no_replica_runs(
+    cluster: FakeCluster, capsys: pytest.CaptureFixture[str]
+) -> None:
+    cluster.held["t"] = topic(PartitionInfo(0, -1, (7,), (7,)))
+    assert run(["cluster", "health"]) == Exit.CHECK_FAILED
+    assert capsys.readouterr().out.splitlines()[1:] == ["  without a leader: t-0"]
+
+
+def test_a_damaged_replica_is_not_healthy(
+    cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    damaged = [replica_health.DamagedReplica(2, "t", 0, "offsets 5 to 9 are missing")]
+    monkeypatch.setattr(replica_health, "damaged_replicas", lambda _: damaged)
+    assert run(["cluster", "health"]) == Exit.CHECK_FAILED
+    assert capsys.readouterr().out.splitlines()[1:] == ["  damaged: t-0 on broker 2: offsets 5 to 9 are missing"]
+
+
+def test_a_controller_that_is_gone_is_not_healthy(
+    cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(quorum, "quorum", lambda _: quorum_of(0, 400, 60_000, -1))
+    assert run(["cluster", "health"]) == Exit.CHECK_FAILED
+    assert capsys.readouterr().out.splitlines()[1:] == [
+        "  no contact to controller 3",
+        "  no contact to controller 4",
+    ]
+
+    def refused(_connection: object) -> QuorumInfo:
+        raise KafkaError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
+
+    monkeypatch.setattr(quorum, "quorum", refused)
+    assert run(["cluster", "health"]) == Exit.OK
+
+
+def test_a_watch_ends_once_all_is_well(
+    cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    healthy = cluster.held["t"]
+    cluster.held["t"] = topic(PartitionInfo(0, -1, (1,), ()))
+
+    def heal(_seconds: float) -> None:
+        cluster.held["t"] = healthy
+
+    monkeypatch.setattr("moldau.cli.cluster.cluster.time", SimpleNamespace(sleep=heal))  # of this module only
+    assert run(["cluster", "health", "-w", "--exit-when-healthy", "--output", "ndjson"]) == Exit.OK
+    states = [json.loads(line)["healthy"] for line in capsys.readouterr().out.splitlines()]
+    assert states == [False, True]
+
+
+def test_a_watch_outlasts_the_restart_of_the_broker_that_it_asks(
+    cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    problems: list[Exception] = [NotListening("no broker answers at here:1"), LoginFailed("who is that?")]
+
+    def away(_connection: object) -> FakeCluster:
+        raise problems[0]
+
+    monkeypatch.setattr(commands, "Admin", away)
+    assert run(["cluster", "health"]) == Exit.TIMEOUT
+    restarted = SimpleNamespace(sleep=lambda _: monkeypatch.setattr(commands, "Admin", cluster))
+    monkeypatch.setattr("moldau.cli.cluster.cluster.time", restarted)
+    capsys.readouterr()
+    assert run(["cluster", "health", "--watch", "--exit-when-healthy"]) == Exit.OK
+    said = capsys.readouterr()
+    assert said.err == "no broker answers at here:1: trying again\n"
+    assert said.out == "healthy  brokers 2  controller 1  partitions 1\n"
+    monkeypatch.setattr(commands, "Admin", away)
+    del problems[0]
+    assert run(["cluster", "health", "--watch"]) == Exit.DENIED  # waiting does not help
+
+
+def test_config(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+    assert run(["cluster", "config"]) == Exit.OK
+    assert [line.split() for line in capsys.readouterr().out.splitlines()[1:]] == [
+        ["1", "log.dirs", "/data/1", "STATIC_BROKER_CONFIG"],
+        ["2", "log.dirs", "/data/2", "STATIC_BROKER_CONFIG"],
+    ]
+    assert run(["cluster", "config", "2", "--all"]) == Exit.OK
+    assert "num.partitions" in capsys.readouterr().out
+    assert run(["cluster", "config", "99"]) == Exit.NOT_FOUND
+    assert "broker 99 was not found" in capsys.readouterr().err
+
+
+def test_only_a_broker_that_is_away_is_forgotten(
+    cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    forgotten: list[int] = []
+    monkeypatch.setattr(quorum, "unregister_broker", lambda _, node: forgotten.append(node))
+    cluster.held["t"] = topic(PartitionInfo(0, 1, (1, 7), (1,)))
+    assert run(["cluster", "unregister", "2", "--yes"]) == Exit.ERROR
+    assert "broker 2 is running" in capsys.readouterr().err
+    assert run(["cluster", "unregister", "7"]) == Exit.USAGE  # nobody can be asked
+    assert "1 partitions still have a replica there (`moldau reassign plan --without 7`" in capsys.readouterr().err
+    assert forgotten == []
+    assert run(["cluster", "unregister", "7", "--yes"]) == Exit.OK
+    assert forgotten == [7]
+
+
+def test_what_our_own_codec_asks(
+    cluster: FakeCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(log_dirs, "log_directories", lambda _: [LogDirDescription(1, "/d", 0, 2, 300, 1000, 700)])
+    monkeypatch.setattr(quorum, "quorum", lambda _: QuorumInfo(1, 5, 9, (QuorumNodeInfo(1, "dir", "leader", 9, 0),)))
+    monkeypatch.setattr(features, "supported_apis", lambda _: [ApiVersionRange(0, "Produce", 3, 13)])
+    assert run(["cluster", "logdirs"]) == Exit.OK
+    assert capsys.readouterr().out.splitlines()[1].split() == ["1", "/d", "0", "2", "300", "700", "1000"]
+    assert run(["cluster", "quorum"]) == Exit.OK
+    assert capsys.readouterr().out.splitlines()[0] == "Leader 1  epoch 5  high watermark 9"
+    assert run(["cluster", "apis"]) == Exit.OK
+    assert capsys.readouterr().out.splitlines()[1].split() == ["0", "Produce", "3", "13"]

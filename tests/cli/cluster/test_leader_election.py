@@ -1,0 +1,22 @@
+"""`moldau cluster elect` on one broker. Real elections: tests/interop/test_operator_commands.py."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from moldau.cli.common.errors import Exit
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.cli.commands import Commands
+
+
+def test_selecting_partitions(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    with InProcessBroker(tmp_path) as broker:
+        moldau = Commands(f"127.0.0.1:{broker.port}", capsys)
+        moldau("topic create t -p 1")
+        assert moldau.json("cluster elect --unclean") == []  # nothing to lose, so nothing to confirm
+        assert "--partition needs --topic" in moldau("cluster elect --partition 0", Exit.USAGE)
+        assert "topic u" in moldau("cluster elect --topic u", Exit.NOT_FOUND)
+        assert "no partition 1" in moldau("cluster elect --topic t --partition 1", Exit.NOT_FOUND)
+        moldau("cluster elect --unclean --topic ''", Exit.NOT_FOUND)  # an unset shell variable does not mean all

@@ -1,0 +1,164 @@
+"""`moldau cluster join` and `leave` with a cluster in memory. Real nodes: tests/interop/test_growing_quorum.py."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from moldau.cli.cluster import node_membership as commands
+from moldau.cli.common.errors import Exit
+from moldau.cli.main import run
+from moldau.client.admin import quorum as admin_quorum
+from moldau.client.admin.quorum import ClusterNodes, QuorumInfo, QuorumNodeInfo
+from moldau.client.model import ConfigDescription, PartitionInfo, TopicDescription
+from moldau.client.reassignment.reassignments import PartitionReassignment
+from moldau.core.base.errors import ErrorCode, KafkaError
+from tests.support.cli.fake_cluster import FakeCluster
+
+ADDRESSES = {1: ("here", 9092), 2: ("there", 9092), 3: ("gone", 9092)}
+KNOWN = ClusterNodes("its-id", {"kraft.version": 1}, ADDRESSES, frozenset({3}), {1: ("here", 9093)}, "CONTROLLER")
+
+
+class Rig:
+    """What was asked for, in order. Partitions move at once."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.cluster = FakeCluster()
+        self.asked: list[tuple[object, ...]] = []
+        self.voters: tuple[int, ...] = (1, 2, 3)
+        monkeypatch.setattr(commands, "LOOK_S", 0)
+        monkeypatch.setattr(commands, "list_reassignments", lambda _: [])
+        monkeypatch.setattr(commands, "Admin", self.cluster)
+        monkeypatch.setattr(commands, "constrained_topics", lambda *_: {})
+        monkeypatch.setattr(commands, "reassign", self.reassign)
+        monkeypatch.setattr(admin_quorum, "nodes", lambda _: KNOWN)
+        monkeypatch.setattr(admin_quorum, "remove_voter", lambda _, *who: self.asked.append(("take vote", *who)))
+        monkeypatch.setattr(admin_quorum, "unregister_broker", lambda _, id: self.asked.append(("forget", id)))
+        monkeypatch.setattr(admin_quorum, "quorum", lambda _: self.quorum())
+
+    def quorum(self) -> QuorumInfo:
+        return QuorumInfo(1, 5, 9, tuple(QuorumNodeInfo(id, f"dir-{id}", "voter", 9, 0) for id in self.voters))
+
+    def hold(self, *replicas: int, leader: int = 1) -> None:
+        self.cluster.held["t"] = TopicDescription("t", "id", False, (PartitionInfo(0, leader, replicas, replicas),))
+
+    def reassign(self, _connection: object, targets: dict[tuple[str, int], tuple[int, ...]]) -> None:
+        self.asked.append(("move", targets))
+        for replicas in targets.values():
+            self.hold(*replicas)
+
+
+@pytest.fixture
+def rig(monkeypatch: pytest.MonkeyPatch) -> Rig:
+    return Rig(monkeypatch)
+
+
+def test_settings_are_printed_or_saved(rig: Rig, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert run(["cluster", "join"]) == Exit.OK
+    told = capsys.readouterr()
+    assert "node.id=4\n" in told.out
+    assert "moldau serve -c FILE" in told.err
+    path = tmp_path / "new.properties"
+    assert run(["cluster", "join", "--id", "9", "--controller", "new:9093", "--save", str(path)]) == Exit.OK
+    assert "node.id=9\n" in path.read_text()
+    assert "--listener CONTROLLER://new:9093" in capsys.readouterr().err
+    assert run(["cluster", "join", "--id", "1"]) == Exit.ERROR
+    assert "has a node 1" in capsys.readouterr().err
+    assert run(["cluster", "join", "--id", "2147483648"]) == Exit.USAGE
+
+
+def test_one_that_runs_gives_everything_away_and_is_to_be_stopped(rig: Rig, capsys: pytest.CaptureFixture[str]) -> None:
+    rig.hold(2)
+    assert run(["cluster", "leave", "2", "--yes"]) == Exit.OK
+    assert rig.asked == [("move", {("t", 0): (1,)}), ("take vote", 2, "dir-2")]
+    assert "stop it, then run this command again" in capsys.readouterr().err
+
+
+def test_the_active_controller_is_to_be_stopped_once_it_has_found_the_next(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    voters = rig.quorum()
+    others = replace(voters, leader=2, replicas=voters.replicas[1:])
+    found = replace(others, replicas=(*others.replicas, QuorumNodeInfo(1, "dir-1", "observer", 9, 0)))
+    answers = [voters, None, others, found, found]
+
+    def quorum(_connection: object) -> QuorumInfo:
+        if answer := answers.pop(0):
+            return answer
+        raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+
+    monkeypatch.setattr(admin_quorum, "quorum", quorum)
+    assert run(["cluster", "leave", "1", "--yes"]) == Exit.OK
+    assert answers == [found]
+
+
+def test_one_that_is_gone_is_forgotten(rig: Rig) -> None:
+    rig.hold(1, 3)
+    assert run(["cluster", "leave", "3", "--yes"]) == Exit.OK
+    assert rig.asked == [("move", {("t", 0): (1, 2)}), ("take vote", 3, "dir-3"), ("forget", 3)]
+
+
+def test_a_second_call_waits_for_the_moves_of_the_first(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The partition has two replicas while it moves, and is to have one."""
+    rig.hold(1, 3)
+    looks = iter(range(2 * commands.IDLE_LOOKS, -1, -1))
+
+    def under_way(_connection: object) -> list[PartitionReassignment]:
+        if not next(looks):
+            rig.hold(1)
+        return [PartitionReassignment("t", 0, (1, 3), (1,), (3,))]
+
+    monkeypatch.setattr(commands, "list_reassignments", under_way)
+    assert run(["cluster", "leave", "3", "--yes"]) == Exit.OK
+    assert rig.asked == [("take vote", 3, "dir-3"), ("forget", 3)]
+
+
+def test_what_does_not_move_is_not_waited_for(
+    rig: Rig, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rig.hold(2)
+    monkeypatch.setattr(commands, "reassign", lambda *_: None)
+    assert run(["cluster", "leave", "2", "--yes"]) == Exit.ERROR
+    said = capsys.readouterr().err
+    assert "node 2 still has t-0: they are new, or their reassignment was cancelled" in said
+    assert said.count("still being copied") == 1
+
+
+def test_nothing_is_moved_from_a_controller_that_cannot_leave(
+    rig: Rig, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rig.hold(2)
+    monkeypatch.setattr(admin_quorum, "nodes", lambda _: replace(KNOWN, levels={}))
+    assert run(["cluster", "leave", "2", "--yes"]) == Exit.ERROR
+    assert "upgrade --feature kraft.version=1" in capsys.readouterr().err
+    assert rig.asked == []
+    rig.voters = (1,)
+    assert run(["cluster", "leave", "2", "--yes"]) == Exit.OK  # a broker only
+
+
+def test_records_that_nobody_else_has_are_not_given_up(rig: Rig, capsys: pytest.CaptureFixture[str]) -> None:
+    rig.hold(3, leader=-1)
+    assert run(["cluster", "leave", "3", "--yes"]) == Exit.ERROR
+    assert "no other broker has all records of t-0" in capsys.readouterr().err
+    assert rig.asked == []
+
+
+def test_the_controllers_that_stay_can_decide(
+    rig: Rig, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rig.voters = (1,)
+    assert run(["cluster", "leave", "1", "--yes"]) == Exit.ERROR
+    assert "node 1 is the only controller" in capsys.readouterr().err
+    rig.voters = (1, 2)
+    assert run(["cluster", "leave", "2", "--yes"]) == Exit.OK  # its vote goes before it stops
+    joins = [ConfigDescription(commands.AUTO_JOIN, "true", "STATIC_BROKER_CONFIG")]
+    monkeypatch.setattr(rig.cluster, "broker_configs", lambda _: joins, raising=False)
+    assert run(["cluster", "leave", "2", "--yes"]) == Exit.ERROR  # it would get it back
+    assert "the other one would lose its majority" in capsys.readouterr().err
+
+
+def test_a_node_that_nobody_knows(rig: Rig, capsys: pytest.CaptureFixture[str]) -> None:
+    assert run(["cluster", "leave", "7", "--yes"]) == Exit.NOT_FOUND
+    assert "node 7 was not found" in capsys.readouterr().err

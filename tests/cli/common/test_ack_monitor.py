@@ -1,0 +1,69 @@
+"""Records that nobody acknowledges, on a clock that the test moves."""
+
+from __future__ import annotations
+
+import pytest
+from confluent_kafka import KafkaException
+
+from moldau.cli.common.ack_monitor import AckMonitor
+from moldau.client.config import Connection
+from moldau.client.diagnostics.connectivity import FailureWatch
+
+
+class Clock:
+    now_s = 100.0
+
+    def __call__(self) -> float:
+        return self.now_s
+
+
+class Looks(FailureWatch):
+    """Counts how often the cluster is asked."""
+
+    def __init__(self) -> None:
+        super().__init__(Connection.build("x:1", ""))
+        self.number = 0
+
+    def look(self) -> None:
+        self.number += 1
+
+
+@pytest.fixture
+def clock() -> Clock:
+    return Clock()
+
+
+def test_the_cause_is_looked_for_while_nothing_is_acknowledged(clock: Clock) -> None:
+    looks = Looks()
+    acknowledgements = AckMonitor(looks, timeout_s=1000, now_s=clock)
+    seen = []
+    for seconds, sent, missing in (
+        (2, 5, 5),
+        (2, 5, 5),
+        (2, 9, 9),
+        (2, 9, 9),
+        (2, 9, 8),
+        (2, 9, 8),
+        (2, 9, 8),
+        (9, 9, 0),
+    ):
+        clock.now_s += seconds
+        acknowledgements.check(sent, missing, waiting=True)
+        seen.append(looks.number)
+    assert seen == [0, 1, 1, 2, 2, 2, 3, 3]
+
+
+def test_who_can_only_wait_does_so_for_the_timeout(clock: Clock) -> None:
+    acknowledgements = AckMonitor(Looks(), timeout_s=10, now_s=clock)
+    for _ in range(4):
+        clock.now_s += 5
+        acknowledgements.check(1, 1, waiting=False)
+    with pytest.raises(KafkaException, match="_MSG_TIMED_OUT"):
+        acknowledgements.check(1, 1, waiting=True)
+
+
+def test_errors_of_the_client_are_looked_into_at_once(clock: Clock) -> None:
+    looks = Looks()
+    looks("an error")
+    AckMonitor(looks, timeout_s=10, now_s=clock).check(0, 0, waiting=False)
+    assert looks.number == 1

@@ -1,0 +1,21 @@
+"""Errors that do not matter where nothing is committed."""
+
+from __future__ import annotations
+
+import pytest
+from confluent_kafka import KafkaError
+
+from moldau.cli.common.consumer_errors import matters_without_group
+
+
+@pytest.mark.parametrize(
+    ("code", "matters"),
+    [
+        (KafkaError.GROUP_AUTHORIZATION_FAILED, False),
+        (KafkaError.COORDINATOR_NOT_AVAILABLE, False),
+        (KafkaError.TOPIC_AUTHORIZATION_FAILED, True),
+        (KafkaError._PARTITION_EOF, True),
+    ],
+)
+def test_table(code: int, matters: bool) -> None:
+    assert matters_without_group(KafkaError(code)) is matters

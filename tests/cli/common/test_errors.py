@@ -1,0 +1,138 @@
+"""Errors as a person sees them."""
+
+from __future__ import annotations
+
+import pytest
+from confluent_kafka import KafkaError, KafkaException
+
+from moldau.cli.common.errors import CliError, Exit, describe_error, kafka_error, needs_diagnosis
+from moldau.client.errors import (
+    AdvertisedUnreachable,
+    AdvertisedUntrusted,
+    InvalidAddress,
+    LogDirUnwritable,
+    LoginFailed,
+    NotFound,
+    NotListening,
+    ServerUnresponsive,
+    TlsFailed,
+    Unreachable,
+)
+from moldau.core.base.errors import ErrorCode, InvariantBroken
+from moldau.core.base.errors import KafkaError as Refused
+
+
+@pytest.mark.parametrize(
+    ("code", "expected"),
+    [
+        (KafkaError.UNKNOWN_TOPIC_OR_PART, Exit.NOT_FOUND),
+        (KafkaError.GROUP_ID_NOT_FOUND, Exit.NOT_FOUND),
+        (KafkaError._UNKNOWN_PARTITION, Exit.NOT_FOUND),
+        (KafkaError.TOPIC_AUTHORIZATION_FAILED, Exit.DENIED),
+        (KafkaError._AUTHENTICATION, Exit.DENIED),
+        (KafkaError._TRANSPORT, Exit.TIMEOUT),
+        (KafkaError._RESOLVE, Exit.TIMEOUT),
+        (KafkaError._TIMED_OUT, Exit.TIMEOUT),
+        (KafkaError.REQUEST_TIMED_OUT, Exit.TIMEOUT),
+        (KafkaError._INVALID_ARG, Exit.USAGE),
+        (KafkaError.TOPIC_ALREADY_EXISTS, Exit.ERROR),
+    ],
+)
+def test_kafkas_codes(code: int, expected: Exit) -> None:
+    shown = describe_error(KafkaException(KafkaError(code, "the cause")))
+    assert shown is not None
+    assert (shown.code, shown.message) == (expected, "the cause")
+    assert shown.hint is not None or expected is Exit.ERROR
+
+
+def test_tls_that_trusts_nobody_has_a_way_out() -> None:
+    shown = describe_error(KafkaException(KafkaError(KafkaError._SSL)))
+    assert shown is not None
+    assert "ssl.truststore.location" in (shown.hint or "")
+
+
+def test_a_record_too_large_has_a_way_out() -> None:
+    shown = describe_error(KafkaException(KafkaError(KafkaError.MSG_SIZE_TOO_LARGE)))
+    assert shown is not None
+    assert "message.max.bytes" in (shown.hint or "")
+
+
+def test_a_cluster_without_an_authorizer_has_a_way_out() -> None:
+    shown = describe_error(Refused(ErrorCode.SECURITY_DISABLED, "No Authorizer is configured."))
+    assert shown is not None
+    assert "authorizer.class.name" in (shown.hint or "")
+
+
+def test_a_pattern_instead_of_a_topic_has_a_way_out() -> None:
+    shown = describe_error(KafkaException(KafkaError(KafkaError.TOPIC_EXCEPTION)))
+    assert shown is not None
+    assert "patterns are not supported" in (shown.hint or "")
+
+
+def test_errors_of_the_client_layer() -> None:
+    missing, silent = describe_error(NotFound("topic x is not there")), describe_error(Unreachable("nobody"))
+    assert missing is not None
+    assert missing.code is Exit.NOT_FOUND
+    assert silent is not None
+    assert silent.code is Exit.TIMEOUT
+    assert "moldau serve" in (silent.hint or "")
+
+
+@pytest.mark.parametrize(
+    ("error", "code", "hint"),
+    [
+        (NotListening("x"), Exit.TIMEOUT, "moldau serve"),
+        (InvalidAddress("x"), Exit.USAGE, "a port alone"),
+        (ServerUnresponsive("x"), Exit.TIMEOUT, "requires TLS or SASL"),
+        (AdvertisedUnreachable("x"), Exit.TIMEOUT, "advertised.listeners"),
+        (AdvertisedUnreachable("x"), Exit.TIMEOUT, "start that broker if it is down"),
+        (AdvertisedUntrusted("x"), Exit.ERROR, "moldau cert issue"),
+        (LogDirUnwritable("x"), Exit.ERROR, "free space"),
+        (LoginFailed("x"), Exit.DENIED, "sasl.password"),
+        (TlsFailed("x"), Exit.ERROR, "ssl.truststore.location"),
+        (Refused(ErrorCode.SASL_AUTHENTICATION_FAILED), Exit.DENIED, "sasl.password"),
+    ],
+)
+def test_each_cause_has_its_own_way_out(error: Exception, code: Exit, hint: str) -> None:
+    shown = describe_error(error)
+    assert shown is not None
+    assert shown.code is code
+    assert hint in (shown.hint or "")
+
+
+@pytest.mark.parametrize(
+    ("error", "unclear"),
+    [
+        (KafkaException(KafkaError(KafkaError._TIMED_OUT)), True),
+        (KafkaException(KafkaError(KafkaError._MSG_TIMED_OUT)), True),
+        (KafkaException(KafkaError(KafkaError._DESTROY)), True),
+        (KafkaException(KafkaError(KafkaError.TOPIC_ALREADY_EXISTS)), False),
+        (Refused(ErrorCode.KAFKA_STORAGE_ERROR), True),
+        (Refused(ErrorCode.GROUP_AUTHORIZATION_FAILED), False),
+        (Unreachable("no answer in time"), True),
+        (NotListening("nobody"), False),
+        (ValueError("bug"), False),
+    ],
+)
+def test_what_says_nothing_of_the_cause_is_looked_into(error: Exception, unclear: bool) -> None:
+    assert needs_diagnosis(error) is unclear
+
+
+def test_bugs_are_not_described() -> None:
+    assert describe_error(InvariantBroken("bug")) is None
+    assert describe_error(ValueError("bug")) is None
+    assert kafka_error(ValueError()) is None
+    assert kafka_error(KafkaException("only text")) == (1, "only text")
+
+
+def test_bytes_that_are_no_text() -> None:
+    with pytest.raises(UnicodeEncodeError) as error:
+        "a\udcff".encode()
+    shown = describe_error(error.value)
+    assert shown is not None
+    assert (shown.code, shown.message) == (Exit.USAGE, r"'a\udcff' is not UTF-8 text")
+
+
+def test_a_described_error_is_itself() -> None:
+    error = CliError("x")
+    assert describe_error(error) is error

@@ -1,0 +1,157 @@
+"""Signals that end a command in order."""
+
+from __future__ import annotations
+
+import io
+import os
+import signal
+import socket
+import subprocess
+import sys
+import threading
+from collections.abc import Iterator
+from contextlib import ExitStack
+
+import pytest
+
+from moldau.cli.common.signals import ShutdownGuard, check_pipe_open, deferred_interrupts, interrupted_by_signals
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
+def test_they_interrupt_inside_and_not_outside(number: signal.Signals) -> None:
+    before = signal.signal(number, signal.SIG_DFL)  # it may be ignored where the tests run under nohup
+    try:
+        with pytest.raises(KeyboardInterrupt), interrupted_by_signals():
+            os.kill(os.getpid(), number)
+        assert signal.getsignal(number) is signal.SIG_DFL
+    finally:
+        signal.signal(number, before)
+
+
+def test_nohup_holds() -> None:
+    before = signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    try:
+        with interrupted_by_signals():
+            os.kill(os.getpid(), signal.SIGHUP)
+            assert signal.getsignal(signal.SIGHUP) is signal.SIG_IGN
+    finally:
+        signal.signal(signal.SIGHUP, before)
+
+
+@pytest.fixture
+def _ctrl_c_raises() -> Iterator[None]:
+    before = signal.signal(signal.SIGINT, signal.default_int_handler)
+    yield
+    signal.signal(signal.SIGINT, before)
+
+
+def interrupt() -> None:
+    os.kill(os.getpid(), signal.SIGINT)
+
+
+@pytest.mark.usefixtures("_ctrl_c_raises")
+def test_a_held_interrupt_comes_when_it_is_let_through() -> None:
+    with deferred_interrupts() as let_through:
+        let_through()
+        interrupt()
+        with pytest.raises(KeyboardInterrupt):
+            let_through()
+    assert signal.getsignal(signal.SIGINT) is signal.default_int_handler
+
+
+@pytest.mark.usefixtures("_ctrl_c_raises")
+def test_a_held_interrupt_is_not_lost_at_the_end() -> None:
+    with pytest.raises(KeyboardInterrupt), deferred_interrupts():
+        interrupt()
+
+
+@pytest.mark.usefixtures("_ctrl_c_raises")
+def test_the_second_interrupt_is_not_held() -> None:
+    with deferred_interrupts() as let_through:
+        interrupt()
+        with pytest.raises(KeyboardInterrupt):
+            interrupt()
+        let_through()  # one was enough
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_an_ending_begins_at_the_next_check_and_only_once(number: signal.Signals) -> None:
+    before = signal.getsignal(number)
+    with ShutdownGuard(grace_s=60) as ending:
+        ending.check()
+        os.kill(os.getpid(), number)
+        with pytest.raises(KeyboardInterrupt):
+            ending.check()
+        ending.check()  # the last steps may ask as well
+    assert signal.getsignal(number) is before
+
+
+def test_a_signal_that_nobody_checked_for_is_not_lost() -> None:
+    with pytest.raises(KeyboardInterrupt), ShutdownGuard(grace_s=60):
+        os.kill(os.getpid(), signal.SIGINT)
+
+
+@pytest.mark.parametrize("begin", ["signal", "by itself"])
+def test_work_that_does_not_come_to_an_end_is_ended(begin: str, capfd: pytest.CaptureFixture[str]) -> None:
+    codes: list[int] = []
+    ended = threading.Event()
+
+    def end(code: int) -> None:
+        codes.append(code)
+        ended.set()
+
+    with ShutdownGuard(grace_s=0, end=end) as ending:
+        ending.exit_message = lambda: "something is left over"
+        if begin == "signal":
+            os.kill(os.getpid(), signal.SIGINT)
+        else:
+            ending.begin()
+        assert ended.wait(60)
+        if begin == "signal":
+            with pytest.raises(KeyboardInterrupt):
+                ending.check()
+    assert codes == [130]
+    assert capfd.readouterr().err == "something is left over\n"
+
+
+def test_work_that_ends_in_time_is_let_be() -> None:
+    with ShutdownGuard(grace_s=60, end=lambda _: pytest.fail("it had a minute")) as ending:
+        ending.begin()
+
+
+@pytest.mark.parametrize(
+    "command", [["consume", "t"], ["consume", "t", "-g", "g"], ["produce", "t"], ["bench", "produce"]]
+)
+def test_ctrl_c_ends_a_command_whose_broker_does_not_answer(command: list[str]) -> None:
+    with ExitStack() as stack:
+        silent = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+        address = f"127.0.0.1:{silent.getsockname()[1]}"
+        process = stack.enter_context(
+            subprocess.Popen(
+                [sys.executable, "-m", "moldau", *command, "-b", address, "--timeout", "3600"],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.DEVNULL,
+                stderr=subprocess.DEVNULL,
+            )
+        )
+        stack.callback(process.kill)
+        waiting = b""
+        while not waiting:  # the first connection only looks whether somebody listens
+            waiting = stack.enter_context(silent.accept()[0]).recv(1)
+        process.send_signal(signal.SIGINT)
+        assert process.wait(60) == 130
+
+
+def test_a_pipe_without_readers_is_noticed_without_a_write() -> None:
+    reader, writer = os.pipe()
+    with os.fdopen(writer, "wb") as output:
+        check_pipe_open(output)
+        os.close(reader)
+        with pytest.raises(BrokenPipeError):
+            check_pipe_open(output)
+
+
+def test_output_that_is_no_pipe_has_no_readers_to_lose() -> None:
+    check_pipe_open(io.BytesIO())
+    with open(os.devnull, "wb") as output:
+        check_pipe_open(output)

@@ -1,0 +1,182 @@
+"""Bad clusters, one after the other; real ones are in tests/interop/test_doctor.py."""
+
+from __future__ import annotations
+
+import socket
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from moldau.cli.diagnostics import doctor_cluster
+from moldau.cli.diagnostics.doctor_cluster import (
+    AdvertisedAddress,
+    abbreviated,
+    addresses,
+    cluster,
+    is_local,
+    log_dirs,
+    partitions,
+    protocol,
+    skew,
+)
+from moldau.cli.diagnostics.doctor_findings import CheckStatus
+from moldau.client.config import Connection
+from moldau.testing.full_disk import FullDisk
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.brokers.ports import refusing_port
+from tests.support.security.certificates import Site
+
+
+def connection(port: int) -> Connection:
+    return Connection.build(f"127.0.0.1:{port}", "", timeout_s=1.0)
+
+
+def test_nobody_listens() -> None:
+    with refusing_port() as port:
+        (found,) = cluster(connection(port), write=False)
+    assert (found.check, found.status) == ("bootstrap", CheckStatus.FAIL)
+
+
+def test_something_listens_that_is_no_kafka() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        bootstrap, metadata = cluster(connection(listener.getsockname()[1]), write=False)
+    assert bootstrap.status is CheckStatus.OK
+    assert (metadata.check, metadata.status) == ("metadata", CheckStatus.FAIL)
+
+
+def test_what_it_speaks(tmp_path: Path) -> None:
+    with InProcessBroker(tmp_path) as broker:
+        found = protocol(connection(broker.port))
+        assert found.status is CheckStatus.OK
+        assert "metadata.version" in found.found
+    with refusing_port() as port:
+        assert protocol(connection(port)).status is CheckStatus.SKIPPED
+        over_tls = Connection.build(f"localhost:{port}", "", overrides={"security.protocol": "ssl"})
+        assert protocol(over_tls).status is CheckStatus.SKIPPED
+
+
+def dialled(host: str, port: int, timeout_s: float) -> str:
+    return "the name is not known here" if host == "inside" else ""
+
+
+@pytest.mark.parametrize(
+    ("host", "bootstrap", "status"),
+    [
+        ("kafka.example", "kafka.example:9092", CheckStatus.OK),
+        ("inside", "kafka.example:9092", CheckStatus.FAIL),
+        ("localhost", "kafka.example:9092", CheckStatus.WARN),
+        ("127.0.0.1", "localhost:9092,[::1]:9092", CheckStatus.OK),
+        ("::1", "localhost:9092,other:9092", CheckStatus.WARN),
+    ],
+)
+def test_advertised_addresses(host: str, bootstrap: str, status: CheckStatus) -> None:
+    (found,) = addresses([AdvertisedAddress(1, host, 9092)], bootstrap, 1.0, dialled)
+    assert (found.status, bool(found.hint)) == (status, status is not CheckStatus.OK)
+    assert found.found.startswith(f"broker 1 at {host}:9092")
+
+
+def test_a_certificate_without_the_advertised_address(tmp_path: Path) -> None:
+    site = Site(tmp_path / "certs", hosts=["localhost"])
+    tls = {"security.protocol": "SSL", "ssl.ca.location": site.ca}
+    with InProcessBroker(tmp_path / "data", site.settings()) as broker:
+        found = cluster(Connection.build(f"localhost:{broker.port}", "", "", tls), write=False)
+        (advertised,) = (each for each in found if each.check == "advertised")
+    assert advertised.status is CheckStatus.FAIL
+    assert "IP address mismatch" in advertised.found
+    assert "certificate" in advertised.hint
+
+
+def test_a_login_that_is_refused(tmp_path: Path) -> None:
+    settings = {
+        "listeners": "SASL_PLAINTEXT://127.0.0.1:0",
+        "sasl.enabled.mechanisms": "PLAIN",
+        "connection.failed.authentication.delay.ms": "0",
+        "listener.name.sasl_plaintext.plain.sasl.jaas.config": 'PlainLoginModule required user_alice="secret";',
+    }
+    login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.username": "alice"}
+    with InProcessBroker(tmp_path, settings) as broker:
+        wrong = Connection.build(f"127.0.0.1:{broker.port}", "", "", {**login, "sasl.password": "wrong"})
+        reached, refused = cluster(wrong, write=False)
+    assert (reached.check, reached.status) == ("bootstrap", CheckStatus.OK)
+    assert (refused.check, refused.status) == ("login", CheckStatus.FAIL)
+
+
+def test_a_disk_that_is_full(tmp_path: Path) -> None:
+    disk = FullDisk()
+    with InProcessBroker(tmp_path, files=disk) as broker:
+        assert log_dirs(connection(broker.port)).status is CheckStatus.OK
+        disk.full = True
+        found = log_dirs(connection(broker.port))
+        disk.full = False
+    assert (found.status, "the disk is full" in found.found) == (CheckStatus.FAIL, True)
+    assert log_dirs(connection(broker.port)).status is CheckStatus.SKIPPED
+
+
+def test_what_is_local() -> None:
+    assert [is_local(host) for host in ("LocalHost", "127.1.2.3", "::1", "10.0.0.1", "kafka")] == [True] * 3 + [
+        False
+    ] * 2
+
+
+def topic(*parts: tuple[int, list[int], list[int]]) -> Any:
+    """(leader, replicas, in sync) of each partition."""
+    found = {
+        index: SimpleNamespace(id=index, leader=leader, replicas=replicas, isrs=isrs)
+        for index, (leader, replicas, isrs) in enumerate(parts)
+    }
+    return SimpleNamespace(partitions=found)
+
+
+def test_an_unclean_election_is_named_where_a_replica_runs() -> None:
+    topics = {"t": topic((-1, [1, 2], [1]))}
+    assert "`moldau cluster elect --unclean --topic t --partition 0`" in next(partitions(topics, 1, {2})).hint
+    assert "unclean" not in next(partitions(topics, 1, {3})).hint
+
+
+def test_one_replica_is_a_warning_only_in_a_cluster() -> None:
+    topics = {"single": topic((1, [1], [1])), "safe": topic((1, [1, 2], [1, 2]))}
+    (found,) = doctor_cluster.single_replicas(topics, 2)
+    assert (found.status, found.found) == (CheckStatus.WARN, "topics with one replica on 2 brokers: single")
+    assert list(doctor_cluster.single_replicas(topics, 1)) == []
+
+
+def test_compaction_that_waits_for_a_replica() -> None:
+    topics = {"table": topic((1, [1, 2], [1])), "events": topic((1, [1, 3], [1])), "fine": topic((1, [1], [1]))}
+    lagging = doctor_cluster.out_of_sync(topics)
+    assert lagging == {"table": {2}, "events": {3}}
+    (found,) = doctor_cluster.compaction(lagging, {"table"})
+    assert found.status is CheckStatus.WARN
+    assert found.found.startswith("delayed in table:")
+    assert "broker 2," in found.hint
+    assert list(doctor_cluster.compaction(lagging, set())) == []
+
+
+def test_partitions() -> None:
+    (fine,) = partitions({"t": topic((1, [1], [1]))}, 1)
+    assert (fine.status, fine.found) == (CheckStatus.OK, "1, all with a leader and in sync")
+    leaderless, behind = partitions({"t": topic((-1, [1], [1]), (2, [1, 2], [2]))}, 2)
+    assert (leaderless.status, leaderless.found) == (CheckStatus.FAIL, "without a leader: t-0")
+    assert (behind.status, behind.found) == (CheckStatus.WARN, "replicas out of sync: t-1")
+    *_, replication = partitions({"__consumer_offsets": topic((1, [1], [1]))}, 3)
+    assert (replication.check, replication.status) == ("replication", CheckStatus.WARN)
+
+
+def test_long_lists_are_cut() -> None:
+    assert abbreviated([f"t-{index}" for index in range(9)]) == "t-0, t-1, t-2, t-3, t-4 and 4 more"
+
+
+@pytest.mark.parametrize(
+    ("after_ms", "took_ms", "status", "words"),
+    [
+        (3, 10, CheckStatus.OK, "within 10 ms"),
+        (-20, 10, CheckStatus.OK, "within 20 ms"),
+        (5010, 10, CheckStatus.WARN, "5.0 s ahead of"),
+        (-90_000, 10, CheckStatus.FAIL, "90.0 s behind"),
+    ],
+)
+def test_the_brokers_clock(after_ms: float, took_ms: float, status: CheckStatus, words: str) -> None:
+    found = skew(after_ms, took_ms)
+    assert found.status is status
+    assert found.found.startswith(words)

@@ -1,0 +1,23 @@
+"""What a child says of its start arrives."""
+
+from __future__ import annotations
+
+import sys
+
+import pytest
+
+from moldau.cli.quickstart.notify_socket import NotifyListener
+from moldau.core.server.process.systemd_notify import READY, SystemdNotifier
+
+
+@pytest.mark.parametrize("system", ["linux", "darwin"])
+def test_messages_in_their_order(system: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sys, "platform", system)
+    with NotifyListener() as manager:
+        child = SystemdNotifier(manager.address)
+        child.send(READY, "STATUS=serving a=b")
+        child.send("ERRNO=11")
+        assert manager.receive(20.0) == {"READY": "1", "STATUS": "serving a=b"}
+        assert manager.receive(0.0) == {"ERRNO": "11"}
+        assert manager.receive(0.0) == {}
+        child.close()

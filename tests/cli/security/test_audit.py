@@ -1,0 +1,50 @@
+"""`moldau audit verify` on files."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from moldau.cli.common.errors import Exit
+from moldau.cli.main import run
+from moldau.core.base.files import OsFiles
+from moldau.security.audit.events import AuditEventFactory, AuditEventType
+from moldau.security.audit.files import AuditFiles
+from moldau.security.audit.journal import AuditJournal
+
+
+@pytest.fixture
+def head(tmp_path: Path) -> str:
+    """Two files in tmp_path; what their last line is known by."""
+    maker = AuditEventFactory("c", 1, "r")
+    files = AuditFiles(OsFiles(), str(tmp_path), 1 << 30)
+    journal = AuditJournal(files.end(), 600, lambda told: maker.event(AuditEventType.OPENED, 0, told))
+    files.write(
+        journal.write([maker.event(AuditEventType.ADMINISTRATION, 0, {}), maker.event(AuditEventType.CLOSED, 0, {})])
+    )
+    files.close()
+    return f"{journal.sequence}:{journal.chain}"
+
+
+def test_a_log_that_nobody_touched(tmp_path: Path, head: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert run(["audit", "verify", str(tmp_path), "--expect", head]) == Exit.OK
+    assert "as they were written" in capsys.readouterr().out
+    assert run(["audit", "verify", *map(str, sorted(tmp_path.iterdir())), "--output", "json"]) == Exit.OK
+    assert json.loads(capsys.readouterr().out)["head"] == head
+
+
+def test_a_log_that_somebody_touched(tmp_path: Path, head: str, capsys: pytest.CaptureFixture[str]) -> None:
+    first = min(tmp_path.iterdir())
+    first.write_bytes(first.read_bytes().replace(b"administration", b"Administration"))
+    assert run(["audit", "verify", str(tmp_path)]) == Exit.CHECK_FAILED
+    assert f"WRONG: {first.name}:2 was changed" in capsys.readouterr().out
+    max(tmp_path.iterdir()).unlink()
+    assert run(["audit", "verify", str(tmp_path), "--expect", head]) == Exit.CHECK_FAILED
+
+
+def test_what_is_no_log(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert run(["audit", "verify", str(tmp_path)]) == Exit.NOT_FOUND
+    assert run(["audit", "verify", str(tmp_path), "--expect", "5"]) == Exit.USAGE
+    assert "is not SEQUENCE:HASH" in capsys.readouterr().err

@@ -1,0 +1,52 @@
+"""`moldau console`: which clusters it shows, and what it refuses before it starts."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from moldau.cli.common.errors import Exit
+from moldau.cli.main import run
+
+
+@pytest.fixture
+def started(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[tuple[Any, ...]]:
+    calls: list[tuple[Any, ...]] = []
+    monkeypatch.setattr("moldau.console.run.run", lambda *given: calls.append(given))
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    monkeypatch.delenv("MOLDAU_BOOTSTRAP", raising=False)
+    monkeypatch.delenv("MOLDAU_PROFILE", raising=False)
+    monkeypatch.chdir(tmp_path)
+    return calls
+
+
+def shown(targets: Sequence[Any]) -> dict[str, str]:
+    return {target.name: target.connection.bootstrap for target in targets}
+
+
+def test_every_profile_is_shown(started: list[tuple[Any, ...]], tmp_path: Path) -> None:
+    (tmp_path / "moldau").mkdir()
+    text = '[profile.prod]\nbootstrap = "p:1"\n[profile.test]\nbootstrap = "t:2"\nregistry = "http://r"\n'
+    (tmp_path / "moldau" / "config.toml").write_text(text)
+    run(["console"])
+    run(["console", "--profile", "test"])
+    run(["console", "-b", "o:3", "--listen", "0.0.0.0:1", "--url", "https://h:4/k/"])
+    assert [shown(call[0]) for call in started] == [{"prod": "p:1", "test": "t:2"}, {"test": "t:2"}, {"o:3": "o:3"}]
+    assert [target.registry for target in started[0][0]] == ["", "http://r"]
+    _, host, port, options, _ = started[-1]
+    assert (host, port, options.root, options.public, options.secure) == ("0.0.0.0", 1, "/k", "h:4", True)
+    assert options.login_always
+
+
+def test_without_profiles_it_is_the_default_address(started: list[tuple[Any, ...]]) -> None:
+    run(["console"])
+    assert shown(started[0][0]) == {"localhost:9092": "localhost:9092"}
+
+
+@pytest.mark.parametrize("wrong", [["--url", "example.com"], ["--listen", "a b:c"], ["--idle", "0"]])
+def test_what_cannot_be(started: list[tuple[Any, ...]], wrong: list[str]) -> None:
+    assert run(["console", *wrong]) == Exit.USAGE
+    assert started == []

@@ -1,0 +1,150 @@
+"""`moldau eventstore` on a broker in this process."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import sqlite3
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from moldau.cli.common.errors import Exit
+from moldau.cli.main import run
+from moldau.client.admin.offsets import delete_records
+from moldau.eventstore.topic_log import TopicLog
+from tests.support.apps.event_store_connections import connection_to
+from tests.support.brokers.in_process import InProcessBroker
+
+SHOP = """
+import msgspec
+from sqlalchemy import Column, Integer, MetaData, String, Table
+from moldau.eventstore import Projection, Store
+
+class Paid(msgspec.Struct, tag="paid"):
+    amount: int
+
+store = Store("payments", events=[Paid])
+sums = Table("sums", MetaData(), Column("payer", String, primary_key=True), Column("amount", Integer))
+view = Projection("sums", [sums])
+
+@view.on(Paid)
+def paid(database, recorded):
+    if recorded.event.amount < 0:
+        raise ValueError("less than nothing")
+    if recorded.version == 1:
+        database.execute(sums.insert().values(payer=recorded.stream, amount=0))
+    row = sums.c.payer == recorded.stream
+    database.execute(sums.update().where(row).values(amount=sums.c.amount + recorded.event.amount))
+"""
+
+
+@pytest.fixture(scope="module")
+def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    with InProcessBroker(tmp_path_factory.mktemp("broker")) as running:
+        yield f"127.0.0.1:{running.port}"
+
+
+def said(capsys: pytest.CaptureFixture[str], code: int, *arguments: str) -> tuple[str, str]:
+    assert run(["eventstore", *arguments]) == code
+    return capsys.readouterr()
+
+
+def test_events_are_written_and_read(broker: str, capsys: pytest.CaptureFixture[str]) -> None:
+    _, told = said(capsys, 0, "create", "accounts", "--partitions", "2", "-b", broker)
+    assert told == "accounts is ready for events\n"
+    _, told = said(capsys, 1, "create", "accounts", "-b", broker)
+    assert "with 2 partitions" in told
+    both = ['{"type": "opened", "owner": "Änn"}', '{"type": "paid"}']
+    shown, _ = said(capsys, 0, "append", "accounts", "acc-1", *both, "--expected", "0", "-b", broker)
+    assert shown == "acc-1 is at version 2\n"
+    _, told = said(capsys, 1, "append", "accounts", "acc-1", *both, "--expected", "1", "-b", broker)
+    assert told == "error: stream 'acc-1' is at version 2, not 1\n"
+    said(capsys, 0, "append", "accounts", "acc-2", both[1], "--expected", "0", "--id", "x", "-b", broker)
+    shown, _ = said(capsys, 0, "read", "accounts", "--output", "ndjson", "-b", broker)
+    rows = [json.loads(line) for line in shown.splitlines()]
+    assert sorted((row["stream"], row["version"], row["type"]) for row in rows) == [
+        ("acc-1", 1, "opened"),
+        ("acc-1", 2, "paid"),
+        ("acc-2", 1, "paid"),
+    ]
+    shown, _ = said(capsys, 0, "read", "accounts", "acc-1", "--after", "1", "-b", broker)
+    assert [line.split()[:2] for line in shown.splitlines()] == [["STREAM", "VERSION"], ["acc-1", "2"]]
+    for limit, more in (2, True), (3, False):
+        shown, told = said(capsys, 0, "read", "accounts", "--limit", str(limit), "--output", "ndjson", "-b", broker)
+        assert (len(shown.splitlines()), "raise --limit" in told) == (limit, more)
+
+
+def test_a_view_is_kept(
+    broker: str, capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "shop_of_this_test.py").write_text(SHOP)
+    monkeypatch.chdir(tmp_path)
+    said(capsys, 0, "create", "payments", "-b", broker)
+    paid = '{"type": "paid", "amount": 7}'
+    said(capsys, 0, "append", "payments", "ann", paid, paid, "--expected", "0", "-b", broker)
+    view = ["project", "shop_of_this_test:view", "shop_of_this_test:store", "--database", "sqlite:///view.db"]
+    for more in [], ["--rebuild"]:
+        _, told = said(capsys, 0, *view, "--once", "-b", broker, *more)
+        assert told == "sums is up to date\n"
+    said(capsys, 0, "append", "payments", "ben", '{"type": "paid", "amount": -1}', "--expected", "0", "-b", broker)
+    told = said(capsys, 1, *view, "--once", "-b", broker)[1]
+    assert told.startswith("error: projection sums, at version 1 of stream 'ben': ValueError: less than nothing\n")
+    database = sqlite3.connect("view.db")
+    assert database.execute("SELECT * FROM sums").fetchall() == [("ann", 14)]
+    delete_records(connection_to(int(broker.rpartition(":")[2])), {("payments", 0): 3})
+    assert "offsets 2 to 2 were deleted" in said(capsys, 1, *view, "--once", "-b", broker)[1]
+    said(capsys, 0, *view, "--once", "--skip-deleted", "-b", broker)
+    database.close()
+
+
+@pytest.mark.parametrize(
+    ("arguments", "words"),
+    [
+        (["append", "t", "s", "{}", "--expected", "0"], 'is not a JSON object with a "type"'),
+        (["append", "t", "s", "[", "--expected", "0"], 'is not a JSON object with a "type"'),
+        (["project", "json", "x:y", "--database", "sqlite://"], "is not MODULE:NAME"),
+        (["project", "nowhere_to_be_found:x", "x:y", "--database", "sqlite://"], "there is no module nowhere"),
+        (["project", "json:loads", "x:y", "--database", "sqlite://"], "json:loads is of type function, not Projection"),
+    ],
+)
+def test_wrong_usage(arguments: list[str], words: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert words in said(capsys, Exit.USAGE, *arguments)[1]
+
+
+def test_reading_makes_no_topic(broker: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert "There is no topic nothing" in said(capsys, Exit.NOT_FOUND, "read", "nothing", "-b", broker)[1]
+
+
+@pytest.mark.parametrize(
+    ("value", "words"),
+    [
+        ("NaN", "malformed"),
+        ("-Infinity", "malformed"),
+        ("1e999", "out of range"),
+        ('"\\ud800 alone"', "surrogate"),
+        ('1, "type": "other"', "'type' is repeated"),
+        pytest.param("[" * 30_000 + "]" * 30_000, "nested too deeply", id="deep"),
+    ],
+)
+def test_an_unreadable_event_is_rejected(
+    broker: str, value: str, words: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    event = f'{{"type": "paid", "amount": {value}}}'
+    assert words in said(capsys, Exit.USAGE, "append", "t", "s", event, "--expected", "0", "-b", broker)[1]
+
+
+def test_a_long_number_keeps_its_digits(broker: str, capsys: pytest.CaptureFixture[str]) -> None:
+    event = '{"type": "paid", "amount": 1234567890.12345678901234567890}'
+    said(capsys, 0, "create", "exact", "-b", broker)
+    said(capsys, 0, "append", "exact", "s", event, "--expected", "0", "-b", broker)
+
+    async def stored() -> list[bytes]:
+        log = TopicLog(connection_to(int(broker.rpartition(":")[2])), "exact")
+        await log.open()
+        page = await log.fetch(0, 0)
+        await log.close()
+        return [each.data for each in page.events]
+
+    assert asyncio.run(stored()) == [event.encode()]

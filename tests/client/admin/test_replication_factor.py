@@ -1,0 +1,33 @@
+"""Topics of our own layers get three replicas where the cluster has the brokers, and never less than its default."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
+from moldau.eventstore import Store
+from tests.support.apps.accounts import EVENTS
+from tests.support.brokers.cluster import Cluster as Nodes
+from tests.support.clients.group_members import wait_until
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.mark.parametrize(("brokers", "default", "expected"), [(2, 1, 2), (3, 1, 3), (4, 4, 4)])
+def test_replicas_of_our_topics(tmp_path: Path, brokers: int, default: int, expected: int) -> None:
+    async def create_event_topic(bootstrap: str) -> None:
+        async with Store("events", EVENTS, bootstrap_servers=bootstrap):
+            pass
+
+    with Nodes(tmp_path, {"default.replication.factor": str(default)}, nodes=brokers) as nodes:
+        cluster = Admin(Connection.build(nodes.bootstrap, ""))
+        wait_until("all brokers are known", lambda: len(cluster.description().brokers) == brokers)
+        cluster.create_replicated_topic("offsets", 1, -1, {})
+        cluster.create_replicated_topic("chosen", 1, 1, {})
+        asyncio.run(create_event_topic(nodes.bootstrap))
+        found = {topic.name: topic.replication_factor for topic in cluster.new_topics(["offsets", "chosen", "events"])}
+    assert found == {"offsets": expected, "chosen": 1, "events": expected}

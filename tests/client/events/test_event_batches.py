@@ -1,0 +1,53 @@
+"""Events in batches: written so that anybody reads them, read whoever wrote them."""
+
+from __future__ import annotations
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from moldau.client.events.event_batches import EventRecord, encode_events, read_events
+from moldau.core.base.errors import CorruptData
+from moldau.core.protocol.batch import Record, RecordBatch, build_batch
+
+
+@given(st.text(min_size=1), st.lists(st.tuples(st.text(), st.binary()), min_size=1), st.integers(1, 1 << 40), st.text())
+def test_what_is_written_is_read(stream: str, events: list[tuple[str, bytes]], version: int, id: str) -> None:
+    batch = RecordBatch(encode_events(stream, events, version, id, 99))
+    assert batch.is_intact()
+    assert list(read_events(batch)) == [
+        EventRecord(number, 99, stream, version + number, type, id, data) for number, (type, data) in enumerate(events)
+    ]
+
+
+def test_other_readers_see_plain_records() -> None:
+    (record,) = RecordBatch(encode_events("a", [("opened", b"{}")], 3, "id-1", 99)).records()
+    headers = [("moldau.type", b"opened"), ("moldau.version", b"3"), ("moldau.id", b"id-1")]
+    assert record == Record(0, 99, b"a", b"{}", headers)
+
+
+def test_records_of_other_writers_are_read() -> None:
+    records = [
+        Record(5, 100, b"a", None, [("other", None), ("moldau.version", b"2")]),
+        Record(6, 98, None, b"x" * 300, [("moldau.type", b"t")]),
+    ]
+    found = list(read_events(RecordBatch(build_batch(records, base_offset=5, compression="zstd"))))
+    assert found == [EventRecord(5, 100, "a", 2, "", "", b""), EventRecord(6, 98, "", 0, "t", "", b"x" * 300)]
+
+
+def test_broken_records() -> None:
+    whole = bytearray(encode_events("a", [("opened", b"{}")], 3, "id-1", 99))
+    whole[61] = 0xFE
+    with pytest.raises(CorruptData):
+        list(read_events(RecordBatch(whole)))
+
+
+@given(st.binary(min_size=1, max_size=80), st.integers(0, 200))
+def test_noise_is_corrupt_and_nothing_else(noise: bytes, position: int) -> None:
+    whole = encode_events("key", [("opened", b"{}"), ("paid", b"{}")], 3, "id-1", 99)
+    position = 61 + position % (len(whole) - 61)
+    try:
+        found = list(read_events(RecordBatch(whole[:position] + noise + whole[position + len(noise) :])))
+    except CorruptData:
+        return
+    assert len(found) == 2

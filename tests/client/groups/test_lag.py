@@ -1,0 +1,65 @@
+"""How far groups are behind, in records and in seconds."""
+
+from __future__ import annotations
+
+import time
+
+from confluent_kafka import Producer
+
+from moldau.client.admin.metadata import cluster_state
+from moldau.client.admin.offsets import delete_records
+from moldau.client.config import Connection
+from moldau.client.groups.group_admin import all_groups, commit
+from moldau.client.groups.lag import GroupLag, LagReader, PartitionLag
+from moldau.client.model import GroupDescription, MemberDescription
+from moldau.client.net.broker_pool import BrokerPool
+from tests.support.wire.topic_admin import make_topic
+
+NOW_MS = int(time.time() * 1000)
+AGE_S = 600
+
+
+def test_lag_of_real_groups(brokers: BrokerPool, shared_connection: Connection) -> None:
+    make_topic(shared_connection.bootstrap, "late", 2)
+    producer = Producer({"bootstrap.servers": shared_connection.bootstrap, "linger.ms": 0})
+    for number in range(10):  # one each minute
+        producer.produce("late", b"x", partition=0, timestamp=NOW_MS - 1000 * (AGE_S - 60 * number))
+        producer.flush()
+    commit(brokers, "behind", {("late", 0): 4, ("late", 1): 0})
+    commit(brokers, "further", {("late", 0): 1})
+    commit(brokers, "there", {("late", 0): 10})
+    leaders, reader = cluster_state(brokers).leaders, LagReader()
+    for _ in range(2):  # the second time, times are known
+        found = reader.read(brokers, leaders, all_groups(brokers).groups, NOW_MS)
+        assert [(name, found[name].records) for name in ("behind", "further", "there")] == [
+            ("behind", 6),
+            ("further", 9),
+            ("there", 0),
+        ]
+        assert [round(found[name].seconds(NOW_MS) or 0, -1) for name in ("behind", "further", "there")] == [360, 540, 0]
+    delete_records(shared_connection, {("late", 0): 3})
+    further = reader.read(brokers, leaders, all_groups(brokers).groups, NOW_MS)["further"]
+    assert (further.lost, round(further.seconds(NOW_MS) or 0, -1)) == (2, 420)
+
+
+def test_what_is_not_known() -> None:
+    group = GroupDescription("g", "stable", "classic", 1)
+    parts = (PartitionLag("t", 0, None, 5), PartitionLag("t", 1, 3, None), PartitionLag("t", 2, 3, 4))
+    lag = GroupLag(group, parts)
+    assert (lag.records, lag.unknown, lag.seconds(0)) == (1, 2, None)
+
+
+def test_a_sink_without_commits_lags_from_the_oldest_record(brokers: BrokerPool, shared_connection: Connection) -> None:
+    make_topic(shared_connection.bootstrap, "unread", 2)
+    producer = Producer({"bootstrap.servers": shared_connection.bootstrap})
+    for _ in range(5):
+        producer.produce("unread", b"x", partition=0, timestamp=NOW_MS - 1000 * AGE_S)
+    producer.flush()
+    delete_records(shared_connection, {("unread", 0): 2})
+    member = MemberDescription("m", "c", "h", None, (("unread", 0), ("unread", 1)))
+    groups = {
+        name: GroupDescription(name, "stable", "classic", 1, members=(member,)) for name in ("connect-s", "other")
+    }
+    found = LagReader().read(brokers, cluster_state(brokers).leaders, groups, NOW_MS)
+    assert [(lag.records, lag.unknown) for lag in found.values()] == [(3, 0), (0, 2)]
+    assert round(found["connect-s"].seconds(NOW_MS) or 0, -1) == AGE_S

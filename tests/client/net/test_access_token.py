@@ -1,0 +1,118 @@
+"""Access tokens by the credentials of OAuth 2.0, from a file, or given. TLS and real clients: tests/interop."""
+
+from __future__ import annotations
+
+import base64
+import json
+import threading
+from collections.abc import Iterator
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+
+import pytest
+
+from moldau.client.config import Connection
+from moldau.client.errors import LoginFailed
+from moldau.client.net.access_token import AccessToken, access_token, can_have_token
+from tests.support.brokers.ports import refusing_port
+
+
+class Provider:
+    """An identity provider that answers everybody with `answer`."""
+
+    def __init__(self) -> None:
+        self.status, self.answer = 200, b'{"access_token": "t.o.k", "expires_in": 3600}'
+        self.asked: list[tuple[str, str]] = []
+        provider = self
+
+        class Endpoint(BaseHTTPRequestHandler):
+            def do_POST(self) -> None:
+                form = self.rfile.read(int(self.headers["Content-Length"])).decode()
+                provider.asked.append((self.headers["Authorization"], form))
+                self.send_response(provider.status)
+                self.send_header("Location", "/elsewhere")
+                self.send_header("Content-Length", str(len(provider.answer)))
+                self.end_headers()
+                self.wfile.write(provider.answer)
+
+            def log_message(self, format: str, *args: object) -> None:
+                """Quiet."""
+
+        self.server = ThreadingHTTPServer(("127.0.0.1", 0), Endpoint)
+
+    def settings(self, **more: str) -> dict[str, str]:
+        return {
+            "sasl.mechanism": "OAUTHBEARER",
+            "sasl.oauthbearer.method": "oidc",
+            "sasl.oauthbearer.token.endpoint.url": f"http://127.0.0.1:{self.server.server_address[1]}/token",
+            "sasl.oauthbearer.client.id": "alice",
+            "sasl.oauthbearer.client.secret": "marked-secret",
+            **{f"sasl.oauthbearer.{key}": text for key, text in more.items()},
+        }
+
+
+@pytest.fixture
+def provider() -> Iterator[Provider]:
+    found = Provider()
+    thread = threading.Thread(target=found.server.serve_forever, args=(0.05,), daemon=True)
+    thread.start()
+    yield found
+    found.server.shutdown()
+    found.server.server_close()
+    thread.join()
+
+
+def test_one_token_serves_many_connections(provider: Provider) -> None:
+    settings = provider.settings(scope="read write")
+    assert [access_token(settings).text for _ in range(3)] == ["t.o.k"] * 3
+    login = base64.b64encode(b"alice:marked-secret").decode()
+    assert provider.asked == [(f"Basic {login}", "grant_type=client_credentials&scope=read+write")]
+    provider.answer = b'{"access_token": "short", "expires_in": 0}'
+    assert [access_token(provider.settings()).text for _ in range(2)] == ["short"] * 2
+    assert len(provider.asked) == 3
+
+
+@pytest.mark.parametrize(
+    ("status", "answer", "says"),
+    [
+        (401, b'{"error": "invalid_client", "error_description": "no such client"}', "invalid_client: no such client"),
+        (302, b"{}", "gave no access token: 302"),
+        (200, b"<html>", "answered 200, and no JSON"),
+        (200, b"[]", "answered 200, and no JSON"),
+        (200, b"{}", "without an access token"),
+    ],
+)
+def test_no_token(provider: Provider, status: int, answer: bytes, says: str) -> None:
+    provider.status, provider.answer = status, answer
+    with pytest.raises(LoginFailed, match=says) as refused:
+        access_token(provider.settings())
+    assert "marked-secret" not in str(refused.value)
+    assert len(provider.asked) == 1
+
+
+def test_a_provider_that_is_away(provider: Provider) -> None:
+    with refusing_port() as port, pytest.raises(LoginFailed, match="no access token from http"):
+        access_token(provider.settings(**{"token.endpoint.url": f"http://127.0.0.1:{port}/"}))
+
+
+def test_a_token_in_a_file_is_read_again(tmp_path: Path) -> None:
+    """Kubernetes renews it there; it ends when it says so."""
+    path = tmp_path / "a token"
+    settings = {"sasl.mechanism": "OAUTHBEARER", "sasl.oauthbearer.token.endpoint.url": path.as_uri()}
+    with pytest.raises(LoginFailed, match="No such file"):
+        access_token(settings)
+    for end in (4_000_000_000, 4_000_000_001):
+        claims = base64.urlsafe_b64encode(json.dumps({"exp": end}).encode()).decode().rstrip("=")
+        path.write_text(f"h.{claims}.s\n")
+        assert access_token(settings) == AccessToken(f"h.{claims}.s", end)
+    librdkafkas = Connection.build("host:1", "", overrides=settings)._settings()["oauth_cb"]
+    assert librdkafkas("") == (f"h.{claims}.s", end)
+
+
+def test_who_can_have_one() -> None:
+    endpoint = {"sasl.oauthbearer.token.endpoint.url": "https://x/"}
+    assert can_have_token({**endpoint, "sasl.oauthbearer.client.credentials.client.id": "a"})
+    assert not can_have_token(endpoint)
+    jwt = {"sasl.oauthbearer.grant.type": "urn:ietf:params:oauth:grant-type:jwt-bearer"}
+    assert not can_have_token({**endpoint, **jwt, "sasl.oauthbearer.client.id": "a"})
+    assert "t.o.k" not in repr(access_token({"sasl.password": "t.o.k"}))

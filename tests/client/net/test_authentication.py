@@ -1,0 +1,86 @@
+"""What a client says to be let in; against a broker: tests/client/net/test_broker_connection.py."""
+
+from __future__ import annotations
+
+import base64
+import ssl
+
+import pytest
+
+from moldau.client.errors import LoginFailed
+from moldau.client.net.authentication import sasl_dialogue, tls_context
+from moldau.security.sasl.scram import ScramLookupResult, ScramMechanism, ScramSaslServer, credential, salted_password
+from tests.support.security.certificates import bare_authority, issued_by
+from tests.support.security.tls import shake_hands, strict_context
+
+LOGIN = {"sasl.mechanism": "SCRAM-SHA-512", "sasl.username": "a=b,c", "sasl.password": "secret"}
+
+
+def server() -> ScramSaslServer:
+    mechanism = ScramMechanism.SCRAM_SHA_512
+    known = credential(mechanism, salted_password(mechanism, "secret", b"salt", 4096), b"salt", 4096)
+    return ScramSaslServer(
+        mechanism, lambda name, _by_token: ScramLookupResult(known if name == "a=b,c" else None, name), "theirs", b""
+    )
+
+
+def test_both_sides_prove_themselves() -> None:
+    here, there = sasl_dialogue(LOGIN, "mine"), server()
+    final = here.send(there.step(next(here)))
+    with pytest.raises(StopIteration):
+        here.send(there.step(final))
+    assert there.user == "a=b,c"
+
+
+def test_a_broker_that_does_not_know_the_password() -> None:
+    here, there = sasl_dialogue(LOGIN, "mine"), server()
+    here.send(there.step(next(here)))
+    with pytest.raises(LoginFailed, match="it may be another server"):
+        here.send(b"v=" + base64.b64encode(bytes(64)))
+
+
+@pytest.mark.parametrize(
+    "told", [b"", b"r=other,s=c2FsdA==,i=4096", b"r=mine1,s=c2FsdA==,i=x", b"r=mine1,s=,i=99999999"]
+)
+def test_a_broker_that_talks_nonsense(told: bytes) -> None:
+    here = sasl_dialogue(LOGIN, "mine")
+    next(here)
+    with pytest.raises(LoginFailed):
+        here.send(told)
+
+
+@pytest.mark.parametrize(
+    ("changed", "words"),
+    [({"sasl.mechanism": "GSSAPI"}, "does not support GSSAPI"), ({"sasl.password": ""}, "needs sasl.username")],
+)
+def test_settings_that_do_not_do(changed: dict[str, str], words: str) -> None:
+    with pytest.raises(LoginFailed, match=words):
+        sasl_dialogue({**LOGIN, **changed}, "mine")
+
+
+def test_an_authority_without_key_usage(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Python 3.13 refuses it by default."""
+    monkeypatch.setattr(ssl, "create_default_context", strict_context)
+    context = tls_context({"ssl.ca.pem": bare_authority().certificate.decode()})
+    shake_hands(context, issued_by(bare_authority(), "broker", "localhost"), "localhost")
+
+
+def test_what_is_checked_of_the_broker() -> None:
+    assert tls_context({}).verify_mode is ssl.CERT_REQUIRED
+    assert tls_context({}).check_hostname
+    assert not tls_context({"ssl.endpoint.identification.algorithm": "none"}).check_hostname
+    assert tls_context({"enable.ssl.certificate.verification": "false"}).verify_mode is ssl.CERT_NONE
+    with pytest.raises(LoginFailed, match="PEM"):
+        tls_context({"ssl.keystore.location": "k.p12"})
+
+
+def test_an_access_token_is_said_once() -> None:
+    said = sasl_dialogue({"sasl.mechanism": "OAUTHBEARER", "sasl.password": "t.o.k"}, "unused")
+    assert next(said) == b"n,,\x01auth=Bearer t.o.k\x01\x01"
+    with pytest.raises(StopIteration):
+        said.send(b"")
+    refused = sasl_dialogue({"sasl.mechanism": "OAUTHBEARER", "sasl.password": "old"}, "unused")
+    next(refused)
+    assert refused.send(b'{"status":"invalid_token"}') == b"\x01"
+    with pytest.raises(LoginFailed, match="needs an access token"):
+        sasl_dialogue({"sasl.mechanism": "OAUTHBEARER"}, "unused")

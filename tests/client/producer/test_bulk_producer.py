@@ -1,0 +1,170 @@
+"""Transactions in bulk: what is committed can be read, once and in order; all else is aborted."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing, suppress
+from dataclasses import replace
+from itertools import count
+
+import pytest
+from confluent_kafka.admin import AdminClient, NewPartitions
+
+from moldau.client.config import Connection
+from moldau.client.consumer.bulk_reader import BulkReader
+from moldau.client.errors import Unreachable
+from moldau.client.model import LATEST
+from moldau.client.producer import bulk_producer
+from moldau.client.producer.bulk_producer import RECORD_BYTES, BulkProducer, supports_settings
+from moldau.client.producer.same_key_encoder import RECORDS_MAX
+from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.protocol.partitioner import partition_of
+from tests.support.wire.topic_admin import make_topic
+
+NUMBERS = count()
+
+
+@pytest.fixture
+def topic(shared_connection: Connection) -> str:
+    name = f"bulk-{next(NUMBERS)}"
+    make_topic(shared_connection.bootstrap, name, 3)
+    return name
+
+
+@pytest.fixture
+def producer(shared_connection: Connection, topic: str) -> Iterator[BulkProducer]:
+    with closing(BulkProducer(shared_connection, topic, 60_000)) as made:
+        made.open()
+        yield made
+
+
+def read(connection: Connection, topic: str) -> dict[int, list[tuple[bytes | None, bytes | None]]]:
+    """Key and value of every committed record, by partition."""
+    with BulkReader(connection) as reader:
+        places = [(topic, partition) for partition in range(reader.partitions(topic))]
+        ends = reader.offsets(places, LATEST)
+        reader.seek(dict.fromkeys(places, 0))
+        found: dict[int, list[tuple[bytes | None, bytes | None]]] = {partition: [] for _, partition in places}
+        while reader.forget_finished(ends):
+            for part in reader.read(1.0):
+                found[part.partition] += [(record.key, record.value) for record in part.records()]
+        return found
+
+
+def test_what_is_committed_is_there_once_and_in_order(
+    shared_connection: Connection, topic: str, producer: BulkProducer
+) -> None:
+    expected: dict[int, list[tuple[bytes | None, bytes | None]]] = {0: [], 1: [], 2: []}
+    for number in range(12):
+        key = b"key %d" % (number % 5)
+        values = [b"%d %d" % (number, line) for line in range(7000 if number == 3 else 300)]
+        producer.append(topic, key, values)
+        expected[partition_of(key, 3)] += [(key, value) for value in values]
+        if number % 4 == 3:
+            producer.delete(topic, key)
+            expected[partition_of(key, 3)].append((key, None))
+            producer.commit()
+    producer.commit()  # nothing
+    assert read(shared_connection, topic) == expected
+
+
+def test_large_and_many_records_are_cut_into_batches(
+    shared_connection: Connection, topic: str, producer: BulkProducer
+) -> None:
+    values = [b"%d" % number for number in range(2 * RECORDS_MAX + 5)] + [
+        bytes([number]) * 300_000 for number in range(20)
+    ]
+    producer.append(topic, b"k", values)
+    producer.commit()
+    assert read(shared_connection, topic)[partition_of(b"k", 3)] == [(b"k", value) for value in values]
+
+
+def test_what_is_not_committed_is_aborted(shared_connection: Connection, topic: str) -> None:
+    for lost in (b"closed", b"left open"):
+        one = BulkProducer(shared_connection, topic, 60_000)
+        one.open()
+        one.append(topic, b"k", [lost] * RECORDS_MAX)  # so many that some are sent
+        if lost == b"closed":
+            one.close()
+    with closing(BulkProducer(shared_connection, topic, 60_000)) as other:
+        other.open()
+        other.append(topic, b"k", [b"kept"])
+        other.commit()
+        with pytest.raises(KafkaError) as fenced:
+            one.commit()
+        assert fenced.value.code in (ErrorCode.INVALID_PRODUCER_EPOCH, ErrorCode.PRODUCER_FENCED)
+        with suppress(KafkaError):
+            one.close()
+    assert read(shared_connection, topic)[partition_of(b"k", 3)] == [(b"k", b"kept")]
+
+
+@pytest.mark.parametrize("connected", [True, False])
+def test_nothing_is_under_way_when_it_aborts(
+    shared_connection: Connection, topic: str, monkeypatch: pytest.MonkeyPatch, connected: bool
+) -> None:
+    """What came after the marker would be in a transaction that nobody ends, or that the next commit makes count."""
+    under_way: list[int] = []
+    end = BulkProducer._end
+
+    def ends(self: BulkProducer, *, committed: bool) -> None:
+        under_way.append(sum(map(len, self._sent.values())))
+        end(self, committed=committed)
+
+    monkeypatch.setattr(BulkProducer, "_end", ends)
+    producer = BulkProducer(shared_connection, topic, 60_000)
+    producer.open()
+    producer.append(topic, b"k", [b"lost"] * 2 * RECORDS_MAX)
+    (address,) = producer._sent
+    if not connected:
+        producer._leaders.link(address).close()
+    with suppress(Unreachable):
+        producer.close()
+    assert under_way == ([0] if connected else [])
+
+
+def test_names_of_codecs_may_be_in_capitals(shared_connection: Connection, topic: str) -> None:
+    settings = {**shared_connection.settings, "compression.type": "ZSTD"}
+    with closing(BulkProducer(replace(shared_connection, settings=settings), topic, 60_000)) as producer:
+        producer.open()
+        producer.append(topic, b"k", [b"v"])
+        producer.commit()
+    assert read(shared_connection, topic)[partition_of(b"k", 3)] == [(b"k", b"v")]
+
+
+def test_after_a_rest_it_finds_new_partitions(
+    shared_connection: Connection, topic: str, producer: BulkProducer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    producer.append(topic, b"k", [b"first"])
+    producer.commit()
+    admin = AdminClient({"bootstrap.servers": shared_connection.bootstrap})
+    admin.create_partitions([NewPartitions(topic, 7)])[topic].result(30)
+    monkeypatch.setattr(bulk_producer, "_IDLE_S", 0.0)
+    monkeypatch.setattr(bulk_producer, "_METADATA_MAX_AGE_S", 1e12)  # the machine runs for less than that
+    producer.append(topic, b"k", [b"second"])
+    producer.commit()
+    found = read(shared_connection, topic)
+    assert partition_of(b"k", 3) != partition_of(b"k", 7)
+    assert (b"k", b"first") in found[partition_of(b"k", 3)]
+    assert (b"k", b"second") in found[partition_of(b"k", 7)]
+
+
+def test_a_record_that_is_too_large_is_refused(topic: str, producer: BulkProducer) -> None:
+    with pytest.raises(KafkaError, match="a record of more than"):
+        producer.append(topic, b"k", [b"x", b"x" * (RECORD_BYTES + 1)])
+
+
+@pytest.mark.parametrize(
+    ("settings", "served"),
+    [
+        ({"bootstrap.servers": "a:1", "client.id": "x", "compression.type": "zstd"}, True),
+        (
+            {"security.protocol": "SASL_SSL", "sasl.mechanism": "PLAIN", "sasl.username": "a", "ssl.ca.location": "b"},
+            True,
+        ),
+        ({"security.protocol": "SASL_SSL", "sasl.mechanism": "GSSAPI"}, False),
+        ({"ssl.crl.location": "revoked.pem"}, False),
+        ({"linger.ms": "5"}, False),
+    ],
+)
+def test_it_knows_which_settings_it_follows(settings: dict[str, str], served: bool) -> None:
+    assert supports_settings(settings) is served

@@ -1,0 +1,21 @@
+"""The JSON of a parsed line."""
+
+from __future__ import annotations
+
+from moldau.connect.files.parsing.parsed_line import ParsedLine, value_of
+
+
+def test_the_common_fields_come_first_and_keep_their_names() -> None:
+    value = value_of(ParsedLine(5, None, "ERROR: it failed", {"file": "app.py", "n": 1}), "/log", 9)
+    assert list(value.items()) == [
+        ("timestamp", 5),
+        ("severity", "error"),
+        ("message", "ERROR: it failed"),
+        ("file", "/log"),
+        ("file_", "app.py"),
+        ("n", 1),
+    ]
+
+
+def test_a_line_without_a_time_has_that_of_its_reading() -> None:
+    assert value_of(ParsedLine(None, "info", "", {}), "/log", 9)["timestamp"] == 9

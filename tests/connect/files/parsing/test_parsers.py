@@ -1,0 +1,226 @@
+"""Lines of common programs, as fields."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from moldau.connect.files.parsing.parsed_line import value_of
+from moldau.connect.files.parsing.parsers import NAMES, LineParsers
+from moldau.connect.files.parsing.timestamps import TimestampParser
+
+NOW = round(datetime(2026, 11, 24, 15, tzinfo=UTC).timestamp() * 1000)
+AT = round(datetime(2026, 11, 24, 14, 49, 1, tzinfo=UTC).timestamp() * 1000)
+
+
+def parsed(name: str, line: str, pattern: str | None = None) -> dict[str, Any] | None:
+    found = LineParsers(TimestampParser(UTC, lambda: NOW)).get(name, pattern)(line)
+    return None if found is None else value_of(found, "/log", NOW)
+
+
+COMMON = {"timestamp": AT, "file": "/log"}
+
+
+@pytest.mark.parametrize(
+    ("name", "line", "value"),
+    [
+        (
+            "json",
+            '{"ts":"2026-11-24T14:49:01Z","level":"WARN","msg":"slow","http":{"status":200,"tags":[1]},"ok":true}',
+            {"severity": "warning", "message": "slow", "http.status": 200, "http.tags": [1], "ok": True},
+        ),
+        (
+            "json",
+            '{"time":1795531741000,"level":50,"msg":"käse","file":"app.py","pid":7}',
+            {"severity": "error", "message": "käse", "file_": "app.py", "pid": 7},
+        ),
+        (
+            "logfmt",
+            r'time=2026-11-24T14:49:01Z level=info msg="said \"hi\"" user=42 dry',
+            {"severity": "info", "message": 'said "hi"', "user": "42", "dry": ""},
+        ),
+    ],
+)
+def test_fields_with_names_of_their_own(name: str, line: str, value: dict[str, Any]) -> None:
+    assert parsed(name, line) == parsed("auto", line) == COMMON | value
+
+
+@pytest.mark.parametrize(
+    "line", [r'{"level":"info","msg":"Gr\xf6\xdfe \\x41\n"}', r'level=info msg="Gr\xf6\xdfe \\x41\n"']
+)
+def test_bytes_that_are_shown_leave_the_line_what_it_is(line: str) -> None:
+    """They come from files in another encoding, and from nginx."""
+    found = parsed("auto", line)
+    assert (found["severity"], found["message"]) == ("info", "Gr\\xf6\\xdfe \\x41\n")
+
+
+def test_a_message_is_the_line_where_none_is_named() -> None:
+    line = '{"time":1795531741,"user":1}'
+    assert parsed("json", line) == COMMON | {"severity": "plain", "message": line, "user": 1}
+
+
+ACCESS = '192.0.2.1 - ann [24/Nov/2026:14:49:01 +0000] "GET /a?b=c HTTP/1.1" 404 153 "https://example.org/" "curl/8"'
+REQUEST = {
+    "severity": "warning",
+    "message": "GET /a?b=c HTTP/1.1",
+    "client": "192.0.2.1",
+    "user": "ann",
+    "method": "GET",
+    "path": "/a?b=c",
+    "protocol": "HTTP/1.1",
+    "status": 404,
+    "size": 153,
+    "referrer": "https://example.org/",
+    "agent": "curl/8",
+}
+
+
+@pytest.mark.parametrize(
+    ("line", "more"),
+    [
+        (ACCESS, {}),
+        (f"{ACCESS}  ", {}),
+        (f"www.example.org:443 {ACCESS}", {"host": "www.example.org:443"}),
+        (f'{ACCESS} "-" 0.003', {"rest": '"-" 0.003'}),
+        (ACCESS.partition(' "https')[0], {"referrer": None, "agent": None}),
+    ],
+)
+def test_access_logs(line: str, more: dict[str, Any]) -> None:
+    for name in ("nginx", "apache", "auto"):
+        assert parsed(name, line) == COMMON | REQUEST | more
+
+
+def test_a_request_that_is_none() -> None:
+    line = r'192.0.2.1 - - [24/Nov/2026:14:49:01 +0000] "\x16\x03 \"" 400 - "-" "-"'
+    found = parsed("nginx", line)
+    assert found is not None
+    assert (found["message"], found["size"], found["agent"], found["user"]) == (r"\x16\x03 \"", 0, None, None)
+
+
+def test_error_logs() -> None:
+    line = (
+        '2026/11/24 14:49:01 [error] 12#34: *5 open() "/srv/x" failed (2: No such file or directory), '
+        'client: 192.0.2.1, server: example.org, request: "GET /x, y HTTP/1.1", host: "example.org"'
+    )
+    assert parsed("nginx", line) == COMMON | {
+        "severity": "error",
+        "message": 'open() "/srv/x" failed (2: No such file or directory)',
+        "pid": 12,
+        "tid": 34,
+        "connection": 5,
+        "client": "192.0.2.1",
+        "server": "example.org",
+        "request": "GET /x, y HTTP/1.1",
+        "host": "example.org",
+    }
+    line = "[Tue Nov 24 14:49:01.000123 2026] [core:error] [pid 12:tid 34] [client 192.0.2.1:5] AH00035: access denied"
+    assert parsed("apache", line) == COMMON | {
+        "severity": "error",
+        "message": "AH00035: access denied",
+        "module": "core",
+        "pid": 12,
+        "tid": 34,
+        "client": "192.0.2.1:5",
+    }
+
+
+@pytest.mark.parametrize(
+    ("line", "value"),
+    [
+        (
+            "<27>Nov 24 14:49:01 mail postfix/smtpd[812]: lost connection",
+            {"severity": "error", "message": "lost connection", "app": "postfix/smtpd", "pid": "812", "facility": 3},
+        ),
+        (
+            "Nov 24 14:49:01 mail kernel: [ 12.3] usb 1-1: new device",
+            {"severity": "plain", "message": "[ 12.3] usb 1-1: new device", "app": "kernel", "pid": None},
+        ),
+        (
+            "2026-11-24T14:49:01.000001+00:00 mail cron[9]: (root) failed",
+            {"severity": "plain", "message": "(root) failed", "app": "cron", "pid": "9"},
+        ),
+        (
+            r'<165>1 2026-11-24T14:49:01.000003Z mail app - ID47 [a@1 x="1" y="\"q\" ]"][b z=""] text',
+            {
+                "severity": "info",
+                "message": "text",
+                "app": "app",
+                "pid": None,
+                "msgid": "ID47",
+                "facility": 20,
+                "a@1.x": "1",
+                "a@1.y": '"q" ]',
+                "b.z": "",
+            },
+        ),
+    ],
+)
+def test_syslog(line: str, value: dict[str, Any]) -> None:
+    assert parsed("syslog", line) == parsed("auto", line) == COMMON | {"host": "mail"} | value
+
+
+def test_an_expression_of_ones_own() -> None:
+    pattern = r"(?P<time>\S+) (?P<level>\w+) \[(?P<thread>[^]]*)\] (?P<message>.*)"
+    value = {"severity": "error", "message": "no", "thread": "main"}
+    assert parsed("regex", "2026-11-24T14:49:01 SEVERE [main] no", pattern) == COMMON | value
+    assert parsed("regex", "something else", pattern) is None
+
+
+@pytest.mark.parametrize(
+    ("line", "severity", "message"),
+    [
+        ("2026-11-24 14:49:01,000 ERROR moldau: no", "error", "ERROR moldau: no"),
+        ("[2026-11-24 14:49:01] started", "plain", "started"),
+        ("2026-11-24T14:49:01Z INFO main: started", "info", "INFO main: started"),
+        ("2026-11-24 14:49:01 status installed libc-bin:amd64", "plain", "status installed libc-bin:amd64"),
+    ],
+)
+def test_auto_takes_any_line_that_begins_with_its_time(line: str, severity: str, message: str) -> None:
+    assert parsed("auto", line) == COMMON | {"severity": severity, "message": message}
+
+
+@pytest.mark.parametrize("name", [name for name in NAMES if name != "regex"])
+@pytest.mark.parametrize("line", ["", "plain text", "{", "[1]", "[x]", "<1>", "2026", "\ufffd", "Traceback: x"])
+def test_what_is_of_no_format(name: str, line: str) -> None:
+    assert parsed(name, line) is None
+
+
+@given(name=st.sampled_from([name for name in NAMES if name != "regex"]), line=st.text(' <>[]{}"=:1aN/+-', max_size=60))
+def test_any_line_is_parsed_or_not(name: str, line: str) -> None:
+    parsed(name, line)
+
+
+@pytest.mark.parametrize(
+    ("line", "fields"),
+    [
+        ("2026-11-24 14:49:01 Zebra up", {"timestamp": AT, "message": "Zebra up"}),
+        ("2026-11-24 14:49:01 -12 left", {"timestamp": AT, "message": "-12 left"}),
+        ("2026-11-24 15:49:01 CET up", {"timestamp": AT, "message": "up"}),
+        ("2026-11-24 2:49:01 PM up", {"timestamp": AT, "message": "up"}),
+        ("Tue Nov 24 09:49:01 EST 2026 up", {"timestamp": AT, "message": "up"}),
+        ("2026-11-24 14:49:01 IST up", None),
+        ("2026-11-24 15:49:01 Europe/Berlin up", {"timestamp": AT, "message": "up"}),
+        ("2026-11-24 14:49:01 - my app - INFO - a retry failed", {"severity": "info"}),
+        ("2026-11-24 14:49:01 opened the error page", {"severity": "plain"}),
+        ("2026-11-24 19:49:01 +05 LOG:  up", {"timestamp": AT, "message": "LOG:  up"}),
+        ("2026-11-24 14:49:01 the backup failed", {"severity": "plain"}),
+        ('msg="now at level=error" a=1', {"severity": "plain"}),
+        ('{"alarm":{"level":"critical"}}', {"severity": "plain"}),
+        ("Nov 24 14:49:01 sshd[7]: up", {"host": None, "app": "sshd", "pid": "7"}),
+        (ACCESS.replace(" ", ", 192.0.2.2 ", 1), {"client": "192.0.2.1", "proxies": "192.0.2.2", "user": "ann"}),
+        (f"2026-11-24T14:49:01Z stdout F {ACCESS}", {"timestamp": AT, "client": None}),
+        (f"web-1 | {ACCESS}", None),
+        ("2026-11-24 14:49:01 info retry failed, level=error", {"severity": "info"}),
+        ("2026-11-24 14:49:01 switched mode to DEBUG with 0 errors", {"severity": "plain"}),
+        ("\x1b[2m2026-11-24T14:49:01Z\x1b[0m \x1b[33mWARN\x1b[0m up", {"timestamp": AT, "severity": "warning"}),
+        ('{"msg":"up","loss":NaN,"best":-Infinity}', {"message": "up", "loss": "NaN", "best": "-Infinity"}),
+        pytest.param('{"a":' * 20_000, None, id="deep"),
+    ],
+)
+def test_fields_are_right_or_the_line_is_unparsed(line: str, fields: dict[str, Any] | None) -> None:
+    found = parsed("auto", line)
+    assert (found and {name: found.get(name) for name in fields or found}) == fields

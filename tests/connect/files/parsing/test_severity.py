@@ -1,0 +1,63 @@
+"""Severities by the names and numbers of levels. Those of whole lines are tested with the quickstart's counts."""
+
+from __future__ import annotations
+
+import pytest
+
+from moldau.connect.files.parsing.severity import (
+    severity_of,
+    severity_of_level,
+    severity_of_priority,
+    severity_of_status,
+    stated_severity,
+)
+
+
+@pytest.mark.parametrize(
+    ("level", "severity"),
+    [
+        ("WARN", "warning"),
+        ("Error", "error"),
+        (30, "info"),
+        ("3", "error"),
+        ("chatty", None),
+        (None, None),
+        (True, None),
+    ],
+)
+def test_levels(level: object, severity: str | None) -> None:
+    assert severity_of_level(level) == severity
+
+
+def test_numbers_of_protocols() -> None:
+    assert [severity_of_priority(priority) for priority in (0, 11, 165)] == ["critical", "error", "info"]
+    assert [severity_of_status(status) for status in ("200", "404", "503")] == ["info", "warning", "error"]
+
+
+@pytest.mark.parametrize(
+    ("line", "severity"),
+    [
+        (b"Failed password for root", "plain"),
+        (b"Error handling is enabled", "plain"),
+        (b"debug mode is off", "plain"),
+        (b"user wrote: ERROR again", "plain"),
+        (b"got ERROR from the peer", "plain"),
+        (b"changed to level=debug", "plain"),
+        (b'a=1 msg="x level=error"', "plain"),
+        (b'found "page" 500 12 times', "plain"),
+        (b"main ERROR cannot connect", "error"),
+        (b"error: no route", "error"),
+        (b"error\tno route", "error"),
+        (b"Warning    disk is slow", "warning"),
+        (b'a=b msg="level=error" level=warn', "warning"),
+        (b'stderr F {"level":"info","msg":"it failed"}', "info"),
+        (b"stderr F ts=1 level=debug", "debug"),
+        (b'web-1 | ::1 - - [24/Nov/2026:14:49:01 +0000] "GET / HTTP/1.1" 503 0', "error"),
+    ],
+)
+def test_only_a_level_of_the_line_itself_is_stated(line: bytes, severity: str) -> None:
+    assert stated_severity(line) == severity
+
+
+def test_the_summary_still_judges_by_words() -> None:
+    assert severity_of(b"Failed password for root") == "error"

@@ -1,0 +1,186 @@
+"""In bulk or record by record, each line of a file is in its topic once."""
+
+from __future__ import annotations
+
+import threading
+import time
+from typing import Any
+
+import pytest
+
+from moldau.client.config import Connection
+from moldau.client.errors import Unreachable
+from moldau.client.producer.bulk_producer import BulkProducer
+from moldau.connect.runtime import bulk_source_task
+from moldau.connect.runtime.bulk_source_task import BulkSourceTask
+from moldau.connect.runtime.source_task import SourceTask
+from tests.support.apps.connect_rig import ConnectRig, until
+
+FILES = {"connector.class": "FileStreamSource"}
+
+
+@pytest.fixture
+def lives(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """The kind of each life that begins."""
+    begun: list[str] = []
+    for kind in (BulkSourceTask, SourceTask):
+
+        def connect(self: Any, connection: Any, kind: Any = kind, real: Any = kind._connect) -> None:
+            begun.append(kind.__name__)
+            real(self, connection)
+
+        monkeypatch.setattr(kind, "_connect", connect)
+    return begun
+
+
+def test_lines_come_in_bulk_and_go_on_after_a_restart(rig: ConnectRig, lives: list[str]) -> None:
+    for _ in range(3):
+        rig.grow(5000)
+        with rig.worker() as worker:
+            task = worker.create(rig.source() | FILES).tasks[0]
+            until(lambda task=task: task.records >= 5000)
+    assert rig.values() == rig.expected()
+    assert lives == ["BulkSourceTask"] * 3
+
+
+def test_after_any_trouble_it_goes_on_one_by_one_and_then_in_bulk(
+    rig: ConnectRig, lives: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(bulk_source_task, "_LONGEST_S", 0.3)
+    broken = ["append", "commit", "commit", "open"]
+
+    def planted(name: str, real: Any) -> Any:
+        def breaks(*given: Any) -> None:
+            if broken and broken[0] == name:
+                broken.pop(0)
+                if len(broken) == 1:
+                    real(*given)  # it was stored, and nobody heard
+                raise Unreachable("planted")
+            real(*given)
+
+        return breaks
+
+    for name in set(broken):
+        monkeypatch.setattr(BulkProducer, name, planted(name, getattr(BulkProducer, name)))
+    with rig.worker() as worker:
+        worker.create(rig.source() | FILES)
+        while broken:
+            until(lambda: lives[-1:] == ["BulkSourceTask"])
+            rig.grow(700)
+            until(lambda: len(rig.values()) >= rig.lines)
+    assert rig.values() == rig.expected()
+    assert "SourceTask" in lives
+
+
+def test_however_short_a_life_one_by_one_is_it_gets_on(rig: ConnectRig, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A start may take longer than such a life is to last."""
+
+    def refuses(*_given: Any) -> None:
+        raise Unreachable("planted")
+
+    monkeypatch.setattr(bulk_source_task, "_FIRST_S", 0.0)
+    monkeypatch.setattr(bulk_source_task, "_LONGEST_S", 0.0)
+    monkeypatch.setattr(BulkProducer, "append", refuses)
+    rig.grow(10)
+    with rig.worker() as worker:
+        (task,) = worker.create(rig.source() | FILES).tasks
+        until(lambda: task.records == 10)
+    assert rig.values() == rig.expected()
+
+
+def test_nothing_begins_anew_after_a_stop(rig: ConnectRig, lives: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
+    """Where no broker answers, that would take long."""
+    begun = threading.Event()
+
+    def fails(*_given: Any) -> None:
+        begun.set()
+        until(lambda: task.stopping.is_requested)
+        raise Unreachable("planted")
+
+    with monkeypatch.context() as planted:
+        planted.setattr(BulkProducer, "commit", fails)
+        with rig.worker() as worker:
+            (task,) = worker.create(rig.source() | FILES).tasks
+            rig.grow(10)
+            assert begun.wait(30)
+    assert lives == ["BulkSourceTask"]
+    with rig.worker() as worker:
+        worker.create(rig.source() | FILES)
+        until(lambda: len(rig.values()) == 10)
+    assert rig.values() == rig.expected()
+
+
+@pytest.mark.parametrize("step", ["open", "append"])
+def test_a_life_that_stores_nothing_does_not_go_well(
+    rig: ConnectRig, monkeypatch: pytest.MonkeyPatch, step: str
+) -> None:
+    """However long it lasts: the start may be slow, or the source idle until what is refused comes."""
+    pauses: list[float] = []
+    real = SourceTask.__init__
+
+    def made(self: Any, *given: Any) -> None:
+        if type(self) is SourceTask:
+            pauses.append(given[-1])
+        real(self, *given)
+
+    def fails(*_given: Any) -> None:
+        time.sleep(0.01)
+        raise Unreachable("planted")
+
+    monkeypatch.setattr(SourceTask, "__init__", made)
+    monkeypatch.setattr(bulk_source_task, "_FIRST_S", 0.001)
+    monkeypatch.setattr(BulkProducer, step, fails)
+    with rig.worker() as worker:
+        worker.create(rig.source() | FILES)
+        until(lambda: rig.grow(1) or len(pauses) >= 3)
+    assert pauses[:3] == [0.002, 0.004, 0.008]
+
+
+def test_the_servers_of_its_producer_are_followed(rig: ConnectRig, monkeypatch: pytest.MonkeyPatch) -> None:
+    asked: list[str] = []
+    real = BulkProducer.__init__
+
+    def made(self: Any, connection: Connection, *more: Any) -> None:
+        asked.append(connection.bootstrap)
+        real(self, connection, *more)
+
+    monkeypatch.setattr(BulkProducer, "__init__", made)
+    own = f"{rig.connection.bootstrap},{rig.connection.bootstrap}"
+    rig.grow(10)
+    with rig.worker() as worker:
+        worker.create(rig.source(**{"producer.override.bootstrap.servers": own}) | FILES)
+        until(lambda: len(rig.values()) == 10)
+    assert asked == [own]
+
+
+@pytest.mark.parametrize(
+    "more",
+    [
+        {"producer.override.linger.ms": "5"},
+        {"producer.override.enable.idempotence": "true"},
+    ],
+)
+def test_settings_that_only_librdkafka_has_are_followed(
+    rig: ConnectRig, lives: list[str], more: dict[str, str]
+) -> None:
+    rig.grow(10)
+    with rig.worker() as worker:
+        worker.create(rig.source(**more) | FILES)
+        until(lambda: len(rig.values()) == 10)
+    assert lives == ["SourceTask"]
+
+
+def test_a_topic_is_made_and_lines_of_many_files_keep_their_order(rig: ConnectRig, lives: list[str]) -> None:
+    folder = rig.input.parent / "many"
+    folder.mkdir()
+    for number in range(30):
+        (folder / f"{number}.log").write_text("".join(f"{number} {line}\n" for line in range(number)))
+    text = {"key.converter": "StringConverter", "value.converter": "StringConverter"}
+    with rig.worker() as worker:
+        (task,) = worker.create(rig.source(file=str(folder), topic="made") | FILES | text).tasks
+        until(lambda: task.records == 30 * 29 // 2)
+        (folder / "3.log").unlink()  # its position is forgotten
+    found = [tuple(map(int, (value or b"").split())) for value in rig.values("made")]
+    assert sorted(found) == [(number, line) for number in range(30) for line in range(number)]
+    assert all([line for number, line in found if number == one] == list(range(one)) for one in range(30))
+    assert lives == ["BulkSourceTask"]

@@ -1,0 +1,92 @@
+"""A connector's configuration: whose setting is whose, and nothing ignored."""
+
+from __future__ import annotations
+
+import pytest
+
+from moldau.connect import BadSettings
+from moldau.connect.converters import JsonConverter, StringConverter
+from moldau.connect.runtime.config import WorkerSettings, validate_config
+
+SOURCE = {"name": "a", "connector.class": "tests.support.apps.connectors:Lines", "file": "f", "topic": "t"}
+SINK = {"name": "b", "connector.class": "tests.support.apps.connectors:JsonLines", "file": "f", "topics": "t"}
+
+
+def problems(given: dict[str, str], worker: dict[str, str] | None = None) -> dict[str, str]:
+    with pytest.raises(BadSettings) as raised:
+        validate_config(given, WorkerSettings(worker or {}))
+    return raised.value.problems
+
+
+def test_each_gets_its_settings() -> None:
+    config = validate_config({**SOURCE, "batch.size": "5", "producer.override.linger.ms": "7"}, WorkerSettings({}))
+    assert config.own == {"file": "f", "topic": "t", "batch.size": "5"}
+    assert config.client == {"linger.ms": "7"}
+    assert config.is_source
+    assert validate_config({**SINK, "tasks.max": "3"}, WorkerSettings({})).tasks == 3
+
+
+def test_converters_of_the_worker_and_of_a_connector() -> None:
+    plain = validate_config(SOURCE, WorkerSettings({}))
+    assert isinstance(plain.key_converter, StringConverter)
+    assert plain.value_converter.encode({"a": 1}, None) == b'{"a":1}'
+    worker = WorkerSettings({"value.converter": "JsonConverter", "value.converter.schemas.enable": "false"})
+    assert validate_config(SOURCE, worker).value_converter.encode({"a": 1}, None) == b'{"a":1}'
+    own = validate_config({**SOURCE, "value.converter": "org.apache.kafka.connect.json.JsonConverter"}, worker)
+    assert isinstance(own.value_converter, JsonConverter)
+    assert b"schema" in (own.value_converter.encode({"a": 1}, None) or b"")
+
+
+@pytest.mark.parametrize(
+    ("more", "name", "why"),
+    [
+        ({"transforms": "x", "transforms.x.type": "y"}, "transforms", "does not support"),
+        ({"header.converter": "x"}, "header.converter", "does not support"),
+        ({"fiel": "x"}, "fiel", "did you mean file?"),
+        ({"tasks.max": "0"}, "tasks.max", "must be at least 1"),
+        ({"value.converter": "Avro"}, "value.converter", "unknown converter"),
+        ({"value.converter.odd": "1"}, "value.converter.odd", "no such setting"),
+        ({"producer.override.odd": "1"}, "producer.override.odd", "No such configuration property"),
+        ({"consumer.override.linger.ms": "1"}, "consumer.override.linger.ms", "does not support"),
+        ({"topics": "1"}, "topics", "no such setting"),
+        ({"file": "${file:/no/such:x}"}, "file", "No such file"),
+    ],
+)
+def test_what_is_not_served_is_an_error(more: dict[str, str], name: str, why: str) -> None:
+    assert why in problems({**SOURCE, **more})[name]
+
+
+def test_settings_that_do_not_go_together() -> None:
+    dead = "errors.deadletterqueue.topic.name"
+    assert "topics" in problems({**SINK, "topics": ""})
+    assert "topics" in problems({**SINK, "topics.regex": "t.*"})
+    assert "errors.tolerance=all" in problems({**SINK, dead: "d"})[dead]
+    assert "reads this topic" in problems({**SINK, dead: "t", "errors.tolerance": "all"})[dead]
+    disabled = {"exactly.once.source.support": "disabled"}
+    assert "exactly.once.support" in problems({**SOURCE, "exactly.once.support": "required"}, disabled)
+
+
+@pytest.mark.parametrize("name", ["name", "connector.class"])
+def test_what_each_connector_needs(name: str) -> None:
+    assert list(problems({key: value for key, value in SOURCE.items() if key != name})) == [name]
+
+
+def test_a_file_of_kafka_connect_for_the_worker() -> None:
+    worker = WorkerSettings(
+        {
+            "bootstrap.servers": "b:9092",
+            "group.id": "g",
+            "key.converter": "org.apache.kafka.connect.json.JsonConverter",
+            "config.storage.topic": "c",
+            "plugin.path": "/usr/share/java",
+            "producer.linger.ms": "9",
+            "sasl.mechanism": "PLAIN",
+        }
+    )
+    assert worker.client == {"bootstrap.servers": "b:9092", "sasl.mechanism": "PLAIN"}
+    assert worker.ignored == ["config.storage.topic", "plugin.path"]
+    assert validate_config(SOURCE, worker).client == {"linger.ms": "9"}
+    with pytest.raises(BadSettings, match=r"offset\.storage\.topics"):
+        WorkerSettings({"offset.storage.topics": "x"})
+    with pytest.raises(BadSettings, match=r"value\.converter"):
+        WorkerSettings({"value.converter": "Avro"})

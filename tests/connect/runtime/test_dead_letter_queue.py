@@ -1,0 +1,24 @@
+"""Records that a sink refuses are kept with what was wrong."""
+
+from __future__ import annotations
+
+from moldau.client.consumer.bulk_reader import BulkReader
+from tests.support.apps.connect_rig import ConnectRig, until
+from tests.support.apps.connectors import written
+
+
+def test_refused_records_go_to_the_dead_letter_topic(rig: ConnectRig) -> None:
+    rig.grow(3)
+    dead = {"errors.tolerance": "all", "errors.deadletterqueue.topic.name": "dead"}
+    with rig.worker() as worker:
+        worker.create(rig.source("Tombstones"))
+        (task,) = worker.create(rig.sink(**dead, **{"errors.deadletterqueue.context.headers.enable": "true"})).tasks
+        until(lambda: task.records == 2)
+    assert written(rig.output) == ["0", "2"]
+    with BulkReader(rig.connection) as reader:
+        reader.seek({("dead", 0): 0})
+        (record,) = [record for part in reader.read(10) for record in part.records()]
+    assert record.key == str(rig.input).encode()
+    headers = dict(record.headers)
+    assert headers["__connect.errors.offset"] == b"1"
+    assert headers["__connect.errors.stage"] == b"TASK_PUT"

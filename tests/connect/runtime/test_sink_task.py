@@ -1,0 +1,121 @@
+"""A sink gets each record, and its offsets are committed behind it."""
+
+from __future__ import annotations
+
+import pytest
+from confluent_kafka import KafkaError, KafkaException
+from opentelemetry.sdk.trace import TracerProvider
+from opentelemetry.sdk.trace.export import SimpleSpanProcessor
+from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
+
+from moldau.connect.runtime import worker
+from moldau.connect.runtime.sink_task import commit
+from moldau.connect.runtime.tasks import TaskState
+from moldau.worker.tracing import Tracer
+from tests.support.apps.connect_rig import ConnectRig, until
+from tests.support.apps.connectors import written
+
+
+def test_through_a_topic_into_a_sink(rig: ConnectRig) -> None:
+    rig.grow(500)
+    with rig.worker() as worker:
+        worker.create(rig.source())
+        worker.create(rig.sink())
+        until(lambda: len(written(rig.output)) >= 500)
+    rig.grow(10)
+    with rig.worker() as worker:
+        worker.create(rig.source())
+        worker.create(rig.sink())
+        until(lambda: len(written(rig.output)) >= 510)
+    assert written(rig.output) == [str(line) for line in range(510)]
+
+
+def test_a_record_that_the_sink_refuses_stops_it(rig: ConnectRig) -> None:
+    rig.grow(3)
+    with rig.worker() as worker:
+        worker.create(rig.source("Tombstones"))
+        (task,) = worker.create(rig.sink()).tasks
+        until(lambda: task.state is TaskState.FAILED)
+        assert task.trace.startswith("lines-0, offset 1: the target rejects it: it has no value")
+        assert written(rig.output) == []
+
+
+def test_a_sink_that_answers_late_gets_each_record_once(rig: ConnectRig) -> None:
+    rig.grow(50)
+    with rig.worker() as worker:
+        worker.create(rig.source("Tombstones"))
+        (task,) = worker.create(
+            rig.sink("SlowToAnswer", **{"errors.tolerance": "all", "consumer.override.max.poll.records": "7"})
+        ).tasks
+        until(lambda: len(written(rig.output)) == 25)
+        assert task.state is TaskState.RUNNING
+    assert written(rig.output) == [str(line) for line in range(0, 50, 2)]
+
+
+def test_a_record_that_cannot_be_read_keeps_none_before_it_from_the_target(rig: ConnectRig) -> None:
+    producer = rig.connection.producer({})
+    for value in (b"1", b"2", b"no json", b"3"):
+        producer.produce("lines", value, partition=0)
+    producer.flush()
+    with rig.worker(value_converter_schemas_enable="false") as worker:
+        (task,) = worker.create(rig.sink("SlowToAnswer", **{"consumer.override.max.poll.records": "1"})).tasks
+        until(lambda: task.state is TaskState.FAILED)
+        assert task.trace.startswith("lines-0, offset 2: ")
+    assert set(written(rig.output)) == {1, 2}  # a new start may write some again
+
+
+def test_records_with_the_same_fields_come_as_rows(rig: ConnectRig) -> None:
+    producer = rig.connection.producer({})
+    for value in (b'{"a": 1, "b": 2}', b'{"b": 4, "a": 3}', b'{"a": 6, "b": null}'):
+        producer.produce("lines", value, partition=0)
+    producer.flush()
+    with rig.worker(value_converter_schemas_enable="false") as worker:
+        worker.create(rig.sink("RowLines"))
+        until(lambda: len(written(rig.output)) == 3)
+    assert written(rig.output) == [{"row": {"a": 1, "b": 2}}, {"row": {"a": 3, "b": 4}}, {"row": {"a": 6, "b": None}}]
+
+
+def test_a_refused_row_is_named_by_its_offset(rig: ConnectRig) -> None:
+    producer = rig.connection.producer({})
+    for value in (b'{"a": 1}', b'{"a": "x"}'):
+        producer.produce("lines", value, partition=0)
+    producer.flush()
+    with rig.worker(value_converter_schemas_enable="false") as worker:
+        (task,) = worker.create(rig.sink("RowLines")).tasks
+        until(lambda: task.state is TaskState.FAILED)
+        assert task.trace.startswith("lines-0, offset 1: the target rejects it: x is a text")
+
+
+def test_a_trace_leads_from_the_source_to_the_sink(rig: ConnectRig, monkeypatch: pytest.MonkeyPatch) -> None:
+    exporter = InMemorySpanExporter()
+    provider = TracerProvider()
+    provider.add_span_processor(SimpleSpanProcessor(exporter))
+    monkeypatch.setattr(worker, "tracer_from_environment", lambda service: Tracer(provider))
+    rig.grow(2)
+    with rig.worker() as running:
+        running.create(rig.source())
+        running.create(rig.sink())
+        until(lambda: len(written(rig.output)) == 2)
+    sent, processed = sorted(exporter.get_finished_spans(), key=lambda span: span.name, reverse=True)
+    assert (sent.name, processed.name) == ("send lines", "process out")
+    assert processed.parent is not None
+    assert processed.parent.span_id == sent.get_span_context().span_id
+
+
+@pytest.mark.parametrize(("code", "tries"), [(KafkaError.NOT_COORDINATOR, 3), (KafkaError.ILLEGAL_GENERATION, 1)])
+def test_a_commit_waits_for_a_coordinator_that_moves(code: int, tries: int) -> None:
+    class Group:
+        commits = 0
+
+        def commit(self, offsets: object, asynchronous: bool) -> None:
+            self.commits += 1
+            if self.commits < 3:
+                raise KafkaException(KafkaError(code))
+
+    group, waits = Group(), []
+    try:
+        commit(group, [], waits.append)
+    except KafkaException:
+        assert tries == 1
+    assert group.commits == tries
+    assert len(waits) == tries - 1

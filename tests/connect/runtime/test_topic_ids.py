@@ -1,0 +1,22 @@
+"""A running sink notices that its topic was recreated."""
+
+from __future__ import annotations
+
+import pytest
+
+from moldau.client.admin.admin_client import Admin
+from moldau.connect.runtime.topic_ids import SinkTopicIds, SinkTopicRecreated
+from tests.support.apps.connect_rig import ConnectRig
+from tests.support.wire.topic_admin import make_topic
+
+
+def test_a_topic_with_another_id_is_noticed(rig: ConnectRig) -> None:
+    cluster, clock = Admin(rig.connection), iter(range(0, 100, 10))
+    topics = SinkTopicIds(cluster, lambda: next(clock))
+    topics.assign(["lines"])
+    topics.check()
+    cluster.delete_topic("lines")
+    topics.check()
+    make_topic(rig.connection.bootstrap, "lines", 1)
+    with pytest.raises(SinkTopicRecreated, match="lines was deleted and created again"):
+        topics.check()

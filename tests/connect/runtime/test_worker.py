@@ -1,0 +1,47 @@
+"""Connectors are paused, stopped, changed and deleted while they run."""
+
+from __future__ import annotations
+
+import pytest
+
+from moldau.connect import BadSettings
+from moldau.connect.runtime.tasks import TaskState
+from moldau.connect.runtime.worker import ConnectorExists, UnknownConnector
+from tests.support.apps.connect_rig import ConnectRig, until
+from tests.support.apps.connectors import written
+
+
+def test_paused_stopped_and_resumed(rig: ConnectRig) -> None:
+    rig.grow(10)
+    with rig.worker() as worker:
+        (source,) = worker.create(rig.source()).tasks
+        (sink,) = worker.create(rig.sink()).tasks
+        until(lambda: len(written(rig.output)) == 10)
+        worker.set_state("lines", TaskState.PAUSED)
+        worker.set_state("out", TaskState.PAUSED)
+        until(lambda: source.state is sink.state is TaskState.PAUSED)
+        rig.grow(10)
+        worker.set_state("lines", TaskState.RUNNING)
+        until(lambda: len(rig.values()) == 20)
+        assert len(written(rig.output)) == 10
+        worker.set_state("out", TaskState.STOPPED)
+        assert worker.get("out").tasks == []
+        worker.set_state("out", TaskState.RUNNING)
+        until(lambda: len(written(rig.output)) == 20)
+    assert written(rig.output) == [str(line) for line in range(20)]
+
+
+def test_other_settings_and_deleting(rig: ConnectRig) -> None:
+    with rig.worker() as worker:
+        assert worker.change(rig.source())
+        with pytest.raises(ConnectorExists):
+            worker.create(rig.source())
+        with pytest.raises(BadSettings):
+            worker.change(rig.source(topic_="other"))
+        assert not worker.change(rig.source(topic="others"))
+        rig.grow(5)
+        until(lambda: worker.get("lines").tasks[0].records == 5)
+        assert rig.values("others") == rig.expected()
+        worker.delete("lines")
+        with pytest.raises(UnknownConnector):
+            worker.get("lines")

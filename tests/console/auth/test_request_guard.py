@@ -1,0 +1,41 @@
+"""Requests that are refused before a page sees them."""
+
+from __future__ import annotations
+
+import pytest
+
+from moldau.console.auth.request_guard import RequestGuard
+
+
+async def nothing(*_: object) -> None: ...
+
+
+GUARD = RequestGuard(nothing, "console.example:8443")
+
+
+@pytest.mark.parametrize(
+    "headers",
+    [
+        {"host": "localhost:8080"},
+        {"host": "[::1]:8080", "origin": "http://[::1]:8080"},
+        {"host": "console.example:8443", "origin": "https://Console.example:8443"},
+        {"host": "127.0.0.1:8080", "origin": "https://console.example:8443", "sec-fetch-site": "same-origin"},
+    ],
+)
+def test_our_own_pages_may_ask(headers: dict[str, str]) -> None:
+    assert GUARD.rejection_reason("POST", headers) == ""
+
+
+@pytest.mark.parametrize(
+    "headers",
+    [
+        {},
+        {"host": "evil.example"},
+        {"host": "[::1"},
+        {"host": "localhost:8080", "origin": "http://localhost:3000"},
+        {"host": "localhost:8080", "origin": "null"},
+        {"host": "localhost:8080", "sec-fetch-site": "same-site"},
+    ],
+)
+def test_others_may_not(headers: dict[str, str]) -> None:
+    assert GUARD.rejection_reason("POST", headers) != ""

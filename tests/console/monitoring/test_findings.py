@@ -1,0 +1,113 @@
+"""What is wrong with a cluster, the worst first, each with its next step."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from moldau.client.admin.log_dirs import LogDirDescription
+from moldau.client.admin.metadata import ClusterState
+from moldau.client.admin.quorum import QuorumInfo, QuorumNodeInfo
+from moldau.client.connect_rest import ConnectorStatus, TaskStatus
+from moldau.client.groups.lag import GroupLag, PartitionLag
+from moldau.client.model import BrokerNode, GroupDescription, MemberDescription, PartitionInfo, TopicDescription
+from moldau.console.monitoring.cluster_monitor import ClusterSnapshot
+from moldau.console.monitoring.findings import Severity, connector_findings, findings
+from moldau.console.monitoring.trends import Trends
+
+NOW_S = 1_800_000_000.0
+GIB = 1 << 30
+
+
+def state(*partitions: PartitionInfo, controller: int = 1) -> ClusterState:
+    brokers = tuple(BrokerNode(node, "host", 9092, None) for node in (1, 2))
+    return ClusterState("c", controller, brokers, (TopicDescription("orders", "", False, partitions),))
+
+
+def found(
+    cluster: ClusterState | None = None,
+    groups: tuple[GroupLag, ...] = (),
+    directories: tuple[LogDirDescription, ...] = (),
+    quorum: QuorumInfo | None = None,
+    lags: Trends | None = None,
+    disks: Trends | None = None,
+) -> list[tuple[Severity, str]]:
+    fine = state(PartitionInfo(0, 1, (1, 2), (1, 2)))
+    by_name = {lag.group.name: lag for lag in groups}
+    seen = ClusterSnapshot(int(NOW_S * 1000), cluster or fine, by_name, {}, directories, quorum, ())
+    every = findings(seen, lags or Trends(2), disks or Trends(1))
+    assert all(each.step.endswith(".") for each in every)
+    return [(each.severity, each.text) for each in every]
+
+
+def series(columns: int, name: str, first: float, per_second: float, *more: float, looks: int = 30) -> Trends:
+    trends = Trends(columns)
+    for step in range(looks):
+        trends.add(NOW_S - 10 * (looks - 1 - step), {name: (first + per_second * 10 * step, *more)})
+    return trends
+
+
+def test_nothing_is_wrong() -> None:
+    assert found() == []
+
+
+def test_partitions_and_brokers() -> None:
+    parts = (PartitionInfo(0, -1, (3,), ()), PartitionInfo(1, 1, (1, 3), (1,)), PartitionInfo(2, 1, (1, 2, 3), (1, 2)))
+    assert found(state(*parts)) == [
+        (Severity.PROBLEM, "Broker 3 is down"),
+        (Severity.PROBLEM, "1 offline partition: orders-0"),
+        (Severity.PROBLEM, "1 partition with only one in-sync replica: orders-1"),
+        (Severity.WARNING, "1 under-replicated partition: orders-2"),
+    ]
+    assert found(state(controller=-1)) == [(Severity.PROBLEM, "The cluster has no active controller")]
+
+
+def test_controllers_that_are_silent() -> None:
+    replicas = tuple(QuorumNodeInfo(node, "", "voter", 1, 0, 9000 if node == 3 else 10) for node in (1, 2, 3))
+    assert found(quorum=QuorumInfo(1, 1, 1, replicas)) == [(Severity.WARNING, "No contact to controller 3")]
+
+
+def disk(usable: int, error: int = 0) -> LogDirDescription:
+    return LogDirDescription(1, "/data", error, 5, GIB, 100 * GIB, usable)
+
+
+def test_disks() -> None:
+    assert found(directories=(disk(50 * GIB),)) == []
+    assert found(directories=(disk(-1),)) == []
+    assert found(directories=(disk(0, 56),))[0][1].startswith("Log directory /data of broker 1 has failed")
+    assert found(directories=(disk(0),)) == [(Severity.PROBLEM, "The disk of /data of broker 1 is full")]
+    assert found(directories=(disk(5 * GIB),)) == [(Severity.WARNING, "The disk of /data of broker 1 has 5 % left")]
+    assert found(directories=(disk(40 * GIB),), disks=series(1, "1:/data", 41 * GIB, -GIB / 300)) == []  # for minutes
+    filling = series(1, "1:/data", 43 * GIB, -GIB / 300, looks=90)
+    ((severity, text),) = found(directories=(disk(40 * GIB),), disks=filling)
+    assert (severity, "will be full in 3.3 h" in text) == (Severity.PROBLEM, True)
+    assert found(directories=(disk(40 * GIB),), disks=series(1, "1:/data", 39 * GIB, GIB / 300)) == []
+
+
+def group(members: int = 1, age_s: float = 600, **more: Any) -> GroupLag:
+    of = GroupDescription("g", "stable", "classic", 1, members=(MemberDescription("m", "c", "h", None, ()),) * members)
+    return GroupLag(of, (PartitionLag("orders", 0, 100, 1100, int((NOW_S - age_s) * 1000), **more),))
+
+
+def test_groups_are_judged_by_where_they_go() -> None:
+    growing, falling, steady = (series(2, "g", 1000, change, 600.0) for change in (10, -3, 0))
+    assert found(groups=(group(),), lags=growing)[0][1] == "Group g falls further behind: 1000 records, 10 min"
+    assert found(groups=(group(),), lags=falling) == []
+    assert found(groups=(group(),), lags=steady) == [(Severity.WARNING, "Group g is 10 min behind")]
+    assert found(groups=(group(age_s=5),), lags=growing) == []
+    assert found(groups=(group(members=0),), lags=growing) == [
+        (Severity.NOTE, "1 group with unread records and no members: g")
+    ]
+    lost = found(groups=(group(age_s=5, start=400),))
+    assert lost == [(Severity.PROBLEM, "Group g lost 300 records: retention deleted them before they were read")]
+
+
+def test_connectors() -> None:
+    tasks = (TaskStatus(0, "RUNNING", "w"), TaskStatus(1, "FAILED", "w", "no"))
+    connectors = [
+        ConnectorStatus("a", "sink", "RUNNING", "w", tasks, {}),
+        ConnectorStatus("b", "sink", "FAILED", "w", (), {}),
+    ]
+    assert [each.text for each in connector_findings(connectors)] == [
+        "Connector a: 1 of 2 tasks failed",
+        "Connector b: it failed",
+    ]

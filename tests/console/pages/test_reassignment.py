@@ -1,0 +1,33 @@
+"""Partitions that move. Moves between real brokers are in the browser's tests."""
+
+from __future__ import annotations
+
+import pytest
+
+from moldau.client.reassignment.reassignments import PartitionReassignment
+from moldau.console.pages import reassignment
+from tests.console.pages.conftest import Full
+
+
+def test_one_broker_has_nothing_to_give_away(full: Full) -> None:
+    assert "No reassignment is in progress." in full.web.get("/brokers/moves").text
+    assert "the partitions are balanced" in full.web.get("/brokers/moves?plan=1").text
+    assert "only these can host it" in full.web.get("/brokers/moves?plan=1&topic=orders&factor=2").text
+    assert "is not a valid replication factor" in full.web.get("/brokers/moves?plan=1&factor=0").text
+    assert "Topic x does not exist" in full.web.get("/brokers/moves?plan=1&topic=x").text
+
+
+def test_a_plan_begins_with_where_partitions_are_going(full: Full, monkeypatch: pytest.MonkeyPatch) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr(
+            reassignment, "list_reassignments", lambda _: [PartitionReassignment("orders", 0, (7, 8, 1), (7, 8), (1,))]
+        )
+        full.web.post("/brokers/moves/cancel", {})  # fills the cache anew
+        page = full.web.get("/brokers/moves?plan=1&topic=orders").text
+    full.web.post("/brokers/moves/cancel", {})
+    assert "orders-0 needs 2 brokers" in page
+
+
+def test_plans_that_cannot_be(full: Full) -> None:
+    assert "The plan cannot be read" in full.web.post("/brokers/moves", {"plan": "{"}).text
+    assert "0 reassignments cancelled" in full.web.post("/brokers/moves/cancel", {}).text

@@ -1,0 +1,26 @@
+"""Tables, sorted and cut as the address says."""
+
+from __future__ import annotations
+
+from moldau.console.rendering.tables import paginate
+
+ROWS = [{"name": name, "size": size} for name, size in (("b", 2), ("a", None), ("c", 3))]
+
+
+def names(query: dict[str, str], size: int = 10) -> str:
+    return "".join(row["name"] for row in paginate(ROWS, query, "name", ("name", "size"), size).rows)
+
+
+def test_order_and_pages() -> None:
+    assert names({}) == "abc"
+    assert names({"sort": "-name"}) == "cba"
+    assert names({"sort": "size"}) == "bca"
+    assert names({"sort": "-size"}) == "cba"
+    assert names({"page": "2"}, 2) == "c"
+
+
+def test_nonsense_counts_as_nothing() -> None:
+    assert names({"sort": "--name", "page": "-1"}) == "abc"
+    assert names({"page": "999999999999999"}, 2) == "ab"
+    page = paginate([], {"page": "7"}, "name", ("name",))
+    assert (page.number, page.last, page.total, page.until) == (1, 1, 0, 0)

@@ -1,0 +1,48 @@
+"""One answer out of others."""
+
+from __future__ import annotations
+
+from moldau.core.base.pending import WEIGHT, Pending
+from moldau.core.coordinators.pending_results import ENTRY_WEIGHT, gather_pending, map_pending, with_weight
+
+
+def test_what_is_there_is_mapped_at_once() -> None:
+    assert map_pending(3, str) == "3"
+
+
+def test_what_comes_later_is_mapped_later() -> None:
+    answer: Pending[int] = Pending()
+    result = map_pending(answer, str)
+    assert isinstance(result, Pending)
+    assert not result.done
+    answer.complete(3)
+    assert result.value == "3"
+
+
+def test_abandoning_goes_through() -> None:
+    told: list[str] = []
+    answers: list[Pending[int]] = [Pending(lambda: told.append("a")), Pending(lambda: told.append("b"))]
+    for result in (map_pending(answers[0], str), gather_pending([answers[1], 1])):
+        assert isinstance(result, Pending)
+        result.abandon()
+    assert told == ["a", "b"]
+
+
+def test_gathering_waits_for_the_last_and_keeps_the_order() -> None:
+    first: Pending[int] = Pending()
+    last: Pending[int] = Pending()
+    result = gather_pending([first, 2, last])
+    assert isinstance(result, Pending)
+    last.complete(3)
+    assert not result.done
+    first.complete(1)
+    assert result.value == [1, 2, 3]
+    assert gather_pending([1, 2]) == [1, 2]
+    assert gather_pending([]) == []
+
+
+def test_an_answer_that_waits_weighs_by_its_entries() -> None:
+    assert with_weight(3, 100) == 3
+    answer: Pending[int] = Pending()
+    assert with_weight(answer, 100) is answer
+    assert answer.weight == WEIGHT + 100 * ENTRY_WEIGHT

@@ -1,0 +1,65 @@
+"""What headers claim, and what is wrong with them."""
+
+from __future__ import annotations
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from moldau.core.base.errors import CorruptData, Refusal
+from moldau.core.log.conditional_append.claims import (
+    BAD_ID,
+    BAD_VERSION,
+    NO_KEY,
+    NO_VERSION,
+    BatchWithClaims,
+    VersionClaim,
+    claims_of,
+    read_claims,
+)
+from moldau.core.protocol.batch import Headers, Record, build_batch
+from tests.support.log.versioned_batches import versioned_batch
+
+
+@pytest.mark.parametrize("codec", ["none", "zstd"])
+def test_claims_are_read_from_any_codec(codec: str) -> None:
+    batch = versioned_batch([("a", 1), ("ä", 12)], "id-1", compression=codec)
+    assert claims_of(batch) == [VersionClaim(b"a", 1, b"id-1"), VersionClaim("ä".encode(), 12, b"id-1")]
+    assert claims_of(versioned_batch([("a", 3)])) == [VersionClaim(b"a", 3, b"")]
+
+
+def test_what_was_read_is_not_read_again() -> None:
+    claims = [VersionClaim(b"x", 9, b"")]
+    assert claims_of(BatchWithClaims.of(versioned_batch([("a", 1)]), claims)) is claims
+
+
+@pytest.mark.parametrize(
+    ("key", "headers", "problem"),
+    [
+        (None, [("moldau.version", b"1")], NO_KEY),
+        (b"k", [], NO_VERSION),
+        (b"k", [("other", b"1"), ("more", None)], NO_VERSION),
+        *((b"k", [("moldau.version", value)], BAD_VERSION) for value in (b"", b"0", b"01", b"-1", b"1 ", b"9" * 19)),
+        (b"k", [("moldau.version", None)], BAD_VERSION),
+        (b"k", [("moldau.version", b"1"), ("moldau.version", b"1")], BAD_VERSION),
+        *((b"k", [("moldau.version", b"1"), ("moldau.id", value)], BAD_ID) for value in (b"", b"x" * 37, None)),
+        (b"k", [("moldau.version", b"1"), ("moldau.id", b"a"), ("moldau.id", b"a")], BAD_ID),
+    ],
+)
+def test_wrong_records_are_named(key: bytes | None, headers: Headers, problem: str) -> None:
+    good = Record(0, 5, b"k", None, [("moldau.version", b"1"), ("other", None)])
+    outcome = claims_of(build_batch([good, Record(1, 5, key, b"v", headers)]))
+    assert isinstance(outcome, Refusal)
+    assert (outcome.message, outcome.records) == (problem, ((1, problem),))
+
+
+@given(st.binary(max_size=80), st.integers(0, 200), st.integers(0, 1 << 31))
+def test_what_holds_no_records_is_found_out(noise: bytes, position: int, count: int) -> None:
+    data = versioned_batch([("key", 1), ("key", 2)], "id-1")[61:]
+    position %= len(data)
+    for content in (noise, data[:position] + noise + data[position + len(noise) :]):
+        try:
+            found = read_claims(content, count)
+        except (CorruptData, IndexError):
+            continue
+        assert isinstance(found, Refusal) or len(found) == count

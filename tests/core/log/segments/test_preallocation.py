@@ -1,0 +1,61 @@
+"""Room ahead of a file: zeros that small appends are written into."""
+
+from __future__ import annotations
+
+import errno
+
+import pytest
+
+from moldau.core.log.segments.preallocation import PREALLOCATE_BYTES, SMALL_BYTES, Preallocation
+from tests.support.faults.memory_files import FaultyFiles, MemoryFiles
+
+
+@pytest.fixture
+def files() -> FaultyFiles:
+    disk = MemoryFiles()
+    disk.write_file("/log", b"held")
+    return FaultyFiles(disk)
+
+
+def test_appends_go_into_it_and_it_goes(files: FaultyFiles) -> None:
+    room = Preallocation(files, "/log", 4)  # type: ignore[arg-type]
+    assert files.inner.read_file("/log") == b"held" + bytes(PREALLOCATE_BYTES)
+    room.write([b" and", b" more"], 4)
+    assert files.inner.read_file("/log") == b"held and more".ljust(PREALLOCATE_BYTES + 4, b"\0")
+    room.trim(13)
+    assert files.inner.read_file("/log") == b"held and more"
+    assert files.inner.open_handles() == []
+
+
+def test_it_is_made_anew_behind_small_appends_only(files: FaultyFiles) -> None:
+    room = Preallocation(files, "/log", 4)  # type: ignore[arg-type]
+    position = 4
+    while position <= 4 + PREALLOCATE_BYTES:
+        room.write([b"x" * SMALL_BYTES], position)
+        position += SMALL_BYTES
+    assert files.calls["truncate"] == 2
+    assert len(files.inner.read_file("/log")) == position + PREALLOCATE_BYTES
+    room.write([b"y" * (2 * PREALLOCATE_BYTES)], position)
+    assert files.calls["truncate"] == 2
+    assert len(files.inner.read_file("/log")) == position + 2 * PREALLOCATE_BYTES
+    room.close()
+
+
+def test_a_write_that_takes_a_part_goes_on(files: FaultyFiles) -> None:
+    class Short(MemoryFiles):
+        def pwrite(self, handle, data, position):
+            return super().pwrite(handle, data[:3], position)
+
+    disk = Short()
+    disk.close(disk.open_write("/log"))
+    room = Preallocation(disk, "/log", 0)
+    room.write([b"in ", b"pieces"], 0)
+    room.trim(9)
+    assert disk.read_file("/log") == b"in pieces"
+
+
+def test_without_room_no_handle_stays(files: FaultyFiles) -> None:
+    files.fail("truncate", OSError(errno.EFBIG, "no"))
+    with pytest.raises(OSError, match="no"):
+        Preallocation(files, "/log", 4)  # type: ignore[arg-type]
+    assert files.inner.open_handles() == []

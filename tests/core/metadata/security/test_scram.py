@@ -1,0 +1,50 @@
+"""SCRAM credentials in the metadata: Kafka's answers, and that the record holds no password."""
+
+from __future__ import annotations
+
+from moldau.core.base.errors import ErrorCode
+from moldau.core.metadata.security import scram
+from moldau.core.metadata.security.scram import ScramDeletion, ScramUpsertion
+from moldau.security.sasl.scram import ScramMechanism, salted_password
+from tests.support.metadata.images import EMPTY, replayed
+
+SHA256 = ScramMechanism.SCRAM_SHA_256
+SALTED = salted_password(SHA256, "secret", b"salt", 4096)
+
+
+def upsertion(name: str = "alice", mechanism: int = 1, iterations: int = 4096) -> ScramUpsertion:
+    return ScramUpsertion(name, mechanism, iterations, b"salt", SALTED)
+
+
+def codes(deletions: list[ScramDeletion], upsertions: list[ScramUpsertion]) -> dict[str, int]:
+    outcomes = scram.decide_alteration(EMPTY, deletions, upsertions).answer
+    return {name: refusal.code if refusal else 0 for name, refusal in outcomes.items()}
+
+
+def test_set_found_and_removed() -> None:
+    decision = scram.decide_alteration(EMPTY, [], [upsertion(), upsertion("bob", 2, 8192)])
+    assert decision.answer == {"alice": None, "bob": None}
+    image = replayed(EMPTY, decision.records)
+    found = scram.find(image, "alice", SHA256)
+    assert found is not None
+    assert (found.salt, found.iterations) == (b"salt", 4096)
+    assert SALTED not in (found.stored_key, found.server_key)
+    assert scram.find(image, "alice", ScramMechanism.SCRAM_SHA_512) is None
+    assert scram.users(image) == {"alice": [(1, 4096)], "bob": [(2, 8192)]}
+    gone = scram.decide_alteration(image, [ScramDeletion("alice", 1)], [])
+    assert scram.users(replayed(image, gone.records)) == {"bob": [(2, 8192)]}
+
+
+def test_refusals() -> None:
+    assert codes([ScramDeletion("alice", 1)], []) == {"alice": ErrorCode.RESOURCE_NOT_FOUND}
+    assert codes([], [upsertion("")]) == {"": ErrorCode.UNACCEPTABLE_CREDENTIAL}
+    assert codes([], [upsertion(mechanism=0)]) == {"alice": ErrorCode.UNSUPPORTED_SASL_MECHANISM}
+    assert codes([], [upsertion(iterations=4095)]) == {"alice": ErrorCode.UNACCEPTABLE_CREDENTIAL}
+    assert codes([], [upsertion(iterations=16385)]) == {"alice": ErrorCode.UNACCEPTABLE_CREDENTIAL}
+    assert codes([], [upsertion()._replace(salted_password=b"")]) == {"alice": ErrorCode.UNACCEPTABLE_CREDENTIAL}
+
+
+def test_who_stands_twice_is_not_altered_and_others_are() -> None:
+    decision = scram.decide_alteration(EMPTY, [], [upsertion(), upsertion(mechanism=2), upsertion("bob")])
+    assert [record.name for record in decision.records] == ["bob"]
+    assert codes([], [upsertion(), upsertion(mechanism=2)]) == {"alice": ErrorCode.DUPLICATE_RESOURCE}

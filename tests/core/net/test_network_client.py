@@ -1,0 +1,168 @@
+"""Links to real listeners: versions, logins, and each way to fail."""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import pytest
+import uvloop
+
+from moldau.core.base.errors import ConfigError
+from moldau.core.net.network_client import IDLE_MS, NetworkClient, NodeLogin
+from moldau.core.net.node_client import NodeAddress, RequestFailure, RequestOutcome
+from moldau.core.protocol.messages.metadata import MetadataRequest
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.brokers.ports import free_port
+from tests.support.security.certificates import Site
+from tests.support.security.sasl_logins import SETTINGS as SASL
+
+PLAINTEXT = NodeLogin()
+LONG_MS = 30_000
+
+
+def ask(
+    address: NodeAddress, login: NodeLogin = PLAINTEXT, *, requests: int = 1, timeout_ms: int = LONG_MS
+) -> list[Any]:
+    """What becomes of requests that are sent at once, in the order of their outcomes."""
+
+    async def run() -> list[Any]:
+        loop = asyncio.get_running_loop()
+        links = NetworkClient(loop, "test", lambda _listener: login)
+        outcomes: asyncio.Queue[RequestOutcome] = asyncio.Queue()
+        for _ in range(requests):
+            links.send(address, MetadataRequest(topics=[]), outcomes.put_nowait, timeout_ms)
+        assert outcomes.empty()
+        heard = [await outcomes.get() for _ in range(requests)]
+        links.close()
+        await asyncio.sleep(0)
+        return heard
+
+    return uvloop.run(run())
+
+
+def ask_silent(*, hangs_up: bool, timeout_ms: int) -> RequestOutcome:
+    """What becomes of a request to a listener that answers nothing."""
+
+    async def run() -> RequestOutcome:
+        loop = asyncio.get_running_loop()
+        gone = asyncio.Event()
+        gone.set()
+
+        async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            gone.clear()
+            if not hangs_up:
+                await reader.read()
+            writer.close()
+            with suppress(ConnectionError):
+                await writer.wait_closed()
+            gone.set()
+
+        server = await asyncio.start_server(serve, "127.0.0.1", 0)
+        links = NetworkClient(loop, "test", lambda _listener: PLAINTEXT)
+        outcome: asyncio.Future[RequestOutcome] = loop.create_future()
+        address = NodeAddress("127.0.0.1", server.sockets[0].getsockname()[1], "PLAINTEXT")
+        links.send(address, MetadataRequest(topics=[]), outcome.set_result, timeout_ms)
+        heard = await outcome
+        links.close()
+        server.close()
+        await gone.wait()
+        return heard
+
+    return asyncio.run(run())
+
+
+def test_requests_to_a_broker(tmp_path: Path) -> None:
+    with InProcessBroker(tmp_path) as broker:
+        answers = ask(NodeAddress("127.0.0.1", broker.port, "PLAINTEXT"), requests=3)
+        assert [answer.controller_id for answer in answers] == [1, 1, 1]
+        assert broker.errors == []
+
+
+def test_links_that_nobody_uses_any_more_are_dropped(tmp_path: Path) -> None:
+    async def run(address: NodeAddress, gone: NodeAddress) -> None:
+        links = NetworkClient(asyncio.get_running_loop(), "test", lambda _listener: PLAINTEXT)
+        outcomes: asyncio.Queue[RequestOutcome] = asyncio.Queue()
+
+        async def use(to: NodeAddress) -> None:
+            links.send(to, MetadataRequest(topics=[]), outcomes.put_nowait, LONG_MS)
+            await outcomes.get()
+
+        await use(gone)
+        for now_ms in range(0, 3 * IDLE_MS, IDLE_MS):
+            await use(address)
+            links.tick(now_ms)
+            links.tick(now_ms + 1)
+        assert [to for to, _purpose in links._links] == list(links._reaches) == [address]
+        links.close()
+        await asyncio.sleep(0)
+
+    with InProcessBroker(tmp_path) as broker:
+        asyncio.run(
+            run(NodeAddress("127.0.0.1", broker.port, "PLAINTEXT"), NodeAddress("127.0.0.1", free_port(), "PLAINTEXT"))
+        )
+        assert broker.errors == []
+
+
+def test_nobody_listens() -> None:
+    assert ask(NodeAddress("127.0.0.1", free_port(), "PLAINTEXT"), requests=2) == [RequestFailure.REFUSED] * 2
+
+
+def test_a_listener_that_says_nothing() -> None:
+    assert ask_silent(hangs_up=False, timeout_ms=20) is RequestFailure.TIMED_OUT
+
+
+def test_a_listener_that_hangs_up() -> None:
+    assert ask_silent(hangs_up=True, timeout_ms=LONG_MS) is RequestFailure.LOST
+
+
+@pytest.mark.parametrize(
+    ("login", "gets_in"),
+    [
+        (NodeLogin(None, "PLAIN", "alice", "secret"), True),
+        (NodeLogin(None, "PLAIN", "alice", "wrong"), False),
+        (NodeLogin(None, "SCRAM-SHA-256", "alice", "secret"), False),
+        (PLAINTEXT, False),
+    ],
+)
+def test_a_listener_with_sasl(tmp_path: Path, login: NodeLogin, gets_in: bool) -> None:
+    with InProcessBroker(tmp_path, SASL) as broker:
+        (outcome,) = ask(NodeAddress("127.0.0.1", broker.port, "SASL_PLAINTEXT"), login)
+    if gets_in:
+        assert outcome.controller_id == 1
+    else:
+        assert outcome in (RequestFailure.LOGIN, RequestFailure.LOST)
+
+
+def test_a_listener_with_tls(tmp_path: Path) -> None:
+    site = Site(tmp_path / "site")
+    with InProcessBroker(tmp_path / "data", site.settings()) as broker:
+        address = NodeAddress("127.0.0.1", broker.port, "SSL")
+        trusting = NodeLogin(lambda: ssl.create_default_context(cafile=site.ca))
+        assert ask(address, trusting)[0].controller_id == 1
+        assert ask(address, NodeLogin(ssl.create_default_context)) == [RequestFailure.LOGIN]
+
+
+def test_a_link_that_cannot_be_secured_is_tried_again() -> None:
+    """The files of its certificates may just be replaced."""
+
+    def unreadable() -> ssl.SSLContext:
+        raise ConfigError("client.pem: No such file or directory")
+
+    assert ask(NodeAddress("127.0.0.1", free_port(), "SSL"), NodeLogin(unreadable)) == [RequestFailure.LOGIN]
+
+
+def test_a_host_that_cannot_be_one() -> None:
+    assert ask(NodeAddress("x" * 64, 9092, "PLAINTEXT")) == [RequestFailure.LOST]
+
+
+def test_a_login_shows_no_password() -> None:
+    assert "secret" not in repr(NodeLogin(None, "PLAIN", "alice", "secret"))
+
+
+def test_requests_without_time_left_fail() -> None:
+    outcomes = ask(NodeAddress("127.0.0.1", free_port(), "PLAINTEXT"), requests=2, timeout_ms=0)
+    assert [type(outcome) for outcome in outcomes] == [RequestFailure] * 2

@@ -1,0 +1,65 @@
+"""A topic's records out of directories that no broker has."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+from confluent_kafka import Producer
+
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
+from moldau.core.base.errors import StorageError
+from moldau.core.offline.topic_reader import topic_records
+from tests.support.brokers.in_process import InProcessBroker
+
+
+def write(bootstrap: str, *values: str, transaction: str = "", commit: bool = True) -> Producer:
+    own = {"transactional.id": transaction} if transaction else {}
+    producer = Producer({"bootstrap.servers": bootstrap, "compression.type": "zstd", **own})
+    if transaction:
+        producer.init_transactions(30)
+        producer.begin_transaction()
+    for value in values:
+        producer.produce("orders", value, "k", partition=0, headers=[("a", b"b")])
+    assert producer.flush(30) == 0
+    if transaction and commit:
+        producer.commit_transaction(30)
+    return producer
+
+
+def values(found: list[str], *directories: Path) -> list[str]:
+    """What is read there; `found` gets the complaints."""
+    batches = topic_records("orders", [str(path) for path in directories], found.append)
+    return [(record.value() or b"").decode() for batch in batches for record in batch]
+
+
+def test_only_what_a_consumer_would_get(tmp_path: Path) -> None:
+    with InProcessBroker(tmp_path / "data") as broker:
+        bootstrap = f"127.0.0.1:{broker.port}"
+        cluster = Admin(Connection.build(bootstrap, ""))
+        cluster.create_topic("orders", 2, 1, {"segment.bytes": "1048576"})
+        write(bootstrap, "deleted", "kept")
+        cluster.delete_records({("orders", 0): 1})
+        write(bootstrap, "committed", transaction="a")
+        write(bootstrap, "aborted", transaction="b", commit=False).abort_transaction(30)
+        write(bootstrap, "committed too", transaction="b")
+        shutil.copytree(tmp_path / "data" / "orders-0", tmp_path / "older" / "orders-0")
+        last = write(bootstrap, "open", transaction="c", commit=False)
+        write(bootstrap, "last")
+        del last
+    complaints: list[str] = []
+    expected = ["kept", "committed", "committed too", "last"]
+    assert values(complaints, tmp_path / "data") == expected
+    assert values(complaints, tmp_path / "older", tmp_path / "data") == expected, "the copy that reaches furthest"
+    assert complaints == []
+    (first,) = next(topic_records("orders", [str(tmp_path / "data")], complaints.append))
+    assert (first.topic(), first.partition(), first.offset(), first.key()) == ("orders", 0, 1, b"k")
+    assert list(first.headers()) == [("a", b"b")]
+    with pytest.raises(StorageError, match="no records of the topic others"):
+        next(topic_records("others", [str(tmp_path / "data")], complaints.append))
+    segment = tmp_path / "data" / "orders-0" / f"{0:020}.log"
+    segment.write_bytes(segment.read_bytes()[:-3])
+    assert values(complaints, tmp_path / "data") == expected[:-1]
+    assert "ends within a batch" in complaints[0]

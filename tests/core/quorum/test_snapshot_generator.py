@@ -1,0 +1,58 @@
+"""When snapshots are due, and what happens to those that cannot be written."""
+
+from __future__ import annotations
+
+import pytest
+
+from moldau.core.base.clock import ManualClock
+from moldau.core.base.executors import InlineExecutor
+from moldau.core.quorum import snapshot_generator
+from moldau.core.quorum.environment import QuorumEnvironment
+from moldau.core.quorum.snapshot import SnapshotId, SnapshotStore
+from moldau.core.quorum.snapshot_generator import SnapshotGenerator
+from moldau.core.quorum.voters import VoterSet
+from tests.support.faults.memory_files import MemoryFiles
+from tests.support.metadata.manual_log import Deferred
+
+ID = SnapshotId(5, 1)
+
+
+def taker(files: MemoryFiles, deferred: Deferred, taken: list[SnapshotId]) -> SnapshotGenerator:
+    files.make_directory("/d")
+    host = QuorumEnvironment(files, ManualClock(), InlineExecutor(), deferred)
+    return SnapshotGenerator(SnapshotStore(files, "/d"), host, 100, taken.append)
+
+
+def test_one_is_due_after_enough_bytes_and_not_while_another_is_written() -> None:
+    files, deferred, taken = MemoryFiles(), Deferred(), list[SnapshotId]()
+    snapshots = taker(files, deferred, taken)
+    snapshots.appended_bytes = 99
+    assert not snapshots.due
+    snapshots.appended_bytes = 100
+    assert snapshots.due
+    snapshots.take(ID, VoterSet(()), iter([b"a"]), 0)
+    snapshots.appended_bytes = 100
+    assert not snapshots.due
+    deferred.run()
+    assert taken == [ID]
+    assert snapshots.due
+
+
+def test_one_is_due_when_a_start_replayed_much_more_than_the_last_one_holds(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(snapshot_generator, "REPLAY_BYTES", 10)
+    snapshots = taker(MemoryFiles(), Deferred(), [])
+    snapshots.appended_bytes = 50
+    snapshots.replayed(25)
+    assert not snapshots.due
+    snapshots.replayed(24)
+    assert snapshots.due
+
+
+def test_one_that_cannot_be_written_is_not_taken(caplog: pytest.LogCaptureFixture) -> None:
+    files, deferred, taken = MemoryFiles(), Deferred(), list[SnapshotId]()
+    snapshots = taker(files, deferred, taken)
+    files.capacity = 0
+    snapshots.take(ID, VoterSet(()), iter([]), 0)
+    deferred.run()
+    assert taken == []
+    assert "could not be written" in caplog.text

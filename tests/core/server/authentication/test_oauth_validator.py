@@ -1,0 +1,154 @@
+"""Tokens checked beside the loop: fresh keys, waits, bounds."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from moldau.core.base.clock import ManualClock
+from moldau.core.base.errors import ConfigError
+from moldau.core.base.executors import DoneCallback, InlineExecutor, Work
+from moldau.core.server.authentication import oauth_validator
+from moldau.core.server.authentication.oauth_validator import OAuthTokenValidator
+from moldau.core.server.config.oauth_config import (
+    CALLBACK_HANDLER_KEY,
+    JWKS_URL_KEY,
+    UNSIGNED_HANDLER,
+    oauth_listener_settings,
+)
+from moldau.security.errors import InvalidToken
+from moldau.security.jwt.key_refresh import UNKNOWN_KEY_MS
+from moldau.security.sasl.oauthbearer import ValidatedToken
+from tests.support.security.token_issuer import AUDIENCE, claims, key_set, rs256, rsa_entry, rsa_key, token
+
+
+class HeldWorker(InlineExecutor):
+    """Works when told."""
+
+    def __init__(self) -> None:
+        self.held: list[tuple[Work, DoneCallback]] = []
+
+    def submit(self, work: Work, done: DoneCallback) -> None:
+        self.held.append((work, done))
+
+    def run(self) -> None:
+        held, self.held = self.held, []
+        for work, done in held:
+            super().submit(work, done)
+
+
+class Rig:
+    """A checker whose keys stand in a file, and whose fetches are held."""
+
+    def __init__(self, directory: Path, **given: str) -> None:
+        self.file = directory / "keys.json"
+        self.file.write_bytes(key_set())
+        self.clock = ManualClock()
+        self.fetches = HeldWorker()
+        texts = {JWKS_URL_KEY: self.file.as_uri(), "sasl.oauthbearer.expected.audience": AUDIENCE, **given}
+        self.one = OAuthTokenValidator(
+            oauth_listener_settings(texts.get, None, "L"), self.clock, (InlineExecutor(), self.fetches)
+        )
+
+    def check(self, **header: Any) -> Any:
+        return self.one.check(token(claims(self.clock.wall_ms() // 1000), header))
+
+
+def test_who_comes_before_the_keys_waits_for_them(tmp_path: Path) -> None:
+    rig = Rig(tmp_path)
+    rig.one.tick(0)
+    early = rig.check()
+    assert not early.done
+    rig.fetches.run()
+    assert isinstance(early.value, ValidatedToken)
+    assert isinstance(rig.check().value, ValidatedToken)
+    assert rig.fetches.held == []
+
+
+def test_keys_that_came_while_a_token_was_checked_are_tried(tmp_path: Path) -> None:
+    """Else it would cost the one fetch that a key nobody knows yet may cause."""
+    rig = Rig(tmp_path)
+    checks = rig.one._checks = HeldWorker()
+    rig.one.tick(0)
+    early = rig.check()
+    rig.fetches.run()
+    checks.run()
+    checks.run()
+    assert isinstance(early.value, ValidatedToken)
+    assert rig.fetches.held == []
+
+
+def test_a_new_key_is_fetched_and_a_made_up_one_not_again_and_again(tmp_path: Path) -> None:
+    rig = Rig(tmp_path)
+    rig.one.tick(0)
+    rig.fetches.run()
+    rig.file.write_bytes(key_set(rsa_entry("new", rsa_key("enc"))))
+    now_s = rig.clock.wall_ms() // 1000
+    waiting = rig.one.check(token(claims(now_s), {"kid": "new"}, lambda data: rs256(data, rsa_key("enc"))))
+    assert not waiting.done
+    rig.fetches.run()
+    assert isinstance(waiting.value, ValidatedToken)
+    assert isinstance(rig.check(kid="made up").value, InvalidToken)
+    assert rig.fetches.held == []
+    rig.clock.advance(UNKNOWN_KEY_MS)
+    again = rig.check(kid="made up")
+    assert len(rig.fetches.held) == 1
+    rig.fetches.run()
+    assert isinstance(again.value, InvalidToken)
+
+
+def test_old_keys_go_on_when_there_are_no_new_ones(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    rig = Rig(tmp_path)
+    rig.one.tick(0)
+    rig.fetches.run()
+    rig.file.write_bytes(b"<html>")
+    rig.clock.advance(3_600_000)
+    rig.one.tick(0)
+    rig.fetches.run()
+    assert "the key set is not JSON; still using the previous keys" in caplog.text
+    assert isinstance(rig.check().value, ValidatedToken)
+
+
+def test_no_more_at_once_than_allowed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(oauth_validator, "WAITING_MAX", 2)
+    rig = Rig(tmp_path)
+    rig.one.tick(0)
+    waiting = [rig.check(), rig.check()]
+    assert isinstance(rig.check().value, InvalidToken)
+    rig.fetches.run()
+    assert all(isinstance(each.value, ValidatedToken) for each in waiting)
+    assert isinstance(rig.check().value, ValidatedToken)
+
+
+def test_made_up_keys_keep_nobody_out_whose_key_we_have(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """They wait for a fetch, which a slow key server may make long."""
+    monkeypatch.setattr(oauth_validator, "WAITING_MAX", 2)
+    rig = Rig(tmp_path)
+    rig.one.tick(0)
+    rig.fetches.run()
+    waiting = [rig.check(kid=f"made up {number}") for number in range(3)]
+    assert [each.done for each in waiting] == [False, False, True]
+    assert isinstance(rig.check().value, ValidatedToken)
+    rig.fetches.run()
+    assert all(isinstance(each.value, InvalidToken) for each in waiting)
+    assert isinstance(rig.check().value, ValidatedToken)
+
+
+def test_without_signatures(tmp_path: Path) -> None:
+    rig = Rig(tmp_path, **{CALLBACK_HANDLER_KEY: UNSIGNED_HANDLER})
+    rig.one.tick(0)
+    assert rig.fetches.held == []
+    now_s = rig.clock.wall_ms() // 1000
+    plain = rig.one.check(token(claims(now_s), {"alg": "none"}, lambda _: b""))
+    assert isinstance(plain.value, ValidatedToken)
+    assert isinstance(rig.check().value, InvalidToken)
+
+
+def test_the_library_is_missing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "jose", None)
+    monkeypatch.delitem(sys.modules, oauth_validator.SIGNATURES, raising=False)
+    with pytest.raises(ConfigError, match=r"pip install .*python-jose"):
+        Rig(tmp_path)

@@ -1,0 +1,35 @@
+"""The cluster as a whole: its entries, settings, producer ids."""
+
+from __future__ import annotations
+
+from moldau.core.protocol.messages import create_acls, describe_acls
+from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
+from moldau.core.protocol.messages.describe_configs import (
+    DescribeConfigsRequest,
+    DescribeConfigsResource,
+    DescribeConfigsResponse,
+)
+from moldau.core.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
+from tests.support.wire.connection import Wire
+
+
+def test_entries_are_kept_by_who_may(me: Wire, stranger: Wire) -> None:
+    listing = describe_acls.DescribeAclsRequest(1, None, 1, None, None, 1, 1)
+    assert me.call(listing, describe_acls.DescribeAclsResponse, 3).resources
+    refused = stranger.call(listing, describe_acls.DescribeAclsResponse, 3)
+    assert (refused.error_code, refused.resources) == (31, [])
+    entry = create_acls.AclCreation(2, "t", 3, "User:x", "*", 2, 3)
+    answer = stranger.call(create_acls.CreateAclsRequest([entry]), create_acls.CreateAclsResponse, 3)
+    assert answer.results[0].error_code == 31
+
+
+def test_everybody_may_ask_for_versions(stranger: Wire) -> None:
+    assert stranger.call(ApiVersionsRequest("test", "1"), ApiVersionsResponse, 3).error_code == 0
+
+
+def test_settings_and_producer_ids(stranger: Wire) -> None:
+    resources = [DescribeConfigsResource(2, "secret", None), DescribeConfigsResource(4, "1", None)]
+    results = stranger.call(DescribeConfigsRequest(resources), DescribeConfigsResponse, 4).results
+    assert [(row.error_code, row.configs) for row in results] == [(29, []), (31, [])]
+    assert stranger.call(InitProducerIdRequest(None), InitProducerIdResponse, 4).error_code == 0
+    assert stranger.call(InitProducerIdRequest("tx"), InitProducerIdResponse, 4).error_code == 53

@@ -1,0 +1,66 @@
+"""Transactional ids, and what their transactions may touch."""
+
+from __future__ import annotations
+
+from moldau.core.protocol.messages.delete_groups import DeleteGroupsRequest, DeleteGroupsResponse
+from moldau.core.protocol.messages.describe_transactions import (
+    DescribeTransactionsRequest,
+    DescribeTransactionsResponse,
+)
+from moldau.core.protocol.messages.list_transactions import ListTransactionsRequest, ListTransactionsResponse
+from moldau.core.protocol.messages.write_txn_markers import WriteTxnMarkersRequest, WriteTxnMarkersResponse
+from moldau.security.acl import AclOperation, AclResourceType
+from tests.support.security.authorized_broker import STRANGER, TOPIC_DENIED, allow
+from tests.support.wire.connection import Closed, Wire
+from tests.support.wire.transactional_producer import Producer, errors
+
+ID_DENIED, GROUP_DENIED, NOT_ATTEMPTED = 53, 30, 55
+
+
+def test_another_ones_transaction(me: Wire, stranger: Wire) -> None:
+    mine, theirs = Producer(me.call, "mine"), Producer(stranger.call, "mine")
+    mine.begin()
+    theirs.id, theirs.epoch = mine.id, mine.epoch
+    assert theirs.init().error_code == ID_DENIED
+    assert errors(theirs.add("open")) == [ID_DENIED]
+    assert theirs.add_group("g").error_code == ID_DENIED
+    assert errors(theirs.commit_offset("g", "open", 1)) == [ID_DENIED]
+    assert theirs.end().error_code == ID_DENIED
+    assert theirs.describe().error_code == ID_DENIED
+    listed = stranger.call(ListTransactionsRequest(), ListTransactionsResponse, 2)
+    assert "mine" not in {row.transactional_id for row in listed.transaction_states}
+    assert mine.describe().producer_id == mine.id
+
+
+def test_what_a_transaction_may_touch(me: Wire, stranger: Wire) -> None:
+    allow(me, STRANGER, AclResourceType.TRANSACTIONAL_ID, "theirs", AclOperation.ALL)
+    allow(me, STRANGER, AclResourceType.GROUP, "allowed", AclOperation.READ)
+    theirs = Producer(stranger.call, "theirs")
+    theirs.begin()
+    assert errors(theirs.add("secret")) == [TOPIC_DENIED]
+    assert errors(theirs.add("open")) == [0]
+    assert theirs.add_group("denied").error_code == GROUP_DENIED
+    assert theirs.add_group("allowed").error_code == 0
+    theirs.group_ready("allowed")
+    assert errors(theirs.commit_offset("denied", "open", 1)) == [GROUP_DENIED]
+    assert errors(theirs.commit_offset("allowed", "secret", 1)) == [TOPIC_DENIED]
+    assert errors(theirs.commit_offset("allowed", "open", 1)) == [0]
+    assert theirs.end().error_code == 0
+
+
+def test_many_names_that_are_denied(stranger: Wire) -> None:
+    """Each is looked at once: comparing each with each would take minutes."""
+    names = [f"of-somebody-else-{number}" for number in range(60_000)]
+    told = stranger.call(DescribeTransactionsRequest(names), DescribeTransactionsResponse, 0).transaction_states
+    assert {state.error_code for state in told} == {ID_DENIED}
+    deleted = stranger.call(DeleteGroupsRequest(names), DeleteGroupsResponse, 2).results
+    assert {result.error_code for result in deleted} == {GROUP_DENIED}
+
+
+def test_markers_are_for_administrators(me: Wire, stranger: Wire) -> None:
+    assert me.call(WriteTxnMarkersRequest(), WriteTxnMarkersResponse, 1).markers == []
+    try:
+        answer = stranger.call(WriteTxnMarkersRequest(), WriteTxnMarkersResponse, 1)
+    except Closed:
+        return  # it has no place for an error
+    assert answer.markers == []

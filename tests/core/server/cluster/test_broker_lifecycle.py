@@ -1,0 +1,226 @@
+"""A broker registers, catches up, serves, and is released."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from moldau.core.base.errors import ErrorCode
+from moldau.core.net.node_client import RequestFailure, RequestOutcome
+from moldau.core.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest, BrokerHeartbeatResponse
+from moldau.core.protocol.messages.broker_registration import BrokerRegistrationRequest, BrokerRegistrationResponse
+from moldau.core.server.cluster.broker_lifecycle import BrokerLifecycleManager, BrokerLifecycleState
+from tests.support.coordinators.scheduler import Schedule
+
+INTERVAL_MS = 2000
+REGISTRATION = BrokerRegistrationRequest(broker_id=3)
+
+
+class Rig:
+    """A broker whose controller is the test."""
+
+    def __init__(self) -> None:
+        self.schedule = Schedule()
+        self.asked: list[tuple[Any, Callable[[RequestOutcome], None]]] = []
+        self.offset = 17
+        self.alone = False
+        self.lifecycle = BrokerLifecycleManager(
+            3, self, self.schedule.later, lambda: self.offset, INTERVAL_MS, lambda: self.alone
+        )
+
+    def ask(self, request: Any, then: Callable[[RequestOutcome], None], _timeout_ms: int) -> None:
+        self.asked.append((request, then))
+
+    def answer(self, outcome: RequestOutcome, run_ms: int = 0) -> Any:
+        """Answer the one request that is under way; returns it."""
+        ((request, then),) = self.asked
+        self.asked.clear()
+        then(outcome)
+        self.schedule.run(run_ms)
+        return request
+
+
+def heartbeat(**fields: bool) -> BrokerHeartbeatResponse:
+    return BrokerHeartbeatResponse(**fields)
+
+
+def running() -> Rig:
+    rig = Rig()
+    rig.lifecycle.resume(5)
+    return rig
+
+
+def test_from_registration_to_serving() -> None:
+    rig = Rig()
+    rig.lifecycle.register(REGISTRATION)
+    assert rig.answer(BrokerRegistrationResponse(broker_epoch=40)) is REGISTRATION
+    rig.offset = 41
+    first = rig.answer(heartbeat(is_caught_up=False), 10)
+    assert (first.broker_id, first.broker_epoch, first.current_metadata_offset, first.want_fence) == (3, 40, 17, True)
+    assert rig.answer(heartbeat(is_caught_up=True)).current_metadata_offset == 41
+    assert rig.lifecycle.caught_up.done
+    rig.schedule.run(10)
+    rig.answer(heartbeat(is_caught_up=True))
+    assert not rig.asked  # fenced until it says that it is ready
+    rig.lifecycle.ready()
+    assert not rig.answer(heartbeat(is_caught_up=True, is_fenced=True), 10).want_fence
+    assert not rig.lifecycle.unfenced.done
+    rig.answer(heartbeat(is_caught_up=True, is_fenced=False))
+    assert (rig.lifecycle.unfenced.done, rig.lifecycle.state) == (True, BrokerLifecycleState.RUNNING)
+    rig.schedule.run(INTERVAL_MS - 1)
+    assert not rig.asked
+    rig.schedule.run(1)
+    assert len(rig.asked) == 1
+
+
+def test_a_registration_that_is_refused_is_tried_again() -> None:
+    rig = Rig()
+    rig.lifecycle.register(REGISTRATION)
+    rig.answer(BrokerRegistrationResponse(error_code=ErrorCode.DUPLICATE_BROKER_REGISTRATION), 250)
+    rig.answer(RequestFailure.TIMED_OUT, 250)
+    assert rig.answer(BrokerRegistrationResponse(broker_epoch=1)) is REGISTRATION
+    assert rig.lifecycle.epoch == 1
+
+
+def test_a_controller_that_waits_for_an_ended_process_is_told() -> None:
+    """As Apache Kafka's does, until the session is over: others are to lead its partitions meanwhile."""
+    rig = Rig()
+    rig.lifecycle.register(REGISTRATION)
+    duplicate = BrokerRegistrationResponse(error_code=ErrorCode.DUPLICATE_BROKER_REGISTRATION)
+    rig.answer(duplicate, 250)  # the metadata does not say yet who is registered
+    rig.lifecycle.predecessor = lambda: 12
+    assert rig.answer(duplicate) is REGISTRATION
+    told = rig.answer(heartbeat(is_fenced=True), 250)
+    assert (told.broker_id, told.broker_epoch, told.want_fence, told.want_shut_down) == (3, 12, True, False)
+    assert rig.answer(duplicate, 250) is REGISTRATION
+    assert rig.answer(BrokerRegistrationResponse(broker_epoch=40)) is REGISTRATION  # it was told once
+    assert rig.lifecycle.epoch == 40
+
+
+def test_a_broker_that_leaves_waits_for_its_release() -> None:
+    rig = running()
+    rig.lifecycle.begin_controlled_shutdown()
+    assert rig.answer(heartbeat(should_shut_down=False), 50).want_shut_down
+    assert not rig.lifecycle.released.done
+    rig.answer(heartbeat(should_shut_down=True), 10 * INTERVAL_MS)
+    assert rig.lifecycle.released.done
+    assert not rig.asked
+
+
+def test_a_broker_that_stands_aside_wants_to_be_fenced_meanwhile() -> None:
+    rig = running()
+    rig.lifecycle.request_fencing(True)
+    assert rig.answer(heartbeat(is_fenced=True), INTERVAL_MS - 1).want_fence
+    rig.lifecycle.request_fencing(True)
+    assert not rig.asked
+    rig.lifecycle.request_fencing(False)
+    assert not rig.answer(heartbeat(is_fenced=False)).want_fence
+
+
+def test_a_broker_does_not_stand_aside_before_its_start_is_over() -> None:
+    rig = Rig()
+    rig.lifecycle.register(REGISTRATION)
+    rig.answer(BrokerRegistrationResponse(broker_epoch=1))
+    rig.lifecycle.request_fencing(True)
+    rig.lifecycle.ready()
+    rig.answer(heartbeat(is_caught_up=True))
+    assert not rig.answer(heartbeat(is_caught_up=True)).want_fence
+
+
+def test_a_broker_that_never_served_has_nothing_to_hand_over() -> None:
+    rig = Rig()
+    rig.lifecycle.begin_controlled_shutdown()
+    assert rig.lifecycle.released.done
+
+
+def test_news_do_not_wait_for_the_next_heartbeat() -> None:
+    rig = running()
+    rig.lifecycle.offline.append(b"d" * 16)
+    rig.lifecycle.run_now()
+    rig.lifecycle.cordoned = [b"c" * 16]
+    rig.lifecycle.run_now()
+    first = rig.answer(heartbeat(is_fenced=False))
+    assert (first.offline_log_dirs, first.cordoned_log_dirs) == ([b"d" * 16], None)
+    assert rig.answer(heartbeat(is_fenced=False)).cordoned_log_dirs == [b"c" * 16]
+    assert not rig.asked
+
+
+def test_a_lost_heartbeat_is_soon_followed_by_another() -> None:
+    rig = running()
+    rig.schedule.run(INTERVAL_MS)
+    assert isinstance(rig.answer(RequestFailure.LOST, 250), BrokerHeartbeatRequest)
+    assert len(rig.asked) == 1
+
+
+def test_a_broker_that_was_replaced_by_a_late_registration_registers_again() -> None:
+    rig = Rig()
+    rig.lifecycle.register(REGISTRATION)
+    rig.answer(BrokerRegistrationResponse(broker_epoch=40))
+    stale = BrokerHeartbeatResponse(error_code=ErrorCode.STALE_BROKER_EPOCH)
+    assert isinstance(rig.answer(stale, 250), BrokerHeartbeatRequest)
+    rig.lifecycle.replaced = lambda: True  # the metadata says so by now
+    assert isinstance(rig.answer(stale, 250), BrokerHeartbeatRequest)
+    assert rig.answer(BrokerRegistrationResponse(error_code=ErrorCode.DUPLICATE_BROKER_REGISTRATION), 250) is (
+        REGISTRATION
+    )
+    assert rig.answer(BrokerRegistrationResponse(broker_epoch=50)) is REGISTRATION
+    assert rig.answer(heartbeat(is_caught_up=True)).broker_epoch == 50
+
+
+def test_a_running_broker_that_was_unregistered_registers_again() -> None:
+    rig = Rig()
+    rig.lifecycle.register(REGISTRATION)
+    rig.answer(BrokerRegistrationResponse(broker_epoch=40))
+    stale = BrokerHeartbeatResponse(error_code=ErrorCode.STALE_BROKER_EPOCH)
+    rig.lifecycle.is_unregistered = lambda: True
+    assert isinstance(rig.answer(stale, 250), BrokerHeartbeatRequest)
+    assert rig.answer(BrokerRegistrationResponse(broker_epoch=50)) is REGISTRATION
+    assert rig.answer(heartbeat(is_caught_up=True)).broker_epoch == 50
+
+
+def test_a_broker_that_was_unregistered_ends_without_a_release() -> None:
+    rig = running()
+    rig.lifecycle.is_unregistered = lambda: True
+    rig.lifecycle.begin_controlled_shutdown()
+    rig.answer(BrokerHeartbeatResponse(error_code=ErrorCode.STALE_BROKER_EPOCH), INTERVAL_MS)
+    assert rig.lifecycle.released.done
+    assert not rig.asked
+
+
+def test_a_running_broker_that_is_fenced_is_soon_heard_again() -> None:
+    rig = running()
+    rig.schedule.run(INTERVAL_MS)
+    rig.answer(heartbeat(is_fenced=True), 250)
+    assert isinstance(rig.answer(heartbeat()), BrokerHeartbeatRequest)
+
+
+def test_a_broker_that_is_alone_needs_no_heartbeats_until_somebody_joins() -> None:
+    rig = Rig()
+    rig.alone = True
+    rig.lifecycle.resume(5)
+    rig.schedule.run(10 * INTERVAL_MS)
+    assert not rig.asked
+    rig.alone = False
+    rig.schedule.run(INTERVAL_MS)
+    rig.alone = True  # the other one left, and the session goes on
+    rig.answer(heartbeat(is_fenced=False), INTERVAL_MS)
+    assert len(rig.asked) == 1
+
+
+def test_a_broker_that_is_alone_leaves_at_once() -> None:
+    rig = Rig()
+    rig.alone = True
+    rig.lifecycle.resume(5)
+    rig.lifecycle.begin_controlled_shutdown()
+    assert rig.lifecycle.released.done
+    assert not rig.asked
+
+
+def test_the_epoch_is_told() -> None:
+    rig = Rig()
+    epochs: list[int] = []
+    rig.lifecycle.on_epoch = epochs.append
+    rig.lifecycle.register(REGISTRATION)
+    rig.answer(BrokerRegistrationResponse(broker_epoch=40))
+    assert epochs == [40]
+    assert rig.lifecycle.registered.done

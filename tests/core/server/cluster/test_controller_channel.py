@@ -1,0 +1,96 @@
+"""Requests find the active controller, also when it changes on the way."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from moldau.core.base.errors import ErrorCode
+from moldau.core.base.pending import Pending
+from moldau.core.net.node_client import NodeAddress, RequestFailure, RequestOutcome
+from moldau.core.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest, BrokerHeartbeatResponse
+from moldau.core.server.cluster.controller_channel import ControllerLocator, LocalController, NodeToControllerChannel
+from tests.support.coordinators.scheduler import Schedule
+from tests.support.metadata.fake_links import FakeLinks
+
+FIRST, SECOND = NodeAddress("a", 1, "CONTROLLER"), NodeAddress("b", 1, "CONTROLLER")
+REQUEST = BrokerHeartbeatRequest(broker_id=1)
+FINE = BrokerHeartbeatResponse()
+ELSEWHERE = BrokerHeartbeatResponse(error_code=ErrorCode.NOT_CONTROLLER)
+
+
+class Rig:
+    """A channel whose controller the test chooses."""
+
+    def __init__(self) -> None:
+        self.schedule = Schedule()
+        self.links = FakeLinks()
+        self.active: NodeAddress | LocalController | None = FIRST
+        self.here: list[Any] = []  # answers of this node's own handler
+        self.heard: list[RequestOutcome] = []
+        controllers = ControllerLocator(lambda: self.active, lambda _request: self.here.pop(0))
+        self.channel = NodeToControllerChannel(
+            controllers, self.links, self.schedule.clock, self.schedule.later, "test"
+        )
+
+    def ask(self, timeout_ms: int = 1000) -> None:
+        self.channel.ask(REQUEST, self.heard.append, timeout_ms)
+
+
+def test_another_node_is_asked_by_a_link() -> None:
+    rig = Rig()
+    rig.ask()
+    sent = rig.links.answer(FINE)
+    assert (sent.to, sent.request, sent.timeout_ms, sent.purpose) == (FIRST, REQUEST, 1000, "test")
+    assert rig.heard == [FINE]
+
+
+@pytest.mark.parametrize("problem", [ELSEWHERE, RequestFailure.REFUSED, RequestFailure.LOST])
+def test_the_next_controller_is_found(problem: RequestOutcome) -> None:
+    rig = Rig()
+    rig.ask()
+    rig.links.answer(problem)
+    rig.active = None
+    rig.schedule.run(200)
+    assert (rig.heard, len(rig.links.sent)) == ([], 0)
+    rig.active = SECOND
+    rig.schedule.run(50)
+    sent = rig.links.answer(FINE)
+    assert (sent.to, sent.timeout_ms) == (SECOND, 750)
+    assert rig.heard == [FINE]
+
+
+@pytest.mark.parametrize("problem", [RequestFailure.TIMED_OUT, RequestFailure.LOGIN, RequestFailure.UNSUPPORTED])
+def test_some_failures_are_final(problem: RequestFailure) -> None:
+    rig = Rig()
+    rig.ask()
+    rig.links.answer(problem)
+    assert rig.heard == [problem]
+
+
+def test_nobody_leads_until_the_time_is_up() -> None:
+    rig = Rig()
+    rig.active = None
+    rig.ask(120)
+    rig.schedule.run(119)
+    assert rig.heard == []
+    rig.schedule.run(1)
+    assert rig.heard == [RequestFailure.TIMED_OUT]
+
+
+def test_this_node_is_asked_without_a_link() -> None:
+    rig = Rig()
+    rig.active = LocalController.HERE
+    waiting: Pending[Any] = Pending()
+    rig.here = [FINE, waiting, ELSEWHERE, FINE]
+    rig.ask()
+    assert rig.heard == []
+    rig.schedule.run()
+    assert rig.heard == [FINE]
+    rig.ask()
+    rig.schedule.run()
+    waiting.complete(ELSEWHERE)
+    rig.schedule.run(100)
+    assert rig.heard == [FINE, FINE]
+    assert not rig.links.sent

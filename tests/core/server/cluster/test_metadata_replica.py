@@ -1,0 +1,35 @@
+"""What settings say of the metadata quorum."""
+
+from __future__ import annotations
+
+from moldau.core.net.node_client import NodeAddress
+from moldau.core.quorum.environment import QuorumNodes
+from moldau.core.quorum.voters import VoterEndpoint
+from moldau.core.server.cluster.metadata_replica import known_nodes
+from moldau.core.server.config.node_config import parse_node_config
+
+LISTENERS = {
+    "log.dirs": "/x",
+    "node.id": "2",
+    "listeners": "PLAINTEXT://127.0.0.1:1,INSIDE://127.0.0.1:9093",
+    "controller.listener.names": "INSIDE",
+}
+
+
+def test_voters_that_are_fixed() -> None:
+    nodes = known_nodes(parse_node_config({**LISTENERS, "controller.quorum.voters": "1@a:9093,2@b:9093"}), "the id")
+    assert [(voter.key.id, voter.endpoints) for voter in nodes.voters] == [
+        (1, (VoterEndpoint("INSIDE", "a", 9093),)),
+        (2, (VoterEndpoint("INSIDE", "b", 9093),)),
+    ]
+    assert nodes.endpoints == (VoterEndpoint("INSIDE", "127.0.0.1", 9093),)
+    assert (nodes.cluster_id, nodes.listener, nodes.bootstrap) == ("the id", "INSIDE", ())
+
+
+def test_addresses_to_find_them() -> None:
+    nodes = known_nodes(parse_node_config({**LISTENERS, "controller.quorum.bootstrap.servers": "a:1,[::1]:2"}), "")
+    assert nodes.bootstrap == (NodeAddress("a", 1, "INSIDE"), NodeAddress("::1", 2, "INSIDE"))
+
+
+def test_a_node_on_its_own_knows_nobody() -> None:
+    assert known_nodes(parse_node_config({"log.dirs": "/x"}), "the id") == QuorumNodes("the id")

@@ -1,0 +1,19 @@
+"""What the handlers of access control entries share."""
+
+from __future__ import annotations
+
+from moldau.core.protocol.messages.delete_acls import DeleteAclsFilter
+from moldau.core.server.handlers.common.acls import filter_of, has_no_unknown
+from moldau.security.acl import AclFilter
+
+
+def test_zero_is_no_number() -> None:
+    assert has_no_unknown(2, 3, 3, 3)
+    assert has_no_unknown(99, 3, 3, 3)
+    assert not any(
+        [has_no_unknown(0, 3, 3, 3), has_no_unknown(2, 0, 3, 3), has_no_unknown(2, 3, 0, 3), has_no_unknown(2, 3, 3, 0)]
+    )
+
+
+def test_a_filter() -> None:
+    assert filter_of(DeleteAclsFilter(2, "t", 4, "User:a", "h", 3, 2)) == AclFilter(2, "t", 4, "User:a", "h", 3, 2)

@@ -1,0 +1,54 @@
+"""The process's own numbers."""
+
+from __future__ import annotations
+
+import gc
+import os
+import time
+
+from moldau import __version__
+from moldau.core.server.metrics.process_metrics import ProcessMetrics, open_files
+from tests.support.deploy.metrics_scrape import Samples
+
+
+def test_the_process_says_what_it_is_and_uses() -> None:
+    page = Samples("".join(ProcessMetrics("uvloop").pieces()))
+    (build,) = page.labels_of("moldau_build_info")
+    assert (build["version"], build["loop"]) == (__version__, "uvloop")
+    assert abs(page.get("process_start_time_seconds") - time.time()) < 60
+    assert page.get("process_cpu_seconds_total") > 0
+    assert page.get("process_resident_memory_bytes") < page.get("process_virtual_memory_bytes")
+    assert page.get("python_gc_collections_total", generation="0") >= 0
+
+
+def test_pauses_of_the_garbage_collector_are_timed_while_somebody_watches() -> None:
+    process, before = ProcessMetrics("uvloop"), list(gc.callbacks)
+
+    def pauses() -> float:
+        return Samples("".join(process.pieces())).get("moldau_gc_pause_seconds_count")
+
+    gc.collect()
+    assert pauses() == 0
+    process.watch_gc()
+    gc.collect()
+    process.close()
+    counted = pauses()
+    assert counted >= 1
+    assert Samples("".join(process.pieces())).get("moldau_gc_pause_seconds_sum") > 0
+    gc.collect()
+    process.close()
+    assert pauses() == counted
+    assert gc.callbacks == before
+
+
+def test_open_files_are_counted() -> None:
+    if open_files() is None:
+        return
+
+    def counted() -> int:
+        before, handles, after = open_files(), os.pipe(), open_files()
+        for handle in handles:
+            os.close(handle)
+        return (after or 0) - (before or 0)
+
+    assert any(counted() == 2 for _ in range(10)), "something else of this process may be closed meanwhile"

@@ -1,0 +1,24 @@
+"""The controller hears that a broker has ended. Apache Kafka's: tests/interop/test_supervised.py."""
+
+from __future__ import annotations
+
+import logging
+from pathlib import Path
+
+import pytest
+
+from moldau.core.net.node_client import NodeAddress
+from moldau.core.server.process.crash_fencing import crash_note, fence_crashed_broker
+from tests.support.brokers.ports import free_port
+
+
+def test_no_note_where_nobody_could_be_told() -> None:
+    assert crash_note(-1, NodeAddress("here", 9093, "CONTROLLER")) == crash_note(7, None) == ""
+
+
+def test_a_controller_that_is_gone_too_is_tried_once(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    with caplog.at_level(logging.INFO, "moldau"):
+        fence_crashed_broker(
+            {"log.dirs": str(tmp_path)}, crash_note(7, NodeAddress("127.0.0.1", free_port(), "PLAINTEXT"))
+        )
+    assert "could not notify the controller that broker 1 has exited: connection refused" in caplog.text

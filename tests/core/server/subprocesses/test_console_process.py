@@ -1,0 +1,71 @@
+"""How a broker starts its web console, and what it does when that ends. A whole one: tests/console/test_browser.py."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+
+import pytest
+
+from moldau.core.server.config.node_config import parse_node_config
+from moldau.core.server.subprocesses import console_process as module
+from moldau.core.server.subprocesses.console_process import ConsoleProcess, command
+
+
+def line(listeners: str, **more: str) -> str:
+    given = {key.replace("_", "."): text for key, text in more.items()}
+    config = parse_node_config(
+        {"log.dirs": "/x", "listeners": listeners, "moldau.console.listener": "127.0.0.1:1", **given}
+    )
+    return " ".join(command(config.broker, config.broker.endpoints()))
+
+
+def test_it_uses_the_listener_where_people_log_in() -> None:
+    assert "--bootstrap 127.0.0.1:9092 " in line("PLAINTEXT://0.0.0.0:9092")
+    both = line("PLAINTEXT://127.0.0.1:1,SASL_PLAINTEXT://[::1]:2", sasl_enabled_mechanisms="SCRAM-SHA-512")
+    assert "--bootstrap [::1]:2 " in both
+    assert both.endswith("security.protocol=SASL_PLAINTEXT")
+    assert "--command-config /c " in line("PLAINTEXT://127.0.0.1:1", moldau_console_config="/c")
+
+
+@pytest.mark.parametrize(("listener", "starts"), [("", 0), ("127.0.0.1:1", 1)])
+def test_it_is_started_only_with_a_listener(monkeypatch: pytest.MonkeyPatch, listener: str, starts: int) -> None:
+    config = parse_node_config({"log.dirs": "/x", "moldau.console.listener": listener}).broker
+    started: list[tuple[str, ...]] = []
+
+    async def spawn(*arguments: str, **_options: object) -> None:
+        started.append(arguments)
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr(asyncio, "create_subprocess_exec", spawn)
+
+    async def live() -> None:
+        process = ConsoleProcess(config, config.endpoints())
+        process.start()
+        await asyncio.sleep(0)  # lets its task run; `stop` would cancel it before its first step
+        await process.stop()
+
+    asyncio.run(live())
+    assert started == [tuple(command(config, config.endpoints()))] * starts
+
+
+@pytest.mark.parametrize(("status", "starts"), [(2, 1), (7, 3)])
+def test_one_that_dies_is_started_again(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, status: int, starts: int
+) -> None:
+    config = parse_node_config({"log.dirs": "/x", "moldau.console.listener": "127.0.0.1:1"}).broker
+    monkeypatch.setattr(module, "AGAIN_FIRST_S", 0.0)
+    ended = [f"the console exited with code {status}"]
+
+    async def live() -> None:
+        process = ConsoleProcess(config, config.endpoints())
+        process._command = ["/bin/sh", "-c", f"exit {status}"]
+        process.start()
+        while len([text for text in caplog.messages if ended[0] in text]) < starts:
+            await asyncio.sleep(0.01)
+        await process.stop()
+
+    with caplog.at_level(logging.ERROR):
+        asyncio.run(live())
+    assert len(caplog.messages) >= starts
+    assert ("will not be restarted" in caplog.text) is (status == 2)

@@ -1,0 +1,71 @@
+"""Who reads a stream gets what was acknowledged before, and many share a fetch."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from moldau.eventstore.index import StreamIndex
+from moldau.eventstore.index_updater import IndexUpdater
+from moldau.eventstore.log import EncodedEvent, EventPage
+from moldau.eventstore.memory_log import MemoryLog
+
+
+class SlowLog(MemoryLog):
+    """Answers when it is told to."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.fetches = 0
+        self.may_answer = asyncio.Event()
+
+    async def fetch(self, partition: int, offset: int, wait_s: float = 0) -> EventPage:
+        self.fetches += 1
+        page = await super().fetch(partition, offset)
+        await self.may_answer.wait()
+        return page
+
+
+def test_a_fetch_that_began_before_is_not_enough() -> None:
+    async def case() -> None:
+        log, index = SlowLog(), StreamIndex("", "x")
+        follower = IndexUpdater(log, index)
+        first = asyncio.create_task(follower.catch_up(0))
+        await asyncio.sleep(0)
+        await log.append("a", [EncodedEvent("t", b"")], 0, "")
+        later = [asyncio.create_task(follower.catch_up(0)) for _ in range(10)]
+        await asyncio.sleep(0)
+        log.may_answer.set()
+        await asyncio.gather(first, *later)
+        assert index.version("a") == 1
+        assert log.fetches == 2
+        index.close()
+
+    asyncio.run(case())
+
+
+@pytest.mark.parametrize("cancelled", [True, False])
+def test_a_catch_up_that_does_not_complete_is_no_success_for_others(cancelled: bool) -> None:
+    class FailingLog(SlowLog):
+        async def fetch(self, partition: int, offset: int, wait_s: float = 0) -> EventPage:
+            page = await super().fetch(partition, offset)
+            if not cancelled:
+                raise OSError("down")
+            return page
+
+    async def case() -> None:
+        log, index = FailingLog(), StreamIndex("", "x")
+        follower = IndexUpdater(log, index)
+        await log.append("a", [EncodedEvent("t", b"")], 0, "")
+        *others, last = [asyncio.create_task(follower.catch_up(0)) for _ in range(3)]
+        for number, task in enumerate(others if cancelled else [], 1):
+            while log.fetches < number:
+                await asyncio.sleep(0)
+            task.cancel()
+        log.may_answer.set()
+        await asyncio.gather(*others, last, return_exceptions=True)
+        assert index.version("a") == 1 if cancelled else isinstance(last.exception(), OSError)
+        index.close()
+
+    asyncio.run(case())

@@ -1,0 +1,61 @@
+"""States that are kept between commands: only those that nobody can change."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Any, NamedTuple
+
+import msgspec
+import pytest
+
+from moldau.eventstore import state_cache
+from moldau.eventstore.state_cache import CachedState, StateCache, is_cacheable
+from tests.support.apps.accounts import ACCOUNTS, Account
+
+
+class Frozen(msgspec.Struct, frozen=True):
+    of: Any
+
+
+class Loose(msgspec.Struct):
+    of: Any
+
+
+@dataclass(frozen=True)
+class Held:
+    of: Any = field(default_factory=list)
+
+
+class Pair(NamedTuple):
+    one: Any
+    other: Any
+
+
+class Named(str):
+    """It can get attributes."""
+
+
+@pytest.mark.parametrize("value", [1, "a", None, (1, "b"), frozenset({2}), datetime(2026, 1, 1), Pair(1, 2.5)])
+def test_what_nobody_can_change(value: Any) -> None:
+    for each in (value, Frozen(value), Held(value), Held(Frozen((value, value)))):
+        assert is_cacheable(each)
+
+
+@pytest.mark.parametrize(
+    "value", [[], {}, {1}, bytearray(), Loose(1), object(), Named("a"), "long" * 50_000, (1,) * 5000]
+)
+def test_what_somebody_could_change_and_what_is_large(value: Any) -> None:
+    for each in (value, Frozen(value), Held(value), (1, value)):
+        assert not is_cacheable(each)
+
+
+def test_those_used_last_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(state_cache, "MAX_STATES", 2)
+    states = StateCache()
+    for stream in ("a", "b", "a", "c"):
+        states.put(ACCOUNTS, stream, CachedState(Account(stream), 1, 0))
+    assert [states.get(ACCOUNTS, stream, 0) is not None for stream in "abc"] == [True, False, True]
+    assert states.get(ACCOUNTS, "a", 5) is None  # the log begins later now: the stream may be another one
+    states.put(ACCOUNTS, "a", CachedState([], 2, 0))
+    assert states.get(ACCOUNTS, "a", 0) is None

@@ -1,0 +1,189 @@
+"""The topic behind a store: how it is made, what is refused, and appends whose answers are lost."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+
+import pytest
+from confluent_kafka import Producer
+
+from moldau.client.admin.offsets import delete_records
+from moldau.client.errors import Unreachable
+from moldau.eventstore import Conflict, Store, StoreError, index_updater
+from moldau.eventstore.log import EncodedEvent
+from moldau.eventstore.topic_log import TopicLog
+from tests.support.apps.accounts import ACCOUNTS, EVENTS, Account, Deposit, Deposited, Opened
+from tests.support.apps.event_store_connections import connection_to
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.wire.topic_admin import make_topic
+
+EVENT = [EncodedEvent("t", b"{}")]
+
+
+@pytest.fixture(scope="module")
+def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcessBroker]:
+    with InProcessBroker(tmp_path_factory.mktemp("broker")) as running:
+        yield running
+
+
+def test_a_topic_of_another_kind_is_refused(broker: InProcessBroker) -> None:
+    make_topic(f"127.0.0.1:{broker.port}", "plain", 1, {})
+
+    async def case() -> None:
+        with pytest.raises(StoreError, match="plain was not created as an event store"):
+            async with Store("plain", EVENTS, bootstrap_servers=f"127.0.0.1:{broker.port}"):
+                pass
+
+    asyncio.run(case())
+
+
+def test_a_topic_keeps_its_partitions(broker: InProcessBroker) -> None:
+    async def case() -> None:
+        for wanted in (3, 5):
+            log = TopicLog(connection_to(broker.port), "three", wanted)
+            await log.open()
+            assert log.partitions == 3
+            await log.close()
+
+    asyncio.run(case())
+
+
+def test_an_append_whose_answer_was_lost_is_sent_again(broker: InProcessBroker) -> None:
+    async def case() -> None:
+        log = TopicLog(connection_to(broker.port), "lost", 1)
+        await log.open()
+        appends, lost = log._topic.append, [True, False, True]
+
+        async def append(partition: int, batch: bytes) -> int:
+            offset = await appends(partition, batch)
+            if lost and lost.pop():
+                raise Unreachable("the answer was lost")
+            return offset
+
+        log._topic.append = append  # type: ignore[method-assign]
+        log._verified = True
+        assert await log.append("a", EVENT, 0, "one") == 0
+        assert await log.append("a", EVENT, 1, "two") == 1
+        with pytest.raises(Conflict):
+            await log.append("a", EVENT, 1, "three")
+        await log.close()
+
+    asyncio.run(case())
+
+
+def test_a_broker_that_takes_any_version_is_found_out(broker: InProcessBroker) -> None:
+    """As one that knows the setting from a directory, and does not act on it."""
+
+    async def case() -> None:
+        log = TopicLog(connection_to(broker.port), "unchecked", 1)
+        await log.open()
+
+        async def append(partition: int, batch: bytes) -> int:
+            return 0
+
+        log._topic.append = append  # type: ignore[method-assign]
+        with pytest.raises(StoreError, match="do not check versions"):
+            await log.append("a", EVENT, 0, "one")
+        await log.close()
+
+    asyncio.run(case())
+
+
+def test_what_follows_an_open_transaction_is_waited_for(
+    broker: InProcessBroker, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    address = f"127.0.0.1:{broker.port}"
+    settings = {"transactional.id": "other", "partitioner": "murmur2_random", "linger.ms": 0}
+    other = Producer({"bootstrap.servers": address, **settings})
+    event = {
+        "headers": [("moldau.version", b"1"), ("moldau.type", b"deposited")],
+        "value": b'{"type":"deposited","amount":1}',
+    }
+
+    async def case() -> None:
+        async with Store("held", EVENTS, bootstrap_servers=address) as store:
+            await store.append("a", [Opened("Ann")], expected=0)
+            await asyncio.to_thread(other.init_transactions, 30)
+            other.begin_transaction()
+            other.produce("held", key="b", **event)
+            await asyncio.to_thread(other.flush, 30)
+            await store.append("a", [Deposited(1)], expected=1)
+            late = asyncio.create_task(store.load(ACCOUNTS, "a"))
+            await store.append("a", [Deposited(1)], expected=2)  # nobody who writes waits
+            assert not late.done()
+            await asyncio.to_thread(other.commit_transaction, 30)
+            assert (await late)[0].balance >= 1
+            assert await store.load(ACCOUNTS, "b") == (Account("", 1), 1)
+            other.begin_transaction()
+            other.produce("held", key="c", **event)
+            await asyncio.to_thread(other.flush, 30)
+            await store.append("a", [Deposited(1)], expected=3)
+            monkeypatch.setattr(index_updater, "BLOCKED_TRIES", 1)
+            with pytest.raises(StoreError, match="another client's transaction is open in partition 0 at offset"):
+                await store.load(ACCOUNTS, "a")
+            await asyncio.to_thread(other.abort_transaction, 30)
+
+    asyncio.run(case())
+
+
+def test_no_broker() -> None:
+    async def case() -> None:
+        settings = {"bootstrap.servers": "127.0.0.1:1"}
+        with pytest.raises(Unreachable, match=r"no broker answers at 127\.0\.0\.1:1"):
+            async with Store("x", [Opened], settings=settings):
+                pass
+
+    asyncio.run(case())
+
+
+def test_what_is_left_of_shortened_streams_is_read(broker: InProcessBroker) -> None:
+    """By a store that was open, by a new one, and by readers of all events."""
+    connection = connection_to(broker.port)
+
+    async def deposits(store: Store) -> list[int]:
+        found = [recorded async for recorded in store.read("b")]
+        assert found == [recorded async for recorded in store.read_all()]
+        return [recorded.version for recorded in found]
+
+    async def case() -> None:
+        async with Store("shortened", EVENTS, log=TopicLog(connection, "shortened")) as store:
+            await store.append("a", [Opened("Ann"), Deposited(1)])
+            await store.append("b", [Opened("Bob"), Deposited(1), Deposited(1)])
+            await asyncio.to_thread(delete_records, connection, {("shortened", 0): 3})
+            assert await deposits(store) == [2, 3]
+            with pytest.raises(StoreError, match="events before version 2 were deleted"):
+                await store.load(ACCOUNTS, "b")
+            with pytest.raises(StoreError, match="events before version 2 were deleted"):
+                await store.handle(ACCOUNTS, "b", Deposit(1))
+            async with Store("shortened", EVENTS, log=TopicLog(connection, "shortened")) as other:
+                assert await deposits(other) == [2, 3]
+                assert (await other.append("b", [Deposited(1)])).version == 4
+            assert await deposits(store) == [2, 3, 4]
+
+    asyncio.run(case())
+
+
+def test_a_log_that_ends_too_soon_says_what_to_do(broker: InProcessBroker) -> None:
+    async def case() -> None:
+        log = TopicLog(connection_to(broker.port), "short")
+        await log.open()
+        with pytest.raises(StoreError, match="short-0 ends before offset 7"):
+            await log.fetch(0, 7)
+        await log.close()
+
+    asyncio.run(case())
+
+
+@pytest.mark.parametrize(("retention", "warnings"), [("-1", 0), ("1000000", 1)])
+def test_a_retention_is_warned_of(
+    broker: InProcessBroker, caplog: pytest.LogCaptureFixture, retention: str, warnings: int
+) -> None:
+    address, topic = f"127.0.0.1:{broker.port}", f"kept{retention}"
+    make_topic(address, topic, 1, {"moldau.append.condition": "key-version", "retention.ms": retention})
+
+    async def case() -> None:
+        async with Store(topic, EVENTS, bootstrap_servers=address):
+            assert caplog.text.count("old events will be deleted") == warnings
+
+    asyncio.run(case())

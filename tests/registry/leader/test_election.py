@@ -1,0 +1,110 @@
+"""One registry of a group writes; when it ends another one does, and none while Confluent's is at work."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import cast
+
+import pytest
+
+from moldau.client.config import Connection
+from moldau.registry.changes import schema_changes
+from moldau.registry.changes.schema_changes import SubmittedSchema
+from moldau.registry.errors import RegistryError
+from moldau.registry.leader.election import LeaderElection, NotRegistryLeader
+from moldau.registry.store.topic import SchemasTopic, ensure_topic, read_to_end
+from moldau.registry.store.writer import NotWritten, SchemasWriter
+from tests.support.clients.group_members import wait_until
+from tests.support.registry.memory_registry import joined_as
+
+
+@contextmanager
+def member(connection: Connection, name: str, address: str) -> Iterator[LeaderElection]:
+    """One of the registries whose topic and group have the name."""
+    ensure_topic(connection, name)
+    topic = SchemasTopic(connection, name)
+    topic.start()
+    read_to_end(topic, 30.0)
+    leadership = LeaderElection(connection, topic, name, address)
+    leadership.start()
+    try:
+        yield leadership
+    finally:
+        leadership.close()
+        topic.close()
+
+
+def register(leadership: LeaderElection, subject: str) -> int:
+    given = SubmittedSchema(f'{{"type":"int","x":"{subject}"}}')
+    return int(leadership.write(lambda view: schema_changes.register(*view, subject, given)).id)
+
+
+def test_the_next_one_goes_on_with_the_ids(connection: Connection) -> None:
+    with member(connection, "heirs", "http://first") as first:
+        wait_until("the first one leads", lambda: first.leads)
+        assert register(first, "a") == 1
+        with member(connection, "heirs", "http://second") as second:
+            assert not second.leads
+            with pytest.raises(NotRegistryLeader) as elsewhere:
+                register(second, "b")
+            assert elsewhere.value.address == "http://first"
+            first.close()
+            assert not first.leads
+            wait_until("the second one leads", lambda: second.leads)
+            assert register(second, "b") == 2
+
+
+def test_read_only_while_confluents_registry_is_at_work(
+    connection: Connection, caplog: pytest.LogCaptureFixture
+) -> None:
+    with joined_as(connection, "schema-registry", "sr"), member(connection, "guest", "http://guest") as guest:
+        wait_until("it is read-only", lambda: guest.read_only != "")
+        assert not guest.leads
+        with pytest.raises(
+            RegistryError, match="This registry is read-only: Confluent's registry is active on topic guest"
+        ):
+            register(guest, "a")
+        assert any("read-only" in each.message for each in caplog.records)
+    with member(connection, "guest", "http://guest") as guest:
+        wait_until("it leads", lambda: guest.leads)
+        assert register(guest, "a") == 1
+
+
+def test_a_leader_that_another_registry_wrote_beside_begins_anew(connection: Connection) -> None:
+    with member(connection, "beside", "http://beside") as leader:
+        wait_until("it leads", lambda: leader.leads)
+        register(leader, "a")
+        with joined_as(connection, "schema-registry", "sr"):
+            wait_until("it notices", lambda: refuses(leader))
+            assert leader.leads
+        wait_until("it begins anew", lambda: not refuses(leader))
+        wait_until("it leads again", lambda: leader.leads)
+        assert register(leader, "b") == 2
+
+
+class Forgotten:
+    """A writer whose transactional id the cluster does not know any more."""
+
+    def write(self, records: object) -> int:
+        raise NotWritten("the id is unknown")
+
+
+def test_a_leader_that_the_cluster_forgot_takes_office_again(connection: Connection) -> None:
+    with member(connection, "idle", "http://idle") as leader:
+        wait_until("it leads", lambda: leader.leads)
+        assert register(leader, "a") == 1
+        leader._writer = cast(SchemasWriter, Forgotten())
+        assert register(leader, "b") == 2
+        assert leader.leads
+
+
+def refuses(leadership: LeaderElection) -> bool:
+    """Whether it is read-only at this moment."""
+    try:
+        register(leadership, "a")
+    except RegistryError:
+        return True
+    except NotRegistryLeader:
+        pass
+    return False

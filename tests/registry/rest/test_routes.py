@@ -1,0 +1,109 @@
+"""Routes, contexts, logins, health and metrics."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from moldau.registry.client import RegistryClient
+from moldau.registry.errors import RegistryError
+from moldau.security.acl import AclOperation
+from tests.support.registry.memory_registry import MemoryLeader, MemoryTopic
+from tests.support.registry.registry_api import Api
+
+
+def test_contexts(api: Api) -> None:
+    api.register("s", '"int"')
+    assert api.ask("POST", "/contexts/.lab/subjects/s/versions", {"schema": '"long"'}) == (200, {"id": 1})
+    assert api.get("/contexts") == [".", ".lab"]
+    assert api.get("/contexts/.lab/schemas/ids/1") == {"schema": '"long"'}
+    assert api.get("/schemas/ids/1?subject=:.lab:") == {"schema": '"long"'}
+    assert api.get("/schemas/ids/1?subject=s") == {"schema": '"int"'}
+    assert api.get("/contexts/.lab/subjects") == [":.lab:s"]
+    assert api.get("/subjects/:.lab:s/versions") == [1]
+    assert api.ask("PUT", "/contexts/.lab/config", {"compatibility": "NONE"})[0] == 200
+    assert api.get("/config/:.lab:s?defaultToGlobal=true") == {"compatibilityLevel": "NONE"}
+    assert api.get("/config") == {"compatibilityLevel": "BACKWARD"}
+
+
+def test_contexts_that_are_empty_can_be_deleted(api: Api) -> None:
+    api.register(":.lab:s", '"int"')
+    assert api.get("/contexts?contextPrefix=.l") == [".lab"]
+    assert api.ask("DELETE", "/contexts/.lab") == (422, 42211)
+    api.ask("DELETE", "/subjects/:.lab:s")
+    api.ask("DELETE", "/subjects/:.lab:s?permanent=true")
+    assert api.ask("DELETE", "/contexts/.lab") == (204, None)
+    assert api.get("/contexts") == ["."]
+
+
+def test_metrics(api: Api) -> None:
+    api.register("s", '"int"')
+    with RegistryClient(f"http://{api.listener.address}") as client:
+        text = client.exchange("GET", "/metrics", None, {}).body.decode()
+    assert "moldau_registry_leads 1\n" in text
+    assert "moldau_registry_subjects 1\n" in text
+
+
+def test_health(api: Api) -> None:
+    assert api.get("/health")["status"] == "healthy"
+    lost = Api(MemoryTopic(), MemoryLeader(MemoryTopic(), ""))
+    assert lost.ask("GET", "/health")[0] == 503
+    lost.close()
+
+
+class Guarded:
+    """Ann may read topic `a` and write `w`; nobody else is known."""
+
+    def caller(self, authorization: str | None) -> Guarded:
+        if authorization != "Basic ann":
+            raise RegistryError(401, "who?")
+        return self
+
+    def allowed(self, operation: AclOperation, names: Collection[str]) -> Collection[str]:
+        rights = {("a-value", AclOperation.READ), ("w-value", AclOperation.WRITE)}
+        return [name for name in names if (name, operation) in rights]
+
+    def require(self, operation: AclOperation, subject: str) -> None:
+        if not self.allowed(operation, [subject]):
+            raise RegistryError(40301, "no")
+
+    def require_cluster(self, operation: AclOperation) -> None:
+        raise RegistryError(40301, "no")
+
+
+def test_every_route_asks_who_may() -> None:
+    topic = MemoryTopic()
+    leader = Api(topic)
+    for subject in ("a-value", "b-value"):
+        leader.register(subject, '"int"')
+    leader.register("b-value", '"long"')
+    leader.close()
+    api = Api(topic, MemoryLeader(topic), Guarded())
+    ann = {"Authorization": "Basic ann"}
+    written = len(topic.records)
+    try:
+        assert api.ask("GET", "/subjects") == (401, 401)
+        assert "Basic" in api.answer.headers["WWW-Authenticate"]
+        assert api.ask("GET", "/subjects", **ann) == (200, ["a-value"])
+        assert [each["subject"] for each in api.ask("GET", "/schemas", **ann)[1]] == ["a-value"]
+        assert api.ask("GET", "/schemas/ids/1/subjects", **ann) == (200, ["a-value"])
+        assert api.ask("GET", "/schemas/ids/2", **ann) == (403, 40301)
+        schema = {"schema": '"string"'}
+        refused = [
+            *[("GET", f"/subjects/b-value{end}", None) for end in ("/versions", "/versions/1", "/versions/1/schema")],
+            *[("GET", f"/subjects/b-value{end}", None) for end in ("/versions/1/referencedby", "/metadata")],
+            *[("GET", "/config/b-value", None), ("GET", "/mode/b-value", None), ("POST", "/subjects/b-value", schema)],
+            *[("POST", "/compatibility/subjects/b-value/versions", schema), ("DELETE", "/subjects/a-value", None)],
+            *[("POST", "/compatibility/subjects/b-value/versions/1", schema), ("DELETE", "/config/a-value", None)],
+            *[("POST", "/subjects/a-value/versions", schema), ("DELETE", "/subjects/a-value/versions/1", None)],
+            *[("PUT", "/config", {"compatibility": "NONE"}), ("PUT", "/config/a-value", {"compatibility": "NONE"})],
+            *[("PUT", "/mode", {"mode": "READONLY"}), ("PUT", "/mode/a-value", {"mode": "READONLY"})],
+            *[("DELETE", "/config", None), ("DELETE", "/mode", None), ("DELETE", "/mode/a-value", None)],
+            ("PUT", "/contexts/.lab/config", {"compatibility": "NONE"}),
+            ("DELETE", "/contexts/.lab", None),
+        ]
+        for method, path, body in refused:
+            assert api.ask(method, path, body, **ann) == (403, 40301), path
+        assert len(topic.records) == written
+        assert api.ask("POST", "/subjects/w-value/versions", schema, **ann)[0] == 200
+    finally:
+        api.close()

@@ -1,0 +1,30 @@
+"""A request's records are written together, and only by the one who took the right to write last."""
+
+from __future__ import annotations
+
+import pytest
+
+from moldau.client.config import Connection
+from moldau.registry.errors import RegistryError
+from moldau.registry.store.records import SchemasRecord
+from moldau.registry.store.topic import ensure_topic
+from moldau.registry.store.writer import SchemasWriter, WriteOutcomeUnknown
+
+
+def test_who_comes_later_fences_the_one_before(connection: Connection) -> None:
+    ensure_topic(connection, "fenced")
+    first = SchemasWriter(connection, "fenced", "writes")
+    assert first.write([SchemasRecord(b"a", b"1"), SchemasRecord(b"b", None)]) == 1
+    second = SchemasWriter(connection, "fenced", "writes")
+    with pytest.raises(WriteOutcomeUnknown):
+        first.write([SchemasRecord(b"a", b"2")])
+    assert second.write([SchemasRecord(b"a", b"3")]) > 1
+
+
+def test_a_record_that_is_too_large(connection: Connection) -> None:
+    ensure_topic(connection, "small")
+    writer = SchemasWriter(connection, "small", "large")
+    with pytest.raises(RegistryError, match="larger than a record of topic small may be") as refused:
+        writer.write([SchemasRecord(b"a", b"x" * 2_000_000)])
+    assert refused.value.code == 42209
+    assert writer.write([SchemasRecord(b"a", b"1")]) >= 0

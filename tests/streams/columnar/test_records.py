@@ -1,0 +1,82 @@
+"""Fetched batches become the same columns with compiled code and without; broken ones are refused by both."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Sequence
+
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from moldau.client.consumer.bulk_reader import FetchedPartition
+from moldau.core.base.errors import CorruptData
+from moldau.core.protocol.batch import Record, RecordBatch, build_batch
+from moldau.streams.columnar import kernels
+from moldau.streams.columnar.records import RecordColumns, _compiled, _one_by_one
+
+OCTETS = st.none() | st.binary(max_size=200)
+RECORDS = st.lists(
+    st.builds(
+        Record,
+        st.integers(0, 3),  # how many offsets compaction has taken before it
+        st.integers(-(1 << 40), 1 << 40),
+        OCTETS,
+        OCTETS | st.sampled_from([b"a\nb", b"\n"]),
+        st.lists(st.tuples(st.text(max_size=3), OCTETS), max_size=2),
+    ),
+    min_size=1,
+    max_size=9,
+)
+
+
+def part(batches: Sequence[Sequence[Record]], position: int = 0, codec: str = "none") -> FetchedPartition:
+    offset, built = 5, []
+    for records in batches:
+        placed = []
+        for record in records:
+            offset += record.offset
+            placed.append(record._replace(offset=offset))
+            offset += 1
+        built.append(RecordBatch(build_batch(placed, base_offset=placed[0].offset, compression=codec)))
+    return FetchedPartition("t", 0, position, offset, built, offset)
+
+
+def content(records: RecordColumns) -> list[list[object]]:
+    return [records.keys.to_list(), list(records.values), records.timestamps.tolist(), records.offsets.tolist()]
+
+
+@settings(deadline=None)
+@given(st.lists(RECORDS, min_size=1, max_size=3), st.integers(0, 20), st.sampled_from(["none", "zstd"]))
+def test_both_ways_give_the_same(batches: list[list[Record]], position: int, codec: str) -> None:
+    fetched = part(batches, position, codec)
+    compiled = _compiled(fetched, kernels)
+    assert content(compiled) == content(_one_by_one(fetched))
+    if compiled.lines is not None:
+        assert bytes(compiled.lines).split(b"\n") == [*compiled.values, b""]
+
+
+def test_values_without_line_feeds_are_lines() -> None:
+    assert _compiled(part([[Record(0, 0, None, b"a"), Record(0, 0, b"k", b"")]]), kernels).lines is not None
+    assert _compiled(part([[Record(0, 0, None, b"a\nb")]]), kernels).lines is None
+    assert _compiled(part([[Record(0, 0, None, None)]]), kernels).lines is None
+
+
+def test_broken_records_are_refused() -> None:
+    """No changed byte makes the compiled code read beyond the batch. It skips headers, and what is wrong in them."""
+    rng = random.Random(7)
+    whole = part([[Record(0, number, b"key", b"value" * number) for number in range(9)]])
+    refused = 0
+    for _ in range(500):
+        data = bytearray(whole.batches[0].data())
+        data[rng.randrange(61, len(data))] = rng.randrange(256)
+        changed = whole._replace(batches=[RecordBatch(data)])
+        try:
+            expected = content(_one_by_one(changed))
+        except CorruptData:
+            try:
+                assert len(_compiled(changed, kernels)) <= 9
+            except CorruptData:
+                refused += 1
+        else:
+            assert content(_compiled(changed, kernels)) == expected
+    assert refused > 20

@@ -1,0 +1,49 @@
+"""Values are read one by one or in one call, with the same result."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from moldau.streams.columnar.serde import Broken, ValueSerde, key_of
+from moldau.streams.dsl.schema import value_type
+
+
+class Row(msgspec.Struct):
+    a: int
+
+
+FORMAT = ValueSerde(value_type(Row))
+TEXTS = st.sampled_from([b'{"a":1}', b'{"a":\n2}', b' {"a":3}\n', b'{"a":4}\n{"a":5}', b"", b"\n", b'{"a":"x"}', b"{}"])
+
+
+@given(st.lists(TEXTS, min_size=1, max_size=6))
+def test_a_batch_is_what_its_values_are(values: list[bytes]) -> None:
+    expected: list[Row] = []
+    for index, value in enumerate(values):
+        try:
+            expected.append(msgspec.json.decode(value, type=Row))
+        except msgspec.MsgspecError:
+            with pytest.raises(Broken) as broken:
+                FORMAT.decode(values)
+            assert broken.value.index == index
+            return
+    assert FORMAT.decode(values) == expected
+
+
+def test_plain_values() -> None:
+    text, octets, number = (ValueSerde(value_type(kind)) for kind in (str, bytes, int))
+    assert text.decode([b"a\nb", "ü".encode()]) == ["a\nb", "ü"]
+    assert text.encode("ü") == "ü".encode()
+    assert octets.decode([b"\xff"]) == [b"\xff"]
+    assert number.decode([number.encode(7)]) == [7]
+    with pytest.raises(Broken, match="utf-8"):
+        text.decode([b"\xff"])
+
+
+def test_keys_of_groups() -> None:
+    assert key_of(["ü"]) == "ü".encode()
+    assert key_of([7]) == b"7"
+    assert key_of(["a", 7]) == b'["a",7]'

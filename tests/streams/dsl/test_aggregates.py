@@ -1,0 +1,24 @@
+"""What aggregates give, and over what they cannot be computed."""
+
+from __future__ import annotations
+
+import pytest
+
+from moldau.streams.dsl import aggregates
+from moldau.streams.dsl.expressions import col
+from moldau.streams.dsl.schema import FieldType
+
+SCHEMA = {"name": FieldType.STR, "size": FieldType.INT}
+
+
+def test_kinds_of_results() -> None:
+    assert aggregates.count().result(SCHEMA) is FieldType.INT
+    assert aggregates.sum("size").result(SCHEMA) is FieldType.INT
+    assert aggregates.sum(col("size") / 2).result(SCHEMA) is FieldType.FLOAT
+    assert aggregates.mean("size").result(SCHEMA) is FieldType.FLOAT
+    assert aggregates.max("name").result(SCHEMA) is FieldType.STR
+
+
+def test_no_sum_of_names() -> None:
+    with pytest.raises(TypeError, match=r"sum\(name\) needs a number, not str"):
+        aggregates.sum("name").result(SCHEMA)

@@ -1,0 +1,68 @@
+"""A program's own topics are made, found again, and deleted by a reset."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
+from moldau.streams import App, StateMismatch, count
+from moldau.streams.dsl.plan import ExecutionPlan
+from moldau.streams.errors import MissingSourceTopic, NotCopartitioned
+from moldau.streams.runtime.internal_topics import prepare_topics, reset
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.wire.topic_admin import make_topic
+
+
+def test_made_found_and_deleted(tmp_path: Path) -> None:
+    app = App("test")
+    app.stream("words", value=str).group_by("value").aggregate("counts", n=count())
+    plan = app.plan()
+    with InProcessBroker(tmp_path) as broker:
+        address = f"127.0.0.1:{broker.port}"
+        cluster = Admin(Connection.build(address, ""))
+        with pytest.raises(MissingSourceTopic, match="moldau topic create words"):
+            prepare_topics(cluster, plan)
+        make_topic(address, "words", 3)
+        assert prepare_topics(cluster, plan) == {"words": 3, "test-counts-repartition": 3}
+        assert prepare_topics(cluster, plan) == {"words": 3, "test-counts-repartition": 3}
+        configs = {each.name: each.value for each in cluster.topic_configs("test-counts-changelog")}
+        assert configs["cleanup.policy"] == "compact"
+        assert reset(cluster, plan) == ["test-counts-repartition", "test-counts-changelog"]
+        make_topic(address, "test-counts-changelog", 1)
+        with pytest.raises(StateMismatch, match="has 1 partitions, but its input has 3"):
+            prepare_topics(cluster, plan)
+
+
+class Row(msgspec.Struct):
+    number: int
+
+
+def joining(*, stream_stays: bool, table_stays: bool) -> ExecutionPlan:
+    app = App("test")
+    users = app.table("users", value=Row, partitioned_by_key=table_stays)
+    app.stream("views", value=Row, partitioned_by_key=stream_stays).join(users, prefix="user_").to("joined")
+    return app.plan()
+
+
+def test_who_moves_in_a_join_goes_to_as_many_partitions_as_the_other_side_has(tmp_path: Path) -> None:
+    with InProcessBroker(tmp_path) as broker:
+        address = f"127.0.0.1:{broker.port}"
+        cluster = Admin(Connection.build(address, ""))
+        make_topic(address, "views", 3)
+        make_topic(address, "users", 2)
+        with pytest.raises(NotCopartitioned, match="views has 3 partitions and users has 2"):
+            prepare_topics(cluster, joining(stream_stays=True, table_stays=True))
+        moved, copied = "test-users-join-repartition", "test-users-join-table"
+        for stays, expected in (
+            ((False, False), {"views": 3, "users": 2, moved: 3, copied: 3}),
+            ((True, False), {"views": 3, "users": 2, copied: 3}),
+            ((False, True), {"views": 3, "users": 2, moved: 2}),
+        ):
+            plan = joining(stream_stays=stays[0], table_stays=stays[1])
+            assert prepare_topics(cluster, plan) == expected
+            assert reset(cluster, plan) == [topic for topic in (moved, copied) if topic in expected]
+        assert cluster.topics(["users", "views"])  # a reset leaves what is the user's

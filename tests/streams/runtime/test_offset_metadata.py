@@ -1,0 +1,47 @@
+"""Offsets and state notice a topic that was deleted and created again."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
+from moldau.streams import App, StateMismatch, count
+from moldau.streams.errors import SourceTopicRecreated
+from moldau.streams.runtime.offset_metadata import OffsetMetadataCodec
+from moldau.streams.runtime.worker import StreamWorker
+from moldau.worker.shutdown import ShutdownFlag
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.wire.topic_admin import make_topic
+
+
+def program() -> App:
+    app = App("test")
+    app.stream("in", value=str).group_by_key().aggregate("t", n=count())
+    return app
+
+
+@pytest.mark.parametrize("topic", ["in", "test-t-changelog"])
+def test_an_offset_names_its_topic_and_its_state(topic: str) -> None:
+    ids = {"in": "a", "test-t-changelog": "b"}
+    known = OffsetMetadataCodec(program().plan(), ids)
+    assert known.times("in", known.metadata("in", "5,6")) == known.times("in", "5,6") == "5,6"
+    with pytest.raises(SourceTopicRecreated, match=f"topic {topic} was deleted.*streams reset"):
+        OffsetMetadataCodec(program().plan(), {**ids, topic: "c"}).times("in", known.metadata("in", "5,6"))
+
+
+def test_state_notices_a_recreated_input_whose_offsets_are_gone(tmp_path: Path) -> None:
+    with InProcessBroker(tmp_path) as broker:
+        connection = Connection.build(f"127.0.0.1:{broker.port}", "")
+        make_topic(connection.bootstrap, "in", 1)
+        producer = connection.producer({})
+        producer.produce("in", "a", "k")
+        assert producer.flush(30) == 0
+        StreamWorker(program().plan(), connection, ShutdownFlag(), once=True).run()
+        Admin(connection).delete_group("test")
+        Admin(connection).delete_topic("in")
+        make_topic(connection.bootstrap, "in", 1)
+        with pytest.raises(StateMismatch, match="topic in, which was deleted and created again"):
+            StreamWorker(program().plan(), connection, ShutdownFlag(), once=True).run()

@@ -1,0 +1,120 @@
+"""`app.run()`: a process that answers queries while it runs, and ends in order at SIGTERM."""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+import sys
+import time
+import urllib.error
+import urllib.request
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+import pytest
+from confluent_kafka import Producer
+
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.wire.topic_admin import make_topic
+
+PROGRAM = """
+import logging, sys
+from moldau.streams import App, count
+
+logging.basicConfig(level=logging.INFO)
+app = App("words", bootstrap_servers=sys.argv[1])
+app.stream("lines", value=str).group_by("value").aggregate("counts", n=count())
+app.run(http="127.0.0.1:0")
+print("ended")
+"""
+
+
+WINDOWS = """
+import logging, sys
+from datetime import timedelta
+from moldau.streams import App, count, tumbling
+
+logging.basicConfig(level=logging.INFO)
+app = App("words", bootstrap_servers=sys.argv[1])
+lines = app.stream("lines", value=str)
+lines.group_by("value").aggregate("counts", n=count())
+lines.group_by_key().window(tumbling(timedelta(hours=1)), keep=timedelta(days=1)).aggregate("hourly", n=count())
+app.run(http="127.0.0.1:0")
+"""
+HOUR_MS = 3_600_000
+
+
+def ask(address: str, path: str) -> Any:
+    try:
+        with urllib.request.urlopen(address + path, timeout=30) as answer:
+            return json.load(answer)
+    except urllib.error.HTTPError as error:
+        return error.code
+
+
+@pytest.mark.slow
+def test_any_process_answers_for_all(tmp_path: Path) -> None:
+    words = [f"w{number}" for number in range(20)]
+    with ExitStack() as stack:
+        broker = stack.enter_context(InProcessBroker(tmp_path / "data"))
+        bootstrap = f"127.0.0.1:{broker.port}"
+        make_topic(bootstrap, "lines", 4, {"retention.ms": "-1"})  # the records are of long ago
+        producer = Producer({"bootstrap.servers": bootstrap, "partitioner": "murmur2_random"})
+        for number, word in enumerate(words):
+            for _ in range(number + 1):
+                producer.produce("lines", word, word, timestamp=HOUR_MS * 1000)
+        assert producer.flush(30) == 0
+        addresses = []
+        for _ in range(2):
+            process = subprocess.Popen([sys.executable, "-c", WINDOWS, bootstrap], stderr=subprocess.PIPE, text=True)
+            stack.callback(process.communicate, timeout=60)
+            stack.callback(process.terminate)
+            assert process.stderr is not None
+            while not (found := re.search(r"answers queries at (http://\S+)", process.stderr.readline())):
+                assert process.poll() is None
+            addresses.append(found.group(1))
+        deadline = time.monotonic() + 100
+        top = [{"value": f"w{number}", "n": number + 1} for number in (19, 18, 17)]
+        expected = [top, [row["value"] for row in top], 2 * [number + 1 for number in range(20)]]
+
+        def answers(address: str) -> list[Any]:
+            """The first rows, also of a window, and each row by its key."""
+            first = ask(address, "tables/counts?by=n&first=3")
+            hourly = ask(address, "tables/hourly?by=n&first=3")
+            if isinstance(first, int) or isinstance(hourly, int):
+                return [first, hourly]
+            rows = [ask(address, f"tables/{table}/{word}") for table in ("counts", "hourly") for word in words]
+            numbers = [row if isinstance(row, int) else row["n"] for row in rows]
+            return [first["rows"], [row["key"] for row in hourly["rows"]], numbers]
+
+        while any(answers(address) != expected for address in addresses) or not all(map(has_some, addresses)):
+            assert time.monotonic() < deadline, [answers(address) for address in addresses]
+        assert [ask(address, "tables/counts/none") for address in addresses] == [404, 404]
+
+
+def has_some(address: str) -> bool:
+    """Whether a process has a part of the partitions, and not all."""
+    share = ask(address, "shares/counts")
+    return 0 < len(share["partitions"]) < 4
+
+
+def test_a_program_as_a_process(tmp_path: Path) -> None:
+    with InProcessBroker(tmp_path / "data") as broker:
+        make_topic(f"127.0.0.1:{broker.port}", "lines", 1)
+        command = [sys.executable, "-c", PROGRAM, f"127.0.0.1:{broker.port}"]
+        process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+        assert process.stderr is not None
+        found = None
+        while found is None:
+            line = process.stderr.readline()
+            assert line, "the program ended"
+            found = re.search(r"answers queries at (http://\S+)", line)
+        while "partitions of" not in process.stderr.readline():
+            pass
+        with urllib.request.urlopen(found.group(1), timeout=30) as answer:
+            assert json.load(answer)["app"] == "words"
+        process.terminate()
+        output, _ = process.communicate(timeout=60)
+        assert (process.returncode, output) == (0, "ended\n")

@@ -1,0 +1,62 @@
+"""On a broker: records that it rejects go to the dead letters, and a slow function still commits."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+
+import msgspec
+
+from moldau.client.config import Connection
+from moldau.client.consumer.bulk_reader import BulkReader
+from moldau.client.model import LATEST
+from moldau.core.protocol.batch import Record
+from moldau.streams import App
+from moldau.streams.runtime.worker import StreamWorker
+from moldau.worker.shutdown import ShutdownFlag
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.wire.topic_admin import make_topic
+
+
+class Row(msgspec.Struct):
+    at: int
+    size: int = 1
+
+
+def run(app: App, rows: list[Row], directory: Path, settings: dict[str, str]) -> dict[str, list[Record]]:
+    with InProcessBroker(directory) as broker:
+        connection = Connection.build(f"127.0.0.1:{broker.port}", "", overrides=settings)
+        found: dict[str, list[Record]] = {"out": [], "dead": []}
+        for topic in ("in", *found):
+            make_topic(connection.bootstrap, topic, 1)
+        producer = connection.producer({})
+        for row in rows:
+            producer.produce("in", msgspec.json.encode(row))
+        assert producer.flush(30) == 0
+        StreamWorker(app.plan(), connection, ShutdownFlag(), once=True).run()
+        with BulkReader(connection) as reader:
+            ends = reader.offsets([(topic, 0) for topic in found], LATEST)
+            reader.seek(dict.fromkeys(ends, 0))
+            while reader.forget_finished(ends):
+                for part in reader.read(0.1):
+                    found[part.topic] += part.records()
+        return found
+
+
+def test_rejected_writes_go_to_the_dead_letters(tmp_path: Path) -> None:
+    app = App("test")
+    app.stream("in", value=Row, timestamp="at", dead_letters="dead").map(lambda row: "x" * row.size, value=str).to(
+        "out"
+    )
+    now = int(time.time() * 1000)
+    found = run(app, [Row(now), Row(now), Row(now + 7_200_000), Row(now), Row(now, 2_000_000), Row(now)], tmp_path, {})
+    assert [each.timestamp for each in found["out"]] == [now] * 4
+    assert [dict(each.headers)["__streams.errors.offset"] for each in found["dead"]] == [b"2", b"4"]
+
+
+def test_work_that_outlasts_a_transaction_is_committed_in_pieces(tmp_path: Path) -> None:
+    app = App("test")
+    app.stream("in", value=Row).map(lambda row: time.sleep(0.01) or row, value=Row).to("out")
+    found = run(app, [Row(at) for at in range(100)], tmp_path, {})["out"]
+    assert [each.value for each in found] == [msgspec.json.encode(Row(at)) for at in range(100)]
+    assert found[-1].offset >= 102  # each commit leaves a marker

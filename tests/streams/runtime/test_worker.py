@@ -1,0 +1,362 @@
+"""A program on a broker in this process: every record counts once, over restarts and between two workers."""
+
+from __future__ import annotations
+
+import json
+import queue
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from datetime import timedelta
+from itertools import chain, repeat
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+from confluent_kafka import Producer
+from opentelemetry.sdk.trace import TracerProvider
+from opentelemetry.sdk.trace.export import SimpleSpanProcessor
+from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
+
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
+from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition
+from moldau.client.errors import Unreachable
+from moldau.client.producer.call_timeout import call_within
+from moldau.core.protocol.batch import Record, RecordBatch, build_batch
+from moldau.streams import App, count, tumbling
+from moldau.streams.engine.engine import Logs, StreamEngine
+from moldau.streams.errors import WriteFailed
+from moldau.streams.runtime import worker
+from moldau.streams.runtime.worker import StreamWorker, pieces
+from moldau.streams.state.internal_formats import parse_copied_marker
+from moldau.worker.shutdown import ShutdownFlag
+from moldau.worker.tracing import Tracer
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.brokers.ports import refusing_port
+from tests.support.wire.topic_admin import make_topic, wait_until_served
+
+RECORDS = 2000
+PARTITIONS = 3
+HOUR_MS = 3_600_000
+BEGIN = 1_700_000_000_000
+
+
+class User(msgspec.Struct):
+    country: str
+
+
+class View(msgspec.Struct):
+    user: str
+
+
+def program() -> App:
+    app = App("test")
+    words = app.stream("words", value=str)
+    # With this grace no pause of the machine closes a window, so that no result is revised.
+    windows = words.group_by("value").window(tumbling(timedelta(milliseconds=100)), grace=timedelta(hours=1))
+    windows.aggregate("counts", n=count()).to("counts")
+    return app
+
+
+@contextmanager
+def working(connection: Connection, build: Callable[[], App] = program) -> Iterator[None]:
+    stopping = ShutdownFlag()
+    failures: list[BaseException] = []
+
+    def run() -> None:
+        try:
+            StreamWorker(build().plan(), connection, stopping).run()
+        except BaseException as error:
+            failures.append(error)
+
+    thread = threading.Thread(target=run)
+    thread.start()
+    try:
+        yield
+    finally:
+        stopping.request()
+        thread.join(60)
+    assert failures == []
+
+
+def produce(address: str, first: int) -> None:
+    """Records, and in each partition a last one that closes their windows."""
+    producer = Producer({"bootstrap.servers": address})
+    begin = BEGIN + first * 4 * HOUR_MS
+    for number in range(RECORDS):
+        producer.produce("words", f"w{number % 5}", str(number), timestamp=begin + number)
+    for partition in range(PARTITIONS):
+        producer.produce("words", "last", partition=partition, timestamp=begin + 2 * HOUR_MS)
+    assert producer.flush(30) == 0
+
+
+class Results:
+    """Reads the results; `until` waits for a total."""
+
+    def __init__(self, connection: Connection) -> None:
+        self.reader = BulkReader(connection)
+        self.reader.seek({("counts", 0): 0})
+        self.rows: list[dict[str, int]] = []
+
+    def until(self, done: Callable[[int], bool]) -> None:
+        for _ in range(600):
+            if done(sum(row["n"] for row in self.rows)):
+                return
+            for part in self.reader.read(0.1):
+                rows = [json.loads(record.value or b"") for record in part.records()]
+                self.rows += [row for row in rows if row["value"] != "last"]
+        raise AssertionError(f"{len(self.rows)} results count {sum(row['n'] for row in self.rows)}")
+
+
+def test_each_record_counts_once(tmp_path: Path) -> None:
+    with InProcessBroker(tmp_path) as broker:
+        address = f"127.0.0.1:{broker.port}"
+        connection = Connection.build(address, "")
+        make_topic(address, "words", PARTITIONS)
+        make_topic(address, "counts", 1)
+        results = Results(connection)
+        produce(address, 0)
+        with working(connection):
+            results.until(lambda total: total > 0)  # and no further: it stops in the middle
+        produce(address, 1)
+        with working(connection), working(connection):
+            results.until(lambda total: total >= 2 * RECORDS)
+        results.reader.close()
+    assert sum(row["n"] for row in results.rows) == 2 * RECORDS
+    windows = [(row["value"], row["window_start"]) for row in results.rows]
+    assert len(windows) == len(set(windows)) == 5 * 2 * RECORDS // 100
+
+
+def test_a_client_that_does_not_come_back_costs_no_record(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    answer = threading.Event()
+    stuck, limits = iter([True]), chain([0.1], repeat(60.0))
+
+    class Forgetful(Producer):
+        def send_offsets_to_transaction(self, *arguments: Any) -> None:
+            if next(stuck, False):
+                answer.wait()
+            super().send_offsets_to_transaction(*arguments)
+
+    monkeypatch.setattr("confluent_kafka.Producer", Forgetful)
+    monkeypatch.setattr(worker, "call_within", lambda _, what, call: call_within(next(limits), what, call))
+    with InProcessBroker(tmp_path) as broker:
+        address = f"127.0.0.1:{broker.port}"
+        connection = Connection.build(address, "")
+        make_topic(address, "words", PARTITIONS)
+        make_topic(address, "counts", 1)
+        results = Results(connection)
+        produce(address, 0)
+        with working(connection):
+            results.until(lambda total: total >= RECORDS)
+            answer.set()  # the first session's call goes on when the next one has committed
+            produce(address, 1)
+            results.until(lambda total: total >= 2 * RECORDS)
+        results.reader.close()
+    assert next(stuck, None) is None
+    assert sum(row["n"] for row in results.rows) == 2 * RECORDS
+
+
+def test_a_piece_that_timed_out_is_repeated_in_single_records_and_counters_go_on(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pieces_fed: list[list[int]] = []
+    timed_out: list[int] = []
+    feed = StreamEngine.feed
+
+    def suddenly_slow(engine: StreamEngine, topic: str, partition: int, records: Any) -> None:
+        feed(engine, topic, partition, records)
+        pieces_fed.append(records.offsets.tolist())
+        if not timed_out and len(records) > 8:
+            timed_out.extend(pieces_fed[-1])
+            pieces_fed.clear()
+            time.sleep(0.1)
+
+    class Expiring(Producer):
+        def commit_transaction(self, *arguments: Any) -> None:
+            if timed_out and not pieces_fed:
+                raise WriteFailed("the transaction timed out")
+            super().commit_transaction(*arguments)
+
+    monkeypatch.setattr("confluent_kafka.Producer", Expiring)
+    monkeypatch.setattr(StreamEngine, "feed", suddenly_slow)
+    monkeypatch.setattr(worker, "_SLOW_PIECE_S", 0.05)
+    monkeypatch.setattr(worker, "_PIECE_S", 60.0)  # pieces grow however busy the machine is
+    app = App("test")
+    app.stream("words", value=str).map(str.upper, value=str).to("out")
+    with InProcessBroker(tmp_path) as broker:
+        address = f"127.0.0.1:{broker.port}"
+        make_topic(address, "words", 1)
+        make_topic(address, "out", 1)
+        producer = Producer({"bootstrap.servers": address, "linger.ms": 1000})
+        for number in range(60):
+            producer.produce("words", "word" if number % 2 else None)
+        assert producer.flush(30) == 0
+        running = StreamWorker(
+            app.plan(), Connection.build(address, ""), ShutdownFlag(), commit_interval_ms=0, once=True
+        )
+        running.run()
+    assert pieces_fed[: len(timed_out)] == [[offset] for offset in timed_out] != []
+    assert running.engine is not None
+    assert (running.engine.fed, running.engine.dropped) == ({"words": 60}, {"null-value": 30})
+
+
+def joining() -> App:
+    app = App("joining")
+    users = app.table("users", value=User)
+    app.stream("views", value=View).join(users, on="user").to("joined")
+    return app
+
+
+def joining_in_place() -> App:
+    app = App("in-place")
+    users = app.table("users", value=User, partitioned_by_key=True)
+    app.stream("views", value=View, partitioned_by_key=True).join(users).to("joined")
+    return app
+
+
+@pytest.mark.parametrize(("build", "partitions"), [(joining, 2), (joining_in_place, 3)])
+def test_a_join_waits_for_its_table_and_goes_on_after_a_restart(
+    build: Callable[[], App], partitions: int, tmp_path: Path
+) -> None:
+    with InProcessBroker(tmp_path) as broker:
+        address = f"127.0.0.1:{broker.port}"
+        connection = Connection.build(address, "")
+        for topic, count in (("users", 3), ("views", partitions), ("joined", 1)):
+            make_topic(address, topic, count)
+        producer = Producer({"bootstrap.servers": address, "partitioner": "murmur2_random"})
+        reader = BulkReader(connection)
+        reader.seek({("joined", 0): 0})
+        for round in range(2):
+            for number in range(50):
+                producer.produce("views", msgspec.json.encode(View(f"u{number}")), f"u{number}")
+                producer.produce("users", msgspec.json.encode(User(f"c{round}-{number}")), f"u{number}")
+            assert producer.flush(30) == 0
+            found: dict[str, str] = {}
+            with working(connection, build):
+                for _ in range(600):
+                    if len(found) == 50:
+                        break
+                    for part in reader.read(0.1):
+                        rows = [json.loads(record.value or b"") for record in part.records()]
+                        found |= {row["user"]: row["country"] for row in rows}
+            assert found.keys() == {f"u{number}" for number in range(50)}
+            if round == 0:
+                assert found == {f"u{number}": f"c0-{number}" for number in range(50)}
+        reader.close()
+
+
+def test_topics_that_get_more_partitions_while_it_runs(tmp_path: Path) -> None:
+    """The program's own topics say how many there are, and a join waits for so many."""
+    with InProcessBroker(tmp_path) as broker:
+        address = f"127.0.0.1:{broker.port}"
+        connection = Connection.build(address, "", overrides={"topic.metadata.refresh.interval.ms": "200"})
+        for topic, count in (("users", 2), ("views", 2), ("joined", 1)):
+            make_topic(address, topic, count)
+        reader = BulkReader(connection)
+        reader.seek({("joined", 0): 0})
+
+        def joined(partition: int) -> None:
+            user, producer = f"u{partition}", Producer({"bootstrap.servers": address})
+            producer.produce("users", msgspec.json.encode(User("x")), user, partition=partition)
+            assert producer.flush(30) == 0
+            for _ in range(100):  # a view may come before its user
+                producer.produce("views", msgspec.json.encode(View(user)), partition=partition)
+                assert producer.flush(30) == 0
+                for part in reader.read(0.3):
+                    if any(json.loads(record.value or b"")["user"] == user for record in part.records()):
+                        return
+            raise AssertionError(f"nothing of partition {partition} was joined")
+
+        with working(connection, joining):
+            joined(1)
+            for topic in ("users", "views"):
+                Admin(connection).add_partitions(topic, 4, validate_only=False)
+                wait_until_served(address, topic, 4)
+            joined(3)
+        reader.close()
+        (log,) = [name for name in joining().plan().inputs if name.endswith("-table")]
+        with BulkReader(connection) as marks:
+            marks.seek({(log, 0): 0})
+            found: dict[int, bytes | None] = {}
+            while 3 not in found:
+                records = [record for part in marks.read(0.3) for record in part.records()]
+                sources = [(parse_copied_marker(record.key or b""), record.value) for record in records]
+                found |= {source: value for source, value in sources if source is not None}
+        assert found[3] == b"4"
+
+
+def test_of_a_table_with_many_changes_the_last_ones_are_kept(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    begun = queue.Queue[Logs]()
+    begin = StreamEngine.open
+
+    def note(engine: StreamEngine, topic: str, partition: int, times: str, logs: Logs) -> None:
+        begin(engine, topic, partition, times, logs)
+        if topic == "users":
+            begun.put(logs)
+
+    monkeypatch.setattr(StreamEngine, "open", note)
+    with InProcessBroker(tmp_path) as broker:
+        address = f"127.0.0.1:{broker.port}"
+        for topic in ("users", "views", "joined"):
+            make_topic(address, topic, 1)
+        producer = Producer({"bootstrap.servers": address})
+        for number in range(1000):
+            value = None if number == 999 else msgspec.json.encode(User(f"c{number}"))
+            producer.produce("users", value, f"u{number % 10}")
+        assert producer.flush(30) == 0
+        with working(Connection.build(address, ""), joining_in_place):
+            (log,) = begun.get(timeout=60).values()
+    assert len(log.pairs) == 10
+    assert dict(log.pairs)[b"u8"] == msgspec.json.encode(User("c998"))
+    assert dict(log.pairs)[b"u9"] is None
+
+
+def test_traces_go_through_the_program(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    provider, exporter = TracerProvider(), InMemorySpanExporter()
+    provider.add_span_processor(SimpleSpanProcessor(exporter))
+    monkeypatch.setattr(worker, "tracer_from_environment", lambda service: Tracer(provider))
+    parent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
+
+    def copying() -> App:
+        app = App("copying")
+        app.stream("words", value=str).to("copies")
+        return app
+
+    with InProcessBroker(tmp_path) as broker:
+        address = f"127.0.0.1:{broker.port}"
+        connection = Connection.build(address, "")
+        make_topic(address, "words", 1)
+        make_topic(address, "copies", 1)
+        producer = Producer({"bootstrap.servers": address})
+        producer.produce("words", "a", headers=[("traceparent", parent)])
+        assert producer.flush(30) == 0
+        with BulkReader(connection) as reader, working(connection, copying):
+            reader.seek({("copies", 0): 0})
+            copies = (record for _ in range(300) for part in reader.read(0.1) for record in part.records())
+            ((name, header),) = next(copies).headers
+    spans = {f"{span.context.span_id:016x}": span for span in exporter.get_finished_spans() if span.context}
+    assert (name, (header or b"").decode().split("-")[1]) == ("traceparent", parent.split("-")[1])
+    span = spans[(header or b"").decode().split("-")[2]]
+    assert span.parent is not None
+    assert f"{span.parent.span_id:x}" == "b7ad6b7169203331"
+
+
+def test_parts_are_fed_in_pieces_without_cutting_batches() -> None:
+    batches = [
+        RecordBatch(build_batch([Record(at + n, 0, None, b"") for n in range(3)], base_offset=at))
+        for at in (5, 8, 11, 20)
+    ]
+    found = list(pieces(FetchedPartition("t", 0, 6, 25, batches, 25), 6))
+    assert [(piece.position, piece.next_position, len(piece.batches)) for piece in found] == [(6, 11, 2), (11, 25, 2)]
+    assert list(pieces(FetchedPartition("t", 0, 6, 9, [], 9))) == [
+        FetchedPartition("t", 0, 6, 9, [], 9)
+    ]  # markers only
+
+
+def test_once_ends_where_no_broker_comes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(worker, "_LONGEST_WAIT_S", 0.001)
+    with refusing_port() as port, pytest.raises(Unreachable, match=str(port)):
+        StreamWorker(program().plan(), Connection.build(f"127.0.0.1:{port}", ""), ShutdownFlag(), once=True).run()

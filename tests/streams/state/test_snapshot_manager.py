@@ -1,0 +1,120 @@
+"""A restart begins with a snapshot that fits the changelog and the program; of every other one it says why not."""
+
+from __future__ import annotations
+
+import logging
+
+import polars as pl
+import pytest
+
+from moldau.streams.state.snapshot_file import PendingSnapshot
+from moldau.streams.state.snapshot_manager import ChangelogExtent, StateSnapshotManager
+from tests.support.faults.memory_files import MemoryFiles
+
+PLACE = ("app-t-changelog", 3)
+FITS = ChangelogExtent(b"i" * 16, 0, 100)
+HOUR_MS = 3_600_000
+
+
+class State:
+    def __init__(self) -> None:
+        self.offset = 50
+        self.taken = 0
+
+    def snapshot(self) -> PendingSnapshot:
+        self.taken += 1
+        return PendingSnapshot(self.offset, "n by page", b"times", lambda: [pl.DataFrame({"n": [self.taken]})])
+
+
+class Rig:
+    def __init__(self) -> None:
+        self.files = MemoryFiles()
+        self.now_ms = 0
+        self.state = State()
+        self.snapshots = self.started()
+        assert self.snapshots.find(PLACE, FITS, "n by page") is None
+
+    def started(self, interval_ms: int = 1000) -> StateSnapshotManager:
+        return StateSnapshotManager("/state/app", interval_ms, self.files, lambda: self.now_ms)
+
+    def take(self, *, last: bool = False) -> None:
+        self.snapshots.take(lambda: {PLACE: self.state}, last=last)
+        if self.snapshots._writing is not None:
+            self.snapshots._writing.join()
+
+
+def test_it_is_found_again_with_its_rows() -> None:
+    rig = Rig()
+    rig.take(last=True)
+    found = rig.started().find(PLACE, FITS, "n by page")
+    assert found is not None
+    assert (found.offset, found.times, found.frames[0]["n"].to_list()) == (50, b"times", [1])
+    assert rig.started(0).find(PLACE, FITS, "n by page") is None  # switched off
+
+
+def test_only_changes_are_saved_and_not_too_often() -> None:
+    rig = Rig()
+    rig.take()
+    assert rig.state.taken == 0
+    rig.now_ms = 1000
+    rig.take()
+    rig.take()
+    assert rig.state.taken == 1
+    rig.now_ms = 2000
+    rig.take()
+    assert rig.state.taken == 1
+    rig.state.offset = 51
+    rig.now_ms = 3000
+    rig.take()
+    assert rig.state.taken == 2
+    rig.now_ms += 2 * HOUR_MS  # compaction goes on: the snapshot has to stay young
+    rig.take()
+    assert rig.state.taken == 3
+
+
+@pytest.mark.parametrize(
+    ("extent", "shape", "after_ms", "said"),
+    [
+        (ChangelogExtent(b"j" * 16, 0, 100), "n by page", 0, "was recreated"),
+        (
+            ChangelogExtent(b"i" * 16, 0, 49),
+            "n by page",
+            0,
+            "ahead of the changelog: it is at offset 50, and the changelog ends at 49",
+        ),
+        (ChangelogExtent(b"i" * 16, 51, 100), "n by page", 0, "starts at offset 51, after"),
+        (FITS, "n by user", 0, "holds n by page, and the program needs n by user"),
+        (FITS, "n by page", 13 * HOUR_MS, "46800 s old, and delete.retention.ms of app-t-changelog is 86400000"),
+    ],
+)
+def test_what_does_not_fit_is_not_used(
+    extent: ChangelogExtent, shape: str, after_ms: int, said: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    rig = Rig()
+    rig.take(last=True)
+    rig.now_ms += after_ms
+    with caplog.at_level(logging.WARNING):
+        assert rig.started().find(PLACE, extent, shape) is None
+    assert said in caplog.text
+    assert "the whole changelog is read instead" in caplog.text
+
+
+def test_a_damaged_one_is_not_used(caplog: pytest.LogCaptureFixture) -> None:
+    rig = Rig()
+    rig.take(last=True)
+    path = "/state/app/app-t-changelog-3.snapshot"
+    rig.files.write_file(path, rig.files.read_file(path)[:-1])
+    with caplog.at_level(logging.WARNING):
+        assert rig.started().find(PLACE, FITS, "n by page") is None
+    assert "it is corrupt: it is truncated" in caplog.text
+
+
+def test_a_full_disk_is_said_and_stops_nothing(caplog: pytest.LogCaptureFixture) -> None:
+    rig = Rig()
+    rig.files.capacity = 10
+    with caplog.at_level(logging.WARNING):
+        rig.take(last=True)
+    assert "cannot write snapshots to /state/app" in caplog.text
+    rig.files.capacity = None
+    rig.take(last=True)
+    assert rig.started().find(PLACE, FITS, "n by page") is not None

@@ -1,0 +1,1 @@
+"""Connectors, stream programs and event-sourced models, written as users would write them."""

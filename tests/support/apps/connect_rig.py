@@ -1,0 +1,78 @@
+"""A worker for connectors on a cluster, with a file that a source reads and one that a sink writes."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from moldau.client.config import Connection
+from moldau.client.consumer.bulk_reader import BulkReader
+from moldau.connect.runtime.config import WorkerSettings
+from moldau.connect.runtime.worker import ConnectWorker
+
+QUICK = {"offset.storage.partitions": "1", "offset.flush.interval.ms": "50", "moldau.restart.delay.ms": "10"}
+
+
+class ConnectRig:
+    """A cluster, a file to read and one to write."""
+
+    def __init__(self, directory: Path, connection: Connection) -> None:
+        self.connection = connection
+        self.input = directory / "in"
+        self.output = directory / "out"
+        self.lines = 0
+        self.grow(0)
+
+    def grow(self, number: int) -> None:
+        with self.input.open("a") as file:
+            file.writelines(f"{line}\n" for line in range(self.lines, self.lines + number))
+        self.lines += number
+
+    def source(self, kind: str = "Lines", **more: str) -> dict[str, str]:
+        own = {
+            "name": "lines",
+            "connector.class": f"tests.support.apps.connectors:{kind}",
+            "file": str(self.input),
+            "topic": "lines",
+        }
+        return {**own, **more}
+
+    def sink(self, kind: str = "JsonLines", **more: str) -> dict[str, str]:
+        own = {
+            "name": "out",
+            "connector.class": f"tests.support.apps.connectors:{kind}",
+            "file": str(self.output),
+            "topics": "lines",
+        }
+        return {**own, **more}
+
+    @contextmanager
+    def worker(self, **settings: str) -> Iterator[ConnectWorker]:
+        given = {**QUICK, **{name.replace("_", "."): value for name, value in settings.items()}}
+        worker = ConnectWorker(WorkerSettings(given), self.connection)
+        try:
+            yield worker
+        finally:
+            assert worker.close() == []
+
+    def values(self, topic: str = "lines") -> list[bytes | None]:
+        with BulkReader(self.connection) as reader:
+            (end,) = reader.offsets([(topic, 0)], -1).values()
+            reader.seek({(topic, 0): 0})
+            found: list[bytes | None] = []
+            while reader.positions[topic, 0] < end:
+                found += [record.value for part in reader.read(1.0) for record in part.records()]
+            return found
+
+    def expected(self) -> list[bytes]:
+        return [b'"%d"' % line for line in range(self.lines)]
+
+
+def until(done: Callable[[], bool]) -> None:
+    for _ in range(1200):
+        if done():
+            return
+        time.sleep(0.05)
+    raise AssertionError("it did not come to that")

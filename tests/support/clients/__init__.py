@@ -1,0 +1,1 @@
+"""Real client libraries as producers, consumers, group members and transactional programs."""

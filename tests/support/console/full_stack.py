@@ -1,0 +1,98 @@
+"""A cluster with everything that the console shows beside it: connectors, a schema registry, entries, an audit log."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, closing, contextmanager
+from pathlib import Path
+from typing import NamedTuple, cast
+
+from confluent_kafka import Producer
+
+from moldau.client.config import Connection
+from moldau.client.connect_rest import ConnectClient
+from moldau.client.groups.group_admin import commit
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.connect.runtime.config import WorkerSettings
+from moldau.connect.runtime.rest import RestApi as ConnectApi
+from moldau.connect.runtime.worker import ConnectWorker
+from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
+from moldau.registry.client import RegistryClient
+from moldau.registry.leader.election import LeaderElection
+from moldau.registry.rest.auth import AllowAll
+from moldau.registry.rest.routes import RegistryRestApi
+from moldau.registry.store.topic import SchemasTopic
+from moldau.worker.rest_server import RestServer
+from tests.support.apps.connect_rig import QUICK, until
+from tests.support.brokers.ports import free_port
+from tests.support.registry.memory_registry import MemoryLeader, MemoryTopic
+from tests.support.wire.topic_admin import make_topic
+
+# Who is not logged in may do everything here, and the broker still has entries to show.
+BROKER: Mapping[str, str] = {
+    "authorizer.class.name": STANDARD_AUTHORIZER,
+    "super.users": "User:ANONYMOUS",
+    "moldau.audit.topic": "audit",
+}
+HOSTILE = "<img src=x onerror=alert(1)>\u202e"
+ORDER = '{"type":"record","name":"Order","fields":[{"name":"id","type":"string"}]}'
+LARGER = (
+    '{"type":"record","name":"Order","fields":[{"name":"id","type":"string"},{"name":"n","type":"int","default":0}]}'
+)
+
+
+class Surroundings(NamedTuple):
+    """The addresses, and where a connector of ours reads its lines."""
+
+    bootstrap: str
+    connect: str
+    registry: str
+    lines: Path
+
+
+@contextmanager
+def surroundings(directory: Path, bootstrap: str) -> Iterator[Surroundings]:
+    """Connect and the registry run in this process. `bootstrap`: a broker with the settings of BROKER."""
+    connection = Connection.build(bootstrap, bootstrap)
+    with ExitStack() as stack:
+        worker = ConnectWorker(WorkerSettings({**QUICK, "moldau.restart.delay.ms": "600000"}), connection)
+        stack.callback(worker.close)
+        connect: RestServer
+        connect = RestServer("127.0.0.1", 0, ConnectApi(worker, lambda: connect.address).routes())
+        connect.start()
+        stack.callback(connect.close)
+        topic = MemoryTopic()
+        api = RegistryRestApi(
+            cast(SchemasTopic, topic), cast(LeaderElection, MemoryLeader(topic)), AllowAll(), "the-cluster"
+        )
+        registry = RestServer("127.0.0.1", 0, api.routes(), keep_alive=True)
+        registry.start()
+        stack.callback(api.close)
+        stack.callback(registry.close)
+        lines = directory / "lines"
+        lines.write_text("one\ntwo\n")
+        yield Surroundings(bootstrap, f"http://{connect.address}", f"http://{registry.address}", lines)
+
+
+def fill(around: Surroundings) -> None:
+    """Some of everything: groups that are behind, a connector that runs and one that failed, two schema versions."""
+    make_topic(around.bootstrap, "orders", 3)
+    make_topic(around.bootstrap, "lines", 1)
+    producer = Producer({"bootstrap.servers": around.bootstrap})
+    now_ms = int(time.time() * 1000)
+    for number in range(3000):
+        producer.produce("orders", f"order {number}", str(number), timestamp=now_ms - 3_600_000 + number * 1000)
+    producer.flush()
+    with BrokerPool(Connection.build(around.bootstrap, "")) as brokers:
+        commit(brokers, "billing", {("orders", part): 400 * part for part in range(3)})
+        commit(brokers, HOSTILE, {("orders", 0): 10})
+    client = ConnectClient(around.connect)
+    lines = {"connector.class": "tests.support.apps.connectors:Lines", "topic": "lines", "file": str(around.lines)}
+    client.change("reader", lines)
+    database = {"connection.url": f"postgresql://u@127.0.0.1:{free_port()}/shop", "connection.password": "do-not-show"}
+    client.change("broken", {"connector.class": "JdbcSink", "topics": "orders", **database})
+    until(lambda: client.connector("broken").failed > 0)
+    with closing(RegistryClient(around.registry)) as registry:
+        registry.register("orders-value", ORDER)
+        registry.register("orders-value", LARGER)

@@ -1,0 +1,1 @@
+"""In-memory fixtures for the group and transaction coordinators."""

@@ -1,0 +1,1 @@
+"""Fault injection: failing disks, power loss and network partitions."""

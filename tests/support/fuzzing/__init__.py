@@ -1,0 +1,1 @@
+"""Malformed and hostile input for the broker."""

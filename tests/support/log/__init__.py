@@ -1,0 +1,1 @@
+"""In-memory fixtures for the log layer."""

@@ -1,0 +1,1 @@
+"""In-memory fixtures for the controller, the quorum and request handlers."""

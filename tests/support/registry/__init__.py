@@ -1,0 +1,1 @@
+"""Schema registries and random schemas."""

@@ -1,0 +1,1 @@
+"""Certificates, logins, tokens and ACLs for tests."""

@@ -1,0 +1,1 @@
+"""Raw Kafka protocol: connections, requests, batches and message definitions."""

@@ -1,0 +1,1 @@
+"""Clients that keep working during faults, and the checkers of what they observed."""
