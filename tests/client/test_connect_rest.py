@@ -1,4 +1,6 @@
-"""What a client makes of a worker's answers. `tests/connect/runtime/test_rest_client.py` runs it against `moldau connect`."""
+"""What a client makes of a worker's answers. `tests/connect/runtime/test_rest_client.py` runs it against `moldau
+connect`.
+"""
 
 from __future__ import annotations
 

@@ -3,7 +3,8 @@
 A node is killed, stopped, frozen, or cut off in one direction; it leads the metadata quorum or a partition, or only
 follows. What was acknowledged stays, once and in order, transactions are whole, groups go on, no live broker is
 given up, a Java consumer receives the next record within 5 s, and all replicas are equal in the end.
-Excused is what librdkafka stores twice after an answer of Apache Kafka's nodes (tests/support/workloads/epoch_bump_duplicates.py).
+Excused is what librdkafka stores twice after an answer of Apache Kafka's nodes
+(tests/support/workloads/epoch_bump_duplicates.py).
 
 The oracle is proven in test_history.py, test_new_epochs.py and test_payments.py.
 """

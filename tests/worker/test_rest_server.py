@@ -347,11 +347,11 @@ def test_close_lets_a_request_in_progress_finish() -> None:
 def test_a_stuck_handler_does_not_keep_the_process_alive() -> None:
     program = f"""
 import socket, threading
-from moldau.worker import rest as http, rest_server as http_server
-http_server.SHUTDOWN_S = 0.1
+from moldau.worker import rest, rest_server
+rest_server.SHUTDOWN_S = 0.1
 entered = threading.Event()
-stuck = http.route("GET", "/", lambda request: entered.set() or threading.Event().wait())
-listener = http_server.HttpListener("127.0.0.1", 0, [stuck])
+stuck = rest.route("GET", "/", lambda request: entered.set() or threading.Event().wait())
+listener = rest_server.RestServer("127.0.0.1", 0, [stuck])
 listener.start()
 connection = socket.create_connection(listener.address.split(":"))
 connection.sendall({GET!r})

@@ -3,8 +3,9 @@
     files -> Follower -> producer (idempotent, keyed by file) -> topic -> two members of a group -> Counts
 
 One thread follows files and produces. Each member has its own thread and locks the counts for one batch at a time.
-The state is saved in the data directory about once a second; `moldau.cli.quickstart.line_counts` explains why it agrees with the topic
-after a crash. Committed offsets are only informational: each member seeks to the offsets in the saved state.
+The state is saved in the data directory about once a second; `moldau.cli.quickstart.line_counts` explains why it agrees
+with the topic after a crash. Committed offsets are only informational: each member seeks to the offsets in the saved
+state.
 """
 
 from __future__ import annotations

@@ -10,16 +10,12 @@ import os
 import re
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.output import message
 from moldau.core.base.extras import install_command
-
-if TYPE_CHECKING:
-    from types import ModuleType
 
 AUTHORITY = "ca"
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
@@ -48,7 +44,9 @@ def ca(name: str, days: int, directory: Path) -> None:
 
     Do not store its key (DIR/ca.key) on a broker.
     """
-    certificates = _certificates()
+    _require_cryptography()
+    from moldau.security.tls import certificates
+
     if (directory / f"{AUTHORITY}.key").exists():
         raise CliError(f"{directory} already has a certificate authority: use another --dir", code=Exit.USAGE)
     made = certificates.authority(name, datetime.now(UTC), days)
@@ -92,7 +90,9 @@ def rotate(names: tuple[str, ...], days: int, directory: Path) -> None:
 
     A running broker reloads its certificate automatically.
     """
-    certificates = _certificates()
+    _require_cryptography()
+    from moldau.security.tls import certificates
+
     paths = [directory / f"{name}.pem" for name in names] or sorted(directory.glob("*.pem"))
     for path in paths:
         if path.stem != AUTHORITY:
@@ -101,9 +101,11 @@ def rotate(names: tuple[str, ...], days: int, directory: Path) -> None:
 
 
 def _issue(directory: Path, path: Path, name: str, hosts: tuple[str, ...] | list[str], days: int) -> None:
-    certificates = _certificates()
+    _require_cryptography()
+    from moldau.security.tls import certificates
+
     try:
-        authority = certificates.Issued(
+        authority = certificates.KeyAndCertificate(
             (directory / f"{AUTHORITY}.key").read_bytes(), (directory / f"{AUTHORITY}.pem").read_bytes()
         )
     except FileNotFoundError:
@@ -111,7 +113,7 @@ def _issue(directory: Path, path: Path, name: str, hosts: tuple[str, ...] | list
         raise CliError(f"no certificate authority in {directory}", hint=hint, code=Exit.NOT_FOUND) from None
     try:
         made = certificates.issue(authority, name, hosts, datetime.now(UTC), days)
-    except certificates.NotAHost as error:
+    except certificates.InvalidHostName as error:
         raise CliError(f"--host: {error}", code=Exit.USAGE) from None
     _write(path, made.key + made.certificate, 0o600)
     message(f"{path}: key and certificate, valid for {days} days")
@@ -126,9 +128,8 @@ def _write(path: Path, text: bytes, mode: int) -> None:
     partial.replace(path)
 
 
-def _certificates() -> ModuleType:
+def _require_cryptography() -> None:
     try:
-        from moldau.security.tls import certificates
+        import moldau.security.tls.certificates  # noqa: F401
     except ImportError:
         raise CliError("`moldau cert` needs the package cryptography", hint=install_command("security")) from None
-    return certificates

@@ -293,7 +293,9 @@ class SinkTask:
             self._await_in_flight()
 
     def _send(self, records: Sequence[SinkRecord], sources: Sequence[Message]) -> None:
-        """Pass records to the sink. `_await_in_flight` waits for the result, so that the next ones are fetched meanwhile."""
+        """Pass records to the sink. `_await_in_flight` waits for the result, so that the next ones are fetched
+        meanwhile.
+        """
         self._dead.flush()  # first: the sink may store offsets beyond the skipped records
         try:
             if self._tracer is None:

@@ -88,7 +88,7 @@ class FakeBrokers:
 def answering(monkeypatch: pytest.MonkeyPatch, answers: dict[type[Any], Any]) -> FakeBrokers:
     made = FakeBrokers(answers)
     for module in (features, group_admin, log_dirs, quorum):
-        monkeypatch.setattr(module, "Brokers", lambda _connection: made)
+        monkeypatch.setattr(module, "BrokerPool", lambda _connection: made)
     return made
 
 

@@ -1,4 +1,6 @@
-"""Access control entries where no authorizer is set. With one: tests/core/server/authorization/test_against_kafka.py."""
+"""Access control entries where no authorizer is set. With one:
+tests/core/server/authorization/test_against_kafka.py.
+"""
 
 from __future__ import annotations
 

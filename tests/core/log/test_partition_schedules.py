@@ -1,7 +1,7 @@
 """Topics are deleted, made anew, cut and moved at every step of checkpoints, syncs, rolls, retention and compaction.
 
-Each seed is a schedule: `tests/support/simulation/partition_simulation.py` says what happens, `interleaving.py` beside it who goes
-on in the middle of whose work. The broker goes on, and every partition holds its records and no others.
+Each seed is a schedule: `tests/support/simulation/partition_simulation.py` says what happens, `interleaving.py` beside
+it who goes on in the middle of whose work. The broker goes on, and every partition holds its records and no others.
 """
 
 from __future__ import annotations

@@ -204,8 +204,8 @@ def test_tokens(tmp_path: Path) -> None:
 def test_a_team_has_no_view_of_and_no_lever_on_another(guarded: Connection) -> None:
     create_acls(guarded, acl_text.entries(["allow", "User:bob", "all", "on", "topic", "prefixed", "red."]))
     api = Api(MemoryTopic(), access=BrokerAuthenticator(guarded))
-    ask = partial(api.request, Authorization=basic("bob", "b"))
-    admin = partial(api.request, Authorization=basic("alice", "secret"))
+    ask = partial(api.ask, Authorization=basic("bob", "b"))
+    admin = partial(api.ask, Authorization=basic("alice", "secret"))
     try:
         for subject in ("blue.x", ":.blue:blue.x", ":.red:red.x"):
             assert admin("POST", f"/subjects/{subject}/versions", {"schema": '"int"'})[0] == 200

@@ -1,6 +1,7 @@
 """A broker inside the test process: on a loop of its own in a thread, so that a test can look inside and hold its disk.
 
-Tests talk to it over real sockets (`wire.connection.Wire`). What needs its own process (signals, exit codes) is `brokers/moldau_broker.py`'s.
+Tests talk to it over real sockets (`wire.connection.Wire`). What needs its own process (signals, exit codes) is
+`brokers/moldau_broker.py`'s.
 """
 
 from __future__ import annotations

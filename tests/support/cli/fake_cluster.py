@@ -1,4 +1,6 @@
-"""A stand-in for `moldau.client.admin.admin_client.Admin`: a few topics and groups in memory, orders written down. No network."""
+"""A stand-in for `moldau.client.admin.admin_client.Admin`: a few topics and groups in memory, orders written down.
+No network.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
 """Transformers as processes that are killed, frozen and replaced, and the history of what they all did.
 
-What one of them does stands in clients/transformer.py. Never lives here: when something is killed, what must hold afterwards.
+What one of them does stands in clients/transformer.py. Never lives here: when something is killed, what must hold
+afterwards.
 """
 
 from __future__ import annotations

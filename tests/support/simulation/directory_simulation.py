@@ -1,8 +1,8 @@
 """Several lives of two log directories: producers, transactions, retention, compaction, altered settings, restarts.
 
-Lives here: what a seed makes of the directories of `simulation/partition_simulation.py`, and what a consumer of committed records
-must read then: each record of the model, or of a compacted topic the newest one of each key. Only what is not committed
-is cut, as by a follower.
+Lives here: what a seed makes of the directories of `simulation/partition_simulation.py`, and what a consumer of
+committed records must read then: each record of the model, or of a compacted topic the newest one of each key. Only
+what is not committed is cut, as by a follower.
 """
 
 from __future__ import annotations

@@ -1,4 +1,6 @@
-"""Idempotent producers of other client libraries that go on while their broker is killed, as those of workloads/producer_load.py do."""
+"""Idempotent producers of other client libraries that go on while their broker is killed, as those of
+workloads/producer_load.py do.
+"""
 
 from __future__ import annotations
 

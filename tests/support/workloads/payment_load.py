@@ -1,6 +1,8 @@
-"""Clients that pay in transactions while brokers fail, and remember what they were told; workloads/payment_checker.py judges it.
+"""Clients that pay in transactions while brokers fail, and remember what they were told; workloads/payment_checker.py
+judges it.
 
-`JavaLoad` is Apache Kafka's own client: it sends records without transactions too, as those of workloads/producer_load.py do.
+`JavaLoad` is Apache Kafka's own client: it sends records without transactions too, as those of
+workloads/producer_load.py do.
 """
 
 from __future__ import annotations

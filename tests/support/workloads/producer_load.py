@@ -1,6 +1,7 @@
 """Producers and a group that keep going while their broker is killed and comes back, and remember all they did.
 
-Each runs on a thread of its own. What they did is handed over as values of workloads/log_history.py once they have stopped.
+Each runs on a thread of its own. What they did is handed over as values of workloads/log_history.py once they have
+stopped.
 """
 
 from __future__ import annotations

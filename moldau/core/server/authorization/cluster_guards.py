@@ -172,9 +172,9 @@ _TEXTS = {
 
 
 def _resource_of(kind: int) -> AclResourceType:
-    return {ResourceType.TOPIC: AclResourceType.TOPIC, ResourceType.GROUP: AclResourceType.GROUP}.get(
-        kind, AclResourceType.CLUSTER
-    )  # type: ignore[call-overload,no-any-return]
+    if kind == ResourceType.TOPIC:
+        return AclResourceType.TOPIC
+    return AclResourceType.GROUP if kind == ResourceType.GROUP else AclResourceType.CLUSTER
 
 
 def init_producer_id(handler: Handler) -> Handler:

@@ -1,4 +1,6 @@
-"""What the index decides; that it follows the log is shown by `tests/core/replication/append/test_conditional_log.py`."""
+"""What the index decides; that it follows the log is shown by
+`tests/core/replication/append/test_conditional_log.py`.
+"""
 
 from __future__ import annotations
 

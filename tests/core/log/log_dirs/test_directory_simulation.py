@@ -1,4 +1,6 @@
-"""Consumers read what was committed, whatever a partition went through: see `tests/support/simulation/directory_simulation.py`."""
+"""Consumers read what was committed, whatever a partition went through: see
+`tests/support/simulation/directory_simulation.py`.
+"""
 
 from __future__ import annotations
 

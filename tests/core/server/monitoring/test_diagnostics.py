@@ -16,7 +16,7 @@ def test_it_names_threads_tasks_and_directories(tmp_path: Path) -> None:
     assert isinstance(threads, dict)
     assert isinstance(directories, list)
     assert any(name.startswith("broker ") for name in threads)
-    assert any("workers.py" in frame for frames in threads.values() for frame in frames)
+    assert any("executors.py" in frame for frames in threads.values() for frame in frames)
     assert (directories[0]["path"], directories[0]["partitions"]) == (str(tmp_path), 1)
 
 
