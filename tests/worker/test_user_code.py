@@ -12,11 +12,11 @@ from moldau.worker.user_code import describe_user_error
 def test_the_place_is_the_last_one_that_is_not_ours() -> None:
     from moldau.streams import App
 
-    with pytest.raises(ValueError, match="cannot name a topic") as raised:
+    with pytest.raises(ValueError, match="is not a valid name for a topic") as raised:
         App("a").stream("no topic!", value=str)
     text = describe_user_error(raised.value)
     assert text.startswith(f"{Path(__file__)}, line ")
-    assert "ValueError: 'no topic!' cannot name a topic" in text
+    assert "ValueError: 'no topic!' is not a valid name for a topic" in text
 
 
 def test_text_that_is_no_python() -> None:
