@@ -31,7 +31,7 @@ from bench.transactional import transactional_rows
 from tests.support import peer
 from tests.support.brokers.process import StartFailed
 
-# These end a row and not the run: the other figures are kept. AssertionError: something did not come in time.
+# These abort one row, not the run: the other figures are kept. AssertionError means that a wait timed out.
 FAILURES = (ClientFailed, StartFailed, KafkaException, AssertionError)
 
 
@@ -88,7 +88,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 def parse(arguments: Sequence[str] | None) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m bench", description=__doc__)
     parser.add_argument("rows", nargs="*", help="rows to run, by parts of their names (default: all)")
-    parser.add_argument("--list", action="store_true", help="name the rows and end")
+    parser.add_argument("--list", action="store_true", help="list the rows and exit")
     parser.add_argument("--quick", action="store_true", help="short rounds: to try the harness, not to compare")
     parser.add_argument("--rounds", type=int, help="interleaved rounds per row")
     parser.add_argument("--seconds", type=float, help="length of a round of small requests")
@@ -103,7 +103,7 @@ def parse(arguments: Sequence[str] | None) -> argparse.Namespace:
 
 
 def wanted(rows: Sequence[Row], words: Sequence[str]) -> list[Row]:
-    """Those whose names contain one of the words; without words all."""
+    """The rows whose names contain one of the words; all rows if there are no words."""
     return [row for row in rows if not words or any(word in row.name for word in words)]
 
 
@@ -115,9 +115,9 @@ def run(
     directory: Path,
     filler: Filler | None,
 ) -> tuple[list[Rounds], list[str]]:
-    """All rows, one after the other; the brokers that `start` gives serve most of them, and stay up until the end.
+    """Run the rows in order. Most use the brokers from `start`, which stay up until the end.
 
-    The figures, and the rows that had none.
+    Returns the figures, and the rows that failed.
     """
     measured: list[Rounds] = []
     failed: list[str] = []
@@ -153,7 +153,7 @@ def run_row(row: Row, sides: Sequence[Side], scale: Scale, filler: Filler | None
     for side in sides:
         say(f"{row.name}: warming up {side.name}")
         row.warm_up(side, scale)
-        # The time of a failover is made of time-outs, and each round restarts a JVM.
+        # Failover time consists of timeouts, and each round restarts a JVM.
         if not isinstance(row, Failover) and (cores := warm_up_jvms(row, side, scale)) is not None:
             for each in rounds.values():
                 each.jit_cores = cores

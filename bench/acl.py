@@ -1,4 +1,4 @@
-"""What a decision of the authorizer costs, over thousands of entries: `python -m bench.acl`."""
+"""The cost of an authorization decision with thousands of ACLs: `python -m bench.acl`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Programs that work on topics, measured from outside: how far they are, and the CPU time of their process."""
+"""Measures the progress and CPU time of programs that process topics, from outside their process."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ PATIENCE_S = 600.0
 
 @contextmanager
 def running(command: Sequence[str], log: Path, place: Path = ROOT) -> Iterator[subprocess.Popen[bytes]]:
-    """A program for as long as the block runs, with its state beside its log."""
+    """Run a program for the duration of the block. Its state is stored next to its log."""
     environment = {**os.environ, "XDG_STATE_HOME": str(log.parent)}
     with log.open("wb") as output:
         process = subprocess.Popen(command, cwd=place, stdout=output, stderr=output, env=environment)
@@ -32,7 +32,7 @@ def running(command: Sequence[str], log: Path, place: Path = ROOT) -> Iterator[s
 def steady(
     process: subprocess.Popen[bytes], done: Callable[[], int], records: int, warm_up: float = 0.2
 ) -> tuple[int, Usage]:
-    """How many records were processed after the part that warms up the program, and what the process used for them."""
+    """The records processed after the warm-up, and the resources that the process used for them."""
     first, begun, cpu = 0, 0.0, 0.0
     deadline = time.monotonic() + PATIENCE_S
     while True:

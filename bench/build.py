@@ -1,4 +1,4 @@
-"""Builds the compiled load generators: `python -m bench.build`. They never enter git."""
+"""Builds the compiled load generators: `python -m bench.build`. The binaries are not committed."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from pathlib import Path
 
 FOLDER = Path(__file__).parent
 BUILT = FOLDER / "build"
-# Those with a main; what they share is in headers.
+# The sources with a main function; shared code is in headers.
 PROGRAMS = ("produce_load", "end_to_end", "fan_out", "bulk", "handshakes", "transactions")
 HEADERS = ("wire.h", "fetch.h", "tls.h")
 FLAGS = ("-std=c11", "-O2", "-Wall", "-Wextra", "-Werror")
@@ -25,7 +25,7 @@ def build() -> None:
 
 
 def program(name: str) -> Path:
-    """The built program `name`; built now if it is not there."""
+    """The compiled program `name`; built first if necessary."""
     build()
     return BUILT / name
 

@@ -1,6 +1,6 @@
 """Rows of three nodes on this machine beside three of Apache Kafka's: replication factor 3, acks=all.
 
-Here are the clusters, and the rows of one broker that run on them too. The rows of failures are in `failover.py`.
+Defines the clusters, and the single-broker rows that also run on them. The failure rows are in `failover.py`.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ class ClusterSide(Side):
 
     @contextmanager
     def usage(self) -> Iterator[Usage]:
-        """What all nodes use together. A process that begins or ends meanwhile does not count."""
+        """The combined usage of all nodes. A process that starts or exits meanwhile is not counted."""
         used = Usage()
         start, before = time.monotonic(), self._cpu_seconds()
         yield used
@@ -73,7 +73,7 @@ class ClusterSide(Side):
         return sum(node.rss_bytes() for node in self.cluster.running.values())
 
     def close(self) -> None:
-        """Killed: the last of Apache Kafka's nodes would wait minutes for a controller that lets it go."""
+        """Kill the nodes: Apache Kafka's last node would wait minutes for a controlled shutdown."""
         for node in self.cluster.running.values():
             node.kill()
 
@@ -81,7 +81,7 @@ class ClusterSide(Side):
 class KafkaControlledSide(ClusterSide):
     """The three nodes are brokers only. A fourth node, of Apache Kafka on either side, is their controller.
 
-    It refuses topics with `moldau.durability`, so Moldau's brokers have that setting: all topics are `page-cache`.
+    It rejects topics with `moldau.durability`, so Moldau's brokers have that setting: all topics are `page-cache`.
     """
 
     def __init__(self, name: str, directory: Path) -> None:

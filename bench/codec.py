@@ -1,6 +1,6 @@
-"""What the codec costs per request, alone: `python -m bench.codec`. Ends with 1 above a budget.
+"""The codec's cost per request, in isolation: `python -m bench.codec`. Exits with 1 if a budget is exceeded.
 
-One-record Produce: header, decode, an answer built and framed. Fetch of ten partitions: the same, its records being
+One-record Produce: header, decode, a response built and framed. Fetch of ten partitions: the same, its records being
 slices of files. CPU time of this process; the median of many runs, each of them many requests, and the fastest.
 """
 
@@ -41,7 +41,7 @@ TOPIC_ID = bytes(range(16))
 
 
 class Row(NamedTuple):
-    """One thing measured, and what it may cost."""
+    """One measurement and its budget."""
 
     name: str
     budget_us: float
@@ -49,7 +49,7 @@ class Row(NamedTuple):
 
 
 class Slice:
-    """A stand-in for a piece of a file."""
+    """A stand-in for a file slice."""
 
     __slots__ = ("length",)
 
@@ -61,7 +61,7 @@ class Slice:
 
 
 def received(key: int, version: int, body: bytes) -> tuple[memoryview, int, int]:
-    """A request as a session sees it: somewhere in a receive buffer, behind its size."""
+    """A request as a session sees it: inside a receive buffer, after its size prefix."""
     frame = request_frame(key, version, 7, "rdkafka", body, APIS[key].flexible_request(version))
     return memoryview(bytearray(b"?" * 32 + frame + b"?" * 32)), 36, 32 + len(frame)
 
@@ -150,7 +150,7 @@ def measure(work: Callable[[], object]) -> list[float]:
 
 def main() -> int:
     missed = []
-    print(f"CPU microseconds per request, {RUNS} runs of {REQUESTS_PER_RUN}: header, decode, answer built and framed")
+    print(f"CPU microseconds per request, {RUNS} runs of {REQUESTS_PER_RUN}: header, decode, response built and framed")
     print(f"{'':26} {'budget':>8} {'median':>8} {'fastest':>8}")
     for row in rows():
         taken = measure(row.work)

@@ -69,7 +69,7 @@ class FileToTopic:
             "topic": topic,
         }
         text = "org.apache.kafka.connect.storage.StringConverter"
-        # Each request of the peer waits for the one before it, and would wait for the disk above all.
+        # The peer sends one request at a time, so it would mostly wait for the disk.
         with MoldauBroker(place, {"moldau.durability": "page-cache"}) as broker:
             make_topic(broker.bootstrap, topic)
             worker = {
@@ -187,12 +187,12 @@ def _rows_of(scale: Scale) -> int:
 
 
 def _place(side: Side) -> Path:
-    """A folder, with a broker's data, that both sides use."""
+    """The folder that both sides use; it also holds the broker's data."""
     return side.broker.directory.parent / "both"
 
 
 def _lines(number: int) -> Iterator[str]:
-    """As a web server writes them."""
+    """Lines of a web server's access log."""
     agent = "Mozilla/5.0 (X11; Linux x86_64; rv:128.0) Gecko/20100101 Firefox/128.0"
     for each in range(number):
         at = time.strftime("%d/%b/%Y:%H:%M:%S +0000", time.gmtime(BEGIN_S + each // 1000))

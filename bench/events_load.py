@@ -21,8 +21,8 @@ from typing import Any
 import msgspec
 import uvloop
 
-EVENTS = 1_000  # of a stream that is rebuilt
-PER_STREAM = 50  # appended to a stream, before the next one is begun
+EVENTS = 1_000  # in a stream that is rebuilt
+PER_STREAM = 50  # events appended to one stream before the next is started
 TEXT = "x" * 100
 
 
@@ -74,7 +74,7 @@ async def rebuild(count: int, seconds: float, address: str) -> dict[str, float]:
             for version in range(0, EVENTS, 100):
                 events = [Changed(version + number, TEXT) for number in range(100)]
                 await store.append(f"s{stream}", events, id=f"s{stream}-{version}")
-        await store.load(decider, "s0")  # the index is there from now on
+        await store.load(decider, "s0")  # builds the index
         begun, used, done = time.monotonic(), time.process_time(), 0
         while time.monotonic() < begun + seconds:
             state, _ = await store.load(decider, f"s{done % count}")

@@ -24,7 +24,7 @@ PEER = "eventsourcing on SQLite"
 
 @dataclass(slots=True)
 class Events:
-    """`what` of `bench.events_load`, with its number of clients or streams."""
+    """Runs `what` of `bench.events_load` with the given number of clients or streams."""
 
     name: str
     what: str
@@ -45,7 +45,7 @@ class Events:
         return Measured({self.figure: rate}, Usage(time.monotonic() - begun, cpu))
 
     def _run(self, side: Side, seconds: float, round_number: int) -> tuple[float, float]:
-        """The rate, and what the broker used, or the peer in all."""
+        """The rate, and the resource usage of the broker, or of the whole peer process."""
         if side.name == "peer":
             place = str(side.broker.directory / f"round{round_number}" / "events.db")
             found = self._load("peer", seconds, place)

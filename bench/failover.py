@@ -30,9 +30,9 @@ from tests.support.wire.batches import build
 from tests.support.wire.connection import Closed, Wire
 
 PRODUCE_VERSION = 9
-PATIENCE_S = 60.0  # for a partition that nobody leads, or an answer
+PATIENCE_S = 60.0  # the longest wait for a leader or a response
 RETRY_S = 0.005
-SETTLE_S = 1.0  # records are appended for so long before a failure, and after it
+SETTLE_S = 1.0  # how long records are appended before and after a failure
 HEARTBEAT_S = 2.0  # broker.heartbeat.interval.ms
 
 
@@ -46,7 +46,7 @@ class Fault(Enum):
 
 
 class Appender:
-    """Appends one record after the other to a partition, at whichever node takes it."""
+    """Appends records to a partition one at a time, on whichever node accepts them."""
 
     def __init__(self, nodes: Sequence[BrokerProcess], topic: str) -> None:
         data = TopicProduceData(name=topic, partition_data=[PartitionProduceData(0, build([b"x" * 100]))])
@@ -55,13 +55,13 @@ class Appender:
         self.connect_to(nodes)
 
     def connect_to(self, nodes: Sequence[BrokerProcess]) -> None:
-        """Go on as a new client that knows these nodes only."""
+        """Continue as a new client that knows only these nodes."""
         self.close()
         self._nodes = cycle(nodes)
         self._node = next(self._nodes)
 
     def append(self) -> None:
-        """Return once the record is acknowledged. Raises ClientFailed when no node takes it."""
+        """Return once the record is acknowledged. Raises ClientFailed if no node accepts it."""
         deadline = time.monotonic() + PATIENCE_S
         while not self._acknowledged():
             if time.monotonic() > deadline:
@@ -136,7 +136,7 @@ class Failover:
     def _longest_gap(self, failing: BrokerProcess, others: Nodes[BrokerProcess], appender: Appender) -> float:
         longest, last = 0.0, time.monotonic()
         self._fail(failing)
-        if self._fault is not Fault.STOPPED:  # which serves until it has handed over
+        if self._fault is not Fault.STOPPED:  # a stopped node serves until it has handed over leadership
             appender.connect_to(list(others.nodes.values()))
         until = last + SETTLE_S
         while last < until:

@@ -1,4 +1,4 @@
-"""What is measured and what blocks: figures, their targets, and the arithmetic of rounds. No broker is touched here."""
+"""Figures, their targets, and the statistics of rounds. Nothing here contacts a broker."""
 
 from __future__ import annotations
 
@@ -57,12 +57,12 @@ class Rounds:
 
     @property
     def spread(self) -> float:
-        """The wider of the two sides' ranges, as a part of its median: how far the rounds were apart."""
+        """The wider of the two sides' ranges, as a fraction of its median."""
         return max((relative_range(side) for side in (self.moldau, self.peer) if side), default=0.0)
 
     @property
     def met(self) -> bool | None:
-        """Whether target and limit are kept; None when there is neither, or nothing was measured for them."""
+        """Whether the target and the limit are met; None if there is neither, or nothing was measured."""
         limit = self.figure.limit
         if limit is not None and self.moldau and median(self.moldau) >= limit:
             return False

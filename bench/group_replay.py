@@ -25,7 +25,7 @@ WALL_MS = 1_700_000_000_000
 def main(arguments: Sequence[str] | None = None) -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--commits", type=int, default=1_000_000, help="records to replay")
-    parser.add_argument("--keys", type=int, default=1000, help="different partitions they are for")
+    parser.add_argument("--keys", type=int, default=1000, help="distinct partitions in the commits")
     parser.add_argument("--per-batch", type=int, default=1, help="records in each batch")
     options = parser.parse_args(arguments)
     stored = made(options.keys, options.per_batch)
@@ -41,7 +41,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
 
 
 def made(keys: int, per_batch: int) -> list[bytes]:
-    """Batches of commits that go round the keys."""
+    """Batches of offset commits that cycle through the keys."""
     numbers = itertools.cycle(range(keys))
     stored = []
     for batch in range(max(DISTINCT_BATCHES, keys // per_batch)):

@@ -1,7 +1,7 @@
-"""What ACLs, quotas and the audit log cost small requests: `python -m bench.guarded`.
+"""The cost of ACLs, quotas and the audit log for small requests: `python -m bench.guarded`.
 
-Two brokers, one with all of it and one without, the same requests of one record in interleaved rounds. What a process
-gets of the machine's memory makes up to a fifth of its rate, so both are started anew now and then.
+One broker has all three enabled and one has none; both get the same one-record requests in interleaved rounds. The
+memory that a process happens to get changes its rate by up to a fifth, so both are restarted regularly.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ from moldau.security.acl_text import parse
 
 CONNECTIONS = 10
 STARTS = 5
-LEAST_RATE = 0.9  # of the broker without
-PLENTY = 1e12  # bytes a second: a quota that counts and never holds back
+LEAST_RATE = 0.9  # relative to the broker without them
+PLENTY = 1e12  # bytes per second: a quota that is tracked but never throttles
 ADMIN = "127.0.0.1"
 ENTRIES = f"""
 allow User:ANONYMOUS all on cluster from {ADMIN}
@@ -33,10 +33,10 @@ allow User:ANONYMOUS all on topic prefixed small
 
 
 def guarded(directory: Path) -> Side:
-    """A broker with all of it."""
+    """A broker with ACLs, quotas and the audit log."""
     side = Side("moldau", directory / "guarded")
     side.broker.configs |= {"authorizer.class.name": STANDARD_AUTHORIZER, "moldau.audit.dir": str(directory / "audit")}
-    side.broker.configs["super.users"] = "User:ANONYMOUS"  # until its entries are there
+    side.broker.configs["super.users"] = "User:ANONYMOUS"  # until its ACLs exist
     side.broker.start()
     connection = Connection.build(side.broker.bootstrap, "")
     create_acls(connection, parse(ENTRIES))

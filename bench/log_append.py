@@ -24,7 +24,7 @@ APPENDS = 5_000
 
 
 class _NoWorker:
-    """Takes work and never does it: only the loop's share is measured."""
+    """Discards its work, so that only the event loop's share is measured."""
 
     def submit(self, work: Callable[[], Any], done: Callable[[Any, BaseException | None], None]) -> None:
         pass

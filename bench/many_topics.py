@@ -1,4 +1,4 @@
-"""Rows of producing to many topics. As in `rows.py`, where the others stand."""
+"""Rows that produce to many topics. They follow the conventions of `rows.py`."""
 
 from __future__ import annotations
 

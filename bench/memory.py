@@ -1,4 +1,4 @@
-"""Memory as on a machine that has run for a while: full of files that were read, and little of it free.
+"""Fills the page cache, so that little memory is free, as on a machine that has run for a while.
 
 A virtual machine may hand free memory back to its host, page by page, and each page that is then used again costs a
 fault there: 0.2 to 1.2 s for a GB that is written to the page cache, whoever writes it. Rounds would measure that.
@@ -10,19 +10,19 @@ import os
 from pathlib import Path
 
 MIB = 1 << 20
-LEFT_FREE = 2048 * MIB  # the kernel keeps some free by itself; reading on against that would never end
+LEFT_FREE = 2048 * MIB  # the kernel keeps some memory free, so a lower goal would never be reached
 STEP = 4 * MIB
 
 
 class Filler:
-    """Reads a file without end that takes no room on the disk. Where the system does not say what is free: nothing."""
+    """Fills the page cache by reading a sparse file. Does nothing if the system does not report free memory."""
 
     def __init__(self, directory: Path) -> None:
         self._path = directory / "page-cache"
         self._at = 0
 
     def fill(self) -> None:
-        """Read on until little is free."""
+        """Read until little memory is free."""
         missing = free_bytes() - LEFT_FREE
         if missing < STEP:
             return
@@ -35,7 +35,7 @@ class Filler:
 
 
 def free_bytes() -> int:
-    """Memory that is not even used for the page cache; 0 where the system does not say."""
+    """Memory that is not even used for the page cache; 0 if the system does not report it."""
     try:
         lines = Path("/proc/meminfo").read_text().splitlines()
     except OSError:

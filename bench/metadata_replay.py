@@ -1,6 +1,6 @@
-"""How fast metadata is replayed and snapshots are made: `python -m bench.metadata_replay [TOPICS] [PARTITIONS]`.
+"""How fast metadata is replayed and snapshots are built: `python -m bench.metadata_replay [TOPICS] [PARTITIONS]`.
 
-Prints one line per measurement. One process, nothing of the disk.
+Prints one line per measurement. One process, no disk I/O.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ def timed(what: str, count: int, unit: str, work: Callable[[], object]) -> objec
 
 
 def make(topics: int, partitions: int) -> list[bytes]:
-    """The batches of a log in which a broker registers and topics are made one by one."""
+    """The batches of a log in which a broker registers and topics are created one by one."""
     image = MetadataImage(cluster_id="bench")
     registration = LocalRegistration(1, bytes(16), (), SUPPORTED, (b"d" * 16,))
     batches: list[bytes] = []

@@ -14,12 +14,12 @@ from bench.sides import PARTITIONS, PLAINTEXT, Side, Usage, librdkafka, produce_
 
 GB = 1e9
 WARM_UPS = 1  # unmeasured rounds of bulk produce on each side; a JVM gets more (`bench.jit`)
-BATCH_BYTES = 1_000_000  # in one record: what a batch of many costs the broker is in the rows of librdkafka
+BATCH_BYTES = 1_000_000  # one record per batch; the librdkafka rows measure batches of many records
 
 
 @dataclass(frozen=True, slots=True)
 class Scale:
-    """How long and how much; `quick` is for trying the harness, its figures mean little."""
+    """Durations and volumes. `quick` only tests the harness: its figures mean little."""
 
     rounds: int = 5
     seconds: float = 2.0
@@ -151,7 +151,7 @@ class SmallProduce:
             side.make_topics([f"{self.name}-{number}" for number in range(self.topics)], self.mode)
         else:
             side.make_topic(self.name, self.partitions, self.mode)
-        self._run(side, scale.warm_up_seconds * self.nodes)  # so many JVMs compile, on the same processors
+        self._run(side, scale.warm_up_seconds * self.nodes)  # one JVM per node compiles, on the same processors
 
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
         with side.usage() as used:
@@ -362,7 +362,7 @@ class ReadAtOnce(Protocol):
 
 
 def read_at_once(side: Side, row: ReadAtOnce, upto: int, *, isolation: int = 0) -> Measured:
-    """What it costs the broker that every consumer of `row` reads its topic up to the offset `upto`."""
+    """The broker's cost when every consumer of `row` reads its topic up to the offset `upto`."""
     with side.usage() as used:
         answer = run_program(
             "fan_out",
@@ -455,7 +455,7 @@ class Handshakes:
 
 
 def over(protocol: str, what: str, name: str) -> tuple[str, str]:
-    """A figure's words and a row's name that say by which listener it is; plain ones say nothing."""
+    """A figure's label and a row's name, with the listener's protocol added unless it is plaintext."""
     if protocol == PLAINTEXT:
         return what, name
     return f"{what}, over {protocol}", f"{name}-{protocol.lower().replace('_', '-')}"
@@ -477,14 +477,14 @@ def all_rows() -> list[Row]:
         SmallProduce(10, "synced", rate_target=5.0),
         SmallProduce(100, "synced", rate_target=10.0),
         # The peer syncs partitions side by side: no targets, but worth knowing. With a hundred, ten times its rate
-        # would be twice what either broker answers from the page cache.
+        # would be twice what either broker achieves from the page cache.
         SmallProduce(10, "synced", partitions=PARTITIONS),
         SmallProduce(100, "synced", partitions=PARTITIONS),
         SmallProduce(100, "synced", partitions=100),
         SmallProduce(10, "synced", rate_target=10.0, partitions=100, at_once=True),
         BulkProduce(1024, "page-cache", rate_target=1.5, cpu_target=0.6),
         BulkProduce(100, "page-cache", rate_target=1.05),
-        # No targets of its own: it is to keep what the row without idempotence has.
+        # No targets of its own: it should match the row without idempotence.
         BulkProduce(1024, "page-cache", idempotent=True),
         BulkProduce(1024, "synced"),
         BulkProduce(100, "synced"),
@@ -501,7 +501,7 @@ def all_rows() -> list[Row]:
 
 
 def secured_rows(protocol: str) -> list[Row]:
-    """What clients do the most, by a listener under TLS."""
+    """The most common client workloads, on a TLS listener."""
     return [
         SmallProduce(10, "page-cache", rate_target=1.0, over=protocol),
         BulkProduce(1024, "page-cache", rate_target=1.3, cpu_target=0.7, over=protocol),

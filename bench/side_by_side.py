@@ -21,7 +21,7 @@ CONNECTIONS = 100
 
 
 class TwoBrokers:
-    """See the module."""
+    """Small produce requests to two brokers on one machine, or to a single broker."""
 
     name = f"small-{CONNECTIONS}-page-cache-brokers-2"
     own_brokers = True

@@ -1,4 +1,4 @@
-"""The two lanes of the benchmark: a broker process, its topics, and the compiled clients run against it."""
+"""The two sides of the benchmark: a broker process, its topics, and the compiled clients run against it."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ from tests.support.wire.topic_admin import delete_topic, make_topic, make_topics
 # Deleted topics give their pages back soon, so that one row's data is not written to disk during the next.
 BENCH_CONFIGS = {"log.segment.delete.delay.ms": "100"}
 
-# Who the rows over SASL_SSL are.
+# The credentials for the SASL_SSL rows.
 USER, PASSWORD = "bench", "secret"
 JAAS = "listener.name.sasl_ssl.plain.sasl.jaas.config"
 LOGIN = f'org.apache.kafka.common.security.plain.PlainLoginModule required user_{USER}="{PASSWORD}";'
-# Bulk goes to a few partitions, as it does when a topic has a few.
+# Bulk rows write to a few partitions, like a typical topic.
 PARTITIONS = 4
 PLAINTEXT = "PLAINTEXT"
 
@@ -63,7 +63,7 @@ class Side:
             self.broker.more_listeners = [f"{name}://{self.broker.host}:{port}" for name, port in self._ports.items()]
 
     def way(self, protocol: str) -> dict[str, object]:
-        """Options of the compiled clients that lead to this broker by one of its listeners."""
+        """The options that connect the compiled clients to one of this broker's listeners."""
         broker = self.broker
         if protocol == PLAINTEXT:
             return {"host": broker.host, "port": broker.port}
@@ -90,7 +90,7 @@ class Side:
         make_topics(self.broker.bootstrap, names, self.broker.topic_configs(mode))
 
     def delete_topic(self, name: str) -> None:
-        """Delete a topic, and let the disk come to rest so that the next round starts as this one did."""
+        """Delete a topic and wait for the disk to settle, so that every round starts in the same state."""
         delete_topic(self.broker.bootstrap, name)
         time.sleep(0.5)
         os.sync()
@@ -117,11 +117,11 @@ class Side:
 
 
 class ClientFailed(Exception):
-    """A compiled client ended with an error, or with records that never came."""
+    """A compiled client failed, or did not receive all records."""
 
 
 def run_program(name: str, *verbs: str, **options: object) -> dict[str, float]:
-    """Run a compiled client to its end; the JSON it printed. Raises ClientFailed."""
+    """Run a compiled client and return the JSON it printed. Raises ClientFailed."""
     arguments = [part for key, value in options.items() for part in (f"--{key}", str(value))]
     done = subprocess.run([str(program(name)), *verbs, *arguments], capture_output=True, text=True, check=False)
     if done.returncode != 0:

@@ -23,12 +23,12 @@ from tests.support.wire.topic_admin import make_topic
 PEER = "Kafka Streams 4.3.1"
 RECORD_BYTES = 100
 KEYS = 1_000
-PER_SECOND = 10_000  # of the records' own time
+PER_SECOND = 10_000  # records per second of event time
 BEGIN_MS = 1_700_000_000_000
 
 
 class StreamsCount:
-    """See the module."""
+    """A windowed count with exactly-once semantics, in Moldau or in Kafka Streams."""
 
     name = "streams-count"
     own_brokers = True
@@ -82,7 +82,7 @@ def _records(scale: Scale) -> int:
 
 
 def _broker(side: Side) -> MoldauBroker:
-    """The one that both sides use."""
+    """The broker that both sides use."""
     return MoldauBroker(side.broker.directory.parent / "both")
 
 

@@ -3,7 +3,7 @@
 Each round is a fresh pytest process whose one test asks for the fixtures itself and takes the time: from asking for
 `moldau_broker` (imports and all) to the first acknowledged record, and from there to a member that holds its partitions
 and to the record it reads: librdkafka waits 100 ms before it looks for the beginning of a partition without a committed
-offset. Ends with 1 when the median misses its target.
+offset. Exits with 1 if the median misses its target.
 """
 
 from __future__ import annotations
@@ -70,11 +70,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def one_round(directory: Path) -> dict[str, float]:
-    """Seconds spent, by what on."""
+    """Seconds spent, by phase."""
     (directory / "test_it.py").write_text(TEST)
     (directory / "pytest.ini").write_text("[pytest]\n")
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:asyncio", "-p", "no:cacheprovider", "test_it.py"]
-    # Byte code is kept, as it is where people work; beside the test, so that the checkout stays as it was.
+    # Cache byte code, as on a developer's machine, but next to the test, so that the checkout is unchanged.
     environment = {**os.environ, "PYTHONPYCACHEPREFIX": str(directory / "bytecode")}
     environment.pop("PYTHONDONTWRITEBYTECODE", None)
     done = subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, timeout=120)

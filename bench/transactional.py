@@ -1,6 +1,6 @@
-"""Rows of transactions: producing in them, and reading what they committed. As in `rows.py`, where the others stand.
+"""Rows that produce in transactions and read with read_committed. They follow the conventions of `rows.py`.
 
-What the mode says holds for the coordinator's log too: a transaction is as safe as its record there.
+The durability mode also applies to the coordinator's log: a transaction is only as durable as its record there.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ RECORDS = 100  # in each transaction
 
 
 def set_mode(side: Side, mode: str) -> None:
-    """Have the coordinator's log, made if it is not there, keep what acks=all means in `mode`."""
+    """Set the durability of the transaction log to `mode`, creating the topic if necessary."""
     bootstrap: dict[str, str | int | float | bool] = {"bootstrap.servers": side.broker.bootstrap}
     confluent_kafka.Producer({**bootstrap, "transactional.id": "first"}).init_transactions(30)
     wanted = side.broker.topic_configs(mode)
@@ -128,7 +128,7 @@ class StableConsume:
 
 
 def transactional_rows() -> list[Row]:
-    """Those of this module, in the order they run."""
+    """This module's rows, in the order they run."""
     return [
         Transactions(1, "page-cache"),
         Transactions(10, "page-cache", rate_target=1.3, cpu_target=0.8),

@@ -1,4 +1,4 @@
-"""`python -m tools.screenshots`: the pictures of the console in docs/images, from a small shop's cluster made for them.
+"""`python -m tools.screenshots`: takes the console's screenshots in docs/images, using a demo shop's cluster.
 
 docs/images/overview.png   groups.png   messages.png   phone.png
 """
@@ -41,7 +41,7 @@ PICTURES = {
 
 
 class Shop(threading.Thread):
-    """Writes orders, ever more of them, and has them read by groups: two that keep up and one that does not."""
+    """Produces orders at a rising rate for three consumer groups: two keep up and one lags."""
 
     def __init__(self, connection: Connection) -> None:
         super().__init__(daemon=True)
@@ -83,11 +83,11 @@ class Shop(threading.Thread):
 
 
 def take(tab: Tab, address: str, path: str, name: str) -> None:
-    """One picture."""
+    """Take one screenshot."""
     page = tab.page
     page.goto(f"{address}/{path}")
     page.locator("tbody tr, .charts").first.wait_for()
-    page.wait_for_timeout(1500)  # charts and streams have come
+    page.wait_for_timeout(1500)  # for charts and live streams to load
     page.screenshot(path=IMAGES / f"{name}.png")
     print(f"docs/images/{name}.png", file=sys.stderr)
 

@@ -31,7 +31,7 @@ def functions_of(module: ast.Module) -> Iterator[ast.FunctionDef | ast.AsyncFunc
 
 
 def parameter_count(node: ast.FunctionDef | ast.AsyncFunctionDef) -> int:
-    """The parameters a caller thinks about: self and cls are none."""
+    """The number of parameters, without self and cls."""
     every = [*node.args.posonlyargs, *node.args.args, *node.args.kwonlyargs]
     return sum(argument.arg not in ("self", "cls") for argument in every)
 
