@@ -191,7 +191,7 @@ def with_hosts(servers: str) -> str:
 
 
 def split_address(server: str) -> tuple[str, int]:
-    """`host:port`, `[::1]:port`, `host` or `port` -> (host, port). Raises NoAddress for anything else."""
+    """`host:port`, `[::1]:port`, `host` or `port` -> (host, port). Raises InvalidAddress for anything else."""
     text = with_hosts(server).strip().rpartition("://")[2]
     host, colon, port = text.rpartition(":")
     if not colon or text.endswith("]"):

@@ -1,6 +1,6 @@
-"""A client of the REST API of Kafka Connect: of `moldau connect`, and of Kafka Connect itself.
+"""A client for Kafka Connect's REST API, as served by `moldau connect` or by Kafka Connect itself.
 
-For threads; one connection for each request. Never here: what connectors do with their settings.
+Thread-safe. Each request uses a new connection.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ NOT_MODIFIED = 304
 
 
 class ConnectUnreachable(MoldauError):
-    """No worker answers at the address, or what answers is none."""
+    """The address does not respond, or the server there is not a Connect worker."""
 
 
 class ConnectRejected(MoldauError):
-    """The worker answered with an error."""
+    """An error response from the worker."""
 
     def __init__(self, status: int, message: str) -> None:
         super().__init__(message)
@@ -58,13 +58,13 @@ class ConnectorStatus:
 
     @property
     def failed(self) -> int:
-        """How many of its parts have failed: tasks, and the connector itself."""
+        """The number of failed tasks, plus one if the connector itself has failed."""
         return (self.state == FAILED) + sum(task.state == FAILED for task in self.tasks)
 
 
 @dataclass(frozen=True, slots=True)
 class Plugin:
-    """A class of connectors that the worker can run."""
+    """A connector class that the worker can run."""
 
     name: str
     kind: str
@@ -73,7 +73,7 @@ class Plugin:
 
 @dataclass(frozen=True, slots=True)
 class SettingCheck:
-    """One setting as the worker judges it. `kind`: STRING, LONG, PASSWORD and so on."""
+    """The worker's validation result for one setting. `kind`: STRING, LONG, PASSWORD and so on."""
 
     name: str
     value: str | None
@@ -87,9 +87,9 @@ class SettingCheck:
 
 
 class ConnectClient:
-    """`url` may hold a login (http://USER:PASSWORD@HOST:PORT) and a path. Raises ConfigError for what is no URL.
+    """`url` may contain credentials (http://USER:PASSWORD@HOST:PORT) and a path. Raises ConfigError if invalid.
 
-    All calls raise ConnectUnreachable and ConnectRefused. `ca_file`: the authority of an https address.
+    All calls raise ConnectUnreachable and ConnectRejected. `ca_file`: the CA to trust for https.
     """
 
     def __init__(self, url: str, *, ca_file: str | None = None, timeout_s: float = 10.0) -> None:
@@ -102,9 +102,9 @@ class ConnectClient:
             self._headers["Authorization"] = base.authorization
 
     def connectors(self) -> list[ConnectorStatus]:
-        """All of them, by name."""
+        """The status of every connector, sorted by name."""
         found = self.ask("GET", "/connectors?expand=status&expand=info")
-        if isinstance(found, list):  # only names: a worker that knows one `expand` at a time
+        if isinstance(found, list):  # only names: the worker supports one `expand` at a time
             return [self.connector(str(name)) for name in sorted(found)]
         complete = all("status" in each and "info" in each for each in found.values())
         if not complete:
@@ -116,29 +116,29 @@ class ConnectClient:
         return _status(self.ask("GET", f"{one}/status"), self.ask("GET", one))
 
     def offsets(self, name: str) -> list[dict[str, Any]]:
-        """Where the connector is: `partition` and `offset`, each an object of its own making."""
+        """The connector's offsets: `partition` and `offset`, each an object in the connector's own format."""
         found: list[dict[str, Any]] = self.ask("GET", f"/connectors/{_part(name)}/offsets")["offsets"]
         return found
 
     def delete_offsets(self, name: str) -> None:
-        """Have a stopped connector begin anew."""
+        """Reset the offsets of a stopped connector."""
         self.ask("DELETE", f"/connectors/{_part(name)}/offsets")
 
     def plugins(self) -> list[Plugin]:
-        """What connectors can be made of."""
+        """The worker's connector plugins."""
         found = self.ask("GET", "/connector-plugins")
         return [Plugin(each["class"], each.get("type") or "", each.get("version") or "") for each in found]
 
     def validate(self, config: Mapping[str, str]) -> list[SettingCheck]:
-        """What the worker says of each setting that the connector knows. `config` names its `connector.class`."""
+        """Validate `config`, which must contain `connector.class`. Returns a result for each known setting."""
         plugin = config.get("connector.class", "")
         if not plugin:
-            raise ConfigError("connector.class is missing: it says which connector this is")
+            raise ConfigError("connector.class is missing: set it to the connector's class")
         answer = self.ask("PUT", f"/connector-plugins/{_part(plugin)}/config/validate", dict(config))
         return [_check(each) for each in answer["configs"]]
 
     def change(self, name: str, config: Mapping[str, str]) -> None:
-        """Make the connector, or give it other settings."""
+        """Create the connector, or replace its config."""
         self.ask("PUT", f"/connectors/{_part(name)}/config", dict(config))
 
     def pause(self, name: str) -> None:
@@ -148,7 +148,7 @@ class ConnectClient:
         self.ask("PUT", f"/connectors/{_part(name)}/resume")
 
     def stop(self, name: str) -> None:
-        """End its tasks, so that its offsets can be changed."""
+        """Stop its tasks, so that its offsets can be changed."""
         self.ask("PUT", f"/connectors/{_part(name)}/stop")
 
     def restart(self, name: str, *, only_failed: bool = False) -> None:
@@ -163,7 +163,7 @@ class ConnectClient:
         self.ask("DELETE", f"/connectors/{_part(name)}")
 
     def ask(self, method: str, path: str, body: Any = None) -> Any:
-        """One request of the REST API; the JSON of its answer, None where it has none."""
+        """Send one request and return the decoded JSON response, or None if it is empty."""
         headers = dict(self._headers)
         content = b"" if method in ("POST", "PUT") else None
         if body is not None:

@@ -166,7 +166,7 @@ class Projection:
                 try:
                     batch = await anext(batches)
                 except EventsDeleted as error:
-                    # Raises MovedOn if another process applied them in time.
+                    # Raises CheckpointConflict if another process applied them in time.
                     await call(partial(view.advance, position, position, []))
                     raise EventsDeleted(
                         f"the view {self.name} would miss events: {error}. Restore the topic from a backup, or "

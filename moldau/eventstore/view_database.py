@@ -114,7 +114,7 @@ class ViewDatabase:
 
     @contextmanager
     def _transaction(self) -> Iterator[Connection]:
-        """Raises DatabaseAway."""
+        """Raises DatabaseUnavailable."""
         try:
             connection = self._engine.connect()
         except DBAPIError as error:
@@ -198,7 +198,7 @@ class ViewDatabase:
         ]
 
     def advance(self, position: Position, reached: Position, events: Sequence[Recorded]) -> None:
-        """Apply the events after `position` atomically. Raises MovedOn, and whatever a handler raises."""
+        """Apply the events after `position` atomically. Raises CheckpointConflict, and whatever a handler raises."""
         with self._transaction() as connection:
             # Update the checkpoint first, to lock out other processes.
             mine = PROJECTIONS.update().where(

@@ -73,7 +73,7 @@ class RegistryClient:
 
     `url` may contain credentials (http://USER:PASSWORD@HOST:PORT) and a path. Raises ConfigError if it is invalid.
 
-    All calls raise RegistryUnreachable and RegistryRefused. `ca_file` is trusted in addition to the system's CAs,
+    All calls raise RegistryUnreachable and RegistryRejected. `ca_file` is trusted in addition to the system's CAs,
     because the cluster's CA is not always the registry's.
     """
 

@@ -11,7 +11,7 @@ from moldau.embedded import UnsyncedFiles
 
 
 class FullDisk(OsFiles):
-    """The real disk, with `full` as a switch. Writes to files that are there fail with ENOSPC while it is on."""
+    """The real disk, with `full` as a switch. Writes to existing files fail with ENOSPC while it is on."""
 
     full = False
 

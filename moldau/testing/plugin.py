@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from moldau.testing.threaded import ThreadedBroker
 
 MARKER = "moldau"
-NAME_MAX = 100  # of a test's name in its topic's; Kafka takes 249 characters
+NAME_MAX = 100  # characters of a test's name used in its topic name; Kafka allows 249
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

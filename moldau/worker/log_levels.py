@@ -31,7 +31,7 @@ def levels() -> dict[str, Any]:
 
 
 def level(name: str) -> dict[str, Any]:
-    """The effective level of a logger. Raises Refused if it does not exist."""
+    """The effective level of a logger. Raises RestError if it does not exist."""
     logger = _loggers().get(name)
     if logger is None:
         raise RestError(404, f"Logger {name} not found.")
@@ -39,7 +39,7 @@ def level(name: str) -> dict[str, Any]:
 
 
 def set_level(name: str, level: str) -> list[str]:
-    """Set the level of a logger and its descendants, and return their names. Raises Refused."""
+    """Set the level of a logger and its descendants, and return their names. Raises RestError."""
     number = _LEVELS.get(level.upper())
     if number is None:
         raise RestError(404, f"invalid log level '{level}'.")

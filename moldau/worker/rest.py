@@ -43,7 +43,7 @@ class RestRequest(NamedTuple):
     json_depth_max: int = JSON_DEPTH_MAX
 
     def json(self) -> Any:
-        """The decoded body. Raises Refused if it is not JSON or is nested too deeply."""
+        """The decoded body. Raises RestError if it is not JSON or is nested too deeply."""
         too_deep = RestError(400, f"the request's body is nested deeper than {self.json_depth_max} levels")
         try:
             value = msgspec.json.decode(self.body)
@@ -83,7 +83,7 @@ class RestRoute(NamedTuple):
 
 
 def route(method: str, path: str, handler: RestHandler) -> RestRoute:
-    """`path` is a template such as `/connectors/{name}/status`. `handler` may block; it returns a Reply or its body."""
+    """`path` is a template such as `/connectors/{name}`. `handler` may block; it returns a RestResponse or a body."""
     pattern = "".join(
         f"(?P<{piece}>[^/]+)" if index % 2 else re.escape(piece) for index, piece in enumerate(_NAME.split(path))
     )
@@ -91,7 +91,7 @@ def route(method: str, path: str, handler: RestHandler) -> RestRoute:
 
 
 def find_route(routes: Sequence[RestRoute], method: str, path: str) -> tuple[RestHandler, dict[str, str]]:
-    """The handler and the decoded path parameters. Raises Refused.
+    """The handler and the decoded path parameters. Raises RestError.
 
     `path` is matched while still percent-encoded, so a parameter may contain `/`. Starlette's router decodes it first.
     """

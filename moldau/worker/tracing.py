@@ -75,7 +75,7 @@ def ambient_tracer() -> Tracer | None:
 
 
 def tracer_from_environment(service: str, environment: Mapping[str, str] = os.environ) -> Tracer | None:
-    """The tracer that the environment configures, or None. Raises TracingMissing."""
+    """The tracer that the environment configures, or None. Raises TracingNotInstalled."""
     kind = environment.get("OTEL_TRACES_EXPORTER", "otlp")
     if environment.get("OTEL_SDK_DISABLED", "").lower() == "true" or kind == "none":
         return None

@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from moldau.cli.broker import container as of_container
+from moldau.cli.broker import container as container_mode
 from moldau.cli.common.data_dir import data_dir_option, default_data_dir
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import KEY_VALUE
@@ -105,8 +105,8 @@ def load_settings(
         flags.setdefault("log.dirs", RawSetting(data_dir, "--data-dir"))
     mode = dict(DEVELOPMENT) if dev else {}
     if container:
-        mode |= of_container.defaults(os.environ)
-        files = of_container.files(files)
+        mode |= container_mode.defaults(os.environ)
+        files = container_mode.files(files)
     settings = load(options(), flags=flags, environment=os.environ, files=files, mode=mode, offline=offline)
     settings.values.setdefault("log.dirs", default_data_dir())
     settings.warnings.extend(config_warnings(parse_node_config(settings.values)))

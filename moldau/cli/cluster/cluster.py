@@ -130,10 +130,10 @@ def logdirs(connection: Connection, output: str) -> None:
 @output_option
 def quorum(connection: Connection, output: str) -> None:
     """Show the controller quorum and the lag of each replica."""
-    from moldau.client.admin.quorum import quorum as ask
+    from moldau.client.admin.quorum import quorum as describe_quorum
 
     try:
-        item: dict[str, Any] = asdict(ask(connection))
+        item: dict[str, Any] = asdict(describe_quorum(connection))
     except KafkaError as error:
         if error.code in NO_CONTROLLER:
             raise NoQuorum(connection.bootstrap) from None
@@ -191,11 +191,11 @@ cluster.add_command(downgrade)
 
 def _quorum(connection: Connection) -> QuorumInfo | None:
     """The controller quorum; None if it may not be described. No broker can describe it while it has no leader."""
-    from moldau.client.admin.quorum import quorum as ask
+    from moldau.client.admin.quorum import quorum as describe_quorum
     from moldau.client.errors import UnsupportedApi
 
     try:
-        return ask(connection)
+        return describe_quorum(connection)
     except UnsupportedApi:
         return None
     except KafkaError as error:

@@ -174,7 +174,7 @@ def _produce(connection: Connection, topic: str, given: dict[str, Any], check: C
         while producer.flush(0.1):
             check_waiting()
     except BaseException:
-        producer.purge()  # or it would go on writing to a topic that is being deleted
+        producer.purge()  # or it would keep writing to a topic that is being deleted
         raise
     measured.seconds = clock() - started
     measured.failed = sent - measured.records

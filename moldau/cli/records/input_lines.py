@@ -18,7 +18,7 @@ _IDLE_S = 0.1
 def line_batches(descriptor: int, idle: Callable[[], None] = lambda: None) -> Iterator[list[bytes]]:
     """Complete lines without line ends, converted to UTF-8 if there is a byte order mark. The last may lack an end.
 
-    `idle` is called regularly while no input is available. Raises NotText.
+    `idle` is called regularly while no input is available. Raises TextDecodeError.
     """
     text = LineSplitter(STANDARD_INPUT)
     while True:
@@ -36,7 +36,7 @@ def line_batches(descriptor: int, idle: Callable[[], None] = lambda: None) -> It
 def prevalidate_file(descriptor: int, check: Callable[[list[bytes]], None] | None) -> None:
     """Validate a regular file to its end, then seek back. Does nothing for a pipe, which can be read only once.
 
-    Without `check`, only decoding is validated. Raises NotText, and whatever `check` raises.
+    Without `check`, only decoding is validated. Raises TextDecodeError, and whatever `check` raises.
     """
     if not stat.S_ISREG(os.fstat(descriptor).st_mode):
         return

@@ -56,7 +56,7 @@ def _filter(options: dict[str, Any]) -> AclFilter:
         kind = (
             AclResourceType.ANY
             if options["resource"] is None
-            else value_of(options["resource"], RESOURCE_TYPES, "kind of resource")
+            else value_of(options["resource"], RESOURCE_TYPES, "resource type")
         )
         asked = options["operation"]
         operation = AclOperation.ANY if asked is None else value_of(asked, OPERATIONS, "operation")
@@ -155,7 +155,7 @@ def explain(connection: Connection, output: str, host: str, **asked: str) -> int
       moldau acl explain User:alice write topic orders
     """
     try:
-        kind = value_of(asked["kind"], RESOURCE_TYPES, "kind of resource")
+        kind = value_of(asked["kind"], RESOURCE_TYPES, "resource type")
         operation = value_of(asked["operation"], OPERATIONS, "operation")
     except AclSyntaxError as error:
         raise CliError(str(error), code=Exit.USAGE) from None

@@ -305,7 +305,7 @@ class Admin:
             raise
 
     def _result(self, future: Future[T]) -> T:
-        """The future's result. Raises AdvertisedUnreachable or DiskTrouble if further waiting cannot help."""
+        """The future's result. Raises AdvertisedUnreachable or LogDirUnwritable if further waiting cannot help."""
         began_s = time.monotonic()
         while True:
             try:

@@ -1,7 +1,7 @@
 """The replication factor of the topics that our own layers create: offsets, state, events, schemas, dead letters.
 
 Kafka's default is one replica, so losing one disk would lose such a topic. The factors are tried in turn, because only
-the controller knows how many brokers can take a replica: clients are not told of fenced or cordoned ones.
+the controller knows how many brokers can take a replica: clients cannot see which are fenced or cordoned.
 """
 
 from __future__ import annotations

@@ -178,7 +178,7 @@ def _password(name: str, login: DocumentTable, source: str, secrets: Mapping[str
 def _entries(row: DocumentTable, principal: str) -> list[AclBinding]:
     resource = row.table("resource")
     try:
-        kind = acl_text.value_of(_dashed(resource.text("type")), RESOURCE_TYPES, "kind of resource")
+        kind = acl_text.value_of(_dashed(resource.text("type")), RESOURCE_TYPES, "resource type")
         operations = [acl_text.value_of(_dashed(str(each)), OPERATIONS, "operation") for each in row.rows("operations")]
         if "operation" in row.left:  # before v1
             operations.append(acl_text.value_of(_dashed(row.text("operation")), OPERATIONS, "operation"))

@@ -179,7 +179,7 @@ class FailureWatch:
             self.look()
 
     def look(self) -> None:
-        """Raise AdvertisedUnreachable or DiskTrouble if further waiting cannot help.
+        """Raise AdvertisedUnreachable or LogDirUnwritable if further waiting cannot help.
 
         Call it directly if the client reports no errors: on a full disk librdkafka just retries.
         """

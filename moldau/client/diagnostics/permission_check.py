@@ -22,7 +22,7 @@ from moldau.security.acl import AclOperation
 logger = logging.getLogger("moldau.client")
 
 CHECK_TIMEOUT_S = 3.0
-# Not taken from `denials`, which loads librdkafka: the event store works without it.
+# Not taken from `authorization_errors`, which loads librdkafka: the event store works without it.
 TOPIC, GROUP, TRANSACTIONAL_ID = "topic", "group", "transactional-id"
 CODES = {
     TOPIC: ErrorCode.TOPIC_AUTHORIZATION_FAILED,

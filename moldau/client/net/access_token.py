@@ -1,10 +1,10 @@
-"""Access tokens for OAUTHBEARER: given, in a file that somebody renews, or asked for with a client's credentials.
+"""Access tokens for OAUTHBEARER: given directly, read from a file, or requested with client credentials.
 
-librdkafka asks an identity provider by itself (`sasl.oauthbearer.method=oidc`). Our own requests have to log in too,
-by the same settings: OAuth 2.0's client credentials (RFC 6749, section 4.4), as Kafka's Java clients send them. One
-token serves all connections of a process until most of its life is over.
+librdkafka requests tokens itself (`sasl.oauthbearer.method=oidc`). Our own connections use the same settings and the
+OAuth 2.0 client credentials grant (RFC 6749, section 4.4), as Kafka's Java clients do. All connections of a process
+share one token until most of its lifetime has passed.
 
-Blocks. No redirects: credentials go to the address that was configured, and nowhere else.
+Blocking. Redirects are not followed, so credentials go only to the configured address.
 """
 
 from __future__ import annotations
@@ -30,13 +30,13 @@ CA = "https.ca.location"
 
 TIMEOUT_S = 10.0
 BYTES_MAX = 1 << 20
-LIFE_S = 3600.0  # of a token that does not say when it ends: the broker does
-USED = 0.8  # of its life; then the next one is asked for
+LIFE_S = 3600.0  # the assumed lifetime of a token without an expiry; the broker enforces the real one
+USED = 0.8  # the fraction of its lifetime after which a token is refreshed
 _OK = (200, 201)
 
 
 class AccessToken(NamedTuple):
-    """`ends_s`: in seconds since 1970."""
+    """`ends_s`: the expiry, in seconds since the epoch."""
 
     text: str
     ends_s: float
@@ -45,23 +45,23 @@ class AccessToken(NamedTuple):
         return f"AccessToken(ends_s={self.ends_s})"
 
 
-_known: dict[tuple[str, ...], tuple[AccessToken, float]] = {}  # with the time from which on the next one is asked for
+_known: dict[tuple[str, ...], tuple[AccessToken, float]] = {}  # each with the time of its refresh
 _guard = threading.Lock()
 
 
 def is_in_file(settings: Mapping[str, str]) -> bool:
-    """Whether the token stands in a file, as Kubernetes' tokens of service accounts do."""
+    """Whether the token is read from a file, like a Kubernetes service account token."""
     return urlsplit(settings.get(ENDPOINT, "")).scheme == "file"
 
 
 def can_have_token(settings: Mapping[str, str]) -> bool:
-    """Whether `access_token` knows a way to one. librdkafka has more: its own grant types and callbacks."""
+    """Whether `access_token` supports these settings. librdkafka also has other grant types and callbacks."""
     by_secret = settings.get(GRANT, "client_credentials") == "client_credentials" and _given(settings, CLIENT_ID)
     return bool(settings.get("sasl.password") or is_in_file(settings) or (settings.get(ENDPOINT) and by_secret))
 
 
 def access_token(settings: Mapping[str, str]) -> AccessToken:
-    """The token to log in with; `settings` are librdkafka's. Raises LoginFailed, whose text holds no secret."""
+    """The token to log in with; `settings` are librdkafka's. Raises LoginFailed, whose message contains no secret."""
     given = settings.get("sasl.password")
     if given:
         return AccessToken(given, time.time() + LIFE_S)
@@ -76,7 +76,7 @@ def access_token(settings: Mapping[str, str]) -> AccessToken:
             raise LoginFailed(f"no access token in {path}: {why}") from None
         return AccessToken(text, _end_of(text) or time.time() + LIFE_S)
     asked = tuple(_given(settings, key) for key in (ENDPOINT, CLIENT_ID, CLIENT_SECRET, SCOPE, CA))
-    with _guard:  # also while one is asked for: the others wait for the same
+    with _guard:  # held during the request, so that other threads wait for the same token
         token, due_s = _known.get(asked, (None, 0.0))
         if token is None or time.time() >= due_s:
             begun_s = time.time()
@@ -86,7 +86,7 @@ def access_token(settings: Mapping[str, str]) -> AccessToken:
 
 
 def _given(settings: Mapping[str, str], key: str) -> str:
-    """librdkafka has two names for some."""
+    """A setting's value. Some settings have two names in librdkafka."""
     return settings.get(key) or settings.get(_ALIASES.get(key, key), "")
 
 
@@ -98,13 +98,13 @@ def _asked_for(settings: Mapping[str, str]) -> AccessToken:
         if not isinstance(answer, dict):
             raise ValueError
     except ValueError:
-        raise LoginFailed(f"{url} answered {status}, and no JSON") from None
+        raise LoginFailed(f"the response from {url} is not a JSON object (HTTP {status})") from None
     if status not in _OK:
         why = ": ".join(str(answer[key]) for key in ("error", "error_description") if answer.get(key))
         raise LoginFailed(f"{url} gave no access token: {why or status}")
     text = answer.get("access_token") or answer.get("id_token")
     if not isinstance(text, str):
-        raise LoginFailed(f"{url} answered without an access token")
+        raise LoginFailed(f"the response from {url} contains no access token")
     life_s = answer.get("expires_in")
     ends_s = time.time() + life_s if isinstance(life_s, int | float) else _end_of(text)
     return AccessToken(text, ends_s or time.time() + LIFE_S)
@@ -129,7 +129,7 @@ def _post(url: str, settings: Mapping[str, str]) -> tuple[int, bytes]:
 
 
 def _end_of(token: str) -> float:
-    """When a JSON Web Token ends; 0 for one that does not say."""
+    """The expiry of a JSON Web Token; 0 if it has none."""
     try:
         claims = token.split(".")[1]
         return float(json.loads(base64.urlsafe_b64decode(claims + "=" * (-len(claims) % 4)))["exp"])

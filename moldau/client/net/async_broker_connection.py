@@ -79,7 +79,7 @@ class AsyncBrokerConnection(asyncio.Protocol):
                 result = await self.ask(request, response, version=version)
 
     def ask(self, request: Any, response: type[R], extra_s: float = 0, version: int | None = None) -> asyncio.Future[R]:
-        """Send a request. `extra_s` extends its timeout. Raises NotSpoken at once.
+        """Send a request. `extra_s` extends its timeout. Raises UnsupportedApi at once.
 
         If the future fails with Unreachable, the outcome of the request is unknown.
         """
@@ -142,7 +142,7 @@ class AsyncBrokerConnection(asyncio.Protocol):
                 future.set_exception(Unreachable(why))
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(asyncio.Transport, transport)  # uvloop's is none by its class
+        self._transport = cast(asyncio.Transport, transport)  # uvloop's transports do not inherit from it
 
     def connection_lost(self, error: Exception | None) -> None:
         if not self.closed:

@@ -84,7 +84,7 @@ class BrokerConnection:
                 result = self.ask(request, response, version)
 
     def ask(self, request: Any, response: type[R], version: int | None = None) -> R:
-        """Send a request and wait for its response. Raises NotSpoken, Unreachable, CorruptData."""
+        """Send a request and wait for its response. Raises UnsupportedApi, Unreachable, CorruptData."""
         return self.receive(self.send(request, version), response)
 
     def probe(self, timeout_s: float) -> None:
@@ -100,7 +100,7 @@ class BrokerConnection:
         return self._state.versions
 
     def send(self, request: Any, version: int | None = None) -> PendingResponse:
-        """Send a request without waiting; several may be in flight. Raises NotSpoken, Unreachable."""
+        """Send a request without waiting; several may be in flight. Raises UnsupportedApi, Unreachable."""
         if version is None and not self._state.versions:
             self.versions()
         frame, awaited = self._state.encode(request, version)

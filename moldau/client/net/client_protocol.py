@@ -61,7 +61,7 @@ class ClientProtocol:
         self._correlation_id = 0
 
     def encode(self, request: Any, version: int | None = None) -> tuple[bytes, PendingResponse]:
-        """Frame a request, by default in the newest version that both sides support. Raises NotSpoken."""
+        """Frame a request, by default in the newest version that both sides support. Raises UnsupportedApi."""
         api = APIS[schema_of(type(request)).key]
         if version is None:
             low, high = self.versions.get(api.key, (0, -1))

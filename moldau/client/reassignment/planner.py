@@ -42,7 +42,7 @@ def plan(
     confined: Mapping[str, Collection[int]] | None = None,
     besides: Iterable[Sequence[int]] = (),
 ) -> list[PartitionMove]:
-    """The moves to make. `racks`: the target brokers and their racks. Raises CannotPlace.
+    """The moves to make. `racks`: the target brokers and their racks. Raises PlacementImpossible.
 
     `factor`: a new replication factor. `confined`: topics that only some brokers can host. `besides`: the replicas of
     partitions that do not move but count as load.

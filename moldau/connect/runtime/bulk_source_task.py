@@ -87,7 +87,7 @@ def can_use_bulk_producer(
 
 
 class BulkSourceTask(SourceTask):
-    """One run with the bulk producer. Also raises Interrupted."""
+    """One run with the bulk producer. Also raises BulkInterrupted."""
 
     _bulk: BulkProducer
 

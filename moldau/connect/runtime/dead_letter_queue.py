@@ -48,7 +48,7 @@ class DeadLetterQueue:
         self._rejected: list[KafkaError] = []
 
     def take(self, message: Message, stage: FailureStage, error: Exception, why: str) -> None:
-        """Skip a record if errors.tolerance allows it. Raises TaskFailed otherwise."""
+        """Skip a record if errors.tolerance allows it. Raises ConnectorTaskFailed otherwise."""
         place = f"{message.topic()}-{message.partition()}, offset {message.offset()}"
         if self._settings.tolerance == "none":
             raise ConnectorTaskFailed(f"{place}: {why}; errors.tolerance=all skips such records")

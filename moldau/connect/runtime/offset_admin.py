@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from confluent_kafka import KafkaError as KafkaProblem
+from confluent_kafka import KafkaError as ClientKafkaError
 from confluent_kafka import KafkaException
 
 from moldau.client.admin.admin_client import Admin
@@ -72,7 +72,7 @@ def alter_offsets(
 ) -> None:
     """Alter the offsets of a stopped connector, or with None reset them all.
 
-    Raises ConfigError, NotChanged, Unreachable, KafkaException.
+    Raises ConfigError, OffsetsNotAltered, Unreachable, KafkaException.
     """
     if config.is_source:
         _change_source(config, settings, connection, changes)
@@ -103,7 +103,7 @@ def _change_source(
         changes = [(dict(partition), None) for partition, _ in stored.positions]
     refused: list[str] = []
 
-    def delivered(error: KafkaProblem | None, _: object) -> None:
+    def delivered(error: ClientKafkaError | None, _: object) -> None:
         if error is not None:
             refused.append(error.str())
 

@@ -1,4 +1,4 @@
-"""The REST API of Kafka Connect, for the connectors of one worker. Tools made for it work unchanged.
+"""The REST API of Kafka Connect, for the connectors of one worker. Tools written for it work unchanged.
 
     GET    /  /health  /connectors[?expand=status&expand=info]  /connector-plugins[/{plugin}/config]  /metrics
     POST   /connectors
@@ -9,7 +9,7 @@
     PUT    /connector-plugins/{plugin}/config/validate
     GET    /admin/loggers[/{logger}]                             PUT    /admin/loggers/{logger}
 
-Passwords that config providers give are never shown: a configuration is returned as it was written.
+Values from config providers are never shown: a configuration is returned as it was written.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from moldau.worker.rest import RestError, RestHandler, RestRequest, RestResponse
 
 
 class RestApi:
-    """`routes` are for an HttpListener; `worker_id` is its address."""
+    """`routes` are for a RestServer; `worker_id` is its address."""
 
     def __init__(self, worker: ConnectWorker, worker_id: Callable[[], str]) -> None:
         self._worker = worker
@@ -124,7 +124,7 @@ class RestApi:
         if isinstance(body, dict) and "initial_state" in body:
             asked = str(body.pop("initial_state")).upper()
             if asked not in ("RUNNING", "PAUSED", "STOPPED"):
-                raise RestError(400, f"initial_state {asked!r} is none of RUNNING, PAUSED, STOPPED")
+                raise RestError(400, f"initial_state must be RUNNING, PAUSED or STOPPED, not {asked!r}")
             state = TaskState(asked)
         running = self._worker.create(from_json(body, "the request"), state)
         return RestResponse(self._info(running), 201, headers={"Location": _location(running.config.name)})
@@ -346,7 +346,7 @@ def _metrics(worker: ConnectWorker) -> Gauges:
         metrics.add(f"moldau_connect_{name}", text, each(read))
     metrics.add(
         "moldau_connect_events",
-        "What connectors count themselves.",
+        "Counters that the connectors report.",
         lambda: (Sample({**labels, "event": event}, n) for labels, task in tasks() for event, n in task.counts.items()),
     )
     return metrics

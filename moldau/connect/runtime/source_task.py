@@ -349,7 +349,7 @@ class SourceTask:
             self._task.topics.add(topic)
 
     def _skip(self, what: str, value: object) -> None:
-        """Skip a record if errors.tolerance allows it. Raises TaskFailed otherwise."""
+        """Skip a record if errors.tolerance allows it. Raises ConnectorTaskFailed otherwise."""
         if self._settings.tolerance == "none":
             raise ConnectorTaskFailed(f"{what}; errors.tolerance=all skips such records")
         self._task.skipped += 1

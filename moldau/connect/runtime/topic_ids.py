@@ -34,7 +34,7 @@ class SinkTopicIds:
         self.ids = {topic.name: topic.id for topic in found if topic.id != _NO_ID}
 
     def check(self) -> None:
-        """Raises TopicRecreated. Asks the cluster at most once a second."""
+        """Raises SinkTopicRecreated. Queries the cluster at most once a second."""
         if not self.ids or self._clock() < self._due_s:
             return
         try:

@@ -80,7 +80,7 @@ class ConnectWorker:
         return found
 
     def create(self, given: Mapping[str, str], state: TaskState = TaskState.RUNNING) -> WorkerConnector:
-        """A new connector. Raises BadSettings, AlreadyThere."""
+        """A new connector. Raises BadSettings, ConnectorExists."""
         config = validate_config(given, self.settings)
         with self._changing:
             if config.name in self._connectors:

@@ -79,10 +79,10 @@ def show(context: PageContext) -> Response:
 
 
 def check_access(context: PageContext, found: list[AclBinding]) -> AuthorizationResult:
-    """Run the access check of the query. Raises NotAnEntry."""
+    """Run the access check of the query. Raises AclSyntaxError."""
     asked = context.query
     principal = asked["principal"].strip()
-    kind = value_of(asked.get("kind", "topic"), RESOURCE_TYPES, "kind of resource")
+    kind = value_of(asked.get("kind", "topic"), RESOURCE_TYPES, "resource type")
     operation = value_of(asked.get("operation", "read"), OPERATIONS, "operation")
     name = CLUSTER_NAME if kind is AclResourceType.CLUSTER else asked.get("name", "")
     told = context.login.cached("acl rules", authorizer_settings).value

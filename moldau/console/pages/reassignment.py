@@ -56,7 +56,7 @@ def show(context: PageContext) -> Response:
 def _planned(
     context: PageContext, found: ClusterSnapshot, moving: list[PartitionReassignment]
 ) -> tuple[list[PartitionMove], int]:
-    """The moves, and how many bytes they copy. Raises CannotPlace, PageError."""
+    """The moves, and how many bytes they copy. Raises PlacementImpossible, PageError."""
     wanted, text = context.query.get("topic", "").strip(), context.query.get("factor", "").strip()
     if text and not (text.isascii() and text.isdigit() and 0 < int(text[:9]) <= FACTOR_MAX):
         raise PageError(f"{text[:40]!r} is not a valid replication factor.")

@@ -33,7 +33,7 @@ class InvalidFilter(ValueError):
 
 
 def compile_expression(text: str) -> Callable[[FilterVariables], bool]:
-    """A predicate over a record's fields. Raises BadExpression."""
+    """A predicate over a record's fields. Raises InvalidFilter."""
     if len(text) > LENGTH_MAX:
         raise InvalidFilter(f"a filter may have at most {LENGTH_MAX} characters")
     try:

@@ -55,7 +55,7 @@ def _merged(first: Mapping[str, Any], last: Mapping[str, Any]) -> dict[str, Any]
 
 
 def check_rules(rule_set: Any) -> None:
-    """Raises Refusal for rules that no serializer could execute."""
+    """Raises RegistryError for rules that no serializer could execute."""
     for kind, modes in RULES.items():
         rules = (rule_set or {}).get(kind) or []
         if not isinstance(rules, list) or not all(isinstance(rule, dict) for rule in rules):

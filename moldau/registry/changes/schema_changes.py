@@ -53,7 +53,7 @@ class CanonicalSchema(NamedTuple):
 def canonical(
     state: RegistryState, parser: SchemaParser, subject: str, given: SubmittedSchema, *, is_new: bool = True
 ) -> CanonicalSchema:
-    """Raises Refusal. A new schema is checked more strictly than stored ones, for example the types of defaults."""
+    """Raises RegistryError. New schemas are checked more strictly than stored ones, such as their defaults' types."""
     strict = is_new and state.mode(subject) != "IMPORT"  # an import accepts what another registry accepted
     there = [parser.referred(subject, each, deleted=not strict) for each in given.references]
     references = tuple(
@@ -93,7 +93,7 @@ def _newest(
     fits: Callable[[SchemaVersion], bool],
     deleted: bool = False,
 ) -> SchemaVersion | None:
-    """The newest version with the schema that `fits`. Raises Refusal if the schema is invalid."""
+    """The newest version with the schema that `fits`. Raises RegistryError if the schema is invalid."""
     versions = [each for each in reversed(state.versions(subject, deleted=deleted)) if fits(each)]
     for version in versions:
         # An exact match needs no parsing, so it also finds a schema that only another registry can parse.

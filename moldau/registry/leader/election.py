@@ -79,7 +79,7 @@ class LeaderElection:
     def write(self, decide: Callable[[RegistryView], RegistryDecision]) -> Any:
         """Decide a request, write its records and return its response.
 
-        Raises NotLeading, or Refusal, also if it is unknown whether the records were written.
+        Raises NotRegistryLeader, or RegistryError, also if it is unknown whether the records were written.
         """
         with self._writing:
             leader = self._topic.view.state.leader
@@ -107,7 +107,7 @@ class LeaderElection:
             raise _not_stored(error) from None
 
     def _decide_and_store(self, writer: SchemasWriter, decide: Callable[[RegistryView], RegistryDecision]) -> Any:
-        """Raises NotWritten, Refusal."""
+        """Raises NotWritten, RegistryError."""
         decision = decide(self._topic.view)
         if decision.records:
             self._store(writer, decision)
@@ -133,7 +133,7 @@ class LeaderElection:
         self._writer = None
 
     def _check_confluent(self) -> None:
-        """Raises Refusal while Confluent's registry may write too."""
+        """Raises RegistryError while Confluent's registry may write too."""
         now_s = time.monotonic()
         if now_s >= self._confluent_checked_until_s:
             try:

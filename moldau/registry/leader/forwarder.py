@@ -25,7 +25,7 @@ class LeaderForwarder:
         self._lock = threading.Lock()
 
     def forward(self, address: str, request: RestRequest) -> tuple[RestResponse, int] | None:
-        """The leader's response, and the offset at which the write is visible. Raises Refusal.
+        """The leader's response, and the offset at which the write is visible. Raises RegistryError.
 
         None if nothing was executed: the connection failed, or that registry is no longer the leader.
         """

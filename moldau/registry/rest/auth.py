@@ -48,7 +48,7 @@ class Caller(Protocol):
         ...
 
     def require(self, operation: AclOperation, subject: str) -> None:
-        """Raises Refusal if the operation is not allowed."""
+        """Raises RegistryError if the operation is not allowed."""
         ...
 
     def require_cluster(self, operation: AclOperation) -> None: ...
@@ -56,7 +56,7 @@ class Caller(Protocol):
 
 class CallerAuthenticator(Protocol):
     def caller(self, authorization: str | None) -> Caller:
-        """Authenticate the value of an `Authorization` header. Raises Refusal."""
+        """Authenticate the value of an `Authorization` header. Raises RegistryError."""
         ...
 
 
@@ -174,7 +174,7 @@ class _BrokerCaller:
         self._connection = connection
 
     def log_in(self) -> None:
-        """Raises Refusal."""
+        """Raises RegistryError."""
         self._fetch_permissions(())
 
     def allowed(self, operation: AclOperation, names: Collection[str]) -> Collection[str]:
@@ -237,7 +237,7 @@ def _authorized_operations(brokers: BrokerPool, topics: list[str]) -> Mapping[st
 
 
 def _credentials(authorization: str | None) -> dict[str, str]:
-    """The client settings for an `Authorization` header; Basic leaves the mechanism open. Raises Refusal."""
+    """The client settings for an `Authorization` header; Basic leaves the mechanism open. Raises RegistryError."""
     scheme, _, value = (authorization or "").strip().partition(" ")
     if scheme.lower() == "bearer" and value:
         return {"sasl.mechanism": "OAUTHBEARER", "sasl.password": value.strip()}

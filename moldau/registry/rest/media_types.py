@@ -14,7 +14,7 @@ REQUEST_TYPES = ("", *RESPONSE_TYPES, "application/octet-stream", "application/x
 
 
 def check(request: RestRequest) -> None:
-    """Raises Refusal if the client does not accept JSON, or sends something else."""
+    """Raises RegistryError if the client does not accept JSON, or sends something else."""
     if not _accepted(request.headers.get("Accept", "")):
         raise RegistryError(406, "HTTP 406 Not Acceptable: responses are JSON")
     if request.body and _name(request.headers.get("Content-Type", "")) not in REQUEST_TYPES:

@@ -44,7 +44,7 @@ class RegistryRequest(NamedTuple):
         return target
 
     def require_references(self, subject: str, references: Sequence[SchemaReference]) -> None:
-        """A reference reveals a schema, and the schemas that it refers to, so it needs READ on all. Raises Refusal.
+        """A reference reveals a schema and those that it refers to, so it needs READ on all. Raises RegistryError.
 
         It goes level by level: a denial only names a subject that the request or a readable schema names.
         """
@@ -143,7 +143,7 @@ def json_body(request: RestRequest) -> dict[str, Any]:
 
 
 def submitted_schema(asked: RegistryRequest) -> SubmittedSchema:
-    """The schema in a request's body. Raises Refusal."""
+    """The schema in a request's body. Raises RegistryError."""
     body = json_body(asked.request)
     text, kind = body.get("schema") or "", body.get("schemaType") or "AVRO"
     numbers = {name: body.get(name) for name in ("id", "version")}

@@ -16,7 +16,7 @@ from functools import partial
 from typing import Any
 
 from moldau import __version__
-from moldau.core.base.prometheus import CONTENT_TYPE as METRICS
+from moldau.core.base.prometheus import CONTENT_TYPE as PROMETHEUS
 from moldau.core.base.prometheus import Gauges, Sample
 from moldau.registry.errors import RegistryError
 from moldau.registry.formats import SCHEMA_TYPES
@@ -33,7 +33,7 @@ CHALLENGE_HEADERS = {401: {"WWW-Authenticate": 'Basic realm="schema registry"'}}
 
 
 class RegistryRestApi:
-    """`routes` are for an HttpListener."""
+    """`routes` are for a RestServer."""
 
     def __init__(
         self,
@@ -102,7 +102,7 @@ class RegistryRestApi:
         every = [*reads, *writes, *others]
         return [
             route("GET", "/health", self._health),
-            route("GET", "/metrics", lambda _: RestResponse(self._metrics.text().encode(), content_type=METRICS)),
+            route("GET", "/metrics", lambda _: RestResponse(self._metrics.text().encode(), content_type=PROMETHEUS)),
             *(route(method, path, self._handler(answer)) for method, path, answer in every),
             *(
                 route(method, "/contexts/{context}" + path, self._handler(answer))

@@ -52,7 +52,7 @@ def _subject_parameter(asked: RegistryRequest) -> QualifiedSubject:
 
 
 def _with_id(asked: RegistryRequest) -> list[SchemaVersion]:
-    """The versions with an id that the caller may read. Raises Refusal."""
+    """The versions with an id that the caller may read. Raises RegistryError."""
     text = asked.request.path["id"]
     if not text.isdecimal() or not text.isascii() or int(text[:11]) > schema_changes.INT32_MAX:
         raise RegistryError(404, f"{text!r} is not the id of a schema")
@@ -93,7 +93,7 @@ def _with_guid(asked: RegistryRequest) -> list[SchemaVersion]:
 
 
 def _readable(asked: RegistryRequest, found: list[SchemaVersion], schema_id: str) -> list[SchemaVersion]:
-    """Raises Refusal if the caller may read none. It names no subject, because anybody can guess ids."""
+    """Raises RegistryError if the caller may read none. It names no subject, because anybody can guess ids."""
     allowed = asked.caller.allowed(AclOperation.READ, {each.subject for each in found})
     if not allowed:
         raise RegistryError(40301, f"You may not read schema {schema_id}: that needs READ on the topic of its subject")

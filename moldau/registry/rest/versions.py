@@ -56,7 +56,7 @@ def schemas(asked: RegistryRequest) -> Any:
 
 
 def parse_version(state: RegistryState, subject: str, text: str) -> int:
-    """Parse `latest` or a version number, which need not exist. Raises Refusal."""
+    """Parse `latest` or a version number, which need not exist. Raises RegistryError."""
     if text.lower() in ("latest", "-1"):
         latest = state.latest(subject)
         if latest is None:

@@ -149,7 +149,7 @@ class WriteHandlers:
         return RestResponse(body, OK, content_type(request), headers)
 
     def _wait_for_leader(self, deadline: float) -> None:
-        """Sleep briefly. Raises Refusal after the deadline, or if so many wait that reads would be starved."""
+        """Sleep briefly. Raises RegistryError after the deadline, or if so many wait that reads would be starved."""
         if time.monotonic() > deadline or not self._waiting.acquire(blocking=False):
             raise errors.no_leader("There is currently no leader; retry the request")
         try:

@@ -31,7 +31,7 @@ class SchemaParser:
     def parse(
         self, subject: str, kind: str, text: str, references: Sequence[SchemaReference] = (), *, strict: bool = True
     ) -> ParsedSchema:
-        """References are resolved in the context of `subject`. `strict`: see `formats.parse`. Raises Refusal."""
+        """References are resolved in the context of `subject`. `strict`: see `formats.parse`. Raises RegistryError."""
         if kind not in SCHEMA_TYPES:
             raise invalid_schema(f"{kind!r} is not a schema type; use AVRO, JSON or PROTOBUF")
         key = kind, text, tuple(self._resolved(subject, references)), strict
@@ -57,7 +57,7 @@ class SchemaParser:
         return self.parse(version.subject, version.kind, version.text, version.references, strict=False)
 
     def referred(self, subject: str, reference: SchemaReference, *, deleted: bool = True) -> SchemaVersion:
-        """The version that a reference points to; -1 means the latest. Raises Refusal.
+        """The version that a reference points to; -1 means the latest. Raises RegistryError.
 
         `deleted` includes soft-deleted versions, which stored schemas may still need.
         """

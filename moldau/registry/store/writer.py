@@ -44,7 +44,7 @@ class SchemasWriter:
         self._producer.init_transactions(self._timeout_s)
 
     def write(self, records: Sequence[SchemasRecord]) -> int:
-        """Returns the last record's offset. Raises NotWritten, Uncertain, Refusal for a record that is too large."""
+        """Returns the last offset. Raises NotWritten, WriteOutcomeUnknown, RegistryError for an oversized record."""
         offsets: list[int] = []
         failures: list[KafkaError] = []
 

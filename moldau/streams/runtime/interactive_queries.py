@@ -119,7 +119,7 @@ def http_routes(
     def asked(request: RestRequest) -> TableQuery:
         name = request.path["name"]
         if name not in running().plan.tables:
-            raise RestError(404, f"there is no table {name}; there is {', '.join(running().plan.tables) or 'none'}")
+            raise RestError(404, f"unknown table {name}; tables: {', '.join(running().plan.tables) or 'none'}")
         return TableQuery(running(), name, peers)
 
     def table(request: RestRequest) -> Any:
@@ -213,7 +213,7 @@ class TableQuery:
         if found != sorted(wanted):
             moving = sorted(each for each in wanted if found.count(each) != 1)
             name = self._plan.what.name
-            raise RestError(503, f"partitions {moving} of {name} are on their way to a process; ask again in a moment")
+            raise RestError(503, f"partitions {moving} of {name} are being rebalanced; retry in a moment")
         return sorted(shares, key=lambda share: share.partitions)
 
 
@@ -245,12 +245,12 @@ def _start(text: str) -> int:
     try:
         return msgspec.json.decode(text, type=_Milliseconds)
     except msgspec.DecodeError:
-        raise RestError(400, f"window is latest, closed or a time in ms, not {text!r}") from None
+        raise RestError(400, f"window must be latest, closed or a time in ms, not {text!r}") from None
 
 
 def _first(text: str) -> int:
     if not text.isdecimal() or int(text) > MAX_ROWS:
-        raise RestError(400, f"first is a number up to {MAX_ROWS}, not {text!r}")
+        raise RestError(400, f"first must be a number up to {MAX_ROWS}, not {text!r}")
     return int(text)
 
 
@@ -262,6 +262,6 @@ def _key(text: str, kinds: Sequence[FieldType]) -> tuple[Any, ...]:
         found: tuple[Any, ...] = msgspec.json.decode(text if len(kinds) > 1 else f"[{text}]", type=stored_row(kinds))
     except (msgspec.DecodeError, RecursionError) as error:
         raise RestError(
-            400, f"{text!r} is no key: several fields are a JSON array, a number is a number ({error})"
+            400, f"{text!r} is not a valid key: write it as JSON, and several fields as an array ({error})"
         ) from None
     return found

@@ -25,7 +25,7 @@ _CHANGELOG = {"cleanup.policy": "compact", "segment.bytes": _SEGMENT_BYTES}
 def prepare_topics(cluster: Admin, plan: ExecutionPlan) -> dict[str, int]:
     """Create missing internal topics, and return the partition count of each topic that the program reads.
 
-    Raises TopicMissing, StateMismatch, KafkaException.
+    Raises MissingSourceTopic, StateMismatch, KafkaException.
     """
     partitions = {topic: _partitions(cluster, topic) for topic in [*plan.sources, *plan.table_sources]}
     for join in plan.joins.values():
@@ -44,7 +44,7 @@ def prepare_topics(cluster: Admin, plan: ExecutionPlan) -> dict[str, int]:
 
 
 def topic_ids(cluster: Admin, plan: ExecutionPlan) -> dict[str, str]:
-    """The id of each topic that the program reads, after `prepare`."""
+    """The id of each topic that the program reads, after `prepare_topics`."""
     return {topic.name: topic.id for topic in cluster.new_topics(list({*plan.inputs, *plan.internal_topics}))}
 
 

@@ -28,7 +28,7 @@ class OffsetMetadataCodec:
         return f"{times};{self._texts.get(topic, '')}"
 
     def times(self, topic: str, metadata: str) -> str:
-        """The stream times in stored metadata. Raises TopicRecreated."""
+        """The stream times in stored metadata. Raises SourceTopicRecreated."""
         times, _, text = metadata.partition(";")
         stored = dict(each.partition("=")[::2] for each in text.split(","))
         for name, (each, id_) in self._of(topic).items():

@@ -81,14 +81,14 @@ class QueryPeers:
                 try:
                     self._known = [member for member in self._members() if member.id != self.own()]
                 except MoldauError as error:
-                    raise RestError(503, f"the program's other processes are not known: {error}") from None
+                    raise RestError(503, f"cannot discover the program's other processes: {error}") from None
                 self._known_until_s = time.monotonic() + _KNOWN_S
             return self._known
 
     def _ask(self, member: MemberDescription, path: str) -> QueryResponse:
         address = member.client_id.rpartition("@")[2]
         if "@" not in member.client_id or not address:
-            raise RestError(503, f"a process at {member.host} has a part of this table, and answers no queries")
+            raise RestError(503, f"the process at {member.host} holds part of this table but serves no queries")
         try:
             client = HttpClient(*split_address(address), timeout_s=_TIMEOUT_S, response_max=_RESPONSE_MAX)
             # Every listener accepts this host name, whatever its address is called.
@@ -99,11 +99,11 @@ class QueryPeers:
                     return found
             elif status == 400:
                 raise RestError(400, msgspec.json.decode(content)["message"])
-            reason = f"it answers with status {status}" if status != 200 else "another process answers there"
+            reason = f"HTTP {status}" if status != 200 else "another process listens there"
         except (HttpFailure, msgspec.MsgspecError, InvalidAddress) as error:
             reason = str(error) or type(error).__name__
         raise RestError(
             503,
-            f"a part of this table is with the process at {member.host}, and {address} cannot be asked: {reason}. "
+            f"the process at {member.host} holds part of this table, but the query to {address} failed: {reason}. "
             "Start each process with an address that the others reach: --http HOST:PORT, or application.server",
         )

@@ -26,7 +26,7 @@ def fingerprint(topic: str | None, key: object, value: object) -> int:
 
 
 class RejectedRecords:
-    """Outlives the sessions of a process. `news` counts new findings."""
+    """Outlives the sessions of a process. `findings` counts new findings."""
 
     def __init__(self) -> None:
         self.suspects: OrderedDict[int, str] = OrderedDict()  # the reason, by fingerprint

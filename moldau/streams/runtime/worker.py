@@ -117,7 +117,7 @@ class StreamWorker:
         )
 
     def run(self) -> None:
-        """Raises TaskFailed, StateMismatch, TopicMissing, LoginFailed, CorruptData; with `once` also outages."""
+        """Raises TaskFailed, StateMismatch, MissingSourceTopic, LoginFailed, CorruptData; with `once` also outages."""
         # All sessions share one transactional id, so each immediately aborts what the last one left open.
         with closing(ProcessIdentity(self._plan.app, self.options.directory(self._plan.app))) as identity:
             require_permissions(self.connection, required_acls(self._plan, identity.transactional_id))

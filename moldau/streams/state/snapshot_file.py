@@ -92,7 +92,7 @@ def save(files: Files, path: str, header: SnapshotFileHeader, frames: Iterable[p
 
 
 def load(files: Files, path: str) -> tuple[SnapshotFileHeader, Iterator[pl.DataFrame]]:
-    """The header and a lazy iterator of the rows. The call and the iterator raise Damaged and OSError."""
+    """The header and a lazy iterator of the rows. The call and the iterator raise CorruptStateSnapshot and OSError."""
     blocks = _blocks(files, path)
     try:
         header = _header.decode(next(blocks))

@@ -120,7 +120,7 @@ def test_connectors_lists_and_what_is_not_ours() -> None:
         ("KafkaTopic", "{partitions: none}", "not a positive integer"),
         ("KafkaUser", "{authentication: {type: kerberos}}", "valid values are scram-sha-512"),
         ("KafkaUser", "{authorization: {type: opa}}", "only simple"),
-        ("KafkaUser", "{authorization: {acls: [{resource: {type: shop}, operations: [Read]}]}}", "kind of resource"),
+        ("KafkaUser", "{authorization: {acls: [{resource: {type: shop}, operations: [Read]}]}}", "resource type"),
         ("KafkaUser", "{authorization: {acls: [{resource: {type: topic}}]}}", "operations are missing"),
     ],
 )

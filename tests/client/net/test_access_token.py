@@ -77,9 +77,9 @@ def test_one_token_serves_many_connections(provider: Provider) -> None:
     [
         (401, b'{"error": "invalid_client", "error_description": "no such client"}', "invalid_client: no such client"),
         (302, b"{}", "gave no access token: 302"),
-        (200, b"<html>", "answered 200, and no JSON"),
-        (200, b"[]", "answered 200, and no JSON"),
-        (200, b"{}", "without an access token"),
+        (200, b"<html>", "is not a JSON object"),
+        (200, b"[]", "is not a JSON object"),
+        (200, b"{}", "contains no access token"),
     ],
 )
 def test_no_token(provider: Provider, status: int, answer: bytes, says: str) -> None:

@@ -111,17 +111,17 @@ def test_over_http(listener: RestServer) -> None:
 @pytest.mark.parametrize(
     ("path", "status", "said"),
     [
-        ("/tables/pages", 404, "there is no table pages; there is by-page, all, largest"),
+        ("/tables/pages", 404, "unknown table pages; tables: by-page, all, largest"),
         ("/tables/by-page/x", 404, "by-page has no row x in window 1000"),
-        ("/tables/by-page?window=yesterday", 400, "window is latest, closed or a time in ms"),
-        ("/tables/by-page?first=-1", 400, "first is a number up to"),
+        ("/tables/by-page?window=yesterday", 400, "window must be latest, closed or a time in ms"),
+        ("/tables/by-page?first=-1", 400, "first must be a number up to"),
         ("/tables/by-page?by=m", 400, "has no column 'm'"),
-        ("/tables/all/x", 400, "'x' is no key"),
+        ("/tables/all/x", 400, "'x' is not a valid key"),
         ("/tables/all/%5B%22a%22%5D", 400, "array` of length 2"),
         ("/tables/all/%5B1,2%5D", 400, "Expected `str"),
-        ("/tables/by-page?window=--5", 400, "window is latest, closed or a time in ms"),
-        ("/tables/by-page?window=99999999999999999999", 400, "window is latest, closed or a time in ms"),
-        ("/shares/by-page?window=x", 400, "window is latest, closed or a time in ms"),
+        ("/tables/by-page?window=--5", 400, "window must be latest, closed or a time in ms"),
+        ("/tables/by-page?window=99999999999999999999", 400, "window must be latest, closed or a time in ms"),
+        ("/shares/by-page?window=x", 400, "window must be latest, closed or a time in ms"),
     ],
 )
 def test_what_cannot_be_answered(listener: RestServer, path: str, status: int, said: str) -> None:

@@ -66,15 +66,15 @@ def test_who_cannot_be_asked_is_named(process: Process) -> None:
         assert caught.value.status == 503
         return str(caught.value)
 
-    assert "answers no queries" in refused("b")  # a was started without a listener
+    assert "serves no queries" in refused("b")  # a was started without a listener
     process.answer = lambda _: QueryResponse("c", [1], [0], 0, [])
-    assert "another process answers there. Start each process with an address that the others reach" in refused()
+    assert "another process listens there. Start each process with an address that the others reach" in refused()
     process.answer = lambda _: {"error": "none of ours"}
-    assert "cannot be asked" in refused()
+    assert "but the query to" in refused()
     process.listener.close()
-    assert f"{process.listener.address} cannot be asked" in refused()
+    assert f"the query to {process.listener.address} failed" in refused()
     process.client_id = "moldau"  # nothing is announced
-    assert "answers no queries" in refused()
+    assert "serves no queries" in refused()
     process.client_id = "moldau@host:port"
     assert "is not HOST:PORT" in refused()
 
@@ -93,7 +93,7 @@ def test_a_cluster_that_is_away_is_said() -> None:
     def members() -> list[MemberDescription]:
         raise Unreachable("no broker answers")
 
-    with pytest.raises(RestError, match="other processes are not known: no broker answers"):
+    with pytest.raises(RestError, match="cannot discover the program's other processes: no broker answers"):
         QueryPeers(members, lambda: "a").shares(TOPIC, [1], "/")
 
 

@@ -1,7 +1,7 @@
 """The PostgreSQL dialect, on psycopg.
 
 Large batches use COPY: directly into the table, or into a temporary table from which one statement upserts or deletes.
-Small batches, and tables where that could change the result (see `Traits`), get one statement per row, sent together.
+Small batches, and tables where that could change the result (`TableTraits`), get one statement per row, sent together.
 
 Nothing outlives a transaction (no prepared statement, temporary table or setting), so that poolers work.
 """

@@ -1,7 +1,7 @@
 """Avro's binary encoding, from and to plain JSON values.
 
 Shown as JSON: bytes and fixed as Latin-1 text (as in Avro's own JSON), logical types as their usual text, NaN and
-infinities by name. A union's value stands alone where JSON tells its branches apart, else as {"branch": value}.
+infinities by name. A union's value is bare if JSON distinguishes its branches, else written as {"branch": value}.
 
 Written here because a payload comes from anybody who may write to a topic: fastavro follows a list of a million nested
 records until the process ends, and counts of empty items until the memory does.

@@ -1,4 +1,4 @@
-"""From `.proto` text to a FileDescriptorProto. Names of types stay as written; `linking` resolves them.
+"""From `.proto` text to a FileDescriptorProto. Type names stay as written; `linker` resolves them.
 
 proto2, proto3 and editions. Options that are not Protobuf's own stay "uninterpreted", as the compiler calls it.
 """
@@ -441,6 +441,6 @@ def entry_name(field: str) -> str:
 
 
 def escaped(data: bytes) -> str:
-    """Bytes as they stand in a source text."""
+    """Bytes as they are written in a string literal."""
     special = {ord('"'): '\\"', ord("\\"): "\\\\", ord("\n"): "\\n", ord("\r"): "\\r", ord("\t"): "\\t"}
     return "".join(special.get(byte) or (chr(byte) if 32 <= byte < 127 else f"\\{byte:03o}") for byte in data)

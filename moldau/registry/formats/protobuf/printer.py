@@ -53,7 +53,7 @@ class _ProtoPrinter:
             yield from lines
 
     def _block(self, head: str, *groups: list[str]) -> Iterator[str]:
-        """A head with a body; an empty line stands between the groups of the body."""
+        """A head with a body; an empty line separates the groups of the body."""
         yield head + " {"
         first = True
         for group in filter(None, groups):
@@ -99,7 +99,7 @@ class _ProtoPrinter:
         """The fields outside of oneofs, then the messages inside.
 
         Records name a message by its place among those inside, and a map counts as one. So that a text keeps these
-        places, a message that came before a map stands before it.
+        places, a message that came before a map is printed before it.
         """
         waiting = deque(inner for inner in message.nested_type if inner.name not in groups)
         left = {inner.name for inner in waiting}
