@@ -1,1 +1,1 @@
-"""The broker: protocol, log, quorum, metadata, groups and server. Knows nothing of the layers above it."""
+"""The broker: protocol, log, replication, quorum, metadata, coordinators and server. It imports no higher layer."""

@@ -51,7 +51,7 @@ class Files(Protocol):
     def close(self, handle: int) -> None: ...
 
     def writev(self, handle: int, buffers: Sequence[Buffer]) -> int:
-        """Append up to GATHER_MAX buffers; returns the bytes written, which may be fewer than given."""
+        """Append up to IOV_MAX buffers; returns the bytes written, which may be fewer than given."""
 
     def pwrite(self, handle: int, data: Buffer, position: int) -> int: ...
 
@@ -188,7 +188,7 @@ class OsFiles:
         os.fdatasync(handle) if hasattr(os, "fdatasync") else os.fsync(handle)
 
     def sync_filesystem(self, handle: int) -> None:
-        # ctypes.CDLL lets go of the GIL for the call, so a sync thread does not stop the loop.
+        # ctypes.CDLL releases the GIL for the call, so a sync thread does not stop the loop.
         if self._libc.syncfs(handle) != 0:
             code = ctypes.get_errno()
             raise OSError(code, os.strerror(code))

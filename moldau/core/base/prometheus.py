@@ -43,7 +43,7 @@ def labelled(names: tuple[str, ...], values: tuple[object, ...]) -> str:
 
 
 def escaped(text: str) -> str:
-    """A label's value. What is not Unicode (lone surrogates) is replaced: the page is UTF-8."""
+    """A label's value. Lone surrogates are replaced: the page is UTF-8."""
     return text.translate(_LABEL_ESCAPES).encode("utf-8", "replace").decode()
 
 

@@ -58,7 +58,7 @@ def gather_pending(answers: Sequence[T | Pending[T]]) -> list[T] | Pending[list[
 
 
 def with_weight(answer: T | Pending[T], entries: int) -> T | Pending[T]:
-    """Charge a pending `answer` to the memory budget for a request with so many entries."""
+    """Charge a pending `answer` to the memory budget for a request with this many entries."""
     if isinstance(answer, Pending):
         answer.weight += ENTRY_WEIGHT * entries
     return answer

@@ -189,7 +189,7 @@ class CoordinatorRuntime(Generic[S]):
     # Time
 
     def tick(self, now_ms: int) -> None:
-        """Do what is due at `now_ms` (monotonic): retry loading, time out waits, run the shards' timers."""
+        """Run the work that is due at `now_ms` (monotonic): retry loading, time out waits, run the shards' timers."""
         now = ClockReading(now_ms, self._clock.wall_ms())
         while self._reads and (self._reads[0][1].done or self._reads[0][0] <= now_ms):
             _, wait, decide = self._reads.popleft()

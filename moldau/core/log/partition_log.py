@@ -92,7 +92,7 @@ class DirectoryWriter(Protocol):
         """Call `append` and write its batches immediately."""
 
     def request_sync(self, log: PartitionLog) -> None:
-        """Sync what is written of `log`."""
+        """Sync the written bytes of `log`."""
 
     def truncate(self, log: PartitionLog, offset: int) -> None:
         """Truncate `log` on the disk and reload it."""
@@ -705,7 +705,7 @@ class PartitionLog(LogReader):
         self.unsynced[segment] = None  # or a power loss could restore zeros in the middle of the log
 
     def flush_ms_due(self, now_ms: int) -> bool:
-        """Whether flush.ms asks for a sync: something was unsynced that long, as seen from call to call."""
+        """Whether flush.ms requires a sync: something was unsynced that long, as seen from call to call."""
         if self.durable or not self.unsynced or self.config.flush_ms == LONG_MAX:
             self._unsynced_since_ms = None
             return False

@@ -14,7 +14,7 @@ from moldau.core.base.errors import CorruptData
 from moldau.core.base.ids import uuid_text
 from moldau.core.coordinators.group.records import GroupKey, OffsetKey, parse_group, parse_key, parse_offset
 from moldau.core.coordinators.transaction import records as transaction_records
-from moldau.core.metadata import record_serde as metadata_records
+from moldau.core.metadata import record_serde
 from moldau.core.protocol.batch import Record, RecordBatch
 
 Decode = Callable[[RecordBatch, Record], tuple[Any, Any]]
@@ -52,7 +52,7 @@ def _metadata(batch: RecordBatch, record: Record) -> tuple[Any, Any]:
     if batch.is_control or record.value is None:
         return _plain(batch, record)
     try:
-        decoded = metadata_records.decode(record.value)
+        decoded = record_serde.decode(record.value)
     except CorruptData:
         return _plain(batch, record)
     return type(decoded).__name__, _to_json(decoded)

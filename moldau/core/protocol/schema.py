@@ -136,7 +136,7 @@ class FieldSpec:
 
 
 class MessageSpec(NamedTuple):
-    """What a declaration says, for the codec, the registry and the tests."""
+    """A parsed declaration, for the codec, the registry and the tests."""
 
     name: str
     fields: tuple[FieldSpec, ...]

@@ -59,7 +59,7 @@ class QuorumFetcher:
         self._snapshot: _SnapshotDownload | None = None
         self._update_due_ms = 0
         self._introduced = False  # a static voter sends UpdateRaftVoter to each leader, for a later upgrade
-        self._verified = False  # this leader has what is committed here
+        self._verified = False  # the leader's log has this replica's committed records
         self._anchor: CommittedBatch | None = None  # the batch that the current request fetches, to compare it
 
     def role_changed(self) -> None:

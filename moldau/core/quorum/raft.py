@@ -2,7 +2,7 @@
 
     UNATTACHED --time--> PROSPECTIVE --pre-votes--> CANDIDATE --votes--> LEADER --time, stop--> RESIGNED
          ^                    |  ^                      |                                           |
-         +------- epoch ------+  +-- time -- FOLLOWER <-+-- somebody else leads                     +--> UNATTACHED
+         +------- epoch ------+  +-- time -- FOLLOWER <-+-- another voter leads                     +--> UNATTACHED
 
 Each call may leave work for the driver, which `take` returns. It must be done in this order:
 

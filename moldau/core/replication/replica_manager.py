@@ -488,7 +488,7 @@ class ReplicaManager:
     def belongs(self, image: MetadataImage, partition_log: PartitionLog) -> bool:
         """Whether the metadata has this log's partition on this broker, whoever leads it.
 
-        The log of a replica that was reassigned away counts too: `_departed` deletes it, also after a crash.
+        The log of a replica that was reassigned away counts too: this manager deletes it, also after a crash.
         """
         if partition_log.topic == METADATA_TOPIC:
             return True

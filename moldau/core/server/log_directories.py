@@ -16,8 +16,8 @@ from moldau.core.base.files import Files
 from moldau.core.log.log_dirs.log_directory import LogDirectory
 from moldau.core.log.log_dirs.log_manager import LogManager
 from moldau.core.log.log_dirs.startup import DirectoryInUse
-from moldau.core.metadata import formatter as metadata_formatter
 from moldau.core.metadata.brokers.log_directories import leaderless_in_offline_dirs
+from moldau.core.metadata.formatter import StorageFormatter, StorageIdentity, prepare_directories
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.quorum.voters import VoterEndpoint
 from moldau.core.server.config.broker_config import BrokerConfig
@@ -36,26 +36,22 @@ def log_dir_paths(config: BrokerConfig) -> tuple[list[str], str]:
 
 def create_formatter(
     config: BrokerConfig, files: Files, clock: Clock, random: Callable[[int], bytes]
-) -> metadata_formatter.StorageFormatter:
+) -> StorageFormatter:
     """The formatter for this node's new directories."""
     if not bootstraps_quorum(config):
-        return metadata_formatter.StorageFormatter(files, clock, random, None)
+        return StorageFormatter(files, clock, random, None)
     # A single node may have no controller listener; its voter endpoint is then unused.
     first = next(iter(advertised_controllers(config)), None) or config.endpoints()[0]._replace(name="CONTROLLER")
-    return metadata_formatter.StorageFormatter(
-        files, clock, random, VoterEndpoint(first.name, first.host or "localhost", first.port)
-    )
+    return StorageFormatter(files, clock, random, VoterEndpoint(first.name, first.host or "localhost", first.port))
 
 
 def open_directories(
-    config: BrokerConfig, formatter: metadata_formatter.StorageFormatter, make: Callable[[str], LogDirectory]
-) -> tuple[LogManager, metadata_formatter.StorageIdentity]:
+    config: BrokerConfig, formatter: StorageFormatter, make: Callable[[str], LogDirectory]
+) -> tuple[LogManager, StorageIdentity]:
     """Open all directories. Closes them again if it raises ConfigError or StorageError."""
     paths, metadata_path = log_dir_paths(config)
     formatter = formatter._replace(automatic=True, forbidden=_why_not_format(config, formatter.files))
-    identity = metadata_formatter.prepare_directories(
-        formatter, paths, config.node_id, config.cluster_id, metadata_path
-    )
+    identity = prepare_directories(formatter, paths, config.node_id, config.cluster_id, metadata_path)
     _write_format_marker(config, formatter.files, identity.cluster_id)
     made = {path: make(path) for path in dict.fromkeys([metadata_path, *paths])}
     for path, directory in made.items():

@@ -38,7 +38,7 @@ class AuditFiles:
         for each in writes:
             if each.name != self._name:
                 self._open(each.name)
-            if self._files.size(self._handle) > each.position:  # what an attempt that failed left behind
+            if self._files.size(self._handle) > each.position:  # left over from a failed attempt
                 self._files.truncate(self._handle, each.position)
             for start in range(0, len(each.lines), IOV_MAX):
                 self._append(b"".join(each.lines[start : start + IOV_MAX]))

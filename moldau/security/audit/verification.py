@@ -103,7 +103,7 @@ def _remarks(link: AuditLine, previous: AuditLine | None) -> Iterator[str]:
 
 
 def _opening(link: AuditLine) -> AuditFileEnd | None:
-    """What a file's first line says of the file before; None for any other line."""
+    """The end of the previous file, as a file's first line records it; None for any other line."""
     if OPENED not in link.said:
         return None
     data = json.loads(link.said + b"}")["data"]

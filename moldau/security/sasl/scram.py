@@ -1,4 +1,4 @@
-"""SCRAM-SHA-256 and SCRAM-SHA-512 (RFC 5802, 7677), the server's side, and what is stored of a password.
+"""SCRAM-SHA-256 and SCRAM-SHA-512 (RFC 5802, 7677), server side, and the stored credentials.
 
     client: n,,n=alice,r=CNONCE          server: r=CNONCE+SNONCE,s=SALT,i=ITERATIONS
     client: c=biws,r=CNONCE+SNONCE,p=PROOF      server: v=SIGNATURE
@@ -90,7 +90,7 @@ def salted_password(mechanism: ScramMechanism, password: str, salt: bytes, itera
 
 
 def credential(mechanism: ScramMechanism, salted: bytes, salt: bytes, iterations: int) -> ScramCredential:
-    """What is stored of a salted password."""
+    """The credential to store for a salted password."""
     client_key = hmac.digest(salted, b"Client Key", mechanism.digest)
     stored_key = hashlib.new(mechanism.digest, client_key).digest()
     return ScramCredential(salt, stored_key, hmac.digest(salted, b"Server Key", mechanism.digest), iterations)

@@ -1,1 +1,1 @@
-"""The transaction coordinator: rules, records, shard. Pure; the runtime is shared with groups."""
+"""The transaction coordinator: state machine, records, shards and markers. It shares its runtime with groups."""

@@ -34,7 +34,7 @@ WriteMarker = Callable[[TopicPartition, TxnMarker], Pending[ErrorCode]]
 
 
 class MarkerWaiter(NamedTuple):
-    """A request that waits for a transaction to complete; `then` is told whether it did so in time."""
+    """A request that waits for a transaction to complete; `then` receives whether it did so in time."""
 
     deadline_ms: int
     then: Callable[[bool], None]

@@ -65,7 +65,7 @@ def save_damage(files: Files, directory: str, damage: Damage) -> None:
 
 
 def load_damage(files: Files, directory: str) -> Damage | None:
-    """What the damage file says, if there is one. Raises OSError."""
+    """Read the damage file, if there is one. Raises OSError."""
     path = f"{directory}/{DAMAGE_FILE}"
     if not files.exists(path):
         return None

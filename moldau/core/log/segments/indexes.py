@@ -196,7 +196,7 @@ class SparseIndex(ABC):
 
         Every Fetch at an uncached offset gets here, so only compared entries are decoded.
         """
-        low, high = 0, self.flushed  # the answer is in [low, high]
+        low, high = 0, self.flushed  # the result is in [low, high]
         if not high:
             return 0, None
         size, before = self.layout.size, None

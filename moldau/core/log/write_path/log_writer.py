@@ -129,7 +129,7 @@ class LogWriter:
         self.on_disk_failure(problem)
 
     def request_sync(self, log: PartitionLog) -> None:
-        """Sync what is written of `log`, in the next round."""
+        """Sync the written bytes of `log`, in the next round."""
         rounds = self.durable_rounds if log.durable else self.background_rounds
         rounds.request(log)
         rounds.start()

@@ -62,7 +62,7 @@ class ClusterControlManager:
         self._rebalance_due_ms = self._unclean_due_ms = 0
         self._restart_ends_ms = 0  # until then leaders are rebalanced as soon as their replicas are in sync
         self._image_at_takeover = MetadataImage()  # the image when this controller became active
-        # sent a heartbeat since; per broker, the epoch in `_found` and the newest
+        # Epochs that sent a heartbeat since then; per broker, only the one in `_image_at_takeover` and the newest.
         self._heard: set[BrokerEpoch] = set()
         self.liveness_probe: LivenessProbe | None = None  # set if there are other nodes
         self.own_id = -1  # this node, which is known to be alive

@@ -1,6 +1,6 @@
 """The quorum's state machine: appends decisions, replays records and publishes committed images.
 
-    decide over `latest` -> append -> replay into the next `latest` -> ... agreed -> publish `image`, answer
+    decide over `latest` -> append -> replay into the next `latest` -> ... committed -> publish `image`, respond
 
 `latest` includes everything appended, `image` only what is committed. Both are immutable, so a failed append is rolled
 back by returning to an earlier image. A response that changes nothing still waits until the state it was based on is

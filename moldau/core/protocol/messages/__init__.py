@@ -1,1 +1,1 @@
-"""One module per API: its request and its response, declared. No behaviour here."""
+"""One module per API: the declarations of its request and response, without behaviour."""

@@ -1,4 +1,4 @@
-"""AddOffsetsToTxn (API key 25): a group whose positions a transaction is about to commit. Declarations only."""
+"""AddOffsetsToTxn (API key 25): adds a group's offsets to a transaction. Declarations only."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from moldau.core.protocol.schema import int16, int32, int64, message, string
 
 @message("request", 25, "0-4", flexible="3+")
 class AddOffsetsToTxnRequest:
-    """Who, and which group."""
+    """The transaction, its producer, and the group id."""
 
     transactional_id: str = string(entity="transactionalId")
     producer_id: int = int64(entity="producerId")
@@ -17,7 +17,7 @@ class AddOffsetsToTxnRequest:
 
 @message("response", 25, "0-4", flexible="3+")
 class AddOffsetsToTxnResponse:
-    """Whether it was taken."""
+    """The error code."""
 
     throttle_time_ms: int = int32()
     error_code: int = int16()

@@ -22,7 +22,7 @@ class AddPartitionsToTxnTransaction:
 
 @message("request", 24, "0-5", flexible="3+")
 class AddPartitionsToTxnRequest:
-    """One transaction of a client's up to version 3, several that a broker asks about from 4 on."""
+    """Up to v3, one transaction from a client; from v4, several from a broker."""
 
     transactions: list[AddPartitionsToTxnTransaction] = array(AddPartitionsToTxnTransaction, "4+")
     v3_and_below_transactional_id: str = string("0-3", entity="transactionalId")
@@ -51,7 +51,7 @@ class AddPartitionsToTxnResult:
 
 @message("response", 24, "0-5", flexible="3+")
 class AddPartitionsToTxnResponse:
-    """How each partition was taken."""
+    """An error code per partition."""
 
     throttle_time_ms: int = int32()
     error_code: int = int16("4+", ignorable=True)

@@ -1,4 +1,4 @@
-"""AddRaftVoter (API key 80): one more voter of the metadata quorum. Declarations only."""
+"""AddRaftVoter (API key 80): adds a voter to the metadata quorum. Declarations only."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ class Listener:
 
 @message("request", 80, "0-1", flexible="0+")
 class AddRaftVoterRequest:
-    """The new voter and where its controller listens."""
+    """The new voter and its listeners."""
 
     cluster_id: str | None = string(nullable="0+")
     timeout_ms: int = int32()
@@ -26,7 +26,7 @@ class AddRaftVoterRequest:
 
 @message("response", 80, "0-1", flexible="0+")
 class AddRaftVoterResponse:
-    """Whether it votes now."""
+    """The error code and message."""
 
     throttle_time_ms: int = int32()
     error_code: int = int16()

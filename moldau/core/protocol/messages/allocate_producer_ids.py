@@ -7,7 +7,7 @@ from moldau.core.protocol.schema import int16, int32, int64, message
 
 @message("request", 67, "0", flexible="0+")
 class AllocateProducerIdsRequest:
-    """The broker."""
+    """The broker's id and epoch."""
 
     broker_id: int = int32(entity="brokerId")
     broker_epoch: int = int64(default=-1)
@@ -15,7 +15,7 @@ class AllocateProducerIdsRequest:
 
 @message("response", 67, "0", flexible="0+")
 class AllocateProducerIdsResponse:
-    """The first id, and how many there are."""
+    """The first id and the size of the block."""
 
     throttle_time_ms: int = int32()
     error_code: int = int16()

@@ -1,4 +1,4 @@
-"""AlterClientQuotas (API key 49): quotas of clients set and removed. Declarations only."""
+"""AlterClientQuotas (API key 49): sets and removes client quotas. Declarations only."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class AlterEntryData:
 
 @message("request", 49, "0-1", flexible="1+")
 class AlterClientQuotasRequest:
-    """What to set or remove, by entity."""
+    """The quotas to set or remove, per entity."""
 
     entries: list[AlterEntryData] = array(AlterEntryData)
     validate_only: bool = boolean()
@@ -41,7 +41,7 @@ class AlterResponseEntryData:
 
 @message("response", 49, "0-1", flexible="1+")
 class AlterClientQuotasResponse:
-    """One outcome for each entity."""
+    """A result per entity."""
 
     throttle_time_ms: int = int32()
     entries: list[AlterResponseEntryData] = array(AlterResponseEntryData)

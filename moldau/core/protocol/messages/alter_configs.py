@@ -1,4 +1,4 @@
-"""AlterConfigs (API key 33): all settings of a resource at once. Declarations only."""
+"""AlterConfigs (API key 33): replaces all configs of a resource. Declarations only."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class AlterConfigsResource:
 
 @message("request", 33, "0-2", flexible="2+")
 class AlterConfigsRequest:
-    """What each resource is to have; what is not named goes."""
+    """The new configs of each resource; omitted ones revert to their defaults."""
 
     resources: list[AlterConfigsResource] = array(AlterConfigsResource)
     validate_only: bool = boolean()
@@ -36,7 +36,7 @@ class AlterConfigsResourceResponse:
 
 @message("response", 33, "0-2", flexible="2+")
 class AlterConfigsResponse:
-    """What became of each resource."""
+    """A result per resource."""
 
     throttle_time_ms: int = int32()
     responses: list[AlterConfigsResourceResponse] = array(AlterConfigsResourceResponse)

@@ -29,7 +29,7 @@ class AlteredTopic:
 
 @message("request", 56, "2-3", flexible="0+")
 class AlterPartitionRequest:
-    """The replicas that are in sync by now, each with the epoch of its broker."""
+    """The proposed ISRs, with each replica's broker epoch."""
 
     broker_id: int = int32(entity="brokerId")
     broker_epoch: int = int64(default=-1)
@@ -55,7 +55,7 @@ class TopicData:
 
 @message("response", 56, "2-3", flexible="0+")
 class AlterPartitionResponse:
-    """Each partition as it is now, or why it was not changed."""
+    """The new state or an error, per partition."""
 
     throttle_time_ms: int = int32()
     error_code: int = int16()

@@ -1,4 +1,4 @@
-"""AlterPartitionReassignments (API key 45): partitions given to other brokers. Declarations only."""
+"""AlterPartitionReassignments (API key 45): starts and cancels reassignments. Declarations only."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class ReassignableTopic:
 
 @message("request", 45, "0-1", flexible="0+")
 class AlterPartitionReassignmentsRequest:
-    """Partitions and the brokers that are to have them; None calls off what goes on."""
+    """The target replicas per partition; None cancels its reassignment."""
 
     timeout_ms: int = int32(default=60000)
     allow_replication_factor_change: bool = boolean("1+", default=True)
@@ -41,7 +41,7 @@ class ReassignableTopicResponse:
 
 @message("response", 45, "0-1", flexible="0+")
 class AlterPartitionReassignmentsResponse:
-    """What became of each partition."""
+    """A result per partition."""
 
     throttle_time_ms: int = int32()
     allow_replication_factor_change: bool = boolean("1+", default=True, ignorable=True)

@@ -1,4 +1,4 @@
-"""AlterReplicaLogDirs (API key 34): partitions moved between the log directories of a broker. Declarations only."""
+"""AlterReplicaLogDirs (API key 34): moves replicas between a broker's log directories. Declarations only."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class AlterReplicaLogDir:
 
 @message("request", 34, "1-2", flexible="2+")
 class AlterReplicaLogDirsRequest:
-    """Directories, and the partitions that are to be in them."""
+    """The partitions per target directory."""
 
     dirs: list[AlterReplicaLogDir] = array(AlterReplicaLogDir)
 
@@ -38,7 +38,7 @@ class AlterReplicaLogDirTopicResult:
 
 @message("response", 34, "1-2", flexible="2+")
 class AlterReplicaLogDirsResponse:
-    """Whether each partition is on its way."""
+    """An error code per partition."""
 
     throttle_time_ms: int = int32()
     results: list[AlterReplicaLogDirTopicResult] = array(AlterReplicaLogDirTopicResult)

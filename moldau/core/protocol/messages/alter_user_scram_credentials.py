@@ -1,4 +1,4 @@
-"""AlterUserScramCredentials (API key 51): SCRAM credentials are set and removed (KIP-554). Declarations only."""
+"""AlterUserScramCredentials (API key 51): sets and removes SCRAM credentials (KIP-554). Declarations only."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""ApiVersions (API key 18): which APIs and versions a broker serves, and its features. Declarations only."""
+"""ApiVersions (API key 18): a broker's supported APIs, versions and features. Declarations only."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from moldau.core.protocol.schema import array, boolean, int16, int32, int64, mes
 
 @message("request", 18, "0-4", flexible="3+")
 class ApiVersionsRequest:
-    """What the client is; the versions it wants to know are the broker's."""
+    """The client's software name and version."""
 
     client_software_name: str = string("3+", ignorable=True)
     client_software_version: str = string("3+", ignorable=True)
@@ -36,7 +36,7 @@ class FinalizedFeatureKey:
 
 @message("response", 18, "0-4", flexible="3+")
 class ApiVersionsResponse:
-    """The served ranges. Encoded in version 0 when the request's version is not served."""
+    """The supported version ranges. Encoded as v0 if the request's version is not supported."""
 
     error_code: int = int16()
     api_keys: list[ApiVersion] = array(ApiVersion)

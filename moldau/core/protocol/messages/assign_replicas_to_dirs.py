@@ -1,4 +1,4 @@
-"""AssignReplicasToDirs (API key 73): a broker says in which log directories its replicas are. Declarations only."""
+"""AssignReplicasToDirs (API key 73): a broker reports the log directories of its replicas. Declarations only."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class PlacedDirectory:
 
 @message("request", 73, "0", flexible="0+")
 class AssignReplicasToDirsRequest:
-    """Directories, and the partitions in them."""
+    """The partitions per directory."""
 
     broker_id: int = int32(entity="brokerId")
     broker_epoch: int = int64(default=-1)
@@ -51,7 +51,7 @@ class DirectoryData:
 
 @message("response", 73, "0", flexible="0+")
 class AssignReplicasToDirsResponse:
-    """Whether each is recorded."""
+    """An error code per partition."""
 
     throttle_time_ms: int = int32()
     error_code: int = int16()

@@ -1,4 +1,4 @@
-"""BeginQuorumEpoch (API key 53): a new leader of the metadata quorum tells the voters. Declarations only."""
+"""BeginQuorumEpoch (API key 53): the metadata quorum's new leader announces itself. Declarations only."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class LeaderEndpoint:
 
 @message("request", 53, "0-1", flexible="1+")
 class BeginQuorumEpochRequest:
-    """Who leads, and since v1 where."""
+    """The leader and its epoch; from v1, its endpoints."""
 
     cluster_id: str | None = string(nullable="0+", default=None)
     voter_id: int = int32("1+", ignorable=True, default=-1, entity="brokerId")
@@ -59,7 +59,7 @@ class NodeEndpoint:
 
 @message("response", 53, "0-1", flexible="1+")
 class BeginQuorumEpochResponse:
-    """Who leads as far as the asked voter knows."""
+    """The leader and epoch that the voter knows."""
 
     error_code: int = int16()
     topics: list[TopicData] = array(TopicData)

@@ -1,4 +1,4 @@
-"""BrokerHeartbeat (API key 63): a broker says that it lives, and what it wants to be. Declarations only."""
+"""BrokerHeartbeat (API key 63): keeps a broker's session alive. Declarations only."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from moldau.core.protocol.schema import array, boolean, int16, int32, int64, mes
 
 @message("request", 63, "0-2", flexible="0+")
 class BrokerHeartbeatRequest:
-    """How far the broker has the metadata, whether it wants to serve, and the directories it lost or cordoned."""
+    """The broker's metadata offset, its desired state, and its offline and cordoned directories."""
 
     broker_id: int = int32(entity="brokerId")
     broker_epoch: int = int64(default=-1)
@@ -20,7 +20,7 @@ class BrokerHeartbeatRequest:
 
 @message("response", 63, "0-2", flexible="0+")
 class BrokerHeartbeatResponse:
-    """What the broker is."""
+    """Whether the broker is caught up, is fenced, and should shut down."""
 
     throttle_time_ms: int = int32()
     error_code: int = int16()

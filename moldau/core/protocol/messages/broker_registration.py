@@ -1,4 +1,4 @@
-"""BrokerRegistration (API key 62): a broker process introduces itself to the controller. Declarations only."""
+"""BrokerRegistration (API key 62): a broker registers with the controller. Declarations only."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class Feature:
 
 @message("request", 62, "0-4", flexible="0+")
 class BrokerRegistrationRequest:
-    """The process, where it listens, what it understands, and its log directories."""
+    """The broker's incarnation, listeners, features and log directories."""
 
     broker_id: int = int32(entity="brokerId")
     cluster_id: str = string()

@@ -1,4 +1,4 @@
-"""ConsumerGroupHeartbeat (API key 68): a member of a KIP-848 group joins, lives and leaves. Declarations only."""
+"""ConsumerGroupHeartbeat (API key 68): a KIP-848 member joins, stays in or leaves its group. Declarations only."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ class TopicPartitions:
 
 @message("request", 68, "0-1", flexible="0+")
 class ConsumerGroupHeartbeatRequest:
-    """Null, or -1, where nothing has changed since the last one."""
+    """The member's state. Fields that are unchanged since the last heartbeat are null or -1."""
 
     group_id: str = string(entity="groupId")
     member_id: str = string()
@@ -34,7 +34,7 @@ class Assignment:
 
 @message("response", 68, "0-1", flexible="0+")
 class ConsumerGroupHeartbeatResponse:
-    """The member's epoch, and its partitions where they have changed."""
+    """The member's epoch, and its assignment if that changed."""
 
     throttle_time_ms: int = int32()
     error_code: int = int16()

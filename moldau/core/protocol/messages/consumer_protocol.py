@@ -1,6 +1,6 @@
-"""What consumers of the "consumer" protocol put into JoinGroup and SyncGroup. Declarations only.
+"""The subscription and assignment that consumers embed in JoinGroup and SyncGroup. Declarations only.
 
-A broker passes these bytes on unread, except to describe a group or to find the topics it subscribes to.
+A broker treats these bytes as opaque, except to describe a group or to find the topics it subscribes to.
 On the wire an int16 version precedes each message.
 """
 
@@ -17,7 +17,7 @@ class OwnedPartitions:
 
 @message("data", -1, "0-3")
 class ConsumerProtocolSubscription:
-    """What a member subscribes to and owns."""
+    """A member's subscribed topics and owned partitions."""
 
     topics: list[str] = array(string())
     user_data: bytes | None = octets(nullable="0+", default=None)
@@ -34,7 +34,7 @@ class AssignedPartitions:
 
 @message("data", -1, "0-3")
 class ConsumerProtocolAssignment:
-    """What a member is to read."""
+    """A member's assigned partitions."""
 
     assigned_partitions: list[AssignedPartitions] = array(AssignedPartitions)
     user_data: bytes | None = octets(nullable="0+", default=None)

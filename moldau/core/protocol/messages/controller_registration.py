@@ -1,4 +1,4 @@
-"""ControllerRegistration (API key 70): a controller process introduces itself to the active one. Declarations only."""
+"""ControllerRegistration (API key 70): a controller registers with the active one. Declarations only."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class Feature:
 
 @message("request", 70, "0", flexible="0+")
 class ControllerRegistrationRequest:
-    """The process, where it listens, and what it understands."""
+    """The controller's incarnation, listeners and features."""
 
     controller_id: int = int32()
     incarnation_id: bytes = uuid()
@@ -33,7 +33,7 @@ class ControllerRegistrationRequest:
 
 @message("response", 70, "0", flexible="0+")
 class ControllerRegistrationResponse:
-    """Whether it is registered."""
+    """The error code and message."""
 
     throttle_time_ms: int = int32()
     error_code: int = int16()

@@ -1,4 +1,4 @@
-"""CreateAcls (API key 30): access control entries. Declarations only."""
+"""CreateAcls (API key 30): creates ACLs. Declarations only."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class AclCreation:
 
 @message("request", 30, "1-3", flexible="2+")
 class CreateAclsRequest:
-    """Entries to create."""
+    """The ACLs to create."""
 
     creations: list[AclCreation] = array(AclCreation)
 
@@ -31,7 +31,7 @@ class AclCreationResult:
 
 @message("response", 30, "1-3", flexible="2+")
 class CreateAclsResponse:
-    """What became of each, in the order asked."""
+    """A result per ACL, in request order."""
 
     throttle_time_ms: int = int32()
     results: list[AclCreationResult] = array(AclCreationResult)

@@ -1,4 +1,4 @@
-"""CreateDelegationToken (API key 38): a token that speaks for somebody (KIP-48). Declarations only."""
+"""CreateDelegationToken (API key 38): creates a delegation token (KIP-48). Declarations only."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ class CreatableRenewers:
 
 @message("request", 38, "1-3", flexible="2+")
 class CreateDelegationTokenRequest:
-    """Who owns the token (null: who asks), who may renew it, and how long it may last at most."""
+    """The token's owner (null: the requester), its renewers and its maximum lifetime."""
 
     owner_principal_type: str | None = string("3+", nullable="3+")
     owner_principal_name: str | None = string("3+", nullable="3+")
@@ -23,7 +23,7 @@ class CreateDelegationTokenRequest:
 
 @message("response", 38, "1-3", flexible="2+")
 class CreateDelegationTokenResponse:
-    """The token: its id, and the secret that proves it."""
+    """The token, with its id and HMAC."""
 
     error_code: int = int16()
     principal_type: str = string()

@@ -1,4 +1,4 @@
-"""CreatePartitions (API key 37): more partitions for topics that exist. Declarations only."""
+"""CreatePartitions (API key 37): adds partitions to existing topics. Declarations only."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class CreatePartitionsTopic:
 
 @message("request", 37, "0-3", flexible="2+")
 class CreatePartitionsRequest:
-    """Topics, how many partitions each shall have, and where the new ones go."""
+    """Per topic, the new partition count and the replicas of the new partitions."""
 
     topics: list[CreatePartitionsTopic] = array(CreatePartitionsTopic)
     timeout_ms: int = int32()
@@ -35,7 +35,7 @@ class CreatePartitionsTopicResult:
 
 @message("response", 37, "0-3", flexible="2+")
 class CreatePartitionsResponse:
-    """What became of each topic."""
+    """A result per topic."""
 
     throttle_time_ms: int = int32()
     results: list[CreatePartitionsTopicResult] = array(CreatePartitionsTopicResult)

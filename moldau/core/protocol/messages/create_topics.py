@@ -1,4 +1,4 @@
-"""CreateTopics (API key 19): topics, created. Declarations only."""
+"""CreateTopics (API key 19): creates topics. Declarations only."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ class CreatableTopicResult:
 
 @message("response", 19, "2-7", flexible="5+")
 class CreateTopicsResponse:
-    """What became of each topic."""
+    """A result per topic."""
 
     throttle_time_ms: int = int32(ignorable=True)
     topics: list[CreatableTopicResult] = array(CreatableTopicResult)

@@ -1,4 +1,4 @@
-"""DeleteAcls (API key 31): access control entries, by filters. Declarations only."""
+"""DeleteAcls (API key 31): deletes the ACLs that match filters. Declarations only."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class DeleteAclsFilter:
 
 @message("request", 31, "1-3", flexible="2+")
 class DeleteAclsRequest:
-    """Which entries are to be deleted."""
+    """The filters."""
 
     filters: list[DeleteAclsFilter] = array(DeleteAclsFilter)
 
@@ -45,7 +45,7 @@ class DeleteAclsFilterResult:
 
 @message("response", 31, "1-3", flexible="2+")
 class DeleteAclsResponse:
-    """What each filter meant and what became of it, in the order asked."""
+    """The matching ACLs and their results per filter, in request order."""
 
     throttle_time_ms: int = int32()
     filter_results: list[DeleteAclsFilterResult] = array(DeleteAclsFilterResult)

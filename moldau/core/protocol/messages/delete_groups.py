@@ -1,4 +1,4 @@
-"""DeleteGroups (API key 42): groups, deleted with their offsets. Declarations only."""
+"""DeleteGroups (API key 42): deletes groups and their offsets. Declarations only."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class DeletableGroupResult:
 
 @message("response", 42, "0-2", flexible="2+")
 class DeleteGroupsResponse:
-    """What became of each group."""
+    """An error code per group."""
 
     throttle_time_ms: int = int32()
     results: list[DeletableGroupResult] = array(DeletableGroupResult)

@@ -1,4 +1,4 @@
-"""DeleteRecords (API key 21): the beginnings of logs, deleted. Declarations only."""
+"""DeleteRecords (API key 21): deletes the records below an offset. Declarations only."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class DeleteRecordsTopic:
 
 @message("request", 21, "0-2", flexible="2+")
 class DeleteRecordsRequest:
-    """Partitions, and the offset below which each is to be deleted; -1: the high watermark."""
+    """Per partition, the offset below which to delete; -1 means the high watermark."""
 
     topics: list[DeleteRecordsTopic] = array(DeleteRecordsTopic)
     timeout_ms: int = int32()
@@ -40,7 +40,7 @@ class DeleteRecordsTopicResult:
 
 @message("response", 21, "0-2", flexible="2+")
 class DeleteRecordsResponse:
-    """Where each partition begins now."""
+    """The new low watermark per partition."""
 
     throttle_time_ms: int = int32()
     topics: list[DeleteRecordsTopicResult] = array(DeleteRecordsTopicResult)

@@ -1,4 +1,4 @@
-"""DeleteTopics (API key 20): topics, deleted. Declarations only."""
+"""DeleteTopics (API key 20): deletes topics. Declarations only."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class DeletableTopicResult:
 
 @message("response", 20, "1-6", flexible="4+")
 class DeleteTopicsResponse:
-    """What became of each topic."""
+    """A result per topic."""
 
     throttle_time_ms: int = int32(ignorable=True)
     responses: list[DeletableTopicResult] = array(DeletableTopicResult)

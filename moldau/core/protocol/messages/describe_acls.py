@@ -1,4 +1,4 @@
-"""DescribeAcls (API key 29): the access control entries that a filter means. Declarations only."""
+"""DescribeAcls (API key 29): the ACLs that match a filter. Declarations only."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class DescribeAclsResource:
 
 @message("response", 29, "1-3", flexible="2+")
 class DescribeAclsResponse:
-    """Entries, by what they stand on."""
+    """The matching ACLs, grouped by resource."""
 
     throttle_time_ms: int = int32()
     error_code: int = int16()

@@ -1,4 +1,4 @@
-"""DescribeClientQuotas (API key 48): the quotas of clients that a filter means. Declarations only."""
+"""DescribeClientQuotas (API key 48): the client quotas that match a filter. Declarations only."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ class ComponentData:
 
 @message("request", 48, "0-1", flexible="1+")
 class DescribeClientQuotasRequest:
-    """The filter: its components must all fit; strict: the entity has no types beyond them."""
+    """The filter. All components must match; `strict` excludes entities that have other types too."""
 
     components: list[ComponentData] = array(ComponentData)
     strict: bool = boolean()
@@ -40,7 +40,7 @@ class EntryData:
 
 @message("response", 48, "0-1", flexible="1+")
 class DescribeClientQuotasResponse:
-    """Quotas by entity; None where the filter was refused."""
+    """The quotas per entity; None if the filter was rejected."""
 
     throttle_time_ms: int = int32()
     error_code: int = int16()

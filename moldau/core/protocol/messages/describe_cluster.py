@@ -1,4 +1,4 @@
-"""DescribeCluster (API key 60): the brokers and what may be done with the cluster. Declarations only."""
+"""DescribeCluster (API key 60): the cluster's nodes and authorized operations. Declarations only."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from moldau.core.protocol.schema import array, boolean, int8, int16, int32, mess
 
 @message("request", 60, "0-2", flexible="0+")
 class DescribeClusterRequest:
-    """What to tell, and of which kind of endpoints."""
+    """The endpoint type, and which optional parts to include."""
 
     include_cluster_authorized_operations: bool = boolean()
     endpoint_type: int = int8("1+", default=1)

@@ -17,7 +17,7 @@ class DescribeConfigsResource:
 
 @message("request", 32, "1-4", flexible="4+")
 class DescribeConfigsRequest:
-    """Resources and the keys wanted of each."""
+    """The resources, and the requested keys of each."""
 
     resources: list[DescribeConfigsResource] = array(DescribeConfigsResource)
     include_synonyms: bool = boolean()

@@ -1,4 +1,4 @@
-"""DescribeDelegationToken (API key 41): the tokens that there are (KIP-48). Declarations only."""
+"""DescribeDelegationToken (API key 41): lists delegation tokens (KIP-48). Declarations only."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ class DescribeDelegationTokenOwner:
 
 @message("request", 41, "1-3", flexible="2+")
 class DescribeDelegationTokenRequest:
-    """Whose tokens; null for everybody's."""
+    """The owners whose tokens to list; null means all."""
 
     owners: list[DescribeDelegationTokenOwner] | None = array(DescribeDelegationTokenOwner, nullable="0+")
 
@@ -40,7 +40,7 @@ class DescribedDelegationToken:
 
 @message("response", 41, "1-3", flexible="2+")
 class DescribeDelegationTokenResponse:
-    """With their secrets: who may describe a token may use it."""
+    """The tokens with their HMACs: a principal that may describe a token can also use it."""
 
     error_code: int = int16()
     tokens: list[DescribedDelegationToken] = array(DescribedDelegationToken)

@@ -1,4 +1,4 @@
-"""DescribeLogDirs (API key 35): a broker's log directories and what lies in them. Declarations only."""
+"""DescribeLogDirs (API key 35): a broker's log directories and their replicas. Declarations only."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ class DescribableLogDirTopic:
 
 @message("request", 35, "1-5", flexible="2+")
 class DescribeLogDirsRequest:
-    """Partitions to tell of; None: all."""
+    """The partitions to describe; None means all."""
 
     topics: list[DescribableLogDirTopic] | None = array(DescribableLogDirTopic, nullable="0+")
 

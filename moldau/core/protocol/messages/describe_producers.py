@@ -1,4 +1,4 @@
-"""DescribeProducers (API key 61): who writes to partitions with a producer id. Declarations only."""
+"""DescribeProducers (API key 61): the idempotent and transactional producers of partitions. Declarations only."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ class TopicResponse:
 
 @message("response", 61, "0", flexible="0+")
 class DescribeProducersResponse:
-    """The producers of each partition that are remembered."""
+    """The active producers per partition."""
 
     throttle_time_ms: int = int32()
     topics: list[TopicResponse] = array(TopicResponse)

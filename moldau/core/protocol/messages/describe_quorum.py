@@ -1,4 +1,4 @@
-"""DescribeQuorum (API key 55): who votes over the metadata, and how far each is. Declarations only."""
+"""DescribeQuorum (API key 55): the metadata quorum's replicas and their offsets. Declarations only."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class AskedTopic:
 
 @message("request", 55, "0-2", flexible="0+")
 class DescribeQuorumRequest:
-    """Partitions that a quorum keeps: there is one."""
+    """The partitions to describe; only the metadata partition has a quorum."""
 
     topics: list[AskedTopic] = array(AskedTopic)
 
@@ -65,7 +65,7 @@ class Node:
 
 @message("response", 55, "0-2", flexible="0+")
 class DescribeQuorumResponse:
-    """Leader, voters and observers, and where the nodes are."""
+    """The leader, voters and observers, and their endpoints."""
 
     error_code: int = int16()
     error_message: str | None = string("2+", nullable="2+", ignorable=True)

@@ -1,4 +1,4 @@
-"""DescribeTopicPartitions (API key 75): topics page by page. Declarations only."""
+"""DescribeTopicPartitions (API key 75): describes topics, with pagination. Declarations only."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class AskedCursor:
 
 @message("request", 75, "0", flexible="0+")
 class DescribeTopicPartitionsRequest:
-    """Topics, or all for none, from the cursor on; so many partitions at most."""
+    """The topics (empty means all), a cursor, and a limit on the number of partitions."""
 
     topics: list[TopicRequest] = array(TopicRequest)
     response_partition_limit: int = int32(default=2000)
@@ -56,7 +56,7 @@ class NextCursor:
 
 @message("response", 75, "0", flexible="0+")
 class DescribeTopicPartitionsResponse:
-    """One page, and where the next one begins; None: this is the last."""
+    """One page and the next cursor, which is None after the last page."""
 
     throttle_time_ms: int = int32(ignorable=True)
     topics: list[DescribeTopicPartitionsResponseTopic] = array(DescribeTopicPartitionsResponseTopic)

@@ -1,4 +1,4 @@
-"""DescribeTransactions (API key 65): what is known of transactional ids. Declarations only."""
+"""DescribeTransactions (API key 65): the state of transactional ids. Declarations only."""
 
 from __future__ import annotations
 

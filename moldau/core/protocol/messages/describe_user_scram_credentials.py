@@ -1,4 +1,4 @@
-"""DescribeUserScramCredentials (API key 50): who has SCRAM credentials (KIP-554). Declarations only."""
+"""DescribeUserScramCredentials (API key 50): the SCRAM credentials of users (KIP-554). Declarations only."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ class UserName:
 
 @message("request", 50, "0", flexible="0+")
 class DescribeUserScramCredentialsRequest:
-    """Users; null or none asks for all."""
+    """The users to describe; null or empty means all."""
 
     users: list[UserName] | None = array(UserName, nullable="0+")
 

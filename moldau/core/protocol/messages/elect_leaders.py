@@ -1,4 +1,4 @@
-"""ElectLeaders (API key 43): partitions led by their preferred replicas, or by whoever is left. Declarations only."""
+"""ElectLeaders (API key 43): preferred and unclean leader elections. Declarations only."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ class TopicPartitions:
 
 @message("request", 43, "0-2", flexible="2+")
 class ElectLeadersRequest:
-    """Partitions, all for None; of the kind 0 (preferred) or 1 (unclean)."""
+    """The partitions (None means all) and the election type: 0 preferred, 1 unclean."""
 
     election_type: int = int8("1+")
     topic_partitions: list[TopicPartitions] | None = array(TopicPartitions, nullable="0+")
@@ -35,7 +35,7 @@ class ReplicaElectionResult:
 
 @message("response", 43, "0-2", flexible="2+")
 class ElectLeadersResponse:
-    """What became of each election."""
+    """A result per partition."""
 
     throttle_time_ms: int = int32()
     error_code: int = int16("1+")

@@ -35,7 +35,7 @@ class LeaderEndpoint:
 
 @message("request", 54, "0-1", flexible="1+")
 class EndQuorumEpochRequest:
-    """Who resigns, and who should stand for election first."""
+    """The resigning leader and its preferred successors."""
 
     cluster_id: str | None = string(nullable="0+", default=None)
     topics: list[EndedTopic] = array(EndedTopic)
@@ -65,7 +65,7 @@ class NodeEndpoint:
 
 @message("response", 54, "0-1", flexible="1+")
 class EndQuorumEpochResponse:
-    """Who leads as far as the asked voter knows."""
+    """The leader and epoch that the voter knows."""
 
     error_code: int = int16()
     topics: list[TopicData] = array(TopicData)

@@ -7,7 +7,7 @@ from moldau.core.protocol.schema import boolean, int16, int32, int64, message, s
 
 @message("request", 26, "0-5", flexible="3+")
 class EndTxnRequest:
-    """Who, and how it ends."""
+    """The transaction, its producer, and whether to commit."""
 
     transactional_id: str = string(entity="transactionalId")
     producer_id: int = int64(entity="producerId")
@@ -17,7 +17,7 @@ class EndTxnRequest:
 
 @message("response", 26, "0-5", flexible="3+")
 class EndTxnResponse:
-    """Whether that is decided; with what the producer goes on."""
+    """The error code; from v5, the producer id and epoch for the next transaction."""
 
     throttle_time_ms: int = int32()
     error_code: int = int16()

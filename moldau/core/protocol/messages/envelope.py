@@ -7,7 +7,7 @@ from moldau.core.protocol.schema import int16, message, octets
 
 @message("request", 58, "0", flexible="0+")
 class EnvelopeRequest:
-    """The request with its header, who asked, and the IP address that it came from."""
+    """The embedded request with its header, and the client's principal and IP address."""
 
     request_data: bytes = octets()
     request_principal: bytes | None = octets(nullable="0+")
@@ -16,7 +16,7 @@ class EnvelopeRequest:
 
 @message("response", 58, "0", flexible="0+")
 class EnvelopeResponse:
-    """The answer with its header, or why the request was not even looked at."""
+    """The embedded response with its header, or an error of the envelope itself."""
 
     response_data: bytes | None = octets(nullable="0+", default=None)
     error_code: int = int16()

@@ -1,4 +1,4 @@
-"""ExpireDelegationToken (API key 40): a token ends (KIP-48). Declarations only."""
+"""ExpireDelegationToken (API key 40): expires a delegation token (KIP-48). Declarations only."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from moldau.core.protocol.schema import int16, int32, int64, message, octets
 
 @message("request", 40, "1-2", flexible="2+")
 class ExpireDelegationTokenRequest:
-    """The token's secret, and for how long."""
+    """The token's HMAC, and the time until it expires."""
 
     hmac: bytes = octets()
     expiry_time_period_ms: int = int64()
@@ -15,7 +15,7 @@ class ExpireDelegationTokenRequest:
 
 @message("response", 40, "1-2", flexible="2+")
 class ExpireDelegationTokenResponse:
-    """When the token expires now."""
+    """The new expiry time."""
 
     error_code: int = int16()
     expiry_timestamp_ms: int = int64()

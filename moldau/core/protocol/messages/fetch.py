@@ -1,4 +1,4 @@
-"""Fetch (API key 1): stored batches, read. Declarations only."""
+"""Fetch (API key 1): reads record batches from partitions. Declarations only."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ class ForgottenTopic:
 
 @message("request", 1, "4-18", flexible="12+")
 class FetchRequest:
-    """Positions to read from, and how long the answer may wait for bytes."""
+    """The offsets to read from, and how long to wait for data."""
 
     cluster_id: str | None = string("12+", nullable="12+", default=None, tag=0, ignorable=True)
     replica_id: int = int32("4-14", default=-1, entity="brokerId")

@@ -1,4 +1,4 @@
-"""FetchSnapshot (API key 59): a snapshot of the metadata, piece by piece. Declarations only."""
+"""FetchSnapshot (API key 59): reads a metadata snapshot in chunks. Declarations only."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class AskedTopic:
 
 @message("request", 59, "0-1", flexible="0+")
 class FetchSnapshotRequest:
-    """Which snapshot, and from which byte on."""
+    """The snapshot id and the byte position to read from."""
 
     cluster_id: str | None = string(nullable="0+", default=None, tag=0)
     replica_id: int = int32(default=-1, entity="brokerId")
@@ -82,7 +82,7 @@ class NodeEndpoint:
 
 @message("response", 59, "0-1", flexible="0+")
 class FetchSnapshotResponse:
-    """Bytes of the snapshot file, cut anywhere."""
+    """A chunk of the snapshot file, not aligned to batches."""
 
     throttle_time_ms: int = int32(ignorable=True)
     error_code: int = int16()

@@ -1,4 +1,4 @@
-"""Heartbeat (API key 12): a member is alive. Declarations only."""
+"""Heartbeat (API key 12): keeps a classic group member's session alive. Declarations only."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from moldau.core.protocol.schema import int16, int32, message, string
 
 @message("request", 12, "0-4", flexible="4+")
 class HeartbeatRequest:
-    """Who is alive, in which generation."""
+    """The member and its generation."""
 
     group_id: str = string(entity="groupId")
     generation_id: int = int32()
@@ -17,7 +17,7 @@ class HeartbeatRequest:
 
 @message("response", 12, "0-4", flexible="4+")
 class HeartbeatResponse:
-    """Whether the member may go on."""
+    """The error code; REBALANCE_IN_PROGRESS means rejoin."""
 
     throttle_time_ms: int = int32("1+", ignorable=True)
     error_code: int = int16()

@@ -1,4 +1,4 @@
-"""IncrementalAlterConfigs (API key 44): some settings of a resource. Declarations only."""
+"""IncrementalAlterConfigs (API key 44): changes individual configs of a resource. Declarations only."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class AlterConfigsResource:
 
 @message("request", 44, "0-1", flexible="1+")
 class IncrementalAlterConfigsRequest:
-    """What to set, delete, append and subtract."""
+    """The configs to set, delete, append to or subtract from."""
 
     resources: list[AlterConfigsResource] = array(AlterConfigsResource)
     validate_only: bool = boolean()
@@ -37,7 +37,7 @@ class AlterConfigsResourceResponse:
 
 @message("response", 44, "0-1", flexible="1+")
 class IncrementalAlterConfigsResponse:
-    """What became of each resource."""
+    """A result per resource."""
 
     throttle_time_ms: int = int32()
     responses: list[AlterConfigsResourceResponse] = array(AlterConfigsResourceResponse)

@@ -1,4 +1,4 @@
-"""JoinGroup (API key 11): a member enters, or re-enters, its group. Declarations only."""
+"""JoinGroup (API key 11): a member joins or rejoins a classic group. Declarations only."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ class JoinGroupRequestProtocol:
 
 @message("request", 11, "0-9", flexible="6+")
 class JoinGroupRequest:
-    """Who joins, with the protocols it supports in order of preference."""
+    """The member, and its supported protocols in order of preference."""
 
     group_id: str = string(entity="groupId")
     session_timeout_ms: int = int32()

@@ -14,7 +14,7 @@ class MemberIdentity:
 
 @message("request", 13, "0-5", flexible="4+")
 class LeaveGroupRequest:
-    """One member (to version 2) or several."""
+    """One member (up to v2) or several."""
 
     group_id: str = string(entity="groupId")
     member_id: str = string("0-2")
@@ -30,7 +30,7 @@ class MemberResponse:
 
 @message("response", 13, "0-5", flexible="4+")
 class LeaveGroupResponse:
-    """How each of them left."""
+    """An error code, and from v3 one per member."""
 
     throttle_time_ms: int = int32("1+", ignorable=True)
     error_code: int = int16()

@@ -1,4 +1,4 @@
-"""ListConfigResources (API key 74): what has settings. v0 knows client metrics only (KIP-1142). Declarations only."""
+"""ListConfigResources (API key 74): resources with configs; v0: only client metrics (KIP-1142). Declarations only."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from moldau.core.protocol.schema import array, int8, int16, int32, message, stri
 
 @message("request", 74, "0-1", flexible="0+")
 class ListConfigResourcesRequest:
-    """Kinds of resources; none asks for all."""
+    """The resource types; empty means all."""
 
     resource_types: list[int] = array(int8(), "1+")
 
@@ -20,7 +20,7 @@ class ConfigResource:
 
 @message("response", 74, "0-1", flexible="0+")
 class ListConfigResourcesResponse:
-    """Names by kind."""
+    """The names and types of the resources."""
 
     throttle_time_ms: int = int32()
     error_code: int = int16()

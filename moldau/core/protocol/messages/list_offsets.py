@@ -1,4 +1,4 @@
-"""ListOffsets (API key 2): offsets by time. Declarations only."""
+"""ListOffsets (API key 2): looks up offsets by timestamp. Declarations only."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""ListPartitionReassignments (API key 46): replicas on their way to other brokers. Declarations only."""
+"""ListPartitionReassignments (API key 46): the reassignments in progress. Declarations only."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ class ListPartitionReassignmentsTopics:
 
 @message("request", 46, "0", flexible="0+")
 class ListPartitionReassignmentsRequest:
-    """Partitions to tell of; None: all."""
+    """The partitions to list; None means all."""
 
     timeout_ms: int = int32(default=60000)
     topics: list[ListPartitionReassignmentsTopics] | None = array(
@@ -37,7 +37,7 @@ class OngoingTopicReassignment:
 
 @message("response", 46, "0", flexible="0+")
 class ListPartitionReassignmentsResponse:
-    """What is under way."""
+    """The reassignments, per partition."""
 
     throttle_time_ms: int = int32()
     error_code: int = int16()

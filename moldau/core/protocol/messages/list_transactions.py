@@ -7,7 +7,7 @@ from moldau.core.protocol.schema import array, int16, int32, int64, message, str
 
 @message("request", 66, "0-2", flexible="0+")
 class ListTransactionsRequest:
-    """Which of them; an empty list, -1 and null leave none out."""
+    """The filters; an empty list, -1 or null disables one."""
 
     state_filters: list[str] = array(string())
     producer_id_filters: list[int] = array(int64(), entity="producerId")

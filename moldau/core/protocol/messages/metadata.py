@@ -13,7 +13,7 @@ class MetadataRequestTopic:
 
 @message("request", 3, "0-13", flexible="9+")
 class MetadataRequest:
-    """Topics by name or id; null asks for all of them."""
+    """Topics by name or id; null means all."""
 
     topics: list[MetadataRequestTopic] | None = array(MetadataRequestTopic, nullable="1+")
     allow_auto_topic_creation: bool = boolean("4+", default=True)
@@ -52,7 +52,7 @@ class MetadataResponseTopic:
 
 @message("response", 3, "0-13", flexible="9+")
 class MetadataResponse:
-    """The cluster as the asked listener sees it."""
+    """The cluster's metadata, with the endpoints of the request's listener."""
 
     throttle_time_ms: int = int32("3+", ignorable=True)
     brokers: list[MetadataResponseBroker] = array(MetadataResponseBroker)

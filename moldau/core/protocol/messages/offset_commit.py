@@ -1,4 +1,4 @@
-"""OffsetCommit (API key 8): a group's positions, stored. Declarations only."""
+"""OffsetCommit (API key 8): commits a group's offsets. Declarations only."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class OffsetCommitRequestTopic:
 
 @message("request", 8, "2-10", flexible="8+")
 class OffsetCommitRequest:
-    """Positions per partition, and who commits them."""
+    """The committing member, and an offset per partition."""
 
     group_id: str = string(entity="groupId")
     generation_id_or_member_epoch: int = int32(default=-1, ignorable=True)
@@ -47,7 +47,7 @@ class OffsetCommitResponseTopic:
 
 @message("response", 8, "2-10", flexible="8+")
 class OffsetCommitResponse:
-    """How each position was taken."""
+    """An error code per partition."""
 
     throttle_time_ms: int = int32("3+", ignorable=True)
     topics: list[OffsetCommitResponseTopic] = array(OffsetCommitResponseTopic)

@@ -1,4 +1,4 @@
-"""OffsetDelete (API key 47): positions of a group, deleted. Declarations only."""
+"""OffsetDelete (API key 47): deletes a group's committed offsets. Declarations only."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class OffsetDeleteRequestTopic:
 
 @message("request", 47, "0")
 class OffsetDeleteRequest:
-    """One group, and the partitions to forget."""
+    """The group and the partitions."""
 
     group_id: str = string(entity="groupId")
     topics: list[OffsetDeleteRequestTopic] = array(OffsetDeleteRequestTopic)
@@ -38,7 +38,7 @@ class OffsetDeleteResponseTopic:
 
 @message("response", 47, "0")
 class OffsetDeleteResponse:
-    """An error of the whole, or one per partition."""
+    """A top-level error code, or one per partition."""
 
     error_code: int = int16()
     throttle_time_ms: int = int32(ignorable=True)

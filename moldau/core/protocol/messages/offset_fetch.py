@@ -1,4 +1,4 @@
-"""OffsetFetch (API key 9): a group's positions, read. Declarations only."""
+"""OffsetFetch (API key 9): reads the committed offsets of groups. Declarations only."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class OffsetFetchRequestGroup:
 
 @message("request", 9, "1-10", flexible="6+")
 class OffsetFetchRequest:
-    """One group (to version 7) or several."""
+    """One group (up to v7) or several."""
 
     group_id: str = string("1-7", entity="groupId")
     topics: list[OffsetFetchRequestTopic] | None = array(OffsetFetchRequestTopic, "1-7", nullable="2-7")
@@ -76,7 +76,7 @@ class OffsetFetchResponseGroup:
 
 @message("response", 9, "1-10", flexible="6+")
 class OffsetFetchResponse:
-    """The positions of each group."""
+    """The committed offsets per group."""
 
     throttle_time_ms: int = int32("3+", ignorable=True)
     topics: list[OffsetFetchResponseTopic] = array(OffsetFetchResponseTopic, "1-7")

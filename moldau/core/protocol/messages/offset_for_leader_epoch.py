@@ -42,7 +42,7 @@ class OffsetForLeaderTopicResult:
 
 @message("response", 23, "2-4", flexible="4+")
 class OffsetForLeaderEpochResponse:
-    """The largest epoch not above the asked one, and its end offset."""
+    """The largest epoch not above the requested one, and its end offset."""
 
     throttle_time_ms: int = int32(ignorable=True)
     topics: list[OffsetForLeaderTopicResult] = array(OffsetForLeaderTopicResult)

@@ -1,4 +1,4 @@
-"""Produce (API key 0): batches of records, appended. Declarations only."""
+"""Produce (API key 0): appends record batches to partitions. Declarations only."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class TopicProduceData:
 
 @message("request", 0, "3-13", flexible="9+")
 class ProduceRequest:
-    """Batches per partition, and how many acknowledgements the answer waits for."""
+    """The batches per partition, and the required acks."""
 
     transactional_id: str | None = string(nullable="0+", default=None, entity="transactionalId")
     acks: int = int16()
@@ -71,7 +71,7 @@ class NodeEndpoint:
 
 @message("response", 0, "3-13", flexible="9+")
 class ProduceResponse:
-    """Where each batch landed, or why it did not."""
+    """The base offset or an error, per partition."""
 
     responses: list[TopicProduceResponse] = array(TopicProduceResponse)
     throttle_time_ms: int = int32(ignorable=True)

@@ -1,4 +1,4 @@
-"""RemoveRaftVoter (API key 81): one voter of the metadata quorum less. Declarations only."""
+"""RemoveRaftVoter (API key 81): removes a voter from the metadata quorum. Declarations only."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from moldau.core.protocol.schema import int16, int32, message, string, uuid
 
 @message("request", 81, "0", flexible="0+")
 class RemoveRaftVoterRequest:
-    """The voter that goes, by node and directory."""
+    """The voter's node id and directory id."""
 
     cluster_id: str | None = string(nullable="0+")
     voter_id: int = int32()
@@ -16,7 +16,7 @@ class RemoveRaftVoterRequest:
 
 @message("response", 81, "0", flexible="0+")
 class RemoveRaftVoterResponse:
-    """Whether it no longer votes."""
+    """The error code and message."""
 
     throttle_time_ms: int = int32()
     error_code: int = int16()

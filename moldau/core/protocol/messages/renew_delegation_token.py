@@ -1,4 +1,4 @@
-"""RenewDelegationToken (API key 39): a token lasts longer (KIP-48). Declarations only."""
+"""RenewDelegationToken (API key 39): renews a delegation token (KIP-48). Declarations only."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from moldau.core.protocol.schema import int16, int32, int64, message, octets
 
 @message("request", 39, "1-2", flexible="2+")
 class RenewDelegationTokenRequest:
-    """The token's secret, and for how long."""
+    """The token's HMAC and the renewal period."""
 
     hmac: bytes = octets()
     renew_period_ms: int = int64()
@@ -15,7 +15,7 @@ class RenewDelegationTokenRequest:
 
 @message("response", 39, "1-2", flexible="2+")
 class RenewDelegationTokenResponse:
-    """When the token expires now."""
+    """The new expiry time."""
 
     error_code: int = int16()
     expiry_timestamp_ms: int = int64()

@@ -1,4 +1,4 @@
-"""SaslAuthenticate (API key 36): one message of a mechanism. v1: how long it lasts (KIP-368). Declarations only."""
+"""SaslAuthenticate (API key 36): one SASL message. v1: the session lifetime (KIP-368). Declarations only."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ class SaslAuthenticateRequest:
 
 @message("response", 36, "0-2", flexible="2+")
 class SaslAuthenticateResponse:
-    """The server's message; `session_lifetime_ms` is 0 for as long as the connection."""
+    """The server's message; a `session_lifetime_ms` of 0 means no limit."""
 
     error_code: int = int16()
     error_message: str | None = string(nullable="0+")

@@ -1,4 +1,4 @@
-"""SaslHandshake (API key 17): which mechanism. v0: raw tokens follow; v1: SaslAuthenticate. Declarations only."""
+"""SaslHandshake (API key 17): selects a mechanism. v0: raw tokens follow; v1: SaslAuthenticate. Declarations only."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ class SaslHandshakeRequest:
 
 @message("response", 17, "0-1")
 class SaslHandshakeResponse:
-    """The mechanisms that are enabled, whatever was chosen."""
+    """The enabled mechanisms, regardless of the client's choice."""
 
     error_code: int = int16()
     mechanisms: list[str] = array(string())

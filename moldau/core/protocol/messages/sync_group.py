@@ -1,4 +1,4 @@
-"""SyncGroup (API key 14): the leader's assignment reaches the members. Declarations only."""
+"""SyncGroup (API key 14): distributes the leader's assignment to the members. Declarations only."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ class SyncGroupRequestAssignment:
 
 @message("request", 14, "0-5", flexible="4+")
 class SyncGroupRequest:
-    """The assignment (from the leader), or the wish for one."""
+    """The member; the leader also sends the assignment."""
 
     group_id: str = string(entity="groupId")
     generation_id: int = int32()

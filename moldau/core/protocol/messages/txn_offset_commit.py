@@ -1,4 +1,4 @@
-"""TxnOffsetCommit (API key 28): a group's positions, stored with a transaction. Declarations only."""
+"""TxnOffsetCommit (API key 28): commits a group's offsets in a transaction. Declarations only."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class TxnOffsetCommitRequestTopic:
 
 @message("request", 28, "0-5", flexible="3+")
 class TxnOffsetCommitRequest:
-    """Positions per partition, the transaction, and the member that read so far."""
+    """The transaction, the group member, and an offset per partition."""
 
     transactional_id: str = string(entity="transactionalId")
     group_id: str = string(entity="groupId")
@@ -47,7 +47,7 @@ class TxnOffsetCommitResponseTopic:
 
 @message("response", 28, "0-5", flexible="3+")
 class TxnOffsetCommitResponse:
-    """How each position was taken."""
+    """An error code per partition."""
 
     throttle_time_ms: int = int32()
     topics: list[TxnOffsetCommitResponseTopic] = array(TxnOffsetCommitResponseTopic)

@@ -1,4 +1,4 @@
-"""UnregisterBroker (API key 64): a broker that will not come back, forgotten. Declarations only."""
+"""UnregisterBroker (API key 64): removes a broker from the cluster permanently. Declarations only."""
 
 from __future__ import annotations
 
@@ -7,14 +7,14 @@ from moldau.core.protocol.schema import int16, int32, message, string
 
 @message("request", 64, "0", flexible="0+")
 class UnregisterBrokerRequest:
-    """The broker."""
+    """The broker's id."""
 
     broker_id: int = int32(entity="brokerId")
 
 
 @message("response", 64, "0", flexible="0+")
 class UnregisterBrokerResponse:
-    """Whether it is forgotten."""
+    """The error code and message."""
 
     throttle_time_ms: int = int32()
     error_code: int = int16()

@@ -1,4 +1,4 @@
-"""UpdateFeatures (API key 57): levels of finalized features, raised and lowered. Declarations only."""
+"""UpdateFeatures (API key 57): upgrades and downgrades finalized features. Declarations only."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ class FeatureUpdateKey:
 
 @message("request", 57, "0-2", flexible="0+")
 class UpdateFeaturesRequest:
-    """Features and their new levels; 0 takes a feature away."""
+    """The features and their new levels; 0 disables a feature."""
 
     timeout_ms: int = int32(default=60000)
     feature_updates: list[FeatureUpdateKey] = array(FeatureUpdateKey)
@@ -31,7 +31,7 @@ class UpdatableFeatureResult:
 
 @message("response", 57, "0-2", flexible="0+")
 class UpdateFeaturesResponse:
-    """What became of it; from version 2 on only as a whole."""
+    """A top-level result; before v2 also one per feature."""
 
     throttle_time_ms: int = int32()
     error_code: int = int16()

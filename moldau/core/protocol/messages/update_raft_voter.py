@@ -1,4 +1,4 @@
-"""UpdateRaftVoter (API key 82): a voter says where it listens and which versions it knows. Declarations only."""
+"""UpdateRaftVoter (API key 82): a voter reports its listeners and supported versions. Declarations only."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class KRaftVersionFeature:
 
 @message("request", 82, "0", flexible="0+")
 class UpdateRaftVoterRequest:
-    """The voter as it is since its last start."""
+    """The voter's current listeners and supported versions."""
 
     cluster_id: str | None = string(nullable="0+")
     current_leader_epoch: int = int32()
@@ -40,7 +40,7 @@ class CurrentLeader:
 
 @message("response", 82, "0", flexible="0+")
 class UpdateRaftVoterResponse:
-    """Whether that is noted, and who leads."""
+    """The error code and the current leader."""
 
     throttle_time_ms: int = int32()
     error_code: int = int16()

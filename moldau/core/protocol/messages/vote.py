@@ -1,4 +1,4 @@
-"""Vote (API key 52): a voter asks the others to let it lead the metadata quorum. Declarations only."""
+"""Vote (API key 52): a candidate requests a vote in the metadata quorum. Declarations only."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class AskedTopic:
 
 @message("request", 52, "0-2", flexible="0+")
 class VoteRequest:
-    """The asking voter's epoch and where its log ends. v1: directories. v2: pre-votes."""
+    """The candidate's epoch and log end. v1: directory ids. v2: pre-votes."""
 
     cluster_id: str | None = string(nullable="0+", default=None)
     voter_id: int = int32("1+", ignorable=True, default=-1, entity="brokerId")
@@ -56,7 +56,7 @@ class NodeEndpoint:
 
 @message("response", 52, "0-2", flexible="0+")
 class VoteResponse:
-    """Whether the vote is granted, and who leads in which epoch."""
+    """Whether the vote is granted, and the leader and epoch that the voter knows."""
 
     error_code: int = int16()
     topics: list[TopicData] = array(TopicData)

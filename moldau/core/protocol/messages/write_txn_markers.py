@@ -1,4 +1,4 @@
-"""WriteTxnMarkers (API key 27): transactions end in partitions, as a coordinator decided. Declarations only."""
+"""WriteTxnMarkers (API key 27): writes commit and abort markers to partitions. Declarations only."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ class WritableTxnMarker:
 
 @message("request", 27, "1-2", flexible="1+")
 class WriteTxnMarkersRequest:
-    """Markers, each for some partitions."""
+    """The markers, each with its partitions."""
 
     markers: list[WritableTxnMarker] = array(WritableTxnMarker)
 
@@ -48,6 +48,6 @@ class WritableTxnMarkerResult:
 
 @message("response", 27, "1-2", flexible="1+")
 class WriteTxnMarkersResponse:
-    """How each partition took each marker."""
+    """An error code per marker and partition."""
 
     markers: list[WritableTxnMarkerResult] = array(WritableTxnMarkerResult)

@@ -1,7 +1,7 @@
 """The records of `__consumer_offsets` for KIP-848 consumer groups.
 
 A key's record type is its `key`: 3 a group's epoch, 4 its topics (to Kafka 4.0), 5 a member, 6 the target's epoch,
-7 a member's target, 8 where a member is, 16 what a regular expression stands for.
+7 a member's target, 8 a member's current assignment, 16 the topics that a regular expression matches.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ class ConsumerGroupMetadataKey:
 
 @message("coordinator-value", 3, "0", flexible="0+")
 class ConsumerGroupMetadataValue:
-    """Its epoch, and a hash of the topics it reads."""
+    """The group epoch, and a hash of the subscribed topics' metadata."""
 
     epoch: int = int32()
     metadata_hash: int = int64(tag=0)
@@ -74,7 +74,7 @@ class ClassicMemberMetadata:
 
 @message("coordinator-value", 5, "0", flexible="0+")
 class ConsumerGroupMemberMetadataValue:
-    """What a member said of itself."""
+    """A member's identity and subscription."""
 
     instance_id: str | None = string(nullable="0+")
     rack_id: str | None = string(nullable="0+")
@@ -91,14 +91,14 @@ class ConsumerGroupMemberMetadataValue:
 
 @message("coordinator-key", 6, "0")
 class ConsumerGroupTargetAssignmentMetadataKey:
-    """The target of a group."""
+    """The target assignment of a group."""
 
     group_id: str = string()
 
 
 @message("coordinator-value", 6, "0", flexible="0+")
 class ConsumerGroupTargetAssignmentMetadataValue:
-    """The group epoch that the target is for, and when it was made."""
+    """The group epoch of the target assignment, and when it was computed."""
 
     assignment_epoch: int = int32()
     assignment_timestamp: int = int64(tag=0, ignorable=True)
@@ -106,7 +106,7 @@ class ConsumerGroupTargetAssignmentMetadataValue:
 
 @message("coordinator-key", 7, "0")
 class ConsumerGroupTargetAssignmentMemberKey:
-    """The target of a member."""
+    """The target assignment of a member."""
 
     group_id: str = string()
     member_id: str = string()
@@ -120,14 +120,14 @@ class TopicPartition:
 
 @message("coordinator-value", 7, "0", flexible="0+")
 class ConsumerGroupTargetAssignmentMemberValue:
-    """What a member is to read."""
+    """The partitions in a member's target assignment."""
 
     topic_partitions: list[TopicPartition] = array(TopicPartition)
 
 
 @message("coordinator-key", 8, "0")
 class ConsumerGroupCurrentMemberAssignmentKey:
-    """Where a member is."""
+    """The current assignment of a member."""
 
     group_id: str = string()
     member_id: str = string()
@@ -142,7 +142,7 @@ class TopicPartitions:
 
 @message("coordinator-value", 8, "0", flexible="0+")
 class ConsumerGroupCurrentMemberAssignmentValue:
-    """A member's epoch, and what it has."""
+    """A member's epoch and its current partitions."""
 
     member_epoch: int = int32()
     previous_member_epoch: int = int32()
@@ -153,7 +153,7 @@ class ConsumerGroupCurrentMemberAssignmentValue:
 
 @message("coordinator-key", 16, "0")
 class ConsumerGroupRegularExpressionKey:
-    """A regular expression that a group reads by."""
+    """A regular expression that a group subscribes to."""
 
     group_id: str = string()
     regular_expression: str = string()
@@ -161,7 +161,7 @@ class ConsumerGroupRegularExpressionKey:
 
 @message("coordinator-value", 16, "0", flexible="0+")
 class ConsumerGroupRegularExpressionValue:
-    """The topics it stood for, at a version of the metadata."""
+    """The topics that it matched, at a version of the metadata."""
 
     topics: list[str] = array(string())
     version: int = int64()

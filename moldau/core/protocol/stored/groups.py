@@ -28,7 +28,7 @@ class LegacyOffsetCommitValue:
 
 @message("coordinator-key", 1, "0")
 class OffsetCommitKey:
-    """Whose position this is."""
+    """The group and partition of a committed offset."""
 
     group: str = string()
     topic: str = string()
@@ -37,7 +37,7 @@ class OffsetCommitKey:
 
 @message("coordinator-value", 1, "0-4", flexible="4+")
 class OffsetCommitValue:
-    """A committed position."""
+    """A committed offset."""
 
     offset: int = int64()
     leader_epoch: int = int32("3+", default=-1, ignorable=True)

@@ -21,7 +21,7 @@ from moldau.core.protocol.schema import (
 
 @message("metadata", 2, "0", flexible="0+")
 class TopicRecord:
-    """A topic came to be."""
+    """A topic was created."""
 
     name: str = string(entity="topicName")
     topic_id: bytes = uuid()
@@ -29,7 +29,7 @@ class TopicRecord:
 
 @message("metadata", 3, "0-2", flexible="0+")
 class PartitionRecord:
-    """A partition came to be, or is described whole in a snapshot."""
+    """A partition was created; in a snapshot, its complete state."""
 
     partition_id: int = int32(default=-1)
     topic_id: bytes = uuid()
@@ -60,7 +60,7 @@ class ConfigRecord:
 
 @message("metadata", 5, "0-2", flexible="0+")
 class PartitionChangeRecord:
-    """What changed of a partition; the rest stays."""
+    """The changed fields of a partition."""
 
     partition_id: int = int32(default=-1)
     topic_id: bytes = uuid()
@@ -79,7 +79,7 @@ class PartitionChangeRecord:
 
 @message("metadata", 9, "0", flexible="0+")
 class RemoveTopicRecord:
-    """A topic and its partitions are gone."""
+    """A topic and its partitions were deleted."""
 
     topic_id: bytes = uuid()
 
@@ -109,7 +109,7 @@ class BrokerFeature:
 
 @message("metadata", 0, "0-4", flexible="0+")
 class RegisterBrokerRecord:
-    """A broker process introduced itself."""
+    """A broker registered."""
 
     broker_id: int = int32(entity="brokerId")
     is_migrating_zk_broker: bool = boolean("2+")
@@ -126,7 +126,7 @@ class RegisterBrokerRecord:
 
 @message("metadata", 1, "0", flexible="0+")
 class UnregisterBrokerRecord:
-    """A broker is gone for good."""
+    """A broker was unregistered."""
 
     broker_id: int = int32(entity="brokerId")
     broker_epoch: int = int64()
@@ -177,7 +177,7 @@ class ControllerFeature:
 
 @message("metadata", 27, "0", flexible="0+")
 class RegisterControllerRecord:
-    """A controller process introduced itself."""
+    """A controller registered."""
 
     controller_id: int = int32()
     incarnation_id: bytes = uuid()
@@ -197,7 +197,7 @@ class ProducerIdsRecord:
 
 @message("metadata", 20, "0", flexible="0+")
 class NoOpRecord:
-    """Nothing; keeps the log moving."""
+    """A no-op that advances the log."""
 
 
 @message("metadata", 23, "0", flexible="0+")
@@ -242,7 +242,7 @@ class AccessControlEntryRecord:
 
 @message("metadata", 19, "0", flexible="0+")
 class RemoveAccessControlEntryRecord:
-    """An ACL entry is gone."""
+    """An ACL entry was removed."""
 
     id: bytes = uuid()
 
@@ -277,7 +277,7 @@ class UserScramCredentialRecord:
 
 @message("metadata", 22, "0", flexible="0+")
 class RemoveUserScramCredentialRecord:
-    """A user's SCRAM credential is gone."""
+    """A user's SCRAM credential was removed."""
 
     name: str = string()
     mechanism: int = int8()
@@ -298,7 +298,7 @@ class DelegationTokenRecord:
 
 @message("metadata", 26, "0", flexible="0+")
 class RemoveDelegationTokenRecord:
-    """A delegation token is gone."""
+    """A delegation token was removed."""
 
     token_id: str = string()
 

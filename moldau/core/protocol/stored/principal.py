@@ -7,7 +7,7 @@ from moldau.core.protocol.schema import boolean, message, string
 
 @message("data", -1, "0", flexible="0+")
 class DefaultPrincipalData:
-    """A principal's type and name, and whether a delegation token proved it."""
+    """A principal's type and name, and whether it authenticated with a delegation token."""
 
     type: str = string()
     name: str = string()

@@ -1,4 +1,4 @@
-"""What the quorum stores: control records of the metadata log, and the `quorum-state` file. Declarations only."""
+"""The control records of the metadata log, and the `quorum-state` file. Declarations only."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class LeaderChangeVoter:
 
 @message("data", -1, "0-1", flexible="0+")
 class LeaderChangeMessage:
-    """Control record: a leader took its epoch."""
+    """Control record: a new leader's epoch began."""
 
     version: int = int16()
     leader_id: int = int32(entity="brokerId")

@@ -1,4 +1,4 @@
-"""What log directories keep beside segments, in message form. Declarations only."""
+"""The producer snapshot of a partition, declared as a message. Declarations only."""
 
 from __future__ import annotations
 

@@ -7,7 +7,7 @@ from moldau.core.protocol.schema import array, int8, int16, int32, int64, messag
 
 @message("coordinator-key", 0, "0")
 class TransactionLogKey:
-    """Whose transaction this is."""
+    """The transactional id."""
 
     transactional_id: str = string()
 
@@ -20,7 +20,7 @@ class PartitionsSchema:
 
 @message("coordinator-value", 0, "0-1", flexible="1+")
 class TransactionLogValue:
-    """What is known of a transactional id; the newest transaction with it."""
+    """The state of a transactional id and of its latest transaction."""
 
     producer_id: int = int64()
     previous_producer_id: int = int64("1+", tag=0, default=-1)

@@ -80,7 +80,7 @@ class StandbyVersions:
     def _go_on(self, _: object, _failure: BaseException | None) -> None:
         """Read the next slice, in a later loop iteration."""
         if not self._busy:
-            return  # this broker leads by now
+            return  # this broker has become the leader
         self._left -= 1
         self._busy = False
         if self._slices is None or self.log.offline or self.log.least_end < LONG_MAX:

@@ -14,7 +14,7 @@ from secrets import token_urlsafe
 from moldau.core.base.errors import InvariantBroken
 from moldau.core.base.pending import Pending
 from moldau.core.metadata.security import scram
-from moldau.core.server.audit import login_events as audited
+from moldau.core.server.audit import login_events
 from moldau.core.server.config.sasl_config import PLAIN, SCRAM, SaslSettings
 from moldau.core.server.dispatch.services import ClientIdentity
 from moldau.security.errors import AuthenticationFailed, IllegalSaslState
@@ -82,7 +82,7 @@ class SaslAuthenticator:
         return self._settings.failure_delay_ms
 
     def handshake(self, mechanism: str, version: int) -> bool:
-        """Choose a mechanism; False for one that is not enabled. Raises OutOfTurn."""
+        """Choose a mechanism; False for one that is not enabled. Raises IllegalSaslState."""
         if self.authenticated:
             now_ms = self._ctx.clock.monotonic_ms()
             if version == 0 or now_ms < self._renewable_from_ms:
@@ -105,7 +105,7 @@ class SaslAuthenticator:
         if waits and self._logins.failed.too_many(self._ctx.client_host, self._ctx.clock.monotonic_ms()):
             self.dialogue.state = SaslState.FAILED
             refusal = AuthenticationFailed("Authentication failed: too many logins from this address have failed")
-            audited.login_failed(self._ctx, self.dialogue.mechanism, str(refusal), self.dialogue.claimed)
+            login_events.login_failed(self._ctx, self.dialogue.mechanism, str(refusal), self.dialogue.claimed)
             return refusal
         answer = self._step(token)
         if not isinstance(answer, Pending):
@@ -128,7 +128,7 @@ class SaslAuthenticator:
                 self.dialogue.state = SaslState.FAILED
                 answer = AuthenticationFailed(f"Authentication failed: {problem}")
         if isinstance(answer, AuthenticationFailed):
-            audited.login_failed(self._ctx, self.dialogue.mechanism, str(answer), self.dialogue.claimed)
+            login_events.login_failed(self._ctx, self.dialogue.mechanism, str(answer), self.dialogue.claimed)
             self._logins.failed.failed(self._ctx.client_host, self._ctx.clock.monotonic_ms())
             return answer
         if self.dialogue.state is not SaslState.DONE:
@@ -143,7 +143,7 @@ class SaslAuthenticator:
         else:
             self._expiry = self._ctx.services.loop.call_later(lifetime_ms / 1000, self._session_expired).cancel
         self._open_gate()
-        audited.login_succeeded(self._ctx, self.dialogue.mechanism)
+        login_events.login_succeeded(self._ctx, self.dialogue.mechanism)
         return answer, lifetime_ms
 
     def _rejection_reason(self) -> str:
@@ -151,7 +151,7 @@ class SaslAuthenticator:
         expires_ms = self.dialogue.expires_ms
         if expires_ms is not None and expires_ms <= self._ctx.clock.wall_ms():  # it can expire during the exchange
             return "the token has expired"
-        return "" if audited.login_allowed(self._ctx) else "the broker cannot write its audit log"
+        return "" if login_events.login_allowed(self._ctx) else "the broker cannot write its audit log"
 
     def _lifetime_ms(self) -> int:
         """The session lifetime, capped at the expiry of the token."""

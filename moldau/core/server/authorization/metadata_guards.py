@@ -24,7 +24,7 @@ from moldau.core.server.authorization.access_check import AccessCheck
 from moldau.core.server.authorization.redaction import RedactedResponse, redact
 from moldau.core.server.dispatch.api_registry import Handler
 from moldau.core.server.dispatch.context import RequestContext
-from moldau.core.server.handlers import metadata as plain
+from moldau.core.server.handlers import metadata as metadata_handler
 from moldau.security.acl import AclOperation, AclResourceType
 
 DENIED = ErrorCode.TOPIC_AUTHORIZATION_FAILED
@@ -39,14 +39,14 @@ def metadata(_handler: Handler) -> Handler:
     def guarded(ctx: RequestContext, request: MetadataRequest, version: int) -> Any:
         topics = request.topics
         if topics is not None and any(topic.topic_id != ZERO_UUID or topic.name is None for topic in topics):
-            refused = plain.refuse_ids(topics, version)
+            refused = metadata_handler.refuse_ids(topics, version)
             if refused is not None:
                 return refused
         ask = AccessCheck(ctx)
         if topics is None or (version == 0 and not topics):
             return _all_visible_topics(ctx, ask, request, version)
         denied = _remove_denied(ctx, ask, request)
-        missing = plain.to_create(ctx, request)
+        missing = metadata_handler.to_create(ctx, request)
         if missing and not ask.cluster(AclOperation.CREATE):
             uncreatable = {name for name in missing if not ask.topic(AclOperation.CREATE, name)}
             denied += [_denied(name, ZERO_UUID) for name in missing if name in uncreatable]
@@ -56,9 +56,9 @@ def metadata(_handler: Handler) -> Handler:
             own = denied or _wants_authorized_operations(request)
             if own:
                 return _visible_metadata(ctx, ask, request, denied)
-            return RedactedResponse(plain.answer(ctx, request, version, look=redact))
+            return RedactedResponse(metadata_handler.answer(ctx, request, version, look=redact))
         pending: Pending[MetadataResponse] = Pending()
-        pending.weight += plain.WEIGHT_EACH * len(topics)
+        pending.weight += metadata_handler.WEIGHT_EACH * len(topics)
         admit = ctx.mutations(strict=True).admit
         ctx.controller.ensure_topics(missing, admit).then(
             lambda _outcome: pending.complete(_visible_metadata(ctx, ask, request, denied))
@@ -84,9 +84,9 @@ def _all_visible_topics(
         return RedactedResponse(known)
     names = [name for name in sorted(image.topics_by_name) if ask.topic(AclOperation.DESCRIBE, name)]
     request.topics = [MetadataRequestTopic(ZERO_UUID, name) for name in names]
-    if not keeps or not names:  # in version 0 no names would ask for all
+    if not keeps or not names:  # in v0, an empty list would mean all topics
         return _visible_metadata(ctx, ask, request, [])
-    encoded = plain.answer(ctx, request, version, popular=True, look=redact)
+    encoded = metadata_handler.answer(ctx, request, version, popular=True, look=redact)
     cache.share(own, encoded)
     return RedactedResponse(encoded)
 
@@ -121,7 +121,7 @@ def _denied(name: str | None, topic_id: bytes) -> MetadataResponseTopic:
 def _visible_metadata(
     ctx: RequestContext, ask: AccessCheck, request: MetadataRequest, denied: list[MetadataResponseTopic]
 ) -> MetadataResponse:
-    response = plain.build(ctx, ctx.image, request, asks_for_all=False)
+    response = metadata_handler.build(ctx, ctx.image, request, asks_for_all=False)
     if request.include_topic_authorized_operations:
         for topic in response.topics:
             if topic.name is not None:
@@ -149,7 +149,7 @@ def describe_topic_partitions(handler: Handler) -> Handler:
         if first not in allowed:
             request.cursor = None
         request.topics = [TopicRequest(name) for name in allowed]
-        # No names would ask for all.
+        # An empty list would mean all topics.
         response = handler(ctx, request, version) if allowed else DescribeTopicPartitionsResponse()
         for topic in response.topics:
             topic.topic_authorized_operations = ask.operations(AclResourceType.TOPIC, topic.name or "")

@@ -139,7 +139,7 @@ class ResponseRedactor:
 
 
 class RedactedResponse(NamedTuple):
-    """An encoded response with only those names that this reader may see. Whoever makes one has checked each name."""
+    """An encoded response with only those names that this reader may see. Its creator has checked each name."""
 
     encoded: bytes
 

@@ -63,7 +63,7 @@ def delete_records(
 def _delete(
     ctx: RequestContext, where: tuple[str, int], offset: int, moved: Moved, wait_ms: int
 ) -> Part | Pending[Part]:
-    """Delete what is below `offset` in one partition, once it is committed."""
+    """Delete the records below `offset` in one partition, once they are committed."""
     partition = ctx.replicas.get(*where)
     if partition is None:
         return Part(where[1], NO_OFFSET, ctx.not_leader_error(*where))

@@ -1,7 +1,7 @@
 """DescribeConfigs v1-4. v3: types and documentation. v4: flexible.
 
 Topics, this broker and all brokers at once, this broker's loggers, groups, client metrics subscriptions. Null or no
-keys ask for all; unknown keys are left out.
+keys mean all; unknown keys are left out.
 
 Deviations: an unknown resource type fails its own entry, where Kafka fails every one of the request. Settings that
 are accepted but not acted on say so in their documentation. Of Kafka's broker settings, those that Moldau has no row

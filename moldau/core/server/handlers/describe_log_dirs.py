@@ -35,7 +35,7 @@ def describe_log_dirs(ctx: RequestContext, request: DescribeLogDirsRequest, vers
     if request.topics is not None:
         wanted = {}
         for topic in request.topics:
-            if topic.topic in ctx.replicas.by_name:  # whatever else was asked for is not here
+            if topic.topic in ctx.replicas.by_name:  # this broker has no replicas of the others
                 wanted.setdefault(topic.topic, set()).update(topic.partitions)
     moves = ctx.replicas.directories.moves
     results = [_directory(directory, wanted, moves, version) for directory in ctx.replicas.directories.all]

@@ -1,7 +1,7 @@
-"""DescribeTopicPartitions v0: topics by name, in pages of so many partitions.
+"""DescribeTopicPartitions v0: topics by name, in pages with a limited number of partitions.
 
-No names ask for all topics. A page begins at the request's cursor and ends with the cursor of the next; topics come
-in the order of their names, whatever the order asked.
+No names mean all topics. A page begins at the request's cursor and ends with the cursor of the next; topics come
+in the order of their names, regardless of the request's order.
 
 Deviations: an empty name is an invalid topic; Kafka fails the whole request for it (-1) unless the cursor names it.
 """

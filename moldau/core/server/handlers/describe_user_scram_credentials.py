@@ -1,4 +1,4 @@
-"""DescribeUserScramCredentials v0 (KIP-554): mechanisms and iterations by user; null or no users asks for all."""
+"""DescribeUserScramCredentials v0 (KIP-554): mechanisms and iterations by user; null or no users means all."""
 
 from __future__ import annotations
 

@@ -125,7 +125,7 @@ def list_offsets(
 
 
 class ListOffsetsQuery(NamedTuple):
-    """What is the same for all partitions of a request."""
+    """The parameters that all partitions of a request share."""
 
     ctx: RequestContext
     version: int

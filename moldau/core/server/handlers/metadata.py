@@ -147,7 +147,7 @@ def build(
 
 
 def _asked(image: MetadataImage, asked: list[MetadataRequestTopic], operations: int) -> list[MetadataResponseTopic]:
-    """Each asked topic once. One entry with an id drops all that have only a name, as in Kafka."""
+    """Each requested topic once. One entry with an id drops all that have only a name, as in Kafka."""
     by_id = any(topic.topic_id != ZERO_UUID for topic in asked)
     answers: dict[object, MetadataResponseTopic] = {}
     for topic in asked:

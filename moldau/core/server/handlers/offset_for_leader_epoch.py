@@ -1,4 +1,4 @@
-"""OffsetForLeaderEpoch v2-4: the largest epoch not above the asked one, and where it ended (KIP-320).
+"""OffsetForLeaderEpoch v2-4: the largest epoch not above the requested one, and where it ended (KIP-320).
 
 Deviations: none known.
 """

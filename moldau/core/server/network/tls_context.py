@@ -30,7 +30,7 @@ def is_inline_pem(place: str) -> bool:
 
 
 def files_of(place: str) -> list[Path]:
-    """The files behind a setting's value."""
+    """The files that a setting's value names."""
     if not place or is_inline_pem(place):
         return []
     path = Path(place)

@@ -142,7 +142,7 @@ class _DfaBuilder:
         self._places.spend(len(masks) * len(ASCII) // 10)
         kinds: dict[tuple[int, ...], int] = {}
         found: list[tuple[str, int]] = []
-        for code in range(len(ASCII) + 1):  # the last one stands for all others
+        for code in range(len(ASCII) + 1):  # the last one represents all others
             key = tuple(mask >> code & 1 for mask in masks)
             if key not in kinds or code == len(ASCII):
                 kinds[key] = len(found)

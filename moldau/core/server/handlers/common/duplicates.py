@@ -1,4 +1,4 @@
-"""Limits duplicate names in a request. Up to the limit each duplicate is answered, as in Kafka."""
+"""Limits duplicate names in a request. Up to the limit each duplicate gets a result, as in Kafka."""
 
 from __future__ import annotations
 

@@ -40,7 +40,7 @@ from moldau.core.server.handlers.common.fetch_reader import (
 
 GATHERING_TURNS = 8  # loop iterations (tens of microseconds each) that a follower's response may wait
 ALONE_MAX = 4  # after this many responses that gathered nothing, stop waiting
-ALONE_TRIES = 31  # but try again every so many responses; odd, so that it does not always hit the second of a pair
+ALONE_TRIES = 31  # but try again after this many responses; odd, so that it does not always hit the second of a pair
 WEIGHT_DUE = 200  # bytes of memory that one due partition of a waiting request takes
 
 
