@@ -277,9 +277,9 @@ class ReplicaFetcher:
         def go_on(leader_end: int, leader_start: int) -> None:
             step = after_out_of_range(follower.log.end_offset, leader_start, leader_end)
             try:
-                if step.way is OutOfRangeAction.CUT:
+                if step.action is OutOfRangeAction.TRUNCATE:
                     follower.truncate_to(step.offset, leader_start)
-                elif step.way is OutOfRangeAction.ANEW:
+                elif step.action is OutOfRangeAction.RESET:
                     follower.reset(step.offset)
             except (MoldauError, OSError) as error:
                 log.warning("%s-%d cannot be truncated: %s", follower.topic, follower.index, error)

@@ -27,20 +27,20 @@ def truncation_offset(epochs: LeaderEpochCache, end_offset: int, leader_epoch: i
 class OutOfRangeAction(Enum):
     """What a follower does after OFFSET_OUT_OF_RANGE."""
 
-    CUT = "truncate the log to the offset"
-    ANEW = "empty the log, and begin at the offset"
-    GO_ON = "fetch again"
+    TRUNCATE = "truncate the log to the offset"
+    RESET = "empty the log, and begin at the offset"
+    RETRY = "fetch again"
 
 
 class OutOfRangeStep(NamedTuple):
-    way: OutOfRangeAction
+    action: OutOfRangeAction
     offset: int
 
 
 def after_out_of_range(end_offset: int, leader_start: int, leader_end: int) -> OutOfRangeStep:
     """The action for a follower whose `end_offset` is outside the leader's log."""
     if leader_end < end_offset:  # an unclean election lost the records after it
-        return OutOfRangeStep(OutOfRangeAction.CUT, leader_end)
+        return OutOfRangeStep(OutOfRangeAction.TRUNCATE, leader_end)
     if leader_start > end_offset:
-        return OutOfRangeStep(OutOfRangeAction.ANEW, leader_start)
-    return OutOfRangeStep(OutOfRangeAction.GO_ON, end_offset)  # the leader has moved on since
+        return OutOfRangeStep(OutOfRangeAction.RESET, leader_start)
+    return OutOfRangeStep(OutOfRangeAction.RETRY, end_offset)  # the leader has moved on since

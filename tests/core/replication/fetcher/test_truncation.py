@@ -62,10 +62,10 @@ def test_logs_are_cut_to_just_what_they_have_in_common(common: list[int], mine: 
 @pytest.mark.parametrize(
     ("end", "leader_start", "leader_end", "step"),
     [
-        (10, 0, 7, OutOfRangeStep(OutOfRangeAction.CUT, 7)),
-        (10, 12, 30, OutOfRangeStep(OutOfRangeAction.ANEW, 12)),
-        (10, 5, 30, OutOfRangeStep(OutOfRangeAction.GO_ON, 10)),
-        (10, 10, 10, OutOfRangeStep(OutOfRangeAction.GO_ON, 10)),
+        (10, 0, 7, OutOfRangeStep(OutOfRangeAction.TRUNCATE, 7)),
+        (10, 12, 30, OutOfRangeStep(OutOfRangeAction.RESET, 12)),
+        (10, 5, 30, OutOfRangeStep(OutOfRangeAction.RETRY, 10)),
+        (10, 10, 10, OutOfRangeStep(OutOfRangeAction.RETRY, 10)),
     ],
 )
 def test_after_out_of_range(end: int, leader_start: int, leader_end: int, step: OutOfRangeStep) -> None:
