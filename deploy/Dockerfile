@@ -6,7 +6,7 @@
 # It takes the environment of Apache Kafka's image (KAFKA_..., CLUSTER_ID, /mnt/shared/config/server.properties), and
 # MOLDAU_... for what only Moldau has. Clients: 9092. Health and metrics: 9644. Data: /var/lib/moldau.
 #
-# Other commands of Moldau run of it too: docker run --entrypoint moldau moldau registry --help
+# It also runs other Moldau commands: docker run --entrypoint moldau moldau registry --help
 
 FROM python:3.13-slim-bookworm AS build
 WORKDIR /source
@@ -25,7 +25,7 @@ RUN --mount=type=bind,from=build,source=/dist,target=/dist \
     python -m pip install --no-cache-dir --disable-pip-version-check -c /tmp/versions.txt "$(echo /dist/*.whl)[security,console,schema,connect]" \
     && rm /tmp/versions.txt \
     && install -d -m 0775 -o 10001 -g 0 /var/lib/moldau /var/lib/moldau.formatted /etc/moldau
-# Any user of group 0 will do as well: some platforms choose one.
+# Any user in group 0 works too, because some platforms assign their own.
 USER 10001:0
 WORKDIR /var/lib/moldau
 VOLUME /var/lib/moldau

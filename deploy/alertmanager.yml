@@ -1,4 +1,4 @@
-# Who hears of alerts. Fill in the receiver `on-call`: one of the examples is enough.
+# Alert routing. Fill in the receiver `on-call`: one of the examples is enough.
 # Until then alerts are only shown, at Alertmanager's port 9093.
 route:
   receiver: on-call
@@ -28,7 +28,7 @@ receivers:
     #   - url: https://example.org/alerts
 
 inhibit_rules:
-  # A broker that is away explains what follows from it.
+  # A missing broker suppresses the alerts that it causes.
   - source_matchers: ['alertname=~"MoldauDown|MoldauBrokerAway"']
     target_matchers: ['alertname=~"MoldauUnderReplicated|MoldauUnderMinIsr"']
     equal: [job]

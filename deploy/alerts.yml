@@ -1,4 +1,4 @@
-# What should wake somebody, and what should be looked at in the morning. The names are those of docs/metrics.md.
+# Alert rules for the metrics in docs/reference/metrics.md.
 # `critical`: clients fail, or will soon. `warning`: there is time until the next working day.
 groups:
   - name: moldau-brokers
@@ -12,7 +12,7 @@ groups:
           summary: "{{ $labels.instance }} does not answer"
           action: "Look at the service's status and log on that machine: `moldau doctor`, `systemctl status moldau`."
       - alert: MoldauNothingScraped
-        # What is not scraped raises no other alert: a pod that was deleted, a list of targets that is empty.
+        # Without scraping no other alert fires, for example after a pod was deleted or with an empty target list.
         expr: absent(up{job="moldau"})
         for: 5m
         labels: {severity: critical}
@@ -91,7 +91,7 @@ groups:
           summary: "{{ $labels.instance }} could not write to its disk"
           action: "Free space, or replace the disk: the broker's log says which."
       - alert: MoldauDiskWillBeFull
-        # At the pace of the last six hours, within a day. Retention makes a sawtooth: an ample disk is left alone.
+        # Full within a day at the rate of the last six hours. Only if over half full: retention causes a sawtooth.
         expr: >-
           predict_linear(moldau_log_directory_free_bytes[6h], 86400) < 0
           and moldau_log_directory_free_bytes / moldau_log_directory_size_bytes < 0.5
@@ -140,13 +140,13 @@ groups:
 
   - name: moldau-groups
     rules:
-      # A group's coordinator exports its lag. Without `instance` a group keeps its history when it moves. Whoever looked
-      # at a topic with Kafka's console consumer leaves a group that nobody misses.
+      # A group's coordinator exports its lag. Without `instance` a group keeps its history when it moves. Groups of
+      # Kafka's console consumer are abandoned after use, so they are ignored.
       - record: moldau:consumergroup_lag:sum
         expr: max by (job, consumergroup, topic) (kafka_consumergroup_lag_sum{consumergroup!~"console-consumer-.*"})
       - alert: MoldauConsumerLagGrows
-        # Its least lag of five minutes is above its most of a quarter of an hour before, twice in a row: it grows for
-        # long. A burst that is worked off, a job that runs every few minutes and a large but steady lag are silent.
+        # Sustained growth: the minimum lag over five minutes exceeds the maximum 15 minutes earlier, twice in a row.
+        # Bursts, periodic jobs and a large but steady lag do not trigger it.
         expr: >-
           min_over_time(moldau:consumergroup_lag:sum[5m])
           > max_over_time(moldau:consumergroup_lag:sum[5m] offset 15m)

@@ -60,7 +60,7 @@ services:
   console:
     build: *build
     image: ${MOLDAU_IMAGE:-moldau}
-    # Without logins in the cluster it listens on 127.0.0.1 only. Here that is this machine's.
+    # Without logins in the cluster it listens on 127.0.0.1 only. So it uses the host's network.
     network_mode: host
     entrypoint: [moldau, console, --registry, "http://localhost:8081"]
     environment:

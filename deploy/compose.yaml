@@ -1,4 +1,4 @@
-# A broker, and what shows and watches it:
+# One broker with the console and monitoring:
 #
 #   docker compose -f deploy/compose.yaml up --build            # with the console, Prometheus, Alertmanager and Grafana
 #   docker compose -f deploy/compose.yaml up --build moldau     # the broker only
@@ -33,7 +33,7 @@ services:
   console:
     build: *build
     image: ${MOLDAU_IMAGE:-moldau}
-    # Without logins in the cluster it listens on 127.0.0.1 only. Here that is this machine's.
+    # Without logins in the cluster it listens on 127.0.0.1 only. So it uses the host's network.
     network_mode: host
     entrypoint: [moldau, console]
     environment:

@@ -1,11 +1,11 @@
-# The image is built of deploy/Dockerfile.
+# The image is built from deploy/Dockerfile.
 image:
   repository: moldau
   tag: ""          # default: the chart's appVersion
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 fullnameOverride: ""
-# "": made of the namespace and the release's name. Volumes that were used before need the id that they have.
+# "": derived from the namespace and release name. Reused volumes need their existing id.
 clusterId: ""
 
 # Nodes. The first `controllers` of them keep the metadata and elect leaders; it must not change later.
@@ -19,7 +19,7 @@ config:
 
 storage:
   # When controllers format an empty volume. install: until the first `helm upgrade`. always: for a replaced volume.
-  # never: for a running cluster whose manifests come from `helm template`. Brokers without a vote always may.
+  # never: for a running cluster whose manifests come from `helm template`. Broker-only nodes always format.
   format: install
   size: 100Gi
   storageClassName: ""     # "": the cluster's default
@@ -77,7 +77,7 @@ extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []
 
-# So many nodes may be away when machines are drained.
+# How many nodes may be unavailable while machines are drained.
 podDisruptionBudget:
   maxUnavailable: 1
 
@@ -90,7 +90,7 @@ metrics:
   dashboards: false
   dashboardLabels: {grafana_dashboard: "1"}
 
-# The console and the schema registry want logins (`sasl`) as soon as others than the pod itself can reach them. Without
+# The console and the schema registry require logins (`sasl`) if they are reachable from outside their pod. Without
 # them the console listens in its pod only: `kubectl port-forward` opens it.
 console:
   enabled: false

@@ -1,4 +1,4 @@
-# Where Grafana finds the numbers: the compose file's Prometheus.
+# Grafana's data source: the compose file's Prometheus.
 apiVersion: 1
 datasources:
   - name: Prometheus

@@ -5,7 +5,7 @@
 {{- $name | trunc 40 | trimSuffix "-" }}
 {{- end }}
 
-{{- /* A setting's value as text: YAML's whole numbers come as floating ones. */}}
+{{- /* A setting's value as text: Helm parses YAML integers as floats. */}}
 {{- define "moldau.text" -}}
 {{- if and (kindIs "float64" .) (eq (floor .) .) }}{{ int64 . }}{{ else }}{{ . }}{{ end }}
 {{- end }}
@@ -27,17 +27,17 @@ image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 {{- end }}
 
-{{- /* Where a node is for the others: behind the headless service. */}}
+{{- /* A node's host name in the headless service. */}}
 {{- define "moldau.domain" -}}
 {{ include "moldau.name" . }}-nodes.{{ .Release.Namespace }}.svc
 {{- end }}
 
-{{- /* Not empty if the registry serves https: the console sends its users' passwords in no other way. */}}
+{{- /* Not empty if the registry serves https: the console sends passwords only over https. */}}
 {{- define "moldau.registryHttps" -}}
 {{- if and .Values.registry.enabled .Values.registry.https .Values.tls.enabled .Values.sasl.enabled }}true{{ end }}
 {{- end }}
 
-{{- /* Where a registry with https is for the other registries. */}}
+{{- /* The name by which registries reach each other over https. */}}
 {{- define "moldau.registryDomain" -}}
 {{ include "moldau.name" . }}-registries.{{ .Release.Namespace }}.svc
 {{- end }}

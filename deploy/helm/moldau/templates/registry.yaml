@@ -5,7 +5,7 @@
 {{- $https := include "moldau.registryHttps" . }}
 {{- if $https }}
 {{- $command = printf "registry --listener 0.0.0.0:8081 --advertise \"https://$POD_NAME.%s:8081\" --certificate /etc/moldau/tls" (include "moldau.registryDomain" .) }}
-# Registries send writes on to the one that leads. A certificate cannot contain the addresses of pods, so each pod has a
+# Registries forward writes to their leader. A certificate cannot contain the addresses of pods, so each pod has a
 # name: by this Service, and a StatefulSet.
 apiVersion: v1
 kind: Service

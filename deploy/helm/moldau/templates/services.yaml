@@ -1,5 +1,5 @@
 {{- include "moldau.check" . }}
-# Clients begin here, and hear from there where each node is.
+# The bootstrap address for clients.
 apiVersion: v1
 kind: Service
 metadata:
@@ -43,7 +43,7 @@ metadata:
 spec:
   type: {{ $.Values.external.type }}
   externalTrafficPolicy: Local
-  # A node that is behind still leads partitions.
+  # A lagging node still leads partitions.
   publishNotReadyAddresses: true
   selector:
     statefulset.kubernetes.io/pod-name: {{ include "moldau.name" $ }}-{{ $id }}

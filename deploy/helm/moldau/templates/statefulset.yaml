@@ -34,7 +34,7 @@ spec:
         {{- end }}
       annotations: {{- toYaml $annotations | nindent 8 }}
     spec:
-      # Variables of services look like settings.
+      # Service environment variables would be mistaken for settings.
       enableServiceLinks: false
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
@@ -74,7 +74,7 @@ spec:
       containers:
         - name: moldau
           {{- include "moldau.image" . | nindent 10 }}
-          # Nodes behind the controllers are brokers only.
+          # Nodes after the controllers are brokers only.
           command: [sh, -euc]
           args:
             - |
@@ -173,12 +173,12 @@ spec:
             {{- if .Values.external.enabled }}
             - {name: external, containerPort: 9094}
             {{- end }}
-          # Nothing answers before the logs are recovered, which may take long after a crash.
+          # Nothing responds before the logs are recovered, which may take long after a crash.
           startupProbe:
             httpGet: {path: /livez, port: metrics}
             periodSeconds: 2
             failureThreshold: 900
-          # An update, and whoever drains machines, goes on to the next node once the replicas of this one are in sync.
+          # Updates and drains move to the next node once this node's replicas are in sync.
           readinessProbe:
             httpGet: {path: /readyz/replicas, port: metrics}
             periodSeconds: 5

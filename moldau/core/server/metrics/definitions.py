@@ -1,4 +1,4 @@
-"""Declares every exported metric: name, type, labels and help text. docs/metrics.md shows the same table.
+"""Declares every exported metric: name, type, labels and help text. docs/reference/metrics.md shows the same table.
 
 Names are those that Kafka dashboards use: the JMX exporter's (`kafka_server_...`, as in its example configuration and
 Strimzi's) and kafka_exporter's (`kafka_topic_...`, `kafka_consumergroup_...`). Moldau's own begin with `moldau_`.

@@ -8,7 +8,7 @@ from pathlib import Path
 import moldau
 from moldau.core.server.metrics import definitions
 
-PAGE = Path(moldau.__file__).parents[1] / "docs" / "metrics.md"
+PAGE = Path(moldau.__file__).parents[1] / "docs" / "reference" / "metrics.md"
 ROW = re.compile(r"^\| `([a-z_:]+)`((?: `[a-zA-Z_]+`)*) \| (counter|gauge|histogram) \| (.+) \|$", re.MULTILINE)
 
 
