@@ -176,9 +176,9 @@ class Connection:
         """Adds a callback for a given or file-based access token: librdkafka accepts one in no other way."""
         settings: dict[str, Any] = dict(self.settings)
         if "OAUTHBEARER" in (settings.get("sasl.mechanism"), settings.get("sasl.mechanisms")):
-            from moldau.client.net.access_token import access_token, is_in_file
+            from moldau.client.net.access_token import access_token, is_token_file
 
-            if settings.get("sasl.password") or is_in_file(self.settings):
+            if settings.get("sasl.password") or is_token_file(self.settings):
                 settings["oauth_cb"] = lambda _: tuple(access_token(self.settings))
         return settings
 

@@ -240,11 +240,11 @@ class Authorizer:
         key = (principal, host, operation, resource, None)
         known = self._cache.get(key)
         if known is None:
-            known = self._some(principal, host, operation, resource)
+            known = self._allows_any(principal, host, operation, resource)
             self._remember(key, known)
         return known
 
-    def _some(self, principal: str, host: str, operation: int, resource: int) -> bool:
+    def _allows_any(self, principal: str, host: str, operation: int, resource: int) -> bool:
         # Kafka first checks a dummy name, so that super users and open clusters pass whatever is denied.
         if self.allows(principal, host, operation, resource, "hardcode"):
             return True

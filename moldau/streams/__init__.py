@@ -16,7 +16,7 @@ from moldau.streams.dsl.app import App
 from moldau.streams.dsl.expressions import Expr, col
 from moldau.streams.dsl.topology import Grouped, Stream, Table
 from moldau.streams.dsl.windows import Tumbling, tumbling
-from moldau.streams.errors import MissingExtra, StateMismatch, TaskFailed, need_engine
+from moldau.streams.errors import MissingExtra, StateMismatch, TaskFailed, require_streams_extra
 
 if TYPE_CHECKING:
     from moldau.streams.testing import TestDriver
@@ -45,7 +45,7 @@ __all__ = [
 
 def __getattr__(name: str) -> Any:
     if name == "TestDriver":
-        need_engine()
+        require_streams_extra()
         from moldau.streams.testing import TestDriver
 
         return TestDriver

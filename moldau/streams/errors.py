@@ -43,7 +43,7 @@ class MissingExtra(MoldauError):
     """The `streams` extra is not installed."""
 
 
-def need_engine() -> None:
+def require_streams_extra() -> None:
     """Raise MissingExtra unless the packages that run a program are installed."""
     if find_spec("polars") is None or find_spec("numpy") is None:
         raise MissingExtra(f"running a stream program needs polars and numpy: {install_command('streams')}")

@@ -36,5 +36,5 @@ class AckMonitor:
         elif waiting and now_s - self._last_s > self._timeout_s:
             raise KafkaException(KafkaError(KafkaError._MSG_TIMED_OUT))
         elif now_s - self._diagnosed_s > _LOOK_S:
-            self._trouble.look()
+            self._trouble.check_now()
             self._diagnosed_s = self._now_s()

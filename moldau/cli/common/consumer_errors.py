@@ -8,7 +8,7 @@ from typing import Any
 _ABOUT_GROUPS = frozenset({14, 15, 16, 30})
 
 
-def matters_without_group(error: Any) -> bool:
+def affects_groupless_consumer(error: Any) -> bool:
     """Whether a consumer that joins no group must handle this error.
 
     librdkafka still looks up the coordinator of its group.id, which may be unavailable or not authorized.

@@ -13,7 +13,7 @@ import click
 
 from moldau.cli.admin.topics import PARTITIONS
 from moldau.cli.common.ack_monitor import AckMonitor
-from moldau.cli.common.consumer_errors import matters_without_group
+from moldau.cli.common.consumer_errors import affects_groupless_consumer
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.invocation import with_invocation
 from moldau.cli.common.options import NumberRange, client_overrides, connection_options, output_option
@@ -122,7 +122,7 @@ def _consume(connection: Connection, topic: str, count: int, check: Callable[[],
                 if error is not None:
                     if error.code() == KafkaError._PARTITION_EOF:
                         going.discard(record.partition())
-                    elif matters_without_group(error):
+                    elif affects_groupless_consumer(error):
                         measured.failed += 1
                     continue
                 measured.records += 1

@@ -20,7 +20,7 @@ from typing import Any
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Message, TopicPartition
 
 from moldau.cli.common.ack_monitor import AckMonitor
-from moldau.cli.common.consumer_errors import matters_without_group
+from moldau.cli.common.consumer_errors import affects_groupless_consumer
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.quickstart.line_counts import LineCounts, LineRecord
 from moldau.client.admin.admin_client import Admin
@@ -209,7 +209,7 @@ class LogPipeline:
                 if error is not None:
                     if error.code() == KafkaError._PARTITION_EOF:
                         open_partitions.discard(partition)
-                    elif matters_without_group(error):
+                    elif affects_groupless_consumer(error):
                         raise KafkaException(error)
                     continue
                 key, value, header, timestamp_ms = _record(message)

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 
-from moldau.cli.common.consumer_errors import matters_without_group
+from moldau.cli.common.consumer_errors import affects_groupless_consumer
 
 Key = tuple[str, int]
 
@@ -98,7 +98,7 @@ def _read_ranges(consumer: Consumer, searches: Mapping[Key, _TailSearch], timeou
             key = (message.topic() or "", message.partition() or 0)
             error = message.error()
             if error is not None and error.code() != KafkaError._PARTITION_EOF:
-                if matters_without_group(error):
+                if affects_groupless_consumer(error):
                     raise KafkaException(error)
                 continue
             if key in unread and (error is not None or not searches[key].take(message.offset() or 0)):

@@ -14,7 +14,7 @@ from typing import Any, Self
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, TopicPartition
 
-from moldau.cli.common.consumer_errors import matters_without_group
+from moldau.cli.common.consumer_errors import affects_groupless_consumer
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.offset_ranges import warn_if_not_milliseconds
 from moldau.cli.common.output import ClientErrorPrinter
@@ -256,7 +256,7 @@ class CliConsumer:
     def _handle_event(self, event: Message) -> None:
         """Handle a partition EOF or an error. Raises KafkaException."""
         error, key = event.error(), _key(event)
-        if error is None or (self._group is None and not matters_without_group(error)):
+        if error is None or (self._group is None and not affects_groupless_consumer(error)):
             return
         if error.code() in _RECOVERABLE:
             self._warnings(error)

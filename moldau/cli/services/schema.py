@@ -108,9 +108,9 @@ def client_of(
     user, password = settings.get("sasl.username", ""), settings.get("sasl.password", "")
     token = ""
     if settings.get("sasl.mechanism", settings.get("sasl.mechanisms", "")) == "OAUTHBEARER":
-        from moldau.client.net.access_token import access_token, can_have_token
+        from moldau.client.net.access_token import access_token, supports_token_settings
 
-        token, user, password = access_token(settings).text if can_have_token(settings) else "", "", ""
+        token, user, password = access_token(settings).text if supports_token_settings(settings) else "", "", ""
     return RegistryClient(
         url or chosen.registry or DEFAULT_URL,
         user=user,

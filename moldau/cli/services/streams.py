@@ -39,10 +39,10 @@ def run(program: str, connection: Connection, http: str | None, once: bool) -> i
     Example:
       moldau streams run pages:app -b localhost:9092
     """
-    from moldau.streams.errors import need_engine
+    from moldau.streams.errors import require_streams_extra
 
     app = load(program)
-    need_engine()
+    require_streams_extra()
     from moldau.streams.runtime.process import run as run_app
 
     connection = app_connection(app, connection)

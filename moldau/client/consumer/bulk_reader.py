@@ -284,7 +284,7 @@ class BulkReader:
             time.sleep(min(timeout_s, _RETRY_S))
             return []
         links = {flight.link: address for address, flight in self._in_flight.items()}
-        ready = [link for link in links if link.has_bytes()] or _readable(links, timeout_s)
+        ready = [link for link in links if link.has_buffered_data()] or _readable(links, timeout_s)
         parts: list[FetchedPartition] = []
         for link in ready:
             flight = self._in_flight.pop(links[link])

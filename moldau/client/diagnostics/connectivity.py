@@ -176,9 +176,9 @@ class FailureWatch:
         look = self._had_error or (long and not self._probed)
         self._had_error, self._probed = False, long
         if look:
-            self.look()
+            self.check_now()
 
-    def look(self) -> None:
+    def check_now(self) -> None:
         """Raise AdvertisedUnreachable or LogDirUnwritable if further waiting cannot help.
 
         Call it directly if the client reports no errors: on a full disk librdkafka just retries.

@@ -49,15 +49,17 @@ _known: dict[tuple[str, ...], tuple[AccessToken, float]] = {}  # each with the t
 _guard = threading.Lock()
 
 
-def is_in_file(settings: Mapping[str, str]) -> bool:
+def is_token_file(settings: Mapping[str, str]) -> bool:
     """Whether the token is read from a file, like a Kubernetes service account token."""
     return urlsplit(settings.get(ENDPOINT, "")).scheme == "file"
 
 
-def can_have_token(settings: Mapping[str, str]) -> bool:
+def supports_token_settings(settings: Mapping[str, str]) -> bool:
     """Whether `access_token` supports these settings. librdkafka also has other grant types and callbacks."""
-    by_secret = settings.get(GRANT, "client_credentials") == "client_credentials" and _given(settings, CLIENT_ID)
-    return bool(settings.get("sasl.password") or is_in_file(settings) or (settings.get(ENDPOINT) and by_secret))
+    by_secret = settings.get(GRANT, "client_credentials") == "client_credentials" and _setting_value(
+        settings, CLIENT_ID
+    )
+    return bool(settings.get("sasl.password") or is_token_file(settings) or (settings.get(ENDPOINT) and by_secret))
 
 
 def access_token(settings: Mapping[str, str]) -> AccessToken:
@@ -65,32 +67,32 @@ def access_token(settings: Mapping[str, str]) -> AccessToken:
     given = settings.get("sasl.password")
     if given:
         return AccessToken(given, time.time() + LIFE_S)
-    if not can_have_token(settings):
+    if not supports_token_settings(settings):
         raise LoginFailed(f"OAUTHBEARER needs an access token in sasl.password, or {ENDPOINT} and {CLIENT_ID}")
-    if is_in_file(settings):
+    if is_token_file(settings):
         path = Path(unquote(urlsplit(settings[ENDPOINT]).path))
         try:
             text = path.read_text().strip()
         except (OSError, ValueError) as error:
             why = error.strerror if isinstance(error, OSError) else "not a text"
             raise LoginFailed(f"no access token in {path}: {why}") from None
-        return AccessToken(text, _end_of(text) or time.time() + LIFE_S)
-    asked = tuple(_given(settings, key) for key in (ENDPOINT, CLIENT_ID, CLIENT_SECRET, SCOPE, CA))
+        return AccessToken(text, _expiry_of(text) or time.time() + LIFE_S)
+    asked = tuple(_setting_value(settings, key) for key in (ENDPOINT, CLIENT_ID, CLIENT_SECRET, SCOPE, CA))
     with _guard:  # held during the request, so that other threads wait for the same token
         token, due_s = _known.get(asked, (None, 0.0))
         if token is None or time.time() >= due_s:
             begun_s = time.time()
-            token = _asked_for(settings)
+            token = _request_token(settings)
             _known[asked] = token, begun_s + (token.ends_s - begun_s) * USED
         return token
 
 
-def _given(settings: Mapping[str, str], key: str) -> str:
+def _setting_value(settings: Mapping[str, str], key: str) -> str:
     """A setting's value. Some settings have two names in librdkafka."""
     return settings.get(key) or settings.get(_ALIASES.get(key, key), "")
 
 
-def _asked_for(settings: Mapping[str, str]) -> AccessToken:
+def _request_token(settings: Mapping[str, str]) -> AccessToken:
     url = settings[ENDPOINT]
     status, body = _post(url, settings)
     try:
@@ -106,7 +108,7 @@ def _asked_for(settings: Mapping[str, str]) -> AccessToken:
     if not isinstance(text, str):
         raise LoginFailed(f"the response from {url} contains no access token")
     life_s = answer.get("expires_in")
-    ends_s = time.time() + life_s if isinstance(life_s, int | float) else _end_of(text)
+    ends_s = time.time() + life_s if isinstance(life_s, int | float) else _expiry_of(text)
     return AccessToken(text, ends_s or time.time() + LIFE_S)
 
 
@@ -115,7 +117,9 @@ def _post(url: str, settings: Mapping[str, str]) -> tuple[int, bytes]:
     form = {"grant_type": "client_credentials", **({"scope": scope} if scope else {})}
     headers = {
         "Accept": "application/json",
-        "Authorization": basic_authorization(_given(settings, CLIENT_ID), _given(settings, CLIENT_SECRET)),
+        "Authorization": basic_authorization(
+            _setting_value(settings, CLIENT_ID), _setting_value(settings, CLIENT_SECRET)
+        ),
         "Content-Type": "application/x-www-form-urlencoded",
     }
     try:
@@ -128,7 +132,7 @@ def _post(url: str, settings: Mapping[str, str]) -> tuple[int, bytes]:
         raise LoginFailed(f"no access token from {url}: {getattr(error, 'strerror', '') or error}") from None
 
 
-def _end_of(token: str) -> float:
+def _expiry_of(token: str) -> float:
     """The expiry of a JSON Web Token; 0 if it has none."""
     try:
         claims = token.split(".")[1]

@@ -9,7 +9,7 @@ import tempfile
 from collections.abc import Mapping
 
 from moldau.client.errors import LoginFailed
-from moldau.client.net.access_token import access_token, can_have_token
+from moldau.client.net.access_token import access_token, supports_token_settings
 from moldau.security.errors import AuthenticationFailed
 from moldau.security.sasl import sasl_client
 from moldau.security.sasl.sasl_client import MECHANISMS, OAUTHBEARER, SaslClientMessages
@@ -73,7 +73,7 @@ def can_log_in(settings: Mapping[str, str]) -> bool:
 
 def _supports_mechanism(settings: Mapping[str, str]) -> bool:
     mechanism = mechanism_of(settings)
-    return mechanism in MECHANISMS or (mechanism == OAUTHBEARER and can_have_token(settings))
+    return mechanism in MECHANISMS or (mechanism == OAUTHBEARER and supports_token_settings(settings))
 
 
 def sasl_dialogue(settings: Mapping[str, str], nonce: str = "") -> SaslClientMessages:

@@ -135,7 +135,7 @@ class BrokerConnection:
         """For selectors: readable when a response starts to arrive."""
         return self._socket.fileno()
 
-    def has_bytes(self) -> bool:
+    def has_buffered_data(self) -> bool:
         """Whether TLS has buffered bytes that a selector cannot see."""
         return isinstance(self._socket, ssl.SSLSocket) and self._socket.pending() > 0
 

@@ -32,7 +32,7 @@ from moldau.connect.files.listings import DirectoryListings
 from moldau.connect.files.positions import FilePosition, LineBlock, LineChunk, last_line_end, whole_characters
 from moldau.connect.files.rotation_names import is_dated, oldest_first, original_path, without_numbers
 from moldau.connect.files.rotations import RotationSearch, SearchContext, claim_copies
-from moldau.connect.files.trackers import TrackedFile, TrackedFiles, opened
+from moldau.connect.files.trackers import TrackedFile, TrackedFiles, open_with_stat
 
 MAX_LINE_BYTES = 1 << 19
 _READ_BYTES = 1 << 17  # bytes per read, unless a line is longer: data that fits the CPU cache splits twice as fast
@@ -131,7 +131,7 @@ class FileFollower:
         return blocks
 
     @property
-    def found_little(self) -> bool:
+    def is_scan_unproductive(self) -> bool:
         """Whether there is no backlog, and the last scan cost more than reading the new data."""
         return not self._backlog and self._read_since_scan < _BYTES_PER_SCAN * len(self._open)
 
@@ -383,7 +383,7 @@ class FileFollower:
 
     def _opened(self, path: str, key: str) -> tuple[int, FileStat] | None:
         try:
-            return opened(self._files, path)
+            return open_with_stat(self._files, path)
         except FileNotFoundError:  # renamed since its name was read
             self._search_ms[key] = self._now_ms
         except OSError as error:

@@ -39,7 +39,7 @@ def is_pattern(path: str) -> bool:
     return _SPECIAL.search(path) is not None or _BRACES.search(path) is not None
 
 
-def rejoined(parts: Iterable[str]) -> list[str]:
+def rejoin_braces(parts: Iterable[str]) -> list[str]:
     """The entries of a list that was split at every comma, also at those in {a,b}."""
     entries: list[str] = []
     pending: list[str] = []

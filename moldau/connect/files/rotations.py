@@ -20,7 +20,7 @@ from moldau.connect.files.file_system import COMPRESSED_NAMES, FileId, FileStat,
 from moldau.connect.files.generations import HEAD_BYTES, FileGenerations, has_head, head_of, inode_of
 from moldau.connect.files.gzip_files import GZIP, LENGTH_MODULUS, peek_gzip
 from moldau.connect.files.listings import DirectoryListing, DirectoryListings
-from moldau.connect.files.trackers import TrackedFiles, opened, same_start
+from moldau.connect.files.trackers import TrackedFiles, open_with_stat, same_start
 
 _SHORTEST_HEAD = 128  # a shorter one is too likely to be a header that every rotation has
 _SHORTEST_PROOF = 32  # bytes that must match if a file's name has nothing in common with the followed one
@@ -349,7 +349,7 @@ class RotationSearch:
 
     @contextmanager
     def _opened(self, path: str) -> Iterator[tuple[int, FileStat]]:
-        handle, found = opened(self._sources.files, path)
+        handle, found = open_with_stat(self._sources.files, path)
         try:
             if found.id != self._seen[path].id:
                 raise FileNotFoundError(path)

@@ -27,7 +27,7 @@ from moldau.connect.connector import SourceConnector
 from moldau.connect.files import oversized
 from moldau.connect.files.file_system import OsLogFiles
 from moldau.connect.files.follower import MAX_OPEN_FILES, FileFollower
-from moldau.connect.files.globs import alternatives, is_pattern, rejoined
+from moldau.connect.files.globs import alternatives, is_pattern, rejoin_braces
 from moldau.connect.files.multiline import MultilineAssembler, lines_of
 from moldau.connect.files.parsing import parsers
 from moldau.connect.files.parsing.parsed_line import LineParser, ParsedLine, value_of
@@ -99,7 +99,7 @@ class FileSource(SourceConnector):
         except (LookupError, ValueError):
             problems["encoding"] = f"unsupported encoding {self.encoding!r}; examples are UTF-8 and windows-1252"
         try:
-            for path in rejoined(self.file):
+            for path in rejoin_braces(self.file):
                 alternatives(path)
         except ValueError as error:
             problems["file"] = str(error)
@@ -117,7 +117,7 @@ class FileSource(SourceConnector):
                 closed += [generation] if at.get("closed") else []
         ran_ms = max((int(at["seen"] or 0) for _, at in positions if "seen" in at), default=None)
         self._has_run = ran_ms is not None
-        paths = [os.path.abspath(os.path.expanduser(path)) for path in rejoined(self.file)]
+        paths = [os.path.abspath(os.path.expanduser(path)) for path in rejoin_braces(self.file)]
         for path in paths:
             older = positions.get({"filename": path})
             if older is not None and all(position.key != path for position in known.values()):
@@ -171,7 +171,7 @@ class FileSource(SourceConnector):
         began = time.thread_time()
         blocks = self._follower.read(now_ms)
         # Scanning thousands of files is slow and always finds a line or two, so let more accumulate.
-        pause_s = _LOOK_SHARE * (time.thread_time() - began) if self._follower.found_little else 0.0
+        pause_s = _LOOK_SHARE * (time.thread_time() - began) if self._follower.is_scan_unproductive else 0.0
         self._look_s = time.monotonic() + (pause_s if pause_s > _LOOK_S else 0.0)
         if self._events is not None:
             blocks = [whole for block in blocks for whole in self._events.whole(block, now_ms)]

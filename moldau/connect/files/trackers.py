@@ -58,7 +58,7 @@ class TrackedFiles:
         """Valid until another file is opened. Raises OSError; FileNotFoundError if the file has moved."""
         handle = self.handles.pop(tracker.id, None)
         if handle is None:
-            handle, found = opened(self._files, tracker.path)
+            handle, found = open_with_stat(self._files, tracker.path)
             if found.id != tracker.id:
                 self._files.close(handle)
                 raise FileNotFoundError(tracker.path)
@@ -96,7 +96,7 @@ def same_start(files: LogFiles, one: int, other: int, size: int) -> bool:
     return all(files.pread(one, length, at) == files.pread(other, length, at) for at in (0, size - length))
 
 
-def opened(files: LogFiles, path: str) -> tuple[int, FileStat]:
+def open_with_stat(files: LogFiles, path: str) -> tuple[int, FileStat]:
     """A descriptor and the file's state. Raises OSError, also for an incomplete gzip file."""
     handle = files.open(path)
     try:

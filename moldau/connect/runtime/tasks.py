@@ -86,7 +86,7 @@ class WorkerTask:
         """Restart a failed task without waiting for the backoff."""
         self._woken.set()
 
-    def ask_to_stop(self) -> None:
+    def request_stop(self) -> None:
         self.stopping.request()
         self._woken.set()
 

@@ -207,7 +207,7 @@ class ConnectWorker:
 
     def _end(self, tasks: list[WorkerTask]) -> list[str]:
         for task in tasks:
-            task.ask_to_stop()
+            task.request_stop()
         deadline = time.monotonic() + self.settings.stop_ms / 1000
         until = time.monotonic() + min(_INTERRUPT_AFTER_S, self.settings.stop_ms / 2000)
         while blocked := [task for task in tasks if not task.join(min(until, deadline))]:

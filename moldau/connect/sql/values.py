@@ -94,14 +94,14 @@ _AS_IS: dict[ColumnKind, set[type]] = {
 }
 
 
-def shortened(value: Any) -> str:
+def abbreviate_value(value: Any) -> str:
     """A value for a message."""
     shown = str(value) if isinstance(value, Decimal | date | time) else repr(value)
     return shown if len(shown) < 80 else shown[:77] + "..."
 
 
 def _not_convertible(kind: ColumnKind, value: Any) -> ValueError:
-    return ValueError(f"{shortened(value)} is not {kind.value}")
+    return ValueError(f"{abbreviate_value(value)} is not {kind.value}")
 
 
 def _boolean(value: Any) -> bool:
@@ -140,7 +140,7 @@ def _float(value: Any) -> float:
         return float(value)
     number = _decimal(value, ColumnKind.FLOAT)
     if number.is_finite() and not is_nearest(float(number), number):
-        raise ValueError(f"a floating-point column would round {shortened(value)}: use a numeric column")
+        raise ValueError(f"a floating-point column would round {abbreviate_value(value)}: use a numeric column")
     return float(number)
 
 
@@ -211,7 +211,9 @@ def _date(value: Any) -> date | str:
 
 def _require_microseconds(value: Any) -> None:
     if isinstance(value, str) and _NANOSECONDS.search(value):
-        raise ValueError(f"{shortened(value)} has nanoseconds, and a column keeps only microseconds: use a text column")
+        raise ValueError(
+            f"{abbreviate_value(value)} has nanoseconds, and a column keeps only microseconds: use a text column"
+        )
 
 
 def _time(value: Any) -> time | str:

@@ -247,13 +247,13 @@ class CoordinatorRuntime(Generic[S]):
         slot.records, slot.began_ms = 0, self._clock.monotonic_ms()
         if not self._turn_is_due:
             self._begin_turn()
-            self._ask_for_turn()
+            self._schedule_turn()
         self._load(slot)
 
     def _begin_turn(self) -> None:
         self._left, self._until_ms = LOAD_SLICE_BYTES, self._clock.monotonic_ms() + LOAD_SLICE_MS
 
-    def _ask_for_turn(self) -> None:
+    def _schedule_turn(self) -> None:
         self._turn_is_due = True
         self._call_soon(self._load_turn)
 
@@ -264,7 +264,7 @@ class CoordinatorRuntime(Generic[S]):
             if slot.loading is not None:
                 self._load(slot)
         if not self._turn_is_due and any(slot.loading is not None for slot in self._slots.values()):
-            self._ask_for_turn()
+            self._schedule_turn()
 
     def _load(self, slot: _ShardSlot[S]) -> None:
         try:

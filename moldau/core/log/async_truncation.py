@@ -91,7 +91,7 @@ class AsyncTruncation:
             self._around.on_failure(f"{log.directory} cannot be truncated: {error}")
 
     @property
-    def _is_late(self) -> bool:
+    def _is_outdated(self) -> bool:
         """Whether the log has changed or is moving. The requester must then decide again."""
         log = self._log
         return self._over or log.offline or log.generation != self._generation or log.in_flight is not None
@@ -99,7 +99,7 @@ class AsyncTruncation:
     def _scan_step(self, learning: Iterator[ProducerStateManager | None]) -> None:
         """Scan the next batches. The last item of `learning` is the producer state."""
         log = self._log
-        if self._is_late:
+        if self._is_outdated:
             self.finish()
             return
         self.slices += 1
@@ -118,7 +118,7 @@ class AsyncTruncation:
 
     def _snapshot_written(self, _: object, failure: BaseException | None) -> None:
         log = self._log
-        if self._is_late:
+        if self._is_outdated:
             self.finish()
             return
         if failure is None:

@@ -265,7 +265,7 @@ class LogReader:
         if self.synced_at[0] in gone:
             self.synced_at = (first, 0)
         self._positions = {at: place for at, place in self._positions.items() if at >= offset}
-        self._let_go(gone)
+        self._close_removed(gone)
         return gone
 
     def replace_segments(self, old: list[LogSegment], new: LogSegment) -> None:
@@ -275,9 +275,9 @@ class LogReader:
         following = self.segments[first + 1]
         if self.synced_at[0] in old:
             self.synced_at = (following, 0)
-        self._let_go(old)
+        self._close_removed(old)
 
-    def _let_go(self, gone: list[LogSegment]) -> None:
+    def _close_removed(self, gone: list[LogSegment]) -> None:
         """Close removed segments. Readers keep their open files."""
         for segment in gone:
             if segment in self._opened:

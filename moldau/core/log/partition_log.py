@@ -141,8 +141,8 @@ class PartitionLog(LogReader):
         "held",
         "in_flight",
         "last_watermark",
-        "least_end",
         "listener",
+        "min_truncation_offset",
         "offline",
         "partition",
         "pending_epoch_writes",
@@ -187,7 +187,7 @@ class PartitionLog(LogReader):
         self.replicated_offset = LONG_MAX  # the end offset of all in-sync replicas; unlimited if alone
         self.under_replicated = False  # an assigned replica is out of sync: compaction keeps tombstones and markers
         self.last_watermark = 0  # the high watermark from its previous role or from the checkpoint
-        self.least_end = LONG_MAX  # the lowest end offset after a truncation, until a reader resets it
+        self.min_truncation_offset = LONG_MAX  # the lowest end offset after a truncation, until a reader resets it
         self.append_time = NO_TIMESTAMP  # the last batch's LogAppendTime; -1 with CreateTime
         self.appended_batches = self.appended_bytes = 0  # written since it was opened
         self.closed_cleanly = False  # its files were complete and synced when it was loaded
@@ -226,7 +226,7 @@ class PartitionLog(LogReader):
         self.leader_epochs = epochs
         self.start_offset = start
         self.end_offset = self.written_offset = self.synced_offset = end
-        self.least_end = min(self.least_end, end)
+        self.min_truncation_offset = min(self.min_truncation_offset, end)
         self.written_at = self.synced_at = (segments[-1], segments[-1].size)
         self._positions.clear()
         self._activate()

@@ -117,9 +117,9 @@ class RetentionChecker:
         """Start a check of all hosted logs, unless one is running. `now_ms` is wall-clock time."""
         if not self._todo:
             self._todo = [log for log in self._logs() if log.listener is not None]
-            self._look(now_ms)
+            self._check_slice(now_ms)
 
-    def _look(self, now_ms: int) -> None:
+    def _check_slice(self, now_ms: int) -> None:
         part, self._todo = self._todo[:SLICE], self._todo[SLICE:]
         for log in part:
             try:
@@ -130,7 +130,7 @@ class RetentionChecker:
             if segment is not None:
                 self._held[log] = segment.base_offset
         if self._todo:
-            self._call_soon(lambda: self._look(now_ms))
+            self._call_soon(lambda: self._check_slice(now_ms))
         else:
             self._report_held()
 

@@ -172,7 +172,7 @@ class EncoderSource:
         tagged = sorted(
             (field for field in there if field.tagged.covers(self.version)), key=lambda field: field.tag or 0
         )
-        spare = [field for field in plain if self._is_spare(field)]
+        spare = [field for field in plain if self._is_usually_empty(field)]
         if len(spare) + bool(tagged) < 2:
             self._fields(plain, tagged, source)
             return
@@ -206,7 +206,7 @@ class EncoderSource:
         elif self.flexible:
             self._fixed("x")
 
-    def _is_spare(self, field: FieldSpec) -> bool:
+    def _is_usually_empty(self, field: FieldSpec) -> bool:
         """Whether a field is nearly always empty: an array or nullable value that later versions added, or a null."""
         if field.type == "array":
             return field.versions.low > self.first or field.nullable.covers(self.version)

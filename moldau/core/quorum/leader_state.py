@@ -78,7 +78,7 @@ class LeaderState:
             replica = self._others[key] = QuorumReplicaState(key)
         replica.fetched(offset, leader_end, now_ms)
 
-    def heard(self, key: ReplicaKey, voters: VoterSet, now_ms: int) -> None:
+    def record_contact(self, key: ReplicaKey, voters: VoterSet, now_ms: int) -> None:
         """Record contact for the check-quorum timer: a leader resigns unless a majority keeps fetching."""
         if not voters.includes(key):
             return

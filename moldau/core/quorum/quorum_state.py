@@ -15,7 +15,7 @@ from moldau.core.base.errors import CorruptData
 from moldau.core.base.ids import ZERO_UUID, uuid_from_text, uuid_text
 
 FILE = "quorum-state"
-NOBODY = -1
+NO_NODE = -1
 
 # 0: static voters, by id only. 1: with directory ids (KIP-853).
 _VERSIONS = (0, 1)
@@ -26,8 +26,8 @@ class ElectionState(NamedTuple):
     """A voter's persistent state. `voted_id` is the candidate that it voted for in `epoch`."""
 
     epoch: int = 0
-    leader_id: int = NOBODY
-    voted_id: int = NOBODY
+    leader_id: int = NO_NODE
+    voted_id: int = NO_NODE
     voted_directory_id: bytes = ZERO_UUID
 
 

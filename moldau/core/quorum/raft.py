@@ -22,7 +22,7 @@ from enum import Enum
 from typing import NamedTuple
 
 from moldau.core.quorum.leader_state import NEVER, LeaderState
-from moldau.core.quorum.quorum_state import NOBODY, ElectionState
+from moldau.core.quorum.quorum_state import NO_NODE, ElectionState
 from moldau.core.quorum.voters import ReplicaKey, Voter, VoterEndpoint, VoterSet
 
 log = logging.getLogger("moldau.quorum")
@@ -297,7 +297,7 @@ class Raft:
 
     def _lose_pre_vote(self, now_ms: int) -> None:
         """Follow the known leader again, if any: other voters still reach it."""
-        if self.leader_id not in (NOBODY, self.me.id) and self.leader_endpoints:
+        if self.leader_id not in (NO_NODE, self.me.id) and self.leader_endpoints:
             self._become_follower(self.epoch, self.leader_id, self.leader_endpoints, now_ms)
         else:
             self._enter(RaftRole.UNATTACHED, self.election)
@@ -457,10 +457,10 @@ class Raft:
             else:
                 self._become_unattached(epoch, now_ms)
         elif leader_id >= 0:
-            if self.leader_id not in (NOBODY, leader_id):
+            if self.leader_id not in (NO_NODE, leader_id):
                 log.error("node %d claims to lead epoch %d, which node %d leads", leader_id, epoch, self.leader_id)
                 return False
-            knows_nobody = self.role is not RaftRole.PROSPECTIVE or self.leader_id == NOBODY
+            knows_nobody = self.role is not RaftRole.PROSPECTIVE or self.leader_id == NO_NODE
             if self.role is RaftRole.FOLLOWER:
                 if len(where) > len(self.leader_endpoints):
                     self.leader_endpoints = where
@@ -477,9 +477,9 @@ class Raft:
             return up_to_date and not self._leader_is_alive(now_ms)
         if self.role not in (RaftRole.UNATTACHED, RaftRole.PROSPECTIVE):
             return False
-        if self.election.voted_id != NOBODY:
+        if self.election.voted_id != NO_NODE:
             return ReplicaKey(self.election.voted_id, self.election.voted_directory_id).matches(candidate)
-        if self.leader_id != NOBODY or not up_to_date:
+        if self.leader_id != NO_NODE or not up_to_date:
             return False
         voted = self.election._replace(voted_id=candidate.id, voted_directory_id=candidate.directory_id)
         self.election = self._ready.election = voted
@@ -548,23 +548,23 @@ class Raft:
         """This replica's own log is durable up to `end_offset` (exclusive)."""
         if self.progress is not None:
             self.progress.me.end_offset = end_offset
-            self._agree(self.progress)
+            self._maybe_commit(self.progress)
 
     def replica_fetched(self, key: ReplicaKey, offset: int, now_ms: int) -> None:
         """A replica of this leader's log has everything below `offset`."""
         if self.progress is not None:
             self.progress.fetched(key, offset, self._log_end().offset, now_ms)
             self.on_replica_contact(key, now_ms)
-            self._agree(self.progress)
+            self._maybe_commit(self.progress)
 
     def on_replica_contact(self, key: ReplicaKey, now_ms: int) -> None:
         """Record that a replica has contacted this leader."""
         if self.progress is not None:
-            self.progress.heard(key, self.voters, now_ms)
+            self.progress.record_contact(key, self.voters, now_ms)
             if key.id in self._retry_ms and self.voters.includes(key):
                 self._retry_ms[key.id] = now_ms + self._timing.fetch_timeout_ms // 2
 
-    def _agree(self, progress: LeaderState) -> None:
+    def _maybe_commit(self, progress: LeaderState) -> None:
         agreed = progress.update_high_watermark_alone() if self.alone else progress.update_high_watermark(self.voters)
         if agreed and progress.high_watermark is not None:
             self.advance_high_watermark(progress.high_watermark)

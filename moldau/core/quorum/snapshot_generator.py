@@ -47,13 +47,13 @@ class SnapshotGenerator:
         self._replayed_too_much = False
         self.appended_bytes = 0
         # Use the last record's timestamp, so that loading the snapshot gives the same image as replaying the log.
-        self._go_on(id, snapshot.encode(id, voters, values, timestamp_ms, timestamp_ms), [])
+        self._encode_next_batch(id, snapshot.encode(id, voters, values, timestamp_ms, timestamp_ms), [])
 
-    def _go_on(self, id: SnapshotId, batches: Iterator[bytes], done: list[bytes]) -> None:
+    def _encode_next_batch(self, id: SnapshotId, batches: Iterator[bytes], done: list[bytes]) -> None:
         batch = next(batches, None)
         if batch is not None:
             done.append(batch)
-            self._host.defer(lambda: self._go_on(id, batches, done))
+            self._host.defer(lambda: self._encode_next_batch(id, batches, done))
             return
         content = b"".join(done)
         self._host.worker.submit(lambda: self._store.write(id, content), lambda _none, error: self._written(id, error))

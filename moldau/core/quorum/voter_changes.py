@@ -74,12 +74,12 @@ class VoterChangeHandler:
             return _answer(response, refusal or Refusal(ErrorCode.REQUEST_TIMED_OUT))
         change = self._begin(response)
         voter = Voter(key, endpoints)
-        then = partial(self._asked_versions, change, voter, request.ack_when_committed)
+        then = partial(self._on_api_versions, change, voter, request.ack_when_committed)
         timeout_ms = quorum.config.request_timeout_ms
         quorum.host.links.send(address, ApiVersionsRequest("moldau", "1"), then, timeout_ms, "votes")
         return change.answer
 
-    def _asked_versions(self, change: _PendingVoterChange, voter: Voter, acknowledged_late: bool, answer: Any) -> None:
+    def _on_api_versions(self, change: _PendingVoterChange, voter: Voter, acknowledged_late: bool, answer: Any) -> None:
         """Continue with the new voter's ApiVersions response, which has its kraft.version range."""
         if self._change is not change:
             return

@@ -304,7 +304,7 @@ class FetchSessionCache:
         self.remove(session.id)
         return False
 
-    def go_on(self, session: FetchSession, part: SessionPartition, asked: FetchPartition, now_ms: int) -> None:
+    def update_single(self, session: FetchSession, part: SessionPartition, asked: FetchPartition, now_ms: int) -> None:
         """The fast path of `update` for a request with a single known partition. Also advances the epoch."""
         part.asked = asked
         part.high_watermark = -1

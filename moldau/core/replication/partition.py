@@ -160,7 +160,7 @@ class Partition(LocalReplica):
             return
         if in_sync.complete:
             self.guarded = self.internal
-            self._advance(in_sync.least_end(self.own_end))
+            self._advance(in_sync.min_end_offset(self.own_end))
             self.log.replicated_offset = self.high_watermark
             return
         self.log.under_replicated = True  # the leader knows before the metadata shows it
@@ -342,7 +342,7 @@ class Partition(LocalReplica):
             self._written_waits = [wait for wait in waits if wait[0] > written]
             self._settle([wait for wait in waits if wait[0] <= written], ErrorCode.NONE)
         if in_sync is not None and self._isr_support is not None:
-            in_sync.wrote(written, self._isr_support.now_ms)
+            in_sync.on_leader_append(written, self._isr_support.now_ms)
             self._notify(self.follower_waiters)  # followers fetch uncommitted records too
             if not in_sync.complete:  # with a full ISR, it cannot advance before the followers fetch
                 self.advance()

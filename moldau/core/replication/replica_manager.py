@@ -112,7 +112,7 @@ class ReplicaManager:
         partition_log = self.directories.get(topic, index)
         return None if partition_log is None else self.followed.get((partition_log.topic_id, index))
 
-    def named(self, topic: str | bytes, index: int) -> LocalReplica | None:
+    def replica_by_name_or_id(self, topic: str | bytes, index: int) -> LocalReplica | None:
         """Like `replica`, where the topic may be an id."""
         if isinstance(topic, str):
             return self.replica(topic, index)
@@ -120,7 +120,9 @@ class ReplicaManager:
         partition = partitions[index] if partitions is not None and 0 <= index < len(partitions) else None
         return partition or self.followed.get((topic, index))
 
-    def yields_to(self, partition: Partition, follower: int, broker_epoch: int, offset: int, last_epoch: int) -> bool:
+    def hands_over_to(
+        self, partition: Partition, follower: int, broker_epoch: int, offset: int, last_epoch: int
+    ) -> bool:
         """Whether a follower's fetch must be rejected because it should lead instead. Starts the handover."""
         topic = None if self._image is None else self._image.topics_by_id.get(partition.topic_id)
         if topic is None or not is_successor(
@@ -202,7 +204,7 @@ class ReplicaManager:
             if follower is None:
                 del self._standbys[key]
             elif follower.log is not standby.log:  # the log was replaced
-                self._standbys[key] = standby.over(follower.log)
+                self._standbys[key] = standby.for_new_log(follower.log)
             else:
                 standby.follow(follower.high_watermark)
 
@@ -485,7 +487,7 @@ class ReplicaManager:
         existing.reconfigure(config)
         return existing
 
-    def belongs(self, image: MetadataImage, partition_log: PartitionLog) -> bool:
+    def is_assigned_here(self, image: MetadataImage, partition_log: PartitionLog) -> bool:
         """Whether the metadata has this log's partition on this broker, whoever leads it.
 
         The log of a replica that was reassigned away counts too: this manager deletes it, also after a crash.

@@ -192,9 +192,9 @@ class BrokerServer:
             self._producer_ids.next,
             self._marker_writer.write,
         )
-        self.directories.moves = self.moves = self._make_moves()
-        self.replicas.on_became_leader = self._led
-        self.replicas.on_lost_leadership = self._lost
+        self.directories.moves = self.moves = self._make_alter_log_dirs_manager()
+        self.replicas.on_became_leader = self._on_partition_led
+        self.replicas.on_lost_leadership = self._on_partition_lost
         self.controller.on_image.append(self._image_changed)
 
         self.controller.load()
@@ -260,7 +260,7 @@ class BrokerServer:
 
     def _check_partitions(self) -> None:
         """With current metadata: set stray partitions aside; warn about missing ones and ignored settings."""
-        self.directories.rename_strays(partial(self.replicas.belongs, self.controller.image))
+        self.directories.rename_strays(partial(self.replicas.is_assigned_here, self.controller.image))
         warn_about_missing_log_dirs(self.controller.image, self.configs.broker.node_id)
         given = self.configs.given.get(eligible_leader_replicas.MIN_ISR_CONFIG)
         minimum = eligible_leader_replicas.overriding_min_isr(self.controller.image, given)
@@ -297,7 +297,7 @@ class BrokerServer:
 
     # -- building
 
-    def _make_moves(self) -> AlterLogDirsManager:
+    def _make_alter_log_dirs_manager(self) -> AlterLogDirsManager:
         moves = AlterLogDirsManager(
             self._worker("moves"),
             self._clock,
@@ -446,7 +446,7 @@ class BrokerServer:
         self, endpoint: ListenerAddress, connections: ConnectionManager, *, shared: bool = False
     ) -> ListenerAddress:
         try:
-            port = await connections.listen(endpoint, self._session_maker(endpoint), shared=shared)
+            port = await connections.listen(endpoint, self._session_factory(endpoint), shared=shared)
         except (OSError, UnicodeError) as error:
             self._stop_listening()
             raise listen_error(endpoint, error) from error
@@ -461,7 +461,7 @@ class BrokerServer:
         """While a disk lags, turn off request pipelining: producers are slowed down instead of rejected."""
         self._connections.serialize_requests(any(directory.writer.backpressure for directory in self._opened))
 
-    def _session_maker(self, endpoint: ListenerAddress) -> SessionFactory:
+    def _session_factory(self, endpoint: ListenerAddress) -> SessionFactory:
         settings = self.configs.sasl.get(endpoint.name)
 
         def make(connections: ConnectionManager, name: str) -> ClientSession:
@@ -535,13 +535,13 @@ class BrokerServer:
             self._stored = None
         return self._stored or image
 
-    def _led(self, partition: Partition) -> None:
+    def _on_partition_led(self, partition: Partition) -> None:
         if partition.topic == OFFSETS_TOPIC:
             self.groups.on_partition_led(partition.index, partition)
         elif partition.topic == TRANSACTIONS_TOPIC:
             self.transactions.on_partition_led(partition.index, partition)
 
-    def _lost(self, partition: Partition) -> None:
+    def _on_partition_lost(self, partition: Partition) -> None:
         self.monitoring.lost(partition)
         if partition.topic == OFFSETS_TOPIC:
             self.groups.on_partition_lost(partition.index)

@@ -114,7 +114,7 @@ def _time(claims: Mapping[str, Any], name: str) -> int:
 
 def _object(part: str) -> dict[str, Any]:
     try:
-        found = json.loads(_decoded(part).decode(), object_pairs_hook=_once, parse_constant=_no_number)
+        found = json.loads(_decoded(part).decode(), object_pairs_hook=_reject_duplicate_keys, parse_constant=_no_number)
     except (ValueError, RecursionError):
         raise InvalidToken("its header or its claims are not JSON") from None
     if not isinstance(found, dict):
@@ -122,7 +122,7 @@ def _object(part: str) -> dict[str, Any]:
     return found
 
 
-def _once(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+def _reject_duplicate_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     found = dict(pairs)
     if len(found) < len(pairs):
         raise ValueError("duplicate name")

@@ -47,7 +47,7 @@ def keys_from(text: bytes) -> Keys:
             place = (entry["kid"], algorithm)
             if place in keys:
                 twice.add(place)
-            made = _made(entry, algorithm)
+            made = _public_key(entry, algorithm)
             if made is not None:
                 keys[place] = made
     for place in twice:  # ambiguous
@@ -87,7 +87,7 @@ def _algorithms(entry: Any) -> tuple[str, ...]:
     return possible if only is None else tuple(each for each in possible if each == only)
 
 
-def _made(entry: Mapping[str, Any], algorithm: str) -> Any:
+def _public_key(entry: Mapping[str, Any], algorithm: str) -> Any:
     """The key, of its public parts alone; None for one that is broken or weak."""
     try:
         key = jwk.construct({name: entry[name] for name in _PUBLIC[entry["kty"]]}, algorithm)

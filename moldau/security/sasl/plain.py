@@ -12,7 +12,7 @@ from moldau.security.sasl.authenticator import SaslServer
 PARTS = 3
 # Digests of equal length are compared, so that timing does not reveal the password's length.
 _KEY = secrets.token_bytes(32)
-_NOBODYS = secrets.token_urlsafe(32)  # compared for an unknown user
+_DUMMY_PASSWORD = secrets.token_urlsafe(32)  # compared for an unknown user
 
 
 class PlainSaslServer(SaslServer):
@@ -33,7 +33,7 @@ class PlainSaslServer(SaslServer):
             raise AuthenticationFailed("Authentication failed: password not specified")
         known = self._users.get(name)
         self.claimed = None if known is None else name
-        if not hmac.compare_digest(_digest(known or _NOBODYS), _digest(password)) or known is None:
+        if not hmac.compare_digest(_digest(known or _DUMMY_PASSWORD), _digest(password)) or known is None:
             raise AuthenticationFailed("Authentication failed: Invalid username or password")
         if wanted and wanted != name:
             raise AuthenticationFailed(

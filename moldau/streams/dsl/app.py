@@ -10,7 +10,7 @@ from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.dsl.schema import FieldType, value_type
 from moldau.streams.dsl.topology import AHEAD, IDLE, SourceNode, Step, Stream, TableSource, checked_name
 from moldau.streams.dsl.windows import milliseconds
-from moldau.streams.errors import need_engine
+from moldau.streams.errors import require_streams_extra
 
 if TYPE_CHECKING:
     from moldau.streams.engine.engine import StreamEngine
@@ -93,7 +93,7 @@ class App:
         `http`: the HOST:PORT for queries, "" for none; by default 127.0.0.1:8084, or a free port if that is in use.
         Raises TaskFailed, StateMismatch, MissingExtra, and errors of the cluster.
         """
-        need_engine()
+        require_streams_extra()
         from moldau.client.config import Connection, from_java
         from moldau.streams.runtime.process import run
 
@@ -104,7 +104,7 @@ class App:
         """The partitions of a table that this process computes. Query it from other threads while the program runs."""
         if table not in self._tables:
             raise ValueError(f"{self.name} has no table {table!r}; it has {', '.join(sorted(self._tables)) or 'none'}")
-        need_engine()
+        require_streams_extra()
         from moldau.streams.runtime.interactive_queries import TableView
 
         return TableView(lambda: self._engine(), table)

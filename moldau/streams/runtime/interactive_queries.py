@@ -19,7 +19,7 @@ from moldau.streams.dsl.schema import FieldType
 from moldau.streams.dsl.topology import REDUCED
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.engine.table_partition import TablePartition
-from moldau.streams.runtime.peers import QueryPeers, QueryResponse, share_path
+from moldau.streams.runtime.peers import QueryPeers, QueryResponse, local_query_path
 from moldau.worker.rest import RestError, RestRequest, RestResponse, RestRoute, route
 
 MAX_ROWS = 10_000
@@ -208,7 +208,7 @@ class TableQuery:
         shares = [self.share(asked)]
         missing = wanted.difference(shares[0].partitions)
         if missing and self._peers is not None:
-            shares += self._peers.shares(self._topic, missing, share_path(self._plan.what.name, asked))
+            shares += self._peers.shares(self._topic, missing, local_query_path(self._plan.what.name, asked))
         found = sorted(each for share in shares for each in share.partitions if each in wanted)
         if found != sorted(wanted):
             moving = sorted(each for each in wanted if found.count(each) != 1)

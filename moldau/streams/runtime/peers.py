@@ -41,7 +41,7 @@ class QueryResponse(msgspec.Struct):
     rows: list[dict[str, Any]]
 
 
-_share = msgspec.json.Decoder(QueryResponse)
+_response_decoder = msgspec.json.Decoder(QueryResponse)
 
 
 def client_id_with_address(client_id: str, address: str) -> str:
@@ -55,7 +55,7 @@ def advertised_address(address: str) -> str:
     return f"{socket.gethostname()}:{port}" if host in _ANYWHERE else address
 
 
-def share_path(table: str, asked: Mapping[str, str]) -> str:
+def local_query_path(table: str, asked: Mapping[str, str]) -> str:
     """The path at which a process serves only its own partitions."""
     return f"/shares/{quote(table, safe='')}?{urlencode(asked)}"
 
@@ -94,7 +94,7 @@ class QueryPeers:
             # Every listener accepts this host name, whatever its address is called.
             status, content, _ = client.request("GET", path, None, {"Host": "localhost"})
             if status == 200:
-                found = _share.decode(content)
+                found = _response_decoder.decode(content)
                 if found.member == member.id:
                     return found
             elif status == 400:

@@ -24,7 +24,7 @@ class Looks(FailureWatch):
         super().__init__(Connection.build("x:1", ""))
         self.number = 0
 
-    def look(self) -> None:
+    def check_now(self) -> None:
         self.number += 1
 
 

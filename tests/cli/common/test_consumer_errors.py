@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from confluent_kafka import KafkaError
 
-from moldau.cli.common.consumer_errors import matters_without_group
+from moldau.cli.common.consumer_errors import affects_groupless_consumer
 
 
 @pytest.mark.parametrize(
@@ -18,4 +18,4 @@ from moldau.cli.common.consumer_errors import matters_without_group
     ],
 )
 def test_table(code: int, matters: bool) -> None:
-    assert matters_without_group(KafkaError(code)) is matters
+    assert affects_groupless_consumer(KafkaError(code)) is matters

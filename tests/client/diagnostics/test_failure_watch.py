@@ -37,4 +37,4 @@ def test_a_long_wait_is_looked_into_once(monkeypatch: pytest.MonkeyPatch) -> Non
 def test_a_lasting_cause_is_raised(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(connectivity, "find_lasting_cause", lambda _connection: LogDirUnwritable("full"))
     with pytest.raises(LogDirUnwritable, match="full"):
-        FailureWatch(Connection.build("x:1", "")).look()
+        FailureWatch(Connection.build("x:1", "")).check_now()

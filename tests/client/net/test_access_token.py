@@ -13,7 +13,7 @@ import pytest
 
 from moldau.client.config import Connection
 from moldau.client.errors import LoginFailed
-from moldau.client.net.access_token import AccessToken, access_token, can_have_token
+from moldau.client.net.access_token import AccessToken, access_token, supports_token_settings
 from tests.support.brokers.ports import refusing_port
 
 
@@ -111,8 +111,8 @@ def test_a_token_in_a_file_is_read_again(tmp_path: Path) -> None:
 
 def test_who_can_have_one() -> None:
     endpoint = {"sasl.oauthbearer.token.endpoint.url": "https://x/"}
-    assert can_have_token({**endpoint, "sasl.oauthbearer.client.credentials.client.id": "a"})
-    assert not can_have_token(endpoint)
+    assert supports_token_settings({**endpoint, "sasl.oauthbearer.client.credentials.client.id": "a"})
+    assert not supports_token_settings(endpoint)
     jwt = {"sasl.oauthbearer.grant.type": "urn:ietf:params:oauth:grant-type:jwt-bearer"}
-    assert not can_have_token({**endpoint, **jwt, "sasl.oauthbearer.client.id": "a"})
+    assert not supports_token_settings({**endpoint, **jwt, "sasl.oauthbearer.client.id": "a"})
     assert "t.o.k" not in repr(access_token({"sasl.password": "t.o.k"}))

@@ -32,7 +32,7 @@ def test_it_starts_again_until_it_is_asked_to_stop() -> None:
         if task.restarts == 4:
             task.stored(1)
         if task.restarts == 5:
-            task.ask_to_stop()
+            task.request_stop()
         raise RuntimeError("again")
 
     task = WorkerTask("a-0", run, waits)
@@ -68,7 +68,7 @@ def test_who_was_taken_over_waits_longest() -> None:
     task = WorkerTask("a-0", run, waits)
     task.start()
     assert failed.wait(60)
-    task.ask_to_stop()
+    task.request_stop()
     assert ended(task)
     assert waits.seen == []
     assert task.trace == "another"
@@ -80,7 +80,7 @@ def test_a_restart_ends_the_wait() -> None:
     def run(task: WorkerTask) -> None:
         lives.append(1)
         if len(lives) == 2:
-            task.ask_to_stop()
+            task.request_stop()
             return
         task.restart()
         raise OSError("away")

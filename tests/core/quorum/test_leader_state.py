@@ -79,9 +79,9 @@ def test_observers_are_forgotten_when_they_stop() -> None:
 
 def test_a_majority_of_the_voters_has_to_be_heard() -> None:
     replicas = progress()
-    replicas.heard(KEYS[4], VOTERS, 50)
+    replicas.record_contact(KEYS[4], VOTERS, 50)
     assert replicas.quorum_heard_ms == 0
-    replicas.heard(KEYS[3], VOTERS, 60)
+    replicas.record_contact(KEYS[3], VOTERS, 60)
     assert replicas.quorum_heard_ms == 60
 
 

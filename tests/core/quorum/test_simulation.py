@@ -49,7 +49,7 @@ def _vote_twice(patch: pytest.MonkeyPatch) -> None:
     vote: Any = Raft.vote
 
     def forgetful(raft: Raft, *asked: Any, **more: Any) -> bool:
-        raft.election = raft.election._replace(voted_id=quorum_state.NOBODY)
+        raft.election = raft.election._replace(voted_id=quorum_state.NO_NODE)
         return bool(vote(raft, *asked, **more))
 
     patch.setattr(Raft, "vote", forgetful)

@@ -323,7 +323,7 @@ def test_which_logs_belong_here(node: Node) -> None:
 
     def belongs(name: str, index: int, topic_id: bytes) -> bool:
         log = node.rig.directory.create_log(name, index, topic_id, LogConfig())
-        return node.replicas.belongs(image, log)
+        return node.replicas.is_assigned_here(image, log)
 
     assert belongs("orders", 0, id)
     assert belongs("orders", 0, bytes(16))
@@ -343,7 +343,7 @@ def test_what_moved_away_before_a_crash_is_deleted_after_it(node: Node) -> None:
     log = node.rig.directory.create_log("orders", 0, id, LogConfig())
     node.replicas.peers = MagicMock()
     node.apply(image)
-    assert node.replicas.belongs(image, log)
+    assert node.replicas.is_assigned_here(image, log)
     node.replicas.tick(REMOVED_REPLICA_RETENTION_MS)
     assert node.replicas.directories.get("orders", 0) is None
 

@@ -15,7 +15,7 @@ from moldau.streams.runtime.peers import (
     QueryResponse,
     advertised_address,
     client_id_with_address,
-    share_path,
+    local_query_path,
 )
 from moldau.worker.rest import RestError, RestRequest, route
 from moldau.worker.rest_server import RestServer
@@ -52,7 +52,7 @@ def process() -> Iterator[Process]:
 
 def test_only_who_has_a_partition_is_asked(process: Process) -> None:
     peers = QueryPeers(process.members, lambda: "a")
-    path = share_path("a table/1", {"key": "ü&x"})
+    path = local_query_path("a table/1", {"key": "ü&x"})
     assert peers.shares(TOPIC, [0, 1], path) == [QueryResponse("b", [1], [0], 0, [{"key": "ü&x"}])]
     assert peers.shares(TOPIC, [0, 2], path) == []
     assert peers.shares("other", [1], path) == []
@@ -62,7 +62,7 @@ def test_only_who_has_a_partition_is_asked(process: Process) -> None:
 def test_who_cannot_be_asked_is_named(process: Process) -> None:
     def refused(own: str = "a") -> str:
         with pytest.raises(RestError) as caught:
-            QueryPeers(process.members, lambda: own).shares(TOPIC, [0, 1], share_path("t", {}))
+            QueryPeers(process.members, lambda: own).shares(TOPIC, [0, 1], local_query_path("t", {}))
         assert caught.value.status == 503
         return str(caught.value)
 
@@ -85,7 +85,7 @@ def test_a_wrong_question_stays_one(process: Process) -> None:
 
     process.answer = refuse
     with pytest.raises(RestError, match=r"^no column 'm'$") as caught:
-        QueryPeers(process.members, lambda: "a").shares(TOPIC, [1], share_path("t", {"by": "m"}))
+        QueryPeers(process.members, lambda: "a").shares(TOPIC, [1], local_query_path("t", {"by": "m"}))
     assert caught.value.status == 400
 
 

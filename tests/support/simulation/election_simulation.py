@@ -228,7 +228,7 @@ class Simulation:
     def _leave(self, replica: Replica) -> None:
         self._notice()
         for _ in range(3):
-            if self._heartbeat(replica, wants_to_stop=True) is BrokerControlState.GONE:
+            if self._heartbeat(replica, wants_to_stop=True) is BrokerControlState.SHUTDOWN_NOW:
                 replica.stopped_cleanly = replica.epoch
                 self._stop(replica)
                 return

@@ -12,7 +12,7 @@ from datetime import datetime, time
 from decimal import MAX_PREC, Context, Decimal
 from typing import Any, NamedTuple
 
-from moldau.connect.sql.values import is_nearest, shortened
+from moldau.connect.sql.values import abbreviate_value, is_nearest
 
 _EXACT = Context(prec=MAX_PREC)
 _REAL = struct.Struct("f")
@@ -43,7 +43,7 @@ def require_unchanged(type_: BaseType, values: Sequence[Any]) -> None:
 
 def changed(type_: BaseType, value: Any) -> ValueError:
     """The error for such a value."""
-    return ValueError(f"{type_.declared} would round or truncate {shortened(value)}: use a wider column type")
+    return ValueError(f"{type_.declared} would round or truncate {abbreviate_value(value)}: use a wider column type")
 
 
 def _test(type_: BaseType) -> Callable[[Any], bool] | None:

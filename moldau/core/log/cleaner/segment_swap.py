@@ -107,9 +107,11 @@ class SegmentSwap:
             for path in segment_paths(log.directory, segment.base_offset)
             if not path.endswith(SNAPSHOT_SUFFIX)
         ]
-        self._worker.submit(partial(rename_to_deleted, self._worker_files, paths), partial(self._aside, new))
+        self._worker.submit(
+            partial(rename_to_deleted, self._worker_files, paths), partial(self._old_segments_renamed, new)
+        )
 
-    def _aside(self, new: LogSegment, renamed: list[str] | None, failure: BaseException | None) -> None:
+    def _old_segments_renamed(self, new: LogSegment, renamed: list[str] | None, failure: BaseException | None) -> None:
         log = self._log
         if self._worker_files.gone:
             failure = failure or StorageError("the log was deleted or truncated")

@@ -84,7 +84,7 @@ class LogManager:
             self._sync(former)
         log = place.create_log(topic, partition, topic_id, config)
         if self.moves is not None:
-            self.moves.made(log, place)
+            self.moves.on_log_created(log, place)
         return log
 
     def prefer(self, topic: str, partition: int, directory: LogDirectory) -> None:

@@ -298,7 +298,7 @@ class ReplicaMove:
             self.end()
         elif failure is not None:
             if arrival is not None:
-                self._take_back()
+                self._restore_old_directory()
             source.writer.resume(log)
             self._failed(failure)
         elif not log.offline:
@@ -309,7 +309,7 @@ class ReplicaMove:
             writer.unpause(newcomer)
             writer.resume(newcomer)
 
-    def _take_back(self) -> None:
+    def _restore_old_directory(self) -> None:
         """Give background jobs access to the old directory again, and repeat syncs whose result is unknown."""
         log = self.log
         log.fence()
@@ -393,7 +393,7 @@ class AlterLogDirsManager:
             move = self._moves[key] = ReplicaMove(log, source, target, self)
             move.advance()
 
-    def made(self, log: PartitionLog, directory: LogDirectory) -> None:
+    def on_log_created(self, log: PartitionLog, directory: LogDirectory) -> None:
         """Pause a new log while a deleted log of the same name is still being swapped."""
         move = self._moves.get((log.topic, log.partition))
         if move is not None and move.swapping:

@@ -241,7 +241,7 @@ class LogLoader:
         loaded = segment.offsets.load() and segment.times.load()
         if loaded and self._clean and not segment.size and segment.times.last is not None:
             self._lost_segments.append(segment.base_offset)
-        if loaded and self._sane(segment):
+        if loaded and self._passes_sanity_check(segment):
             last = segment.times.last
             if last is not None:
                 segment.max_timestamp, segment.max_timestamp_offset = last
@@ -250,7 +250,7 @@ class LogLoader:
         self._rebuild(segment, self._load_indexes(segment, segment.base_offset), check=False)
         self._seal(segment)
 
-    def _sane(self, segment: LogSegment) -> bool:
+    def _passes_sanity_check(self, segment: LogSegment) -> bool:
         if segment.size and segment.times.last is None:
             return False  # sealing wrote one entry at least, unless no record has a timestamp
         last = segment.offsets.last

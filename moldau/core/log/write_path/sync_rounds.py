@@ -183,7 +183,7 @@ class SyncRounds:
         try:
             run_plan(self._files, self._plan(logs), self.release_reserve)
         finally:
-            self._give_back()
+            self._release_files()
         for log in logs:
             log.synced_offset, log.synced_at = log.written_offset, log.written_at
             log.leader_epochs.saved_version = log.leader_epochs.version
@@ -199,10 +199,10 @@ class SyncRounds:
                 for segment in log.unsynced:
                     self._held.append(segment.borrow_file())
         except OSError:
-            self._give_back()
+            self._release_files()
             raise
 
-    def _give_back(self) -> None:
+    def _release_files(self) -> None:
         held, self._held = self._held, []
         for file in held:
             file.release()
@@ -232,7 +232,7 @@ class SyncRounds:
         )
 
     def _done(self, _: object, failure: BaseException | None) -> None:
-        self._give_back()
+        self._release_files()
         covered, self.running = self.running or [], None
         answered, self._running_bytes = self._running_bytes, 0
         self.unsynced_bytes -= answered

@@ -1,7 +1,7 @@
 """The controller's state machine for a broker, driven by heartbeats. Pure.
 
-FENCED becomes LIVE once the broker has caught up and wants to serve. A controlled shutdown is LEAVING until the broker
-leads nothing and every live broker knows that, then GONE.
+FENCED becomes UNFENCED once the broker has caught up and wants to serve. CONTROLLED_SHUTDOWN lasts until the broker
+leads nothing and every live broker knows that; in SHUTDOWN_NOW its process may exit.
 
 A fenced broker leads nothing, and stays in an ISR only if no other replica can take its place.
 """
@@ -23,16 +23,14 @@ from moldau.core.protocol.stored.metadata import BrokerRegistrationChangeRecord
 
 FENCE = 1
 UNFENCE = -1
-LEAVING = 1
+IN_CONTROLLED_SHUTDOWN = 1
 
 
 class BrokerControlState(Enum):
-    """LEAVING: in controlled shutdown. GONE: its process may exit."""
-
     FENCED = "fenced"
-    LIVE = "live"
-    LEAVING = "leaving"
-    GONE = "gone"
+    UNFENCED = "unfenced"
+    CONTROLLED_SHUTDOWN = "controlled shutdown"
+    SHUTDOWN_NOW = "shutdown now"
 
 
 class MetadataOffsets(NamedTuple):
@@ -61,7 +59,7 @@ def state_of(broker: BrokerImage) -> BrokerControlState:
     """The broker's state according to its registration."""
     if broker.fenced:
         return BrokerControlState.FENCED
-    return BrokerControlState.LEAVING if broker.in_controlled_shutdown else BrokerControlState.LIVE
+    return BrokerControlState.CONTROLLED_SHUTDOWN if broker.in_controlled_shutdown else BrokerControlState.UNFENCED
 
 
 def next_state(
@@ -72,20 +70,24 @@ def next_state(
     state = state_of(broker)
     if state is BrokerControlState.FENCED:
         if request.want_shut_down:
-            return BrokerControlState.GONE
+            return BrokerControlState.SHUTDOWN_NOW
         caught_up = request.current_metadata_offset >= broker.epoch
-        return BrokerControlState.LIVE if caught_up and not request.want_fence else BrokerControlState.FENCED
-    if state is BrokerControlState.LIVE:
+        return BrokerControlState.UNFENCED if caught_up and not request.want_fence else BrokerControlState.FENCED
+    if state is BrokerControlState.UNFENCED:
         if request.want_fence:
-            return BrokerControlState.GONE if request.want_shut_down else BrokerControlState.FENCED
+            return BrokerControlState.SHUTDOWN_NOW if request.want_shut_down else BrokerControlState.FENCED
         if not request.want_shut_down:
-            return BrokerControlState.LIVE
-        return BrokerControlState.LEAVING if leader_changes.leads_any(image, broker.id) else BrokerControlState.GONE
+            return BrokerControlState.UNFENCED
+        return (
+            BrokerControlState.CONTROLLED_SHUTDOWN
+            if leader_changes.leads_any(image, broker.id)
+            else BrokerControlState.SHUTDOWN_NOW
+        )
     if leader_changes.leads_any(image, broker.id):
-        return BrokerControlState.LEAVING
+        return BrokerControlState.CONTROLLED_SHUTDOWN
     since = standing.last_offset if session.leaving_since == UNKNOWN else session.leaving_since
     others_know = standing.lowest_offset is None or standing.lowest_offset >= since
-    return BrokerControlState.GONE if others_know else BrokerControlState.LEAVING
+    return BrokerControlState.SHUTDOWN_NOW if others_know else BrokerControlState.CONTROLLED_SHUTDOWN
 
 
 class BrokerTransition(NamedTuple):
@@ -105,13 +107,15 @@ def transition(broker: BrokerImage, state: BrokerControlState, settings: TopicCo
     def given_up(image: MetadataImage) -> Iterator[MetadataRecord]:
         return leader_changes.remove_from_isrs(image, broker.id, settings)
 
-    if state is BrokerControlState.LIVE:
+    if state is BrokerControlState.UNFENCED:
         unfence = _registration_change(broker, fenced=UNFENCE)
         return BrokerTransition(
             [unfence], lambda image: leader_changes.elect_for_unfenced(image, broker.id, settings), []
         )
-    if state is BrokerControlState.LEAVING:
-        return BrokerTransition([_registration_change(broker, in_controlled_shutdown=LEAVING)], given_up, [])
+    if state is BrokerControlState.CONTROLLED_SHUTDOWN:
+        return BrokerTransition(
+            [_registration_change(broker, in_controlled_shutdown=IN_CONTROLLED_SHUTDOWN)], given_up, []
+        )
     if broker.fenced:
         return BrokerTransition([], lambda _image: iter(()), [])
     return BrokerTransition([], given_up, [_registration_change(broker, fenced=FENCE)])

@@ -57,7 +57,7 @@ class BrokerHeartbeatManager:
             if not broker.fenced:
                 self._sessions.setdefault(BrokerEpoch(broker.id, broker.epoch), BrokerSession(now_ms))
 
-    def heard(self, broker: BrokerEpoch, metadata_offset: int, now_ms: int) -> BrokerSession:
+    def record_heartbeat(self, broker: BrokerEpoch, metadata_offset: int, now_ms: int) -> BrokerSession:
         """Record a heartbeat."""
         session = self._sessions.get(broker)
         if session is None:

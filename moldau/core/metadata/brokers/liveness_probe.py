@@ -57,7 +57,7 @@ class LivenessProbe:
             if outcome is RequestFailure.TIMED_OUT:
                 hangs(epoch)
             else:
-                self._judge(epoch, address, TRIES, outcome)
+                self._on_probe_result(epoch, address, TRIES, outcome)
 
         self._links.send(address, ApiVersionsRequest("moldau", "1"), heard, timeout_ms, "evidence")
 
@@ -71,10 +71,10 @@ class LivenessProbe:
         return None if elsewhere or address in self._unreliable_addresses else address
 
     def _ask(self, broker: BrokerEpoch, address: NodeAddress, tries: int) -> None:
-        heard = partial(self._judge, broker, address, tries - 1)
+        heard = partial(self._on_probe_result, broker, address, tries - 1)
         self._links.send(address, ApiVersionsRequest("moldau", "1"), heard, PROBE_TIMEOUT_MS, "evidence")
 
-    def _judge(self, broker: BrokerEpoch, address: NodeAddress, tries_left: int, outcome: Any) -> None:
+    def _on_probe_result(self, broker: BrokerEpoch, address: NodeAddress, tries_left: int, outcome: Any) -> None:
         if outcome is RequestFailure.REFUSED:
             log.warning("%s:%d refuses connections: broker %d has exited", *address[:2], broker.broker_id)
             self._refused[broker] = address

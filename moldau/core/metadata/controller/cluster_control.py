@@ -167,21 +167,21 @@ class ClusterControlManager:
         ):
             answer.complete(BrokerHeartbeatResponse(is_fenced=True))
             return answer
-        session = self._sessions.heard(broker, request.current_metadata_offset, self._clock.monotonic_ms())
+        session = self._sessions.record_heartbeat(broker, request.current_metadata_offset, self._clock.monotonic_ms())
         standing = MetadataOffsets(self._sessions.lowest_offset(writer.latest), writer.latest.offset)
         state = broker_state.next_state(writer.latest, request, session, standing)
-        if fenced and state is BrokerControlState.LIVE:
+        if fenced and state is BrokerControlState.UNFENCED:
             self._notice_full_restart()
         if not request.want_fence:  # a restarted broker also sends those for its previous epoch
             self._heard.add(broker)
         response = BrokerHeartbeatResponse(
             is_caught_up=request.current_metadata_offset >= request.broker_epoch,
-            is_fenced=state in (BrokerControlState.FENCED, BrokerControlState.GONE),
-            should_shut_down=state is BrokerControlState.GONE,
+            is_fenced=state in (BrokerControlState.FENCED, BrokerControlState.SHUTDOWN_NOW),
+            should_shut_down=state is BrokerControlState.SHUTDOWN_NOW,
         )
 
         def done(refused: Refusal | None) -> None:
-            if state is BrokerControlState.LEAVING and session.leaving_since == UNKNOWN:
+            if state is BrokerControlState.CONTROLLED_SHUTDOWN and session.leaving_since == UNKNOWN:
                 session.leaving_since = writer.latest.offset
             if refused is None and broker_state.epoch_problem(writer.latest, *broker) is None:
                 news = broker_state.directory_records(writer.latest, request, self._settings)

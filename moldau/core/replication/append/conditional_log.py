@@ -65,7 +65,7 @@ class ConditionalLog:
         while has_time and self._load(slices) and at_once and partition_log.written_offset == partition_log.end_offset:
             pass
         if self._refusal is _LOADING:
-            in_background(_nothing, partial(self._load_on, slices))
+            in_background(_nothing, partial(self._load_next_slice, slices))
 
     def _load(self, slices: Iterator[None]) -> bool:
         """Load a slice; True if more remain."""
@@ -85,10 +85,10 @@ class ConditionalLog:
             self._refusal = Refusal(ErrorCode.KAFKA_STORAGE_ERROR, text)
         return self._refusal is _LOADING
 
-    def _load_on(self, slices: Iterator[None], _: object, _failure: BaseException | None) -> None:
+    def _load_next_slice(self, slices: Iterator[None], _: object, _failure: BaseException | None) -> None:
         """Load the next slice, in a later loop iteration."""
         if not self._log.offline and self._load(slices):
-            self._in_background(_nothing, partial(self._load_on, slices))
+            self._in_background(_nothing, partial(self._load_next_slice, slices))
 
     def append(
         self, batch: Buffer, leader_epoch: int, *, internal: bool = False, transactional: bool = False

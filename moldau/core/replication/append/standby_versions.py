@@ -49,9 +49,9 @@ class StandbyVersions:
         self.keeper = VersionIndexStore(self.log, self.index, self._in_background)
         self.keeper.follows = True
         self._slices: Iterator[None] | None = self.keeper.read_slices()  # None: all of them were loaded
-        self.log.least_end = LONG_MAX
+        self.log.min_truncation_offset = LONG_MAX
 
-    def over(self, partition_log: PartitionLog) -> StandbyVersions:
+    def for_new_log(self, partition_log: PartitionLog) -> StandbyVersions:
         """A new instance for the log that replaced this one."""
         self._busy = False
         return StandbyVersions(partition_log, self._partitions, self._in_background)
@@ -66,24 +66,24 @@ class StandbyVersions:
             self._slices = self.keeper.replay_slices(committed)
         if self._slices is not None:
             self._busy, self._left = True, SLICES_PER_TICK
-            self._in_background(_nothing, self._go_on)
+            self._in_background(_nothing, self._schedule_next_slice)
 
     def _handle_truncation(self) -> None:
-        least_end, offset = self.log.least_end, self.keeper.offset
+        least_end, offset = self.log.min_truncation_offset, self.keeper.offset
         if least_end < offset or (least_end < LONG_MAX and offset == UNREAD):
             self._begin()
         elif least_end < LONG_MAX:
-            self.log.least_end = LONG_MAX
+            self.log.min_truncation_offset = LONG_MAX
             self._slices = None  # they may have read truncated records
             self.keeper.file_deleted()
 
-    def _go_on(self, _: object, _failure: BaseException | None) -> None:
+    def _schedule_next_slice(self, _: object, _failure: BaseException | None) -> None:
         """Read the next slice, in a later loop iteration."""
         if not self._busy:
             return  # this broker has become the leader
         self._left -= 1
         self._busy = False
-        if self._slices is None or self.log.offline or self.log.least_end < LONG_MAX:
+        if self._slices is None or self.log.offline or self.log.min_truncation_offset < LONG_MAX:
             return
         try:
             next(self._slices)
@@ -98,7 +98,7 @@ class StandbyVersions:
             return
         if self._left:
             self._busy = True
-            self._in_background(_nothing, self._go_on)
+            self._in_background(_nothing, self._schedule_next_slice)
 
     def take_over(self) -> LoadedVersions:
         """Hand the index over when this broker becomes leader."""

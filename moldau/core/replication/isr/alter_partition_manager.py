@@ -87,7 +87,10 @@ class AlterPartitionManager:
             if answer is not None and not answer.error_code:
                 self.shrinks += len(answer.isr) < len(in_sync.isr)
                 self.expansions += len(answer.isr) > len(in_sync.isr)
-                in_sync.agreed(change, tuple(answer.isr), answer.leader_epoch, answer.partition_epoch)
+                in_sync.on_change_accepted(change, tuple(answer.isr), answer.leader_epoch, answer.partition_epoch)
                 partition.advance()
-            elif in_sync.refused(change, answer.error_code if answer is not None else -1) is IsrChangeRetry.AGAIN:
+            elif (
+                in_sync.on_change_failed(change, answer.error_code if answer is not None else -1)
+                is IsrChangeRetry.AGAIN
+            ):
                 self._wanted.setdefault(key, (partition, change))

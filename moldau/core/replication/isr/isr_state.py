@@ -147,7 +147,7 @@ class IsrState:
         """Whether all replicas are in the ISR."""
         return len(self.isr) > len(self.followers)
 
-    def least_end(self, own_end: int) -> int:
+    def min_end_offset(self, own_end: int) -> int:
         """The lowest end offset of all replicas."""
         for progress in self.followers.values():
             if progress.end_offset < own_end:
@@ -176,7 +176,7 @@ class IsrState:
     def _may_join(self, id: int, progress: FollowerState) -> bool:
         return id not in self.lost and self._eligible(id, progress.broker_epoch)
 
-    def wrote(self, end_offset: int, now_ms: int) -> None:
+    def on_leader_append(self, end_offset: int, now_ms: int) -> None:
         """The leader's log grew to `end_offset`. Followers at the old end were caught up until now."""
         for progress in self.followers.values():
             if progress.end_offset == self._end_offset:
@@ -246,14 +246,16 @@ class IsrState:
         self.pending = IsrChange(isr, self.leader_epoch, self.partition_epoch)
         return self.pending
 
-    def agreed(self, change: IsrChange, isr: tuple[int, ...], leader_epoch: int, partition_epoch: int) -> None:
+    def on_change_accepted(
+        self, change: IsrChange, isr: tuple[int, ...], leader_epoch: int, partition_epoch: int
+    ) -> None:
         """The controller accepted a change, and returned this ISR."""
         if self.pending is change and leader_epoch == self.leader_epoch and partition_epoch >= self.partition_epoch:
             self.isr, self.maximal = isr, frozenset(isr)
             self.partition_epoch = partition_epoch
             self.pending = None
 
-    def refused(self, change: IsrChange, code: int) -> IsrChangeRetry:
+    def on_change_failed(self, change: IsrChange, code: int) -> IsrChangeRetry:
         """The controller rejected a change, or its outcome is unknown."""
         if self.pending is not change or code in _AWAIT_METADATA:
             return IsrChangeRetry.DONE

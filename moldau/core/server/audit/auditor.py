@@ -85,9 +85,9 @@ class Auditor:
     def _wake(self) -> None:
         if not self._busy:
             self._busy = True
-            self._around.later(0 if self._closing is not None else LINGER_MS, self._go)
+            self._around.later(0 if self._closing is not None else LINGER_MS, self._write_next)
 
-    def _go(self) -> None:
+    def _write_next(self) -> None:
         """Write the next batch, or go idle if there is none."""
         events = self.trail.take(BATCH_EVENTS_MAX)
         if events:
@@ -149,7 +149,7 @@ class Auditor:
             log.info("the audit log can be written again")
         self.trail.failing = False
         self.trail.written(events)
-        self._go()
+        self._write_next()
 
     def _failed(self, why: str, again: Callable[[], None]) -> None:
         if not self.trail.failing:

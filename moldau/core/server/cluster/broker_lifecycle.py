@@ -75,7 +75,7 @@ class BrokerLifecycleManager:
         self._registers = False  # the next request is the registration
         self._alone = alone
         self._ready = False
-        self._aside = False
+        self._want_fence = False
         self._in_flight = False
         self._hurry = False
         self._problem = ""  # why the last request failed
@@ -111,8 +111,8 @@ class BrokerLifecycleManager:
         aside = (
             aside and self.state is BrokerLifecycleState.RUNNING
         )  # startup waits for unfencing; shutdown has its own handover
-        if aside != self._aside:
-            self._aside = aside
+        if aside != self._want_fence:
+            self._want_fence = aside
             self.run_now()
 
     def begin_controlled_shutdown(self) -> None:
@@ -167,7 +167,7 @@ class BrokerLifecycleManager:
             broker_id=self._broker_id,
             broker_epoch=self.epoch,
             current_metadata_offset=self._metadata_offset(),
-            want_fence=self._aside or not self._ready,
+            want_fence=self._want_fence or not self._ready,
             want_shut_down=self.state is BrokerLifecycleState.PENDING_CONTROLLED_SHUTDOWN,
             offline_log_dirs=list(self.offline),
             cordoned_log_dirs=None if self.cordoned is None else list(self.cordoned),
@@ -234,7 +234,7 @@ class BrokerLifecycleManager:
             else:
                 self._schedule(CONTROLLED_SHUTDOWN_HEARTBEAT_MS)
         else:
-            waits = outcome.is_fenced and not self._aside
+            waits = outcome.is_fenced and not self._want_fence
             self._schedule(min(RETRY_MS, self._interval_ms) if waits else self._interval_ms)
 
     def _check_registration(self) -> None:

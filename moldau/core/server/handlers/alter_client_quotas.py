@@ -33,7 +33,7 @@ def alter_client_quotas(
         entity = frozenset(names.items())
         changes = {op.key: None if op.remove else op.value for op in entry.ops}
         if entity in outcomes or len(changes) < len(entry.ops):
-            outcomes[entity] = _twice(names)
+            outcomes[entity] = _duplicate_entity(names)
         else:
             outcomes[entity] = None
             wanted[entity] = QuotaAlteration(list(names.items()), changes)
@@ -55,7 +55,7 @@ def _entry(entity: QuotaEntity, refusal: Refusal | None) -> AlterResponseEntryDa
     return AlterResponseEntryData(refusal.code, refusal.message, parts)
 
 
-def _twice(names: dict[str, str | None]) -> Refusal:
+def _duplicate_entity(names: dict[str, str | None]) -> Refusal:
     parts = ", ".join(f"{kind}={'null' if name is None else name}" for kind, name in sorted(names.items()))
     text = f"Ignoring duplicate entity ClientQuotaEntity(entries={{{parts}}})"
     return Refusal(ErrorCode.INVALID_REQUEST, text)

@@ -30,7 +30,7 @@ def create_partitions(
     answer: Pending[CreatePartitionsResponse] = Pending()
     answer.weight += ENTRY_WEIGHT * len(request.topics)
     quota = ctx.mutations(strict=version >= STRICT_SINCE)
-    wanted = [_growth(topic) for topic in request.topics]
+    wanted = [_new_partitions(topic) for topic in request.topics]
 
     def decided(outcome: PartitionCreationResults | Refusal) -> None:
         if isinstance(outcome, Refusal):  # a top-level error applies to every entry
@@ -45,7 +45,7 @@ def create_partitions(
     return answer
 
 
-def _growth(topic: CreatePartitionsTopic) -> NewPartitions:
+def _new_partitions(topic: CreatePartitionsTopic) -> NewPartitions:
     assignments = topic.assignments
     return NewPartitions(
         topic.name, topic.count, None if assignments is None else [each.broker_ids for each in assignments]

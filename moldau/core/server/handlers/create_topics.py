@@ -37,14 +37,14 @@ def create_topics(ctx: RequestContext, request: CreateTopicsRequest, version: in
             results = [_result(ctx, name, made) for name, made in outcome.items()]
         answer.complete(CreateTopicsResponse(quota.wait_ms, results))
 
-    wanted = [_wanted(topic) for topic in request.topics]
+    wanted = [_new_topic(topic) for topic in request.topics]
     ctx.controller.create_topics(
         wanted, validate_only=request.validate_only, timeout_ms=request.timeout_ms, admit=quota.admit
     ).then(decided)
     return answer
 
 
-def _wanted(topic: CreatableTopic) -> NewTopic:
+def _new_topic(topic: CreatableTopic) -> NewTopic:
     return NewTopic(
         topic.name,
         topic.num_partitions,

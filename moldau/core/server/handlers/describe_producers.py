@@ -20,7 +20,7 @@ from moldau.core.server.dispatch.api_registry import handles
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.handlers.common.duplicates import limit_duplicates
 
-ELSEWHERE = "This server does not host this topic-partition."
+NOT_HOSTED = "This server does not host this topic-partition."
 UNKNOWN = -1
 
 
@@ -46,7 +46,7 @@ def _refusal(ctx: RequestContext, name: str) -> Refusal | None:
     if problem is not None:
         return Refusal(ErrorCode.INVALID_TOPIC_EXCEPTION, problem)
     if name not in ctx.image.topics_by_name:
-        return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ELSEWHERE)
+        return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, NOT_HOSTED)
     return None
 
 

@@ -25,14 +25,14 @@ from moldau.core.server.dispatch.api_registry import handles
 from moldau.core.server.dispatch.context import RequestContext
 
 DIRECTORIES_SINCE = 2
-ELSEWHERE = "This server does not host this topic-partition."
+NOT_HOSTED = "This server does not host this topic-partition."
 
 
 @handles(DescribeQuorumRequest)
 def describe_quorum(ctx: RequestContext, request: DescribeQuorumRequest, version: int) -> DescribeQuorumResponse:
     asked = [(topic.topic_name, [part.partition_index for part in topic.partitions]) for topic in request.topics]
     if asked != [(CLUSTER_METADATA, [0])]:
-        topics = [TopicData(name, [_elsewhere(index) for index in indexes]) for name, indexes in asked]
+        topics = [TopicData(name, [_unknown_partition(index) for index in indexes]) for name, indexes in asked]
         return DescribeQuorumResponse(error_message="", topics=topics)
     quorum = ctx.controller.quorum
     topic = TopicData(CLUSTER_METADATA, [_partition(quorum, ctx.clock, version)])
@@ -44,8 +44,8 @@ def describe_quorum(ctx: RequestContext, request: DescribeQuorumRequest, version
     return response
 
 
-def _elsewhere(index: int) -> PartitionData:
-    return PartitionData(index, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ELSEWHERE)
+def _unknown_partition(index: int) -> PartitionData:
+    return PartitionData(index, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, NOT_HOSTED)
 
 
 def _partition(quorum: QuorumDriver, clock: Clock, version: int) -> PartitionData:

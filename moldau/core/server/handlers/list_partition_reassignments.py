@@ -23,18 +23,20 @@ def list_partition_reassignments(
     ctx: RequestContext, request: ListPartitionReassignmentsRequest, version: int
 ) -> ListPartitionReassignmentsResponse:
     response = ListPartitionReassignmentsResponse(error_message=None)
-    for name, indexes in _asked(ctx.image, request):
+    for name, indexes in _requested_partitions(ctx.image, request):
         parts = [
             OngoingPartitionReassignment(index, list(state.replicas), list(state.adding), list(state.removing))
             for index in indexes
-            if (state := _moving(ctx.image, name, index)) is not None
+            if (state := _reassigning(ctx.image, name, index)) is not None
         ]
         if parts:
             response.topics.append(OngoingTopicReassignment(name, parts))
     return response
 
 
-def _asked(image: MetadataImage, request: ListPartitionReassignmentsRequest) -> Iterator[tuple[str, list[int]]]:
+def _requested_partitions(
+    image: MetadataImage, request: ListPartitionReassignmentsRequest
+) -> Iterator[tuple[str, list[int]]]:
     if request.topics is not None:
         for asked in request.topics:
             yield asked.name, asked.partition_indexes
@@ -43,6 +45,6 @@ def _asked(image: MetadataImage, request: ListPartitionReassignmentsRequest) -> 
         yield topic.name, list(range(len(topic.partitions)))
 
 
-def _moving(image: MetadataImage, name: str, index: int) -> PartitionImage | None:
+def _reassigning(image: MetadataImage, name: str, index: int) -> PartitionImage | None:
     state = image.partition(name, index)
     return state if state is not None and (state.adding or state.removing) else None

@@ -39,7 +39,7 @@ from moldau.core.server.dispatch.forwarding import forward_to_controller, is_act
 
 TOPIC_OPERATIONS = 3576  # all operations, without an authorizer (one bit per AclOperation code)
 CLUSTER_OPERATIONS = 8096
-ASKED_BY_ID_SINCE = 12
+LOOKUP_BY_ID_SINCE = 12
 WHOLE_ERROR_SINCE = 13
 WEIGHT_EACH = 300  # bytes of memory that one topic of a request takes
 CREATE_TOPICS_VERSION = 7
@@ -82,7 +82,7 @@ def _create(ctx: RequestContext, names: list[str]) -> Pending[Any]:
 
 def refuse_ids(topics: list[MetadataRequestTopic], version: int) -> MetadataResponse | None:
     """Reject a lookup by id before v12, and a topic with neither id nor name in any version."""
-    if version < ASKED_BY_ID_SINCE:
+    if version < LOOKUP_BY_ID_SINCE:
         code = ErrorCode.INVALID_REQUEST
     elif any(topic.topic_id == ZERO_UUID and topic.name is None for topic in topics):
         code = ErrorCode.UNKNOWN_SERVER_ERROR
@@ -139,14 +139,16 @@ def build(
     if asks_for_all:
         topics = [_topic(image, topic, operations) for _, topic in sorted(image.topics_by_name.items())]
     else:
-        topics = _asked(image, request.topics or [], operations)
+        topics = _requested_topics(image, request.topics or [], operations)
     response = MetadataResponse(0, brokers, image.cluster_id, ctx.config.node_id, topics)
     if request.include_cluster_authorized_operations:
         response.cluster_authorized_operations = CLUSTER_OPERATIONS
     return response
 
 
-def _asked(image: MetadataImage, asked: list[MetadataRequestTopic], operations: int) -> list[MetadataResponseTopic]:
+def _requested_topics(
+    image: MetadataImage, asked: list[MetadataRequestTopic], operations: int
+) -> list[MetadataResponseTopic]:
     """Each requested topic once. One entry with an id drops all that have only a name, as in Kafka."""
     by_id = any(topic.topic_id != ZERO_UUID for topic in asked)
     answers: dict[object, MetadataResponseTopic] = {}

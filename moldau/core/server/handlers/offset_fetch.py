@@ -48,7 +48,7 @@ def _fetch_one(
 ) -> OffsetFetchResponse | Pending[OffsetFetchResponse]:
     wanted = None
     if request.topics is not None:
-        wanted = [_wanted(ctx, topic.name, topic.partition_indexes) for topic in request.topics]
+        wanted = [_requested_partitions(ctx, topic.name, topic.partition_indexes) for topic in request.topics]
 
     def accepted(topics: list[FetchedTopic]) -> OffsetFetchResponse:
         return OffsetFetchResponse(topics=[_topic(topic) for topic in topics])
@@ -79,7 +79,7 @@ def _fetch_group(
         wanted = []
         for topic in group.topics:
             if version < 10:
-                wanted.append(_wanted(ctx, topic.name, topic.partition_indexes))
+                wanted.append(_requested_partitions(ctx, topic.name, topic.partition_indexes))
                 continue
             image = ctx.image.topics_by_id.get(topic.topic_id)
             ask = RequestedPartitions("" if image is None else image.name, topic.topic_id, topic.partition_indexes)
@@ -115,7 +115,7 @@ def _topic_v8(topic: FetchedTopic) -> OffsetFetchResponseTopics:
 # Both
 
 
-def _wanted(ctx: RequestContext, name: str, partitions: list[int]) -> RequestedPartitions:
+def _requested_partitions(ctx: RequestContext, name: str, partitions: list[int]) -> RequestedPartitions:
     image = ctx.image.topics_by_name.get(name)
     return RequestedPartitions(name, ZERO_UUID if image is None else image.id, partitions)
 

@@ -218,7 +218,7 @@ def _note_refusal(
 ) -> None:
     """Record a rejected batch, so that the producer's later batches are not accepted ahead of it."""
     replicas = ctx.services.replicas
-    replica = partition or replicas.named(topic, index)
+    replica = partition or replicas.replica_by_name_or_id(topic, index)
     producers = None if replica is None else replica.log.producers
     replicas.refused.note(topic, index, records, code, producers)
 

@@ -93,7 +93,7 @@ RAFT_APPENDS = _gauge(
 CONNECTIONS = _gauge(
     "kafka_server_socket_server_metrics_connection_count", "Connections that are open, by listener.", ("listener",)
 )
-CONNECTIONS_MADE = _counter("kafka_server_socket_server_metrics_connection_creation_total", "Connections accepted.")
+CONNECTIONS_CREATED = _counter("kafka_server_socket_server_metrics_connection_creation_total", "Connections accepted.")
 CONNECTIONS_REFUSED = _counter("moldau_connections_refused_total", "Connections rejected because a limit was reached.")
 REQUESTS = _counter(
     "kafka_network_requestmetrics_requests_total", "Requests, by API and version.", ("request", "version")

@@ -179,7 +179,7 @@ class MetricsExporter:
         metric = names.CONNECTIONS
         listeners = connections.by_listener().items()
         yield metric.head() + "".join(metric.line(count, name) for name, count in sorted(listeners))
-        yield names.CONNECTIONS_MADE.alone(connections.accepted)
+        yield names.CONNECTIONS_CREATED.alone(connections.accepted)
         yield names.CONNECTIONS_REFUSED.alone(connections.refused)
         yield names.RECEIVE_BYTES.alone(connections.pool.budget.used)
         yield names.SEND_BYTES.alone(connections.send_budget.used)

@@ -83,11 +83,11 @@ class LeaderOffsets:
                 answer.complete(self._ends)
 
         for leader, some in asked:
-            self._ask_ends(leader, some, done)
+            self._request_end_offsets(leader, some, done)
         done()
         return answer
 
-    def _ask_ends(self, leader: int, places: list[MetricsPartition], done: Callable[[], None]) -> None:
+    def _request_end_offsets(self, leader: int, places: list[MetricsPartition], done: Callable[[], None]) -> None:
         topics: dict[str, ListOffsetsTopic] = {}
         by_name: dict[tuple[str, int], MetricsPartition] = {}
         for place in places:
@@ -114,7 +114,7 @@ class LeaderOffsets:
     ) -> Pending[dict[tuple[MetricsPartition, int], int]]:
         """The timestamps of the batches at these offsets, as far as the time limit and `BYTES_MAX` allow."""
         answer: Pending[dict[tuple[MetricsPartition, int], int]] = Pending()
-        _TimestampLookup(self, positions, answer, self._clock.monotonic_ms() + TIMEOUT_MS).go_on()
+        _TimestampLookup(self, positions, answer, self._clock.monotonic_ms() + TIMEOUT_MS).look_up_next()
         return answer
 
     # -- shared with the timestamp lookup
@@ -160,7 +160,7 @@ class _TimestampLookup:
         self._silent: set[int] = {NO_LEADER}  # unresponsive leaders are not asked again
         self._bytes = 0
 
-    def go_on(self) -> None:
+    def look_up_next(self) -> None:
         """Look up the next offset."""
         while self._left:
             left_ms = self._deadline_ms - self._leaders._clock.monotonic_ms()
@@ -175,7 +175,7 @@ class _TimestampLookup:
 
                 def answered(outcome: FetchResponse | RequestFailure) -> None:
                     self._take(leader, (place, offset), outcome)  # noqa: B023 - the loop ends here
-                    self.go_on()
+                    self.look_up_next()
 
                 self._leaders._send(leader, request, answered, left_ms)
                 return

@@ -84,14 +84,14 @@ class ControlSocket:
                 await _respond(writer, {"error": f"{CONNECTIONS_MAX} other clients are connected: try again later"})
                 return
             self._tasks.add(task)
-            await self._talk(reader, writer)
+            await self._handle_connection(reader, writer)
         except (OSError, asyncio.CancelledError):
             pass  # the client disconnected, or the broker is stopping
         finally:
             self._tasks.discard(task)
             writer.close()
 
-    async def _talk(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _handle_connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         hold: BackupSnapshot | None = None
         try:
             async with asyncio.timeout(self.hold_s):

@@ -65,7 +65,7 @@ class RecompressionPool:
         return [each.pid for each in self._processes if each.pid is not None]
 
     def submit(self, job: ValidationJob, done: JobCallback) -> None:
-        self._give(_QueuedJob(encode_job(job), done))
+        self._assign_job(_QueuedJob(encode_job(job), done))
 
     def close(self) -> None:
         """Kill all processes and drop unfinished jobs."""
@@ -78,11 +78,11 @@ class RecompressionPool:
     async def ended(self) -> None:
         """After `close`: wait briefly for the processes to exit, or closing the loop would warn about them."""
         for _ in range(REAP_TRIES):
-            if all(process.over for process in self._ending):
+            if all(process.has_exited for process in self._ending):
                 return
             await asyncio.sleep(REAP_S)
 
-    def _give(self, work: _QueuedJob) -> None:
+    def _assign_job(self, work: _QueuedJob) -> None:
         if self._closed:
             return
         least = min(self._processes, key=len, default=None)
@@ -92,12 +92,12 @@ class RecompressionPool:
             self.started += 1
         least.give(work)
 
-    def gone(self, process: _PoolProcess, why: str) -> None:
+    def on_process_exit(self, process: _PoolProcess, why: str) -> None:
         """Reassign the jobs of a process that exited or was killed."""
         if process not in self._processes:
             return
         self._processes.remove(process)
-        self._ending = [each for each in (*self._ending, process) if not each.over]
+        self._ending = [each for each in (*self._ending, process) if not each.has_exited]
         left = list(process.works)
         process.works.clear()
         if left:
@@ -105,7 +105,7 @@ class RecompressionPool:
             left[0].tries += 1
         for work in left:
             if work.tries < TRIES:
-                self._give(work)
+                self._assign_job(work)
             else:
                 text = "The records could not be validated: the validation process failed twice"
                 work.done(Refusal(ErrorCode.UNKNOWN_SERVER_ERROR, text))
@@ -131,7 +131,7 @@ class _PoolProcess(asyncio.SubprocessProtocol):
         return None if self._transport is None else self._transport.get_pid()
 
     @property
-    def over(self) -> bool:
+    def has_exited(self) -> bool:
         """Whether the process has exited or never started."""
         return self._starting.done() and (self._transport is None or self._transport.get_returncode() is not None)
 
@@ -189,7 +189,7 @@ class _PoolProcess(asyncio.SubprocessProtocol):
     def _terminate(self, why: str) -> None:
         if not self._ended:
             self.end()
-            self._owner.gone(self, why)
+            self._owner.on_process_exit(self, why)
 
     # -- asyncio callbacks
 

@@ -32,9 +32,9 @@ class ProducerIdManager:
 
     def _ask(self) -> None:
         self._asked = True
-        self._allocate().then(self._got)
+        self._allocate().then(self._on_block_allocated)
 
-    def _got(self, block: range | Refusal) -> None:
+    def _on_block_allocated(self, block: range | Refusal) -> None:
         self._asked = False
         waiting, self._waiting = self._waiting, []
         if isinstance(block, Refusal):

@@ -40,41 +40,44 @@ def test_a_fenced_broker_serves_once_it_has_its_registration() -> None:
     assert broker_state.state_of(fenced.brokers[1]) is BrokerControlState.FENCED
     assert beat(fenced, epoch - 1) is BrokerControlState.FENCED
     assert beat(fenced, epoch, want_fence=True) is BrokerControlState.FENCED
-    assert beat(fenced, epoch) is BrokerControlState.LIVE
-    assert beat(fenced, epoch, want_shut_down=True) is BrokerControlState.GONE
+    assert beat(fenced, epoch) is BrokerControlState.UNFENCED
+    assert beat(fenced, epoch, want_shut_down=True) is BrokerControlState.SHUTDOWN_NOW
 
 
 def test_a_live_broker_leaves_when_others_lead_what_it_led() -> None:
     image = cluster()
-    assert beat(image) is BrokerControlState.LIVE
+    assert beat(image) is BrokerControlState.UNFENCED
     assert beat(image, want_fence=True) is BrokerControlState.FENCED
-    assert beat(image, want_fence=True, want_shut_down=True) is BrokerControlState.GONE
-    assert beat(image, want_shut_down=True) is BrokerControlState.LEAVING
-    leaving = become(image, BrokerControlState.LEAVING)
+    assert beat(image, want_fence=True, want_shut_down=True) is BrokerControlState.SHUTDOWN_NOW
+    assert beat(image, want_shut_down=True) is BrokerControlState.CONTROLLED_SHUTDOWN
+    leaving = become(image, BrokerControlState.CONTROLLED_SHUTDOWN)
     partition = leaving.topics_by_name["t"].partitions[0]
     assert (partition.leader, partition.isr) == (2, (2,))
-    assert broker_state.state_of(leaving.brokers[1]) is BrokerControlState.LEAVING
+    assert broker_state.state_of(leaving.brokers[1]) is BrokerControlState.CONTROLLED_SHUTDOWN
     since = BrokerSession(0, leaving_since=600)
     assert (
-        beat(leaving, session=since, lowest=599, want_shut_down=True) is BrokerControlState.LEAVING
+        beat(leaving, session=since, lowest=599, want_shut_down=True) is BrokerControlState.CONTROLLED_SHUTDOWN
     )  # broker 2 does not know yet
-    assert beat(leaving, session=since, lowest=600, want_shut_down=True) is BrokerControlState.GONE
+    assert beat(leaving, session=since, lowest=600, want_shut_down=True) is BrokerControlState.SHUTDOWN_NOW
 
 
 def test_a_broker_that_leads_nothing_may_go_at_once() -> None:
     image = cluster()
     request = BrokerHeartbeatRequest(2, image.brokers[2].epoch, 1000, want_shut_down=True)
-    assert broker_state.next_state(image, request, BrokerSession(0), MetadataOffsets(0, 500)) is BrokerControlState.GONE
+    assert (
+        broker_state.next_state(image, request, BrokerSession(0), MetadataOffsets(0, 500))
+        is BrokerControlState.SHUTDOWN_NOW
+    )
 
 
-@pytest.mark.parametrize("state", [BrokerControlState.FENCED, BrokerControlState.GONE])
+@pytest.mark.parametrize("state", [BrokerControlState.FENCED, BrokerControlState.SHUTDOWN_NOW])
 def test_a_fenced_broker_is_in_sync_with_nothing(state: BrokerControlState) -> None:
     image = become(cluster(), state)
     partition = image.topics_by_name["t"].partitions[0]
     assert (partition.leader, partition.isr) == (2, (2,))
     assert image.brokers[1].fenced
     assert become(image, state) is image  # once is enough
-    assert become(image, BrokerControlState.LIVE).brokers[1].live
+    assert become(image, BrokerControlState.UNFENCED).brokers[1].live
 
 
 def test_only_the_registered_start_of_a_broker_is_heard() -> None:

@@ -20,8 +20,8 @@ def waited(sessions: BrokerHeartbeatManager, begin_ms: int, end_ms: int) -> list
 
 def test_a_session_ends_when_its_time_is_over() -> None:
     sessions = BrokerHeartbeatManager(9000)
-    sessions.heard(ONE, 5, 0)
-    sessions.heard(TWO, 5, 4000)
+    sessions.record_heartbeat(ONE, 5, 0)
+    sessions.record_heartbeat(TWO, 5, 4000)
     assert waited(sessions, 0, 9000) == []
     assert sessions.valid(ONE, 9000)
     assert not sessions.valid(ONE, 9001)
@@ -31,14 +31,14 @@ def test_a_session_ends_when_its_time_is_over() -> None:
 
 def test_another_start_of_a_broker_has_no_session_yet() -> None:
     sessions = BrokerHeartbeatManager(9000)
-    sessions.heard(ONE, 5, 0)
+    sessions.record_heartbeat(ONE, 5, 0)
     assert not sessions.valid(BrokerEpoch(1, 11), 0)
 
 
 def test_time_in_which_nobody_looked_counts_for_nobody() -> None:
     """The process was stopped: the heartbeats of those 60 seconds are still in the sockets."""
     sessions = BrokerHeartbeatManager(9000)
-    sessions.heard(ONE, 5, 0)
+    sessions.record_heartbeat(ONE, 5, 0)
     assert waited(sessions, 0, 1000) == []
     assert sessions.expired(61_000) == []
     assert waited(sessions, 61_000, 61_000 + 8000 - PAUSE_THRESHOLD_MS) == []
@@ -52,6 +52,6 @@ def test_a_new_controller_gives_live_brokers_a_whole_session() -> None:
     assert sessions.valid(BrokerEpoch(1, image.brokers[1].epoch), 59_000)
     assert sessions.lowest_offset(image) == -1
     for broker in image.brokers.values():
-        sessions.heard(BrokerEpoch(broker.id, broker.epoch), 10 + broker.id, 50_000)
+        sessions.record_heartbeat(BrokerEpoch(broker.id, broker.epoch), 10 + broker.id, 50_000)
     assert sessions.lowest_offset(image) == 11
     assert BrokerHeartbeatManager(9000).lowest_offset(image) is None

@@ -75,12 +75,12 @@ def test_laggards_go_after_a_while_and_count_until_the_controller_agrees() -> No
     replicas = in_sync()
     fetched(replicas, 2, 9, 9, 100)
     fetched(replicas, 3, 4, 9, 100)
-    replicas.wrote(12, 150)
+    replicas.on_leader_append(12, 150)
     assert replicas.shrink_lagging(12, 1000, LAG_MS) is None
     change = replicas.shrink_lagging(12, 1050, LAG_MS)
     assert change == IsrChange((1, 2), 5, 7)
     assert replicas.committed(12, 1050, PATIENCE) == 4
-    replicas.agreed(change, (1, 2), 5, 8)
+    replicas.on_change_accepted(change, (1, 2), 5, 8)
     assert replicas.committed(12, 2050, PATIENCE) == 9
     assert (replicas.isr, replicas.partition_epoch, replicas.pending) == ((1, 2), 8, None)
 
@@ -89,8 +89,8 @@ def test_who_does_not_fetch_while_others_wait_goes_soon_if_enough_are_left() -> 
     replicas = in_sync()
     for id in (2, 3):
         fetched(replicas, id, 9, 9, 100)
-    replicas.wrote(9, 100)
-    replicas.wrote(12, 150)
+    replicas.on_leader_append(9, 100)
+    replicas.on_leader_append(12, 150)
     fetched(replicas, 2, 10, 12, 500)  # slow, but there
     assert replicas.without_silent(12, 550, 400, 2) is None
     assert replicas.without_silent(12, 551, 400, 3) is None
@@ -102,9 +102,9 @@ def test_who_has_everything_stays_however_long_nothing_is_written() -> None:
     replicas = in_sync()
     for id in (2, 3):
         fetched(replicas, id, 9, 9, 10)
-    replicas.wrote(9, 10)
+    replicas.on_leader_append(9, 10)
     assert replicas.shrink_lagging(9, 1_000_000, LAG_MS) is None
-    replicas.wrote(10, 1_000_000)  # who had everything until now has as long as ever
+    replicas.on_leader_append(10, 1_000_000)  # who had everything until now has as long as ever
     assert replicas.shrink_lagging(10, 1_000_900, LAG_MS) is None
     assert replicas.shrink_lagging(10, 1_001_100, LAG_MS) == IsrChange((1,), 5, 7)
 
@@ -131,7 +131,7 @@ def test_refused_changes(code: int, verdict: IsrChangeRetry, pending: bool) -> N
     fetched(replicas, 3, 9, 9)
     change = replicas.expansion(0)
     assert change is not None
-    assert replicas.refused(change, code) is verdict
+    assert replicas.on_change_failed(change, code) is verdict
     assert (replicas.pending is not None) == pending
     assert replicas.maximal == ({1, 2, 3} if pending else {1, 2})
 
@@ -146,8 +146,8 @@ def test_newer_metadata_settles_everything_and_older_nothing() -> None:
     replicas.update(STATE._replace(isr=(1, 3), replicas=(1, 3, 4), partition_epoch=9), 0)
     assert (replicas.isr, replicas.pending is None, set(replicas.followers)) == ((1, 3), True, {3, 4})
     assert replicas.followers[3].end_offset == 9
-    replicas.agreed(change, (1, 2, 3), 5, 8)
-    assert replicas.refused(change, -1) is IsrChangeRetry.DONE
+    replicas.on_change_accepted(change, (1, 2, 3), 5, 8)
+    assert replicas.on_change_failed(change, -1) is IsrChangeRetry.DONE
     assert replicas.isr == (1, 3)
     assert (replicas.broker_epoch(3), replicas.broker_epoch(9)) == (30, -1)
 
@@ -165,4 +165,4 @@ def test_what_is_committed_is_on_all_replicas_in_sync(ends: list[int], isr: tupl
     assert committed <= min([own, *(end for id, end in zip((2, 3), ends, strict=True) if id in isr)])
     assert replicas.complete == (isr == (1, 2, 3))
     if replicas.complete:
-        assert committed == replicas.least_end(own)
+        assert committed == replicas.min_end_offset(own)

@@ -111,13 +111,13 @@ class _HeterogeneousBalancer:
 
     def run(self) -> None:
         for topic_id in self._topics:
-            self._hand_out(topic_id)
+            self._assign_unassigned(topic_id)
         for _ in range(ROUNDS_MAX):
             moved = [self._level(topic_id) for topic_id in self._topics]
             if not any(moved):
                 return
 
-    def _hand_out(self, topic_id: bytes) -> None:
+    def _assign_unassigned(self, topic_id: bytes) -> None:
         """Give each unassigned partition to the subscriber with the smallest share."""
         smallest = self._by_size(self._readers[topic_id], 1)
         for partition in self._hands.free.get(topic_id, ()):

@@ -129,12 +129,12 @@ class ConsumerGroup:
     def _set_assignment(self, member_id: str, current: CurrentAssignment | None) -> None:
         before = self.assignments.get(member_id)
         if before is not None:
-            for place in _places(before.assigned, before.revoking):
+            for place in _partition_keys(before.assigned, before.revoking):
                 if self.owners.get(place) == member_id:
                     del self.owners[place]
         _put(self.assignments, member_id, current)
         if current is not None:
-            self.owners.update(dict.fromkeys(_places(current.assigned, current.revoking), member_id))
+            self.owners.update(dict.fromkeys(_partition_keys(current.assigned, current.revoking), member_id))
 
 
 class ConsumerGroupDraft(ConsumerGroup):
@@ -177,5 +177,5 @@ def _put(place: dict[str, Any], name: str, value: Any) -> None:
         place[name] = value
 
 
-def _places(*held: PartitionEpochs) -> Iterable[tuple[bytes, int]]:
+def _partition_keys(*held: PartitionEpochs) -> Iterable[tuple[bytes, int]]:
     return [(topic_id, partition) for epochs in held for topic_id, each in epochs.items() for partition in each]

@@ -110,7 +110,7 @@ class ConsumerGroupManager:
         answer = self._decide(made, request, now, out)
         if answer.error is ErrorCode.NONE:
             out.records[:0] = [group_tombstone(request.group_id), *made.records]
-            migration.dismiss(classic, out)
+            migration.ask_waiters_to_rejoin(classic, out)
             for kind in (TimerKind.JOIN, TimerKind.SYNC):
                 self._timers.cancel((kind, request.group_id, ""))
             for member_id in made.subscriptions:  # members that waited for a response had no session timer

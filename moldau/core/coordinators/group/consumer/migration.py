@@ -113,7 +113,7 @@ def _refused(classic: ClassicGroup, why: str) -> Refusal:
     return Refusal(ErrorCode.GROUP_ID_NOT_FOUND, message)
 
 
-def dismiss(classic: ClassicGroup, out: CoordinatorResult) -> None:
+def ask_waiters_to_rejoin(classic: ClassicGroup, out: CoordinatorResult) -> None:
     """Tell the waiting members of an upgraded group to rejoin."""
     again = ErrorCode.REBALANCE_IN_PROGRESS
     for member in classic.members:

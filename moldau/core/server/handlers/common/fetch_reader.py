@@ -151,7 +151,7 @@ class FetchReader:
         if in_a_hurry and not self.size:
             self._max_wait_ms, self.bytes_min = SYNC_WAIT_MS, 1
 
-    def again(self) -> FetchReader:
+    def new_pass(self) -> FetchReader:
         """A fresh pass over the same request."""
         fresh = FetchReader(self.ctx, self.request, self.version)
         fresh.read()
@@ -355,7 +355,7 @@ class FetchReader:
         log, offset = partition.log, part.fetch_offset
         if in_sync.handing_over:
             return ErrorCode.NOT_LEADER_OR_FOLLOWER
-        if offset > log.end_offset and self.ctx.services.replicas.yields_to(
+        if offset > log.end_offset and self.ctx.services.replicas.hands_over_to(
             partition, self.follower, self.request.replica_state.replica_epoch, offset, part.last_fetched_epoch
         ):
             return ErrorCode.NOT_LEADER_OR_FOLLOWER
@@ -443,12 +443,12 @@ class DelayedFetch(Pending[FetchResponse]):
             return
         self._moved[partition] = None
         if self._look is None:
-            self._look = self._loop.call_later(LOOK_INTERVAL_S, self._look_again)
+            self._look = self._loop.call_later(LOOK_INTERVAL_S, self._recheck)
 
     def committed(self) -> None:
         """Nothing to do: without a session every response contains the high watermark."""
 
-    def _look_again(self) -> None:
+    def _recheck(self) -> None:
         self._look = None
         reading, sizes = self._reading, self._sizes
         moved, self._moved = self._moved, {}
@@ -465,7 +465,7 @@ class DelayedFetch(Pending[FetchResponse]):
         """Respond: there is enough data, an error, or the wait is over."""
         if not self.done:
             self._leave()
-            reading = self._reading.again()
+            reading = self._reading.new_pass()
             if self._finish is not None:
                 self._finish(reading)
             self.complete(reading.response)

@@ -68,7 +68,7 @@ def try_follower_fast_path(
     ):
         return None
     now_ms = services.replicas.now_ms
-    sessions.go_on(session, part, asked, now_ms)
+    sessions.update_single(session, part, asked, now_ms)
     partition.fetched_by(request.follower, request.follower_epoch, offset, asked.log_start_offset)
     return DelayedFollowerFetch(ctx, request, version, part, now_ms + wait_ms)
 

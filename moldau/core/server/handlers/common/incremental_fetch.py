@@ -163,7 +163,7 @@ class IncrementalFetchReader:
                 responses.append(FetchableTopicResponse(part.topic, part.topic_id, [answer]))
         return response
 
-    def again(self) -> IncrementalFetchReader:
+    def new_pass(self) -> IncrementalFetchReader:
         """A fresh pass over the same session."""
         reading = self.reading
         fresh = IncrementalFetchReader(FetchReader(reading.ctx, reading.request, reading.version), self.session)
@@ -265,7 +265,7 @@ class DelayedIncrementalFetch(Pending[FetchResponse | SinglePartitionFetchRespon
             return
         self._moved[part] = None
         if self._look is None:
-            self._look = self._loop.call_later(LOOK_INTERVAL_S, self._look_again)
+            self._look = self._loop.call_later(LOOK_INTERVAL_S, self._recheck)
 
     def _gather(self, log: PartitionLog, first_end: int, turns: int) -> None:
         """Respond to a follower once no more records are waiting to be written.
@@ -280,7 +280,7 @@ class DelayedIncrementalFetch(Pending[FetchResponse | SinglePartitionFetchRespon
             session.alone = 0 if self._joined or log.end_offset > first_end else session.alone + 1
             self.answer()
 
-    def _look_again(self) -> None:
+    def _recheck(self) -> None:
         self._look = None
         reading, sizes = self._looked.reading, self._sizes
         moved, self._moved = self._moved, {}
@@ -309,7 +309,7 @@ class DelayedIncrementalFetch(Pending[FetchResponse | SinglePartitionFetchRespon
         return self._looked.reading.readable(partition)
 
     def _read(self) -> FetchResponse | SinglePartitionFetchResponse:
-        return self._looked.again().finish()
+        return self._looked.new_pass().finish()
 
     def _leave(self) -> None:
         self._timer.cancel()
