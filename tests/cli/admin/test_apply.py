@@ -1,4 +1,4 @@
-"""`moldau apply`, `diff` and `export` as commands. On real clusters: tests/interop/test_apply.py."""
+"""`moldau apply`, `diff` and `export` as commands. On real clusters: tests/interop/commands/test_apply.py."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`moldau cluster elect` on one broker. Real elections: tests/interop/test_operator_commands.py."""
+"""`moldau cluster elect` on one broker. Real elections: tests/interop/commands/test_operator_commands.py."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Rates, waiting, and which throttles are removed. Real moves: tests/interop/test_operator_commands.py."""
+"""Rates, waiting, and which throttles are removed. Real moves: tests/interop/commands/test_operator_commands.py."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`moldau bench` as a command, with clients in memory. On brokers: tests/interop/test_cli.py."""
+"""`moldau bench` as a command, with clients in memory. On brokers: tests/interop/commands/test_cli.py."""
 
 from __future__ import annotations
 

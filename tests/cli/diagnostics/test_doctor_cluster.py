@@ -1,4 +1,4 @@
-"""Bad clusters, one after the other; real ones are in tests/interop/test_doctor.py."""
+"""Bad clusters, one after the other; real ones are in tests/interop/commands/test_doctor.py."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`moldau quota`: what is refused before a broker is asked; the rest is in tests/interop/test_quotas.py."""
+"""`moldau quota`: what is refused before a broker is asked; the rest is in tests/interop/security/test_quotas.py."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """`moldau user`: where passwords come from, and what is refused before a broker is asked.
 
-What it does to brokers: tests/interop/test_users.py.
+What it does to brokers: tests/interop/security/test_users.py.
 """
 
 from __future__ import annotations

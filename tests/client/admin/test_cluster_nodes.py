@@ -1,4 +1,4 @@
-"""The nodes of a cluster as a broker tells of them. How they leave: tests/interop/test_growing_quorum.py."""
+"""The nodes of a cluster as a broker tells of them. How they leave: tests/interop/cluster/test_growing_quorum.py."""
 
 from __future__ import annotations
 

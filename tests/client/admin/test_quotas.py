@@ -1,4 +1,4 @@
-"""Quotas as plain values; against brokers: tests/interop/test_quotas.py.
+"""Quotas as plain values; against brokers: tests/interop/security/test_quotas.py.
 
 Here: what goes over the wire.
 """

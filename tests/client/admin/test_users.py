@@ -1,4 +1,4 @@
-"""Users and tokens as plain values. What brokers make of them: tests/interop/test_users.py."""
+"""Users and tokens as plain values. What brokers make of them: tests/interop/security/test_users.py."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Backups of a running and of a stopped broker's directories. Under load: tests/durability/test_backup.py."""
+"""Backups of a running and of a stopped broker's directories. Under load: tests/durability/broker/test_backup.py."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""AlterReplicaLogDirs on the wire: what is refused; how partitions move is tests/interop/test_log_dirs.py's."""
+"""AlterReplicaLogDirs on the wire: what is refused; how partitions move is tests/interop/storage/test_log_dirs.py's."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The controller hears that a broker has ended. Apache Kafka's: tests/interop/test_supervised.py."""
+"""The controller hears that a broker has ended. Apache Kafka's: tests/interop/cluster/test_supervised.py."""
 
 from __future__ import annotations
 

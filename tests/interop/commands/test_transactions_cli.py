@@ -13,7 +13,7 @@ from moldau.core.protocol.messages.incremental_alter_configs import (
     IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
 )
-from tests.interop.test_cli import Shell, cluster, moldau, topic
+from tests.interop.commands.test_cli import Shell, cluster, moldau, topic
 from tests.support import peer, requirements
 from tests.support.brokers.process import BrokerProcess
 from tests.support.wire.connection import Wire

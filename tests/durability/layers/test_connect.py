@@ -26,7 +26,7 @@ from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.slow
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 PARTITIONS = 3
 
 

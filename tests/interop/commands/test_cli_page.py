@@ -18,7 +18,7 @@ from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import clean_environment
 
-PAGE = Path(__file__).parents[2] / "docs" / "cli.md"
+PAGE = Path(__file__).parents[3] / "docs" / "cli.md"
 CONSOLE = re.compile(r"^```console\n(.*?)^```", re.DOTALL | re.MULTILINE)
 COMMENT = re.compile(r"\s{2,}# .*")
 FOLLOWS = "$ moldau consume orders"  # goes on until Ctrl-C

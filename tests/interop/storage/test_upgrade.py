@@ -12,7 +12,7 @@ import pytest
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
 from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
-from tests.interop.test_cli import Shell
+from tests.interop.commands.test_cli import Shell
 from tests.support.brokers.cluster import Cluster
 from tests.support.brokers.earlier_releases import source_of
 from tests.support.brokers.moldau_broker import MoldauBroker

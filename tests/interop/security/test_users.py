@@ -9,7 +9,7 @@ from typing import NamedTuple
 import pytest
 from confluent_kafka.admin import AdminClient
 
-from tests.interop.test_cli import Shell, cluster
+from tests.interop.commands.test_cli import Shell, cluster
 from tests.support import peer, requirements
 from tests.support.brokers.process import BrokerProcess
 from tests.support.clients.group_members import wait_until

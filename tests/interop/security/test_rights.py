@@ -26,7 +26,7 @@ from tests.support.apps.connectors import written
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.security.sasl_logins import SETTINGS
 
-PAGE = Path(__file__).parents[2] / "docs" / "security.md"
+PAGE = Path(__file__).parents[3] / "docs" / "security.md"
 RIGHT = re.compile(r"`([a-z,-]+ on [^`]+)`")
 RULES = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",

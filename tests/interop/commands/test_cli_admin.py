@@ -6,7 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.interop.test_cli import Shell, cluster, moldau, topic
+from tests.interop.commands.test_cli import Shell, cluster, moldau, topic
 from tests.support.clients.group_members import wait_until
 
 __all__ = ["cluster", "moldau", "topic"]

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.interop.test_cli import Shell, cluster, moldau
+from tests.interop.commands.test_cli import Shell, cluster, moldau
 
 __all__ = ["cluster", "moldau"]
 

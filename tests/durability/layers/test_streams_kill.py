@@ -28,7 +28,7 @@ from tests.support.workloads.producer_load import PATIENCE_S, Worker
 
 pytestmark = pytest.mark.slow
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 PARTITIONS = 3
 USERS = 20
 LEAST = 10_000  # records, in any case

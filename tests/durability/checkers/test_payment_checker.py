@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.durability.test_cluster_faults import Fault
+from tests.durability.cluster.test_cluster_faults import Fault
 from tests.support.faults.fault_cluster import Fencing
 from tests.support.workloads.payment_checker import EACH, Payer, problems, value
 from tests.support.workloads.transaction_history import Outcome
