@@ -49,7 +49,7 @@ Value = str | int | float | bool
 class UnsyncedFiles(OsFiles):
     """File access without syncs, for a temporary data directory."""
 
-    supports_preallocation = False  # preallocation only speeds up syncs
+    makes_room = False  # preallocation only speeds up syncs
 
     def sync_data(self, handle: int) -> None:
         """Skipped: the data is temporary."""

@@ -130,7 +130,7 @@ class OsFiles:
     """The operating system's files."""
 
     @property
-    def supports_preallocation(self) -> bool:
+    def makes_room(self) -> bool:
         """Whether logs may bypass `writev` to write into preallocated space. Not if a subclass overrides it."""
         return type(self).writev is OsFiles.writev
 

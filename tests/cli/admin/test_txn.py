@@ -1,4 +1,4 @@
-"""`moldau txn`: what is refused before a broker is asked; the rest is in tests/interop/commands/test_transactions_cli.py."""
+"""`moldau txn`: what is refused before a broker is asked; the rest is in tests/interop/commands."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`moldau cluster join` and `leave` with a cluster in memory. Real nodes: tests/interop/cluster/test_growing_quorum.py."""
+"""`moldau cluster join` and `leave` with a cluster in memory. Real nodes: tests/interop/cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`moldau reassign`: plans for a cluster in memory, and what is refused. Real nodes: tests/interop/commands/test_reassign.py."""
+"""`moldau reassign`: plans for a cluster in memory, and what is refused. Real nodes: tests/interop/commands."""
 
 from __future__ import annotations
 

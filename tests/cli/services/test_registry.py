@@ -1,4 +1,4 @@
-"""`moldau registry`: what it says when it cannot serve. That it serves is shown in tests/interop/layers/test_registry.py."""
+"""`moldau registry`: what it says when it cannot serve. That it serves is shown in tests/interop/layers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How the responses to our own admin requests are decoded. tests/interop/commands/test_cli.py runs them against brokers."""
+"""How the responses to our own admin requests are decoded. tests/interop/commands runs them against brokers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Transactions as plain values, over a broker of ours; on both brokers: tests/interop/commands/test_transactions_cli.py."""
+"""Transactions as plain values, over a broker of ours; on both brokers: tests/interop/commands."""
 
 from __future__ import annotations
 

@@ -52,7 +52,7 @@ class MemoryFiles:
     survive). `kill()` is the end of a process: everything written stays. Both invalidate every handle.
     """
 
-    supports_preallocation = True
+    makes_room = True
 
     def __init__(self) -> None:
         self._names: dict[str, _Inode] = {}

@@ -19,7 +19,7 @@ class PreallocationPolicy:
 
     def __init__(self, files: Files) -> None:
         # A custom `Files` may need to see every append as a `writev`.
-        self._wanted = getattr(files, "supports_preallocation", False)
+        self._wanted = getattr(files, "makes_room", False)
         self._appends: dict[PartitionLog, int] = {}
         self._seen: dict[PartitionLog, int] = {}  # preallocated logs: end offset at the last check
         self._looked_ms = 0

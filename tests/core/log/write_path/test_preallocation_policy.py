@@ -167,7 +167,7 @@ def test_who_has_no_handle_left_does_without() -> None:
 
 
 def test_disks_of_somebodys_own_see_every_append() -> None:
-    assert OsFiles().supports_preallocation
-    assert not FullDisk().supports_preallocation
-    assert not UnsyncedFiles().supports_preallocation
+    assert OsFiles().makes_room
+    assert not FullDisk().makes_room
+    assert not UnsyncedFiles().makes_room
     assert PREALLOCATE_BYTES > SMALL_BYTES
