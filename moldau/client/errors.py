@@ -64,7 +64,8 @@ class UnsupportedApi(MoldauError):
     """The broker supports no version of the API that we know."""
 
 
-def raise_for_error(code: int, message: str | None = None) -> None:
-    """Raise KafkaError for a response's error code."""
+def raise_for_error(code: int, message: str | None = None, *, resource: str = "") -> None:
+    """Raise KafkaError for a response's error code. Its text is `message` or the code's name, after `resource`."""
     if code:
-        raise KafkaError(ErrorCode(code), message)
+        error = ErrorCode(code)
+        raise KafkaError(error, f"{resource}: {message or error.name}" if resource else message)

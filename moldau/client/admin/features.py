@@ -47,7 +47,7 @@ def update_features(
     response = brokers.any.ask(request, UpdateFeaturesResponse)
     raise_for_error(response.error_code, response.error_message)
     for result in response.results:  # before version 2, each feature has its own result
-        raise_for_error(result.error_code, f"{result.feature}: {result.error_message}")
+        raise_for_error(result.error_code, result.error_message, resource=result.feature)
 
 
 @dataclass(frozen=True, slots=True)

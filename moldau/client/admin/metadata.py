@@ -91,7 +91,7 @@ def describe_topic(brokers: BrokerPool, name: str) -> TopicDescription:
     code = metadata.topics[0].error_code
     if code in (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.INVALID_TOPIC_EXCEPTION):
         raise NotFound(f"topic {name} does not exist")
-    raise_for_error(code, f"topic {name}")
+    raise_for_error(code, resource=f"topic {name}")
     return _topics(metadata)[0]
 
 

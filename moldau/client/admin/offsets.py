@@ -79,6 +79,6 @@ def delete_records(connection: Connection, before: Mapping[PartitionKey, int]) -
             asked = DeleteRecordsTopic(topic, [DeleteRecordsPartition(partition, offset)])
             request = DeleteRecordsRequest([asked], int(connection.timeout_s * 1000))
             (response,) = leaders.link(leader.address).ask(request, DeleteRecordsResponse).topics
-            raise_for_error(response.partitions[0].error_code, f"{topic}-{partition}")
+            raise_for_error(response.partitions[0].error_code, resource=f"{topic}-{partition}")
     finally:
         leaders.close()

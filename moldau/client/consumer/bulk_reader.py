@@ -196,7 +196,7 @@ class BulkReader:
             )
             for response in self._leaders.link(address).ask(request, ListOffsetsResponse).topics:
                 for each in response.partitions:
-                    raise_for_error(each.error_code, f"{response.name}-{each.partition_index}")
+                    raise_for_error(each.error_code, resource=f"{response.name}-{each.partition_index}")
                     found[response.name, each.partition_index] = each.offset
         return found
 
@@ -319,7 +319,7 @@ class BulkReader:
             return None
         if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
             raise OffsetOutOfRange(key, position)
-        raise_for_error(data.error_code, f"{key[0]}-{key[1]}")
+        raise_for_error(data.error_code, resource=f"{key[0]}-{key[1]}")
         end = self._ends[key] = data.last_stable_offset if self._isolation else data.high_watermark
         if not data.records and position >= data.high_watermark:
             self.empty_at_ms[key] = flight.sent_ms

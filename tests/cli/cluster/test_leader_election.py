@@ -20,3 +20,10 @@ def test_selecting_partitions(tmp_path: Path, capsys: pytest.CaptureFixture[str]
         assert "topic u" in moldau("cluster elect --topic u", Exit.NOT_FOUND)
         assert "no partition 1" in moldau("cluster elect --topic t --partition 1", Exit.NOT_FOUND)
         moldau("cluster elect --unclean --topic ''", Exit.NOT_FOUND)  # an unset shell variable does not mean all
+
+
+def test_a_denied_topic_is_reported_with_the_reason(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    settings = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
+    with InProcessBroker(tmp_path, settings) as broker:
+        moldau = Commands(f"127.0.0.1:{broker.port}", capsys)
+        assert "topic t: TOPIC_AUTHORIZATION_FAILED" in moldau("cluster elect --topic t", Exit.DENIED)
