@@ -342,6 +342,10 @@ def _changing(operation: str, topic: str, *texts: str) -> Iterator[None]:
         raise
     except ValueError as error:
         raise KafkaError(ErrorCode.INVALID_REQUEST, str(error)) from None
+    except KafkaException as error:
+        if error.args[0].code() == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+            raise NotFound(f"topic {topic} does not exist") from None
+        raise
 
 
 def _topic(answer: Any) -> TopicDescription:

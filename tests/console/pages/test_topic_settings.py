@@ -33,3 +33,10 @@ def test_more_partitions_and_the_end(web: Web) -> None:
     assert web.post("/topics/short/delete", {"name": "other"}).status == 400
     assert "Topic short was deleted" in web.post("/topics/short/delete", {"name": "short"}).text
     assert web.get("/topics/short").status == 404
+
+
+def test_a_change_to_a_missing_topic_names_it(web: Web) -> None:
+    for action, fields in {"delete": {"name": "gone"}, "partitions": {"total": "3"}}.items():
+        page = web.post(f"/topics/gone/{action}", fields)
+        assert page.status == 404
+        assert "topic gone does not exist" in page.text
