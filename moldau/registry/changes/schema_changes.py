@@ -120,7 +120,7 @@ def _is_same(parser: SchemaParser, version: SchemaVersion, kind: str, wanted: Ca
 
 
 def register(state: RegistryState, parser: SchemaParser, subject: str, given: SubmittedSchema) -> RegistryDecision:
-    """The response is the Version. Nothing is written if it already exists."""
+    """The response is the SchemaVersion. Nothing is written if it already exists."""
     if not subjects.is_valid(subject):
         raise errors.invalid_subject(subject)
     latest = state.latest(subject)

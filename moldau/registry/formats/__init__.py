@@ -64,11 +64,11 @@ class ParsedSchema(Protocol):
 
 
 @contextmanager
-def _extra(what: str) -> Iterator[None]:
+def _extra(what: str, package: str) -> Iterator[None]:
     try:
         yield
-    except ImportError as error:
-        raise SchemaError(f"{what} need {error.name}: {install_command('schema')}") from None
+    except ImportError:
+        raise SchemaError(f"{what} need the package {package}: {install_command('schema')}") from None
 
 
 def parse(kind: str, text: str, references: Sequence[ReferencedText] = (), *, strict: bool = True) -> ParsedSchema:
@@ -84,12 +84,12 @@ def parse(kind: str, text: str, references: Sequence[ReferencedText] = (), *, st
 
             return AvroSchema(text, references, strict=strict)
         case "JSON":
-            with _extra("JSON Schemas"):
+            with _extra("JSON Schemas", "jsonschema"):
                 from moldau.registry.formats.json_schema import JsonSchema
 
             return JsonSchema(text, references)
         case "PROTOBUF":
-            with _extra("Protobuf schemas"):
+            with _extra("Protobuf schemas", "protobuf"):
                 from moldau.registry.formats.protobuf import ProtobufSchema
 
             return ProtobufSchema(text, references)

@@ -27,7 +27,7 @@ def test_a_missing_extra_is_named_with_its_command(monkeypatch, kind: str, packa
     for name in [name for name in sys.modules if name.startswith(("moldau.registry.formats.", package))]:
         monkeypatch.delitem(sys.modules, name)
     monkeypatch.setitem(sys.modules, package, None)
-    with pytest.raises(SchemaError, match=rf"{package}.*: .* -m pip install .*protobuf>="):
+    with pytest.raises(SchemaError, match=rf"package {package.rpartition('.')[2]}: .* -m pip install .*protobuf>="):
         parse(kind, text)
 
 
