@@ -26,11 +26,12 @@ check: setup-check ## style, types, layers, unit tests
 	@.venv/bin/ruff format --check --quiet
 	@.venv/bin/mypy
 	@.venv/bin/lint-imports
-	@$(PYTEST) -q -n 4 -m "not interop and not peer and not slow and not prove"
+	@$(PYTEST) -q -n 3 -m "not interop and not peer and not slow and not prove"
 	@$(PYTHON) tools/sizes.py
 
+# More workers than cores: tests with processes wait much of their time. A file stays on one worker, with its brokers.
 test: setup check ## check, then real clients, durability, malformed input, the wheel
-	@$(PYTEST) -n 2 --dist loadfile -m "(interop or peer or slow) and not alone and not prove"
+	@$(PYTEST) -n 4 --dist loadfile -m "(interop or peer or slow) and not alone and not prove" --durations=10
 	@$(PYTEST) -m "alone and not prove" tests/durability
 
 prove: setup-prove ## the tests marked `prove`, then long runs of simulations, fuzzers and fault tests

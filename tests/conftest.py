@@ -16,7 +16,7 @@ from hypothesis import HealthCheck, settings
 from tests.support import requirements, scale
 from tests.support.simulation import seeds
 
-LONG, LONG_S = ("interop", "peer", "slow"), 400
+LONG, LONG_S = ("interop", "peer", "slow", "prove"), 400
 
 # Figures that tests hand over with the `result` fixture, in the order they came.
 _results: list[tuple[str, dict[str, object]]] = []

@@ -30,7 +30,7 @@ MAIN_JOBS = [
 ]
 
 pytestmark = [
-    pytest.mark.slow,
+    pytest.mark.prove,
     pytest.mark.timeout(900),
     pytest.mark.skipif(sys.version_info >= (3, 13), reason="the oldest versions have no wheels for this Python"),
 ]

@@ -87,16 +87,10 @@ def test_the_sdist_can_be_built_from(built: Path) -> None:
 def installed(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The bin folder of an environment that holds the wheel and what it asks for, and nothing else."""
     folder = tmp_path_factory.mktemp("empty")
-    try:
-        venv.create(folder, with_pip=True)
-    except subprocess.CalledProcessError:
-        venv.create(folder, with_pip=False, clear=True)
-    python = str(folder / "bin" / "python")
-    # Without ensurepip, this environment's pip installs into the other one.
-    own_pip = (folder / "bin" / "pip").exists()
-    pip = [python, "-m", "pip"] if own_pip else [sys.executable, "-m", "pip", "--python", python]
+    venv.create(folder)
+    pip = [sys.executable, "-m", "pip", "--python", str(folder / "bin" / "python")]
     recorded = str(ROOT / "requirements" / "dev.txt")
-    command = [*pip, "install", "-q", "--disable-pip-version-check", "-c", recorded, str(wheel)]
+    command = [*pip, "install", "-q", "--no-compile", "--disable-pip-version-check", "-c", recorded, str(wheel)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=300, check=False)
     if done.returncode != 0 and "No matching distribution" in done.stderr:
         requirements.unavailable("a package index")

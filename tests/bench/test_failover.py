@@ -12,7 +12,7 @@ from bench.cluster import NODES, ClusterSide, KafkaControlledSide
 from bench.failover import failover_rows, kafka_controlled_rows
 from bench.rows import Row, Scale
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.prove
 
 ONCE = Scale(rounds=1)
 

@@ -111,7 +111,7 @@ def test_a_login_leads_back_to_where_one_wanted_to_go(served: Served, chromium: 
         expect(tab.page.get_by_label("Password")).to_be_visible()
 
 
-@pytest.fixture(params=[DESKTOP, PHONE], ids=["keyboard", "phone"])
+@pytest.fixture(params=[DESKTOP, pytest.param(PHONE, marks=pytest.mark.prove)], ids=["keyboard", "phone"])
 def user(served: Served, chromium: Chromium, cookies: Path, request: pytest.FixtureRequest) -> Iterator[Visitor]:
     with chromium.tab(request.param, cookies) as opened:
         yield Visitor(opened, request.param, served.url)

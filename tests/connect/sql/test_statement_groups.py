@@ -65,7 +65,7 @@ def test_any_batching_in_postgresql(postgresql: Target, kind: str, monkeypatch: 
     monkeypatch.setattr(postgresql_module, "_COPY_ROWS", 2)  # a single record still takes the simple path
     monkeypatch.setattr(postgresql_module, "_STAGE_ROWS", 2)
     postgresql.sql((TABLES | OF_POSTGRESQL)[kind])
-    for seed in range(amount("sql_batchings", test=3, prove=200)):
+    for seed in range(amount("sql_batchings", test=1, prove=200)):
         _check(postgresql, kind, seed)
 
 

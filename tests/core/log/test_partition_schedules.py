@@ -10,12 +10,13 @@ import pytest
 
 from moldau.core.base.errors import MoldauError
 from moldau.core.log.file_fencing import FencedFiles
+from tests.conftest import Result
 from tests.support.simulation.partition_simulation import Simulation
+from tests.support.simulation.seeds import Seeds
 
 TURNS = 60
 QUICK = 200
-ALL = 10_000
-PART = 500
+SEEDS = Seeds("partition_seeds", test=800, prove=20_000, piece=400)
 
 
 def run(seed: int) -> Simulation:
@@ -36,10 +37,9 @@ def test_some_schedules() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("first", range(QUICK, ALL, PART))
-def test_all_schedules(first: int) -> None:
-    for seed in range(first, min(first + PART, ALL)):
-        run(seed)
+@pytest.mark.parametrize("first", SEEDS.pieces())
+def test_more_schedules(first: int, result: Result) -> None:
+    SEEDS.run(first, lambda seed: run(QUICK + seed), result)
 
 
 def test_a_planted_bug_is_found(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -18,7 +18,7 @@ from tests.conftest import Result
 from tests.support.simulation.quorum_simulation import Broken, RealDisk, run
 from tests.support.simulation.seeds import Seeds
 
-SEEDS = Seeds("quorum_seeds", test=1_200, prove=200_000, piece=200)
+SEEDS = Seeds("quorum_seeds", test=600, prove=200_000, piece=200)
 DISK_SEEDS = Seeds("quorum_disk_seeds", test=200, prove=50_000, piece=50)
 
 # Each bug shows within this many seeds, most of them much sooner.

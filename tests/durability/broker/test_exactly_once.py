@@ -62,7 +62,7 @@ def all_at_work(clients: Sequence[Transformer]) -> None:
 
 @pytest.mark.timeout(7200)
 def test_each_record_is_processed_once_whoever_is_killed(tmp_path: Path, result: Result) -> None:
-    kills = amount("transaction_kills", test=10, prove=200)
+    kills = amount("transaction_kills", test=4, prove=200)
     seed = random.randrange(1 << 32)
     moments = random.Random(seed)
     with ExitStack() as stack:

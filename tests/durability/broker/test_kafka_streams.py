@@ -75,7 +75,7 @@ def read_sums(bootstrap: str, count: int) -> dict[str, list[int]]:
 
 @pytest.mark.timeout(7200)
 def test_sums_of_a_streams_application_are_right_across_restarts(tmp_path: Path, result: Result) -> None:
-    seconds = amount("streams_seconds", test=60, prove=600)
+    seconds = amount("streams_seconds", test=25, prove=600)
     seed = random.randrange(1 << 32)
     moments = random.Random(seed)
     restarts = 0

@@ -53,6 +53,7 @@ from tests.support.workloads.transaction_history import problems_of_reader
 pytestmark = [pytest.mark.slow, pytest.mark.alone, pytest.mark.peer]
 
 TOPIC, PAYMENTS, GROUP, PARTITIONS = "orders", "payments", "readers", 3
+FAULTS_MIN = 3  # however short the run is
 CONFIGS = {
     "min.insync.replicas": "2",
     "offsets.topic.num.partitions": "3",
@@ -160,11 +161,13 @@ def faults(cluster: FaultCluster, load: Load, moments: random.Random, seconds: f
         kinds += [(what, out) for what in ("mute", "deaf") for out in OUT_S]
     deadline = time.monotonic() + seconds
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
+    injected = 0
     while True:
         for what, out in moments.sample(kinds, len(kinds)):
             role = moments.choice(ROLES)
-            if time.monotonic() + out > deadline:
+            if injected >= FAULTS_MIN and time.monotonic() + out > deadline:
                 return
+            injected += 1
             time.sleep(moments.uniform(0.3, 2.0))
             id = chosen(cluster, role, moments)
             begun = time.time()
@@ -250,12 +253,12 @@ def run(directory: Path, moments: random.Random, seconds: float, kafkas: int) ->
 
 
 @pytest.mark.timeout(7200)
-@pytest.mark.parametrize("nodes", ["moldau", "mixed"])
+@pytest.mark.parametrize("nodes", ["moldau", pytest.param("mixed", marks=pytest.mark.prove)])
 def test_nothing_acknowledged_is_lost_doubled_or_reordered_by_faults_of_nodes(
     tmp_path: Path, result: Result, nodes: str
 ) -> None:
     requirements.need_peer()
-    spans = {"moldau": (120, 2400), "mixed": (60, 600)}[nodes]
+    spans = {"moldau": (45, 2400), "mixed": (60, 600)}[nodes]
     seconds = amount(f"cluster_faults_{nodes}", test=spans[0], prove=spans[1])
     drawn = random.randrange(1 << 32)
     seed = amount("cluster_faults_seed", test=drawn, prove=drawn)

@@ -36,7 +36,7 @@ SOURCES = {"one by one": "tests.support.apps.connectors:Lines", "in bulk": "File
 @pytest.mark.timeout(7200)
 @pytest.mark.parametrize("source", SOURCES)
 def test_no_line_is_lost_or_doubled(tmp_path: Path, result: Result, source: str) -> None:
-    rounds = amount("connect_kills", test=5, prove=100)
+    rounds = amount("connect_kills", test=3, prove=100)
     seed = random.randrange(1 << 32)
     dice = random.Random(seed)
     lines = 0

@@ -63,7 +63,7 @@ class Sums:
 
 def test_large_state_survives_kill_9_and_comes_back_from_snapshots(tmp_path: Path, result: Result) -> None:
     groups = amount("stream_groups", test=60_000, prove=1_000_000)
-    kills = amount("streams_state_kills", test=4, prove=50)
+    kills = amount("streams_state_kills", test=2, prove=50)
     seed = random.randrange(1 << 32)
     dice = random.Random(seed)
     state, log = tmp_path / "state", tmp_path / "program.log"

@@ -18,7 +18,7 @@ from moldau.client.config import Connection
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.reassignment.reassignments import encode_plan, list_reassignments, partition_sizes
 from moldau.client.reassignment.throttle import FOLLOWERS, LEADERS, rates, replica_lists
-from tests.support import requirements, scale
+from tests.support import requirements
 from tests.support.brokers.cluster import Cluster, KafkaCluster, Nodes
 from tests.support.cli.commands import Commands
 from tests.support.clients.group_members import wait_until
@@ -27,12 +27,13 @@ SETTINGS = {"auto.leader.rebalance.enable": "false", "replica.fetch.max.bytes": 
 
 
 @pytest.fixture(
-    params=[pytest.param("moldau", marks=pytest.mark.slow), pytest.param("kafka", marks=pytest.mark.peer)],
+    params=[
+        pytest.param("moldau", marks=pytest.mark.slow),
+        pytest.param("kafka", marks=[pytest.mark.peer, pytest.mark.prove]),
+    ],
 )
 def cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Nodes[Any]]:
     if request.param == "kafka":
-        if not scale.proving():
-            pytest.skip("three JVMs take too long: `make prove` runs this")
         requirements.need_peer()
     kind = KafkaCluster if request.param == "kafka" else Cluster
     nodes: Nodes[Any] = kind(tmp_path, SETTINGS)

@@ -114,7 +114,7 @@ def test_dialogues_in_every_look(world: World, window: Tab, path: str, button: s
     expect(page.locator("summary", has_text=button)).to_be_focused()
 
 
-@pytest.fixture(params=[DESKTOP, PHONE], ids=["keyboard", "phone"])
+@pytest.fixture(params=[DESKTOP, pytest.param(PHONE, marks=pytest.mark.prove)], ids=["keyboard", "phone"])
 def user(world: World, request: pytest.FixtureRequest) -> Iterator[Visitor]:
     with world.browser.tab(request.param) as tab:
         yield Visitor(tab, request.param, world.url)

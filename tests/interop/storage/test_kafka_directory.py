@@ -242,7 +242,7 @@ class Pair:
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("end", ["stop", "kill"])
+@pytest.mark.parametrize("end", [pytest.param("stop", marks=pytest.mark.prove), "kill"])
 def test_a_directory_goes_to_and_fro(tmp_path: Path, end: str) -> None:
     requirements.need_peer()
     pair = Pair(tmp_path, end)

@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 from moldau.streams import App, col, count, sum
 from moldau.streams.columnar.projection import JsonProjection, projection_of
 from moldau.streams.dsl.topology import Step
+from tests.support.scale import amount
 
 
 class View(msgspec.Struct):
@@ -87,7 +88,7 @@ def changed(line: bytes, place: int, octet: int) -> bytes:
 
 
 @pytest.mark.slow
-@settings(max_examples=1000)
+@settings(max_examples=amount("projections", test=300, prove=10_000))
 @given(st.lists(LINES | st.builds(changed, LINES, st.integers(0, 200), st.integers(0, 255)), min_size=1, max_size=3))
 @example([GOOD, GOOD.replace(b"1,", b"01,")])
 @example([GOOD.replace(b"}", b',"at":2}')])

@@ -6,13 +6,14 @@ from __future__ import annotations
 
 import pytest
 
+from tests.conftest import Result
 from tests.support.simulation.directory_simulation import Lives
+from tests.support.simulation.seeds import Seeds
 
 TURNS = 120
 LIVES = 4
 QUICK = 25
-ALL = 4_100
-PART = 500
+SEEDS = Seeds("directory_seeds", test=200, prove=8_000, piece=100)
 
 
 def run(seed: int) -> None:
@@ -27,7 +28,6 @@ def test_some_lives() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("first", range(QUICK, ALL, PART))
-def test_all_lives(first: int) -> None:
-    for seed in range(first, min(first + PART, ALL)):
-        run(seed)
+@pytest.mark.parametrize("first", SEEDS.pieces())
+def test_more_lives(first: int, result: Result) -> None:
+    SEEDS.run(first, lambda seed: run(QUICK + seed), result)

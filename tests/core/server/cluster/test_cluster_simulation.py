@@ -25,7 +25,7 @@ from tests.support.virtual_cluster.clients import Broken
 from tests.support.virtual_cluster.cluster_simulation import run
 
 SHORT_SEEDS = Seeds("short_cluster_seeds", test=24, prove=2_000, piece=24)
-SEEDS = Seeds("cluster_seeds", test=100, prove=20_000, piece=50)
+SEEDS = Seeds("cluster_seeds", test=50, prove=20_000, piece=50)
 
 # Each bug shows within this many seeds. The tests begin where they were seen to.
 BUG_SEEDS = 80
