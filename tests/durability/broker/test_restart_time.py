@@ -79,7 +79,7 @@ def first_acknowledgement_s(broker: BrokerProcess, client: Path) -> float:
 
 
 @pytest.mark.timeout(1200)
-@pytest.mark.parametrize("records", [1, 500], ids=["one record", "many records"])
+@pytest.mark.parametrize("records", [pytest.param(1, marks=pytest.mark.prove), 500], ids=["one record", "many records"])
 def test_the_first_acknowledgement_after_kill_9(records: int, tmp_path: Path, result: Result) -> None:
     requirements.need("cc")
     client = program("produce_load")
