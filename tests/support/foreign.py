@@ -118,7 +118,7 @@ CLIENTS: dict[str, Foreign] = {
 
 
 # Slow to build and rarely needed: only `make prove` and `make bench` build them. Their tests are marked `prove`.
-RARELY_NEEDED = {"rskafka", "helm", "kafka-connect"}
+RARELY_NEEDED = {"rskafka", "helm", "kafka-connect", "schema-go", "schema-node"}
 
 
 def home(client: Foreign) -> Path:

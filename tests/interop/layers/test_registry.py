@@ -185,7 +185,7 @@ def test_pythons_client(client: SchemaRegistryClient, topic: str) -> None:
     assert client.delete_subject(inner) == [1]
 
 
-@pytest.mark.slow
+@pytest.mark.prove
 @pytest.mark.parametrize(("writer", "reader"), [("schema-go", "schema-node"), ("schema-node", "schema-go")])
 def test_serializers_of_other_languages_read_each_other(
     writer: str, reader: str, registry: RegistryProcess, topic: str
