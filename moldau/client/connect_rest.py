@@ -125,7 +125,6 @@ class ConnectClient:
         self.ask("DELETE", f"/connectors/{_part(name)}/offsets")
 
     def plugins(self) -> list[Plugin]:
-        """The worker's connector plugins."""
         found = self.ask("GET", "/connector-plugins")
         return [Plugin(each["class"], each.get("type") or "", each.get("version") or "") for each in found]
 

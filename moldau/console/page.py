@@ -77,7 +77,6 @@ class PageContext:
 
     @property
     def navigation(self) -> list[ConsolePage]:
-        """The pages in this user's navigation."""
         return [
             page
             for page in self.pages

@@ -66,7 +66,6 @@ class Site:
         return self._templates.get_template(template).render(**{"context": None, **values})
 
     def close(self) -> None:
-        """Close all sessions."""
         self.sessions.close()
         self.executor.shutdown(wait=False, cancel_futures=True)
 

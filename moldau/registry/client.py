@@ -295,7 +295,6 @@ def _body(text: str, kind: str, references: Sequence[SchemaReference]) -> dict[s
 
 
 def _query(**options: str | bool) -> dict[str, str]:
-    """The parameters that were set."""
     return {name: "true" if value is True else str(value) for name, value in options.items() if value}
 
 

@@ -357,8 +357,6 @@ class _Interceptor:
 
 
 class _DelayedResponse(Pending[Any]):
-    """A response that is delayed once it is complete."""
-
     __slots__ = ("_inner", "_loop", "_seconds", "_timer")
 
     def __init__(self, answer: Any, loop: Any, seconds: float) -> None:

@@ -139,8 +139,6 @@ class ThreadedBroker:
     # -- the thread
 
     def _call(self, call: Callable[[], T]) -> T:
-        """The result of `call` on the broker's loop."""
-
         async def run() -> T:
             return call()
 

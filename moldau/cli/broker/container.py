@@ -17,7 +17,6 @@ MOUNTED = "/mnt/shared/config/server.properties"
 
 
 def defaults(environment: Mapping[str, str]) -> dict[str, str]:
-    """The default settings in a container."""
     found = {"listeners": LISTENERS, "moldau.metrics.listener": METRICS_LISTENER, "log.dirs": DATA_DIR}
     advertised = environment.get("MOLDAU_ADVERTISED_LISTENERS") or environment.get("KAFKA_ADVERTISED_LISTENERS")
     if advertised:

@@ -180,7 +180,6 @@ def _wait_until_empty(connection: Connection, admin: Admin, node: int) -> None:
 
 
 def _replicas_on(admin: Admin, node: int) -> dict[tuple[str, int], PartitionInfo]:
-    """The partitions that have a replica on the node."""
     return {
         (topic.name, part.id): part for topic in admin.topics() for part in topic.partitions if node in part.replicas
     }

@@ -47,7 +47,6 @@ KEY_VALUE = KeyValueParam()
 
 
 def output_option(command: F) -> F:
-    """--output, as `output`."""
     option = click.option(
         "--output",
         type=click.Choice(FORMATS),

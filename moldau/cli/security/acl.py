@@ -39,7 +39,6 @@ def acl() -> None:
 
 
 def filter_options(command: C) -> C:
-    """The options that select ACLs."""
     for name, text in (
         ("--operation", "Only ACLs for this operation."),
         ("--host", "Only ACLs for this client address."),

@@ -26,7 +26,6 @@ def quota() -> None:
 
 
 def entity_options(command: C) -> C:
-    """The options that select a quota entity."""
     for name, kind in reversed(_ENTITY_OPTIONS):
         text = f"The {kind} that the quota applies to; {DEFAULT} means every one without its own quota."
         command = click.option(f"--{kind}", name, metavar="NAME", help=text)(command)

@@ -36,7 +36,6 @@ def log_directories(connection: Connection) -> list[LogDirDescription]:
 
 
 def broker_directories(brokers: BrokerPool, node_id: int) -> list[LogDirDescription]:
-    """The log directories of one broker."""
     found = []
     for result in _describe(brokers, node_id):
         parts = [part for topic in result.topics for part in topic.partitions]

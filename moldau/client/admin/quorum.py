@@ -129,7 +129,6 @@ def nodes(connection: Connection) -> ClusterNodes:
 
 
 def remove_voter(connection: Connection, node_id: int, directory_id: str) -> None:
-    """Remove a controller from the voters."""
     with BrokerPool(connection) as brokers:
         request = RemoveRaftVoterRequest(None, node_id, uuid_from_text(directory_id))
         response = brokers.any.ask(request, RemoveRaftVoterResponse)

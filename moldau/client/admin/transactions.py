@@ -162,7 +162,6 @@ def _is_known(brokers: BrokerPool, name: str | None, partition: PartitionKey) ->
 
 
 def _open_transactions(brokers: BrokerPool) -> Iterator[OpenTransaction]:
-    """The open transactions of all partitions."""
     by_leader: dict[int, dict[str, list[int]]] = {}
     for topic in brokers.any.ask(MetadataRequest(topics=None), MetadataResponse).topics:
         for part in topic.partitions:

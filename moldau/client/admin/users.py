@@ -98,7 +98,6 @@ def set_password(connection: Connection, name: str, password: str, mechanisms: S
 
 
 def delete_user(connection: Connection, name: str, mechanisms: Sequence[ScramMechanism]) -> None:
-    """Delete a user's credentials."""
     deletions = [ScramCredentialDeletion(name, mechanism) for mechanism in mechanisms]
     _alter(connection, [AlterUserScramCredentialsRequest([each]) for each in deletions])
 

@@ -38,7 +38,6 @@ def documents(name: str, content: bytes) -> Iterator[dict[str, Any]]:
 
 
 def _detect_format(text: str) -> str:
-    """Detect the format of a text."""
     for ending, loads in (("json", json.loads), ("toml", tomllib.loads)):
         try:
             loads(text)

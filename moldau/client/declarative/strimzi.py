@@ -44,7 +44,6 @@ Document = tuple[str, dict[str, Any]]  # its file, its content
 
 
 def is_resource(document: Mapping[str, Any]) -> bool:
-    """Whether a document is a Kubernetes resource."""
     return "apiVersion" in document and "kind" in document
 
 
@@ -68,7 +67,6 @@ def declare(documents: Iterable[Document], wanted: DeclaredState, cluster: str =
 
 
 def _unpacked(source: str, content: dict[str, Any]) -> list[Document]:
-    """Expand a Kubernetes List."""
     if not str(content["kind"]).endswith("List") or not isinstance(content.get("items"), list):
         return [(source, content)]
     return [(source, each) for each in content["items"] if isinstance(each, dict) and is_resource(each)]

@@ -55,7 +55,6 @@ class LeaderCache:
         return self._by_key.get(key)
 
     def all(self, topic: str) -> list[PartitionLeader]:
-        """The leaders of a topic's partitions."""
         return [leader for (name, _), leader in self._by_key.items() if name == topic]
 
     def link(self, address: Address) -> BrokerConnection:

@@ -69,8 +69,6 @@ def supports_settings(settings: Mapping[str, Any]) -> bool:
 
 
 class _Batch:
-    """The unsent records of one partition."""
-
     __slots__ = ("began_s", "count", "parts", "size")
 
     def __init__(self) -> None:
@@ -234,7 +232,6 @@ class BulkProducer:
     # -- partitioning
 
     def _partition_of(self, topic: str, key: bytes) -> PartitionKey:
-        """The partition of a key."""
         if not self._added and not self._batches:
             self._refresh_between_transactions()
         place = self._partitions.get((topic, key))

@@ -114,7 +114,6 @@ def reassign(connection: Connection, targets: Targets) -> None:
 
 
 def list_reassignments(connection: Connection) -> list[PartitionReassignment]:
-    """All reassignments in progress."""
     with BrokerPool(connection) as brokers:
         response = brokers.any.ask(ListPartitionReassignmentsRequest(topics=None), ListPartitionReassignmentsResponse)
     raise_for_error(response.error_code, response.error_message)

@@ -80,7 +80,6 @@ def matches(files: LogFiles, pattern: str, left_out: dict[str, str] | None = Non
 
 
 def matches_path(pattern: str, path: str) -> bool:
-    """Whether the pattern would match a file at this path."""
     return any(_fits(each.split("/"), path.split("/")) for each in alternatives(pattern))
 
 

@@ -162,7 +162,6 @@ class FileSource(SourceConnector):
         return self._batches.popleft()
 
     def stop(self) -> None:
-        """Close the files."""
         if self._follower is not None:
             self._follower.close()
 

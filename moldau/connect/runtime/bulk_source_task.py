@@ -121,7 +121,6 @@ class BulkSourceTask(SourceTask):
         self._count(records.topic, len(values))
 
     def _send(self, topic: str, key: bytes | None, value: bytes | None, **_more: object) -> None:
-        """Send a source offset."""
         assert key is not None
         with self._producing():
             if value is None:

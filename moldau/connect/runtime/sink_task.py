@@ -44,7 +44,6 @@ _BATCH = 5000  # the maximum number of records per put
 
 
 def group_of(connector: str) -> str:
-    """The consumer group of a sink."""
     return f"connect-{connector}"
 
 
@@ -309,7 +308,6 @@ class SinkTask:
             self._send_without(bad, records, sources)
 
     def _await_in_flight(self) -> None:
-        """Wait for the batch in flight."""
         beyond, self._in_flight_offsets = self._in_flight_offsets, {}
         while self._in_flight is not None:
             (records, sources, finish), self._in_flight = self._in_flight, None
@@ -489,7 +487,6 @@ def _matches(pattern: str, topic: str) -> bool:
 
 
 def _last_offsets(messages: Sequence[Any]) -> dict[tuple[str, int], int]:
-    """The last offset of each partition."""
     places = zip(map(Message.topic, messages), map(Message.partition, messages), strict=True)
     return dict(zip(places, map(Message.offset, messages), strict=True))  # type: ignore[arg-type]
 

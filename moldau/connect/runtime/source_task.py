@@ -198,7 +198,6 @@ class SourceTask:
         self._task.working()
 
     def _take(self, batch: SourceBatch) -> None:
-        """Give a batch to the producer."""
         key, value = self._stored.record(batch.partition, batch.position)
         self._begin()
         if self._tracer is None:

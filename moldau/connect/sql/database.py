@@ -180,7 +180,6 @@ class Database(ABC):
         return str(columns[0])
 
     def column(self, name: str) -> sa.ColumnClause[Any]:
-        """A column in a query."""
         return sa.column(sa.quoted_name(name, True))
 
     def clause(self, name: TableName) -> sa.TableClause:

@@ -34,7 +34,6 @@ _TIMES = {
 
 
 def is_debezium_type(schema: Schema) -> bool:
-    """Whether it is one of Debezium's named types."""
     return (
         schema.name in _TIMES
         or schema.name == _DECIMAL

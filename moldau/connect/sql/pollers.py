@@ -270,7 +270,6 @@ class IncrementingPoller(TablePoller):
         return self._advance(late, self._ahead.take(limit - len(late)) if len(late) < limit else ())
 
     def _advance(self, late: Sequence[Any], new: Sequence[Any]) -> SourceBatch | None:
-        """Advance the position past these rows."""
         numbers = [int(row[-1]) for row in new]
         if self._table.kinds[self._name] is ColumnKind.DECIMAL and numbers != [row[-1] for row in new]:
             raise ValueError(f"the column {self._name} of {self._table.name} cannot be incrementing: it has fractions")
@@ -411,7 +410,6 @@ class TimestampPoller(TablePoller):
         return start.replace(tzinfo=start.tzinfo or UTC) <= last.replace(tzinfo=last.tzinfo or UTC)
 
     def _advance(self, rows: Sequence[Any]) -> SourceBatch:
-        """Advance the position past these rows."""
         if self._number is not None:
             self._last_number = int(rows[-1][-1])
         self._last = rows[-1][-1 if self._number is None else -2]

@@ -373,7 +373,6 @@ def _for_columns(table: SqlTable, named: Mapping[str, Schema], fields: Mapping[s
 
 
 def _after(records: Sequence[SinkRecord]) -> Offsets:
-    """The offsets after these records."""
     if isinstance(records, RowRecords):
         return records.after
     last = dict(zip(map(_PLACE, records), map(_OFFSET, records), strict=True))

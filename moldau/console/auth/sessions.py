@@ -127,7 +127,6 @@ class BrowserSession:
         self.used_at = now
 
     def has_csrf(self, token: str) -> bool:
-        """Whether the token is this session's CSRF token."""
         return hmac.compare_digest(token.encode(), self.csrf.encode())
 
 

@@ -158,7 +158,6 @@ def _quorum(brokers: BrokerPool) -> QuorumInfo | None:
 
 
 def monitor_of(login: ClusterLogin) -> ClusterMonitor:
-    """This login's monitor."""
     watch: ClusterMonitor = login.store.setdefault(KEY, ClusterMonitor())
     return watch
 

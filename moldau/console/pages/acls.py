@@ -134,7 +134,6 @@ def create(context: PageContext) -> Response:
 
 
 def delete(context: PageContext) -> Response:
-    """Delete one entry."""
     wanted = parse(context.form.get("entry", ""))
     if not wanted:
         raise PageError("No ACL was selected.")

@@ -40,7 +40,6 @@ def _require(context: PageContext, operation: AclOperation) -> None:
 
 
 def show(context: PageContext) -> Response:
-    """The list."""
     if not context.site.options.connect:
         return context.page(
             "absent.html",

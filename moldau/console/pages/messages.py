@@ -108,7 +108,6 @@ async def _in_thread(items: Iterator[str], *first: str) -> AsyncIterator[str]:
 
 
 def record(context: PageContext) -> Response:
-    """The page of one record."""
     topic, _, _, _ = find(context)
     partition, offset = (
         int_field(context.query, "partition", 0, 1 << 31),

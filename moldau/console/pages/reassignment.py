@@ -89,7 +89,6 @@ def begin(context: PageContext) -> Response:
 
 
 def cancel(context: PageContext) -> Response:
-    """Cancel all reassignments in progress."""
     moving = list_reassignments(context.login.connection)
     if moving:
         reassign(context.login.connection, {(each.topic, each.partition): None for each in moving})

@@ -30,8 +30,6 @@ LEVELS = (
 
 
 class _SubjectListing(NamedTuple):
-    """The subjects, and the global compatibility level."""
-
     subjects: list[str]
     level: str | None
 
@@ -47,7 +45,6 @@ def subjects(context: PageContext) -> CachedValue[_SubjectListing]:
 
 
 def show(context: PageContext) -> Response:
-    """The subjects."""
     if not context.registry:
         return context.page(
             "absent.html",

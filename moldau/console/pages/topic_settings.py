@@ -77,7 +77,6 @@ def _changes(context: PageContext, found: list[ConfigDescription]) -> tuple[dict
 
 
 def increase_partitions(context: PageContext) -> Response:
-    """Add partitions."""
     name, total = context.params["topic"], int_field(context.form, "total", 0, 100_000)
     context.login.admin().add_partitions(name, total, validate_only=False)
     return context.done(f"{name} has {total} partitions now.", context.url("topics", name, "partitions"))

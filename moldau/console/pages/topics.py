@@ -82,7 +82,6 @@ def unhealthy_partitions(topic: TopicDescription) -> int:
 
 
 def create(context: PageContext) -> Response:
-    """A new topic."""
     name = context.form.get("name", "").strip()
     if not name:
         raise PageError("A topic needs a name.")

@@ -345,7 +345,6 @@ def _newest(times: Mapping[Key, float], keys: list[Key]) -> list[Key]:
 
 
 def filter_variables(record: DisplayRecord) -> FilterVariables:
-    """The variables of a filter expression for a record."""
     return {
         "key": record.key.value,
         "value": record.value.value,

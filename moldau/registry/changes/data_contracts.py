@@ -73,12 +73,10 @@ def check_rules(rule_set: Any) -> None:
 
 
 def has_rule(rule_set: Any, rule_type: str) -> bool:
-    """Whether a rule is of this type."""
     return any(rule.get("type") == rule_type for kind in RULES for rule in (rule_set or {}).get(kind) or ())
 
 
 def reserved_names(metadata: Any) -> set[str]:
-    """The field names that `metadata` reserves."""
     text = property_of(metadata, RESERVED)
     return {name.strip() for name in str(text or "").split(",") if name.strip()}
 

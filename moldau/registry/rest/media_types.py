@@ -22,7 +22,6 @@ def check(request: RestRequest) -> None:
 
 
 def content_type(request: RestRequest) -> str:
-    """The media type of the response."""
     return _accepted(request.headers.get("Accept", "")) or V1
 
 

@@ -53,7 +53,6 @@ class SchemaParser:
         return schema
 
     def of(self, version: SchemaVersion) -> ParsedSchema:
-        """The schema of a stored version."""
         return self.parse(version.subject, version.kind, version.text, version.references, strict=False)
 
     def referred(self, subject: str, reference: SchemaReference, *, deleted: bool = True) -> SchemaVersion:

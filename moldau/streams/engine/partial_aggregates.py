@@ -149,7 +149,6 @@ class Aggregator:
         return any(each.max(initial=0) > _HUGE_SUM or each.min(initial=0) < -_HUGE_SUM for each in sums)
 
     def _groups(self, frame: pl.DataFrame) -> list[pl.Series]:
-        """The grouping columns."""
         if not self._by:
             return [frame[KEY].cast(pl.String).alias(f"\0by_{KEY_FIELD}")]
         computed = frame.select(self._computed) if self._computed else frame

@@ -218,7 +218,6 @@ class TableQuery:
 
 
 def stream_metrics(engine: Callable[[], StreamEngine | None], program: str) -> Gauges:
-    """The program's Prometheus metrics."""
     metrics = Gauges()
 
     def fed() -> Iterator[Sample]:
@@ -241,7 +240,6 @@ def _order(row: Row, by: str) -> tuple[bool, Any]:
 
 
 def _start(text: str) -> int:
-    """Parse a window's start."""
     try:
         return msgspec.json.decode(text, type=_Milliseconds)
     except msgspec.DecodeError:

@@ -25,8 +25,6 @@ Hashes = npt.NDArray[np.uint64]
 
 
 class _Layer:
-    """An immutable layer."""
-
     __slots__ = ("_index", "_keys", "rows")
 
     def __init__(self, rows: pl.DataFrame, keys: Sequence[str]) -> None:
@@ -200,7 +198,6 @@ class AggregateStore:
         return sorted(self._windows)
 
     def window(self, start: int) -> pl.DataFrame:
-        """All rows of one window."""
         return self._windows[start].all() if start in self._windows else self._empty
 
     def find(self, start: int, where: pl.Expr) -> pl.DataFrame:

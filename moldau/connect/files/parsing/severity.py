@@ -172,5 +172,4 @@ def severity_of_priority(priority: int) -> str:
 
 
 def severity_of_status(status: str) -> str:
-    """The severity of an HTTP status."""
     return ERROR if status >= "5" else WARNING if status >= "4" else INFO
