@@ -37,7 +37,6 @@ from moldau.worker.user_code import require_sync
 logger = logging.getLogger("moldau.connect")
 
 _POLL_S = 0.25  # the longest that an idle topic delays a stop
-_REQUEST_TIMEOUT_S = 30.0
 _ONCE_SILENCE_S = 60.0  # longer than a rebalance that waits for a killed member
 _LOGIN = ("bootstrap.servers", "security.", "sasl.", "ssl.", "enable.ssl.", "enable.sasl.")
 _BATCH = 5000  # the maximum number of records per put

@@ -11,7 +11,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from enum import Enum
 from itertools import islice
 
-DAY_S = 86_400.0
 FINE_S, FINE_POINTS = 10.0, 180
 COARSE_S, COARSE_POINTS = 300.0, 288
 

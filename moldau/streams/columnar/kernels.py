@@ -12,7 +12,6 @@ import numpy as np
 import numpy.typing as npt
 from numba import njit
 
-Octets = npt.NDArray[np.uint8]
 Numbers = npt.NDArray[np.int64]
 
 NULL = -1

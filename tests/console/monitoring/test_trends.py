@@ -6,7 +6,7 @@ import math
 
 import pytest
 
-from moldau.console.monitoring.trends import COARSE_POINTS, DAY_S, FINE_POINTS, TimeSeries, TrendDirection, Trends
+from moldau.console.monitoring.trends import COARSE_POINTS, FINE_POINTS, TimeSeries, TrendDirection, Trends
 
 
 def test_a_day_keeps_its_peaks_in_bounded_memory() -> None:
@@ -16,7 +16,7 @@ def test_a_day_keeps_its_peaks_in_bounded_memory() -> None:
     points = list(series.points())
     assert len(points) <= FINE_POINTS + COARSE_POINTS
     assert [time for time, *_ in points] == sorted(time for time, *_ in points)
-    assert points[-1][0] - points[0][0] == pytest.approx(DAY_S, rel=0.01)
+    assert points[-1][0] - points[0][0] == pytest.approx(86_400, rel=0.01)
     assert max(value for _, value, _ in points) == 9000.0
     assert [time for time, *_ in points][-2:] == [172_780.0, 172_790.0]
     assert [time for time, *_ in series.points(172_780.0)] == [172_780.0, 172_790.0]

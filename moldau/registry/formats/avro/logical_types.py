@@ -21,7 +21,6 @@ _DAYS_IN_MONTH: Final = (31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31)
 # Decimals keep all their digits whatever the context of the process says.
 _EXACT: Final = decimal.Context(prec=decimal.MAX_PREC, Emax=decimal.MAX_EMAX, Emin=decimal.MIN_EMIN)
 _MAX_DIGITS: Final = 4000
-_UUID_BYTES: Final = 16
 
 
 class LogicalConversion(NamedTuple):
