@@ -10,7 +10,7 @@ import click
 import pytest
 
 from moldau.cli.common.errors import Exit
-from moldau.cli.common.options import client_overrides, connection_options
+from moldau.cli.common.options import connection_options
 from moldau.cli.main import cli, run
 from moldau.client.config import Connection
 
@@ -64,7 +64,6 @@ def connected(monkeypatch: pytest.MonkeyPatch) -> list[Connection]:
     seen: list[Connection] = []
 
     @click.command()
-    @client_overrides
     @connection_options
     def probe(connection: Connection) -> None:
         seen.append(connection)

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple, TypeVar
 import click
 
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.options import client_overrides, connection_options
+from moldau.cli.common.options import client_overrides, connection_options_without_x
 from moldau.cli.common.output import confirm, message
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
@@ -82,7 +82,7 @@ class _Comparison(NamedTuple):
 @files_options
 @click.option("--dry-run", is_flag=True, help="Show what would change, and change nothing.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
-@connection_options
+@connection_options_without_x
 def apply(connection: Connection, *, dry_run: bool, yes: bool, **options: Any) -> None:
     """Create and update topics, users, ACLs, quotas and connectors from files.
 
@@ -115,7 +115,7 @@ def apply(connection: Connection, *, dry_run: bool, yes: bool, **options: Any) -
 
 @click.command()
 @files_options
-@connection_options
+@connection_options_without_x
 def diff(connection: Connection, **options: Any) -> int:
     """Show what `apply` would change. Exits with 6 if there are changes."""
     compared = _compare(connection, **options)
@@ -128,7 +128,7 @@ def diff(connection: Connection, **options: Any) -> int:
 @click.option("--format", "form", type=click.Choice(FORMATS), default="toml", show_default=True)
 @client_overrides
 @connect_option
-@connection_options
+@connection_options_without_x
 def export(connection: Connection, sections: tuple[str, ...], form: str, connect: str | None) -> None:
     """Print a cluster's configuration as input for `apply`, without passwords.
 

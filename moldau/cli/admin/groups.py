@@ -12,7 +12,7 @@ import click
 
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.offset_ranges import offset_ranges_of, warn_if_not_milliseconds
-from moldau.cli.common.options import client_overrides, connection_options, output_option
+from moldau.cli.common.options import connection_options, output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message, table
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
@@ -40,7 +40,6 @@ def group() -> None:
 
 
 @group.command("list")
-@client_overrides
 @connection_options
 @output_option
 def list_groups(connection: Connection, output: str) -> None:
@@ -56,7 +55,6 @@ def list_groups(connection: Connection, output: str) -> None:
 
 @group.command()
 @click.argument("name")
-@client_overrides
 @connection_options
 @output_option
 def describe(connection: Connection, output: str, name: str) -> None:
@@ -68,7 +66,6 @@ def describe(connection: Connection, output: str, name: str) -> None:
 
 @group.command("lag")
 @click.argument("names", metavar="[NAME...]", nargs=-1)
-@client_overrides
 @connection_options
 @output_option
 def show_lag(connection: Connection, output: str, names: tuple[str, ...]) -> None:
@@ -110,7 +107,6 @@ def show_lag(connection: Connection, output: str, names: tuple[str, ...]) -> Non
 )
 @click.option("--dry-run", is_flag=True, help="Show the plan and change nothing.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
-@client_overrides
 @connection_options
 @output_option
 def reset(connection: Connection, output: str, name: str, **given: Any) -> None:
@@ -155,7 +151,6 @@ def reset(connection: Connection, output: str, name: str, **given: Any) -> None:
 @click.argument("names", metavar="NAME...", nargs=-1, required=True)
 @click.option("--dry-run", is_flag=True, help="Show what would be deleted and delete nothing.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
-@client_overrides
 @connection_options
 @output_option
 def delete(connection: Connection, output: str, names: tuple[str, ...], **flags: bool) -> None:
@@ -184,7 +179,6 @@ def delete(connection: Connection, output: str, names: tuple[str, ...], **flags:
 )
 @click.option("--dry-run", is_flag=True, help="Show what would be deleted and delete nothing.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
-@client_overrides
 @connection_options
 @output_option
 def delete_offsets(connection: Connection, output: str, name: str, **given: Any) -> None:

@@ -10,7 +10,12 @@ import click
 
 from moldau.cli.common.errors import CliError, Exit, kafka_error
 from moldau.cli.common.offset_ranges import offset_ranges_of, warn_if_not_milliseconds
-from moldau.cli.common.options import KEY_VALUE, client_overrides, connection_options, output_option
+from moldau.cli.common.options import (
+    KEY_VALUE,
+    connection_options,
+    connection_options_without_x,
+    output_option,
+)
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message, table
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
@@ -30,7 +35,6 @@ def topic() -> None:
 
 @topic.command("list")
 @click.option("--internal", is_flag=True, help="Include internal topics.")
-@client_overrides
 @connection_options
 @output_option
 def list_topics(connection: Connection, output: str, internal: bool) -> None:
@@ -53,7 +57,7 @@ def list_topics(connection: Connection, output: str, internal: bool) -> None:
 )
 @click.option("--if-not-exists", is_flag=True, help="Skip topics that already exist.")
 @click.option("--dry-run", is_flag=True, help="Validate the request and create nothing.")
-@connection_options
+@connection_options_without_x
 @output_option
 def create(
     connection: Connection,
@@ -83,7 +87,6 @@ def create(
 @topic.command()
 @click.argument("names", metavar="NAME...", nargs=-1, required=True)
 @click.option("--all-configs", is_flag=True, help="Include default values.")
-@client_overrides
 @connection_options
 @output_option
 def describe(connection: Connection, output: str, names: tuple[str, ...], all_configs: bool) -> None:
@@ -107,7 +110,6 @@ def describe(connection: Connection, output: str, names: tuple[str, ...], all_co
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @click.option("--if-exists", is_flag=True, help="Skip topics that do not exist.")
 @click.option("--dry-run", is_flag=True, help="Show what would be deleted and delete nothing.")
-@client_overrides
 @connection_options
 @output_option
 def delete(connection: Connection, output: str, names: tuple[str, ...], **flags: bool) -> None:
@@ -135,7 +137,7 @@ def delete(connection: Connection, output: str, names: tuple[str, ...], **flags:
 @click.option("-X", "--set", "setting", type=KEY_VALUE, multiple=True, metavar="KEY=VALUE", help="Set a config.")
 @click.option("--reset", "removing", multiple=True, metavar="KEY", help="Reset a config to its default.")
 @click.option("--dry-run", is_flag=True, help="Validate the request and change nothing.")
-@connection_options
+@connection_options_without_x
 @output_option
 def alter(connection: Connection, output: str, names: tuple[str, ...], **given: Any) -> None:
     """Change the configs of topics."""
@@ -169,7 +171,6 @@ def _config_overrides(
 @click.option("-p", "--partitions", type=PARTITIONS, required=True, help="The new total number of partitions.")
 @click.option("--dry-run", is_flag=True, help="Validate the request and add nothing.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
-@client_overrides
 @connection_options
 @output_option
 def add_partitions(connection: Connection, output: str, name: str, **given: Any) -> None:
@@ -196,7 +197,6 @@ def add_partitions(connection: Connection, output: str, name: str, **given: Any)
 )
 @click.option("--dry-run", is_flag=True, help="Show what would be deleted and delete nothing.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
-@client_overrides
 @connection_options
 @output_option
 def trim(connection: Connection, output: str, names: tuple[str, ...], **given: Any) -> None:
@@ -233,7 +233,6 @@ def trim(connection: Connection, output: str, names: tuple[str, ...], **given: A
 @topic.command()
 @click.argument("names", metavar="NAME[:P,...]...", nargs=-1, required=True)
 @click.option("--at", metavar="TIME", help="Also show the first offset at or after this time (epoch ms or ISO-8601).")
-@client_overrides
 @connection_options
 @output_option
 def offsets(connection: Connection, output: str, names: tuple[str, ...], at: str | None) -> None:

@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.options import client_overrides, connection_options, output_option
+from moldau.cli.common.options import connection_options, output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message, table
 from moldau.client.admin.transactions import abort_hanging, fence, find_hanging, transaction, transactions
 from moldau.client.config import Connection
@@ -33,7 +33,6 @@ def txn() -> None:
 @click.option(
     "--older-than", default=HANGING_AFTER, show_default=True, metavar="DURATION", help="The idle time for --hanging."
 )
-@client_overrides
 @connection_options
 @output_option
 def list_transactions(
@@ -74,7 +73,6 @@ def _list_hanging(connection: Connection, output: str, older_ms: int) -> None:
 
 @txn.command()
 @click.argument("transactional_id")
-@client_overrides
 @connection_options
 @output_option
 def describe(connection: Connection, output: str, transactional_id: str) -> None:
@@ -99,7 +97,6 @@ def describe(connection: Connection, output: str, transactional_id: str) -> None
     "--at", "place", metavar="TOPIC:PARTITION:OFFSET", help="A hanging transaction from `txn list --hanging`."
 )
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
-@client_overrides
 @connection_options
 def abort(connection: Connection, transactional_id: str | None, place: str | None, yes: bool) -> None:
     """Abort a transaction.

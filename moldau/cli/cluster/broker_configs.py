@@ -11,7 +11,7 @@ import click
 
 from moldau.cli.cluster.node_membership import NODE_ID
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.options import KEY_VALUE, connection_options, output_option
+from moldau.cli.common.options import KEY_VALUE, connection_options_without_x, output_option
 from moldau.cli.common.output import emit_rows, message
 from moldau.client.admin.configs import alter_broker_configs, describe_broker_configs
 from moldau.client.admin.propagation import read_until
@@ -44,7 +44,7 @@ _PROPAGATION_S = 2.0
     help="Set all configs in a properties file. Use this for passwords.",
 )
 @click.option("--dry-run", is_flag=True, help="Validate the request and change nothing.")
-@connection_options
+@connection_options_without_x
 @output_option
 def alter(connection: Connection, output: str, node: int | None, **given: Any) -> None:
     """Change dynamic broker configs.

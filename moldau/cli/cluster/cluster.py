@@ -14,7 +14,7 @@ from moldau.cli.cluster.feature_levels import downgrade, features, upgrade
 from moldau.cli.cluster.leader_election import elect
 from moldau.cli.cluster.node_membership import NODE_ID, join, leave
 from moldau.cli.common.errors import CliError, Exit, describe_error
-from moldau.cli.common.options import client_overrides, connection_options, output_option
+from moldau.cli.common.options import connection_options, output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message, table
 from moldau.client.admin.admin_client import Admin, ClusterDescription
 from moldau.client.admin.quorum import NO_CONTROLLER, QuorumInfo
@@ -34,7 +34,6 @@ def cluster() -> None:
 
 
 @cluster.command()
-@client_overrides
 @connection_options
 @output_option
 def info(connection: Connection, output: str) -> None:
@@ -55,7 +54,6 @@ def info(connection: Connection, output: str) -> None:
 
 
 @cluster.command()
-@client_overrides
 @connection_options
 @output_option
 def brokers(connection: Connection, output: str) -> None:
@@ -68,7 +66,6 @@ def brokers(connection: Connection, output: str) -> None:
 @cluster.command()
 @click.option("-w", "--watch", is_flag=True, help="Repeat the check every second.")
 @click.option("--exit-when-healthy", is_flag=True, help="With --watch: exit once the cluster is healthy.")
-@client_overrides
 @connection_options
 @output_option
 def health(connection: Connection, output: str, watch: bool, exit_when_healthy: bool) -> int:
@@ -89,7 +86,6 @@ def health(connection: Connection, output: str, watch: bool, exit_when_healthy: 
 @click.argument("node", type=click.IntRange(min=0), required=False)
 @click.option("--all", "everything", is_flag=True, help="Include default values.")
 @click.option("--default", is_flag=True, help="Show the cluster-wide defaults set with `cluster alter`.")
-@client_overrides
 @connection_options
 @output_option
 def config(connection: Connection, output: str, node: int | None, everything: bool, default: bool) -> None:
@@ -113,7 +109,6 @@ def config(connection: Connection, output: str, node: int | None, everything: bo
 
 
 @cluster.command()
-@client_overrides
 @connection_options
 @output_option
 def logdirs(connection: Connection, output: str) -> None:
@@ -125,7 +120,6 @@ def logdirs(connection: Connection, output: str) -> None:
 
 
 @cluster.command()
-@client_overrides
 @connection_options
 @output_option
 def quorum(connection: Connection, output: str) -> None:
@@ -148,7 +142,6 @@ def quorum(connection: Connection, output: str) -> None:
 
 
 @cluster.command()
-@client_overrides
 @connection_options
 @output_option
 def apis(connection: Connection, output: str) -> None:
@@ -162,7 +155,6 @@ def apis(connection: Connection, output: str) -> None:
 @cluster.command()
 @click.argument("node", metavar="ID", type=NODE_ID)
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
-@client_overrides
 @connection_options
 def unregister(connection: Connection, node: int, yes: bool) -> None:
     """Unregister a broker that is permanently gone.

@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.options import KEY_VALUE, client_overrides, connection_options, output_option
+from moldau.cli.common.options import KEY_VALUE, connection_options, output_option
 from moldau.cli.common.output import confirm, emit_rows, message
 from moldau.client.admin.features import SAFE_DOWNGRADE, UNSAFE_DOWNGRADE, UPGRADE, describe_features, update_features
 from moldau.client.admin.propagation import read_until
@@ -31,7 +31,6 @@ dry_run_option = click.option("--dry-run", is_flag=True, help="Validate the leve
 
 
 @click.command()
-@client_overrides
 @connection_options
 @output_option
 def features(connection: Connection, output: str) -> None:
@@ -44,7 +43,6 @@ def features(connection: Connection, output: str) -> None:
 @click.command()
 @feature_option
 @dry_run_option
-@client_overrides
 @connection_options
 @output_option
 def upgrade(connection: Connection, output: str, pairs: tuple[tuple[str, str], ...], dry_run: bool) -> None:
@@ -57,7 +55,6 @@ def upgrade(connection: Connection, output: str, pairs: tuple[tuple[str, str], .
 @click.option("--unsafe", is_flag=True, help="Allow a downgrade that loses metadata.")
 @dry_run_option
 @click.option("-y", "--yes", is_flag=True, help="Do not ask before an unsafe downgrade.")
-@client_overrides
 @connection_options
 @output_option
 def downgrade(connection: Connection, output: str, pairs: tuple[tuple[str, str], ...], **flags: Any) -> None:

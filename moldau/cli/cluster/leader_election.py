@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.options import client_overrides, connection_options, output_option
+from moldau.cli.common.options import connection_options, output_option
 from moldau.cli.common.output import confirm, emit_rows, message
 from moldau.client.admin.elections import elect_leaders, needs_election
 from moldau.client.admin.metadata import all_topics, describe_topic
@@ -33,7 +33,6 @@ _REASONS = {
 @click.option("--partition", type=click.IntRange(min=0), metavar="P", help="Only this partition of --topic.")
 @click.option("--dry-run", is_flag=True, help="Show the partitions that need an election and change nothing.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
-@client_overrides
 @connection_options
 @output_option
 def elect(connection: Connection, output: str, topic: str | None, partition: int | None, **flags: bool) -> None:

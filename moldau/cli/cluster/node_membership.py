@@ -8,7 +8,7 @@ from contextlib import suppress
 import click
 
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.options import client_overrides, connection_options
+from moldau.cli.common.options import connection_options
 from moldau.cli.common.output import confirm, message
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
@@ -31,7 +31,6 @@ NODE_ID = click.IntRange(0, INT_MAX)
     "--controller", metavar="HOST:PORT", default="", help="Also make it a controller, reachable at this address."
 )
 @click.option("--save", type=click.File("w", lazy=True), metavar="FILE", help="Write the settings to a file.")
-@client_overrides
 @connection_options
 def join(connection: Connection, node_id: int | None, controller: str, save: click.utils.LazyFile | None) -> None:
     """Print the settings for a new node to join the cluster.
@@ -66,7 +65,6 @@ def join(connection: Connection, node_id: int | None, controller: str, save: cli
 @click.command()
 @click.argument("node", metavar="ID", type=NODE_ID)
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
-@client_overrides
 @connection_options
 def leave(connection: Connection, node: int, yes: bool) -> None:
     """Remove node ID from the cluster.

@@ -19,7 +19,7 @@ from moldau.cli.cluster.reassign_throttle import (
     wait_and_release,
 )
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.options import client_overrides, connection_options, output_option
+from moldau.cli.common.options import connection_options, output_option
 from moldau.cli.common.output import confirm, emit_rows, message
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
@@ -47,7 +47,6 @@ def reassign_group() -> None:
 @click.option("--without", type=int, multiple=True, metavar="ID", help="Move all replicas off this broker.")
 @click.option("--replication-factor", "factor", type=click.IntRange(min=1), help="The new replication factor.")
 @click.option("--save", type=click.File("w", lazy=True), metavar="FILE", help="Write the plan for `apply`.")
-@client_overrides
 @connection_options
 @output_option
 def make_plan(
@@ -105,7 +104,6 @@ def make_plan(
 @click.option("--throttle", "rate", type=RATE, help="Limit replication, in bytes per second per broker, such as 50MB.")
 @click.option("--wait/--no-wait", "waiting", default=None, help="Wait until done.  [default: only with --throttle]")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
-@client_overrides
 @connection_options
 def apply(
     connection: Connection, file: click.utils.LazyFile, rate: int | None, waiting: bool | None, yes: bool
@@ -143,7 +141,6 @@ def apply(
 
 
 @reassign_group.command()
-@client_overrides
 @connection_options
 @output_option
 def status(connection: Connection, output: str) -> None:
@@ -161,7 +158,6 @@ def status(connection: Connection, output: str) -> None:
 
 @reassign_group.command()
 @click.option("--topic", "topics", metavar="NAME", multiple=True, help="Only this topic; may be repeated.")
-@client_overrides
 @connection_options
 def cancel(connection: Connection, topics: tuple[str, ...]) -> None:
     """Cancel the reassignments in progress.

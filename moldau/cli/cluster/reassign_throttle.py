@@ -11,7 +11,7 @@ from typing import Any
 import click
 
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.options import client_overrides, connection_options
+from moldau.cli.common.options import connection_options
 from moldau.cli.common.output import message
 from moldau.client.admin.metadata import all_topics
 from moldau.client.config import Connection
@@ -50,7 +50,6 @@ RATE = ByteRateParam()
 
 @click.command()
 @click.argument("rate", metavar="RATE|off")
-@client_overrides
 @connection_options
 def throttle(connection: Connection, rate: str) -> None:
     """Change or remove the throttle of running reassignments.
@@ -71,7 +70,6 @@ def throttle(connection: Connection, rate: str) -> None:
 
 
 @click.command()
-@client_overrides
 @connection_options
 def wait(connection: Connection) -> None:
     """Wait for all reassignments, then remove the throttle."""

@@ -59,7 +59,12 @@ def output_option(command: F) -> F:
 
 
 def connection_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Turns -b, --profile, --command-config, --timeout and the -X of `client_overrides` into `connection`."""
+    """Turns -X, -b, --profile, --command-config and --timeout into `connection`."""
+    return client_overrides(connection_options_without_x(command))
+
+
+def connection_options_without_x(command: Callable[..., Any]) -> Callable[..., Any]:
+    """For commands whose -X sets something else, or that place `client_overrides` themselves."""
 
     @click.option("-b", "--bootstrap", envvar="MOLDAU_BOOTSTRAP", metavar="HOST:PORT", help=_BOOTSTRAP_HELP)
     @click.option("--profile", envvar=VARIABLE, metavar="NAME", help="A connection profile (see `moldau profile`).")
@@ -140,7 +145,7 @@ def _texts(value: Any) -> Iterator[str]:
 
 
 def client_overrides(command: F) -> F:
-    """-X for client settings. Place it above `connection_options`, which consumes them."""
+    """-X for client settings. Place it above `connection_options_without_x`, which consumes them."""
     option = click.option(
         "-X",
         "client_settings",

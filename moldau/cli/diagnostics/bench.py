@@ -16,7 +16,7 @@ from moldau.cli.common.ack_monitor import AckMonitor
 from moldau.cli.common.consumer_errors import affects_groupless_consumer
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.invocation import with_invocation
-from moldau.cli.common.options import NumberRange, client_overrides, connection_options, output_option
+from moldau.cli.common.options import NumberRange, connection_options, output_option
 from moldau.cli.common.output import emit_object, message
 from moldau.cli.common.signals import ShutdownGuard, no_exit_message
 from moldau.cli.diagnostics.bench_stats import BenchResult, records_due
@@ -45,7 +45,6 @@ def bench() -> None:
 @click.option("-r", "--rate", type=NumberRange(0.001, 1e9), help="Records per second.  [default: unlimited]")
 @click.option("-p", "--partitions", type=PARTITIONS, default=4, show_default=True, help="For the temporary topic.")
 @click.option("--acks", type=click.Choice(["0", "1", "all"]), default="all", show_default=True)
-@client_overrides
 @connection_options
 @output_option
 def produce(connection: Connection, output: str, topic: str | None, **given: Any) -> None:
@@ -61,7 +60,6 @@ def produce(connection: Connection, output: str, topic: str | None, **given: Any
 @bench.command()
 @click.argument("topic")
 @_COUNT
-@client_overrides
 @connection_options
 @output_option
 def consume(connection: Connection, output: str, topic: str, count: int) -> None:
@@ -78,7 +76,6 @@ def consume(connection: Connection, output: str, topic: str, count: int) -> None
     "-r", "--rate", type=NumberRange(0.001, 1e9), default=200.0, show_default=True, help="Records per second."
 )
 @click.option("--acks", type=click.Choice(["0", "1", "all"]), default="all", show_default=True)
-@client_overrides
 @connection_options
 @output_option
 def latency(connection: Connection, output: str, **given: Any) -> None:

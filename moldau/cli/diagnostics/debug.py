@@ -10,7 +10,7 @@ import click
 
 from moldau.cli.broker.storage import settings_of, settings_options
 from moldau.cli.common.errors import CliError
-from moldau.cli.common.options import connection_options
+from moldau.cli.common.options import connection_options_without_x
 from moldau.cli.common.output import message
 from moldau.cli.diagnostics.debug_bundle import BundleSources, pack, parts
 from moldau.cli.diagnostics.redaction import Redactor, secrets_in
@@ -31,7 +31,7 @@ def debug() -> None:
 @click.option("--unit", default="", metavar="NAME", help="Include the journal of this systemd unit.")
 @click.option("--metrics", metavar="HOST:PORT", help="The broker's moldau.metrics.listener.")
 @settings_options
-@connection_options
+@connection_options_without_x
 def bundle(
     connection: Connection, target: str | None, logs: tuple[str, ...], unit: str, metrics: str | None, **given: Any
 ) -> None:

@@ -8,7 +8,7 @@ import click
 
 from moldau.cli.common.data_dir import data_dir_option, default_data_dir
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.options import client_overrides, connection_options, output_option
+from moldau.cli.common.options import connection_options, output_option
 from moldau.cli.common.output import emit_rows
 from moldau.cli.diagnostics.doctor_findings import CheckResult, exit_code, lines
 from moldau.client.config import Connection
@@ -20,7 +20,6 @@ from moldau.client.config import Connection
 @click.option("--cluster-only", is_flag=True, help="Check only the cluster.")
 @click.option("--write", is_flag=True, help="Also produce and consume a record, in a temporary topic.")
 @click.option("--strict", is_flag=True, help="Warnings count as failures.")
-@client_overrides
 @connection_options
 @output_option
 def doctor(connection: Connection, output: str, data_dir: str | None, strict: bool, **chosen: Any) -> int:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.options import KEY_VALUE, client_overrides, connection_options, output_option
+from moldau.cli.common.options import KEY_VALUE, connection_options, output_option
 from moldau.cli.common.output import emit_object, message
 from moldau.cli.common.profile_files import REGISTRY_VARIABLE
 from moldau.cli.common.signals import ShutdownGuard, check_pipe_open
@@ -68,7 +68,6 @@ _CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 )
 @click.option("--key-schema", metavar="WHICH", help="Like --schema, for keys.")
 @registry_option
-@client_overrides
 @connection_options
 @output_option
 def produce(
@@ -145,7 +144,6 @@ def produce(
 )
 @click.option("-d", "--decode", is_flag=True, help="Show keys and values that have a schema in the registry as JSON.")
 @registry_option
-@client_overrides
 @connection_options
 @output_option
 def consume(

@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 import click
 
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.options import client_overrides, connection_options, output_option
+from moldau.cli.common.options import connection_options, output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message
 from moldau.client.admin.acls import acls, authorizer_settings, create_acls, delete_acls
 from moldau.client.config import Connection
@@ -69,7 +69,6 @@ def _filter(options: dict[str, Any]) -> AclFilter:
 
 @acl.command("list")
 @filter_options
-@client_overrides
 @connection_options
 @output_option
 def list_acls(connection: Connection, output: str, **options: Any) -> None:
@@ -97,7 +96,6 @@ def _row(each: AclBinding) -> dict[str, str]:
 
 @acl.command()
 @click.argument("words", metavar="allow|deny PRINCIPAL OPERATION[,...] on KIND [prefixed] NAME [from HOST]", nargs=-1)
-@client_overrides
 @connection_options
 def create(connection: Connection, words: tuple[str, ...]) -> None:
     """Create one ACL for each of the given operations.
@@ -118,7 +116,6 @@ def create(connection: Connection, words: tuple[str, ...]) -> None:
 
 @acl.command()
 @filter_options
-@client_overrides
 @connection_options
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 def delete(connection: Connection, yes: bool, **options: Any) -> None:
@@ -141,7 +138,6 @@ def delete(connection: Connection, yes: bool, **options: Any) -> None:
 @click.argument("kind")
 @click.argument("name", default=CLUSTER_NAME)
 @click.option("--host", default="127.0.0.1", show_default=True, help="The client's address.")
-@client_overrides
 @connection_options
 @output_option
 def explain(connection: Connection, output: str, host: str, **asked: str) -> int:
@@ -173,7 +169,6 @@ def explain(connection: Connection, output: str, host: str, **asked: str) -> int
 
 @acl.command()
 @filter_options
-@client_overrides
 @connection_options
 def export(connection: Connection, **options: Any) -> None:
     """Print ACLs in a stable order, as input for `import`."""
@@ -185,7 +180,6 @@ def export(connection: Connection, **options: Any) -> None:
 @click.option("--exact", is_flag=True, help="Delete every ACL that is not in the file.")
 @click.option("--dry-run", is_flag=True, help="Show what would change, and change nothing.")
 @click.option("--yes", "-y", is_flag=True, help="Do not ask before deleting.")
-@client_overrides
 @connection_options
 def import_acls(connection: Connection, file: str, *, exact: bool, dry_run: bool, yes: bool) -> None:
     """Create the ACLs in FILE that do not exist yet.

@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 import click
 
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.options import client_overrides, connection_options, output_option
+from moldau.cli.common.options import connection_options, output_option
 from moldau.cli.common.output import emit_rows, message
 from moldau.client.admin.quotas import Entity, alter_quotas, quotas
 from moldau.client.config import Connection
@@ -33,7 +33,6 @@ def entity_options(command: C) -> C:
 
 
 @quota.command("list")
-@client_overrides
 @connection_options
 @output_option
 def list_quotas(connection: Connection, output: str) -> None:
@@ -53,7 +52,6 @@ def list_quotas(connection: Connection, output: str) -> None:
 @quota.command("set")
 @click.argument("pairs", metavar="KEY=VALUE...", nargs=-1, required=True)
 @entity_options
-@client_overrides
 @connection_options
 def set_quotas(connection: Connection, pairs: tuple[str, ...], **names: str | None) -> None:
     """Set quotas.
@@ -81,7 +79,6 @@ def set_quotas(connection: Connection, pairs: tuple[str, ...], **names: str | No
 @quota.command()
 @click.argument("keys", metavar="KEY...", nargs=-1, required=True)
 @entity_options
-@client_overrides
 @connection_options
 def delete(connection: Connection, keys: tuple[str, ...], **names: str | None) -> None:
     """Delete quotas."""

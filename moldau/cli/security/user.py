@@ -16,7 +16,7 @@ from typing import Any, BinaryIO, TypeVar
 import click
 
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.options import client_overrides, connection_options, output_option
+from moldau.cli.common.options import connection_options, output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message
 from moldau.client.admin import users
 from moldau.client.admin.users import MAX_LIFETIME, DelegationTokenInfo, ScramUser
@@ -59,7 +59,6 @@ def mechanism_option(text: str) -> Callable[[C], C]:
 
 @user.command("list")
 @click.argument("names", metavar="[NAME]...", nargs=-1)
-@client_overrides
 @connection_options
 @output_option
 def list_users(connection: Connection, output: str, names: tuple[str, ...]) -> None:
@@ -76,7 +75,6 @@ def list_users(connection: Connection, output: str, names: tuple[str, ...]) -> N
 @click.argument("name")
 @mechanism_option("The SASL mechanism; may be repeated.  [default: SCRAM-SHA-512]")
 @password_options
-@client_overrides
 @connection_options
 def create(connection: Connection, name: str, mechanisms: tuple[str, ...], **source: Any) -> None:
     """Create a user.
@@ -95,7 +93,6 @@ def create(connection: Connection, name: str, mechanisms: tuple[str, ...], **sou
 @user.command()
 @click.argument("name")
 @password_options
-@client_overrides
 @connection_options
 def password(connection: Connection, name: str, **source: Any) -> None:
     """Change a user's password. Open sessions are not closed."""
@@ -107,7 +104,6 @@ def password(connection: Connection, name: str, **source: Any) -> None:
 @user.command()
 @click.argument("name")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
-@client_overrides
 @connection_options
 def delete(connection: Connection, name: str, yes: bool) -> None:
     """Delete a user. Its ACLs, quotas and open sessions remain."""
@@ -134,7 +130,6 @@ def lifetime_option(name: str, text: str) -> Callable[[C], C]:
     "--user", "names", metavar="NAME", multiple=True, help="Only tokens that involve this user; may be repeated."
 )
 @click.option("--secrets", "with_secrets", is_flag=True, help="Show the secrets too.")
-@client_overrides
 @connection_options
 @output_option
 def list_tokens(connection: Connection, output: str, names: tuple[str, ...], with_secrets: bool) -> None:
@@ -150,7 +145,6 @@ def list_tokens(connection: Connection, output: str, names: tuple[str, ...], wit
     "--renewer", "renewers", metavar="NAME", multiple=True, help="Another user who may renew it; may be repeated."
 )
 @lifetime_option("--lifetime", "The maximum lifetime")
-@client_overrides
 @connection_options
 @output_option
 def create_token(
@@ -167,7 +161,6 @@ def create_token(
 @token.command()
 @click.argument("token_id", metavar="TOKEN")
 @lifetime_option("--for", "The time from now until it expires")
-@client_overrides
 @connection_options
 def renew(connection: Connection, token_id: str, lifetime: str | None) -> None:
     """Renew a token."""
@@ -176,7 +169,6 @@ def renew(connection: Connection, token_id: str, lifetime: str | None) -> None:
 
 @token.command()
 @click.argument("token_id", metavar="TOKEN")
-@client_overrides
 @connection_options
 def expire(connection: Connection, token_id: str) -> None:
     """Expire a token immediately."""

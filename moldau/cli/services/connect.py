@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 import click
 
 from moldau.cli.common.errors import CliError, Exit, describe_error
-from moldau.cli.common.options import client_overrides, connection_options
+from moldau.cli.common.options import connection_options
 from moldau.cli.common.output import message
 from moldau.worker.user_code import describe_user_error
 
@@ -31,7 +31,6 @@ def connect() -> None:
 @connect.command()
 @click.argument("files", nargs=-1, required=True, type=click.Path(exists=True, dir_okay=False), metavar="FILE...")
 @click.option("--once", is_flag=True, help="Process the available data, then exit.")
-@client_overrides
 @connection_options
 def run(files: tuple[str, ...], connection: Connection, once: bool) -> int:
     """Run the connectors defined in FILE until Ctrl-C or SIGTERM.

@@ -14,7 +14,7 @@ from urllib.parse import urlsplit
 import click
 
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.options import NumberRange, client_overrides, connection_options
+from moldau.cli.common.options import NumberRange, connection_options
 from moldau.cli.common.output import message
 from moldau.cli.common.profile_files import Profile, all_profiles
 from moldau.core.base.extras import install_command
@@ -57,7 +57,6 @@ _LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
     help="The most characters of a key or value that a record's page shows.",
 )
 @click.option("--with-parent", type=int, default=0, hidden=True, help="Exit when the parent process exits.")
-@client_overrides
 @connection_options
 def console(connection: Connection, listen: str, url: str, masking: str | None, idle_min: float, **given: Any) -> None:
     """Run the web console for topics, records, consumer groups and configs.

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from moldau.cli.common.errors import TRACEBACK, CliError, Exit
-from moldau.cli.common.options import client_overrides, connection_options, output_option
+from moldau.cli.common.options import connection_options, output_option
 from moldau.cli.common.output import emit_object, emit_rows, message
 from moldau.cli.common.signals import interrupted_by_signals
 from moldau.cli.services.user_objects import find_object
@@ -46,7 +46,6 @@ def _run(work: Coroutine[Any, Any, T]) -> T:
 @eventstore.command()
 @click.argument("topic")
 @click.option("--partitions", type=click.IntRange(1, 10_000), default=1, show_default=True, help="Cannot be changed.")
-@client_overrides
 @connection_options
 def create(connection: Connection, topic: str, partitions: int) -> None:
     """Create the topic of an event store."""
@@ -72,7 +71,6 @@ def create(connection: Connection, topic: str, partitions: int) -> None:
 @click.option("--after", type=click.IntRange(0), default=0, help="Only events after this stream version.")
 @click.option("--limit", type=click.IntRange(1), default=1000, show_default=True, help="The most events to show.")
 @output_option
-@client_overrides
 @connection_options
 def read(connection: Connection, topic: str, stream: str | None, after: int, limit: int, output: str) -> None:
     """Show the events of one STREAM, or of all streams."""
@@ -125,7 +123,6 @@ def _row(event: StoredEvent) -> dict[str, Any]:
 @click.option("--expected", type=click.IntRange(0), required=True, help="The stream's current version; 0 if it is new.")
 @click.option("--id", "id", help="An idempotency key: repeating an append with the same id changes nothing.")
 @output_option
-@client_overrides
 @connection_options
 def append(
     connection: Connection, topic: str, stream: str, events: tuple[str, ...], expected: int, id: str | None, output: str
@@ -192,7 +189,6 @@ def _reject_repeated_names(pairs: list[tuple[str, Any]]) -> None:
 @click.option("--once", is_flag=True, help="Exit when the view has caught up.")
 @click.option("--rebuild", is_flag=True, help="Empty the view's tables and start from the first event.")
 @click.option("--skip-deleted", is_flag=True, help="Continue if events were deleted before the view read them.")
-@client_overrides
 @connection_options
 def project(
     connection: Connection, projection: str, store: str, database: str, once: bool, rebuild: bool, skip_deleted: bool

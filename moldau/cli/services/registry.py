@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import click
 
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.options import client_overrides, connection_options
+from moldau.cli.common.options import connection_options
 from moldau.cli.common.output import message
 
 if TYPE_CHECKING:
@@ -49,7 +49,6 @@ RETRY_S = 0.5
     metavar="N",
     help="The maximum nesting depth of a request's JSON.",
 )
-@client_overrides
 @connection_options
 def registry(
     connection: Connection,

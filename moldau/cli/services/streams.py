@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import click
 
 from moldau.cli.common.errors import Exit
-from moldau.cli.common.options import DEFAULT_BOOTSTRAP, client_overrides, connection_options
+from moldau.cli.common.options import DEFAULT_BOOTSTRAP, connection_options
 from moldau.cli.common.output import confirm, message
 from moldau.cli.services.user_objects import find_object
 
@@ -28,7 +28,6 @@ def streams() -> None:
     "--http", metavar="HOST:PORT", help="The address for state queries.  [default: 127.0.0.1:8084, or a free port]"
 )
 @click.option("--once", is_flag=True, help="Process the available records, then exit.")
-@client_overrides
 @connection_options
 def run(program: str, connection: Connection, http: str | None, once: bool) -> int:
     """Run a program until Ctrl-C or SIGTERM.
@@ -62,7 +61,6 @@ def describe(program: str) -> int:
 @streams.command()
 @click.argument("program")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
-@client_overrides
 @connection_options
 def reset(program: str, connection: Connection, yes: bool) -> int:
     """Delete a program's state and committed offsets.

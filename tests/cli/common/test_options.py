@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from confluent_kafka import KafkaError, KafkaException
 
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.options import DEFAULT_BOOTSTRAP, KEY_VALUE, client_overrides, connection_options, output_option
+from moldau.cli.common.options import DEFAULT_BOOTSTRAP, KEY_VALUE, connection_options, output_option
 from moldau.client.config import Connection
 from moldau.client.diagnostics import connectivity
 from moldau.client.errors import LogDirUnwritable
@@ -19,7 +19,6 @@ from tests.support.text_encodings import saved
 
 
 @click.command()
-@client_overrides
 @connection_options
 @output_option
 def probe(connection: Connection, output: str) -> None:
