@@ -6,7 +6,6 @@ import secrets
 import socket
 import sys
 import tempfile
-from types import TracebackType
 from typing import Self
 
 VARIABLE = "NOTIFY_SOCKET"
@@ -28,9 +27,7 @@ class NotifyListener:
             self._socket.bind(self.address)
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self._socket.close()
         if self._folder is not None:
             self._folder.cleanup()

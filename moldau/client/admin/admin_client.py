@@ -96,6 +96,12 @@ class Admin:
                     raise  # else it was deleted after it was listed
         return found
 
+    def has_topic(self, name: str) -> bool:
+        try:
+            return bool(self.topics([name]))
+        except NotFound:
+            return False
+
     def new_topics(self, names: Sequence[str]) -> list[TopicDescription]:
         """Wait for topics that were just created: brokers learn of them after the controller has responded."""
         deadline = time.monotonic() + self._timeout_s

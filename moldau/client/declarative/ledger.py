@@ -95,9 +95,7 @@ class Ledger:
 
     def _is_visible(self, topic: str) -> bool:
         try:
-            return bool(self._cluster.topics([topic]))
-        except NotFound:
-            return False
+            return self._cluster.has_topic(topic)
         except KafkaException as error:
             if error.args[0].code() != CODES[TOPIC]:
                 raise
@@ -170,9 +168,7 @@ class Ledger:
         if self._exists:
             return
         require_permissions(self._connection, [self._right("write,create", optional="read")])
-        try:
-            self._cluster.topics([self.topic])
-        except NotFound:
+        if not self._cluster.has_topic(self.topic):
             self._cluster.create_replicated_topic(self.topic, 1, -1, {"cleanup.policy": "compact"})
             self._cluster.new_topics([self.topic])
         self._exists = True

@@ -17,7 +17,6 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.consumer.headers import headers_of
 from moldau.client.diagnostics.permission_check import TOPIC, RequiredAcl, require_permissions
-from moldau.client.errors import NotFound
 from moldau.connect.runtime.config import ConnectorConfig, SinkSettings
 from moldau.connect.runtime.tasks import ConnectorTaskFailed, WorkerTask
 
@@ -93,9 +92,7 @@ class DeadLetterQueue:
     def _open(self, topic: str) -> Producer:
         require_permissions(self._connection, [RequiredAcl("write,create", TOPIC, topic)])
         cluster = Admin(self._connection)
-        try:
-            cluster.topics([topic])
-        except NotFound:
+        if not cluster.has_topic(topic):
             cluster.create_replicated_topic(topic, 1, self._settings.dead_replicas, {})
         settings = {
             "partitioner": "murmur2_random",

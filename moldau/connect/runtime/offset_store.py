@@ -18,7 +18,7 @@ from confluent_kafka import KafkaException
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
-from moldau.client.errors import NotFound, Unreachable
+from moldau.client.errors import Unreachable
 from moldau.client.model import EARLIEST, LATEST
 from moldau.connect.records import Partition, Position, Positions, Scalar
 from moldau.core.base.errors import ConfigError, ErrorCode
@@ -30,7 +30,7 @@ _LONGEST_WAIT_S = 120.0  # for other connectors' open transactions to end
 
 def ensure_offsets_topic(cluster: Admin, name: str, partitions: int, replicas: int) -> None:
     """Create the topic, or check that it is compacted. Raises ConfigError, KafkaException."""
-    if not _exists(cluster, name):
+    if not cluster.has_topic(name):
         try:
             cluster.create_replicated_topic(
                 name, partitions, replicas, {"cleanup.policy": "compact", "segment.bytes": _SEGMENT_BYTES}
@@ -45,13 +45,6 @@ def ensure_offsets_topic(cluster: Admin, name: str, partitions: int, replicas: i
             f"topic {name} has cleanup.policy={policy}, so source offsets would be lost; "
             f"set it to compact, or name another topic with offset.storage.topic"
         )
-
-
-def _exists(cluster: Admin, name: str) -> bool:
-    try:
-        return bool(cluster.topics([name]))
-    except NotFound:
-        return False
 
 
 class SourceOffsetStore:

@@ -12,7 +12,6 @@ import re
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.diagnostics.permission_check import TOPIC, RequiredAcl, has_identity, missing_permissions
-from moldau.client.errors import NotFound
 from moldau.connect.runtime.config import WorkerSettings
 from moldau.connect.runtime.offset_store import SourceOffsetStore
 
@@ -52,9 +51,7 @@ def offsets_topic(connection: Connection, worker: WorkerSettings, connector: str
 
 
 def _has_offsets(connection: Connection, topic: str, connector: str) -> bool:
-    try:
-        Admin(connection).topics([topic])
-    except NotFound:
+    if not Admin(connection).has_topic(topic):
         return False
     stored = SourceOffsetStore(connector)
     stored.load(connection, topic)

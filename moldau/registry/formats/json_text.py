@@ -11,6 +11,7 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Any, NoReturn
 
+from moldau.core.base import options
 from moldau.registry.formats import limits
 from moldau.registry.formats.errors import SchemaError, excerpt
 
@@ -132,13 +133,4 @@ def java_double(number: float) -> str:
     """A double as Java prints it: 1.0E10 where Python says 10000000000.0. NaN and infinities are quoted."""
     if not math.isfinite(number):
         return '"NaN"' if math.isnan(number) else '"Infinity"' if number > 0 else '"-Infinity"'
-    if number == 0 or 1e-3 <= abs(number) < 1e7:
-        return repr(number)
-    digits, _, exponent = f"{number!r}".partition("e")
-    sign = "-" if digits.startswith("-") else ""
-    whole, _, fraction = digits.lstrip("-").partition(".")
-    power = int(exponent or 0) + len(whole) - 1
-    all_digits = whole + fraction
-    leading = len(all_digits) - len(all_digits.lstrip("0"))
-    significant = all_digits.lstrip("0").rstrip("0")
-    return f"{sign}{significant[0]}.{significant[1:] or '0'}E{power - leading}"
+    return options.java_double(number)

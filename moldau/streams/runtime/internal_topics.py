@@ -8,7 +8,6 @@ from collections.abc import Mapping
 from confluent_kafka import KafkaException
 
 from moldau.client.admin.admin_client import Admin
-from moldau.client.errors import NotFound
 from moldau.core.base.errors import ErrorCode
 from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan
 from moldau.streams.errors import MissingSourceTopic, NotCopartitioned, StateMismatch
@@ -72,7 +71,7 @@ def reset(cluster: Admin, plan: ExecutionPlan) -> list[str]:
     """Delete the program's internal topics and consumer group. Returns the names of what was deleted."""
     deleted = []
     for topic in plan.internal_topics:
-        if _exists(cluster, topic):
+        if cluster.has_topic(topic):
             cluster.delete_topic(topic)
             deleted.append(topic)
     if any(group.name == plan.app for group in cluster.groups()):
@@ -92,21 +91,14 @@ def delete_retention_ms(cluster: Admin, topic: str) -> int:
 
 
 def _partitions(cluster: Admin, topic: str) -> int:
-    if not _exists(cluster, topic):
+    if not cluster.has_topic(topic):
         raise MissingSourceTopic(topic)
     (found,) = cluster.topics([topic])
     return len(found.partitions)
 
 
-def _exists(cluster: Admin, topic: str) -> bool:
-    try:
-        return bool(cluster.topics([topic]))
-    except NotFound:
-        return False
-
-
 def _ensure_topic(cluster: Admin, topic: str, partitions: int, configs: dict[str, str]) -> int:
-    if _exists(cluster, topic):  # CreateTopics would need the right to create it
+    if cluster.has_topic(topic):  # CreateTopics would need the right to create it
         return _partitions(cluster, topic)
     try:
         cluster.create_replicated_topic(topic, partitions, -1, configs)
