@@ -10,12 +10,7 @@ import click
 
 from moldau.cli.common.errors import CliError, Exit, kafka_error
 from moldau.cli.common.offset_ranges import offset_ranges_of, warn_if_not_milliseconds
-from moldau.cli.common.options import (
-    KEY_VALUE,
-    connection_options,
-    connection_options_without_x,
-    output_option,
-)
+from moldau.cli.common.options import KEY_VALUE, connection_options, connection_options_without_x, output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message, table
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
