@@ -274,7 +274,6 @@ class Authorizer:
         )
 
     def _acls_for(self, resource: int, name: str) -> Iterator[AclBinding]:
-        """The ACLs that apply to a resource."""
         yield from self._literal.get((resource, name), ())
         if name != ANY_NAME:
             yield from self._literal.get((resource, ANY_NAME), ())

@@ -20,8 +20,6 @@ class Clock(Protocol):
 
 
 class SystemClock:
-    """The operating system's clocks."""
-
     def wall_ms(self) -> int:
         return time.time_ns() // 1_000_000
 

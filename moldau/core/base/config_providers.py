@@ -80,7 +80,6 @@ class ConfigProviders:
 
 
 def is_reference(text: str) -> bool:
-    """Whether `text` contains a provider reference."""
     return _REFERENCE.search(text) is not None
 
 

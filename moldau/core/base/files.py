@@ -127,8 +127,6 @@ class Files(Protocol):
 
 
 class OsFiles:
-    """The operating system's files."""
-
     @property
     def makes_room(self) -> bool:
         """Whether logs may bypass `writev` to write into preallocated space. Not if a subclass overrides it."""

@@ -14,8 +14,6 @@ UUID_SIZE = 16
 
 
 class TopicPartition(NamedTuple):
-    """A topic's name and a partition index."""
-
     topic: str
     partition: int
 

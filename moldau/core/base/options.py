@@ -172,8 +172,6 @@ def java_double(value: float) -> str:
 
 
 class OptionArguments(TypedDict, total=False):
-    """The optional arguments of `option`; see `Option`."""
-
     at_least: float
     at_most: float
     choices: tuple[str, ...]

@@ -38,8 +38,6 @@ _CONTROL_KEY = struct.Struct(">hh")  # version, type
 
 
 class ControlRecordType(IntEnum):
-    """The types of control records that end a transaction."""
-
     ABORT = 0
     COMMIT = 1
 

@@ -208,7 +208,6 @@ class CoordinatorRuntime(Generic[S]):
                 self._apply_result(slot, decision, now)
 
     def next_deadline_ms(self) -> int | None:
-        """When the next `tick` is due."""
         deadlines = [self._waits[0].deadline_ms] if self._waits else []
         deadlines += [self._reads[0][0]] if self._reads else []
         for slot in self._slots.values():

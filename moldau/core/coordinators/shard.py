@@ -71,8 +71,6 @@ class CoordinatorResult:
 
 
 class ShardLog(Protocol):
-    """What a shard needs of its partition."""
-
     @property
     def end_offset(self) -> int:
         """Next offset to assign."""

@@ -32,18 +32,15 @@ class CoordinatorTimers(Generic[K]):
         return key in self._deadlines
 
     def set(self, key: K, deadline_ms: int) -> None:
-        """Set or replace the deadline of `key`."""
         self._deadlines[key] = deadline_ms
         entry = self._entries.get(key)
         if entry is None or deadline_ms < entry:
             self._push(key, deadline_ms)
 
     def cancel(self, key: K) -> None:
-        """Forget the deadline of `key`, if it has one."""
         self._deadlines.pop(key, None)
 
     def next_deadline_ms(self) -> int | None:
-        """The earliest deadline."""
         self._settle()
         return self._heap[0][0] if self._heap else None
 

@@ -121,7 +121,6 @@ _BROKER_ONLY_OPTIONS = (
 
 
 def topic_default_options() -> dict[str, Option]:
-    """The options for topic defaults, by broker key."""
     topic_rows = table(LogConfig)
     rows: dict[str, Option] = {row.key: row for row in _BROKER_ONLY_OPTIONS}
     for topic_key, ((broker_key, _), *others) in TOPIC_CONFIG_SYNONYMS.items():

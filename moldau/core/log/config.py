@@ -262,7 +262,6 @@ class LogConfig:
 
     @property
     def segment_size(self) -> int:
-        """The size at which a segment is rolled."""
         return self.internal_segment_bytes or self.segment_bytes
 
     @property

@@ -81,7 +81,6 @@ def deleted_stem(topic: str, partition: int) -> str:
 
 
 def is_deleted_directory(name: str) -> bool:
-    """Whether `name` is a `deleted_directory` name."""
     return _DELETED.fullmatch(name) is not None
 
 
@@ -131,5 +130,4 @@ def segment_paths(directory: str, base_offset: int) -> list[str]:
 
 
 def snapshot_path(directory: str, offset: int) -> str:
-    """The file of a producer snapshot."""
     return f"{directory}/{segment_file(offset, SNAPSHOT_SUFFIX)}"

@@ -90,7 +90,6 @@ class LogReader:
             self.clear_damage()
 
     def clear_damage(self) -> None:
-        """Stop treating the log as damaged."""
         self.damage = None
         with suppress(OSError):
             self.files.unlink(f"{self.directory}/{DAMAGE_FILE}")

@@ -463,7 +463,6 @@ class PartitionLog(LogReader):
 
     @property
     def creates_file(self) -> bool:
-        """Whether writing the buffer creates a file."""
         segment = self._active
         return segment.file is None and segment.size == 0
 
@@ -737,7 +736,6 @@ class PartitionLog(LogReader):
             self.close()  # otherwise when the write thread is done
 
     def close(self) -> None:
-        """Close all handles."""
         for segment in self.segments:
             segment.close()
             if segment.preallocation is not None:

@@ -48,16 +48,12 @@ class NodeLogin(NamedTuple):
 
 
 class _UnsentRequest(NamedTuple):
-    """A request that waits for its connection."""
-
     request: Any
     then: Callable[[RequestOutcome], None]
     deadline: float
 
 
 class _ConnectFailed(Exception):
-    """Opening a connection failed."""
-
     def __init__(self, why: RequestFailure, text: str) -> None:
         super().__init__(text)
         self.why = why

@@ -34,8 +34,6 @@ _SIZE = struct.Struct(">i")
 
 
 class _NegotiatedApi(NamedTuple):
-    """An API with its negotiated version and codecs."""
-
     api: ApiSpec
     version: int
     encode: Callable[[Any], bytes]

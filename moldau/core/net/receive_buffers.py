@@ -46,7 +46,6 @@ class MemoryBudget:
 
     @property
     def contended(self) -> bool:
-        """Whether anyone waits for memory."""
         return bool(self._line)
 
     def charge(self, size: int) -> None:
@@ -125,8 +124,6 @@ class ReceivePool:
 
 
 class PartialFrame:
-    """A frame that is only partly received."""
-
     __slots__ = ("_buffer", "_charged", "_needed", "_pool", "_seen", "_seen_ms", "filled")
 
     def __init__(self, pool: ReceivePool, start: memoryview) -> None:

@@ -318,7 +318,6 @@ def _read_blocking(chunk: SendableSlice) -> bytes | None:
 
 
 def release_slices(chunks: Iterable[Chunk]) -> None:
-    """Release the slices among `chunks`."""
     for chunk in chunks:
         if not isinstance(chunk, bytes):
             chunk.release()

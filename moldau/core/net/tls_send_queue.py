@@ -45,8 +45,6 @@ class Encryptor(Protocol):
 
 
 class TlsSendQueue(SendQueue):
-    """A `SendQueue` that encrypts."""
-
     __slots__ = ("_encryptor", "_piece_charged", "_piece_chunks", "_piece_in_flight", "_sent_after_piece")
 
     def __init__(

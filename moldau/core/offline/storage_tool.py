@@ -34,7 +34,6 @@ _CONTROLLER = re.compile(r"(?P<id>\d+)@(?P<host>\[[^\]]+\]|[^:\[\]]+):(?P<port>\
 
 
 def random_id() -> str:
-    """A random cluster or directory id."""
     return uuid_text(random_uuid(os.urandom(16)))
 
 

@@ -90,8 +90,6 @@ NEVER_FLEXIBLE = MAX_VERSION + 1
 
 
 class ListenerKind(Enum):
-    """The kind of node that a listener belongs to."""
-
     BROKER = "broker"
     CONTROLLER = "controller"
 

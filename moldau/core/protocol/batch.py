@@ -145,7 +145,6 @@ class RecordBatch:
 
     @property
     def codec(self) -> int:
-        """The id of its compression codec."""
         return self.attributes & CODEC_MASK
 
     @property

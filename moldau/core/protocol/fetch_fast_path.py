@@ -39,8 +39,6 @@ _TAGS = bytes(3)  # no tags for the partition, the topic and the response
 
 
 class SinglePartitionFetch(msgspec.Struct, gc=False):
-    """The request."""
-
     max_wait_ms: int
     min_bytes: int
     max_bytes: int
@@ -53,7 +51,6 @@ class SinglePartitionFetch(msgspec.Struct, gc=False):
     metered: bool = False  # what it reads counts against a quota
 
     def whole(self) -> FetchRequest:
-        """The equivalent FetchRequest."""
         return FetchRequest(
             replica_state=ReplicaState(self.follower, self.follower_epoch),
             max_wait_ms=self.max_wait_ms,

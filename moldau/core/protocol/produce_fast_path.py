@@ -36,7 +36,6 @@ class SingleBatchProduce(msgspec.Struct, gc=False):
     records: Any  # a memoryview of the input, as in `ProduceRequest`
 
     def whole(self) -> ProduceRequest:
-        """The equivalent ProduceRequest."""
         parts = [PartitionProduceData(self.index, self.records)]
         named = (
             TopicProduceData(self.topic, bytes(ID_BYTES), parts)

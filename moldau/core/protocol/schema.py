@@ -77,8 +77,6 @@ _TYPE_DEFAULTS: dict[str, Any] = {
 
 
 class FieldOptions(TypedDict, total=False):
-    """The keyword options of every field helper."""
-
     nullable: str  # the versions in which null is a value
     default: Any
     tag: int  # a tagged field of the versions `tagged` (else of all its versions)
@@ -159,37 +157,30 @@ def schema_of(cls: type[Any]) -> MessageSpec:
 
 
 def int8(versions: str = "0+", **more: Unpack[FieldOptions]) -> int:
-    """A signed byte."""
     return cast("int", FieldSpec("int8", versions, **more))
 
 
 def int16(versions: str = "0+", **more: Unpack[FieldOptions]) -> int:
-    """Two bytes, signed."""
     return cast("int", FieldSpec("int16", versions, **more))
 
 
 def int32(versions: str = "0+", **more: Unpack[FieldOptions]) -> int:
-    """Four bytes, signed."""
     return cast("int", FieldSpec("int32", versions, **more))
 
 
 def int64(versions: str = "0+", **more: Unpack[FieldOptions]) -> int:
-    """Eight bytes, signed."""
     return cast("int", FieldSpec("int64", versions, **more))
 
 
 def uint16(versions: str = "0+", **more: Unpack[FieldOptions]) -> int:
-    """Two bytes, unsigned."""
     return cast("int", FieldSpec("uint16", versions, **more))
 
 
 def uint32(versions: str = "0+", **more: Unpack[FieldOptions]) -> int:
-    """Four bytes, unsigned."""
     return cast("int", FieldSpec("uint32", versions, **more))
 
 
 def float64(versions: str = "0+", **more: Unpack[FieldOptions]) -> float:
-    """An IEEE 754 double."""
     return cast("float", FieldSpec("float64", versions, **more))
 
 
@@ -219,7 +210,6 @@ def records(versions: str = "0+", **more: Unpack[FieldOptions]) -> Any:
 
 
 def nested(cls: type[T], versions: str = "0+", **more: Unpack[FieldOptions]) -> T:
-    """One struct."""
     return cast("T", FieldSpec("struct", versions, struct=cls, **more))
 
 

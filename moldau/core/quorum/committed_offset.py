@@ -78,7 +78,6 @@ class CommittedOffsetFile:
                     self._epoch_opened = 0
 
     def load(self) -> None:
-        """Read the file."""
         own = self._owner.log
         try:
             offset, epoch = map(int, self._owner.host.files.read_file(self._path).split())

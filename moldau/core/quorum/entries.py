@@ -59,13 +59,11 @@ class LogEntry(NamedTuple):
 
 
 def data_batch(values: Sequence[bytes], base_offset: int, epoch: int, now_ms: int) -> bytes:
-    """A batch of entries for the state machine."""
     records = [Record(offset, now_ms, None, value) for offset, value in enumerate(values, base_offset)]
     return build_batch(records, base_offset=base_offset, leader_epoch=epoch)
 
 
 def control_batch(records: Sequence[tuple[ControlType, Any]], base_offset: int, epoch: int, now_ms: int) -> bytes:
-    """A batch of control records."""
     encoded = [
         Record(offset, now_ms, _KEY.pack(0, kind), codec.encoder(_MESSAGES[kind], _VERSION)(message))
         for offset, (kind, message) in enumerate(records, base_offset)

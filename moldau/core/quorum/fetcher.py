@@ -37,8 +37,6 @@ RETRY_MS = 50
 
 @dataclass(slots=True)
 class _SnapshotDownload:
-    """A snapshot that is being downloaded."""
-
     id: SnapshotId
     content: bytearray = field(default_factory=bytearray)
     size: int = -1

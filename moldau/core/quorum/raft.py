@@ -53,8 +53,6 @@ class LogEnd(NamedTuple):
 
 
 class RaftTimeouts(NamedTuple):
-    """The quorum's timeouts."""
-
     election_timeout_ms: int = 1000
     fetch_timeout_ms: int = 2000
     election_backoff_max_ms: int = 1000
@@ -264,7 +262,6 @@ class Raft:
         self._retry_ms.clear()
 
     def _become_unattached(self, epoch: int, now_ms: int) -> None:
-        """No leader is known in this epoch."""
         keeps_time = (
             self.role in (RaftRole.UNATTACHED, RaftRole.CANDIDATE, RaftRole.RESIGNED) and self._deadline_ms < NEVER_MS
         )
@@ -304,7 +301,6 @@ class Raft:
             self._reset_election_timer(now_ms)
 
     def _become_candidate(self, now_ms: int) -> None:
-        """Become a candidate in a new epoch."""
         if self.alone:
             self.election = ElectionState(self.epoch + 1)
             self._granted = {self.me.id}
@@ -558,7 +554,6 @@ class Raft:
             self._maybe_commit(self.progress)
 
     def on_replica_contact(self, key: ReplicaKey, now_ms: int) -> None:
-        """Record that a replica has contacted this leader."""
         if self.progress is not None:
             self.progress.record_contact(key, self.voters, now_ms)
             if key.id in self._retry_ms and self.voters.includes(key):

@@ -130,7 +130,6 @@ def fetch_snapshot_request(
 
 
 def update_voter_request(cluster_id: str | None, epoch: int, voter: Voter) -> update_raft_voter.UpdateRaftVoterRequest:
-    """An UpdateRaftVoter request with this voter's endpoints."""
     return update_raft_voter.UpdateRaftVoterRequest(
         cluster_id,
         epoch,
@@ -180,7 +179,6 @@ def leadership_of(response: Any, listener: str) -> QuorumLeadership | None:
 
 
 def endpoints_of(named: Iterable[Any]) -> tuple[VoterEndpoint, ...]:
-    """Convert a request's listeners."""
     return tuple(VoterEndpoint(each.name, each.host, each.port) for each in named)
 
 

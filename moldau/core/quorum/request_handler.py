@@ -44,8 +44,6 @@ SNAPSHOT_READERS_MAX = 1000  # further replicas may have to restart their downlo
 
 
 class _DelayedFetch(NamedTuple):
-    """A fetch that waits for data."""
-
     request: FetchRequest
     version: int
     listener: str
@@ -286,7 +284,6 @@ class QuorumRequestHandler:
 
     @property
     def deadline_ms(self) -> int:
-        """The earliest deadline of a delayed fetch."""
         return min((each.deadline_ms for each in self.waiting), default=NEVER_MS)
 
     def tick(self, now_ms: int) -> None:

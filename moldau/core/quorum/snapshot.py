@@ -80,8 +80,6 @@ def decode(content: bytes, name: str) -> Iterator[LogEntry]:
 
 
 class SnapshotStore:
-    """The snapshots of one metadata directory."""
-
     def __init__(self, files: Files, directory: str) -> None:
         self._files = files
         self._directory = directory

@@ -269,7 +269,6 @@ class VoterChangeHandler:
 
     @property
     def changing(self) -> bool:
-        """Whether a change is pending."""
         return self._change is not None
 
     @property

@@ -68,7 +68,6 @@ class VoterSet(NamedTuple):
         return len(self.voters) // 2 + 1
 
     def is_majority(self, granted: Iterable[int]) -> bool:
-        """Whether these voters are a majority."""
         return len(set(granted) & set(self.ids)) >= self.majority
 
     def majority_offset(self, ends: Mapping[int, int]) -> int:
@@ -77,7 +76,6 @@ class VoterSet(NamedTuple):
         return reached[self.majority - 1]
 
     def find(self, id: int) -> Voter | None:
-        """The voter with this node id."""
         return next((voter for voter in self.voters if voter.key.id == id), None)
 
     def includes(self, replica: ReplicaKey) -> bool:
@@ -86,11 +84,9 @@ class VoterSet(NamedTuple):
         return voter is not None and voter.key.matches(replica)
 
     def is_alone(self, replica: ReplicaKey) -> bool:
-        """Whether this replica is the only voter."""
         return len(self.voters) == 1 and self.includes(replica)
 
     def with_voter(self, voter: Voter) -> VoterSet:
-        """The set with this voter added or replaced."""
         others = tuple(each for each in self.voters if each.key.id != voter.key.id)
         return self._replace(voters=tuple(sorted((*others, voter))))
 

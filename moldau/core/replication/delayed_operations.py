@@ -13,8 +13,6 @@ from moldau.core.base.pending import WEIGHT, Pending
 
 
 class OffsetWaiter(Protocol):
-    """Waits for an offset to be acknowledged."""
-
     deadline_ms: int
 
     def settled(self, part: Any, code: ErrorCode) -> None:
@@ -55,7 +53,6 @@ class DelayedProduce(DelayedResponse):
                 listener(self.value)
 
     def failed(self, part: Any, code: ErrorCode) -> None:
-        """Set a partition's error."""
         part.error_code = code
         if code is not ErrorCode.REQUEST_TIMED_OUT:  # after a timeout the batch is in the log, and its offset is valid
             part.base_offset = -1
@@ -82,8 +79,6 @@ class CallbackWaiter:
 
 
 class FetchWaiter(Protocol):
-    """Waits for records to become readable."""
-
     def advanced(self, partition: Any) -> None:
         """Something changed in `partition`: more may be read, or it failed or went away."""
 

@@ -30,8 +30,6 @@ RequestedPartition = tuple[str, bytes, FetchPartition]  # topic name, topic id (
 
 
 class SessionWaiter(Protocol):
-    """A delayed fetch of the session."""
-
     def moved(self, part: SessionPartition) -> None:
         """The readable range of `part` may have changed. It is no longer among its partition's waiters."""
 
@@ -164,7 +162,6 @@ class FetchSession:
                     part.unwatch()
 
     def has_any(self, topics: list[FetchTopic]) -> bool:
-        """Whether a partition of the session is among these."""
         partitions, by_id = self.partitions, self.by_id
         return any(
             (topic.topic_id if by_id else topic.topic, part.partition) in partitions
@@ -183,7 +180,6 @@ class FetchSession:
             self.due = dict.fromkeys(self.partitions.values())
 
     def due_in_order(self) -> list[SessionPartition]:
-        """The due partitions, in response order."""
         due = self.due
         return sorted(due, key=_turn) if len(due) > 1 else list(due)
 

@@ -271,7 +271,6 @@ class Partition(LocalReplica):
             waits.insert(bisect_right(waits, end_offset, key=_end_offset), (end_offset, who, part))
 
     def count_failure(self, code: int) -> None:
-        """Count a rejected or lost batch."""
         if self.failures is NO_FAILURES:
             self.failures = {}
         self.failures[code] = self.failures.get(code, 0) + 1
@@ -371,7 +370,6 @@ class Partition(LocalReplica):
 
     @property
     def waiting(self) -> bool:
-        """Whether any request is waiting on this partition."""
         waits = self._written_waits or self._committed_waits or self._deleted_waits
         return bool(waits) or (self.gate is not None and self.gate.waiting)
 

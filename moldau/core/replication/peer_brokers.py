@@ -101,7 +101,6 @@ class PeerBrokers:
         return max(near)[1] if near else UNKNOWN
 
     def propose(self, partition: Partition, change: IsrChange) -> None:
-        """Ask the controller for an ISR change."""
         self.changes.propose(partition, change)
 
     def assign_directories(self, wanted: Mapping[tuple[bytes, int], bytes]) -> None:
@@ -133,7 +132,6 @@ class PeerBrokers:
             stream.maybe_fetch()
 
     def unfollow(self, follower: Follower) -> None:
-        """Remove a partition from its fetcher."""
         for stream in self._fetchers.values():
             stream.remove(follower)
 

@@ -37,8 +37,6 @@ Key = tuple[bytes, int]  # topic id, partition
 
 
 class ReplicaRepairs:
-    """The repairs of one broker's replicas."""
-
     def __init__(
         self,
         node_id: int,

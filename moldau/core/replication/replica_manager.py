@@ -113,7 +113,6 @@ class ReplicaManager:
         return None if partition_log is None else self.followed.get((partition_log.topic_id, index))
 
     def replica_by_name_or_id(self, topic: str | bytes, index: int) -> LocalReplica | None:
-        """Like `replica`, where the topic may be an id."""
         if isinstance(topic, str):
             return self.replica(topic, index)
         partitions = self.by_id.get(topic)
@@ -172,7 +171,6 @@ class ReplicaManager:
 
     @property
     def waiting(self) -> bool:
-        """Whether any request is waiting on a partition."""
         return any(partition.waiting for partition in self.all())
 
     def tick(self, now_ms: int) -> None:
@@ -311,7 +309,6 @@ class ReplicaManager:
             partition.stop_replication()
 
     def _stop_leading(self, partition: LedPartition) -> LedPartition:
-        """Stop leading a partition."""
         if partition is None or partition.closed:
             return partition
         if partition.log.offline:

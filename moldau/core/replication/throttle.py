@@ -47,7 +47,6 @@ class ReplicationThrottle:
             self._rate, self._free_at_ms = rate, 0
 
     def record(self, size: int, now_ms: int) -> None:
-        """Record a transfer of `size` bytes."""
         if self._rate != LONG_MAX:
             self._free_at_ms = max(self._free_at_ms, now_ms - CREDIT_MS) + size * 1000 // max(self._rate, 1)
 

@@ -369,7 +369,6 @@ class BrokerServer:
         )
 
     def _assemble(self) -> None:
-        """Build the request-handling services."""
         table = self.table = DispatchTable()
         config = self.configs.broker
         if config.authorizer_class_name:
@@ -422,14 +421,12 @@ class BrokerServer:
             self.member.enable_local_requests(services)
 
     async def _listen(self) -> None:
-        """Open the listeners for clients and other brokers."""
         for endpoint in self.configs.broker.endpoints():
             self.endpoints.append(await self._open(endpoint, self._connections))
         for endpoint in self.configs.broker.shared_endpoints():
             await self._open(endpoint, self._connections, shared=True)
 
     async def _open_controller_listeners(self) -> None:
-        """Open the controller listeners."""
         config = self.configs.broker
         if self._services is None or CONTROLLER not in config.process_roles:
             return

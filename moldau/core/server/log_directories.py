@@ -37,7 +37,6 @@ def log_dir_paths(config: BrokerConfig) -> tuple[list[str], str]:
 def create_formatter(
     config: BrokerConfig, files: Files, clock: Clock, random: Callable[[int], bytes]
 ) -> StorageFormatter:
-    """The formatter for this node's new directories."""
     if not bootstraps_quorum(config):
         return StorageFormatter(files, clock, random, None)
     # A single node may have no controller listener; its voter endpoint is then unused.

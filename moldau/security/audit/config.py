@@ -80,5 +80,4 @@ class AuditConfig:
 
     @property
     def enabled(self) -> bool:
-        """Whether there is an audit log at all."""
         return bool(self.directory or self.topic)

@@ -41,7 +41,6 @@ class AuditEventQueue:
 
     @property
     def watches_denials(self) -> bool:
-        """Whether denied requests are events."""
         return self._config.authorization == DENIED
 
     @property
@@ -61,7 +60,6 @@ class AuditEventQueue:
                 self._add(AuditEventType.AUTHENTICATION, data)
 
     def denied(self, host: str, data: Mapping[str, Any]) -> None:
-        """Log an authorization failure."""
         said = hash(as_json(data))
         if said in self._denials:
             self._suppress(host)
@@ -71,7 +69,6 @@ class AuditEventQueue:
         self._refused(AuditEventType.AUTHORIZATION, host, data)
 
     def administered(self, data: Mapping[str, Any]) -> None:
-        """Log a completed administrative request."""
         self._add(AuditEventType.ADMINISTRATION, data)
 
     def closed(self) -> None:

@@ -19,8 +19,6 @@ OPENED = f'"type":"moldau.audit.{AuditEventType.OPENED.value}"'.encode()
 
 
 class KnownAuditLine(NamedTuple):
-    """A line that is known from elsewhere."""
-
     sequence: int
     chain: str
 

@@ -31,8 +31,6 @@ _YEAR_10000_S = 253_402_300_800
 
 
 class UnverifiedJwt(NamedTuple):
-    """A parsed, unverified token."""
-
     text: str
     algorithm: str
     key_id: str

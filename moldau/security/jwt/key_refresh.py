@@ -12,8 +12,6 @@ UNKNOWN_KEY_MS = 10_000
 
 
 class KeyRefreshSchedule:
-    """The schedule of one key set."""
-
     def __init__(self, refresh_ms: int, backoff_ms: int, backoff_max_ms: int) -> None:
         self._refresh_ms = refresh_ms
         self._backoff_ms = backoff_ms
@@ -31,7 +29,6 @@ class KeyRefreshSchedule:
         return True
 
     def succeeded(self, now_ms: int) -> None:
-        """The fetch succeeded."""
         self.fetching = False
         self._next_backoff_ms = self._backoff_ms
         self.due_ms = now_ms + self._refresh_ms

@@ -60,7 +60,6 @@ class SaslServerAuthenticator:
 
     @property
     def names(self) -> list[str]:
-        """The enabled mechanisms."""
         return list(self._mechanisms)
 
     @property

@@ -20,7 +20,6 @@ class FailedLoginLimiter:
         self._levels: dict[str, tuple[float, int]] = {}  # bucket level and its time, oldest first
 
     def failed(self, address: str, now_ms: int) -> None:
-        """Count a failure."""
         if not self._per_minute:
             return
         place = network(address)

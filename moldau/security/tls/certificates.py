@@ -75,7 +75,6 @@ def hosts_of(certificate: bytes) -> list[str]:
 
 
 def name_of(certificate: bytes) -> str:
-    """The common name of a certificate's subject."""
     (found,) = x509.load_pem_x509_certificate(certificate).subject.get_attributes_for_oid(NameOID.COMMON_NAME)
     return str(found.value)
 

@@ -92,7 +92,6 @@ class GroupCoordinator:
         self._world.assignment_interval_ms = config.consumer_assignment_interval_ms
 
     def on_topics_deleted(self, topics: Iterable[str]) -> None:
-        """Delete all committed offsets of these topics."""
         names = frozenset(topics)
         if names:
             self._runtime.run_everywhere(lambda shard, _now: shard.forget_topics(names))
@@ -102,7 +101,6 @@ class GroupCoordinator:
         self._runtime.tick(now_ms)
 
     def next_deadline_ms(self) -> int | None:
-        """When the next `tick` is due."""
         return self._runtime.next_deadline_ms()
 
     # Members
@@ -133,7 +131,6 @@ class GroupCoordinator:
     def heartbeat(
         self, group_id: str, member_id: str, instance_id: str | None, generation: int
     ) -> CoordinatorReply[ErrorCode]:
-        """Heartbeat of a classic member."""
         if not group_id:
             return ErrorCode.INVALID_GROUP_ID
         answer: CoordinatorReply[ErrorCode] = self._ask(
@@ -144,7 +141,6 @@ class GroupCoordinator:
         return ErrorCode.NONE if answer is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS else answer
 
     def leave(self, group_id: str, leavers: list[LeavingMember]) -> CoordinatorReply[list[LeaveResult]]:
-        """LeaveGroup."""
         if not group_id:
             return ErrorCode.INVALID_GROUP_ID
         return self._ask(group_id, lambda shard, waiter, now: shard.leave(group_id, leavers, waiter, now))
@@ -218,7 +214,6 @@ class GroupCoordinator:
         return self._ask(group_id, lambda shard, waiter, _now: shard.describe_consumers(group_id, waiter))
 
     def list_groups(self) -> CoordinatorReply[list[GroupOverview]]:
-        """The groups of this broker."""
         answers: list[Any] = [
             self._ask_shard(index, lambda shard, waiter, _now: shard.list_groups(waiter))
             for index in self._runtime.indexes()

@@ -133,11 +133,9 @@ class OffsetStore:
             self._supersede(parsed, self._count + 1)
 
     def is_pending(self, key: OffsetKey) -> bool:
-        """Whether an open transaction commits this offset."""
         return bool(self._holders(key))
 
     def has_pending(self, group_id: str) -> bool:
-        """Whether an open transaction commits offsets of this group."""
         return group_id in self._pending
 
     def has(self, key: OffsetKey) -> bool:
@@ -145,7 +143,6 @@ class OffsetStore:
         return (key.topic, key.partition) in self._groups.get(key.group_id, ()) or self.is_pending(key)
 
     def has_group(self, group_id: str) -> bool:
-        """Whether the group has any committed offset."""
         return group_id in self._groups
 
     def get(self, group_id: str, topic: str, partition: int) -> OffsetAndMetadata | None:
@@ -153,7 +150,6 @@ class OffsetStore:
         return None if value is None else _read(group_id, topic, partition, value)
 
     def partitions_of(self, group_id: str) -> list[TopicPartitionKey]:
-        """The partitions for which the group has offsets."""
         return list(self._groups.get(group_id, ()))
 
     def of_group(self, group_id: str) -> Iterator[tuple[str, int, OffsetAndMetadata]]:
@@ -164,13 +160,11 @@ class OffsetStore:
                 yield topic, partition, offset
 
     def tombstones_of_group(self, group_id: str) -> list[CoordinatorRecord]:
-        """The tombstones for all offsets of a group."""
         keys = {OffsetKey(group_id, *partition) for partition in self._groups.get(group_id, ())}
         keys.update(self._pending.get(group_id, ()))
         return [CoordinatorRecord(offset_key(key), None) for key in sorted(keys)]
 
     def tombstones_of_topics(self, topics: frozenset[str]) -> list[CoordinatorRecord]:
-        """The tombstones for all offsets of these topics, in all groups."""
         keys = {
             OffsetKey(group_id, topic, partition)
             for group_id, offsets in self._groups.items()

@@ -61,12 +61,10 @@ class OffsetAndMetadata(NamedTuple):
 
 
 def group_key(group_id: str) -> bytes:
-    """The key of a group's metadata."""
     return _GROUP_KEY_PREFIX + codec.encoder(GroupMetadataKey, 0)(GroupMetadataKey(group=group_id))
 
 
 def group_metadata(group_id: str, value: GroupMetadataValue) -> CoordinatorRecord:
-    """A generation of a group."""
     return CoordinatorRecord(
         group_key(group_id), _GROUP_VALUE_PREFIX + codec.encoder(GroupMetadataValue, GROUP_VALUE_VERSION)(value)
     )

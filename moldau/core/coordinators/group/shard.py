@@ -81,7 +81,6 @@ class GroupShard:
         )
 
     def join(self, request: JoinParams, waiter: Waiter, now: ClockReading) -> CoordinatorResult:
-        """Handle JoinGroup, after `create`."""
         out = CoordinatorResult()
         group = self.groups.get(request.group_id)
         if group is None and request.group_id in self.consumers.by_id:
@@ -96,7 +95,6 @@ class GroupShard:
         return out
 
     def sync(self, request: SyncParams, waiter: Waiter, now: ClockReading) -> CoordinatorResult:
-        """Handle SyncGroup."""
         out = CoordinatorResult()
         group = self.groups.get(request.group_id)
         if group is None and request.group_id in self.consumers.by_id:
@@ -228,7 +226,6 @@ class GroupShard:
         return FetchedTopic(wanted.topic, wanted.topic_id, tuple(fetched))
 
     def forget_topics(self, topics: frozenset[str]) -> CoordinatorResult:
-        """Delete the offsets of deleted topics."""
         return CoordinatorResult(self.offsets.tombstones_of_topics(topics))
 
     # Deleting

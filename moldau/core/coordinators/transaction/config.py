@@ -12,8 +12,6 @@ TRANSACTIONS_TOPIC = TRANSACTION_STATE
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TransactionConfig:
-    """How transactions behave."""
-
     id_expiration_ms: int = option(
         "transactional.id.expiration.ms",
         7 * 24 * 3_600_000,

@@ -20,8 +20,6 @@ log = logging.getLogger("moldau.transactions")
 
 
 class TxnMarker(NamedTuple):
-    """A commit or abort marker."""
-
     producer_id: int
     epoch: int
     commit: bool

@@ -69,8 +69,6 @@ class _Backoff(NamedTuple):
 
 @dataclass(slots=True)
 class _ActiveRound:
-    """The round in progress."""
-
     directory: LogDirectory
     log: PartitionLog
     job: CleanerJob

@@ -36,8 +36,6 @@ class DirtyRange(NamedTuple):
 
 
 class LogToClean(NamedTuple):
-    """A candidate for compaction."""
-
     directory: LogDirectory
     log: PartitionLog
     dirt: DirtyRange

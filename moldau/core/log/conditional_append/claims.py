@@ -52,7 +52,6 @@ class BatchWithClaims(bytes):
 
 
 def claims_of(batch: bytes) -> list[VersionClaim] | Refusal:
-    """The claims of a batch's records."""
     if type(batch) is BatchWithClaims:
         return batch.claims
     header = HEADER.unpack_from(batch)

@@ -95,7 +95,6 @@ class VersionIndex:
         return version if offset >= self.start_offset else 0
 
     def entries(self) -> dict[bytes, tuple[int, int]]:
-        """Version and offset of every key."""
         found = {key: ENTRY.unpack(entry)[:2] for key, entry in self._entries.items()}
         return {key: (version, offset) for key, (version, offset) in found.items() if offset >= self.start_offset}
 

@@ -43,7 +43,6 @@ class LogSnapshot(NamedTuple):
 
     @property
     def name(self) -> str:
-        """The name of its directory."""
         return partition_directory(self.topic, self.partition)
 
 

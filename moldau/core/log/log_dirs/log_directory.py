@@ -141,7 +141,6 @@ class LogDirectory:
 
     @property
     def files(self) -> Files:
-        """The file system of this directory."""
         return self._files
 
     def space(self) -> tuple[int, int]:

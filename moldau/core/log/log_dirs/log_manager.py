@@ -61,7 +61,6 @@ class LogManager:
         return self._deleted_offsets + sum(log.end_offset for log in self.logs())
 
     def get(self, topic: str, partition: int) -> PartitionLog | None:
-        """The partition's log, whichever directory has it."""
         for directory in self.all:
             log = directory.logs.get((topic, partition))
             if log is not None:
@@ -69,7 +68,6 @@ class LogManager:
         return None
 
     def directory_of(self, topic: str, partition: int) -> LogDirectory | None:
-        """The directory that has the partition's log."""
         return next((each for each in self.all if (topic, partition) in each.logs), None)
 
     def create_log(self, topic: str, partition: int, topic_id: bytes, config: LogConfig, wanted: bytes) -> PartitionLog:

@@ -326,7 +326,6 @@ class ReplicaMove:
         directory.deleter.tree(f"{directory.path}/{name}", 0)
 
     def _switch_directory(self) -> None:
-        """Switch the log to the target directory."""
         log, source, target, key = self.log, self.source, self.target, self.key
         pointed = source.checkpoints.recovery_points.get(key, 0) > 0
         del source.logs[key]
@@ -375,7 +374,6 @@ class AlterLogDirsManager:
         return any(move.swapping for move in self._moves.values())
 
     def to(self, directory: LogDirectory) -> Iterator[ReplicaMove]:
-        """The moves into a directory."""
         return (move for move in self._moves.values() if move.target is directory)
 
     def begin(self, log: PartitionLog, source: LogDirectory, target: LogDirectory) -> None:

@@ -306,7 +306,6 @@ class ProducerStateManager:
         return len(gone)
 
     def in_transaction(self, producer_id: int) -> bool:
-        """Whether the producer's transaction is open."""
         known = self.transactions.get(producer_id)
         return known is not None and known.first_offset >= 0
 

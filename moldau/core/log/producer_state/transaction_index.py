@@ -36,7 +36,6 @@ class AbortedTransaction(NamedTuple):
 
 
 def encode_aborted(entries: Iterable[AbortedTransaction]) -> bytes:
-    """The content of a .txnindex file."""
     return b"".join(
         ENTRY.pack(VERSION, each.producer_id, each.first_offset, each.last_offset, each.last_stable_offset)
         for each in entries

@@ -95,7 +95,6 @@ def decode_partition_metadata(content: bytes) -> bytes:
 
 
 def encode_meta_properties(meta: MetaProperties) -> bytes:
-    """meta.properties, version 1."""
     lines = ["#", f"cluster.id={meta.cluster_id}"]
     if meta.directory_id != ZERO_UUID:
         lines.append(f"directory.id={uuid_text(meta.directory_id)}")

@@ -136,7 +136,6 @@ class LogLoader:
             self._files.read_ahead(last.opened().handle, min(last.size - self._start, SCAN_CHUNK), self._start)
 
     def close(self) -> None:
-        """Close all handles after an aborted load."""
         for segment in self._segments:
             segment.close()
 

@@ -75,14 +75,11 @@ class LogCheckpoint(NamedTuple):
 
     @property
     def paths(self) -> list[str]:
-        """The files that are written."""
         paths = [index.path for index, _, _ in self.indexes]
         return [*paths, *(snapshot_path(self.log.directory, offset) for offset, _ in self.snapshots[-1:])]
 
 
 class PartitionPaths(NamedTuple):
-    """Some files of one partition."""
-
     files: FencedFiles
     paths: list[str]
 

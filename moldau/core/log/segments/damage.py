@@ -28,8 +28,6 @@ class DamagedSegment(CorruptData):
 
 
 class DamageKind(Enum):
-    """How a log is damaged."""
-
     CORRUPT = "corrupt"  # a batch cannot be read
     HEAD = "head"  # the oldest records are missing
     GAP = "gap"  # records in the middle are missing

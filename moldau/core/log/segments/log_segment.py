@@ -51,7 +51,6 @@ class FileSlice:
             self.unverified.check(self.file._files, self.file.handle)
 
     def mark_verified(self) -> None:
-        """Record that `verify` succeeded."""
         self.unverified = None
 
     def retain(self) -> None:
@@ -105,7 +104,6 @@ class LogSegment:
         self.first_timestamp = NO_TIMESTAMP
 
     def path(self, suffix: str = LOG_SUFFIX) -> str:
-        """The path of one of the segment's files."""
         return f"{self.directory}/{segment_file(self.base_offset, suffix)}{self.suffix}"
 
     def rename(self, suffix: str, files: Files) -> None:

@@ -23,8 +23,6 @@ SIZES = struct.Struct(">II")
 
 
 class ValidationJob(NamedTuple):
-    """The arguments of `validate_records` for one batch."""
-
     rules: RecordRules
     batch: bytes
     now_ms: int

@@ -14,8 +14,6 @@ QUICK_MS = 10
 
 
 class RequestCounter(Protocol):
-    """Counts the requests received from clients."""
-
     requests: int
 
 

@@ -125,7 +125,6 @@ class LogWriter:
         self.on_start_moved(log, gone)
 
     def mark_offline(self, problem: str) -> None:
-        """Take the log directory offline."""
         self.on_disk_failure(problem)
 
     def request_sync(self, log: PartitionLog) -> None:

@@ -54,8 +54,6 @@ class _SyncTarget(NamedTuple):
 
 
 class SyncPlan(NamedTuple):
-    """The file operations of one round."""
-
     handles: list[int]
     directories: dict[str, Files]
     contents: list[tuple[Files, str, bytes]]
@@ -122,7 +120,6 @@ class SyncRounds:
         self._linger_turns = LINGER_TURNS
 
     def request(self, log: PartitionLog) -> None:
-        """Let the next round cover `log`."""
         self._wanted[log] = None
 
     def start(self) -> None:

@@ -203,7 +203,6 @@ REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {
 
 
 def dump(image: MetadataImage) -> Iterator[RegisterBrokerRecord]:
-    """The snapshot records of the brokers."""
     for broker in image.brokers.values():
         yield RegisterBrokerRecord(
             broker_id=broker.id,

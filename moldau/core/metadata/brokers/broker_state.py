@@ -65,7 +65,6 @@ def state_of(broker: BrokerImage) -> BrokerControlState:
 def next_state(
     image: MetadataImage, request: BrokerHeartbeatRequest, session: BrokerSession, standing: MetadataOffsets
 ) -> BrokerControlState:
-    """The broker's state after this heartbeat."""
     broker = image.brokers[request.broker_id]
     state = state_of(broker)
     if state is BrokerControlState.FENCED:

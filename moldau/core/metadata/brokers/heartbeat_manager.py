@@ -35,8 +35,6 @@ class BrokerSession:
 
 
 class BrokerHeartbeatManager:
-    """Sessions by broker and epoch."""
-
     def __init__(self, timeout_ms: int) -> None:
         self.timeout_ms = timeout_ms
         self._sessions: dict[BrokerEpoch, BrokerSession] = {}
@@ -58,7 +56,6 @@ class BrokerHeartbeatManager:
                 self._sessions.setdefault(BrokerEpoch(broker.id, broker.epoch), BrokerSession(now_ms))
 
     def record_heartbeat(self, broker: BrokerEpoch, metadata_offset: int, now_ms: int) -> BrokerSession:
-        """Record a heartbeat."""
         session = self._sessions.get(broker)
         if session is None:
             session = self._sessions[broker] = BrokerSession(now_ms)
@@ -72,7 +69,6 @@ class BrokerHeartbeatManager:
         self._sessions.pop(broker, None)
 
     def valid(self, broker: BrokerEpoch, now_ms: int) -> bool:
-        """Whether the broker has an unexpired session."""
         session = self._sessions.get(broker)
         return session is not None and now_ms - session.heard_ms <= self.timeout_ms
 

@@ -19,7 +19,6 @@ TOO_LONG = f"Names and values of configs have {SHORT_MAX} bytes at most."
 
 
 def topic_options() -> Mapping[str, Option]:
-    """The topic options by key."""
     return table(LogConfig)
 
 
@@ -85,7 +84,6 @@ REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {ConfigRecord: _repla
 
 
 def dump(image: MetadataImage) -> Iterator[ConfigRecord]:
-    """The snapshot records of the configs."""
     for (resource_type, name), settings in image.configs.items():
         for key, value in settings.items():
             yield ConfigRecord(resource_type=resource_type, resource_name=name, name=key, value=value)

@@ -39,8 +39,6 @@ def _number(key: str, default: int, doc: str, at_least: int = 1) -> int:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GroupSettings:
-    """What can be set on a group."""
-
     consumer_session_timeout_ms: int = _number(
         "consumer.session.timeout.ms", 45_000, "The session timeout of members of a consumer group."
     )

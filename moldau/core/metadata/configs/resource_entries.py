@@ -39,7 +39,6 @@ def client_metrics_entries(own: Mapping[str, str]) -> list[ConfigEntry]:
 
 
 def logger_entries(levels: Mapping[str, str]) -> list[ConfigEntry]:
-    """The level of every logger, by name."""
     return [
         ConfigEntry(name, level, ConfigSource.LOGGER, False, ConfigType.UNKNOWN, [], "")
         for name, level in sorted(levels.items())

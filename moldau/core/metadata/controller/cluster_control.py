@@ -205,7 +205,6 @@ class ClusterControlManager:
             self._rebalance_due_ms = min(self._rebalance_due_ms, now_ms + RESTART_REBALANCE_MS)
 
     def alter_partition(self, request: AlterPartitionRequest, version: int) -> Pending[AlterPartitionResponse]:
-        """Change the ISRs of a leader's partitions."""
         answer: Pending[AlterPartitionResponse] = Pending()
         refused = self._problem(request.broker_id, request.broker_epoch)
         topics: list[TopicData] = []
@@ -221,7 +220,6 @@ class ClusterControlManager:
         return answer
 
     def allocate_producer_ids(self, request: AllocateProducerIdsRequest) -> Pending[AllocateProducerIdsResponse]:
-        """Give a broker a block of producer ids."""
         answer: Pending[AllocateProducerIdsResponse] = Pending()
         if not self._writer.active:
             answer.complete(AllocateProducerIdsResponse(error_code=NOT_ACTIVE.code))

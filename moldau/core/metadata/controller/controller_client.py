@@ -47,8 +47,6 @@ def create_topics_request(wanted: Sequence[NewTopic]) -> CreateTopicsRequest:
 
 
 def create_topics(channel: ControllerChannel, wanted: Sequence[NewTopic]) -> Pending[TopicCreationResults | Refusal]:
-    """Create topics as this broker's principal."""
-
     def answers(response: Any) -> TopicCreationResults:
         return {each.name: _creation_result(each) for each in response.topics}
 
@@ -63,8 +61,6 @@ def _creation_result(result: CreatableTopicResult) -> CreatedTopic | Refusal:
 
 
 def allocate_producer_ids(channel: ControllerChannel, broker: BrokerEpoch) -> Pending[range | Refusal]:
-    """The next block of producer ids."""
-
     def block(response: Any) -> range:
         return range(response.producer_id_start, response.producer_id_start + response.producer_id_len)
 

@@ -220,7 +220,6 @@ class MetadataWriter:
     # --- the quorum's callbacks ------------------------------------------------------------------------------------
 
     def restore(self, entries: Iterator[LogEntry]) -> None:
-        """Replace the state with a snapshot."""
         self._loader = MetadataLoader(MetadataImage(cluster_id=self.image.cluster_id))
         self.replay(entries)
 

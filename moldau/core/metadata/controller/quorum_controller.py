@@ -154,7 +154,6 @@ class QuorumController:
         timeout_ms: int = COMMIT_TIMEOUT_MS,
         admit: MutationQuotaCheck = unlimited,
     ) -> Pending[TopicCreationResults | Refusal]:
-        """Create topics, with one result per name."""
         if timeout_ms <= 0:
             return _completed(Refusal(ErrorCode.REQUEST_TIMED_OUT))
         decision = topic_creation.decide_creation(self.latest, wanted, self._settings.defaults, self._random, admit)
@@ -181,7 +180,6 @@ class QuorumController:
     def elect_leaders(
         self, wanted: ElectionPartitions, kind: ElectionType, *, timeout_ms: int = COMMIT_TIMEOUT_MS
     ) -> Pending[ElectionResults | Refusal]:
-        """Run preferred or unclean leader elections."""
         if timeout_ms <= 0:
             return _completed(Refusal(ErrorCode.REQUEST_TIMED_OUT))
         return self.writer.submit(
@@ -247,7 +245,6 @@ class QuorumController:
                 )
 
     def allocate_producer_ids(self) -> Pending[range | Refusal]:
-        """The next block of producer ids for this broker."""
         elsewhere = self._remote_controller
         if elsewhere is not None:
             return controller_client.allocate_producer_ids(elsewhere, BrokerEpoch(self.broker_id, self.broker_epoch))
@@ -288,7 +285,6 @@ class QuorumController:
         return self.writer.submit(decision, COMMIT_TIMEOUT_MS)
 
     def create_acls(self, wanted: Sequence[AclBinding]) -> Pending[list[acls.CreateAclOutcome] | Refusal]:
-        """Create ACLs, with one result each."""
         return self.writer.submit(acls.decide_creation(self.latest, wanted, self._random), COMMIT_TIMEOUT_MS)
 
     def delete_acls(self, filters: Sequence[AclFilter]) -> Pending[list[acls.DeleteAclsOutcome] | Refusal]:
@@ -364,7 +360,6 @@ class QuorumController:
         self.membership.tick()
 
     def auto_create_specs(self, names: Sequence[str]) -> list[NewTopic]:
-        """The specifications with which these topics are auto-created."""
         return [self._auto_create_spec(name) for name in names]
 
     def _auto_create_spec(self, name: str) -> NewTopic:

@@ -58,8 +58,6 @@ class CopyOnWriteMap(Generic[K, V]):
 
 
 class TopicDelta:
-    """A topic that is being changed."""
-
     __slots__ = ("id", "name", "partitions")
 
     def __init__(self, name: str, id: bytes, partitions: list[PartitionImage | None]) -> None:

@@ -76,8 +76,6 @@ class EndpointImage(NamedTuple):
 
 
 class FeatureRange(NamedTuple):
-    """The levels of one feature that a node supports."""
-
     lowest: int
     highest: int
 

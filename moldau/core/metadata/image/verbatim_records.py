@@ -58,5 +58,4 @@ def registered_controllers(image: MetadataImage) -> list[RegisterControllerRecor
 
 
 def dump(image: MetadataImage) -> Iterator[Any]:
-    """The snapshot records."""
     yield from image.kept.values()

@@ -23,7 +23,6 @@ MIN_ISR_CONFIG = "min.insync.replicas"
 
 
 def is_elr_enabled(image: MetadataImage) -> bool:
-    """Whether the ELR feature is enabled."""
     return image.features.get(ELIGIBLE_REPLICAS_VERSION, 0) > 0
 
 

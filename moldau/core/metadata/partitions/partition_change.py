@@ -24,7 +24,6 @@ DEFAULT_SETTINGS = LogConfig()
 
 
 def default_settings(_image: MetadataImage, _topic: str) -> LogConfig:
-    """Kafka's defaults for every topic."""
     return DEFAULT_SETTINGS
 
 

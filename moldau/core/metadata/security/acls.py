@@ -34,7 +34,6 @@ _TOO_MANY = Refusal(ErrorCode.POLICY_VIOLATION, "Unable to perform excessively l
 
 
 def acl_problem(acl: AclBinding) -> Refusal | None:
-    """Why an ACL is invalid, or None."""
     if acl.resource == AclResourceType.CLUSTER and acl.name != CLUSTER_NAME:
         return _invalid("The only valid name for the CLUSTER resource is kafka-cluster")
     if not acl.name:
@@ -150,7 +149,6 @@ REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {
 
 
 def dump(image: MetadataImage) -> Iterator[MetadataRecord]:
-    """The snapshot records of the ACLs."""
     for id, acl in image.acls.items():
         yield _record(id, acl)
 

@@ -200,7 +200,6 @@ REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {ClientQuotaRecord: _
 
 
 def dump(image: MetadataImage) -> Iterator[MetadataRecord]:
-    """The snapshot records of the quotas."""
     for entity, quotas in image.quotas.items():
         parts = [EntityData(kind, name) for kind, name in sorted(entity)]
         for key, value in quotas.items():

@@ -47,7 +47,6 @@ class NewToken(NamedTuple):
 
 @lru_cache(maxsize=16_384)
 def token_hmac(key: str, token_id: str) -> bytes:
-    """A token's HMAC."""
     return hmac.digest(key.encode(), token_id.encode(), "sha512")
 
 
@@ -67,7 +66,6 @@ def is_expired(token: Token, now_ms: int) -> bool:
 
 
 def is_owner_or_renewer(token: Token, principal: str) -> bool:
-    """Whether the principal owns the token or may renew it."""
     return principal == token.owner or principal in token.renewers
 
 

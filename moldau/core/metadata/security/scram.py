@@ -39,12 +39,10 @@ ScramResults = Mapping[str, Refusal | None]
 
 
 def find(image: MetadataImage, name: str, mechanism: ScramMechanism) -> ScramCredential | None:
-    """A user's credential for a mechanism."""
     return _credential_in(image.kept.get((KIND, name, int(mechanism))))
 
 
 def any_credential(image: MetadataImage, mechanism: ScramMechanism) -> ScramCredential | None:
-    """The first credential of any user for a mechanism."""
     return _credential_in(next((each for key, each in image.kept.items() if key[::2] == (KIND, mechanism)), None))
 
 

@@ -25,7 +25,6 @@ def is_moldau_broker(broker: BrokerImage) -> bool:
 
 
 def supporting_brokers(image: MetadataImage, settings: Iterable[str]) -> list[BrokerImage]:
-    """The brokers that support these topic configs."""
     everybody = not moldau_configs(settings)
     return [broker for broker in image.brokers.values() if everybody or is_moldau_broker(broker)]
 

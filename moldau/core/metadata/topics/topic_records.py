@@ -199,7 +199,6 @@ REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {
 
 
 def dump(image: MetadataImage) -> Iterator[MetadataRecord]:
-    """The snapshot records of the topics."""
     for topic in image.topics_by_id.values():
         yield TopicRecord(name=topic.name, topic_id=topic.id)
         for index, partition in enumerate(topic.partitions):

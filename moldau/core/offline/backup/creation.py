@@ -177,7 +177,6 @@ def _all_files(root: str) -> Iterator[BackupFile]:
 
 
 def _immutable_segments(path: str, watermark: int) -> set[str]:
-    """The immutable segments: closed and below the high watermark."""
     segments = sorted(name for name in os.listdir(path) if name.endswith(LOG_SUFFIX))
     return {name for name, following in pairwise(segments) if int(following.removesuffix(LOG_SUFFIX)) <= watermark}
 

@@ -40,11 +40,9 @@ class BackupSeries:
                 shutil.rmtree(path)
 
     def newest(self) -> str | None:
-        """The path of the latest backup."""
         return max(self._all(), default=None)
 
     def next(self, now_s: float) -> str:
-        """The path for a new backup."""
         return f"{self._folder}/{time.strftime(_FORMAT, time.gmtime(now_s))}"
 
     def keep(self, count: int) -> int:

@@ -162,7 +162,6 @@ def _is_after(piece: BackupFile, end: int) -> bool:
 
 
 def remove_stale_staging(root: str) -> None:
-    """Remove the staging folders of interrupted backups."""
     for name in os.listdir(root):
         if _OURS.fullmatch(name):
             handle = os.open(f"{root}/{name}", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)

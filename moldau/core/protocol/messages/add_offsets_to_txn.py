@@ -17,7 +17,5 @@ class AddOffsetsToTxnRequest:
 
 @message("response", 25, "0-4", flexible="3+")
 class AddOffsetsToTxnResponse:
-    """The error code."""
-
     throttle_time_ms: int = int32()
     error_code: int = int16()

@@ -51,8 +51,6 @@ class AddPartitionsToTxnResult:
 
 @message("response", 24, "0-5", flexible="3+")
 class AddPartitionsToTxnResponse:
-    """An error code per partition."""
-
     throttle_time_ms: int = int32()
     error_code: int = int16("4+", ignorable=True)
     results_by_transaction: list[AddPartitionsToTxnResult] = array(AddPartitionsToTxnResult, "4+")

@@ -14,8 +14,6 @@ class Listener:
 
 @message("request", 80, "0-1", flexible="0+")
 class AddRaftVoterRequest:
-    """The new voter and its listeners."""
-
     cluster_id: str | None = string(nullable="0+")
     timeout_ms: int = int32()
     voter_id: int = int32()
@@ -26,8 +24,6 @@ class AddRaftVoterRequest:
 
 @message("response", 80, "0-1", flexible="0+")
 class AddRaftVoterResponse:
-    """The error code and message."""
-
     throttle_time_ms: int = int32()
     error_code: int = int16()
     error_message: str | None = string(nullable="0+", ignorable=True)

@@ -7,8 +7,6 @@ from moldau.core.protocol.schema import int16, int32, int64, message
 
 @message("request", 67, "0", flexible="0+")
 class AllocateProducerIdsRequest:
-    """The broker's id and epoch."""
-
     broker_id: int = int32(entity="brokerId")
     broker_epoch: int = int64(default=-1)
 

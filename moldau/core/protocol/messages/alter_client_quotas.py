@@ -41,7 +41,5 @@ class AlterResponseEntryData:
 
 @message("response", 49, "0-1", flexible="1+")
 class AlterClientQuotasResponse:
-    """A result per entity."""
-
     throttle_time_ms: int = int32()
     entries: list[AlterResponseEntryData] = array(AlterResponseEntryData)

@@ -36,7 +36,5 @@ class AlterConfigsResourceResponse:
 
 @message("response", 33, "0-2", flexible="2+")
 class AlterConfigsResponse:
-    """A result per resource."""
-
     throttle_time_ms: int = int32()
     responses: list[AlterConfigsResourceResponse] = array(AlterConfigsResourceResponse)

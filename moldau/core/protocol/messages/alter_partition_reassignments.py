@@ -41,8 +41,6 @@ class ReassignableTopicResponse:
 
 @message("response", 45, "0-1", flexible="0+")
 class AlterPartitionReassignmentsResponse:
-    """A result per partition."""
-
     throttle_time_ms: int = int32()
     allow_replication_factor_change: bool = boolean("1+", default=True, ignorable=True)
     error_code: int = int16()

@@ -37,7 +37,5 @@ class AlterUserScramCredentialsResult:
 
 @message("response", 51, "0", flexible="0+")
 class AlterUserScramCredentialsResponse:
-    """One result for each user."""
-
     throttle_time_ms: int = int32()
     results: list[AlterUserScramCredentialsResult] = array(AlterUserScramCredentialsResult)

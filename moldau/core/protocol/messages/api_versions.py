@@ -7,8 +7,6 @@ from moldau.core.protocol.schema import array, boolean, int16, int32, int64, mes
 
 @message("request", 18, "0-4", flexible="3+")
 class ApiVersionsRequest:
-    """The client's software name and version."""
-
     client_software_name: str = string("3+", ignorable=True)
     client_software_version: str = string("3+", ignorable=True)
 

@@ -24,8 +24,6 @@ class PlacedDirectory:
 
 @message("request", 73, "0", flexible="0+")
 class AssignReplicasToDirsRequest:
-    """The partitions per directory."""
-
     broker_id: int = int32(entity="brokerId")
     broker_epoch: int = int64(default=-1)
     directories: list[PlacedDirectory] = array(PlacedDirectory)

@@ -37,8 +37,6 @@ class BrokerRegistrationRequest:
 
 @message("response", 62, "0-4", flexible="0+")
 class BrokerRegistrationResponse:
-    """The broker's epoch."""
-
     throttle_time_ms: int = int32()
     error_code: int = int16()
     broker_epoch: int = int64(default=-1)

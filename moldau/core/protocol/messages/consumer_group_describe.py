@@ -7,8 +7,6 @@ from moldau.core.protocol.schema import array, boolean, int8, int16, int32, mess
 
 @message("request", 69, "0-1", flexible="0+")
 class ConsumerGroupDescribeRequest:
-    """Group ids."""
-
     group_ids: list[str] = array(string(), entity="groupId")
     include_authorized_operations: bool = boolean()
 
@@ -55,7 +53,5 @@ class DescribedGroup:
 
 @message("response", 69, "0-1", flexible="0+")
 class ConsumerGroupDescribeResponse:
-    """State and members per group."""
-
     throttle_time_ms: int = int32()
     groups: list[DescribedGroup] = array(DescribedGroup)

@@ -34,7 +34,5 @@ class AssignedPartitions:
 
 @message("data", -1, "0-3")
 class ConsumerProtocolAssignment:
-    """A member's assigned partitions."""
-
     assigned_partitions: list[AssignedPartitions] = array(AssignedPartitions)
     user_data: bytes | None = octets(nullable="0+", default=None)

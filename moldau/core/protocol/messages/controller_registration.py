@@ -22,8 +22,6 @@ class Feature:
 
 @message("request", 70, "0", flexible="0+")
 class ControllerRegistrationRequest:
-    """The controller's incarnation, listeners and features."""
-
     controller_id: int = int32()
     incarnation_id: bytes = uuid()
     zk_migration_ready: bool = boolean()
@@ -33,8 +31,6 @@ class ControllerRegistrationRequest:
 
 @message("response", 70, "0", flexible="0+")
 class ControllerRegistrationResponse:
-    """The error code and message."""
-
     throttle_time_ms: int = int32()
     error_code: int = int16()
     error_message: str | None = string(nullable="0+")

@@ -18,8 +18,6 @@ class AclCreation:
 
 @message("request", 30, "1-3", flexible="2+")
 class CreateAclsRequest:
-    """The ACLs to create."""
-
     creations: list[AclCreation] = array(AclCreation)
 
 

@@ -23,8 +23,6 @@ class CreateDelegationTokenRequest:
 
 @message("response", 38, "1-3", flexible="2+")
 class CreateDelegationTokenResponse:
-    """The token, with its id and HMAC."""
-
     error_code: int = int16()
     principal_type: str = string()
     principal_name: str = string()

@@ -35,7 +35,5 @@ class CreatePartitionsTopicResult:
 
 @message("response", 37, "0-3", flexible="2+")
 class CreatePartitionsResponse:
-    """A result per topic."""
-
     throttle_time_ms: int = int32()
     results: list[CreatePartitionsTopicResult] = array(CreatePartitionsTopicResult)

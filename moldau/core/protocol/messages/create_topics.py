@@ -58,7 +58,5 @@ class CreatableTopicResult:
 
 @message("response", 19, "2-7", flexible="5+")
 class CreateTopicsResponse:
-    """A result per topic."""
-
     throttle_time_ms: int = int32(ignorable=True)
     topics: list[CreatableTopicResult] = array(CreatableTopicResult)

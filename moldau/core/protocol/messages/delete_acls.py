@@ -18,8 +18,6 @@ class DeleteAclsFilter:
 
 @message("request", 31, "1-3", flexible="2+")
 class DeleteAclsRequest:
-    """The filters."""
-
     filters: list[DeleteAclsFilter] = array(DeleteAclsFilter)
 
 

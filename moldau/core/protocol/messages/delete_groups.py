@@ -7,8 +7,6 @@ from moldau.core.protocol.schema import array, int16, int32, message, string, st
 
 @message("request", 42, "0-2", flexible="2+")
 class DeleteGroupsRequest:
-    """Group ids."""
-
     groups_names: list[str] = array(string(), entity="groupId")
 
 
@@ -20,7 +18,5 @@ class DeletableGroupResult:
 
 @message("response", 42, "0-2", flexible="2+")
 class DeleteGroupsResponse:
-    """An error code per group."""
-
     throttle_time_ms: int = int32()
     results: list[DeletableGroupResult] = array(DeletableGroupResult)

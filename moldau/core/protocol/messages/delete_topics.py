@@ -30,7 +30,5 @@ class DeletableTopicResult:
 
 @message("response", 20, "1-6", flexible="4+")
 class DeleteTopicsResponse:
-    """A result per topic."""
-
     throttle_time_ms: int = int32(ignorable=True)
     responses: list[DeletableTopicResult] = array(DeletableTopicResult)

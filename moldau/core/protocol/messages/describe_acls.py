@@ -7,8 +7,6 @@ from moldau.core.protocol.schema import array, int8, int16, int32, message, stri
 
 @message("request", 29, "1-3", flexible="2+")
 class DescribeAclsRequest:
-    """The filter."""
-
     resource_type_filter: int = int8()
     resource_name_filter: str | None = string(nullable="0+")
     pattern_type_filter: int = int8(default=3)
@@ -36,8 +34,6 @@ class DescribeAclsResource:
 
 @message("response", 29, "1-3", flexible="2+")
 class DescribeAclsResponse:
-    """The matching ACLs, grouped by resource."""
-
     throttle_time_ms: int = int32()
     error_code: int = int16()
     error_message: str | None = string(nullable="0+")

@@ -25,8 +25,6 @@ class DescribeClusterBroker:
 
 @message("response", 60, "0-2", flexible="0+")
 class DescribeClusterResponse:
-    """The cluster."""
-
     throttle_time_ms: int = int32()
     error_code: int = int16()
     error_message: str | None = string(nullable="0+", default=None)

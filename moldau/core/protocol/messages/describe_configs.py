@@ -17,8 +17,6 @@ class DescribeConfigsResource:
 
 @message("request", 32, "1-4", flexible="4+")
 class DescribeConfigsRequest:
-    """The resources, and the requested keys of each."""
-
     resources: list[DescribeConfigsResource] = array(DescribeConfigsResource)
     include_synonyms: bool = boolean()
     include_documentation: bool = boolean("3+")

@@ -7,8 +7,6 @@ from moldau.core.protocol.schema import array, boolean, int16, int32, message, o
 
 @message("request", 15, "0-6", flexible="5+")
 class DescribeGroupsRequest:
-    """Group ids."""
-
     groups: list[str] = array(string(), entity="groupId")
     include_authorized_operations: bool = boolean("3+")
 
@@ -37,7 +35,5 @@ class DescribedGroup:
 
 @message("response", 15, "0-6", flexible="5+")
 class DescribeGroupsResponse:
-    """State and members per group."""
-
     throttle_time_ms: int = int32("1+", ignorable=True)
     groups: list[DescribedGroup] = array(DescribedGroup)

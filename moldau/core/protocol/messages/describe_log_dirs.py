@@ -44,8 +44,6 @@ class DescribeLogDirsResult:
 
 @message("response", 35, "1-5", flexible="2+")
 class DescribeLogDirsResponse:
-    """The directories."""
-
     throttle_time_ms: int = int32()
     error_code: int = int16("3+", ignorable=True)
     results: list[DescribeLogDirsResult] = array(DescribeLogDirsResult)

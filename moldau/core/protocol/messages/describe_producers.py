@@ -13,8 +13,6 @@ class TopicRequest:
 
 @message("request", 61, "0", flexible="0+")
 class DescribeProducersRequest:
-    """Partitions."""
-
     topics: list[TopicRequest] = array(TopicRequest)
 
 
@@ -44,7 +42,5 @@ class TopicResponse:
 
 @message("response", 61, "0", flexible="0+")
 class DescribeProducersResponse:
-    """The active producers per partition."""
-
     throttle_time_ms: int = int32()
     topics: list[TopicResponse] = array(TopicResponse)

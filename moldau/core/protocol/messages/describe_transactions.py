@@ -7,8 +7,6 @@ from moldau.core.protocol.schema import array, int16, int32, int64, message, str
 
 @message("request", 65, "0", flexible="0+")
 class DescribeTransactionsRequest:
-    """Transactional ids."""
-
     transactional_ids: list[str] = array(string(), entity="transactionalId")
 
 

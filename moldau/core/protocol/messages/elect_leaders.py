@@ -35,8 +35,6 @@ class ReplicaElectionResult:
 
 @message("response", 43, "0-2", flexible="2+")
 class ElectLeadersResponse:
-    """A result per partition."""
-
     throttle_time_ms: int = int32()
     error_code: int = int16("1+")
     replica_election_results: list[ReplicaElectionResult] = array(ReplicaElectionResult)

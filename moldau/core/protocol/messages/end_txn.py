@@ -7,8 +7,6 @@ from moldau.core.protocol.schema import boolean, int16, int32, int64, message, s
 
 @message("request", 26, "0-5", flexible="3+")
 class EndTxnRequest:
-    """The transaction, its producer, and whether to commit."""
-
     transactional_id: str = string(entity="transactionalId")
     producer_id: int = int64(entity="producerId")
     producer_epoch: int = int16()

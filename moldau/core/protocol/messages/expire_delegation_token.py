@@ -15,8 +15,6 @@ class ExpireDelegationTokenRequest:
 
 @message("response", 40, "1-2", flexible="2+")
 class ExpireDelegationTokenResponse:
-    """The new expiry time."""
-
     error_code: int = int16()
     expiry_timestamp_ms: int = int64()
     throttle_time_ms: int = int32()

@@ -26,8 +26,6 @@ class Coordinator:
 
 @message("response", 10, "0-6", flexible="3+")
 class FindCoordinatorResponse:
-    """The coordinators."""
-
     throttle_time_ms: int = int32("1+", ignorable=True)
     error_code: int = int16("0-3")
     error_message: str | None = string("1-3", nullable="1-3", ignorable=True)

@@ -7,8 +7,6 @@ from moldau.core.protocol.schema import int16, int32, message, string
 
 @message("request", 12, "0-4", flexible="4+")
 class HeartbeatRequest:
-    """The member and its generation."""
-
     group_id: str = string(entity="groupId")
     generation_id: int = int32()
     member_id: str = string()

@@ -37,7 +37,5 @@ class AlterConfigsResourceResponse:
 
 @message("response", 44, "0-1", flexible="1+")
 class IncrementalAlterConfigsResponse:
-    """A result per resource."""
-
     throttle_time_ms: int = int32()
     responses: list[AlterConfigsResourceResponse] = array(AlterConfigsResourceResponse)

@@ -19,8 +19,6 @@ class InitProducerIdRequest:
 
 @message("response", 22, "0-6", flexible="2+")
 class InitProducerIdResponse:
-    """The id and epoch to produce with."""
-
     throttle_time_ms: int = int32(ignorable=True)
     error_code: int = int16()
     producer_id: int = int64(default=-1, entity="producerId")

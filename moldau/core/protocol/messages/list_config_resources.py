@@ -20,8 +20,6 @@ class ConfigResource:
 
 @message("response", 74, "0-1", flexible="0+")
 class ListConfigResourcesResponse:
-    """The names and types of the resources."""
-
     throttle_time_ms: int = int32()
     error_code: int = int16()
     config_resources: list[ConfigResource] = array(ConfigResource)

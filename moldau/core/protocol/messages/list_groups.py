@@ -7,8 +7,6 @@ from moldau.core.protocol.schema import array, int16, int32, message, string, st
 
 @message("request", 16, "0-5", flexible="3+")
 class ListGroupsRequest:
-    """Filters by state and type."""
-
     states_filter: list[str] = array(string(), "4+")
     types_filter: list[str] = array(string(), "5+")
 
@@ -23,8 +21,6 @@ class ListedGroup:
 
 @message("response", 16, "0-5", flexible="3+")
 class ListGroupsResponse:
-    """The groups."""
-
     throttle_time_ms: int = int32("1+", ignorable=True)
     error_code: int = int16()
     groups: list[ListedGroup] = array(ListedGroup)

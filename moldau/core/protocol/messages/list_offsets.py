@@ -45,7 +45,5 @@ class ListOffsetsTopicResponse:
 
 @message("response", 2, "1-11", flexible="6+")
 class ListOffsetsResponse:
-    """The offset found per partition."""
-
     throttle_time_ms: int = int32("2+", ignorable=True)
     topics: list[ListOffsetsTopicResponse] = array(ListOffsetsTopicResponse)

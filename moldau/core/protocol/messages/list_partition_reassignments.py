@@ -37,8 +37,6 @@ class OngoingTopicReassignment:
 
 @message("response", 46, "0", flexible="0+")
 class ListPartitionReassignmentsResponse:
-    """The reassignments, per partition."""
-
     throttle_time_ms: int = int32()
     error_code: int = int16()
     error_message: str | None = string(nullable="0+")

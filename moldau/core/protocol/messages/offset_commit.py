@@ -22,8 +22,6 @@ class OffsetCommitRequestTopic:
 
 @message("request", 8, "2-10", flexible="8+")
 class OffsetCommitRequest:
-    """The committing member, and an offset per partition."""
-
     group_id: str = string(entity="groupId")
     generation_id_or_member_epoch: int = int32(default=-1, ignorable=True)
     member_id: str = string(ignorable=True)

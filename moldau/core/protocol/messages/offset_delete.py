@@ -18,8 +18,6 @@ class OffsetDeleteRequestTopic:
 
 @message("request", 47, "0")
 class OffsetDeleteRequest:
-    """The group and the partitions."""
-
     group_id: str = string(entity="groupId")
     topics: list[OffsetDeleteRequestTopic] = array(OffsetDeleteRequestTopic)
 

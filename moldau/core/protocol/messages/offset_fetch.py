@@ -76,8 +76,6 @@ class OffsetFetchResponseGroup:
 
 @message("response", 9, "1-10", flexible="6+")
 class OffsetFetchResponse:
-    """The committed offsets per group."""
-
     throttle_time_ms: int = int32("3+", ignorable=True)
     topics: list[OffsetFetchResponseTopic] = array(OffsetFetchResponseTopic, "1-7")
     error_code: int = int16("2-7", ignorable=True)

@@ -20,8 +20,6 @@ class OffsetForLeaderTopic:
 
 @message("request", 23, "2-4", flexible="4+")
 class OffsetForLeaderEpochRequest:
-    """An epoch per partition."""
-
     replica_id: int = int32("3+", default=-2, ignorable=True, entity="brokerId")
     topics: list[OffsetForLeaderTopic] = array(OffsetForLeaderTopic)
 

@@ -16,8 +16,6 @@ class RemoveRaftVoterRequest:
 
 @message("response", 81, "0", flexible="0+")
 class RemoveRaftVoterResponse:
-    """The error code and message."""
-
     throttle_time_ms: int = int32()
     error_code: int = int16()
     error_message: str | None = string(nullable="0+", ignorable=True)

@@ -7,16 +7,12 @@ from moldau.core.protocol.schema import int16, int32, int64, message, octets
 
 @message("request", 39, "1-2", flexible="2+")
 class RenewDelegationTokenRequest:
-    """The token's HMAC and the renewal period."""
-
     hmac: bytes = octets()
     renew_period_ms: int = int64()
 
 
 @message("response", 39, "1-2", flexible="2+")
 class RenewDelegationTokenResponse:
-    """The new expiry time."""
-
     error_code: int = int16()
     expiry_timestamp_ms: int = int64()
     throttle_time_ms: int = int32()

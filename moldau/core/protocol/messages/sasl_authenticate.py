@@ -7,8 +7,6 @@ from moldau.core.protocol.schema import int16, int64, message, octets, string
 
 @message("request", 36, "0-2", flexible="2+")
 class SaslAuthenticateRequest:
-    """The client's message."""
-
     auth_bytes: bytes = octets()
 
 

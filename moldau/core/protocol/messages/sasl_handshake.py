@@ -7,8 +7,6 @@ from moldau.core.protocol.schema import array, int16, message, string
 
 @message("request", 17, "0-1")
 class SaslHandshakeRequest:
-    """The mechanism the client chose."""
-
     mechanism: str = string()
 
 

@@ -7,15 +7,11 @@ from moldau.core.protocol.schema import int16, int32, message, string
 
 @message("request", 64, "0", flexible="0+")
 class UnregisterBrokerRequest:
-    """The broker's id."""
-
     broker_id: int = int32(entity="brokerId")
 
 
 @message("response", 64, "0", flexible="0+")
 class UnregisterBrokerResponse:
-    """The error code and message."""
-
     throttle_time_ms: int = int32()
     error_code: int = int16()
     error_message: str | None = string(nullable="0+")

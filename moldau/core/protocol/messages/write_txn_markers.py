@@ -23,8 +23,6 @@ class WritableTxnMarker:
 
 @message("request", 27, "1-2", flexible="1+")
 class WriteTxnMarkersRequest:
-    """The markers, each with its partitions."""
-
     markers: list[WritableTxnMarker] = array(WritableTxnMarker)
 
 

@@ -11,8 +11,6 @@ from moldau.core.protocol.schema import array, int8, int32, int64, message, nest
 
 @message("coordinator-key", 3, "0")
 class ConsumerGroupMetadataKey:
-    """A consumer group."""
-
     group_id: str = string()
 
 
@@ -54,8 +52,6 @@ class ConsumerGroupPartitionMetadataValue:
 
 @message("coordinator-key", 5, "0")
 class ConsumerGroupMemberMetadataKey:
-    """A member."""
-
     group_id: str = string()
     member_id: str = string()
 
@@ -91,8 +87,6 @@ class ConsumerGroupMemberMetadataValue:
 
 @message("coordinator-key", 6, "0")
 class ConsumerGroupTargetAssignmentMetadataKey:
-    """The target assignment of a group."""
-
     group_id: str = string()
 
 
@@ -106,8 +100,6 @@ class ConsumerGroupTargetAssignmentMetadataValue:
 
 @message("coordinator-key", 7, "0")
 class ConsumerGroupTargetAssignmentMemberKey:
-    """The target assignment of a member."""
-
     group_id: str = string()
     member_id: str = string()
 
@@ -120,15 +112,11 @@ class TopicPartition:
 
 @message("coordinator-value", 7, "0", flexible="0+")
 class ConsumerGroupTargetAssignmentMemberValue:
-    """The partitions in a member's target assignment."""
-
     topic_partitions: list[TopicPartition] = array(TopicPartition)
 
 
 @message("coordinator-key", 8, "0")
 class ConsumerGroupCurrentMemberAssignmentKey:
-    """The current assignment of a member."""
-
     group_id: str = string()
     member_id: str = string()
 
@@ -142,8 +130,6 @@ class TopicPartitions:
 
 @message("coordinator-value", 8, "0", flexible="0+")
 class ConsumerGroupCurrentMemberAssignmentValue:
-    """A member's epoch and its current partitions."""
-
     member_epoch: int = int32()
     previous_member_epoch: int = int32()
     state: int = int8()
@@ -153,8 +139,6 @@ class ConsumerGroupCurrentMemberAssignmentValue:
 
 @message("coordinator-key", 16, "0")
 class ConsumerGroupRegularExpressionKey:
-    """A regular expression that a group subscribes to."""
-
     group_id: str = string()
     regular_expression: str = string()
 

@@ -28,8 +28,6 @@ class LegacyOffsetCommitValue:
 
 @message("coordinator-key", 1, "0")
 class OffsetCommitKey:
-    """The group and partition of a committed offset."""
-
     group: str = string()
     topic: str = string()
     partition: int = int32()
@@ -37,8 +35,6 @@ class OffsetCommitKey:
 
 @message("coordinator-value", 1, "0-4", flexible="4+")
 class OffsetCommitValue:
-    """A committed offset."""
-
     offset: int = int64()
     leader_epoch: int = int32("3+", default=-1, ignorable=True)
     metadata: str = string()
@@ -49,8 +45,6 @@ class OffsetCommitValue:
 
 @message("coordinator-key", 2, "0")
 class GroupMetadataKey:
-    """A classic group."""
-
     group: str = string()
 
 
@@ -68,8 +62,6 @@ class MemberMetadata:
 
 @message("coordinator-value", 2, "0-4", flexible="4+")
 class GroupMetadataValue:
-    """A generation of a classic group."""
-
     protocol_type: str = string()
     generation: int = int32()
     protocol: str | None = string(nullable="0+")

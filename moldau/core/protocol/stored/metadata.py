@@ -21,8 +21,6 @@ from moldau.core.protocol.schema import (
 
 @message("metadata", 2, "0", flexible="0+")
 class TopicRecord:
-    """A topic was created."""
-
     name: str = string(entity="topicName")
     topic_id: bytes = uuid()
 
@@ -60,8 +58,6 @@ class ConfigRecord:
 
 @message("metadata", 5, "0-2", flexible="0+")
 class PartitionChangeRecord:
-    """The changed fields of a partition."""
-
     partition_id: int = int32(default=-1)
     topic_id: bytes = uuid()
     isr: list[int] | None = array(int32(), nullable="0+", default=None, tag=0, entity="brokerId")
@@ -79,8 +75,6 @@ class PartitionChangeRecord:
 
 @message("metadata", 9, "0", flexible="0+")
 class RemoveTopicRecord:
-    """A topic and its partitions were deleted."""
-
     topic_id: bytes = uuid()
 
 
@@ -109,8 +103,6 @@ class BrokerFeature:
 
 @message("metadata", 0, "0-4", flexible="0+")
 class RegisterBrokerRecord:
-    """A broker registered."""
-
     broker_id: int = int32(entity="brokerId")
     is_migrating_zk_broker: bool = boolean("2+")
     incarnation_id: bytes = uuid()
@@ -126,8 +118,6 @@ class RegisterBrokerRecord:
 
 @message("metadata", 1, "0", flexible="0+")
 class UnregisterBrokerRecord:
-    """A broker was unregistered."""
-
     broker_id: int = int32(entity="brokerId")
     broker_epoch: int = int64()
 
@@ -177,8 +167,6 @@ class ControllerFeature:
 
 @message("metadata", 27, "0", flexible="0+")
 class RegisterControllerRecord:
-    """A controller registered."""
-
     controller_id: int = int32()
     incarnation_id: bytes = uuid()
     zk_migration_ready: bool = boolean()
@@ -228,8 +216,6 @@ class ClearElrRecord:
 
 @message("metadata", 18, "0", flexible="0+")
 class AccessControlEntryRecord:
-    """An ACL entry."""
-
     id: bytes = uuid()
     resource_type: int = int8()
     resource_name: str = string()
@@ -242,8 +228,6 @@ class AccessControlEntryRecord:
 
 @message("metadata", 19, "0", flexible="0+")
 class RemoveAccessControlEntryRecord:
-    """An ACL entry was removed."""
-
     id: bytes = uuid()
 
 
@@ -255,8 +239,6 @@ class EntityData:
 
 @message("metadata", 14, "0", flexible="0+")
 class ClientQuotaRecord:
-    """A quota of a client entity."""
-
     entity: list[EntityData] = array(EntityData)
     key: str = string()
     value: float = float64()
@@ -265,8 +247,6 @@ class ClientQuotaRecord:
 
 @message("metadata", 11, "0", flexible="0+")
 class UserScramCredentialRecord:
-    """A user's SCRAM credential."""
-
     name: str = string()
     mechanism: int = int8()
     salt: bytes = octets()
@@ -277,16 +257,12 @@ class UserScramCredentialRecord:
 
 @message("metadata", 22, "0", flexible="0+")
 class RemoveUserScramCredentialRecord:
-    """A user's SCRAM credential was removed."""
-
     name: str = string()
     mechanism: int = int8()
 
 
 @message("metadata", 10, "0", flexible="0+")
 class DelegationTokenRecord:
-    """A delegation token."""
-
     owner: str = string()
     requester: str = string()
     renewers: list[str] = array(string())
@@ -298,8 +274,6 @@ class DelegationTokenRecord:
 
 @message("metadata", 26, "0", flexible="0+")
 class RemoveDelegationTokenRecord:
-    """A delegation token was removed."""
-
     token_id: str = string()
 
 

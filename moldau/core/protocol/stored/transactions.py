@@ -7,8 +7,6 @@ from moldau.core.protocol.schema import array, int8, int16, int32, int64, messag
 
 @message("coordinator-key", 0, "0")
 class TransactionLogKey:
-    """The transactional id."""
-
     transactional_id: str = string()
 
 

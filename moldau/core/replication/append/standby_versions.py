@@ -52,12 +52,10 @@ class StandbyVersions:
         self.log.min_truncation_offset = LONG_MAX
 
     def for_new_log(self, partition_log: PartitionLog) -> StandbyVersions:
-        """A new instance for the log that replaced this one."""
         self._busy = False
         return StandbyVersions(partition_log, self._partitions, self._in_background)
 
     def follow(self, committed: int) -> None:
-        """Continue reading up to `committed`."""
         partition_log = self.log
         if self._busy or self._broken or partition_log.offline or partition_log.truncation is not None:
             return

@@ -79,7 +79,6 @@ class ValidationQueue:
 
     @property
     def waiting(self) -> bool:
-        """Whether any batch is queued."""
         return bool(self._queue)
 
     def peek(self, batch: Buffer) -> BatchWithClaims | None:
@@ -133,7 +132,6 @@ class ValidationQueue:
                 self._answer(held, Refusal(ErrorCode.REQUEST_TIMED_OUT))
 
     def close(self, code: ErrorCode) -> None:
-        """Fail all queued batches with `code`."""
         while self._queue:
             held = self._queue.popleft()
             self._gates.bytes_held -= held.size

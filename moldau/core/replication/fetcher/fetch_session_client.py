@@ -44,7 +44,6 @@ class FetchSessionClient:
         self._forgotten.pop(key, None)
 
     def forget(self, key: Key) -> None:
-        """Remove a partition from the session."""
         self._changed.pop(key, None)
         if self._known.pop(key, False) is None:
             self._forgotten[key] = None

@@ -65,8 +65,6 @@ _SESSION_ERRORS = frozenset(
 
 
 class FetchingBroker(NamedTuple):
-    """The fetching broker."""
-
     node_id: int
     broker_epoch: Callable[[], int]
     now_ms: Callable[[], int]  # monotonic

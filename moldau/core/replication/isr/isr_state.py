@@ -23,8 +23,6 @@ IsrEligibility = Callable[[int, int], bool]
 
 
 class FollowerState:
-    """The leader's state for one follower."""
-
     __slots__ = ("broker_epoch", "caught_up_ms", "end_offset", "fetched_ms", "repeats", "seen_end", "start_offset")
 
     def __init__(self, caught_up_ms: int) -> None:
@@ -57,8 +55,6 @@ class FollowerState:
 
 
 class IsrTimeouts(NamedTuple):
-    """When a follower is removed from the ISR."""
-
     lag_max_ms: int  # if it lags
     silence_max_ms: int  # if it does not fetch while acknowledgements wait
 

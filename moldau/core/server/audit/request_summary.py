@@ -102,7 +102,6 @@ class _RequestSummarizer:
 
 
 def is_safe_to_log(field: FieldSpec) -> bool:
-    """Whether the string or strings in this field are safe to log."""
     entity = field.entity or (field.item.entity if field.item is not None else None)
     return field.type != "bytes" and (entity in ENTITIES or field.name in SAFE_TEXT_FIELDS)
 

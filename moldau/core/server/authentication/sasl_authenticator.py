@@ -95,7 +95,6 @@ class SaslAuthenticator:
 
     @property
     def by_token(self) -> bool:
-        """Whether the client authenticated with a delegation token."""
         return self.dialogue.by_token
 
     def step(self, token: bytes) -> SaslOutcome | Pending[SaslOutcome]:

@@ -124,7 +124,6 @@ class BrokerLifecycleManager:
             self.stop()
 
     def stop(self) -> None:
-        """Stop sending heartbeats."""
         self.state = BrokerLifecycleState.SHUTTING_DOWN
         self._turn += 1
         self.released.complete(True)

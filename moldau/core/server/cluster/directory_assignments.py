@@ -37,7 +37,6 @@ class DirectoryAssignmentReporter:
         self._retry_at_ms: int | None = None
 
     def report(self, placed: DirectoryAssignments) -> None:
-        """Queue new or changed assignments."""
         self._unsent.update(placed)
         self._send_soon()
 

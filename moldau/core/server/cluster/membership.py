@@ -136,7 +136,6 @@ class ClusterMembership:
 
     @property
     def knows_controller(self) -> bool:
-        """Whether an active controller is known."""
         return self._active() is not None
 
     @property

@@ -32,7 +32,6 @@ class ListenerAddress(NamedTuple):
 
 
 def parse_super_users(text: str) -> frozenset[str]:
-    """Parse the principals in `super.users`."""
     return frozenset(user.strip() for user in text.split(";") if user.strip())
 
 
@@ -50,8 +49,6 @@ def super_users_warning(text: str) -> str | None:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BrokerConfig:
-    """The general settings of one node."""
-
     node_id: int = option("node.id", 1, at_least=0, at_most=INT_MAX, doc="The id of this node in its cluster.")
     process_roles: tuple[str, ...] = option(
         "process.roles",
@@ -467,7 +464,6 @@ def cordon_problem(cordoned: Sequence[str], log_dirs: Sequence[str]) -> str | No
 
 
 def security_protocol_id(protocol: str) -> int:
-    """Kafka's id of a security protocol."""
     return _PROTOCOLS.index(protocol)
 
 

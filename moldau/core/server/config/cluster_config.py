@@ -132,7 +132,6 @@ def _is_local_host(host: str, config: BrokerConfig) -> bool:
 
 
 def inter_broker_listener(config: BrokerConfig, cluster: ClusterConfig) -> str:
-    """The name of the listener that other brokers connect to."""
     if config.inter_broker_listener_name:
         return config.inter_broker_listener_name.upper()
     name = cluster.security_inter_broker_protocol

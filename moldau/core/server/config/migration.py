@@ -116,6 +116,5 @@ def _value(row: MigrationVerdict) -> str:
 
 
 def _escaped(value: str) -> str:
-    """Escape a value for a properties file."""
     escaped = value.replace("\\", "\\\\").replace("\n", "\\n").replace("\r", "\\r").replace("\t", "\\t")
     return f"\\{escaped}" if escaped.startswith(" ") else escaped

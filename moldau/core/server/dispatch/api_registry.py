@@ -74,7 +74,6 @@ class ApiEndpoint:
         self.times: deque[int] = deque(maxlen=0)
 
     def set_handler(self, handle: Handler) -> None:
-        """Set the handler and its decoder."""
         self.handle = handle
         self.decode = _DECODERS.get(handle, codec.decoder)(self.api.request, self.version)
 

@@ -61,12 +61,10 @@ class RequestContext(ClientIdentity):
 
     @property
     def by_token(self) -> bool:
-        """Whether the client authenticated with a delegation token."""
         return self.token_login or (self.authentication is not None and self.authentication.by_token)
 
     @property
     def on_controller_listener(self) -> bool:
-        """Whether the request arrived on a controller listener."""
         return self.services.of_clients is not None
 
     @property

@@ -114,7 +114,6 @@ def pack_principal(ctx: RequestContext) -> bytes:
 
 
 def pack_address(host: str) -> bytes:
-    """A client's IP address as 4 or 16 bytes."""
     try:
         return ipaddress.ip_address(host.partition("%")[0]).packed
     except ValueError:

@@ -29,8 +29,6 @@ NO_NODE = -1
 
 
 class CoordinatorAddress(NamedTuple):
-    """A coordinator's address, or an error."""
-
     error: ErrorCode
     node_id: int = NO_NODE
     host: str = ""

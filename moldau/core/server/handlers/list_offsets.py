@@ -134,7 +134,6 @@ class ListOffsetsQuery(NamedTuple):
     replica_id: int
 
     def _is_follower(self, partition: Partition) -> bool:
-        """Whether the request comes from a follower of the partition."""
         return partition.in_sync is not None and self.replica_id in partition.in_sync.followers
 
     def answer(self, topic: str, part: ListOffsetsPartition, answer: ListOffsetsPartitionResponse) -> None:

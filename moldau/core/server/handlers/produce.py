@@ -124,7 +124,6 @@ def _produce_single(ctx: RequestContext, single: SingleBatchProduce, version: in
 
 
 def _response_of(single: SingleBatchProduce) -> ProduceResponse:
-    """An empty response for the batch's partition."""
     topic = TopicProduceResponse(single.topic, ZERO_UUID if single.topic else single.key)
     topic.partition_responses.append(PartitionProduceResponse(single.index))
     return ProduceResponse([topic])
@@ -237,7 +236,6 @@ _UNKNOWN = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
 
 def _merge_topics(topics: list[TopicProduceData]) -> list[TopicProduceData]:
-    """Entries of the same topic as one."""
     merged: dict[tuple[str, bytes], TopicProduceData] = {}
     for topic in topics:
         first = merged.setdefault((topic.name, topic.topic_id), topic)

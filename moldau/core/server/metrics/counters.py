@@ -105,8 +105,6 @@ class ResponseCounters:
 
 @dataclass(slots=True)
 class TopicFetchCounters:
-    """Fetch counters of one topic."""
-
     answers: int = 0
     sent: int = 0  # bytes of records
     failed: int = 0  # partitions

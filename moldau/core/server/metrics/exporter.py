@@ -58,8 +58,6 @@ class DeletedTopicCounts:
 
 @dataclass(slots=True)
 class MetricSources:
-    """The components that metrics are read from."""
-
     services: BrokerServices
     connections: ConnectionManager
     disk: disk_metrics.DiskMetrics

@@ -86,7 +86,6 @@ class MonitoringEndpoints:
         self._disk.cleaner = stats
 
     def watch_tls(self, tls: TlsListeners) -> None:
-        """Also export TLS metrics."""
         self._exporter.more = lambda: tls_metrics.pieces(tls)
 
     def close(self) -> None:

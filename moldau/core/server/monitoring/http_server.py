@@ -98,8 +98,6 @@ class MonitoringHttpServer:
 
 
 class MonitoringHttpConnection(asyncio.Protocol):
-    """One request and its response."""
-
     __slots__ = ("_chunked", "_head", "_next", "_pieces", "_ready", "_server", "_timeout", "_transport", "_waiting")
 
     def __init__(self, server: MonitoringHttpServer) -> None:

@@ -17,7 +17,6 @@ _LEVEL_NAMES = {number: word for word, number in LEVELS.items()}
 
 
 def levels() -> dict[str, str]:
-    """The effective level of each logger."""
     found = {ROOT: _level_name(logging.getLogger())}
     for name, logger in sorted(logging.Logger.manager.loggerDict.items()):
         if isinstance(logger, logging.Logger) and (name == MOLDAU_LOGGER or name.startswith(f"{MOLDAU_LOGGER}.")):

@@ -34,8 +34,6 @@ CHECKED_PER_TICK_MIN = 250
 
 
 class ManagedSession(Protocol):
-    """What the connection manager needs from a session."""
-
     peer_host: str
     listener_name: str
 
@@ -194,7 +192,6 @@ class ConnectionManager:
         return self._client_quotas.connected(max(limit, 1), self.services.clock.monotonic_ms())
 
     def apply_quotas(self, quotas: Mapping[QuotaEntity, Mapping[str, float]]) -> None:
-        """Apply new client quotas."""
         there = self._client_quotas.update(quotas)
         self.services.quotas = self._client_quotas if there else None
 
@@ -203,7 +200,6 @@ class ConnectionManager:
         self.responses_max = 0 if wanted else self.services.config.pipeline_max_answers
 
     def remove(self, session: ManagedSession) -> None:
-        """Unregister a closed connection."""
         self._sessions.discard(session)
         left = self._by_host[session.peer_host] - 1
         if left:
@@ -276,7 +272,6 @@ def _held_bytes(session: ManagedSession) -> int:
 
 
 def listen_error(endpoint: ListenerAddress, error: OSError | UnicodeError) -> StorageError:
-    """The error to report for an endpoint that cannot be opened."""
     why = getattr(error, "strerror", None) or str(error)
     if getattr(error, "errno", None) == errno.EADDRINUSE:
         why = "another process listens there; stop it, or choose another port"

@@ -53,8 +53,6 @@ NO_RESPONSE = NoResponse()
 
 
 class ClientSession(asyncio.BufferedProtocol):
-    """The protocol object of one connection."""
-
     __slots__ = (
         "_admitted",
         "_awaits_memory",
@@ -322,7 +320,6 @@ class ClientSession(asyncio.BufferedProtocol):
         self._responses.send(answer, correlation, oldest)
 
     def _rejection_reason(self, key: int, version: int) -> str:
-        """Why a request is rejected, for the log."""
         return f"API {key} version {version} is not supported"
 
     # -- throttling

@@ -102,7 +102,6 @@ class TlsListener:
         self.settings, self.context, self.ends_at = settings, context, ends_at
 
     def reload(self, *, changed_only: bool) -> None:
-        """Reload the files of the current settings."""
         if changed_only and self._seen == _file_fingerprints(self.settings):
             return
         try:
@@ -132,8 +131,6 @@ class TlsListener:
 
 
 class TlsListeners:
-    """The broker's TLS listeners, by name."""
-
     def __init__(
         self, loop: asyncio.AbstractEventLoop, clock: Clock, limits: TlsLimits, settings: Mapping[str, TlsSettings]
     ) -> None:

@@ -74,5 +74,4 @@ def failed_start(error: BaseException) -> tuple[str, str]:
 
 
 def notifier() -> SystemdNotifier:
-    """The notifier of this process."""
     return SystemdNotifier.from_environment(os.environ, os.getpid())

@@ -58,7 +58,6 @@ def apply_quotas(
 
 
 def bytes_read(answer: FetchResponse) -> int:
-    """The bytes of records in a response."""
     return sum(len(part.records) for topic in answer.responses for part in topic.partitions if part.records)
 
 

@@ -38,8 +38,6 @@ JobCallback = Callable[[ValidationResult], None]
 
 
 class _QueuedJob:
-    """An unfinished job."""
-
     __slots__ = ("done", "frame", "tries")
 
     def __init__(self, frame: bytes, done: JobCallback) -> None:
@@ -132,7 +130,6 @@ class _PoolProcess(asyncio.SubprocessProtocol):
 
     @property
     def has_exited(self) -> bool:
-        """Whether the process has exited or never started."""
         return self._starting.done() and (self._transport is None or self._transport.get_returncode() is not None)
 
     def give(self, work: _QueuedJob) -> None:

@@ -91,7 +91,6 @@ class TxnMarkerWriter:
         peers.send(broker, PURPOSE, request, answered, TIMEOUT_MS)
 
     def write_local(self, where: TopicPartition, marker: TxnMarker) -> Pending[ErrorCode]:
-        """Write a marker to a partition that this broker leads."""
         written: Pending[ErrorCode] = Pending()
         topic, index = where
         partition = self._replicas.get(topic, index)

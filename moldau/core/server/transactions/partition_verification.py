@@ -52,8 +52,6 @@ _TRANSIENT_ERRORS = frozenset(
 
 
 class _HeldBatch(NamedTuple):
-    """A batch that waits for the coordinator."""
-
     partition: Partition
     records: bytes
     then: AppendCallback

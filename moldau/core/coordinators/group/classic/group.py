@@ -388,7 +388,6 @@ class ClassicGroup:
         return _NONE
 
     def on_session_timeout(self, member_id: str, now: ClockReading, out: CoordinatorResult) -> None:
-        """Remove a member whose session expired."""
         member = self.members.by_id.get(member_id)
         if member is None:
             self.members.pending.discard(member_id)

@@ -46,7 +46,6 @@ class ClassicGroupMember:
         return b""
 
     def vote(self, candidates: Container[str]) -> str | None:
-        """This member's preferred protocol among the candidates."""
         for name, _ in self.protocols:
             if name in candidates:
                 return name

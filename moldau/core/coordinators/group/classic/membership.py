@@ -97,7 +97,6 @@ class ClassicMembership:
         return self.waiting_joins == len(self.by_id) and not self.pending
 
     def rebalance_timeout_ms(self) -> int:
-        """The longest rebalance timeout of any member."""
         return max((member.rebalance_timeout_ms for member in self), default=0)
 
     def elect_leader(self) -> bool:
@@ -112,7 +111,6 @@ class ClassicMembership:
         return False
 
     def has_common_protocol(self, protocols: Protocols) -> bool:
-        """Whether every member offers one of `protocols`."""
         return any(self._support.get(name, 0) == len(self.by_id) for name, _ in protocols)
 
     def choose_protocol(self) -> str | None:
@@ -153,7 +151,6 @@ class ClassicMembership:
         return True
 
     def waiters(self) -> list[Waiter]:
-        """All waiting joins and syncs."""
         return [w for member in self for w in (member.waiting_join, member.waiting_sync) if w is not None]
 
     def _add_support(self, protocols: Protocols) -> None:

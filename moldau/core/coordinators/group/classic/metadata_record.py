@@ -8,7 +8,6 @@ from moldau.core.protocol.stored.groups import GroupMetadataValue, MemberMetadat
 
 
 def empty(protocol_type: str | None, generation: int, wall_ms: int) -> GroupMetadataValue:
-    """The value for an empty group."""
     return GroupMetadataValue(
         protocol_type=protocol_type or "",
         generation=generation,

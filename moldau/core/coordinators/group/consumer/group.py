@@ -86,7 +86,6 @@ class ConsumerGroup:
         return self.assignments.get(member_id, NO_ASSIGNMENT)
 
     def is_free_for(self, member_id: str, topic_id: bytes, partition: int) -> bool:
-        """Whether no other member owns the partition."""
         return self.owners.get((topic_id, partition), member_id) == member_id
 
     def topics_of(self, subscription: MemberSubscription) -> frozenset[str]:

@@ -63,8 +63,6 @@ class GroupEnvironment:
 
 
 class ConsumerGroupManager:
-    """Consumer groups by id."""
-
     __slots__ = ("_assignors", "_config", "_new_uuid", "_timers", "_world", "by_id")
 
     def __init__(
@@ -327,7 +325,6 @@ class ConsumerGroupManager:
     # The log
 
     def replay(self, change: ConsumerGroupChange) -> None:
-        """Apply one record."""
         group = self.by_id.get(change.group_id)
         if group is None:
             if change.value is None:

@@ -65,7 +65,6 @@ class CurrentAssignment:
 
 
 def only_partitions(epochs: PartitionEpochs) -> Partitions:
-    """The partitions without their epochs."""
     return {topic_id: frozenset(partitions) for topic_id, partitions in epochs.items()}
 
 
@@ -78,10 +77,8 @@ def owned_partitions(current: CurrentAssignment) -> Partitions:
 
 
 def holds(epochs: PartitionEpochs, partitions: Partitions) -> bool:
-    """Whether `epochs` contains all of `partitions`."""
     return all(partitions[topic_id] <= epochs.get(topic_id, {}).keys() for topic_id in partitions)
 
 
 def overlaps(epochs: PartitionEpochs, partitions: Partitions) -> bool:
-    """Whether `epochs` contains any of `partitions`."""
     return any(not partitions[topic_id].isdisjoint(epochs.get(topic_id, ())) for topic_id in partitions)

@@ -63,8 +63,6 @@ class ResolvedRegex(NamedTuple):
 
 
 class ConsumerGroupChange(NamedTuple):
-    """One record."""
-
     group_id: str
     kind: ConsumerGroupRecordType
     name: str
@@ -87,7 +85,6 @@ _TYPES = frozenset(_KEYS)
 
 
 def encode(change: ConsumerGroupChange) -> CoordinatorRecord:
-    """The record of a change."""
     kind = change.kind
     cls = _KEYS[kind]
     message = cls(change.group_id) if kind in _OF_GROUPS else cls(change.group_id, change.name)
