@@ -25,21 +25,3 @@ class SystemClock:
 
     def monotonic_ms(self) -> int:
         return time.monotonic_ns() // 1_000_000
-
-
-class ManualClock:
-    """A clock that only `advance` moves, for tests and simulation."""
-
-    def __init__(self, wall_ms: int = 1_700_000_000_000) -> None:
-        self._wall_ms = wall_ms
-        self._monotonic_ms = 0
-
-    def wall_ms(self) -> int:
-        return self._wall_ms
-
-    def monotonic_ms(self) -> int:
-        return self._monotonic_ms
-
-    def advance(self, ms: int) -> None:
-        self._wall_ms += ms
-        self._monotonic_ms += ms

@@ -176,6 +176,10 @@ class Refusal(NamedTuple):
     records: tuple[tuple[int, str], ...] = ()
 
 
+def invalid_request(message: str) -> Refusal:
+    return Refusal(ErrorCode.INVALID_REQUEST, message)
+
+
 class MoldauError(Exception):
     """Base class of all exceptions that Moldau raises on purpose."""
 

@@ -22,6 +22,10 @@ DoneCallback = Callable[[Any, BaseException | None], None]
 WAKEUP = (1).to_bytes(8, sys.byteorder)  # increments an eventfd by one; a pipe accepts any bytes
 
 
+def do_nothing(*_: object) -> None:
+    """A default callback, or empty work that is submitted only for its `done`."""
+
+
 class Executor(Protocol):
     """Runs `work`, then calls `done(result, error)` on the loop."""
 

@@ -295,6 +295,11 @@ class OpenFile:
             self._files.close(self.handle)
 
 
+def release_all(held: Iterable[OpenFile]) -> None:
+    for file in held:
+        file.release()
+
+
 def write_all(files: Files, handle: int, content: Buffer, position: int) -> int:
     """Write all of `content`, continuing after short writes, and return the end position. Raises OSError."""
     view = memoryview(content)

@@ -24,7 +24,7 @@ from typing import NamedTuple
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.base.executors import Executor
-from moldau.core.base.files import OpenFile
+from moldau.core.base.files import OpenFile, release_all
 from moldau.core.base.options import KIB, MIB
 from moldau.core.log.file_names import snapshot_path
 from moldau.core.log.partition_log import PartitionLog
@@ -169,7 +169,7 @@ class AsyncTruncation:
                 held[-1].retain()
             self._around.lower_points(log, self._offset)
         except (OSError, CorruptData) as error:
-            _release(held)
+            release_all(held)
             self.finish()
             logger.warning("%s cannot be truncated: %s", log.directory, error)
             return
@@ -190,7 +190,7 @@ class AsyncTruncation:
         files.sync_data(file.handle)
 
     def _shortened(self, held: list[OpenFile], _: object, failure: BaseException | None) -> None:
-        _release(held)
+        release_all(held)
         if failure is not None:
             self._around.on_failure(f"{self._log.directory} cannot be truncated: {failure}")
         self.finish()
@@ -224,8 +224,3 @@ def _newest_snapshot(log: PartitionLog, offset: int) -> int | None:
     """The offset of the latest producer snapshot at or before `offset`."""
     first = log.segments[0].base_offset
     return max((each for each in log.snapshot_offsets if first <= each <= offset), default=None)
-
-
-def _release(held: list[OpenFile]) -> None:
-    for file in held:
-        file.release()

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
@@ -29,8 +29,6 @@ NO_DIRECTORY_ID = bytes(16)
 
 # A new voter must have caught up once, and fetched within this time.
 CAUGHT_UP_MS = 3_600_000
-
-VoterChangeResponse: TypeAlias = AddRaftVoterResponse | RemoveRaftVoterResponse
 
 
 class _PendingVoterChange(NamedTuple):

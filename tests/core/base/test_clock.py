@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from moldau.core.base.clock import ManualClock, SystemClock
+from moldau.core.base.clock import SystemClock
+from tests.support.manual_clock import ManualClock
 
 
 def test_a_manual_clock_moves_both_times_by_as_much() -> None:

@@ -7,7 +7,6 @@ from typing import Any
 
 import pytest
 
-from moldau.core.base.clock import ManualClock
 from moldau.core.base.errors import ErrorCode, StorageError
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators import batches
@@ -20,6 +19,7 @@ from moldau.core.coordinators.runtime import (
 )
 from moldau.core.coordinators.shard import ClockReading, CoordinatorRecord, CoordinatorResult
 from tests.support.coordinators.memory_shard_log import MemoryShardLog
+from tests.support.manual_clock import ManualClock
 
 NONE, LOADING, NOT_HERE = ErrorCode.NONE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.NOT_COORDINATOR
 TIMEOUT_MS = 5000

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.core.base.clock import ManualClock
 from moldau.core.base.errors import ConfigError, StorageError
 from moldau.core.log.recovery.checkpoint_files import MetaProperties, decode_meta_properties, encode_meta_properties
 from moldau.core.metadata import formatter as metadata_formatter
@@ -17,6 +16,7 @@ from moldau.core.quorum.entries import ControlType
 from moldau.core.quorum.snapshot import SnapshotId
 from moldau.core.quorum.voters import STATIC_VOTERS, ReplicaKey, Voter, VoterEndpoint, VoterSet, from_record
 from tests.support.faults.memory_files import MemoryFiles
+from tests.support.manual_clock import ManualClock
 from tests.support.metadata.images import Random
 
 CLUSTER = "MkU3OEVBNTcwNTJENDM2Qg"

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.core.base.clock import ManualClock
 from moldau.core.base.executors import InlineExecutor
 from moldau.core.quorum.environment import QuorumEnvironment
 from tests.support.faults.memory_files import MemoryFiles
+from tests.support.manual_clock import ManualClock
 from tests.support.metadata.manual_log import Deferred
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.core.base.clock import ManualClock
 from moldau.core.base.executors import InlineExecutor
 from moldau.core.quorum import snapshot_generator
 from moldau.core.quorum.environment import QuorumEnvironment
@@ -12,6 +11,7 @@ from moldau.core.quorum.snapshot import SnapshotId, SnapshotStore
 from moldau.core.quorum.snapshot_generator import SnapshotGenerator
 from moldau.core.quorum.voters import VoterSet
 from tests.support.faults.memory_files import MemoryFiles
+from tests.support.manual_clock import ManualClock
 from tests.support.metadata.manual_log import Deferred
 
 ID = SnapshotId(5, 1)

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from moldau.core.base.clock import ManualClock
 from moldau.core.server.ticker import INTERVAL_MS, LATE_MS, Ticker
+from tests.support.manual_clock import ManualClock
 
 
 class Loop:

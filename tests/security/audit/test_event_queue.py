@@ -5,10 +5,10 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from moldau.core.base.clock import ManualClock
 from moldau.security.audit.config import AuditConfig
 from moldau.security.audit.event_queue import MINUTE_MS, AuditEventQueue
 from moldau.security.audit.events import AuditEventFactory
+from tests.support.manual_clock import ManualClock
 
 WHO = {"principal": "User:a"}
 

@@ -6,7 +6,6 @@ import itertools
 from dataclasses import dataclass
 from typing import Any
 
-from moldau.core.base.clock import ManualClock
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.ids import ZERO_UUID
 from moldau.core.base.pending import Pending
@@ -28,6 +27,7 @@ from moldau.core.coordinators.group.requests import (
 from moldau.core.coordinators.group.shard import GroupShard
 from moldau.core.coordinators.group.states import ClassicGroupState
 from tests.support.coordinators.memory_shard_log import MemoryShardLog
+from tests.support.manual_clock import ManualClock
 
 GROUP = "g"
 SESSION_MS = 10_000

@@ -6,7 +6,7 @@ import heapq
 from collections.abc import Callable
 from itertools import count
 
-from moldau.core.base.clock import ManualClock
+from tests.support.manual_clock import ManualClock
 
 
 class Schedule:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import itertools
 from typing import Any
 
-from moldau.core.base.clock import ManualClock
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.transaction.config import TransactionConfig
@@ -13,6 +12,7 @@ from moldau.core.coordinators.transaction.coordinator import TransactionCoordina
 from moldau.core.coordinators.transaction.markers import TxnMarker
 from moldau.core.coordinators.transaction.state_machine import TopicPartition
 from tests.support.coordinators.memory_shard_log import MemoryShardLog
+from tests.support.manual_clock import ManualClock
 
 
 class LedShardLog(MemoryShardLog):

@@ -6,7 +6,6 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any
 
-from moldau.core.base.clock import ManualClock
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.executors import DoneCallback, Work
 from moldau.core.log.config import DirectoryConfig, LogConfig
@@ -15,6 +14,7 @@ from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.producer_state.state_manager import DuplicateBatch
 from tests.support.faults.memory_files import FaultyFiles, MemoryFiles
 from tests.support.log.log_batches import make_batch
+from tests.support.manual_clock import ManualClock
 
 ROOT = "/data"
 TOPIC_ID = bytes(range(16))

@@ -6,7 +6,6 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any
 
-from moldau.core.base.clock import ManualClock
 from moldau.core.log.config import DirectoryConfig, LogConfig
 from moldau.core.log.log_dirs.log_directory import DirectoryExecutors, LogDirectory
 from moldau.core.log.log_dirs.log_manager import LogManager
@@ -15,6 +14,8 @@ from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.recovery.checkpoint_files import MetaProperties
 from tests.support.faults.memory_files import FaultyFiles, MemoryFiles
 from tests.support.log.log_rig import TOPIC_ID, ManualWorker
+from tests.support.log.meta_properties import write_meta
+from tests.support.manual_clock import ManualClock
 
 ROOTS = ("/a", "/b")
 
@@ -52,7 +53,7 @@ class TwoDirectories:
         for directory in made:
             if not self.files.exists(f"{directory.path}/meta.properties"):
                 self.files.make_directory(directory.path)
-                directory.write_meta(MetaProperties("cluster", 1, directory.path.encode().ljust(16, b"x")))
+                write_meta(directory, MetaProperties("cluster", 1, directory.path.encode().ljust(16, b"x")))
         for directory in made:
             directory.open()
         self.directories = LogManager(made)

@@ -9,7 +9,6 @@ from collections.abc import Callable, Iterator
 from itertools import pairwise
 from typing import cast
 
-from moldau.core.base.clock import ManualClock
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.executors import Executor, InlineExecutor
 from moldau.core.log.config import LogConfig
@@ -24,6 +23,7 @@ from moldau.core.quorum.driver import QuorumDriver
 from moldau.core.quorum.environment import QuorumEnvironment
 from moldau.core.quorum.voters import ReplicaKey, VoterEndpoint
 from tests.support.faults.memory_files import MemoryFiles
+from tests.support.manual_clock import ManualClock
 from tests.support.metadata.images import Random
 
 DATA = "/data"

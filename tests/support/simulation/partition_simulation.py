@@ -12,7 +12,6 @@ from dataclasses import dataclass, field
 from typing import Any
 from unittest import mock
 
-from moldau.core.base.clock import ManualClock
 from moldau.core.base.errors import CorruptData
 from moldau.core.log import file_fencing
 from moldau.core.log.broker_config import CleanerConfig
@@ -28,6 +27,8 @@ from moldau.core.log.recovery.checkpoint_files import MetaProperties
 from moldau.core.protocol.batch import ProducerSequence, Record, RecordBatch, build_batch
 from tests.support.faults.memory_files import MemoryFiles
 from tests.support.log.log_rig import Heard
+from tests.support.log.meta_properties import write_meta
+from tests.support.manual_clock import ManualClock
 from tests.support.simulation.interleaving import Interleaving, SteppedFiles, SteppedProcess
 
 ROOTS = ("/a", "/b")
@@ -102,7 +103,7 @@ class Simulation:
             directory.siblings = [each for each in ROOTS if each != root]
             if not self.disk.exists(f"{root}/meta.properties"):
                 self.disk.make_directory(root)
-                directory.write_meta(MetaProperties("cluster", 1, root.encode().ljust(16, b"x")))
+                write_meta(directory, MetaProperties("cluster", 1, root.encode().ljust(16, b"x")))
             made.append(directory)
         for directory in made:
             directory.open()

@@ -16,7 +16,6 @@ from functools import partial
 from types import SimpleNamespace
 from typing import Any, cast
 
-from moldau.core.base.clock import ManualClock
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
 from moldau.core.log.broker_config import CleanerConfig
@@ -55,6 +54,7 @@ from moldau.core.server.handlers.fetch import fetch
 from moldau.core.server.handlers.list_offsets import list_offsets
 from moldau.core.server.handlers.produce import produce
 from tests.support.faults.memory_files import MemoryFiles
+from tests.support.manual_clock import ManualClock
 from tests.support.metadata.fast_path_requests import as_read
 
 TOPIC, TOPIC_ID = "orders", bytes(range(16))  # the id of the first topic of that name

@@ -22,7 +22,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from moldau.core.base.errors import StorageError
-from moldau.core.base.executors import Executor
+from moldau.core.base.executors import Executor, do_nothing
 from moldau.core.base.files import Files, unlink_all
 from moldau.core.base.options import LONG_MAX
 from moldau.core.log.file_names import (
@@ -57,7 +57,7 @@ class SegmentSwap:
         self._log = log
         self._worker_files = log.worker_files
         self._old = list(old)
-        self._done: SwapCallback = _ignore
+        self._done: SwapCallback = do_nothing
 
     def begin(self, done: SwapCallback) -> None:
         """Start the swap and call `done` at its end. The old segments must be consecutive, closed and synced."""
@@ -175,7 +175,3 @@ def _to_swap(files: Files, new: LogSegment) -> LogSegment:
     files.sync_directory(new.directory)
     new.measure()
     return new
-
-
-def _ignore(error: Exception | None) -> None:
-    """The default callback."""

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ErrorCode, StorageError
-from moldau.core.base.executors import DoneCallback, Executor, Work
+from moldau.core.base.executors import DoneCallback, Executor, Work, do_nothing
 from moldau.core.base.files import Files, remove_tree, unlink_all
 from moldau.core.base.ids import ZERO_UUID
 from moldau.core.base.pending import Pending
@@ -37,7 +37,6 @@ from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.recovery.checkpoint_files import (
     MetaProperties,
     decode_clean_shutdown,
-    encode_meta_properties,
     encode_offsets,
 )
 from moldau.core.log.recovery.log_loader import CheckpointedOffsets, LogLoader, RecoveryStats
@@ -101,7 +100,7 @@ class LogDirectory:
         self._crashed = False  # it had records and was not shut down cleanly
         self.recovered = RecoveryStats()  # bytes scanned and truncated at startup
         self.meta: MetaProperties | None = None
-        self.on_offline: Callable[[str], None] = _ignore
+        self.on_offline: Callable[[str], None] = do_nothing
         self.random: Callable[[int], bytes] = os.urandom
         self.siblings: Sequence[str] = ()  # the broker's other log directories
         self.unfinished: list[Key] = []  # partitions that were moving here when the last run ended
@@ -244,11 +243,6 @@ class LogDirectory:
                 self.recovered.truncated,
                 self._clock.monotonic_ms() - begun_ms,
             )
-
-    def write_meta(self, meta: MetaProperties) -> None:
-        """Write meta.properties. Raises OSError."""
-        self._files.write_file(f"{self.path}/{file_names.META_FILE}", encode_meta_properties(meta))
-        self.meta = meta
 
     def _start_rounds(self) -> None:
         self._make_rounds(self._sync_handle)
@@ -713,7 +707,3 @@ def _removed(_: object, failure: BaseException | None) -> None:
 def _written(path: str, _: object, failure: BaseException | None) -> None:
     if failure is not None:
         logger.warning("%s: start offsets and high watermarks could not be written: %s", path, failure)
-
-
-def _ignore(problem: str) -> None:
-    """The default callback."""

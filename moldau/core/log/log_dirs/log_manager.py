@@ -6,7 +6,6 @@ as offline.
 
 from __future__ import annotations
 
-import logging
 import os
 from collections.abc import Callable, Iterator, Sequence
 
@@ -16,8 +15,6 @@ from moldau.core.log.file_names import METADATA_TOPIC
 from moldau.core.log.log_dirs.log_directory import LogDirectory
 from moldau.core.log.log_dirs.replica_moves import AlterLogDirsManager
 from moldau.core.log.partition_log import PartitionLog
-
-logger = logging.getLogger(__name__)
 
 ALL = "*"
 PREFERRED_MAX = 10_000  # bounds the memory that clients can fill with preferences

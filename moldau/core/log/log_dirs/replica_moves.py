@@ -14,8 +14,8 @@ from typing import NamedTuple
 
 from moldau.core.base.clock import Clock
 from moldau.core.base.errors import StorageError
-from moldau.core.base.executors import Executor
-from moldau.core.base.files import OpenFile
+from moldau.core.base.executors import Executor, do_nothing
+from moldau.core.base.files import OpenFile, release_all
 from moldau.core.base.options import MIB
 from moldau.core.log import file_names
 from moldau.core.log.file_names import segment_paths, snapshot_path
@@ -160,7 +160,7 @@ class ReplicaMove:
                     there[segment] = end
                     room -= end - start
         except OSError:
-            _release(held)
+            release_all(held)
             raise
         beside = [each for each in self._auxiliary_files(there) if self._small.get(each[0]) != each[2]]
         small = [SmallFile(source, f"{self._path}/{source.rpartition('/')[2]}", size) for _, source, size in beside]
@@ -178,7 +178,7 @@ class ReplicaMove:
             yield offset, snapshot_path(self.log.directory, offset), -1
 
     def _round_done(self, held: list[OpenFile], there: _CopiedFiles, _: object, failure: BaseException | None) -> None:
-        _release(held)
+        release_all(held)
         if failure is not None:
             self._failed(failure)
             return
@@ -279,7 +279,7 @@ class ReplicaMove:
         self, held: list[OpenFile], arrival: FinalCopy | None, _: object = None, failure: BaseException | None = None
     ) -> None:
         """Finish the swap: it has either succeeded or changed nothing."""
-        _release(held)
+        release_all(held)
         log, source = self.log, self.source
         self.target.arriving.discard(log)
         log.pending_epoch_writes -= 1
@@ -360,7 +360,7 @@ class AlterLogDirsManager:
     ) -> None:
         self.worker = worker
         self.is_being_cleaned = is_cleaned
-        self.on_moved: Callable[[PartitionLog, LogDirectory], None] = _ignore
+        self.on_moved: Callable[[PartitionLog, LogDirectory], None] = do_nothing
         self._clock = clock
         self._rate = rate
         self._moves: dict[Key, ReplicaMove] = {}
@@ -425,18 +425,9 @@ class AlterLogDirsManager:
         self._stopped = True
 
 
-def _release(held: list[OpenFile]) -> None:
-    for file in held:
-        file.release()
-
-
 def _barrier() -> None:
     """A barrier in the file thread's queue."""
 
 
 def _ignore_result(_saved: bool) -> None:
     """Ignore a failure: the next start applies retention again."""
-
-
-def _ignore(_log: PartitionLog, _directory: LogDirectory) -> None:
-    """The default callback."""

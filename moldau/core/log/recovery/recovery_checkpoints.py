@@ -27,7 +27,7 @@ from typing import NamedTuple
 import google_crc32c
 
 from moldau.core.base.errors import CorruptData
-from moldau.core.base.executors import Executor
+from moldau.core.base.executors import Executor, do_nothing
 from moldau.core.base.files import Files, unlink_all
 from moldau.core.base.options import KIB
 from moldau.core.log.config import DirectoryConfig
@@ -253,7 +253,7 @@ class Checkpointer:
         self.syncfs_threshold = 0
         self.logs: Callable[[], list[PartitionLog]] = list
         self.on_failure: Callable[[str], None] = _log_failure
-        self.on_idle: Callable[[], None] = _nothing
+        self.on_idle: Callable[[], None] = do_nothing
         self.stopped = False
         self.taken = 0
 
@@ -522,7 +522,3 @@ def _write_points(
 
 def _log_failure(problem: str) -> None:
     logger.critical("%s", problem)
-
-
-def _nothing() -> None:
-    """The default callback."""

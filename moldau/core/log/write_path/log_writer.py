@@ -14,7 +14,7 @@ from functools import partial
 
 from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ErrorCode, InvariantBroken, Refusal
-from moldau.core.base.executors import Executor
+from moldau.core.base.executors import Executor, do_nothing
 from moldau.core.base.files import Files, OpenFile
 from moldau.core.base.options import MIB
 from moldau.core.log.config import DirectoryConfig
@@ -76,14 +76,14 @@ class LogWriter:
         self._full_logged_ms: int | None = None
         self.durable_rounds: SyncRounds
         self.background_rounds: SyncRounds
-        self.on_checkpoint_due: Callable[[], None] = _nothing
+        self.on_checkpoint_due: Callable[[], None] = do_nothing
         self.on_truncate: Callable[[PartitionLog, int], None] = _not_open
         self.on_truncate_async: Callable[[PartitionLog, int], None] = _not_open
         self.on_start_moved: Callable[[PartitionLog, list[LogSegment]], None] = _not_open
-        self.on_epoch: Callable[[PartitionLog], None] = _forget  # saves the leader epochs of a page-cache log
+        self.on_epoch: Callable[[PartitionLog], None] = do_nothing  # saves the leader epochs of a page-cache log
         self.on_idle: Callable[[], None] | None = None  # set during shutdown
         self.on_disk_failure: Callable[[str], None] = _log_failure
-        self.on_backpressure: Callable[[], None] = _nothing  # `backpressure` has changed
+        self.on_backpressure: Callable[[], None] = do_nothing  # `backpressure` has changed
         self.logs: Callable[[], list[PartitionLog]] = list
         self.newest: LastWrite | None = None
         self.writes = 0
@@ -459,14 +459,6 @@ def _write_all(runs: dict[PartitionLog, PendingWrite], reserve: DiskReserve) -> 
 
 def _not_open(log: PartitionLog, _: object) -> None:
     raise InvariantBroken(f"{log.directory} belongs to a log directory that is not open")
-
-
-def _forget(log: PartitionLog) -> None:
-    """The default callback."""
-
-
-def _nothing() -> None:
-    """The default callback."""
 
 
 def _log_failure(problem: str) -> None:

@@ -18,7 +18,7 @@ from functools import partial
 from typing import NamedTuple
 
 from moldau.core.base.clock import Clock
-from moldau.core.base.executors import Executor, InlineExecutor
+from moldau.core.base.executors import Executor, InlineExecutor, do_nothing
 from moldau.core.base.files import Files, OpenFile
 from moldau.core.base.sync_method import SyncMethod, choose_sync_method
 from moldau.core.log.config import DirectoryConfig
@@ -77,7 +77,6 @@ class SyncRounds:
     ) -> None:
         self._files = files
         self._clock = clock
-        self._config = config
         self._worker = worker
         self._root = root
         self._root_handle = root_handle
@@ -99,7 +98,7 @@ class SyncRounds:
         self._polling = False
         self._done_ms = 0
         self.release_reserve: Callable[[], bool] = _no_reserve  # called on the thread when the disk is full
-        self.on_round: Callable[[], None] = _nothing
+        self.on_round: Callable[[], None] = do_nothing
         self.on_failure: Callable[[str], None] = _log_failure
         self.on_timed: Callable[[int], None] | None = None  # called with each round's duration in ms
         self.rounds = 0
@@ -304,10 +303,6 @@ def sync_method(files: Files, config: DirectoryConfig, root: str) -> SyncMethod:
         asked=config.sync_method,
         files_max=config.sync_files_max,
     )
-
-
-def _nothing() -> None:
-    """The default callback."""
 
 
 def _log_failure(problem: str) -> None:

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from enum import IntEnum
 from typing import NamedTuple
 
-from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.base.errors import ErrorCode, Refusal, invalid_request
 from moldau.core.base.options import INT_MAX, MIB, Option
 from moldau.core.metadata.configs.config_records import (
     CONDITION,
@@ -71,7 +71,7 @@ def request_problems(alterations: Sequence[ConfigAlteration]) -> list[AlterConfi
     for each in alterations:
         counts[each[:2]] = counts.get(each[:2], 0) + 1
     return [
-        _invalid("Each resource must appear at most once.") if counts[each[:2]] > 1 else _resource_problem(each)
+        invalid_request("Each resource must appear at most once.") if counts[each[:2]] > 1 else _resource_problem(each)
         for each in alterations
     ]
 
@@ -79,13 +79,13 @@ def request_problems(alterations: Sequence[ConfigAlteration]) -> list[AlterConfi
 def _resource_problem(alteration: ConfigAlteration) -> AlterConfigResult:
     changes = alteration.changes
     if too_long(alteration.name):
-        return _invalid(TOO_LONG)
+        return invalid_request(TOO_LONG)
     if len({change.name for change in changes}) < len(changes):
-        return _invalid("Error due to duplicate config keys")
+        return invalid_request("Error due to duplicate config keys")
     if any(too_long(change.name) or too_long(change.value) for change in changes):
-        return _invalid(TOO_LONG)
+        return invalid_request(TOO_LONG)
     missing = [change.name for change in changes if change.value is None and change.op != AlterConfigOp.DELETE]
-    return _invalid(f"Null value not supported for : {', '.join(missing)}") if missing else None
+    return invalid_request(f"Null value not supported for : {', '.join(missing)}") if missing else None
 
 
 def decide_alterations(
@@ -130,7 +130,7 @@ def apply_alteration(
             parts = [part for part in result.get(name, option.text(option.default)).split(",") if part]
             result[name] = ",".join(_changed(parts, AlterConfigOp(op), (value or "").split(",")))
         else:
-            return _invalid(f"Unknown operations type {op}")
+            return invalid_request(f"Unknown operations type {op}")
     return result
 
 
@@ -179,8 +179,8 @@ def _problem(image: MetadataImage, kind: int, name: str, settings: Mapping[str, 
 def _broker_problem(name: str) -> AlterConfigResult:
     """Apache Kafka's controllers crash at every start on a record whose broker name is not a 32-bit integer."""
     if not re.fullmatch(r"[+-]?[0-9]{1,100}", name) or not -INT_MAX - 1 <= int(name) <= INT_MAX:
-        return _invalid("Unable to parse broker name as a base 10 number.")
-    return _invalid("Invalid negative broker ID.") if int(name) < 0 else None
+        return invalid_request("Unable to parse broker name as a base 10 number.")
+    return invalid_request("Invalid negative broker ID.") if int(name) < 0 else None
 
 
 def _placement_problem(image: MetadataImage, name: str, added: Mapping[str, str]) -> AlterConfigResult:
@@ -192,7 +192,7 @@ def _placement_problem(image: MetadataImage, name: str, added: Mapping[str, str]
 
 def _topic_problem(image: MetadataImage, name: str, settings: Mapping[str, str]) -> AlterConfigResult:
     if not name:
-        return _invalid("Default topic resources are not allowed.")
+        return invalid_request("Default topic resources are not allowed.")
     problem = topic_name_problem(name)
     if problem is not None:
         return Refusal(ErrorCode.INVALID_TOPIC_EXCEPTION, problem)
@@ -202,7 +202,3 @@ def _topic_problem(image: MetadataImage, name: str, settings: Mapping[str, str])
     if name not in image.topics_by_name:
         return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"The topic '{name}' does not exist.")
     return None
-
-
-def _invalid(text: str) -> Refusal:
-    return Refusal(ErrorCode.INVALID_REQUEST, text)

@@ -16,6 +16,7 @@ from typing import NamedTuple, TypeVar
 
 from moldau.core.base.clock import Clock
 from moldau.core.base.errors import CorruptData, ErrorCode, Refusal, StorageError
+from moldau.core.base.executors import do_nothing
 from moldau.core.base.pending import Pending
 from moldau.core.metadata import features, record_serde
 from moldau.core.metadata.configs import shadow_topic_configs
@@ -71,8 +72,8 @@ class MetadataWriter:
         self.image = MetadataImage(cluster_id=cluster_id)
         self.latest = self.image
         self.on_image: list[ImageListener] = []
-        self.on_lead: Callable[[], None] = _no_op
-        self.on_rollback: Callable[[], None] = _no_op
+        self.on_lead: Callable[[], None] = do_nothing
+        self.on_rollback: Callable[[], None] = do_nothing
         self.active = False
         self.unclean_elections = 0  # that this node decided
         self._appended: deque[_UncommittedImage] = deque()
@@ -319,7 +320,3 @@ class MetadataWriter:
             image = self.image
             values = (record_serde.encode(record) for record in dump(image))
             self.quorum.take_snapshot(SnapshotId(image.offset + 1, image.epoch), values, image.timestamp_ms)
-
-
-def _no_op() -> None:
-    """The default callback."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
-from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
+from moldau.core.base.errors import CorruptData, ErrorCode, Refusal, invalid_request
 from moldau.core.base.ids import random_uuid
 from moldau.core.metadata.decision import Decision, MetadataRecord
 from moldau.core.metadata.image.metadata_delta import MetadataDelta
@@ -35,9 +35,9 @@ _TOO_MANY = Refusal(ErrorCode.POLICY_VIOLATION, "Unable to perform excessively l
 
 def acl_problem(acl: AclBinding) -> Refusal | None:
     if acl.resource == AclResourceType.CLUSTER and acl.name != CLUSTER_NAME:
-        return _invalid("The only valid name for the CLUSTER resource is kafka-cluster")
+        return invalid_request("The only valid name for the CLUSTER resource is kafka-cluster")
     if not acl.name:
-        return _invalid("Invalid empty resource name")
+        return invalid_request("Invalid empty resource name")
     for what, number, known in (
         ("resourceType", acl.resource, _RESOURCES),
         ("patternType", acl.pattern, _PATTERNS),
@@ -45,9 +45,9 @@ def acl_problem(acl: AclBinding) -> Refusal | None:
         ("permissionType", acl.permission, _PERMISSIONS),
     ):
         if number not in known:
-            return _invalid(f"Invalid {what} UNKNOWN")
+            return invalid_request(f"Invalid {what} UNKNOWN")
     if ":" not in acl.principal:
-        return _invalid(
+        return invalid_request(
             f"Could not parse principal from `{acl.principal}` "
             "(no colon is present separating the principal type from the principal name)"
         )
@@ -67,9 +67,9 @@ def has_filter_only_value(acl: AclBinding) -> bool:
 def filter_problem(wanted: AclFilter) -> Refusal | None:
     """Why a DeleteAcls filter is invalid, or None."""
     if wanted.resource not in _RESOURCES or wanted.pattern not in _PATTERNS:
-        return _invalid("Unknown patternFilter.")
+        return invalid_request("Unknown patternFilter.")
     if wanted.operation not in _OPERATIONS or wanted.permission not in _PERMISSIONS:
-        return _invalid("Unknown entryFilter.")
+        return invalid_request("Unknown entryFilter.")
     return None
 
 
@@ -151,7 +151,3 @@ REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {
 def dump(image: MetadataImage) -> Iterator[MetadataRecord]:
     for id, acl in image.acls.items():
         yield _record(id, acl)
-
-
-def _invalid(text: str) -> Refusal:
-    return Refusal(ErrorCode.INVALID_REQUEST, text)

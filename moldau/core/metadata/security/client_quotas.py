@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from ipaddress import ip_address
 from typing import Any, NamedTuple
 
-from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.base.errors import ErrorCode, Refusal, invalid_request
 from moldau.core.metadata.decision import Decision, MetadataRecord
 from moldau.core.metadata.image.metadata_delta import MetadataDelta
 from moldau.core.metadata.image.metadata_image import MetadataImage, QuotaEntity
@@ -75,24 +75,24 @@ def quota_filter(components: Sequence[tuple[str, int, str | None]], *, strict: b
     typed: set[str] = set()
     for kind, how, name in components:
         if not kind:
-            return _invalid("Invalid empty entity type.")
+            return invalid_request("Invalid empty entity type.")
         if kind in exact or kind in typed:
-            return _invalid(f"Entity type {kind} cannot appear more than once in the filter.")
+            return invalid_request(f"Entity type {kind} cannot appear more than once in the filter.")
         if kind not in (USER, CLIENT_ID, IP):
             return Refusal(ErrorCode.UNSUPPORTED_VERSION, f"Unsupported entity type {kind}")
         if how not in _MATCH_NAMES:
-            return _invalid(f"Unknown match type {how}")
+            return invalid_request(f"Unknown match type {how}")
         if how == EXACT and name is None:
-            return _invalid("Request specified MATCH_TYPE_EXACT, but set match string to null.")
+            return invalid_request("Request specified MATCH_TYPE_EXACT, but set match string to null.")
         if how != EXACT and name is not None:
-            return _invalid(f"Request specified {_MATCH_NAMES[how]}, but also specified a match string.")
+            return invalid_request(f"Request specified {_MATCH_NAMES[how]}, but also specified a match string.")
         if how == SPECIFIED:
             typed.add(kind)
         else:
             exact[kind] = name
     kinds = exact.keys() | typed
     if IP in kinds and len(kinds) > 1:
-        return _invalid(
+        return invalid_request(
             "Invalid entity filter component combination. "
             "IP filter component should not be used with user or clientId filter component."
         )
@@ -127,7 +127,7 @@ def _decide(image: MetadataImage, alteration: QuotaAlteration) -> list[MetadataR
             continue
         problem = _value_problem(keys, key, value)
         if problem is not None:
-            return _invalid(problem)
+            return invalid_request(problem)
         if current.get(key) != value:
             records.append(ClientQuotaRecord(parts, key, value, remove=False))
     return records
@@ -136,20 +136,22 @@ def _decide(image: MetadataImage, alteration: QuotaAlteration) -> list[MetadataR
 def _keys_of(entity: Sequence[tuple[str, str | None]]) -> dict[str, tuple[str, int] | None] | Refusal:
     """The valid quota keys of an entity, or why the entity is invalid."""
     if not entity:
-        return _invalid("Invalid empty client quota entity")
+        return invalid_request("Invalid empty client quota entity")
     for kind, name in entity:
         if kind not in (USER, CLIENT_ID, IP):
-            return _invalid(f"Unhandled client quota entity type: {kind}")
+            return invalid_request(f"Unhandled client quota entity type: {kind}")
         if name == "":
-            return _invalid(f"Empty {kind} not supported")
+            return invalid_request(f"Empty {kind} not supported")
     names = dict(entity)
     if IP not in names:
         return _CLIENT_KEYS
     if len(names) > 1:
-        return _invalid("Invalid quota entity combination, IP entity shouldnot be combined with User or ClientId")
+        return invalid_request(
+            "Invalid quota entity combination, IP entity shouldnot be combined with User or ClientId"
+        )
     host = names[IP]
     if host is not None and not is_host(host):
-        return _invalid(f"{host} is not a valid IP or resolvable host.")
+        return invalid_request(f"{host} is not a valid IP or resolvable host.")
     return _IP_KEYS
 
 
@@ -204,7 +206,3 @@ def dump(image: MetadataImage) -> Iterator[MetadataRecord]:
         parts = [EntityData(kind, name) for kind, name in sorted(entity)]
         for key, value in quotas.items():
             yield ClientQuotaRecord(parts, key, value, remove=False)
-
-
-def _invalid(text: str) -> Refusal:
-    return Refusal(ErrorCode.INVALID_REQUEST, text)

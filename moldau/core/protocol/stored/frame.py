@@ -1,28 +1,22 @@
-"""The framing of metadata and coordinator records.
+"""The framing of a record's value in `__cluster_metadata`.
 
-    __cluster_metadata value     uvarint 1 | uvarint record type | uvarint version | message
-    coordinator key              int16 record type | message (version 0)
-    coordinator value            int16 version | message
+    uvarint 1 | uvarint record type | uvarint version | message
 
 Reading raises CorruptData. An unknown record type reads as None, and the caller decides what that means. As in Kafka,
-trailing bytes are an error in a metadata record and ignored in a coordinator record.
+trailing bytes are an error.
 """
 
 from __future__ import annotations
 
-import struct
-from typing import Any, TypeVar
+from typing import Any
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.protocol import codec
 from moldau.core.protocol.primitives import Buffer, read_uvarint, uvarint
 from moldau.core.protocol.schema import schema_of
-from moldau.core.protocol.stored import groups, metadata
-
-T = TypeVar("T")
+from moldau.core.protocol.stored import metadata
 
 _FRAME_VERSION = 1
-_PREFIX = struct.Struct(">h")
 
 
 def _declared(module: Any, kind: str) -> dict[int, type[Any]]:
@@ -32,8 +26,6 @@ def _declared(module: Any, kind: str) -> dict[int, type[Any]]:
 
 
 METADATA_RECORDS = _declared(metadata, "metadata")
-GROUP_KEYS = _declared(groups, "coordinator-key")
-GROUP_VALUES = _declared(groups, "coordinator-value")
 
 
 def encode_metadata(record: Any, version: int) -> bytes:
@@ -55,41 +47,10 @@ def decode_metadata(value: Buffer) -> Any:
     cls = METADATA_RECORDS.get(key)
     if cls is None:
         return None
-    record, stop = _message(cls, version, value, position)
-    if stop != len(value):
-        raise CorruptData(f"{len(value) - stop} unexpected bytes follow {schema_of(cls).name} v{version}")
-    return record
-
-
-def encode_key(key: Any) -> bytes:
-    """The key of a coordinator's record."""
-    return _PREFIX.pack(schema_of(type(key)).key) + codec.encoder(type(key), 0)(key)
-
-
-def encode_value(value: Any, version: int) -> bytes:
-    """The value of a coordinator's record."""
-    return _PREFIX.pack(version) + codec.encoder(type(value), version)(value)
-
-
-def decode_key(data: Buffer, keys: dict[int, type[Any]] = GROUP_KEYS) -> Any:
-    """The key of a coordinator's record, of the types in `keys`; None for another type."""
-    cls = keys.get(_prefix(data))
-    return None if cls is None else _message(cls, 0, data, _PREFIX.size)[0]
-
-
-def decode_value(cls: type[T], data: Buffer) -> T:
-    """The value of a coordinator's record, whose class the type of its key names (`GROUP_VALUES`)."""
-    return _message(cls, _prefix(data), data, _PREFIX.size)[0]
-
-
-def _prefix(data: Buffer) -> int:
-    if len(data) < _PREFIX.size:
-        raise CorruptData("a coordinator record ends within its version")
-    return int(_PREFIX.unpack_from(data)[0])
-
-
-def _message(cls: type[T], version: int, data: Buffer, start: int) -> tuple[T, int]:
     schema = schema_of(cls)
     if not schema.versions.covers(version):
         raise CorruptData(f"{schema.name} has no version {version}")
-    return codec.decoder(cls, version)(data, start, len(data))
+    record, stop = codec.decoder(cls, version)(value, position, len(value))
+    if stop != len(value):
+        raise CorruptData(f"{len(value) - stop} unexpected bytes follow {schema.name} v{version}")
+    return record

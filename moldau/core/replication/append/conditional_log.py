@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from functools import partial
 
 from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
+from moldau.core.base.executors import do_nothing
 from moldau.core.base.files import Buffer
 from moldau.core.log.cleaner.transaction_metadata import COMMIT, marker_type
 from moldau.core.log.conditional_append.claims import claims_of
@@ -29,10 +30,6 @@ log = logging.getLogger("moldau.replication")
 
 # Clients refresh their metadata and retry.
 _LOADING = Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER, "The versions of its keys are being loaded")
-
-
-def _nothing() -> None:
-    """Empty work, to schedule its callback."""
 
 
 class ConditionalLog:
@@ -65,7 +62,7 @@ class ConditionalLog:
         while has_time and self._load(slices) and at_once and partition_log.written_offset == partition_log.end_offset:
             pass
         if self._refusal is _LOADING:
-            in_background(_nothing, partial(self._load_next_slice, slices))
+            in_background(do_nothing, partial(self._load_next_slice, slices))
 
     def _load(self, slices: Iterator[None]) -> bool:
         """Load a slice; True if more remain."""
@@ -88,7 +85,7 @@ class ConditionalLog:
     def _load_next_slice(self, slices: Iterator[None], _: object, _failure: BaseException | None) -> None:
         """Load the next slice, in a later loop iteration."""
         if not self._log.offline and self._load(slices):
-            self._in_background(_nothing, partial(self._load_next_slice, slices))
+            self._in_background(do_nothing, partial(self._load_next_slice, slices))
 
     def append(
         self, batch: Buffer, leader_epoch: int, *, internal: bool = False, transactional: bool = False

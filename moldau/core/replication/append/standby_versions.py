@@ -12,6 +12,7 @@ from itertools import chain
 from typing import NamedTuple
 
 from moldau.core.base.errors import CorruptData
+from moldau.core.base.executors import do_nothing
 from moldau.core.base.options import LONG_MAX
 from moldau.core.log.conditional_append.index_store import UNREAD, InBackground, VersionIndexStore
 from moldau.core.log.conditional_append.version_index import VersionIndex
@@ -64,7 +65,7 @@ class StandbyVersions:
             self._slices = self.keeper.replay_slices(committed)
         if self._slices is not None:
             self._busy, self._left = True, SLICES_PER_TICK
-            self._in_background(_nothing, self._schedule_next_slice)
+            self._in_background(do_nothing, self._schedule_next_slice)
 
     def _handle_truncation(self) -> None:
         least_end, offset = self.log.min_truncation_offset, self.keeper.offset
@@ -96,7 +97,7 @@ class StandbyVersions:
             return
         if self._left:
             self._busy = True
-            self._in_background(_nothing, self._schedule_next_slice)
+            self._in_background(do_nothing, self._schedule_next_slice)
 
     def take_over(self) -> LoadedVersions:
         """Hand the index over when this broker becomes leader."""
@@ -105,7 +106,3 @@ class StandbyVersions:
         self.keeper.follows = False
         self.keeper.replayed = 0  # count only what writers wait for
         return LoadedVersions(self.index, self.keeper, chain(self._slices or (), self.keeper.replay_slices()))
-
-
-def _nothing() -> None:
-    """Empty work, to schedule its callback."""

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import json
 
-from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.base.errors import ErrorCode, Refusal, invalid_request
 from moldau.core.metadata.configs import resource_entries
 from moldau.core.metadata.configs.config_view import ConfigEntry, ConfigSource
 from moldau.core.metadata.image.metadata_image import CLUSTER_DEFAULT, ResourceType
@@ -79,13 +79,13 @@ def _rows(ctx: RequestContext, resource: DescribeConfigsResource) -> list[Config
     own = ctx.image.config(kind, name)
     if kind == ResourceType.CLIENT_METRICS:
         if not name:
-            return _invalid("Client metrics subscription name must not be empty")
+            return invalid_request("Client metrics subscription name must not be empty")
         return resource_entries.client_metrics_entries(own)
     if kind == ResourceType.GROUP:
         if not name:
-            return _invalid("Group name must not be empty")
+            return invalid_request("Group name must not be empty")
         return resource_entries.group_entries(own, ctx.config_view.broker_rows(ctx.image))
-    return _invalid(f"Unexpected resource type UNKNOWN for resource {name}")
+    return invalid_request(f"Unexpected resource type UNKNOWN for resource {name}")
 
 
 def _broker_rows(ctx: RequestContext, name: str) -> list[ConfigEntry] | Refusal:
@@ -97,7 +97,7 @@ def _broker_rows(ctx: RequestContext, name: str) -> list[ConfigEntry] | Refusal:
 
 def _logger_rows(ctx: RequestContext, name: str) -> list[ConfigEntry] | Refusal:
     if not name:
-        return _invalid("Broker id must not be empty")
+        return invalid_request("Broker id must not be empty")
     refusal = _other_node(ctx, name, "expected {}")
     return resource_entries.logger_entries(log_levels.levels()) if refusal is None else refusal
 
@@ -106,14 +106,10 @@ def _other_node(ctx: RequestContext, name: str, expected: str) -> Refusal | None
     try:
         given = int(name)
     except ValueError:
-        return _invalid(f"Broker id must be an integer, but it is: {name}")
+        return invalid_request(f"Broker id must be an integer, but it is: {name}")
     if given == ctx.config.node_id:
         return None
-    return _invalid(f"Unexpected broker id, {expected.format(ctx.config.node_id)} but received {name}")
-
-
-def _invalid(text: str) -> Refusal:
-    return Refusal(ErrorCode.INVALID_REQUEST, text)
+    return invalid_request(f"Unexpected broker id, {expected.format(ctx.config.node_id)} but received {name}")
 
 
 def _entry(row: ConfigEntry, request: DescribeConfigsRequest) -> DescribeConfigsResourceResult:

@@ -6,7 +6,6 @@ from dataclasses import replace
 
 import pytest
 
-from moldau.core.base.clock import ManualClock
 from moldau.core.base.errors import ErrorCode
 from moldau.core.coordinators.group.config import OFFSETS_TOPIC, GroupConfig
 from moldau.core.coordinators.group.coordinator import GroupCoordinator
@@ -15,6 +14,7 @@ from moldau.core.coordinators.group.states import ClassicGroupState
 from moldau.core.coordinators.shard import java_hash, partition_of_hash
 from moldau.core.metadata.image.metadata_image import MetadataImage, PartitionImage, TopicImage
 from tests.support.coordinators.classic_groups import GROUP, Asked, Groups
+from tests.support.manual_clock import ManualClock
 
 
 # From Java: "...".hashCode()

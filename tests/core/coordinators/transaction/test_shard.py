@@ -9,7 +9,6 @@ from typing import Any
 
 import pytest
 
-from moldau.core.base.clock import ManualClock
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.runtime import CoordinatorRuntime
@@ -31,6 +30,7 @@ from moldau.core.coordinators.transaction.state_machine import (
 )
 from moldau.core.coordinators.transaction.states import TransactionState
 from tests.support.coordinators.memory_shard_log import MemoryShardLog
+from tests.support.manual_clock import ManualClock
 
 P0, P1 = frozenset({("orders", 0)}), frozenset({("orders", 1)})
 NOBODY = ProducerIdAndEpoch()

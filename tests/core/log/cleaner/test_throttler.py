@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from moldau.core.base.clock import ManualClock
 from moldau.core.log.cleaner.throttler import CleanerThrottler
+from tests.support.manual_clock import ManualClock
 
 
 def test_what_is_read_too_fast_is_slept_off() -> None:

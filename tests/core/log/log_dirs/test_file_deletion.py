@@ -7,13 +7,13 @@ from typing import Any
 
 import pytest
 
-from moldau.core.base.clock import ManualClock
 from moldau.core.base.files import Files, remove_tree
 from moldau.core.log import file_names
 from moldau.core.log.file_fencing import FencedFiles
 from moldau.core.log.log_dirs.file_deletion import FileDeleter, LogStartChange, persist_start_offsets
 from tests.support.faults.memory_files import FaultyFiles, MemoryFiles
 from tests.support.log.log_rig import ManualWorker
+from tests.support.manual_clock import ManualClock
 
 
 def test_each_goes_when_its_time_has_come(caplog: pytest.LogCaptureFixture) -> None:

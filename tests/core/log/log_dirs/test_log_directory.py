@@ -21,6 +21,7 @@ from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.recovery.checkpoint_files import MetaProperties, decode_offsets
 from tests.support.log.log_batches import TIMESTAMP, Sender, make_batch
 from tests.support.log.log_rig import ROOT, TOPIC_ID, Heard, LogRig, append, stored
+from tests.support.log.meta_properties import write_meta
 
 
 def test_a_second_process_is_refused() -> None:
@@ -42,8 +43,7 @@ def test_whose_directory_it_is() -> None:
     rig = LogRig()
     assert rig.directory.meta is None
     meta = MetaProperties("cluster", 4, ZERO_UUID)
-    rig.directory.write_meta(meta)
-    assert rig.directory.meta == meta
+    write_meta(rig.directory, meta)
     assert rig.kill().meta == meta
     rig.disk.write_file(f"{ROOT}/{file_names.META_FILE}", b"version=9\n")
     rig.disk.kill()

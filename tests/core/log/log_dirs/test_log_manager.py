@@ -7,7 +7,6 @@ from collections.abc import Callable
 
 import pytest
 
-from moldau.core.base.clock import ManualClock
 from moldau.core.base.errors import ErrorCode, Refusal, StorageError
 from moldau.core.base.executors import InlineExecutor
 from moldau.core.log.config import DirectoryConfig, LogConfig
@@ -18,6 +17,8 @@ from moldau.core.log.recovery.checkpoint_files import MetaProperties
 from tests.support.faults.memory_files import MemoryFiles
 from tests.support.log.log_batches import make_batch
 from tests.support.log.log_rig import TOPIC_ID, append
+from tests.support.log.meta_properties import write_meta
+from tests.support.manual_clock import ManualClock
 
 NOWHERE = bytes(16)
 
@@ -42,7 +43,7 @@ class Case:
             call_soon=self.calls.append,
         )
         directory.open()
-        directory.write_meta(MetaProperties("cluster", 1, bytes([number] * 16)))
+        write_meta(directory, MetaProperties("cluster", 1, bytes([number] * 16)))
         return directory
 
     def append(self, log: PartitionLog) -> None:

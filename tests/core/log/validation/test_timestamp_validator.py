@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.core.base.clock import ManualClock
 from moldau.core.base.errors import ErrorCode
 from moldau.core.log.config import LogConfig
 from moldau.core.log.validation import timestamp_validator
 from moldau.core.protocol.batch import APPEND_TIME, Record, RecordBatch, build_batch
 from tests.support.log.log_batches import TIMESTAMP, make_batch
+from tests.support.manual_clock import ManualClock
 
 HOUR = 3_600_000
 APPENDED = LogConfig(message_timestamp_type="LogAppendTime")

@@ -7,14 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from moldau.core.base.errors import CorruptData
+from moldau.core.protocol import codec
 from moldau.core.protocol.stored import frame
 from moldau.core.protocol.stored.consumer_groups import ConsumerGroupMemberMetadataValue
-from moldau.core.protocol.stored.groups import (
-    GroupMetadataKey,
-    LegacyOffsetCommitKey,
-    OffsetCommitKey,
-    OffsetCommitValue,
-)
 from moldau.core.protocol.stored.metadata import FeatureLevelRecord, TopicRecord
 
 TOPIC = TopicRecord("a", bytes(range(16)))
@@ -30,7 +25,8 @@ def test_a_metadata_record_has_a_frame_of_three_varints() -> None:
 def test_a_member_as_apache_kafka_keeps_it() -> None:
     """Written by 4.3.1 for a KIP-848 consumer: its last field is a tagged struct that is null, in one byte."""
     value = b"\0\0\0\0\x08rdkafka\x0b/127.0.0.1\x02\x02a\x01\0\x04\x93\xe0\0\x01\0\x01\0"
-    assert frame.decode_value(ConsumerGroupMemberMetadataValue, value) == ConsumerGroupMemberMetadataValue(
+    member, _ = codec.decoder(ConsumerGroupMemberMetadataValue, 0)(value, 2, len(value))  # after the int16 version
+    assert member == ConsumerGroupMemberMetadataValue(
         instance_id=None,
         rack_id=None,
         server_assignor=None,
@@ -61,46 +57,11 @@ def test_bytes_behind_a_metadata_record_are_corrupt() -> None:
 
 def test_unknown_types_are_none() -> None:
     assert frame.decode_metadata(b"\x01\x63\x00abc") is None
-    assert frame.decode_key(b"\x00\x63abc") is None
-
-
-def test_a_key_begins_with_its_type_and_a_value_with_its_version() -> None:
-    key = OffsetCommitKey("g", "t", 1)
-    assert frame.encode_key(key) == bytes.fromhex("0001 000167 000174 00000001")
-    assert frame.decode_key(frame.encode_key(key)) == key
-    value = OffsetCommitValue(offset=5, metadata="m", commit_timestamp=9)
-    encoded = frame.encode_value(value, 3)
-    assert encoded[:2] == b"\x00\x03"
-    assert frame.decode_value(OffsetCommitValue, encoded) == value
-
-
-@pytest.mark.parametrize("key", [LegacyOffsetCommitKey("g", "t", 2), GroupMetadataKey("g")])
-def test_keys_are_told_apart_by_their_type(key: object) -> None:
-    decoded = frame.decode_key(frame.encode_key(key))
-    assert (type(decoded), decoded) == (type(key), key)
-
-
-def test_bytes_behind_a_coordinators_record_are_ignored() -> None:
-    key = GroupMetadataKey("g")
-    assert frame.decode_key(frame.encode_key(key) + b"more") == key
-
-
-@pytest.mark.parametrize("broken", [b"", b"\x00", b"\x00\x01", b"\x00\x01\x00\x05g"])
-def test_a_broken_key_is_corrupt(broken: bytes) -> None:
-    with pytest.raises(CorruptData):
-        frame.decode_key(broken)
-
-
-@pytest.mark.parametrize("broken", [b"", b"\x00\x09", b"\xff\xff", b"\x00\x01abc"])
-def test_a_broken_value_is_corrupt(broken: bytes) -> None:
-    with pytest.raises(CorruptData):
-        frame.decode_value(OffsetCommitValue, broken)
 
 
 @given(st.binary(max_size=60))
 def test_any_bytes_decode_or_are_corrupt(data: bytes) -> None:
-    for decode in (frame.decode_metadata, frame.decode_key, lambda data: frame.decode_value(OffsetCommitValue, data)):
-        try:
-            decode(data)
-        except CorruptData:
-            pass
+    try:
+        frame.decode_metadata(data)
+    except CorruptData:
+        pass

@@ -7,7 +7,6 @@ from typing import Any
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from moldau.core.base.clock import ManualClock
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.log.conditional_append.claims import VersionClaim
 from moldau.core.log.config import LogConfig
@@ -23,6 +22,7 @@ from moldau.core.replication.append.validation_queue import (
 from moldau.core.replication.partition import Partition
 from tests.support.log.log_rig import LogRig
 from tests.support.log.versioned_batches import versioned_batch
+from tests.support.manual_clock import ManualClock
 
 NOW = 1_700_000_000_000
 

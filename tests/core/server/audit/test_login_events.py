@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from moldau.core.base.clock import ManualClock
 from moldau.core.server.audit import login_events
 from moldau.security.audit.config import AuditConfig
 from moldau.security.audit.event_queue import AuditEventQueue
 from moldau.security.audit.events import AuditEventFactory
+from tests.support.manual_clock import ManualClock
 
 
 def test_who_came_and_who_did_not() -> None:

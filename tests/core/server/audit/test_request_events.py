@@ -7,7 +7,6 @@ from typing import Any
 
 import pytest
 
-from moldau.core.base.clock import ManualClock
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.messages.describe_acls import DescribeAclsRequest
 from moldau.core.protocol.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
@@ -17,6 +16,7 @@ from moldau.security.acl import AclOperation, AclResourceType
 from moldau.security.audit.config import AuditConfig
 from moldau.security.audit.event_queue import AuditEventQueue
 from moldau.security.audit.events import AuditEventFactory
+from tests.support.manual_clock import ManualClock
 
 HEARTBEAT, DESCRIBE_ACLS = 12, 29
 

@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from moldau.core.base.clock import ManualClock
 from moldau.core.base.options import MS_PER_DAY
 from moldau.core.metadata.security import delegation_tokens
 from moldau.core.protocol.messages.expire_delegation_token import (
@@ -16,6 +15,7 @@ from moldau.core.protocol.messages.expire_delegation_token import (
 from moldau.security.sasl.scram import ScramMechanism
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.clients.group_members import wait_until
+from tests.support.manual_clock import ManualClock
 from tests.support.security.sasl_logins import SETTINGS, by_password, by_token, new_token
 
 

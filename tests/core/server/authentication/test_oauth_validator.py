@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 
-from moldau.core.base.clock import ManualClock
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.executors import DoneCallback, InlineExecutor, Work
 from moldau.core.server.authentication import oauth_validator
@@ -22,6 +21,7 @@ from moldau.core.server.config.oauth_config import (
 from moldau.security.errors import InvalidToken
 from moldau.security.jwt.key_refresh import UNKNOWN_KEY_MS
 from moldau.security.sasl.oauthbearer import ValidatedToken
+from tests.support.manual_clock import ManualClock
 from tests.support.security.token_issuer import AUDIENCE, claims, key_set, rs256, rsa_entry, rsa_key, token
 
 

@@ -8,7 +8,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from moldau.core.base.clock import ManualClock
 from moldau.core.base.errors import ErrorCode
 from moldau.core.net.node_client import RequestFailure
 from moldau.core.protocol.messages.fetch import FetchableTopicResponse, FetchResponse, PartitionData
@@ -20,6 +19,7 @@ from moldau.core.protocol.messages.list_offsets import (
 from moldau.core.server.metrics import leader_offsets
 from moldau.core.server.metrics.leader_offsets import TIMEOUT_MS, LeaderOffsets, MetricsPartition
 from tests.support.log.log_batches import make_batch
+from tests.support.manual_clock import ManualClock
 
 ID = b"t" * 16
 

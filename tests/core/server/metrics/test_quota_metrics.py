@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from moldau.core.base.clock import ManualClock
 from moldau.core.metadata.security.client_quotas import CONNECTION, FETCH, PRODUCE, REQUEST
 from moldau.core.protocol.messages.alter_client_quotas import (
     AlterClientQuotasRequest,
@@ -22,6 +21,7 @@ from tests.core.server.quotas.test_client_quotas import client, held_ms, with_qu
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.deploy.metrics_scrape import Samples, samples
 from tests.support.log.log_batches import make_batch
+from tests.support.manual_clock import ManualClock
 from tests.support.wire.simple_requests import new_topic, produce
 
 RATE, THROTTLE = "kafka_server_quota_byte_rate", "kafka_server_quota_throttle_time"

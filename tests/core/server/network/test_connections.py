@@ -10,7 +10,6 @@ from typing import Any, cast
 
 import pytest
 
-from moldau.core.base.clock import ManualClock
 from moldau.core.base.errors import StorageError
 from moldau.core.base.executors import InlineExecutor
 from moldau.core.base.file_descriptors import connection_fd_limit, reserved_for_connections
@@ -25,6 +24,7 @@ from moldau.core.server.network.connections import (
 from moldau.core.server.quotas.client_quotas import ClientQuotaManager
 from moldau.core.server.quotas.rates import QuotaConfig
 from tests.support.brokers.in_process import InProcessBroker
+from tests.support.manual_clock import ManualClock
 from tests.support.wire.connection import Wire
 
 # -- over sockets

@@ -10,7 +10,6 @@ from pathlib import Path
 
 import pytest
 
-from moldau.core.base.clock import ManualClock
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.api_keys import APIS
 from moldau.core.protocol.messages.alter_user_scram_credentials import (
@@ -30,6 +29,7 @@ from moldau.core.protocol.messages.sasl_handshake import SaslHandshakeRequest, S
 from moldau.security.sasl.scram import ScramMechanism, salted_password
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.clients.group_members import wait_until
+from tests.support.manual_clock import ManualClock
 from tests.support.security.sasl_logins import by_scram
 from tests.support.wire.connection import Closed, Wire, frame
 from tests.support.wire.simple_requests import fetch_request, new_topic

@@ -13,7 +13,6 @@ from typing import cast
 
 import pytest
 
-from moldau.core.base.clock import ManualClock
 from moldau.core.base.errors import ConfigError
 from moldau.core.net.tls_transport import CLIENT_DISCONNECTED, TlsTransport
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
@@ -28,6 +27,7 @@ from moldau.core.server.network.tls_listeners import PendingHandshakes, TlsListe
 from moldau.security.tls import certificates, x509
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.clients.group_members import wait_until
+from tests.support.manual_clock import ManualClock
 from tests.support.security.certificates import OURS, Site, authority, issued
 from tests.support.security.tls import client_context
 from tests.support.wire.connection import Closed, Wire, frame

@@ -5,7 +5,6 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any, cast
 
-from moldau.core.base.clock import ManualClock
 from moldau.core.base.pending import Pending
 from moldau.core.metadata.security.client_quotas import FETCH, PRODUCE
 from moldau.core.protocol.messages.fetch import (
@@ -23,6 +22,7 @@ from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.quotas.client_quotas import ClientQuotaManager
 from moldau.core.server.quotas.rates import QuotaConfig
 from moldau.core.server.quotas.throttling import apply_quotas, bytes_read, throttled_fetch_response
+from tests.support.manual_clock import ManualClock
 
 
 class Records(bytes):

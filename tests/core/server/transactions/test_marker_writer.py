@@ -6,7 +6,6 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, cast
 
-from moldau.core.base.clock import ManualClock
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.transaction.markers import TxnMarker
@@ -21,6 +20,7 @@ from moldau.core.protocol.messages.write_txn_markers import (
 )
 from moldau.core.server.transactions.marker_writer import TxnMarkerWriter
 from tests.support.brokers.in_process import InProcessBroker
+from tests.support.manual_clock import ManualClock
 from tests.support.wire.simple_requests import fetch_one, new_topic
 from tests.support.wire.transactional_producer import Producer
 
