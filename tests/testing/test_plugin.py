@@ -277,6 +277,7 @@ def test_the_broker_is_imported_without_rewriting_and_tests_with_it(run: Run) ->
     }
 
 
+@pytest.mark.slow
 def test_a_run_without_a_fixture_imports_nothing(run: Run) -> None:
     text = (
         "import sys\n"

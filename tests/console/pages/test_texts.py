@@ -65,6 +65,7 @@ def evil(full: Full) -> Iterator[Full]:
     delete_user(connection, NAME, [ScramMechanism.SCRAM_SHA_512])
 
 
+@pytest.mark.slow
 def test_every_page_that_a_link_leads_to(evil: Full) -> None:
     seen: set[str] = set()
     written: dict[str, str] = {}

@@ -76,6 +76,7 @@ STOPS: dict[str, Callable[[MemoryFiles], None]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", STOPS)
 def test_a_stop_at_every_point(how: str) -> None:
     whole = Life()

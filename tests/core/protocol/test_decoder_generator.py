@@ -63,6 +63,7 @@ def mutate(frame: bytes, random: Random) -> bytes:
     return bytes(data)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cls", [*message_values.ALL, Sample], ids=lambda cls: cls.__name__)
 @settings(max_examples=6, deadline=None)
 @given(seed=st.integers(0, 1 << 32), noise=st.binary(max_size=64))

@@ -95,6 +95,7 @@ def _let_the_watermark_go_back(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(LeaderState, "update_high_watermark", agree)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("plant", "rule"),
     [

@@ -108,6 +108,7 @@ def run(*arguments: str) -> str:
     return done.stdout + done.stderr
 
 
+@pytest.mark.slow
 def test_no_secret_leaves_the_process(tmp_path: Path) -> None:
     port, metrics_port = free_port(), free_port()
     given = settings(tmp_path, port, metrics_port)

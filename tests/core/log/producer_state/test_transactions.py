@@ -188,6 +188,7 @@ def by_the_batches(log: PartitionLog) -> tuple[list[tuple[int, int, int]], dict[
     return found, opened
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["kill", "power", "torn", "torn otherwise"])
 def test_who_aborted_is_known_wherever_the_machine_stops(how: str) -> None:
     whole = LogRig(CONFIG)
@@ -304,6 +305,7 @@ def random_life(seed: int) -> None:
             assert [each[:3] for each in aborted(log)] == by_the_batches(log)[0], (seed, step)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", range(0, 200, 50))
 def test_who_aborted_is_known_over_random_lives(first: int) -> None:
     for seed in range(first, first + 50):

@@ -146,6 +146,7 @@ STOPS: dict[str, Callable[[LogRig], object]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", STOPS)
 def test_a_stop_at_every_point(how: str) -> None:
     points = count_points()

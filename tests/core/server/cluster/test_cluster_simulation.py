@@ -116,6 +116,7 @@ def _let_anybody_commit(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(GroupShard, "_check_commit", lambda _self, _ask, _now: ErrorCode.NONE)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("plant", "rule", "first"),
     [
