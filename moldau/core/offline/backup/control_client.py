@@ -32,7 +32,10 @@ class BrokerControlClient:
 
     def ask(self, request: str, kind: Any = Any) -> Any:
         """Send a request and decode the response as `kind`."""
-        self._socket.sendall(f"{request}\n".encode())
+        try:
+            self._socket.sendall(f"{request}\n".encode())
+        except BrokenPipeError:
+            pass  # the broker has closed the connection, but its reason can still be read
         line = self._lines.readline()
         if not line:
             raise StorageError("the broker closed the connection: it is stopping, or the backup took too long")

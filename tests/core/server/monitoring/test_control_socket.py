@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import select
 import socket
 import stat
 from contextlib import suppress
@@ -52,8 +53,12 @@ def test_there_is_room_for_a_few(tmp_path: Path) -> None:
         talking = [BrokerControlClient(str(tmp_path)) for _ in range(CONNECTIONS_MAX)]
         for each in talking:
             each.ask("state")
-        with BrokerControlClient(str(tmp_path)) as late, pytest.raises(StorageError, match="try again later"):
-            late.ask("state")
+        with BrokerControlClient(str(tmp_path)) as late:
+            closed = select.poll()
+            closed.register(late._socket, select.POLLHUP)
+            assert closed.poll(30_000)
+            with pytest.raises(StorageError, match="try again later"):
+                late.ask("state")
         for each in talking:
             each.close()
 
