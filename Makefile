@@ -36,7 +36,7 @@ test: setup check ## check, then real clients, durability, malformed input, the 
 
 prove: setup-prove ## the tests marked `prove`, then long runs of simulations, fuzzers and fault tests
 	@$(PYTEST) -m prove
-	@PROVE=1 $(PYTEST) -p no:randomly --timeout=7200 $$(git grep -lE '\b(amount|Seeds)\(' -- 'tests/*/test_*.py')
+	@PROVE=1 $(PYTEST) -p no:randomly --timeout=7200 $$(git grep -lE '\b(amount|Seeds|proving)\(' -- 'tests/*/test_*.py')
 
 bench: setup-prove ## Moldau beside its peers; updates bench/results.json and the figures in the docs
 	@$(PYTHON) -m bench --save
