@@ -100,7 +100,7 @@ def repair(output: str, paths: tuple[str, ...], dry_run: bool, yes: bool) -> Non
         verify_repair.lock_log_directory(path, files)
     for each in broken:
         for problem in each.problems:
-            message(f"{problem.path}: {problem.what}: {problem.mend or 'left alone'}")
+            message(f"{problem.path}: {problem.what}: {problem.repair or 'left alone'}")
     if broken and not dry_run:
         confirm(f"Repair {len(broken)} partitions?", yes=yes)
         for each in broken:

@@ -33,11 +33,11 @@ DAMAGED_SUFFIX = ".damaged"
 
 @dataclass(frozen=True, slots=True)
 class FileProblem:
-    """A problem with one file. `mend` describes what a repair does; it is empty if there is no repair."""
+    """A problem with one file. `repair` describes what a repair does; it is empty if there is no repair."""
 
     path: str
     what: str
-    mend: str = ""
+    repair: str = ""
 
 
 @dataclass(slots=True)
@@ -108,7 +108,7 @@ def repair_partition(found: PartitionReport, files: Files) -> None:
                     files.rename(name, name + DAMAGED_SUFFIX)
     if files.exists(f"{found.path}/{DAMAGE_FILE}"):
         _accept_losses(found.path, files)
-    broken = {problem.path for problem in found.problems if problem.mend}
+    broken = {problem.path for problem in found.problems if problem.repair}
     for base in found.segments:
         names = {_file(found.path, base, suffix) for suffix in (LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX)}
         if names & broken and files.exists(_file(found.path, base)):
@@ -224,8 +224,8 @@ def _check_segment(found: PartitionReport, base: int, next_offset: int, files: F
     if scan.problem is not None and not only_room:
         lost = size - scan.position
         what = f"{scan.problem} (position {scan.position}; {lost} bytes from there on)"
-        mend_by = "truncated there" if last else "truncated there, later segments renamed to .damaged"
-        found.problems.append(FileProblem(path, what, mend_by))
+        repair_by = "truncated there" if last else "truncated there, later segments renamed to .damaged"
+        found.problems.append(FileProblem(path, what, repair_by))
         found.cut = (base, scan.position)
     _check_index(found, OffsetIndex(files, _file(found.path, base, INDEX_SUFFIX), base), positions, may_miss=last)
     _check_index(found, TimeIndex(files, _file(found.path, base, TIME_INDEX_SUFFIX), base), newest, may_miss=last)

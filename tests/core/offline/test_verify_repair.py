@@ -1,4 +1,4 @@
-"""What is found in a partition's files, and what mending makes of it."""
+"""What is found in a partition's files, and what a repair makes of it."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def partition(tmp_path: Path, *, segments: int = 3) -> Path:
         base = number * 8
         (path / f"{base:020d}.log").write_bytes(b"".join(batch(base + 2 * n) for n in range(4)))
     found = verify_partition(str(path), FILES)
-    assert {problem.mend for problem in found.problems} <= {"rebuilt"}
+    assert {problem.repair for problem in found.problems} <= {"rebuilt"}
     repair_partition(found, FILES)
     (path / f"{8 * (segments - 1):020d}.index").unlink(missing_ok=True)
     return path
@@ -72,7 +72,7 @@ def test_a_break_in_a_closed_segment_cuts_the_log_there(tmp_path: Path, damage: 
     found = verify_partition(str(path), FILES)
     assert found.cut == (8, len(batch(8)))
     assert found.problems[0].path == str(middle)
-    assert "later segments renamed" in found.problems[0].mend
+    assert "later segments renamed" in found.problems[0].repair
     repair_partition(found, FILES)
     again = verify_partition(str(path), FILES)
     assert (again.problems, again.segments, again.end) == ([], [0, 8], 10)
@@ -84,7 +84,7 @@ def test_a_torn_end_is_cut(tmp_path: Path) -> None:
     last = path / f"{16:020d}.log"
     last.write_bytes(last.read_bytes() + batch(24)[:50])
     found = verify_partition(str(path), FILES)
-    assert [problem.mend for problem in found.problems] == ["truncated there"]
+    assert [problem.repair for problem in found.problems] == ["truncated there"]
     repair_partition(found, FILES)
     again = verify_partition(str(path), FILES)
     assert (again.problems, again.end) == ([], 24)
@@ -101,7 +101,7 @@ def test_a_broken_index_is_made_anew(tmp_path: Path, suffix: str, damage: str) -
     else:
         index.write_bytes(before[:-1] if damage == "short" else bytes(len(before) - 1) + b"\1")
     found = verify_partition(str(path), FILES)
-    assert [(problem.path, problem.mend) for problem in found.problems] == [(str(index), "rebuilt")]
+    assert [(problem.path, problem.repair) for problem in found.problems] == [(str(index), "rebuilt")]
     repair_partition(found, FILES)
     assert index.read_bytes() == before
 
@@ -110,7 +110,7 @@ def test_segments_that_overlap_are_said_and_left_alone(tmp_path: Path) -> None:
     path = partition(tmp_path, segments=1)
     (path / f"{6:020d}.log").write_bytes(batch(8))
     found = verify_partition(str(path), FILES)
-    assert [problem.mend for problem in found.problems if "below offset 8" in problem.what] == [""]
+    assert [problem.repair for problem in found.problems if "below offset 8" in problem.what] == [""]
 
 
 def test_batches_of_a_file(tmp_path: Path) -> None:
@@ -124,7 +124,7 @@ def test_batches_of_a_file(tmp_path: Path) -> None:
         index_entries(str(file).replace(".log", ".none"))
 
 
-def test_a_directory_that_a_broker_holds_is_not_mended(tmp_path: Path) -> None:
+def test_a_directory_that_a_broker_holds_is_not_repaired(tmp_path: Path) -> None:
     path = partition(tmp_path)
     lock_log_directory(str(path), FILES)
     (tmp_path / "meta.properties").write_text("")
