@@ -78,7 +78,7 @@ def test_operator_commands(cluster: Nodes[Any], moldau: Commands, tmp_path: Path
     check_broker_settings(moldau)
     check_features(moldau)
     check_a_throttle_is_removed_when_its_move_is_cancelled(moldau, tmp_path)
-    check_a_move_finishes_at_a_higher_rate_and_its_throttle_is_removed(moldau, tmp_path)
+    check_a_move_finishes_at_a_higher_rate_and_its_throttle_is_removed(cluster, moldau, tmp_path)
     check_a_rejected_plan_leaves_no_throttle(moldau, tmp_path)
     check_a_preferred_election(cluster, moldau, tmp_path)
     check_an_unclean_election_and_then_no_quorum(cluster, moldau, tmp_path)
@@ -123,7 +123,9 @@ def check_a_throttle_is_removed_when_its_move_is_cancelled(moldau: Commands, tmp
     wait_until("the throttle is removed", lambda: throttle(moldau) == ({}, set()))
 
 
-def check_a_move_finishes_at_a_higher_rate_and_its_throttle_is_removed(moldau: Commands, tmp_path: Path) -> None:
+def check_a_move_finishes_at_a_higher_rate_and_its_throttle_is_removed(
+    cluster: Nodes[Any], moldau: Commands, tmp_path: Path
+) -> None:
     create(moldau, "raised", 1, records=20)
     connection = Connection.build(moldau.bootstrap, "")
 
@@ -134,7 +136,10 @@ def check_a_move_finishes_at_a_higher_rate_and_its_throttle_is_removed(moldau: C
         line = ["reassign", "apply", str(plan(tmp_path, "raised", 3)), "--throttle", "10", "-y", "-b", moldau.bootstrap]
         applying = pool.submit(run, line)
         try:
-            wait_until("the first batch is copied", copied)
+            if isinstance(cluster, KafkaCluster):  # which may copy nothing at all at this rate
+                wait_until("the move has started", lambda: bool(list_reassignments(connection)))
+            else:
+                wait_until("the first batch is copied", copied)
             assert list_reassignments(connection)
             moldau("reassign throttle 100MB")
             assert applying.result(60) == Exit.OK
