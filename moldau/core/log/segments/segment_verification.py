@@ -98,7 +98,7 @@ class UnverifiedRange(NamedTuple):
             proof.broken_at = good if proof.broken_at is None else min(good, proof.broken_at)
             text = f"{self.path}: at byte {good}: {problem}"
             logger.error(
-                "%s: the rest of the segment is not served; see `moldau log verify` and `moldau log repair`", text
+                "%s: the rest of the segment cannot be read; see `moldau log verify` and `moldau log repair`", text
             )
             if proof.on_broken is not None:
                 proof.on_broken(text, self.limit)
