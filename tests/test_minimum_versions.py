@@ -21,7 +21,7 @@ MAIN_JOBS = [
     "tests/examples/test_orders.py",  # event store and views
     "tests/examples/test_secured.py",  # certificates, logins, ACLs
     "tests/connect/sql/postgresql/test_dialect.py",
-    "tests/registry/test_deserializer.py",
+    "tests/serialization/test_schema_decoder.py",
     "tests/console/pages/test_produce.py",
     "tests/client/declarative/test_documents.py",
     "tests/security/jwt/test_signatures.py",

@@ -7,7 +7,7 @@ import sys
 from moldau.client.connect_rest import ConnectUnreachable
 from moldau.client.errors import LoginFailed, NotFound, Unreachable
 from moldau.core.base.errors import ErrorCode, InvariantBroken, KafkaError, MoldauError
-from moldau.registry.client import RegistryUnreachable
+from moldau.serialization.registry_client import RegistryUnreachable
 
 _DENIED = {
     ErrorCode.TOPIC_AUTHORIZATION_FAILED: "topic",

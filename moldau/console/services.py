@@ -18,8 +18,8 @@ from moldau.console.errors import PageError
 from moldau.console.monitoring.cluster_monitor import latest_snapshot
 from moldau.console.page import PageContext
 from moldau.core.base.errors import MoldauError
-from moldau.registry.client import RegistryClient, RegistryRejected
 from moldau.security.acl import AclOperation
+from moldau.serialization.registry_client import RegistryClient, RegistryRejected
 
 TIMEOUT_S = 5.0
 NOT_LOGGED_IN = 401

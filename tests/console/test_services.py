@@ -13,8 +13,8 @@ from moldau.client.connect_rest import ConnectorStatus
 from moldau.client.model import TopicDescription
 from moldau.console.errors import PageError
 from moldau.console.services import credentials, registry, registry_client, visible_connectors
-from moldau.registry.client import RegistryRejected, RegistryUnreachable
 from moldau.security.acl import AclOperation
+from moldau.serialization.registry_client import RegistryRejected, RegistryUnreachable
 from moldau.worker.certificate import ReloadingCertificate
 from moldau.worker.rest import RestResponse, route
 from moldau.worker.rest_server import RestServer

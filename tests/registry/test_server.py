@@ -9,8 +9,8 @@ import pytest
 
 from moldau.client.config import Connection
 from moldau.core.base.errors import ConfigError
-from moldau.registry.client import RegistryClient
 from moldau.registry.server import RegistryServer, RegistrySettings, parse_listener
+from moldau.serialization.registry_client import RegistryClient
 from tests.support.security.certificates import Site, authority
 
 

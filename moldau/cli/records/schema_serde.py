@@ -15,10 +15,10 @@ from moldau.cli.records.formatters import JsonText
 from moldau.cli.services.schema import client_of, registry_error, schema_type_of
 from moldau.client.consumer.headers import headers_of
 from moldau.core.base.text import decode_text
-from moldau.registry.client import RegisteredSchema, RegistryClient, RegistryRejected, RegistryUnreachable
-from moldau.registry.deserializer import SchemaDecoder, fetch_references
-from moldau.registry.formats import exact_json, parse
-from moldau.registry.formats.errors import SchemaError
+from moldau.serialization.registry_client import RegisteredSchema, RegistryClient, RegistryRejected, RegistryUnreachable
+from moldau.serialization.schema_decoder import SchemaDecoder, fetch_references
+from moldau.serialization.schemas import exact_json, parse
+from moldau.serialization.schemas.errors import SchemaError
 
 LATEST = "latest"
 REPORTED_MAX = 20  # distinct problems that are reported

@@ -19,7 +19,7 @@ from moldau.cli.common.profile_files import REGISTRY_VARIABLE, VARIABLE, Profile
 from moldau.core.base.text import decode_text
 
 if TYPE_CHECKING:
-    from moldau.registry.client import RegisteredSchema, RegistryClient, SchemaReference
+    from moldau.serialization.registry_client import RegisteredSchema, RegistryClient, SchemaReference
 
 DEFAULT_URL = "http://localhost:8081"
 KINDS = {".avsc": "AVRO", ".json": "JSON", ".proto": "PROTOBUF"}
@@ -68,7 +68,7 @@ def registry_options(command: Callable[..., Any]) -> Callable[..., Any]:
         timeout_s: float,
         **kwargs: Any,
     ) -> Any:
-        from moldau.registry.client import RegistryRejected, RegistryUnreachable
+        from moldau.serialization.registry_client import RegistryRejected, RegistryUnreachable
 
         validate_text_params(click.get_current_context())
         client = client_of(url, profile, command_config, settings, timeout_s)
@@ -95,7 +95,7 @@ def client_of(
     """A client for the registry that the options or the profile select."""
     from moldau.client.config import from_java
     from moldau.core.base.properties import decode_properties, parse_properties
-    from moldau.registry.client import RegistryClient
+    from moldau.serialization.registry_client import RegistryClient
 
     # Never send the current profile's credentials to a URL that was given explicitly.
     chosen = Profile() if url and profile is None else active_profile(Path.cwd(), profile)
@@ -177,7 +177,7 @@ def _schema_in(file: str, kind: str | None, references: tuple[tuple[str, str], .
 
 
 def _reference(name: str, place: str) -> SchemaReference:
-    from moldau.registry.client import SchemaReference
+    from moldau.serialization.registry_client import SchemaReference
 
     subject, colon, version = place.rpartition(":")
     if not colon or not subject or not (version.isdecimal() or version == "latest"):
@@ -310,7 +310,7 @@ def diff(client: RegistryClient, subject: str, old: str | None, new: str, file: 
       moldau schema diff orders-value 1 3
       moldau schema diff orders-value --file order.avsc
     """
-    from moldau.registry.client import RegisteredSchema
+    from moldau.serialization.registry_client import RegisteredSchema
 
     if file is not None:
         before = client.version(subject, old or "latest")

@@ -5,9 +5,9 @@ from __future__ import annotations
 import msgspec
 
 from moldau.console.errors import PageError
-from moldau.registry.client import RegistryClient
-from moldau.registry.deserializer import BY_ID, fetch_references
-from moldau.registry.formats import exact_json, parse
+from moldau.serialization.registry_client import RegistryClient
+from moldau.serialization.schema_decoder import BY_ID, fetch_references
+from moldau.serialization.schemas import exact_json, parse
 
 
 def encode(client: RegistryClient, schema: str, text: str) -> bytes:

@@ -22,7 +22,7 @@ from moldau.console.records.display import DisplayContent, DisplayRecord, as_obj
 from moldau.console.records.record_query import LIMIT_MAX, bulk_reader, int_field, parse_search, read_record, search
 from moldau.console.records.record_search import SearchEnd, SearchProgress, SearchRequest, SearchRows
 from moldau.console.rendering.filters import plain
-from moldau.registry.formats import exact_json
+from moldau.serialization.schemas import exact_json
 
 EXPORT_MAX = 100_000
 EXPORT_S = 300.0

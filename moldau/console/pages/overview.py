@@ -11,7 +11,7 @@ from moldau.console.pages.groups import group_row
 from moldau.console.pages.schemas import subjects
 from moldau.console.services import cached_connectors
 from moldau.core.base.errors import MoldauError
-from moldau.registry.client import RegistryUnreachable
+from moldau.serialization.registry_client import RegistryUnreachable
 
 BEHIND_SHOWN = 8
 TOPICS_SHOWN = 8

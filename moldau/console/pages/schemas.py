@@ -14,7 +14,7 @@ from moldau.console.page import ConsolePage, PageContext, get, post
 from moldau.console.rendering.diffs import differences, pretty
 from moldau.console.rendering.tables import paginate
 from moldau.console.services import registry
-from moldau.registry.client import RegisteredSchema, RegistryClient, RegistryRejected, SchemaReference
+from moldau.serialization.registry_client import RegisteredSchema, RegistryClient, RegistryRejected, SchemaReference
 
 USES_MAX = 50
 KINDS = ("AVRO", "JSON", "PROTOBUF")

@@ -9,8 +9,8 @@ import msgspec
 
 from moldau.console.records.masking import FieldMask, TopicMask, mask_fields
 from moldau.core.protocol.batch import Record
-from moldau.registry.formats import exact_json
-from moldau.registry.formats.exact_json import OPAQUE_BYTES, UNKNOWN_FIELDS
+from moldau.serialization.schemas import exact_json
+from moldau.serialization.schemas.exact_json import OPAQUE_BYTES, UNKNOWN_FIELDS
 
 Headers = Iterable[tuple[str, bytes | None]]
 

@@ -16,7 +16,7 @@ from collections.abc import Callable, Mapping
 from decimal import Context, Decimal, localcontext
 from typing import Any
 
-from moldau.registry.formats.exact_json import ExactNumber, number
+from moldau.serialization.schemas.exact_json import ExactNumber, number
 
 LENGTH_MAX = 2000
 STEPS_MAX = 200

@@ -16,7 +16,7 @@ from moldau.console.records.display import Decode, DisplayDecoder, DisplayRecord
 from moldau.console.records.filter_expressions import InvalidFilter, compile_expression
 from moldau.console.records.record_search import RecordSearch, SearchRequest, SearchRows
 from moldau.console.services import registry_client
-from moldau.registry.deserializer import SchemaDecoder
+from moldau.serialization.schema_decoder import SchemaDecoder
 
 LIMIT = 50
 LIMIT_MAX = 1000

@@ -6,10 +6,10 @@ from collections.abc import Sequence
 from typing import Any
 
 from moldau.registry.changes import compatibility_messages, data_contracts
-from moldau.registry.formats import ParsedSchema
 from moldau.registry.store.records import KeyType
 from moldau.registry.store.schema_parser import SchemaParser
 from moldau.registry.store.state import RegistryState, SchemaVersion
+from moldau.serialization.schemas import ParsedSchema
 
 
 def incompatibilities(

@@ -11,7 +11,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from moldau.registry.formats.errors import excerpt
+from moldau.serialization.schemas.errors import excerpt
 
 _REASON = re.compile(r"(?P<kind>[A-Z_]+) at (?P<path>\S+): (?P<why>.*)", re.DOTALL)
 _DIFFERENCE = re.compile(

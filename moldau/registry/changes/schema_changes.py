@@ -11,13 +11,13 @@ from typing import Any, NamedTuple
 
 from moldau.registry import errors, subjects
 from moldau.registry.changes import compatibility, data_contracts
-from moldau.registry.client import SchemaReference
-from moldau.registry.formats import ParsedSchema
-from moldau.registry.formats.errors import SchemaError
 from moldau.registry.store.records import TENANT, KeyType, SchemasKey, SchemasRecord, encode
 from moldau.registry.store.schema_parser import SchemaParser
 from moldau.registry.store.state import RegistryState, SchemaVersion, digest_of
 from moldau.registry.subjects import context_of
+from moldau.serialization.registry_client import SchemaReference
+from moldau.serialization.schemas import ParsedSchema
+from moldau.serialization.schemas.errors import SchemaError
 
 INT32_MAX = 2**31 - 1
 ANY_VERSION = -1

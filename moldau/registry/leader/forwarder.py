@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import threading
 
-from moldau.registry.client import RegistryClient, RegistryNotListening, RegistryUnreachable
 from moldau.registry.errors import forwarding_failed
+from moldau.serialization.registry_client import RegistryClient, RegistryNotListening, RegistryUnreachable
 from moldau.worker.rest import RestRequest, RestResponse
 
 FORWARDED = "X-Moldau-Forwarded"  # such a request is not forwarded again

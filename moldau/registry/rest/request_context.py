@@ -8,13 +8,13 @@ from typing import Any, NamedTuple
 
 from moldau.registry import errors, subjects
 from moldau.registry.changes.schema_changes import SubmittedSchema
-from moldau.registry.client import SchemaReference
 from moldau.registry.errors import RegistryError
 from moldau.registry.rest.auth import Caller
 from moldau.registry.store.state import RegistryState, SchemaVersion
 from moldau.registry.store.topic import RegistryView
 from moldau.registry.subjects import DEFAULT_CONTEXT, QualifiedSubject
 from moldau.security.acl import AclOperation
+from moldau.serialization.registry_client import SchemaReference
 from moldau.worker.rest import RestError, RestRequest
 
 ACCEPT_UNKNOWN_HEADER = "Confluent-Accept-Unknown-Properties"  # a client that sends it accepts newer response fields

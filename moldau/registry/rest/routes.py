@@ -19,7 +19,6 @@ from moldau import __version__
 from moldau.core.base.prometheus import CONTENT_TYPE as PROMETHEUS
 from moldau.core.base.prometheus import Gauges, Sample
 from moldau.registry.errors import RegistryError
-from moldau.registry.formats import SCHEMA_TYPES
 from moldau.registry.leader.election import LeaderElection
 from moldau.registry.rest import compatibility_checks, configs, media_types, schema_ids, schema_json, versions
 from moldau.registry.rest.auth import CallerAuthenticator
@@ -27,6 +26,7 @@ from moldau.registry.rest.request_context import RegistryHandler, RegistryReques
 from moldau.registry.rest.writes import WriteHandlers
 from moldau.registry.store.topic import SchemasTopic
 from moldau.registry.subjects import DEFAULT_CONTEXT
+from moldau.serialization.schemas import SCHEMA_TYPES
 from moldau.worker.rest import RestHandler, RestRequest, RestResponse, RestRoute, route
 
 CHALLENGE_HEADERS = {401: {"WWW-Authenticate": 'Basic realm="schema registry"'}}

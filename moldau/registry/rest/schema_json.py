@@ -6,12 +6,12 @@ from collections.abc import Iterable
 from typing import Any
 
 from moldau.registry import errors
-from moldau.registry.client import SchemaReference
-from moldau.registry.formats.errors import SchemaError
 from moldau.registry.rest.media_types import content_type
 from moldau.registry.rest.request_context import RegistryRequest
 from moldau.registry.store.state import SchemaVersion
 from moldau.registry.subjects import qualify
+from moldau.serialization.registry_client import SchemaReference
+from moldau.serialization.schemas.errors import SchemaError
 from moldau.worker.rest import RestResponse
 
 

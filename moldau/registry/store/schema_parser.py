@@ -7,11 +7,11 @@ from collections import OrderedDict
 from collections.abc import Sequence
 
 from moldau.registry import subjects
-from moldau.registry.client import SchemaReference
 from moldau.registry.errors import invalid_schema
-from moldau.registry.formats import SCHEMA_TYPES, ParsedSchema, ReferencedText, parse
-from moldau.registry.formats.errors import SchemaError
 from moldau.registry.store.state import RegistryState, SchemaVersion
+from moldau.serialization.registry_client import SchemaReference
+from moldau.serialization.schemas import SCHEMA_TYPES, ParsedSchema, ReferencedText, parse
+from moldau.serialization.schemas.errors import SchemaError
 
 CACHE_MAX = 1000
 DEPTH_MAX = 100  # of transitive references
@@ -31,7 +31,7 @@ class SchemaParser:
     def parse(
         self, subject: str, kind: str, text: str, references: Sequence[SchemaReference] = (), *, strict: bool = True
     ) -> ParsedSchema:
-        """References are resolved in the context of `subject`. `strict`: see `formats.parse`. Raises RegistryError."""
+        """References are resolved in the context of `subject`. `strict`: see `serialization.schemas.parse`. Raises RegistryError."""
         if kind not in SCHEMA_TYPES:
             raise invalid_schema(f"{kind!r} is not a schema type; use AVRO, JSON or PROTOBUF")
         key = kind, text, tuple(self._resolved(subject, references)), strict

@@ -16,9 +16,9 @@ from functools import cached_property
 from typing import Any
 
 from moldau.registry import subjects
-from moldau.registry.client import SchemaReference
 from moldau.registry.store.records import KeyType, SchemasKey, encode, parse_key, parse_value
 from moldau.registry.subjects import ANY_CONTEXT, DEFAULT_CONTEXT, GLOBAL_CONTEXT, QualifiedSubject, context_of
+from moldau.serialization.registry_client import SchemaReference
 
 logger = logging.getLogger("moldau.registry")
 

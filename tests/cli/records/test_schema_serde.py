@@ -14,8 +14,8 @@ from moldau.cli.main import run
 from moldau.cli.records.formatters import as_json
 from moldau.cli.records.schema_serde import SchemaDeserializer, SchemaSerializer
 from moldau.client import config
-from moldau.registry.client import RegistryClient
-from moldau.registry.formats.errors import SchemaError
+from moldau.serialization.registry_client import RegistryClient
+from moldau.serialization.schemas.errors import SchemaError
 from tests.support.cli.fake_client import FakeConnection, FakeMessage, FakeTopic, fake_connection
 from tests.support.registry.memory_registry import MemoryTopic
 from tests.support.registry.registry_api import Api

@@ -8,9 +8,9 @@ import pytest
 
 from moldau.console.errors import PageError
 from moldau.console.forms.schema_encoding import encode
-from moldau.registry.client import RegisteredSchema, RegistryClient
-from moldau.registry.formats import parse
-from moldau.registry.formats.errors import SchemaError
+from moldau.serialization.registry_client import RegisteredSchema, RegistryClient
+from moldau.serialization.schemas import parse
+from moldau.serialization.schemas.errors import SchemaError
 from tests.support.console.full_stack import ORDER
 
 

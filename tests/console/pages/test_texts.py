@@ -18,9 +18,9 @@ from moldau.client.admin.users import delete_user, set_password
 from moldau.client.config import Connection
 from moldau.client.connect_rest import ConnectClient
 from moldau.console.forms import produce_form
-from moldau.registry.client import RegistryClient
 from moldau.security.acl import AclBinding, AclFilter, AclOperation, AclPermissionType, AclResourceType, PatternType
 from moldau.security.sasl.scram import ScramMechanism
+from moldau.serialization.registry_client import RegistryClient
 from tests.console.pages.conftest import Full
 from tests.support.wire.topic_admin import make_topic
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from moldau.console.records.filter_expressions import InvalidFilter, compile_expression
-from moldau.registry.formats import exact_json
+from moldau.serialization.schemas import exact_json
 
 NAMES = {
     "key": "k1",

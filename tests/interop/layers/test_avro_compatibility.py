@@ -9,8 +9,8 @@ from random import Random
 
 import pytest
 
-from moldau.registry.formats.avro import AvroSchema
-from moldau.registry.formats.errors import SchemaError
+from moldau.serialization.schemas.avro import AvroSchema
+from moldau.serialization.schemas.errors import SchemaError
 from tests.support import foreign
 from tests.support.registry.avro_schemas import Endless, SchemaMaker, ValueMaker, changed
 

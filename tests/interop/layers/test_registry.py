@@ -26,8 +26,8 @@ from google.protobuf import descriptor_pool, message_factory, timestamp_pb2
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 
 from moldau.core.base.errors import MoldauError
-from moldau.registry.client import RegistryClient
-from moldau.registry.deserializer import SchemaDecoder
+from moldau.serialization.registry_client import RegistryClient
+from moldau.serialization.schema_decoder import SchemaDecoder
 from tests.interop.conftest import NewTopic
 from tests.support import foreign
 from tests.support.brokers.process import BrokerProcess

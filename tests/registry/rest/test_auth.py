@@ -16,7 +16,6 @@ import pytest
 from moldau.client.admin.acls import create_acls
 from moldau.client.admin.users import set_password
 from moldau.client.config import Connection
-from moldau.registry.client import RegistryClient, RegistryRejected, SchemaReference
 from moldau.registry.errors import HIDDEN_REASONS, RegistryError
 from moldau.registry.rest.auth import BrokerAuthenticator
 from moldau.registry.server import RegistryServer, RegistrySettings
@@ -24,6 +23,7 @@ from moldau.registry.store.topic import ensure_topic
 from moldau.security import acl_text
 from moldau.security.acl import AclOperation
 from moldau.security.sasl.scram import ScramMechanism
+from moldau.serialization.registry_client import RegistryClient, RegistryRejected, SchemaReference
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import refusing_port
 from tests.support.registry.memory_registry import MemoryTopic

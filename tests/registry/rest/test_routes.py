@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from moldau.registry.client import RegistryClient
 from moldau.registry.errors import RegistryError
 from moldau.security.acl import AclOperation
+from moldau.serialization.registry_client import RegistryClient
 from tests.support.registry.memory_registry import MemoryLeader, MemoryTopic
 from tests.support.registry.registry_api import Api
 

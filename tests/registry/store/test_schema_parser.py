@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.registry.client import SchemaReference
 from moldau.registry.errors import RegistryError
 from moldau.registry.store.schema_parser import DEPTH_MAX, SchemaParser
+from moldau.serialization.registry_client import SchemaReference
 from tests.support.registry.memory_registry import MemoryTopic
 
 

@@ -18,11 +18,11 @@ from moldau.connect.runtime.config import WorkerSettings
 from moldau.connect.runtime.rest import RestApi as ConnectApi
 from moldau.connect.runtime.worker import ConnectWorker
 from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
-from moldau.registry.client import RegistryClient
 from moldau.registry.leader.election import LeaderElection
 from moldau.registry.rest.auth import AllowAll
 from moldau.registry.rest.routes import RegistryRestApi
 from moldau.registry.store.topic import SchemasTopic
+from moldau.serialization.registry_client import RegistryClient
 from moldau.worker.rest_server import RestServer
 from tests.support.apps.connect_rig import QUICK, until
 from tests.support.brokers.ports import free_port

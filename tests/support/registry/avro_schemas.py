@@ -9,7 +9,7 @@ import copy
 from random import Random
 from typing import Any
 
-from moldau.registry.formats.avro.codec import is_unambiguous
+from moldau.serialization.schemas.avro.codec import is_unambiguous
 
 PRIMITIVES = ("null", "boolean", "int", "long", "float", "double", "bytes", "string")
 LOGICAL = (

@@ -1,0 +1,1 @@
+"""Formats of record keys and values, and the client of schema registries."""

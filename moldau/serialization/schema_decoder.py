@@ -1,0 +1,165 @@
+"""Decodes record keys and values written by Confluent's serializers.
+
+The schema id precedes the data, or is in a record header.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+import uuid
+from collections import OrderedDict
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, NamedTuple
+
+from moldau.core.base.errors import MoldauError
+from moldau.serialization.registry_client import (
+    RegisteredSchema,
+    RegistryClient,
+    RegistryRejected,
+    RegistryUnreachable,
+    SchemaReference,
+)
+from moldau.serialization.schemas import ParsedSchema, ReferencedText, parse
+from moldau.serialization.schemas.errors import SchemaError
+
+logger = logging.getLogger("moldau.registry")
+
+BY_ID, BY_GUID = 0, 1  # the first byte
+ID_BYTES, GUID_BYTES = 5, 17  # including the first byte
+KEY_HEADER, VALUE_HEADER = "__key_schema_id", "__value_schema_id"
+
+SCHEMAS_MAX = 1000  # in the cache
+RETRY_S = 5.0  # before an unreachable registry is tried again
+UNKNOWN_S = 60.0  # before an unknown id is looked up again
+REFERENCES_MAX = 1000  # of one schema, including transitive ones
+
+Headers = Mapping[str, bytes | str | None] | Iterable[tuple[str, bytes | str | None]]
+
+
+class SchemaFrame(NamedTuple):
+    """A payload and the id of its schema."""
+
+    schema: int | str  # an id, or a GUID
+    payload: bytes
+
+
+class DecodedValue(NamedTuple):
+    """`problem` says why there is no value: the registry is unreachable, the schema unknown, or the data invalid."""
+
+    value: Any
+    schema_id: int | str
+    kind: str  # AVRO, JSON or PROTOBUF; empty where the schema is unknown
+    problem: str = ""
+
+
+class _FailedLookup(NamedTuple):
+    """A failed schema lookup, cached until `until_s`."""
+
+    problem: str
+    until_s: float
+
+
+def frame(data: bytes, headers: Headers | None = None, *, is_key: bool = False) -> SchemaFrame | None:
+    """Split off the schema id that a serializer added; None if there is none."""
+    if headers:
+        pairs = headers.items() if isinstance(headers, Mapping) else headers
+        name = KEY_HEADER if is_key else VALUE_HEADER
+        marked = next((value for key, value in pairs if key == name and isinstance(value, bytes)), None)
+        found = _split_schema_id(marked) if marked is not None else None
+        if found is not None and not found.payload:
+            return SchemaFrame(found.schema, data)
+    return _split_schema_id(data)
+
+
+def _split_schema_id(data: bytes) -> SchemaFrame | None:
+    if len(data) >= ID_BYTES and data[0] == BY_ID:
+        return SchemaFrame(int.from_bytes(data[1:ID_BYTES], "big"), data[ID_BYTES:])
+    if len(data) >= GUID_BYTES and data[0] == BY_GUID:
+        return SchemaFrame(str(uuid.UUID(bytes=data[1:GUID_BYTES])), data[GUID_BYTES:])
+    return None
+
+
+class SchemaDecoder:
+    """Decodes with the schemas of one registry, which it caches. Thread-safe."""
+
+    def __init__(self, client: RegistryClient, now_s: Callable[[], float] = time.monotonic) -> None:
+        self._client = client
+        self._now_s = now_s
+        self._schemas: OrderedDict[int | str, ParsedSchema | _FailedLookup] = OrderedDict()
+        self._lock = threading.Lock()
+        self._outage: _FailedLookup | None = None
+
+    def decode(
+        self, data: bytes | None, headers: Headers | None = None, *, is_key: bool = False
+    ) -> DecodedValue | None:
+        """None if `data` has no schema id. Never raises: see `DecodedValue.problem`."""
+        found = None if data is None else frame(data, headers, is_key=is_key)
+        if found is None:
+            return None
+        schema = self._schema(found.schema)
+        if isinstance(schema, _FailedLookup):
+            return DecodedValue(None, found.schema, "", schema.problem)
+        try:
+            return DecodedValue(schema.decode(found.payload), found.schema, schema.kind)
+        except (ValueError, MoldauError) as error:  # SchemaError is a ValueError
+            return DecodedValue(
+                None, found.schema, schema.kind, f"the data does not fit schema {found.schema}: {error}"
+            )
+
+    def _schema(self, name: int | str) -> ParsedSchema | _FailedLookup:
+        with self._lock:
+            known = self._schemas.get(name)
+            if known is not None and not (isinstance(known, _FailedLookup) and known.until_s <= self._now_s()):
+                self._schemas.move_to_end(name)
+                return known
+            if self._outage is not None and self._outage.until_s > self._now_s():
+                return self._outage
+        loaded = self._load(name)
+        with self._lock:
+            if loaded is not self._outage:
+                self._schemas[name] = loaded
+                self._schemas.move_to_end(name)
+                if len(self._schemas) > SCHEMAS_MAX:
+                    self._schemas.popitem(last=False)
+        return loaded
+
+    def _load(self, name: int | str) -> ParsedSchema | _FailedLookup:
+        try:
+            found = self._client.schema(name) if isinstance(name, int) else self._client.schema_by_guid(name)
+            schema = parse(found.kind, found.text, fetch_references(self._client, found), strict=False)
+        except RegistryUnreachable as error:
+            with self._lock:
+                if self._outage is None:  # log once per outage
+                    logger.warning("records are shown without their schemas: %s", error)
+                self._outage = _FailedLookup(str(error), self._now_s() + RETRY_S)
+                return self._outage
+        except RegistryRejected as error:
+            return _FailedLookup(f"schema {name}: {error}", self._now_s() + UNKNOWN_S)
+        except (ValueError, MoldauError) as error:
+            return _FailedLookup(f"schema {name} cannot be read: {error}", self._now_s() + UNKNOWN_S)
+        with self._lock:
+            self._outage = None
+        return schema
+
+
+def fetch_references(client: RegistryClient, schema: RegisteredSchema) -> list[ReferencedText]:
+    """All schemas that `schema` references, dependencies first. Raises what the client raises."""
+    found: dict[str, ReferencedText] = {}
+    asked: set[SchemaReference] = set()
+
+    def follow(references: Iterable[SchemaReference]) -> None:
+        for each in references:
+            if each in asked:
+                continue
+            if len(asked) >= REFERENCES_MAX:
+                raise SchemaError(f"it needs more than {REFERENCES_MAX} other schemas")
+            asked.add(each)
+            # A soft-deleted version still describes the data written with it.
+            other = client.version(each.subject, each.version, deleted=True)
+            follow(other.references)
+            found.setdefault(each.name, ReferencedText(each.name, other.text))
+
+    follow(schema.references)
+    return list(found.values())

@@ -1,0 +1,60 @@
+"""Avro schemas: parsing, their texts, compatibility, and the binary encoding of their values."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import cached_property
+from typing import Any
+
+from moldau.serialization.schemas import json_text
+from moldau.serialization.schemas.avro.codec import AvroCodec
+from moldau.serialization.schemas.avro.parser import AvroParser
+from moldau.serialization.schemas.avro.printer import as_json
+from moldau.serialization.schemas.avro.resolution import incompatibilities
+from moldau.serialization.schemas.avro.types import AvroRecord
+from moldau.serialization.schemas.errors import SchemaError, limit_recursion
+
+
+class AvroSchema:
+    """One schema with the texts it refers to."""
+
+    kind = "AVRO"
+
+    @limit_recursion
+    def __init__(self, text: str, references: Sequence[tuple[str, str]] = (), *, strict: bool = True) -> None:
+        parser = AvroParser(strict=False)
+        for name, referred in references:
+            try:
+                parser.parse(json_text.read(referred))
+            except SchemaError as error:
+                raise SchemaError(f"in the reference {name}: {error}") from None
+        self._referred = frozenset(parser.named)
+        parser.strict = strict
+        self.type = parser.parse(json_text.read(text))
+        self.text = json_text.write(as_json(self.type, self._referred))
+
+    @property
+    def fields(self) -> list[str]:
+        return [field.name for field in self.type.fields] if isinstance(self.type, AvroRecord) else []
+
+    @limit_recursion
+    def normalized(self) -> str:
+        return json_text.write(as_json(self.type, self._referred, normal=True))
+
+    @limit_recursion
+    def formatted(self, form: str) -> str:
+        return json_text.write(as_json(self.type)) if form == "resolved" else self.text
+
+    @limit_recursion
+    def incompatibilities(self, writer: AvroSchema, *, lenient: bool = False) -> list[str]:  # noqa: ARG002
+        return incompatibilities(self.type, writer.type)
+
+    @cached_property
+    def _codec(self) -> AvroCodec:
+        return AvroCodec(self.type)
+
+    def decode(self, payload: bytes) -> Any:
+        return self._codec.decode(payload)
+
+    def encode(self, value: Any) -> bytes:
+        return self._codec.encode(value)

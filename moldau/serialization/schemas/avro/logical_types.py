@@ -1,0 +1,169 @@
+"""Dates, times, decimals and UUIDs of Avro as text that JSON can carry, and back.
+
+Every stored number has a text: years may have more than four digits ("+12345-01-01", as ISO 8601 extends them).
+"""
+
+from __future__ import annotations
+
+import decimal
+import re
+import uuid
+from collections.abc import Callable
+from typing import Any, Final, NamedTuple
+
+from moldau.serialization.schemas.avro.types import AvroFixed, AvroType
+
+_UNITS: Final = {"millis": 3, "micros": 6, "nanos": 9}
+_DATE: Final = re.compile(r"([+-]?\d{4,16})-(\d\d)-(\d\d)")
+_TIME: Final = re.compile(r"(-?)(\d{2,7}):(\d\d)(?::(\d\d)(?:\.(\d{1,9}))?)?")
+_ZONE: Final = re.compile(r"Z|([+-])(\d\d):?(\d\d)")
+_DAYS_IN_MONTH: Final = (31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31)
+# Decimals keep all their digits whatever the context of the process says.
+_EXACT: Final = decimal.Context(prec=decimal.MAX_PREC, Emax=decimal.MAX_EMAX, Emin=decimal.MIN_EMIN)
+_MAX_DIGITS: Final = 4000
+
+
+class LogicalConversion(NamedTuple):
+    """`show` converts a stored value to text; `store` converts back, and raises ValueError for invalid text."""
+
+    show: Callable[[Any], Any]
+    store: Callable[[Any], Any]
+
+
+def conversion(type_: AvroType) -> LogicalConversion | None:
+    """How values of a logical type are shown; None for plain types."""
+    match type_.logical:
+        case None:
+            return None
+        case "date":
+            return LogicalConversion(_show_date, _store_date)
+        case "uuid":
+            return LogicalConversion(_show_uuid, _store_uuid) if isinstance(type_, AvroFixed) else None
+        case "decimal":
+            return _decimals(type_.properties.get("scale", 0), type_.size if isinstance(type_, AvroFixed) else None)
+        case "duration" | "big-decimal":
+            return None
+        case name:
+            kind, _, unit = name.rpartition("-")
+            digits = _UNITS[unit]
+            if kind == "time":
+                return LogicalConversion(
+                    lambda ticks: _show_time(ticks, digits), lambda text: _store_time(text, digits)
+                )
+            zone = "Z" if kind == "timestamp" else ""
+            return LogicalConversion(
+                lambda ticks: _show_timestamp(ticks, digits, zone), lambda text: _store_timestamp(text, digits, zone)
+            )
+
+
+def _show_date(days: int) -> str:
+    """A date in the proleptic Gregorian calendar. Years start in March here, so leap days come last."""
+    era, day = divmod(days + 719_468, 146_097)
+    year = (day - day // 1_460 + day // 36_524 - day // 146_096) // 365
+    day -= 365 * year + year // 4 - year // 100
+    month = (5 * day + 2) // 153
+    day -= (153 * month + 2) // 5 - 1
+    year += era * 400 + (month >= 10)
+    month += 3 if month < 10 else -9
+    shown = f"{year:04}" if 0 <= year <= 9999 else f"{year:+05}"
+    return f"{shown}-{month:02}-{day:02}"
+
+
+def _store_date(text: Any) -> int:
+    if isinstance(text, int) and not isinstance(text, bool):
+        return text
+    found = _DATE.fullmatch(text) if isinstance(text, str) else None
+    if found is None:
+        raise ValueError('a date like "2024-01-31"')
+    year, month, day = map(int, found.groups())
+    leap = month == 2 and year % 4 == 0 and (year % 100 != 0 or year % 400 == 0)
+    if not 1 <= month <= 12 or not 1 <= day <= _DAYS_IN_MONTH[month - 1] + leap:
+        raise ValueError("a date of the calendar")
+    year -= month <= 2
+    of_year = (153 * (month - 3 if month > 2 else month + 9) + 2) // 5 + day - 1
+    return 365 * year + year // 4 - year // 100 + year // 400 + of_year - 719_468
+
+
+def _show_time(ticks: int, digits: int) -> str:
+    seconds, rest = divmod(abs(ticks), 10**digits)
+    sign = "-" if ticks < 0 else ""
+    return f"{sign}{seconds // 3600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}.{rest:0{digits}}"
+
+
+def _store_time(text: Any, digits: int) -> int:
+    if isinstance(text, int) and not isinstance(text, bool):
+        return text
+    found = _TIME.fullmatch(text) if isinstance(text, str) else None
+    if found is None:
+        raise ValueError('a time like "12:30:00.000"')
+    hour, minute, second = (int(part or 0) for part in found.groups()[1:4])
+    fraction = (found[5] or "").ljust(9, "0")
+    if minute > 59 or second > 59:
+        raise ValueError("a time of the day")
+    if int(fraction[digits:] or 0):
+        raise ValueError(f"a time with at most {digits} decimals")
+    ticks: int = (hour * 3600 + minute * 60 + second) * 10**digits + int(fraction[:digits])
+    return -ticks if found[1] else ticks
+
+
+def _show_timestamp(ticks: int, digits: int, zone: str) -> str:
+    days, rest = divmod(ticks, 86_400 * 10**digits)
+    return f"{_show_date(days)}T{_show_time(rest, digits)}{zone}"
+
+
+def _store_timestamp(text: Any, digits: int, zone: str) -> int:
+    if isinstance(text, int) and not isinstance(text, bool):
+        return text
+    example = f'a time like "2024-01-31T12:30:00{zone}"'
+    if not isinstance(text, str):
+        raise ValueError(example)
+    date, _, rest = text.replace(" ", "T", 1).partition("T")
+    found = re.match(r"[\d:.]+", rest)
+    offset = _ZONE.fullmatch(rest, found.end()) if found else None
+    if found is None or (offset is None) != (not zone) or (offset is None and found.end() < len(rest)):
+        raise ValueError(example)
+    of_day = _store_time(found[0], digits)
+    if of_day >= 86_400 * 10**digits:
+        raise ValueError("a time of the day")
+    minutes = int(offset[1] + "1") * (int(offset[2]) * 60 + int(offset[3])) if offset and offset[1] else 0
+    ticks: int = (_store_date(date) * 86_400 - minutes * 60) * 10**digits + of_day
+    return ticks
+
+
+def _show_uuid(data: bytes) -> str:
+    return str(uuid.UUID(bytes=data))
+
+
+def _store_uuid(text: Any) -> bytes:
+    try:
+        return uuid.UUID(text).bytes
+    except (ValueError, AttributeError, TypeError):
+        raise ValueError('a UUID like "123e4567-e89b-12d3-a456-426614174000"') from None
+
+
+def _decimals(scale: int, size: int | None) -> LogicalConversion:
+    def show(data: bytes) -> str:
+        if len(data) * 3 > _MAX_DIGITS:
+            return data.decode("latin-1")
+        digits = str(abs(number := int.from_bytes(data, "big", signed=True))).rjust(scale + 1, "0")
+        whole, fraction = (digits[:-scale], "." + digits[-scale:]) if scale else (digits, "")
+        return ("-" if number < 0 else "") + whole + fraction
+
+    def store(value: Any) -> bytes:
+        try:
+            if isinstance(value, bool) or len(str(value)) > _MAX_DIGITS:
+                raise ValueError
+            number = decimal.Decimal(str(value))
+            shifted = number.scaleb(scale, _EXACT)
+            if not number.is_finite() or number.adjusted() > _MAX_DIGITS or shifted != shifted.to_integral_value():
+                raise ValueError
+            whole = int(shifted)
+        except (ValueError, ArithmeticError):
+            raise ValueError(f'a decimal like "12.5" with at most {scale} decimals') from None
+        length = size if size is not None else (whole if whole >= 0 else ~whole).bit_length() // 8 + 1
+        try:
+            return whole.to_bytes(length, "big", signed=True)
+        except OverflowError:
+            raise ValueError(f"a decimal that fits {size} bytes") from None
+
+    return LogicalConversion(show, store)

@@ -1,0 +1,123 @@
+"""The JSON of Avro types with the order of keys that Java's Avro prints: the text under which registries store them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from moldau.serialization.schemas.avro.defaults import typed
+from moldau.serialization.schemas.avro.types import (
+    PRIMITIVES,
+    AvroArray,
+    AvroEnum,
+    AvroFixed,
+    AvroMap,
+    AvroName,
+    AvroRecord,
+    AvroType,
+    AvroUnion,
+    NamedType,
+)
+
+_KINDS = frozenset((*PRIMITIVES, "record", "enum", "array", "map", "union", "fixed"))
+_FIRST_OF_LOGICAL = ("logicalType", "precision", "scale")
+
+
+def as_json(type_: AvroType, known: Iterable[str] = (), *, normal: bool = False) -> Any:
+    """The JSON value of a schema; the types named in `known` are defined elsewhere.
+
+    `normal` normalizes the order of properties and aliases, empty docs and the notation of numbers.
+    """
+    return _AvroPrinter(set(known), normal=normal).print(type_, None)
+
+
+def same_definition(one: NamedType, other: NamedType) -> bool:
+    """Whether two definitions of one name say the same, docs and aliases aside; types inside them count by name."""
+    first, second = (
+        _AvroPrinter(_AllBut(type_.name.full), described=False).print(type_, None) for type_ in (one, other)
+    )
+    return bool(first == second)
+
+
+class _AllBut(set[str]):
+    """Every name is known, except one that was not added yet."""
+
+    def __init__(self, name: str) -> None:
+        super().__init__()
+        self._name = name
+
+    def __contains__(self, name: object) -> bool:
+        return name != self._name or super().__contains__(name)
+
+
+class _AvroPrinter:
+    def __init__(self, known: set[str], *, normal: bool = False, described: bool = True) -> None:
+        self._known = known
+        self._normal = normal
+        self._described = described
+
+    def print(self, type_: AvroType, space: str | None) -> Any:
+        match type_:
+            case AvroUnion():
+                return [self.print(branch, space) for branch in type_.branches]
+            case AvroArray():
+                return {"type": "array", "items": self.print(type_.items, space), **self._properties(type_)}
+            case AvroMap():
+                return {"type": "map", "values": self.print(type_.values, space), **self._properties(type_)}
+            case NamedType():
+                return self._named(type_, space)
+        return {"type": type_.kind, **self._properties(type_)} if type_.properties else type_.kind
+
+    def _named(self, type_: NamedType, space: str | None) -> Any:
+        name = type_.name
+        if name.full in self._known:
+            return _reference(name, space)
+        self._known.add(name.full)
+        node: dict[str, Any] = {"type": type_.kind, "name": name.short}
+        if name.space != (space or ""):
+            node["namespace"] = name.space
+        if self._described and type_.doc is not None and not (self._normal and not type_.doc):
+            node["doc"] = type_.doc
+        match type_:
+            case AvroRecord():
+                if type_.is_error and not self._normal:
+                    node["type"] = "error"
+                node["fields"] = [self._field(field, name.space) for field in type_.fields]
+            case AvroEnum():
+                node["symbols"] = type_.symbols
+                if type_.default is not None:
+                    node["default"] = type_.default
+            case AvroFixed():
+                node["size"] = type_.size
+        node.update(self._properties(type_))
+        if self._described and type_.aliases:
+            aliases = sorted(type_.aliases, key=lambda alias: alias.full) if self._normal else type_.aliases
+            node["aliases"] = [_reference(alias, name.space) for alias in aliases]
+        return node
+
+    def _field(self, field: Any, space: str) -> dict[str, Any]:
+        node = {"name": field.name, "type": self.print(field.type, space)}
+        if self._described and field.doc is not None:
+            node["doc"] = field.doc
+        if field.has_default:
+            node["default"] = typed(field.type, field.default) if self._normal else field.default
+        if field.order != "ascending":
+            node["order"] = field.order
+        if self._described and field.aliases:
+            node["aliases"] = sorted(field.aliases) if self._normal else field.aliases
+        node.update(dict(sorted(field.properties.items())) if self._normal else field.properties)
+        return node
+
+    def _properties(self, type_: AvroType) -> dict[str, Any]:
+        if not self._normal:
+            return type_.properties
+        ordered = dict(sorted(type_.properties.items()))
+        if type_.logical is None:
+            return ordered
+        first = _FIRST_OF_LOGICAL if type_.logical == "decimal" else _FIRST_OF_LOGICAL[:1]
+        return {key: ordered[key] for key in first if ordered.get(key, 0) != 0} | ordered
+
+
+def _reference(name: AvroName, space: str | None) -> str:
+    """A known name where `space` is the namespace; a type called like one of Avro's own keeps its namespace."""
+    return name.short if name.space == (space or "") and name.short not in _KINDS else name.full

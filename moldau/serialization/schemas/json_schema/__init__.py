@@ -1,0 +1,85 @@
+"""JSON Schemas of drafts 4 to 2020-12: parsing, their texts, compatibility, and their values."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from typing import Any
+
+from moldau.serialization.schemas import exact_json, json_text
+from moldau.serialization.schemas.errors import SchemaError, excerpt, limit_recursion
+from moldau.serialization.schemas.json_schema.comparison import incompatibilities
+from moldau.serialization.schemas.json_schema.documents import SchemaDocument
+from moldau.serialization.schemas.json_schema.validation import validation_error
+
+
+class JsonSchema:
+    """One schema with the texts it refers to. Without "$schema" it is read as draft 7, as Confluent does."""
+
+    kind = "JSON"
+
+    @limit_recursion
+    def __init__(self, text: str, references: Sequence[tuple[str, str]] = ()) -> None:
+        self.document = SchemaDocument(json_text.read(text), references)
+        self.text = json_text.write(self.document.contents)
+
+    @property
+    def fields(self) -> list[str]:
+        contents = self.document.contents
+        return list(contents.get("properties", ())) if isinstance(contents, dict) else []
+
+    @limit_recursion
+    def normalized(self) -> str:
+        return json_text.write(_sorted(self.document.contents))
+
+    @limit_recursion
+    def formatted(self, form: str) -> str:
+        """ "resolved" puts the texts that are referred to into the schema, under the names that it uses for them."""
+        contents, others = self.document.contents, self.document.others
+        if form != "resolved" or not others or not isinstance(contents, dict):
+            return self.text
+        key = "$defs" if self.document.is_new else "definitions"
+        own = contents.get(key, {})
+        name_key = "id" if "draft-04" in str(contents.get("$schema")) else "$id"
+        added = {
+            name: {name_key: name} | other if isinstance(other, dict) else other
+            for name, other in others.items()
+            if name not in own
+        }
+        return json_text.write(contents | {key: own | added})
+
+    @limit_recursion
+    def incompatibilities(self, writer: JsonSchema, *, lenient: bool = False) -> list[str]:
+        return incompatibilities(self.document.root, writer.document.root, lenient=lenient)
+
+    @limit_recursion
+    def decode(self, payload: bytes) -> Any:
+        try:
+            return json.loads(payload, parse_constant=str, parse_float=exact_json.number, object_pairs_hook=_object)
+        except ValueError as error:
+            raise SchemaError(f"the data is not valid JSON: {excerpt(str(error), 200)}") from None
+
+    @limit_recursion
+    def encode(self, value: Any) -> bytes:
+        try:
+            data = exact_json.dumps_spaced(value).encode()
+        except (ValueError, TypeError) as error:
+            raise SchemaError(f"not valid JSON: {excerpt(str(error), 200)}") from None
+        wrong = validation_error(self.document, value, len(data))
+        if wrong is not None:
+            raise SchemaError(wrong)
+        return data
+
+
+def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    """A repeated key is an error, because a dict would hide all but its last value."""
+    found = dict(pairs)
+    if len(found) < len(pairs):
+        raise ValueError("an object has the same key twice")
+    return found
+
+
+def _sorted(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {key: _sorted(value[key]) for key in sorted(value)}
+    return [_sorted(item) for item in value] if isinstance(value, list) else value

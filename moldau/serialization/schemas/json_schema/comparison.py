@@ -1,0 +1,514 @@
+"""Whether every value that one JSON Schema allows is allowed by another.
+
+The writer's schema is flattened into a set of schemas that all apply, with one set per alternative; every constraint of
+the reader must follow from each set. What cannot be proved counts as incompatible. The names of the differences are
+those of Confluent's registry where it has one, and so are two exceptions: a new required property may have a default,
+and data that could match two branches of `oneOf` is assumed to match one.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any, Final
+
+from moldau.serialization.schemas import limits
+from moldau.serialization.schemas.errors import SchemaError, excerpt
+from moldau.serialization.schemas.json_schema import constraints, discriminators
+from moldau.serialization.schemas.json_schema.documents import REF_KEYWORDS, SchemaNode
+from moldau.serialization.schemas.json_schema.equivalence import SchemaEquivalence
+from moldau.serialization.schemas.json_schema.patterns import compiled
+
+# Keywords that are compared as a whole: they hold where the writer has the same.
+_OPAQUE: Final = {
+    "array": ("contains", "unevaluatedItems"),
+    "object": ("dependencies", "dependentRequired", "dependentSchemas", "propertyNames", "unevaluatedProperties"),
+}
+# Each entry of these is a separate constraint.
+_BY_NAME: Final = ("dependencies", "dependentRequired", "dependentSchemas")
+_CLOSED: Final = '"additionalProperties": false'
+
+
+def incompatibilities(reader: SchemaNode, writer: SchemaNode, *, lenient: bool = False) -> list[str]:
+    """Why `reader` rejects values that `writer` allowed; empty if it accepts them all.
+
+    `lenient`: producers write only properties that their schema names, and consumers skip those that theirs does not.
+    """
+    return list(dict.fromkeys(_JsonSchemaComparison(lenient).check((writer,), reader, "#")))
+
+
+class _JsonSchemaComparison:
+    def __init__(self, lenient: bool) -> None:
+        self.lenient = lenient
+        self._found: dict[tuple[int, frozenset[int]], list[str]] = {}
+        self._cost = 0
+        self._sameness = SchemaEquivalence()
+        # Derived schemas, cached per purpose so that their identity is stable.
+        self._made: dict[tuple[int, str], dict[str, Any]] = {}
+        self._marks: dict[int, tuple[discriminators.Discriminators, discriminators.Discriminators]] = {}
+
+    def check(self, written: Iterable[SchemaNode], reader: SchemaNode, path: str) -> list[str]:
+        """The differences between what all of `written` allow and `reader`. A pair that is met again inside itself has
+        none: they are found where it was met first."""
+        written = list(written)
+        if reader.schema is True or reader.schema == {} or any(self._sameness.same(node, reader) for node in written):
+            return []
+        leaves = self.flat(written)
+        if leaves is None:
+            return []
+        key = (id(reader.schema), frozenset(id(leaf.schema) for leaf in leaves))
+        known = self._found.get(key)
+        if known is not None:
+            return known[:1]
+        self._cost += 1 + len(leaves)
+        if self._cost > limits.MAX_COMPARISONS:
+            raise SchemaError(f"the schemas are too large to compare: over {limits.MAX_COMPARISONS:,} steps")
+        self._found[key] = []
+        self._found[key] = found = list(self._compare(leaves, reader, path))
+        return found
+
+    def _compare(self, leaves: list[SchemaNode], reader: SchemaNode, path: str) -> Iterator[str]:
+        if leaves and not constraints.types(leaves):
+            return
+        alternatives = list(self._alternatives(leaves))
+        if alternatives:
+            for alternative in alternatives:
+                yield from self.check(alternative, reader, path)
+            return
+        parts = self.flat([reader])
+        if parts is None:
+            yield f"TYPE_NARROWED at {path}: this schema allows no value here, the data may have one"
+            return
+        for part in parts:
+            yield from _ReaderConstraints(self, leaves, part, path).unmet()
+
+    def flat(self, nodes: Iterable[SchemaNode]) -> list[SchemaNode] | None:
+        """The schemas that hold, with references followed and `allOf` taken apart; None where no value is allowed."""
+        found: dict[int, SchemaNode] = {}
+        waiting, seen = list(nodes)[::-1], set()
+        while waiting:
+            node = waiting.pop()
+            if node.schema is False:
+                return None
+            if node.schema is True or id(node.schema) in seen:
+                continue
+            seen.add(id(node.schema))
+            refs = [node.schema[key] for key in REF_KEYWORDS if isinstance(node.schema.get(key), str)]
+            waiting += [node.target(ref) for ref in refs]
+            if refs and node.ref_hides_siblings:
+                continue
+            waiting += [node.at(schema) for schema in node.schema.get("allOf", ())]
+            if refs or "allOf" in node.schema:
+                node = self._without(node, (*REF_KEYWORDS, "allOf"))
+            if node.schema.keys() != {constraints.APPLIED}:
+                found[id(node.schema)] = node
+        return list(found.values())
+
+    def _alternatives(self, leaves: list[SchemaNode]) -> Iterator[list[SchemaNode]]:
+        """Expand the first anyOf, oneOf or if among the leaves: one set of schemas per branch."""
+        for index, leaf in enumerate(leaves):
+            others = leaves[:index] + leaves[index + 1 :]
+            for key in ("anyOf", "oneOf"):
+                if key in leaf.schema:
+                    rest = self._without(leaf, (key,))
+                    yield from ([*others, rest, leaf.at(branch)] for branch in leaf.schema[key])
+                    return
+            if "if" in leaf.schema:
+                rest = self._without(leaf, ("if",))
+                yield [*others, rest, leaf.at(leaf.schema["if"]), leaf.at(leaf.schema.get("then", True))]
+                yield [*others, rest, leaf.at(leaf.schema.get("else", True))]
+                return
+
+    def _without(self, node: SchemaNode, keys: tuple[str, ...]) -> SchemaNode:
+        purpose = keys[-1]
+        made = self._made.get((id(node.schema), purpose))
+        if made is None:
+            made = {name: value for name, value in node.schema.items() if name not in keys} | {
+                constraints.APPLIED: True
+            }
+            self._made[id(node.schema), purpose] = made
+            # The original must live as long as its id() is used as a key.
+            self._made[id(made), "kept"] = node.schema
+        return node.at(made)
+
+    def discriminators_of(
+        self, branch: SchemaNode
+    ) -> tuple[discriminators.Discriminators, discriminators.Discriminators]:
+        """The discriminators of a branch, as a writer and as a reader."""
+        if id(branch.schema) not in self._marks:
+            leaves = self.flat([branch]) or []
+            self._marks[id(branch.schema)] = discriminators.of_writer(leaves), discriminators.of_reader(leaves)
+        return self._marks[id(branch.schema)]
+
+    def of_type(self, node: SchemaNode, name: str) -> SchemaNode:
+        """A schema that allows one type, for telling alternatives apart."""
+        return node.at(self._made.setdefault((0, name), _only(name)))
+
+    def any_of(self, node: SchemaNode, schemas: Sequence[Any], purpose: str) -> SchemaNode:
+        return node.at(self._made.setdefault((id(node.schema), purpose), {"anyOf": list(schemas)}))
+
+    def same_entries(self, leaves: list[SchemaNode], part: SchemaNode, key: str) -> bool:
+        """Whether the writer has each entry of a keyword whose value is an object, or demands more names by it."""
+
+        def has(leaf: SchemaNode, name: str) -> bool:
+            theirs, ours = leaf.schema.get(key, {}), part.schema[key][name]
+            if name not in theirs:
+                return False
+            if isinstance(ours, list) and isinstance(theirs[name], list):
+                return set(ours) <= set(theirs[name])
+            return self._sameness.same(leaf.at(theirs[name]), part.at(ours))
+
+        return all(any(has(leaf, name) for leaf in leaves) for name in part.schema[key])
+
+    def same_keyword(self, leaves: list[SchemaNode], part: SchemaNode, key: str) -> bool:
+        return any(key in leaf.schema and self._sameness.same_keyword(leaf, part, key) for leaf in leaves)
+
+
+def _only(name: str) -> dict[str, Any]:
+    return {"type": "number", "not": {"type": "integer"}} if name == "fraction" else {"type": name}
+
+
+class _ReaderConstraints:
+    """Checks the constraints of one reader schema against the writer's set of schemas."""
+
+    def __init__(
+        self, comparison: _JsonSchemaComparison, leaves: list[SchemaNode], part: SchemaNode, path: str
+    ) -> None:
+        self._comparison = comparison
+        self._leaves = leaves
+        self._part = part
+        self._schema: dict[str, Any] = part.schema
+        self._path = path
+        self._values = constraints.values(leaves) if leaves else None
+        self._types = constraints.types(leaves) if leaves else constraints.ALL_TYPES
+
+    def unmet(self) -> Iterator[str]:
+        refused = self._types - constraints.named_types(self._schema)
+        if refused:
+            allowed = self._schema["type"]
+            shown = allowed if isinstance(allowed, str) else ", ".join(allowed)
+            yield self._difference(
+                "TYPE_NARROWED" if self._types - refused else "TYPE_CHANGED",
+                f"the data may have {_type_names(refused)}, this schema takes {shown} only",
+            )
+            if refused == self._types:
+                return
+        yield from self._listed()
+        if "integer" in self._types or "fraction" in self._types:
+            yield from self._numbers()
+        if "string" in self._types:
+            yield from self._pattern()
+        yield from self._sizes()
+        yield from self._opaque()
+        yield from self._choices()
+        if "array" in self._types:
+            yield from self._items()
+        if "object" in self._types:
+            yield from self._properties()
+
+    def _difference(self, kind: str, explanation: str, member: str = "") -> str:
+        return f"{kind} at {self._path}{member}: {explanation}"
+
+    def _listed(self) -> Iterator[str]:
+        allowed = constraints.listed(self._schema)
+        if allowed is None:
+            return
+        texts = set(map(constraints.canonical, allowed))
+        possible = self._values
+        if possible is None and self._types <= {"null", "boolean"}:
+            possible = [value for value in (None, True, False) if constraints.type_of(value) in self._types]
+        if possible is None:
+            yield self._difference(
+                "ENUM_ARRAY_ADDED", "the data may have any value, this schema takes listed ones only"
+            )
+            return
+        lost = [text for text in map(constraints.canonical, possible) if text not in texts]
+        if lost:
+            yield self._difference(
+                "ENUM_ARRAY_NARROWED", f"the data may have {excerpt(', '.join(lost), 200)}; keep them"
+            )
+
+    def _numbers(self) -> Iterator[str]:
+        schemas = [leaf.schema for leaf in self._leaves]
+        numbers = [value for value in self._values or () if constraints.type_of(value) in ("integer", "fraction")]
+        least, most = constraints.lower(self._schema), constraints.upper(self._schema)
+        if least is not None:
+            bounds = [bound for bound in map(constraints.lower, schemas) if bound] + (
+                [(min(numbers), False)] if numbers else []
+            )
+            if not any(bound >= least for bound in bounds):
+                yield self._difference("MINIMUM_INCREASED", f"the data may have numbers below {least[0]}")
+        if most is not None:
+            bounds = [bound for bound in map(constraints.upper, schemas) if bound] + (
+                [(max(numbers), False)] if numbers else []
+            )
+            if not any(bound[0] < most[0] or (bound[0] == most[0] and bound[1] >= most[1]) for bound in bounds):
+                yield self._difference("MAXIMUM_DECREASED", f"the data may have numbers above {most[0]}")
+        step = self._schema.get("multipleOf")
+        if step is not None and not (step == 1 and "fraction" not in self._types):
+            steps = [schema["multipleOf"] for schema in schemas if "multipleOf" in schema]
+            if not any(other == step or (type(other) is type(step) is int and other % step == 0) for other in steps):
+                yield self._difference(
+                    "MULTIPLE_OF_CHANGED", f"the data may have numbers that are not multiples of {step}"
+                )
+
+    def _pattern(self) -> Iterator[str]:
+        source = self._schema.get("pattern")
+        if source is None or any(leaf.schema.get("pattern") == source for leaf in self._leaves):
+            return
+        pattern = compiled(source)
+        texts = [value for value in self._values or () if isinstance(value, str)]
+        if not texts or pattern is None or not all(map(pattern.search, texts)):
+            yield self._difference(
+                "PATTERN_CHANGED",
+                f"the data may have strings that do not match {excerpt(source, 200)}; keep the pattern",
+            )
+
+    def _sizes(self) -> Iterator[str]:
+        for name, (least, most) in constraints.SIZES.items():
+            if name not in self._types:
+                continue
+            sizes = [len(value) for value in self._values or () if constraints.type_of(value) == name]
+            wanted = self._schema.get(least, 0)
+            known = [leaf.schema.get(least, 0) for leaf in self._leaves] + ([min(sizes)] if sizes else [])
+            if name == "object":
+                known += [len(set(leaf.schema.get("required") or ())) for leaf in self._leaves]
+            if wanted and max(known, default=0) < wanted:
+                yield self._difference(f"{_upper_snake(least)}_INCREASED", f"the data may have less than {wanted}")
+            wanted = self._schema.get(most)
+            known = [leaf.schema[most] for leaf in self._leaves if most in leaf.schema] + (
+                [max(sizes)] if sizes else []
+            )
+            if wanted is not None and (not known or min(known) > wanted):
+                yield self._difference(f"{_upper_snake(most)}_DECREASED", f"the data may have more than {wanted}")
+
+    def _opaque(self) -> Iterator[str]:
+        for key in (key for name, keys in _OPAQUE.items() if name in self._types for key in keys):
+            if key in self._schema and self._schema[key] not in (True, {}) and not self._has_same(key):
+                yield self._difference(
+                    f"{_upper_snake(key)}_CHANGED",
+                    f'"{key}" is new or was changed, and the data was written without that',
+                )
+
+    def _has_same(self, key: str) -> bool:
+        if key == "unevaluatedItems":
+            # A plain tail is compared like "items". Any other depends on the whole schema, which is not the same.
+            return not self._part.ref_hides_siblings and constraints.has_plain_tail(self._schema)
+        if key == "contains":
+            return self._contains_holds()
+        if key == "unevaluatedProperties":
+            # Else it is compared like additionalProperties.
+            return "additionalProperties" in self._schema or not constraints.has_applicators(self._schema)
+        if key in _BY_NAME:
+            return self._comparison.same_entries(self._leaves, self._part, key)
+        return self._comparison.same_keyword(self._leaves, self._part, key)
+
+    def _contains_holds(self) -> bool:
+        """Whether every array of the writer has enough matching items, and not too many."""
+        wanted = self._part.at(self._schema["contains"])
+        least, most = _contains_range(self._part)
+        has_enough, has_few = least == 0, most == math.inf
+        for leaf in self._leaves:
+            if "contains" not in leaf.schema:
+                continue
+            low, high = _contains_range(leaf)
+            if low >= least and not self._comparison.check([leaf.at(leaf.schema["contains"])], wanted, self._path):
+                has_enough = True
+            if high <= most and self._comparison.same_keyword([leaf], self._part, "contains"):
+                has_few = True
+        return has_enough and has_few
+
+    def _choices(self) -> Iterator[str]:
+        for key in ("anyOf", "oneOf"):
+            if key in self._schema and not self._comparison.same_keyword(self._leaves, self._part, key):
+                yield from self._choice(key, self._leaves, self._types)
+        if "not" in self._schema and not self._comparison.same_keyword(self._leaves, self._part, "not"):
+            excluded = self._schema["not"]
+            simple = _is_type(excluded)
+            before = [leaf.schema["not"] for leaf in self._leaves if _is_type(leaf.schema.get("not"))]
+            is_less = simple and any(
+                constraints.named_types(excluded) <= constraints.named_types(each) for each in before
+            )
+            if not is_less and (not simple or self._types & constraints.named_types(excluded)):
+                yield self._difference("NOT_TYPE_NARROWED", 'the data may have what this schema excludes by "not"')
+        if "if" in self._schema:
+            for key in ("then", "else"):
+                inner = self._part.at(self._schema.get(key, True))
+                yield from self._comparison.check(self._leaves, inner, f"{self._path}/{key}")
+
+    def _choice(self, key: str, leaves: list[SchemaNode], types: frozenset[str]) -> Iterator[str]:
+        branches = [self._part.at(branch) for branch in self._schema[key]]
+        data = discriminators.of_writer(leaves)
+        near = [not discriminators.differ(data, self._comparison.discriminators_of(branch)[1]) for branch in branches]
+        reasons = [
+            self._comparison.check(leaves, branch, f"{self._path}/{key}/{index}")
+            if near[index] or not any(near)
+            else ["the data is told apart"]
+            for index, branch in enumerate(branches)
+        ]
+        fitting = reasons.count([])
+        if not fitting and len(types) > 1:
+            # Each type of value may find a branch of its own.
+            for name in sorted(types):
+                yield from self._choice(key, [*leaves, self._comparison.of_type(self._part, name)], frozenset((name,)))
+        elif not fitting:
+            nearest = min((each for each, is_near in zip(reasons, near, strict=True) if is_near == any(near)), key=len)
+            kinds = _type_names(types)
+            yield self._difference(
+                "SUM_TYPE_NARROWED", f"no branch of {key} takes all {kinds} of the data; nearest: {nearest[0]}"
+            )
+        elif key == "oneOf" and (fitting > 1 or self._is_covered(branches, reasons.index([]), types)):
+            yield self._difference(
+                "SUM_TYPE_CHANGED", "the data fits more than one branch of oneOf, which allows exactly one; use anyOf"
+            )
+
+    def _is_covered(self, branches: list[SchemaNode], fitting: int, types: frozenset[str]) -> bool:
+        """Whether the branch that fits takes all that another one takes of a type: such data fits both."""
+        return any(
+            index != fitting
+            and isinstance(branch.schema, dict)
+            and types & constraints.named_types(branch.schema)
+            and not discriminators.differ(
+                self._comparison.discriminators_of(branch)[0], self._comparison.discriminators_of(branches[fitting])[1]
+            )
+            and any(
+                not self._comparison.check(data, branches[fitting], self._path) for data in self._parts(branch, types)
+            )
+            for index, branch in enumerate(branches)
+        )
+
+    def _parts(self, branch: SchemaNode, types: frozenset[str]) -> Iterator[tuple[SchemaNode, ...]]:
+        """All that a branch takes, then by the types that matter; where it has alternatives, one might have none."""
+        yield (branch,)
+        leaves = self._comparison.flat([branch]) or []
+        if leaves and not any(key in leaf.schema for leaf in leaves for key in ("anyOf", "oneOf", "if")):
+            for name in sorted(types & constraints.types(leaves)):
+                yield branch, self._comparison.of_type(self._part, name)
+
+    def _items(self) -> Iterator[str]:
+        if self._schema.get("uniqueItems") and not any(leaf.schema.get("uniqueItems") for leaf in self._leaves):
+            yield self._difference("UNIQUE_ITEMS_ADDED", "the data may have equal items")
+        first, _ = constraints.items(self._schema)
+        described = max([len(first), *(len(constraints.items(leaf.schema)[0]) for leaf in self._leaves)])
+        most = min(
+            [leaf.schema["maxItems"] for leaf in self._leaves if "maxItems" in leaf.schema], default=described + 1
+        )
+        for index in [*range(min(described, most)), *([None] if most > described else [])]:
+            (reader,) = constraints.item([self._part], index)
+            place = f"{self._path}/items" + ("" if index is None else f"/{index}")
+            yield from self._comparison.check(constraints.item(self._leaves, index), reader, place)
+
+    # Objects.
+
+    def _properties(self) -> Iterator[str]:
+        named = dict.fromkeys(name for leaf in self._leaves for name in leaf.schema.get("properties", {}))
+        ours = self._schema.get("properties", {})
+        always = {name for leaf in self._leaves for name in leaf.schema.get("required") or ()}
+        for name in dict.fromkeys((*named, *ours)):
+            if self._comparison.lenient and (name not in named or (name not in ours and name not in always)):
+                continue
+            yield from self._property(name, was_named=name in named, is_named=name in ours)
+        if not (self._comparison.lenient and constraints.additional(self._schema) is False):
+            yield from self._other_properties()
+        yield from self._required(ours)
+
+    def _property(self, name: str, *, was_named: bool, is_named: bool) -> Iterator[str]:
+        written = constraints.written_member(self._leaves, name)
+        shown = excerpt(name)
+        path = f"{self._path}/properties/{shown}"
+        reasons = [
+            reason
+            for reader in constraints.read_member(self._part, name)
+            for reason in self._comparison.check(written, reader, path)
+        ]
+        if not reasons:
+            return
+        if is_named and not was_named:
+            if all(node.schema in (True, {}) for node in written):
+                yield (
+                    f"PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL at {path}: the other schema does not name {shown}, but "
+                    f"allows any property, so the data may have {shown} with another type; properties can be added "
+                    f"where the other schema has {_CLOSED} (leaving it out means true)"
+                )
+            else:
+                yield (
+                    f"PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL at {path}: the data may have {shown} "
+                    f"as additionalProperties or patternProperties allowed it; {reasons[0]}"
+                )
+        elif was_named and not is_named:
+            if constraints.additional(self._schema) is False:
+                yield (
+                    f"PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL at {path}: the data may have {shown}, and this schema "
+                    f"has {_CLOSED}; keep the property, or allow additional ones"
+                )
+            else:
+                yield (
+                    f"PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL at {path}: the data may have "
+                    f"{shown}, which additionalProperties or patternProperties do not take; {reasons[0]}"
+                )
+        else:
+            yield from reasons
+
+    def _other_properties(self) -> Iterator[str]:
+        """Properties that neither schema names."""
+        ours = self._schema.get("patternProperties", {})
+        for source, schema in ours.items():
+            written = [self._covering(leaf, source, ours) for leaf in self._leaves]
+            path = f"{self._path}/patternProperties/{excerpt(source)}"
+            yield from self._comparison.check(written, self._part.at(schema), path)
+        reader = constraints.additional(self._schema)
+        written = [self._covering(leaf, None, ours) for leaf in self._leaves]
+        reasons = self._comparison.check(written, self._part.at(reader), f"{self._path}/additionalProperties")
+        if reasons and reader is False:
+            yield self._difference(
+                "ADDITIONAL_PROPERTIES_REMOVED",
+                f"the data may have properties that no schema names, and this schema has {_CLOSED}; "
+                "leave it out here (an open schema cannot be closed later)",
+            )
+        elif reasons:
+            yield self._difference("ADDITIONAL_PROPERTIES_NARROWED", reasons[0])
+
+    def _covering(self, leaf: SchemaNode, source: str | None, ours: dict[str, Any]) -> SchemaNode:
+        """What the writer says of names that match a pattern of the reader; for None, of names that match none."""
+        patterns = leaf.schema.get("patternProperties", {})
+        if source in patterns:
+            return leaf.at(patterns[source])
+        others = [schema for pattern, schema in patterns.items() if pattern not in ours]
+        rest = constraints.additional(leaf.schema)
+        if not others:
+            return leaf.at(rest)
+        # The reader's patterns are part of the purpose: they decide which of the writer's are left.
+        return self._comparison.any_of(leaf, [rest, *others], f"names {sorted(ours)}")
+
+    def _required(self, ours: dict[str, Any]) -> Iterator[str]:
+        required = self._schema.get("required")
+        if not isinstance(required, list):
+            return
+        present = {name for leaf in self._leaves for name in leaf.schema.get("required") or ()}
+        for name in required:
+            described = ours.get(name)
+            if name not in present and not (isinstance(described, dict) and "default" in described):
+                yield self._difference(
+                    "REQUIRED_ATTRIBUTE_ADDED",
+                    f'the data may lack {excerpt(name)}; do not require it, or give it a "default"',
+                    f"/required/{excerpt(name)}",
+                )
+
+
+def _contains_range(node: SchemaNode) -> tuple[float, float]:
+    if node.ref_hides_siblings:  # older drafts have no such bounds
+        return 1, math.inf
+    return node.schema.get("minContains", 1), node.schema.get("maxContains", math.inf)
+
+
+def _is_type(schema: Any) -> bool:
+    return isinstance(schema, dict) and schema.keys() == {"type"}
+
+
+def _upper_snake(key: str) -> str:
+    return "".join(f"_{letter}" if letter.isupper() else letter for letter in key).upper()
+
+
+def _type_names(types: Iterable[str]) -> str:
+    names = sorted("number" if name == "fraction" else name for name in types)
+    return " or ".join(name for name in dict.fromkeys(names) if not (name == "integer" and "number" in names))

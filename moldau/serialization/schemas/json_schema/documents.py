@@ -1,0 +1,117 @@
+"""JSON Schema documents: their draft, what they refer to, and the resolution of `$ref`.
+
+Nothing is fetched: a schema refers to parts of itself, to the registry's references by name, and to the drafts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, Final, NamedTuple
+from urllib.parse import urljoin
+
+import jsonschema
+from jsonschema import validators
+from jsonschema_specifications import REGISTRY as DRAFTS
+from referencing import Registry, Resource
+from referencing.exceptions import NoSuchResource, Unresolvable
+from referencing.jsonschema import DRAFT7, specification_with
+
+from moldau.serialization.schemas import json_text
+from moldau.serialization.schemas.errors import SchemaError, excerpt
+from moldau.serialization.schemas.json_schema import syntax
+
+REF_KEYWORDS: Final = ("$ref", "$dynamicRef", "$recursiveRef")
+_NEWER: Final = ("2019-09", "2020-12")
+
+
+class SchemaNode(NamedTuple):
+    """A schema inside a document, and from where its references are looked up.
+
+    `ref_hides_siblings`: up to draft 7, the keywords next to a `$ref` are ignored.
+    """
+
+    schema: Any
+    resolver: Any
+    ref_hides_siblings: bool
+
+    def at(self, schema: Any) -> SchemaNode:
+        return self._replace(schema=schema)
+
+    def target(self, ref: str) -> SchemaNode:
+        found = self.resolver.lookup(ref)
+        return self._replace(schema=found.contents, resolver=found.resolver)
+
+
+class SchemaDocument:
+    """A checked schema with the texts it refers to."""
+
+    def __init__(self, contents: Any, references: Sequence[tuple[str, str]] = ()) -> None:
+        if not isinstance(contents, dict | bool):
+            raise SchemaError(f"a JSON Schema is an object, not {excerpt(contents)}")
+        syntax.check(contents)
+        self.contents = contents
+        self.validator_class = _validator_class(contents)
+        self.is_new = any(name in self._draft for name in _NEWER)
+        self.others = {name: _referred(name, text) for name, text in references}
+        base = contents.get("$id", contents.get("id", "")) if isinstance(contents, dict) else ""
+        base = base if isinstance(base, str) else ""
+        root = self._resource(contents)
+        registry: Registry[Any] = Registry(retrieve=partial(_named, self.others, self._resource)).combine(DRAFTS)  # type: ignore[call-arg]
+        resources = [(urljoin(base, name), self._resource(other)) for name, other in self.others.items()]
+        self.registry = registry.with_resources([*resources, (base, root)])
+        self.root = SchemaNode(contents, self.registry.resolver(base), not self.is_new)
+        self._check_references(root)
+
+    @property
+    def _draft(self) -> str:
+        return str(self.validator_class.META_SCHEMA.get("$schema", ""))
+
+    def _resource(self, contents: Any) -> Resource[Any]:
+        declared = contents.get("$schema") if isinstance(contents, dict) else None
+        default = specification_with(self._draft, default=DRAFT7)
+        known = specification_with(declared, default=default) if isinstance(declared, str) else default
+        return known.create_resource(contents)
+
+    def _check_references(self, root: Resource[Any]) -> None:
+        waiting = [(root, self.root.resolver)]
+        while waiting:
+            resource, resolver = waiting.pop()
+            if isinstance(resource.contents, dict):
+                for key in REF_KEYWORDS:
+                    ref = resource.contents.get(key)
+                    if isinstance(ref, str):
+                        _check_reference(resolver.lookup, ref)
+            waiting += [(inner, resolver.in_subresource(inner)) for inner in resource.subresources()]
+
+
+def _referred(name: str, text: str) -> Any:
+    try:
+        return json_text.read(text)
+    except SchemaError as error:
+        raise SchemaError(f"in the reference {excerpt(name)}: {error}") from None
+
+
+def _validator_class(contents: Any) -> Any:
+    declared = contents.get("$schema") if isinstance(contents, dict) else None
+    if isinstance(declared, str) and "draft-03" in declared:
+        raise SchemaError('"$schema" names draft 3; drafts 4, 6, 7, 2019-09 and 2020-12 are known')
+    if not isinstance(declared, str):
+        return jsonschema.Draft7Validator
+    return validators.validator_for({"$schema": declared}, default=jsonschema.Draft7Validator)
+
+
+def _named(others: dict[str, Any], resource: Callable[[Any], Resource[Any]], uri: str) -> Resource[Any]:
+    """Find a referenced schema by name when a subschema has its own base URI."""
+    for name, contents in others.items():
+        if uri == name or uri.endswith("/" + name.lstrip("/")):
+            return resource(contents)
+    raise NoSuchResource(uri)
+
+
+def _check_reference(lookup: Callable[[str], Any], ref: str) -> None:
+    try:
+        lookup(ref)
+    except (Unresolvable, ValueError, TypeError, LookupError):
+        hint = "" if ref.startswith("#") else "; name the subject that has it in the references, with this text as name"
+        raise SchemaError(f'"$ref": "{excerpt(ref, 200)}" cannot be resolved{hint}') from None

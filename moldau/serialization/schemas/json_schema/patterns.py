@@ -1,0 +1,356 @@
+"""Matches the ECMA-262 regular expressions of JSON Schema in bounded time.
+
+Python's `re` backtracks, which can take exponential time; this engine simulates an NFA. Back references and lookbehind
+are not supported: `compiled` returns None for them.
+
+google-re2 cannot replace it: it rejects lookahead, `\\uXXXX` and counts above 1,000, all of which stored schemas may
+use, and its `.` and `\\s` differ from ECMA-262's.
+"""
+
+from __future__ import annotations
+
+import unicodedata
+from collections.abc import Callable
+from functools import lru_cache
+from typing import Final, NamedTuple
+
+from moldau.serialization.schemas import limits
+from moldau.serialization.schemas.errors import SchemaError, excerpt
+
+CharTest = Callable[[str], bool]
+
+_MAX_SIZE: Final = 20_000
+_MAX_NESTING: Final = 100
+_SPECIAL: Final = {"n": "\n", "r": "\r", "t": "\t", "f": "\f", "v": "\v", "0": "\0"}
+_DIGITS: Final = frozenset("0123456789")
+_WORD: Final = _DIGITS | frozenset("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ_")
+
+
+class NfaStep(NamedTuple):
+    """One NFA instruction.
+
+    "take" consumes a character that passes `test` and goes to `to[0]`; "fork" goes to all of `to`; "begin", "end",
+    "edge" and "inside" assert the position; "ahead" and "not ahead" match `inner` from here on.
+    """
+
+    kind: str
+    to: tuple[int, ...] = ()
+    test: CharTest | None = None
+    inner: SchemaPattern | None = None
+
+
+class UnsupportedPattern(Exception):
+    """The pattern is invalid, too large, or uses unsupported syntax."""
+
+
+class SchemaPattern:
+    """A pattern that can be searched for."""
+
+    def __init__(self, steps: list[NfaStep], source: str) -> None:
+        self._steps = steps
+        self._source = source
+
+    def search(self, text: str) -> bool:
+        return self._run(text, 0, anywhere=True, cost=[0])
+
+    def _run(self, text: str, start: int, *, anywhere: bool, cost: list[int]) -> bool:
+        threads: set[int] = set()
+        for position in range(start, len(text) + 1):
+            if anywhere or position == start:
+                threads.add(0)
+            waiting, matched = self._spread(threads, text, position, cost)
+            if matched:
+                return True
+            if position == len(text) or (not waiting and not anywhere):
+                break
+            character = text[position]
+            threads = {
+                step.to[0]
+                for step in map(self._steps.__getitem__, waiting)
+                if step.test is not None and step.test(character)
+            }
+        return False
+
+    def _spread(self, threads: set[int], text: str, position: int, cost: list[int]) -> tuple[list[int], bool]:
+        """Epsilon closure: return the steps that wait for a character, and whether the pattern has matched."""
+        seen, stack = set(threads), list(threads)
+        waiting: list[int] = []
+        while stack:
+            index = stack.pop()
+            step = self._steps[index]
+            cost[0] += 1
+            if cost[0] > limits.MAX_PATTERN_STEPS:
+                raise SchemaError(
+                    f"the pattern {excerpt(self._source)} takes too long on a text of {len(text):,} characters"
+                )
+            if step.kind == "match":
+                return waiting, True
+            if step.kind == "take":
+                waiting.append(index)
+            elif step.kind == "fork" or self._holds(step, text, position, cost):
+                fresh = [target for target in step.to if target not in seen]
+                seen.update(fresh)
+                stack += fresh
+        return waiting, False
+
+    def _holds(self, step: NfaStep, text: str, position: int, cost: list[int]) -> bool:
+        match step.kind:
+            case "begin":
+                return position == 0
+            case "end":
+                return position == len(text)
+            case "edge" | "inside":
+                before = position > 0 and text[position - 1] in _WORD
+                after = position < len(text) and text[position] in _WORD
+                return (before != after) == (step.kind == "edge")
+        assert step.inner is not None
+        return step.inner._run(text, position, anywhere=False, cost=cost) == (step.kind == "ahead")
+
+
+@lru_cache(maxsize=1000)
+def compiled(source: str) -> SchemaPattern | None:
+    """The compiled pattern; None if its syntax is not supported."""
+    try:
+        return _PatternCompiler(source).pattern()
+    except (UnsupportedPattern, ValueError, IndexError):
+        return None
+
+
+class _PatternCompiler:
+    """Emits steps while it parses. Fragments are built from the front; each ends where the next begins."""
+
+    def __init__(self, source: str) -> None:
+        self._source = source
+        self._position = 0
+        self._depth = 0
+        self._steps: list[NfaStep] = []
+
+    def pattern(self) -> SchemaPattern:
+        self._alternatives()
+        if self._position < len(self._source):
+            raise UnsupportedPattern
+        self._add(NfaStep("match"))
+        return SchemaPattern(self._steps, self._source)
+
+    def _peek(self) -> str:
+        return self._source[self._position : self._position + 1]
+
+    def _take(self, text: str) -> bool:
+        if self._source.startswith(text, self._position):
+            self._position += len(text)
+            return True
+        return False
+
+    def _next(self) -> str:
+        self._position += 1
+        return self._source[self._position - 1]
+
+    def _add(self, step: NfaStep) -> int:
+        if len(self._steps) >= _MAX_SIZE:
+            raise UnsupportedPattern
+        self._steps.append(step)
+        return len(self._steps) - 1
+
+    def _alternatives(self) -> None:
+        self._depth += 1
+        if self._depth > _MAX_NESTING:
+            raise UnsupportedPattern
+        jumps = []
+        while True:
+            fork = self._add(NfaStep("fork"))
+            self._sequence()
+            if not self._take("|"):
+                self._steps[fork] = NfaStep("fork", (fork + 1,))
+                break
+            jumps.append(self._add(NfaStep("fork")))
+            self._steps[fork] = NfaStep("fork", (fork + 1, len(self._steps)))
+        for jump in jumps:
+            self._steps[jump] = NfaStep("fork", (len(self._steps),))
+        self._depth -= 1
+
+    def _sequence(self) -> None:
+        while self._peek() not in ("", "|", ")"):
+            start = len(self._steps)
+            self._atom()
+            self._repeat(start)
+
+    def _atom(self) -> None:
+        character = self._next()
+        after = len(self._steps) + 1
+        match character:
+            case "(":
+                self._group()
+            case "[":
+                self._add(NfaStep("take", (after,), self._class()))
+            case "^":
+                self._add(NfaStep("begin", (after,)))
+            case "$":
+                self._add(NfaStep("end", (after,)))
+            case ".":
+                self._add(NfaStep("take", (after,), lambda character: character not in "\n\r\u2028\u2029"))
+            case "\\" if self._peek() in ("b", "B"):
+                self._add(NfaStep("edge" if self._next() == "b" else "inside", (after,)))
+            case "\\":
+                self._add(NfaStep("take", (after,), self._escape()))
+            case "*" | "+" | "?":
+                raise UnsupportedPattern
+            case _:
+                self._add(NfaStep("take", (after,), character.__eq__))
+
+    def _group(self) -> None:
+        if self._take("?=") or self._take("?!"):
+            kind = "ahead" if self._source[self._position - 1] == "=" else "not ahead"
+            outer, self._steps = self._steps, []
+            self._alternatives()
+            self._add(NfaStep("match"))
+            inner, self._steps = SchemaPattern(self._steps, self._source), outer
+            self._add(NfaStep(kind, (len(self._steps) + 1,), inner=inner))
+        else:
+            if self._take("?<"):
+                if self._peek() in ("=", "!"):
+                    raise UnsupportedPattern
+                self._position = self._source.index(">", self._position) + 1
+            elif self._take("?") and not self._take(":"):
+                raise UnsupportedPattern
+            self._alternatives()
+        if not self._take(")"):
+            raise UnsupportedPattern
+
+    def _repeat(self, start: int) -> None:
+        least, most = self._counts()
+        if (least, most) == (1, 1):
+            return
+        self._take("?")  # Lazy or not: whether there is a match stays the same.
+        if self._peek() in ("*", "+", "?") and self._peek():
+            raise UnsupportedPattern
+        body = self._steps[start:]
+        del self._steps[start:]
+        for _ in range(least):
+            self._copy(body, start)
+        if most is None:
+            fork = self._add(NfaStep("fork"))
+            self._copy(body, start)
+            self._add(NfaStep("fork", (fork,)))
+            self._steps[fork] = NfaStep("fork", (fork + 1, len(self._steps)))
+            return
+        forks = []
+        for _ in range(most - least):
+            forks.append(self._add(NfaStep("fork")))
+            self._copy(body, start)
+        for fork in forks:
+            self._steps[fork] = NfaStep("fork", (fork + 1, len(self._steps)))
+
+    def _copy(self, body: list[NfaStep], start: int) -> None:
+        moved = len(self._steps) - start
+        for step in body:
+            self._add(step._replace(to=tuple(target + moved for target in step.to)))
+
+    def _counts(self) -> tuple[int, int | None]:
+        if self._take("*"):
+            return 0, None
+        if self._take("+"):
+            return 1, None
+        if self._take("?"):
+            return 0, 1
+        end = self._source.find("}", self._position)
+        if self._peek() != "{" or end < 0:
+            return 1, 1
+        least, comma, most = self._source[self._position + 1 : end].partition(",")
+        if not least.isdecimal() or not (most == "" or most.isdecimal()):
+            return 1, 1
+        self._position = end + 1
+        if int(least) > _MAX_SIZE or int(most or 0) > _MAX_SIZE:
+            raise UnsupportedPattern
+        return int(least), int(most) if most else None if comma else int(least)
+
+    def _escape(self) -> CharTest:
+        """What follows a backslash, inside or outside of brackets."""
+        character = self._next()
+        match character:
+            case "d":
+                return _DIGITS.__contains__
+            case "w":
+                return _WORD.__contains__
+            case "s":
+                return _is_space
+            case "D" | "W" | "S":
+                self._position -= 1
+                self._source = self._source[: self._position] + character.lower() + self._source[self._position + 1 :]
+                return _inverted(self._escape())
+            case "p" | "P":
+                return self._category(character)
+            case "x" | "u" | "c":
+                return self._code(character).__eq__
+            case _ if character in _SPECIAL:
+                return _SPECIAL[character].__eq__
+            case _ if character.isalnum():
+                raise UnsupportedPattern
+        return character.__eq__
+
+    def _category(self, letter: str) -> CharTest:
+        if not self._take("{"):
+            raise UnsupportedPattern
+        end = self._source.index("}", self._position)
+        name = self._source[self._position : end].rpartition("=")[2]
+        self._position = end + 1
+        if not 1 <= len(name) <= 2 or not name[0].isupper():
+            raise UnsupportedPattern
+        found: CharTest = lambda character: unicodedata.category(character).startswith(name)  # noqa: E731
+        return found if letter == "p" else _inverted(found)
+
+    def _code(self, letter: str) -> str:
+        if letter == "c":
+            return chr(ord(self._next()) % 32)
+        if letter == "u" and self._take("{"):
+            end = self._source.index("}", self._position)
+        else:
+            end = self._position + (2 if letter == "x" else 4)
+        digits = self._source[self._position : end]
+        self._position = end + (self._source[end : end + 1] == "}" and letter == "u")
+        return chr(int(digits, 16))
+
+    def _class(self) -> CharTest:
+        inverted = self._take("^")
+        tests: list[CharTest] = []
+        singles: set[str] = set()
+        while not self._take("]"):
+            low = self._member(tests)
+            if low is None:
+                continue
+            if self._peek() == "-" and self._source[self._position + 1 : self._position + 2] != "]":
+                self._next()
+                high = self._member(tests)
+                if high is None or high < low:
+                    raise UnsupportedPattern
+                tests.append(_between(low, high))
+            else:
+                singles.add(low)
+        tests.append(singles.__contains__)
+        found: CharTest = lambda character: any(test(character) for test in tests)  # noqa: E731
+        return _inverted(found) if inverted else found
+
+    def _member(self, tests: list[CharTest]) -> str | None:
+        """One character of a class; None where it was a set of them, which went into `tests`."""
+        character = self._next()
+        if character != "\\":
+            return character
+        follows = self._peek()
+        if follows in "dDwWsSpP":
+            tests.append(self._escape())
+            return None
+        self._next()
+        if follows in "xuc":
+            return self._code(follows)
+        return "\b" if follows == "b" else _SPECIAL.get(follows, follows)
+
+
+def _is_space(character: str) -> bool:
+    return character.isspace() or character == "\ufeff"
+
+
+def _inverted(test: CharTest) -> CharTest:
+    return lambda character: not test(character)
+
+
+def _between(low: str, high: str) -> CharTest:
+    return lambda character: low <= character <= high

@@ -1,0 +1,120 @@
+"""Checks values against JSON Schemas with the `jsonschema` package, in bounded time.
+
+Its checks of patterns and unique items are replaced, because crafted input can make both arbitrarily slow.
+Unsupported patterns are not checked.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextvars import ContextVar
+from functools import cache
+from itertools import islice
+from typing import Any, Final
+
+from jsonschema import exceptions, validators
+
+from moldau.serialization.schemas import limits
+from moldau.serialization.schemas.errors import SchemaError, excerpt
+from moldau.serialization.schemas.json_schema import constraints
+from moldau.serialization.schemas.json_schema.documents import REF_KEYWORDS, SchemaDocument
+from moldau.serialization.schemas.json_schema.patterns import compiled
+
+Keyword = Callable[[Any, Any, Any, Any], Iterator[exceptions.ValidationError] | None]
+
+_MAX_ERRORS: Final = 50
+_lookups: ContextVar[list[int]] = ContextVar("lookups")
+
+
+def validation_error(document: SchemaDocument, value: Any, length: int) -> str | None:
+    """What is wrong with a value that has `length` characters, with its place; None where the schema allows it."""
+    validator = _bounded(document.validator_class)(document.contents, registry=document.registry)
+    token = _lookups.set([limits.MAX_LOOKUPS + 10 * length])
+    try:
+        error = exceptions.best_match(islice(validator.iter_errors(value), _MAX_ERRORS))
+    except OverflowError:
+        raise SchemaError("a number is too large to be checked against multipleOf") from None
+    finally:
+        _lookups.reset(token)
+    if error is None:
+        return None
+    place = "".join(f"[{part}]" if isinstance(part, int) else f".{excerpt(part)}" for part in error.absolute_path)
+    return f"{place.removeprefix('.') or 'the value'}: {excerpt(error.message, 300)}"
+
+
+@cache
+def _bounded(validator_class: Any) -> Any:
+    known = validator_class.VALIDATORS
+    replaced: dict[str, Keyword] = {
+        "pattern": _pattern,
+        "patternProperties": _pattern_properties,
+        "additionalProperties": _additional_properties,
+        "uniqueItems": _unique_items,
+    }
+    replaced |= {key: _counted(known[key]) for key in REF_KEYWORDS if key in known}
+    if "unevaluatedProperties" in known:
+        replaced["unevaluatedProperties"] = _unevaluated(known["unevaluatedProperties"])
+    return validators.extend(validator_class, replaced)
+
+
+def _counted(keyword: Keyword) -> Keyword:
+    def check(validator: Any, ref: Any, instance: Any, schema: Any) -> Iterator[exceptions.ValidationError]:
+        left = _lookups.get()
+        left[0] -= 1
+        if left[0] < 0:
+            raise SchemaError("the schema leads from reference to reference too often for this value")
+        yield from keyword(validator, ref, instance, schema) or ()
+
+    return check
+
+
+def _pattern(validator: Any, source: str, instance: Any, _schema: Any) -> Iterator[exceptions.ValidationError]:
+    pattern = compiled(source) if validator.is_type(instance, "string") else None
+    if pattern is not None and not pattern.search(instance):
+        yield exceptions.ValidationError(f"{excerpt(instance)!r} does not match {excerpt(source)!r}")
+
+
+def _pattern_properties(
+    validator: Any, patterns: Any, instance: Any, _schema: Any
+) -> Iterator[exceptions.ValidationError]:
+    if not validator.is_type(instance, "object"):
+        return
+    for source, inner in patterns.items():
+        pattern = compiled(source)
+        for name, value in instance.items():
+            if pattern is not None and pattern.search(name):
+                yield from validator.descend(value, inner, path=name, schema_path=source)
+
+
+def _additional_properties(
+    validator: Any, additional: Any, instance: Any, schema: Any
+) -> Iterator[exceptions.ValidationError]:
+    if not validator.is_type(instance, "object"):
+        return
+    for name, value in instance.items():
+        found, unsure = constraints.matching(schema, name)
+        if name in schema.get("properties", {}) or found or unsure:
+            continue
+        if additional is False:
+            yield exceptions.ValidationError(f"the schema has no property {excerpt(name)}, and allows no others")
+        else:
+            yield from validator.descend(value, additional, path=name)
+
+
+def _unique_items(validator: Any, unique: Any, instance: Any, _schema: Any) -> Iterator[exceptions.ValidationError]:
+    if (
+        unique
+        and validator.is_type(instance, "array")
+        and len(set(map(constraints.canonical, instance))) < len(instance)
+    ):
+        yield exceptions.ValidationError("it has equal items")
+
+
+def _unevaluated(keyword: Keyword) -> Keyword:
+    """The package matches patterns itself for this keyword, so it is skipped if the schema has any."""
+
+    def check(validator: Any, inner: Any, instance: Any, schema: Any) -> Iterator[exceptions.ValidationError]:
+        if "patternProperties" not in str(schema):
+            yield from keyword(validator, inner, instance, schema) or ()
+
+    return check

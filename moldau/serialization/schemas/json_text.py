@@ -1,0 +1,136 @@
+"""JSON as Confluent's registry reads and writes it: bounded, without NaN, comments allowed, printed like Jackson does.
+
+The text of a schema is its identity in a registry, so it must come out the same to the last character.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import re
+from collections.abc import Iterable, Mapping
+from typing import Any, NoReturn
+
+from moldau.core.base import options
+from moldau.serialization.schemas import limits
+from moldau.serialization.schemas.errors import SchemaError, excerpt
+
+_STRING_OR_COMMENT = re.compile(r'("(?:[^"\\]|\\.)*+")|/\*.*?\*/|//[^\n]*', re.DOTALL)
+_ESCAPED = re.compile(r'[\x00-\x1f"\\]')
+_SHORT_ESCAPES = {'"': '\\"', "\\": "\\\\", "\b": "\\b", "\t": "\\t", "\n": "\\n", "\f": "\\f", "\r": "\\r"}
+_MAX_DIGITS = 1000
+
+
+def read(text: str) -> Any:
+    """The value of a JSON text; SchemaError if it is invalid, too long or too deep."""
+    if len(text) > limits.MAX_TEXT:
+        raise SchemaError(f"the schema has {len(text):,} characters, the limit is {limits.MAX_TEXT:,}")
+    text = text.removeprefix("\ufeff")
+    try:
+        text.encode()
+    except UnicodeEncodeError:
+        raise SchemaError("the schema holds half of a surrogate pair, which is not valid Unicode") from None
+    try:
+        value = _load(text)
+    except json.JSONDecodeError as error:
+        if "/*" not in text and "//" not in text:
+            raise _no_json(text, error) from None
+        try:
+            value = _load(_STRING_OR_COMMENT.sub(lambda found: found[1] or " ", text))
+        except json.JSONDecodeError:
+            raise _no_json(text, error) from None
+    check_depth(value)
+    return value
+
+
+def _load(text: str) -> Any:
+    try:
+        return json.loads(text, parse_int=_integer, parse_float=_float, parse_constant=_constant)
+    except RecursionError:
+        raise too_deep() from None
+
+
+def _no_json(text: str, error: json.JSONDecodeError) -> SchemaError:
+    if not text.strip():
+        return SchemaError("the schema is empty")
+    near = excerpt(text[max(0, error.pos - 10) : error.pos + 20])
+    return SchemaError(f"invalid JSON: {error.msg} in line {error.lineno}, column {error.colno}, near {near!r}")
+
+
+def too_deep() -> SchemaError:
+    return SchemaError(f"nested deeper than {limits.MAX_DEPTH} levels")
+
+
+def _integer(digits: str) -> int:
+    if len(digits) > _MAX_DIGITS:
+        raise SchemaError(f"a number of {len(digits):,} digits; the limit is {_MAX_DIGITS:,}")
+    return int(digits)
+
+
+def _float(digits: str) -> float:
+    number = float(digits)
+    if math.isinf(number):
+        raise SchemaError(f"the number {excerpt(digits)} is too large")
+    return number
+
+
+def _constant(name: str) -> NoReturn:
+    raise SchemaError(f"{name} is not valid JSON")
+
+
+def check_depth(value: Any) -> None:
+    """Reject a value that is nested too deeply. Not recursive."""
+    level: list[Any] = [value]
+    depth = 0
+    while level:
+        depth += 1
+        if depth > limits.MAX_DEPTH:
+            raise too_deep()
+        level = [inner for outer in level for inner in _inner(outer)]
+
+
+def _inner(value: Any) -> Iterable[Any]:
+    if isinstance(value, dict):
+        return value.values()
+    return value if isinstance(value, list) else ()
+
+
+def write(value: Any) -> str:
+    """The text of a value, without spaces."""
+    parts: list[str] = []
+    _write(value, parts)
+    return "".join(parts)
+
+
+def _write(value: Any, parts: list[str]) -> None:
+    if isinstance(value, str):
+        parts.append(_string(value))
+    elif isinstance(value, Mapping):
+        opening = "{"
+        for key, inner in value.items():
+            parts.append(f"{opening}{_string(key)}:")
+            _write(inner, parts)
+            opening = ","
+        parts.append("}" if value else "{}")
+    elif isinstance(value, list | tuple):
+        opening = "["
+        for inner in value:
+            parts.append(opening)
+            _write(inner, parts)
+            opening = ","
+        parts.append("]" if value else "[]")
+    elif isinstance(value, float):
+        parts.append(java_double(value))
+    else:
+        parts.append(json.dumps(value))
+
+
+def _string(text: str) -> str:
+    return '"' + _ESCAPED.sub(lambda found: _SHORT_ESCAPES.get(found[0]) or f"\\u{ord(found[0]):04X}", text) + '"'
+
+
+def java_double(number: float) -> str:
+    """A double as Java prints it: 1.0E10 where Python says 10000000000.0. NaN and infinities are quoted."""
+    if not math.isfinite(number):
+        return '"NaN"' if math.isnan(number) else '"Infinity"' if number > 0 else '"-Infinity"'
+    return options.java_double(number)

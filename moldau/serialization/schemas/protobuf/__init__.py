@@ -1,0 +1,80 @@
+"""Protobuf schemas: source texts and serialized descriptors, their texts, compatibility, and their messages."""
+
+from __future__ import annotations
+
+import base64
+import binascii
+import re
+from collections.abc import Sequence
+from typing import Any, Final
+
+from google.protobuf import descriptor_pb2 as pb
+from google.protobuf.message import DecodeError
+
+from moldau.serialization.schemas import limits
+from moldau.serialization.schemas.errors import SchemaError, limit_recursion
+from moldau.serialization.schemas.protobuf import codec, comparison, parser, printer
+from moldau.serialization.schemas.protobuf.linker import NAME, LinkedFile
+
+_BASE64: Final = re.compile(r"[A-Za-z0-9+/\s]+={0,2}\s*")
+
+
+class ProtobufSchema:
+    """One file with the files it imports. Confluent's Python serializer sends it as a descriptor in base64."""
+
+    kind = "PROTOBUF"
+
+    @limit_recursion
+    def __init__(self, text_: str, references: Sequence[tuple[str, str]] = ()) -> None:
+        self._written = _read(text_, NAME)
+        self.linked = LinkedFile(self._written, [(name, _referred(name, referred)) for name, referred in references])
+        self.text = printer.print_file(self._written)
+
+    @property
+    def fields(self) -> list[str]:
+        return [field.name for message in self.linked.file.message_type[:1] for field in message.field]
+
+    @limit_recursion
+    def normalized(self) -> str:
+        return printer.print_file(self.linked.file, sort=True)
+
+    @limit_recursion
+    def formatted(self, form: str) -> str:
+        if form == "serialized":
+            return base64.b64encode(self.linked.file.SerializeToString()).decode()
+        return printer.print_file(self._written, extensions=False) if form == "ignore_extensions" else self.text
+
+    @limit_recursion
+    def incompatibilities(self, writer: ProtobufSchema, *, lenient: bool = False) -> list[str]:  # noqa: ARG002
+        return comparison.incompatibilities(self.linked, writer.linked)
+
+    @limit_recursion
+    def decode(self, payload: bytes) -> Any:
+        return codec.decode(self.linked, payload)
+
+    @limit_recursion
+    def encode(self, value: Any) -> bytes:
+        return codec.encode(self.linked, value)
+
+
+def _read(text_: str, name: str) -> Any:
+    if len(text_) > limits.MAX_TEXT:
+        raise SchemaError(f"the schema has {len(text_):,} characters, the limit is {limits.MAX_TEXT:,}")
+    if not text_.strip():
+        raise SchemaError("the schema is empty")
+    if not _BASE64.fullmatch(text_):
+        return parser.read(text_.removeprefix("\ufeff"), name)
+    try:
+        file = pb.FileDescriptorProto.FromString(base64.b64decode(text_))
+    except (binascii.Error, DecodeError):
+        raise SchemaError("the schema is neither a .proto text nor a serialized descriptor in base64") from None
+    file.name = name
+    file.ClearField("source_code_info")
+    return file
+
+
+def _referred(name: str, text_: str) -> Any:
+    try:
+        return _read(text_, name)
+    except SchemaError as error:
+        raise SchemaError(f"in the reference {name}: {error}") from None

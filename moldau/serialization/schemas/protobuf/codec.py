@@ -1,0 +1,212 @@
+"""Protobuf messages in records, from and to JSON.
+
+The message is preceded by the path to its type: the number of indexes, then the index of the message in the file and
+of those nested inside; a single 0 means the first message. JSON is Protobuf's own, but with the names of the schema,
+and with 64-bit numbers as numbers. A message that is not the first of the file is shown as {"full.Name": {...}}.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+from base64 import b64encode
+from contextlib import suppress
+from typing import Any
+
+from google.protobuf import json_format, message_factory
+from google.protobuf.descriptor import FieldDescriptor
+from google.protobuf.message import DecodeError, EncodeError, Message
+from google.protobuf.unknown_fields import UnknownFieldSet
+
+from moldau.serialization.schemas import limits
+from moldau.serialization.schemas.errors import SchemaError, excerpt
+from moldau.serialization.schemas.exact_json import OPAQUE_BYTES, UNKNOWN_FIELDS
+from moldau.serialization.schemas.protobuf.linker import LinkedFile
+
+_LONG = (FieldDescriptor.CPPTYPE_INT64, FieldDescriptor.CPPTYPE_UINT64)
+
+
+def decode(linked: LinkedFile, payload: bytes) -> Any:
+    indexes, position = read_indexes(payload)
+    descriptor = _at(linked, indexes)
+    message = message_factory.GetMessageClass(descriptor)()
+    try:
+        message.ParseFromString(payload[position:])
+        value = _as_json(message, linked.pool)
+    except (DecodeError, json_format.Error, TypeError, ValueError) as error:
+        raise SchemaError(f"the data is not a valid {descriptor.full_name}: {excerpt(str(error), 200)}") from None
+    _with_numbers(descriptor, value)
+    return value if indexes == [0] else {descriptor.full_name: value}
+
+
+def _as_json(message: Any, pool: Any) -> Any:
+    """Protobuf's JSON mapping. Where that would fail or drop data, the message is converted field by field."""
+    known = type(message)()
+    known.CopyFrom(message)
+    known.DiscardUnknownFields()
+    if len(known.SerializePartialToString()) == len(message.SerializePartialToString()):
+        with suppress(DecodeError, json_format.Error, TypeError, ValueError):
+            return _mapped(message, pool)
+    if message.DESCRIPTOR.full_name == "google.protobuf.Any":
+        return {"@type": message.type_url, OPAQUE_BYTES: b64encode(message.value).decode()}
+    is_well_known = message.DESCRIPTOR.full_name.startswith("google.protobuf.")
+    value: dict[str, Any] = {}
+    for field, content in message.ListFields():
+        name = f"[{field.full_name}]" if field.is_extension else field.name
+        if _holds_messages(field):
+            value[name] = _nested(field, content, pool)
+            if field.is_extension:
+                known.ClearExtension(field)
+            else:
+                known.ClearField(field.name)
+        elif is_well_known:  # such as a Timestamp after the year 9999, which has no text form
+            value[name] = _scalar(content)
+    if not is_well_known:
+        value = _mapped(known, pool) | value
+    if unknown := _unknown(UnknownFieldSet(message)):
+        value[UNKNOWN_FIELDS] = unknown
+    return value
+
+
+def _mapped(message: Any, pool: Any) -> Any:
+    return json_format.MessageToDict(
+        message, preserving_proto_field_name=True, always_print_fields_with_no_presence=True, descriptor_pool=pool
+    )
+
+
+def _holds_messages(field: Any) -> bool:
+    kind = field.message_type
+    if kind is not None and kind.GetOptions().map_entry:
+        kind = kind.fields_by_name["value"].message_type
+    return kind is not None
+
+
+def _nested(field: Any, content: Any, pool: Any) -> Any:
+    if field.message_type.GetOptions().map_entry:
+        return {
+            str(key).lower() if isinstance(key, bool) else str(key): _as_json(content[key], pool) for key in content
+        }
+    return _as_json(content, pool) if isinstance(content, Message) else [_as_json(each, pool) for each in content]
+
+
+def _scalar(content: Any) -> Any:
+    if isinstance(content, bytes):
+        return b64encode(content).decode()
+    if isinstance(content, float):
+        return content if math.isfinite(content) else json.dumps(content)
+    return content if isinstance(content, int | str) else [_scalar(each) for each in content]
+
+
+def _unknown(fields: Any) -> dict[str, list[Any]]:
+    """Fields that the schema does not have, by number: integers, bytes as Base64, and groups."""
+    found: dict[str, list[Any]] = {}
+    for field in fields:
+        value = _scalar(field.data) if isinstance(field.data, int | bytes) else _unknown(field.data)
+        found.setdefault(str(field.field_number), []).append(value)
+    return found
+
+
+def encode(linked: LinkedFile, value: Any) -> bytes:
+    indexes, value = _chosen(linked, value)
+    if not isinstance(value, dict):
+        raise SchemaError(f"a message is an object, not {excerpt(value)}")
+    descriptor = _at(linked, indexes)
+    message = message_factory.GetMessageClass(descriptor)()
+    try:
+        json_format.ParseDict(value, message, descriptor_pool=linked.pool)
+        return write_indexes(indexes) + bytes(message.SerializeToString())
+    except (json_format.ParseError, EncodeError, TypeError, ValueError, AttributeError) as error:
+        raise SchemaError(f"not a valid {descriptor.full_name}: {excerpt(str(error), 300)}") from None
+
+
+def read_indexes(payload: bytes) -> tuple[list[int], int]:
+    """The path to the message's type, and where the message starts."""
+    count, position = _read(payload, 0)
+    if count == 0:
+        return [0], position
+    if not 0 < count <= limits.MAX_DEPTH:
+        raise SchemaError("the data does not start with the path to a message: it was written in another format")
+    indexes = []
+    for _ in range(count):
+        index, position = _read(payload, position)
+        indexes.append(index)
+    return indexes, position
+
+
+def write_indexes(indexes: list[int]) -> bytes:
+    if indexes == [0]:
+        return b"\0"
+    out = bytearray()
+    for number in (len(indexes), *indexes):
+        number *= 2
+        while number > 0x7F:
+            out.append(number & 0x7F | 0x80)
+            number >>= 7
+        out.append(number)
+    return bytes(out)
+
+
+def _read(payload: bytes, position: int) -> tuple[int, int]:
+    number = shift = 0
+    while position < len(payload) and shift < 35:
+        byte = payload[position]
+        position += 1
+        number |= (byte & 0x7F) << shift
+        shift += 7
+        if byte < 0x80:
+            return (number >> 1) ^ -(number & 1), position
+    raise SchemaError("the data ends before the message: it was written in another format")
+
+
+def _at(linked: LinkedFile, indexes: list[int]) -> Any:
+    """The descriptor at a path. Maps count as messages, though not for Java: a path to a map came from there."""
+    holder, space = linked.file.message_type, linked.file.package
+    for index in indexes:
+        if 0 <= index < len(holder) and holder[index].options.map_entry:
+            holder = [message for message in holder if not message.options.map_entry]
+        if not 0 <= index < len(holder):
+            raise SchemaError(f"the data names message {index}, and the schema has {len(holder)} there")
+        space = f"{space}.{holder[index].name}" if space else holder[index].name
+        holder = holder[index].nested_type
+    return linked.pool.FindMessageTypeByName(space)
+
+
+def _chosen(linked: LinkedFile, value: Any) -> tuple[list[int], Any]:
+    """The message that a JSON value names, else the first one."""
+    if isinstance(value, dict) and len(value) == 1:
+        name = next(iter(value))
+        waiting = [([index], message, linked.file.package) for index, message in enumerate(linked.file.message_type)]
+        first = {field.name for message in linked.file.message_type[:1] for field in message.field}
+        while waiting and name not in first:
+            indexes, message, space = waiting.pop()
+            full = f"{space}.{message.name}" if space else message.name
+            if full == name:
+                return indexes, value[name]
+            waiting += [([*indexes, index], inner, full) for index, inner in enumerate(message.nested_type)]
+    return [0], value
+
+
+def _with_numbers(descriptor: Any, value: Any) -> None:
+    """Turn 64-bit numbers, which Protobuf's JSON has as strings, into numbers."""
+    if descriptor.full_name.startswith("google.protobuf.") or not isinstance(value, dict):
+        return
+    for name, field in descriptor.fields_by_name.items():
+        if name not in value:
+            continue
+        inner = value[name]
+        if field.message_type is not None and field.message_type.GetOptions().map_entry:
+            entry = field.message_type.fields_by_name["value"]
+            value[name] = {key: _number(entry, item) for key, item in inner.items()}
+        elif isinstance(inner, list) and not (
+            field.message_type and field.message_type.full_name.startswith("google.")
+        ):
+            value[name] = [_number(field, item) for item in inner]
+        else:
+            value[name] = _number(field, inner)
+
+
+def _number(field: Any, value: Any) -> Any:
+    if field.message_type is not None:
+        _with_numbers(field.message_type, value)
+        return value
+    return int(value) if field.cpp_type in _LONG and isinstance(value, str) else value

@@ -1,0 +1,108 @@
+"""Resolves the names in a file descriptor: its own types, the registry's references, and the well-known files."""
+
+from __future__ import annotations
+
+import importlib
+import re
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from google.protobuf import descriptor_pb2 as pb
+from google.protobuf.descriptor_pool import DescriptorPool
+
+from moldau.serialization.schemas.errors import SchemaError, excerpt
+from moldau.serialization.schemas.protobuf import parser
+
+# The name of the schema itself, which has none in a registry.
+NAME: Final = "default"
+
+_GOOGLE: Final = re.compile(r"google/((?:[a-z]\w*/)+)([a-z]\w*)\.proto", re.ASCII)
+_META: Final = """
+syntax = "proto3"; package confluent; import "google/protobuf/descriptor.proto";
+message Meta { string doc = 1; map<string, string> params = 2; repeated string tags = 3; repeated Rule rules = 4; }
+message Rule { string name = 1; string doc = 2; string expr = 3; string sql = 4; }
+extend google.protobuf.FileOptions { Meta file_meta = 1088; }
+extend google.protobuf.MessageOptions { Meta message_meta = 1088; }
+extend google.protobuf.FieldOptions { Meta field_meta = 1088; }
+extend google.protobuf.EnumOptions { Meta enum_meta = 1088; }
+extend google.protobuf.EnumValueOptions { Meta enum_value_meta = 1088; }
+"""
+# Files that Confluent's serializers import without registering them.
+_CONFLUENT: Final = {
+    "confluent/meta.proto": _META,
+    "confluent/type/decimal.proto": (
+        'syntax = "proto3"; package confluent.type; '
+        "message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }"
+    ),
+    "confluent/types/decimal.proto": 'syntax = "proto3"; import public "confluent/type/decimal.proto";',
+}
+
+
+class LinkedFile:
+    """A file with everything it needs, in a pool of its own. `files` has the resolved descriptors by name."""
+
+    def __init__(self, file: Any, references: Sequence[tuple[str, Any]]) -> None:
+        self.pool = DescriptorPool()
+        self.files: dict[str, Any] = {}
+        self._references = dict(references)
+        self._add(file, ())
+        self.descriptor = self.pool.FindFileByName(file.name)
+
+    @property
+    def file(self) -> Any:
+        return self.files[NAME]
+
+    def _add(self, file: Any, importers: tuple[str, ...]) -> None:
+        if file.name in importers:
+            raise SchemaError(f"{excerpt(file.name)} imports itself")
+        for name in file.dependency:
+            if name not in self.files:
+                self._add(self._imported(name, file.name), (*importers, file.name))
+        try:
+            self.pool.Add(file)
+            built = self.pool.FindFileByName(file.name)
+        except (TypeError, KeyError, ValueError) as error:
+            reason = excerpt(str(error).removeprefix("Couldn't build proto file into descriptor pool: "), 300)
+            place = "" if file.name == NAME else f" in the reference {excerpt(file.name)}"
+            raise SchemaError(f"invalid Protobuf schema{place}: {reason}") from None
+        resolved = pb.FileDescriptorProto()
+        built.CopyToProto(resolved)
+        self.files[file.name] = resolved
+
+    def _imported(self, name: str, importer: str) -> Any:
+        found = self._references.get(name) or well_known(name)
+        if found is None:
+            where = "" if importer == NAME else f" (in {excerpt(importer)})"
+            raise SchemaError(
+                f'import "{excerpt(name, 200)}"{where}: no such file; name the subject that has it in the references, '
+                "with this path as name"
+            )
+        return found
+
+
+def well_known(name: str) -> Any | None:
+    """The descriptor of a file that comes with Protobuf, Google's common types or Confluent's serializers."""
+    if name in _CONFLUENT:
+        return parser.read(_CONFLUENT[name], name)
+    found = _GOOGLE.fullmatch(name)
+    if found is None:
+        return None
+    try:
+        module = importlib.import_module(f"google.{found[1].replace('/', '.')}{found[2]}_pb2")
+    except ImportError:
+        return None
+    file = pb.FileDescriptorProto()
+    module.DESCRIPTOR.CopyToProto(file)
+    return file
+
+
+def messages(files: Mapping[str, Any]) -> dict[str, Any]:
+    """All messages by their full names, with the dot in front that references to them have."""
+    found = {}
+    waiting = [(f".{file.package}" if file.package else "", file.message_type) for file in files.values()]
+    while waiting:
+        space, holder = waiting.pop()
+        for message in holder:
+            found[f"{space}.{message.name}"] = message
+            waiting.append((f"{space}.{message.name}", message.nested_type))
+    return found

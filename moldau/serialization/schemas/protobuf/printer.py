@@ -1,0 +1,235 @@
+"""Source text of a file descriptor: what registries store and show, without comments."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator
+from typing import Any
+
+from google.protobuf import descriptor_pb2 as pb
+
+from moldau.serialization.schemas.protobuf.parser import LABELS, SCALARS, escaped, is_repeated
+
+_TYPE_NAMES = {number: name for name, number in SCALARS.items()}
+_LABEL_NAMES = {number: name for name, number in LABELS.items()}
+_MAX_FIELD, _MAX_ENUM = 536_870_911, 2_147_483_647
+
+
+def print_file(file: Any, *, sort: bool = False, extensions: bool = True) -> str:
+    """The text. `sort` puts imports, options, fields and values of enums into one order, but no messages: records name
+    them by index. Without `extensions`, custom options are left out.
+    """
+    return "\n".join(_ProtoPrinter(file, sort, extensions).lines()) + "\n"
+
+
+class _ProtoPrinter:
+    def __init__(self, file: Any, sort: bool, extensions: bool) -> None:
+        self._file = file
+        self._with_custom = extensions
+        self._sort = sort
+
+    def lines(self) -> Iterator[str]:
+        file = self._file
+        if file.syntax == "editions":
+            yield f'edition = "{pb.Edition.Name(file.edition).removeprefix("EDITION_")}";'
+        else:
+            yield f'syntax = "{file.syntax or "proto2"}";'
+        if file.package:
+            yield f"package {file.package};"
+        imports = [
+            f'import {"public " if index in file.public_dependency else ""}"{escaped(name.encode())}";'
+            for index, name in enumerate(file.dependency)
+        ]
+        yield from self._group(sorted(imports) if self._sort else imports)
+        yield from self._group([f"option {option};" for option in self._options(file.options)])
+        yield from self._group([line for message in file.message_type for line in self._message(message)])
+        yield from self._group([line for enum in file.enum_type for line in self._enum(enum)])
+        yield from self._group([*self._extensions(file.extension)])
+        yield from self._group([line for service in file.service for line in self._service(service)])
+
+    def _group(self, lines: list[str]) -> Iterator[str]:
+        if lines:
+            yield ""
+            yield from lines
+
+    def _block(self, head: str, *groups: list[str]) -> Iterator[str]:
+        """A head with a body; an empty line separates the groups of the body."""
+        yield head + " {"
+        first = True
+        for group in filter(None, groups):
+            if not first:
+                yield ""
+            yield from (f"  {line}" if line else "" for line in group)
+            first = False
+        yield "}"
+
+    def _message(self, message: Any, head: str | None = None) -> Iterator[str]:
+        nested = {inner.name: inner for inner in message.nested_type}
+        groups = {
+            field.type_name.rpartition(".")[2]
+            for field in message.field
+            if field.type == pb.FieldDescriptorProto.TYPE_GROUP
+        }
+        # A group is a message inside, whose place is that of its field.
+        in_order = self._sort and not groups
+        members: dict[int, dict[int, list[str]]] = {}
+        for field in message.field:
+            if field.HasField("oneof_index") and not field.proto3_optional:
+                lines = [*self._field(field, nested, in_oneof=True)]
+                members.setdefault(field.oneof_index, {})[field.number] = lines
+        oneofs: list[str] = []
+        for index in sorted(members, key=lambda index: min(members[index]) if in_order else index):
+            oneof = message.oneof_decl[index]
+            options = [f"option {option};" for option in self._options(oneof.options)]
+            oneofs += self._block(f"oneof {oneof.name}", options, _fields(members[index], in_order))
+        *members_first, last = self._members(message, nested, groups)
+        yield from self._block(
+            head or f"message {message.name}",
+            [f"option {option};" for option in self._options(message.options)],
+            [*self._reserved(message, _MAX_FIELD, 1)],
+            *members_first,
+            oneofs,
+            [f"extensions {self._range(each, _MAX_FIELD, 1)};" for each in message.extension_range],
+            [*self._extensions(message.extension)],
+            last,
+            [line for enum in message.enum_type for line in self._enum(enum)],
+        )
+
+    def _members(self, message: Any, nested: dict[str, Any], groups: set[str]) -> Iterator[list[str]]:
+        """The fields outside of oneofs, then the messages inside.
+
+        Records name a message by its place among those inside, and a map counts as one. So that a text keeps these
+        places, a message that came before a map is printed before it.
+        """
+        waiting = deque(inner for inner in message.nested_type if inner.name not in groups)
+        left = {inner.name for inner in waiting}
+        in_order = self._sort and not groups
+        lines: dict[int, list[str]] = {}
+        for field in message.field:
+            if field.HasField("oneof_index") and not field.proto3_optional:
+                continue
+            entry = nested.get(field.type_name.rpartition(".")[2])
+            if entry is not None and entry.options.map_entry and entry.name in left:
+                while (inner := waiting.popleft()).name != entry.name:
+                    left.discard(inner.name)
+                    if not inner.options.map_entry:
+                        yield _fields(lines, in_order)
+                        lines = {}
+                        yield [*self._message(inner)]
+                left.discard(entry.name)
+            lines[field.number] = [*self._field(field, nested)]
+        yield _fields(lines, in_order)
+        yield [line for inner in waiting if not inner.options.map_entry for line in self._message(inner)]
+
+    def _field(self, field: Any, nested: dict[str, Any], *, in_oneof: bool = False) -> Iterator[str]:
+        entry = nested.get(field.type_name.rpartition(".")[2])
+        options = self._field_options(field)
+        shown = f" [{', '.join(options)}]" if options else ""
+        if entry is not None and entry.options.map_entry and field.label == pb.FieldDescriptorProto.LABEL_REPEATED:
+            key, value = map(self._type, entry.field)
+            yield f"map<{key}, {value}> {field.name} = {field.number}{shown};"
+            return
+        label = _LABEL_NAMES[field.label] + " "
+        implied = self._file.syntax in ("proto3", "editions") and label == "optional " and not field.proto3_optional
+        label = "" if in_oneof or implied else label
+        if field.type == pb.FieldDescriptorProto.TYPE_GROUP and entry is not None:
+            yield from self._message(entry, f"{label}group {entry.name} = {field.number}{shown}")
+        else:
+            yield f"{label}{self._type(field)} {field.name} = {field.number}{shown};"
+
+    def _type(self, field: Any) -> str:
+        return str(field.type_name or _TYPE_NAMES[field.type])
+
+    def _field_options(self, field: Any) -> list[str]:
+        options = []
+        if field.HasField("default_value"):
+            is_text = field.type in (pb.FieldDescriptorProto.TYPE_STRING, pb.FieldDescriptorProto.TYPE_BYTES)
+            value = field.default_value
+            if field.type == pb.FieldDescriptorProto.TYPE_STRING:
+                value = escaped(value.encode())
+            options.append(f'default = "{value}"' if is_text else f"default = {value}")
+        if field.HasField("json_name") and field.json_name != json_name(field.name):
+            options.append(f'json_name = "{escaped(field.json_name.encode())}"')
+        return options + self._options(field.options)
+
+    def _enum(self, enum: Any) -> Iterator[str]:
+        values, given = [], list(enum.value)
+        if self._sort:  # the first one is the default
+            given[1:] = sorted(given[1:], key=lambda value: (value.number, value.name))
+        for value in given:
+            options = self._options(value.options)
+            shown = f" [{', '.join(options)}]" if options else ""
+            values.append(f"{value.name} = {value.number}{shown};")
+        options = [f"option {option};" for option in self._options(enum.options)]
+        yield from self._block(f"enum {enum.name}", options, [*self._reserved(enum, _MAX_ENUM, 0)], values)
+
+    def _reserved(self, holder: Any, most: int, beyond: int) -> Iterator[str]:
+        ranges, names = list(holder.reserved_range), list(holder.reserved_name)
+        if self._sort:
+            ranges.sort(key=lambda each: each.start)
+            names.sort()
+        if ranges:
+            yield f"reserved {', '.join(self._range(each, most, beyond) for each in ranges)};"
+        if names:
+            quote = "" if self._file.syntax == "editions" else '"'
+            yield f"reserved {', '.join(quote + name + quote for name in names)};"
+
+    def _range(self, each: Any, most: int, beyond: int) -> str:
+        last = each.end - beyond
+        return str(each.start) if last == each.start else f"{each.start} to {'max' if last == most else last}"
+
+    def _extensions(self, extensions: Any) -> Iterator[str]:
+        for field in extensions:
+            yield from self._block(f"extend {field.extendee}", [*self._field(field, {})])
+
+    def _service(self, service: Any) -> Iterator[str]:
+        methods: list[str] = []
+        for method in service.method:
+            asks = ("stream " if method.client_streaming else "") + method.input_type
+            answers = ("stream " if method.server_streaming else "") + method.output_type
+            head = f"rpc {method.name} ({asks}) returns ({answers})"
+            options = [f"option {option};" for option in self._options(method.options)]
+            methods += self._block(head, options) if options else [head + ";"]
+        options = [f"option {option};" for option in self._options(service.options)]
+        yield from self._block(f"service {service.name}", options, methods)
+
+    def _options(self, options: Any, prefix: str = "") -> list[str]:
+        found: list[str] = []
+        for field, value in options.ListFields():
+            if field.name == "uninterpreted_option":
+                found += map(self._custom, value) if self._with_custom else ()
+            elif field.is_extension or field.name == "map_entry":
+                continue
+            elif field.message_type is not None:
+                found += [] if is_repeated(field) else self._options(value, f"{prefix}{field.name}.")
+            else:
+                for each in value if is_repeated(field) else [value]:
+                    found.append(f"{prefix}{field.name} = {self._value(field, each)}")
+        return sorted(found) if self._sort else found
+
+    def _value(self, field: Any, value: Any) -> str:
+        if field.enum_type is not None:
+            return str(field.enum_type.values_by_number[value].name)
+        if isinstance(value, bool):
+            return "true" if value else "false"
+        return f'"{escaped(value.encode())}"' if isinstance(value, str) else str(value)
+
+    def _custom(self, option: Any) -> str:
+        name = ".".join(f"({part.name_part})" if part.is_extension else part.name_part for part in option.name)
+        if option.HasField("aggregate_value"):
+            return f"{name} = {{ {option.aggregate_value} }}"
+        if option.HasField("string_value"):
+            return f'{name} = "{escaped(option.string_value)}"'
+        _, value = next((pair for pair in option.ListFields() if pair[0].name != "name"), (None, ""))
+        return f"{name} = {value}"
+
+
+def _fields(lines: dict[int, list[str]], in_order: bool) -> list[str]:
+    """The lines of fields, which have their numbers as keys."""
+    return [line for number in (sorted(lines) if in_order else lines) for line in lines[number]]
+
+
+def json_name(name: str) -> str:
+    """The name that a field has in JSON without `json_name`."""
+    first, *others = name.split("_")
+    return first + "".join(part[:1].upper() + part[1:] for part in others)
