@@ -44,6 +44,7 @@ MAX_GENERATIONS = 200  # that are remembered for one key
 # While some files have a backlog, rescan after this many bytes per file: checking a file costs about as much as reading
 # that, and there may be thousands.
 _BYTES_PER_SCAN = 1 << 13
+_MANY_FILES = 50  # a scan of fewer is cheap: if one is slow, something else caused it, such as garbage collection
 
 # A key without a file is forgotten after this time, or per-container and per-day names would add positions forever. A
 # directory that returns sooner, such as a network mount, is not read again.
@@ -132,8 +133,9 @@ class FileFollower:
 
     @property
     def is_scan_unproductive(self) -> bool:
-        """Whether there is no backlog, and the last scan cost more than reading the new data."""
-        return not self._backlog and self._read_since_scan < _BYTES_PER_SCAN * len(self._open)
+        """Whether there is no backlog, and the last scan was expensive and cost more than reading the new data."""
+        files = len(self._open)
+        return files >= _MANY_FILES and not self._backlog and self._read_since_scan < _BYTES_PER_SCAN * files
 
     def take_closed_changes(self, busy: Collection[str]) -> list[tuple[str, FilePosition, bool]]:
         """Each generation that was closed or reopened, with its position and whether it is closed. `busy` ones wait."""

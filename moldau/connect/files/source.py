@@ -141,6 +141,7 @@ class FileSource(SourceConnector):
         self._left_out: set[str] = set()
         self._oversized: set[str] = set()  # files that were warned about
         self._look_s = 0.0  # the earliest time for the next scan
+        self._scan_s = 0.0  # the CPU time of the last scan
         self._events = None if self.begins is None else MultilineAssembler(re.compile(self.begins), self.wait_ms)
         self._parse: LineParser | None = None
         if self.parser is not None:
@@ -170,7 +171,9 @@ class FileSource(SourceConnector):
         began = time.thread_time()
         blocks = self._follower.read(now_ms)
         # Scanning thousands of files is slow and always finds a line or two, so let more accumulate.
-        pause_s = _LOOK_SHARE * (time.thread_time() - began) if self._follower.is_scan_unproductive else 0.0
+        # The cheaper of two scans counts, so that one garbage collection does not cause a long pause.
+        previous_s, self._scan_s = self._scan_s, time.thread_time() - began
+        pause_s = _LOOK_SHARE * min(previous_s, self._scan_s) if self._follower.is_scan_unproductive else 0.0
         self._look_s = time.monotonic() + (pause_s if pause_s > _LOOK_S else 0.0)
         if self._events is not None:
             blocks = [whole for block in blocks for whole in self._events.whole(block, now_ms)]

@@ -447,3 +447,25 @@ def test_a_file_that_began_and_rotated_while_stopped_is_read_whole(
     clock.append(log, "current")
     assert read(topics, file=f"{tmp_path}/*.log") == ["rotation 2", "rotation 1", "current"]
     assert read(topics, file=f"{tmp_path}/*.log") == []
+
+
+@pytest.mark.parametrize(
+    ("files", "scans_s", "pauses"), [(1, [9, 9, 9], False), (60, [0, 9, 0], False), (60, [9, 9, 9], True)]
+)
+def test_only_repeatedly_slow_scans_of_many_files_delay_the_next(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, files: int, scans_s: list[int], pauses: bool
+) -> None:
+    for number in range(files):
+        (tmp_path / f"{number}.log").write_text("old\n")
+    cpu_s = iter([each for scan_s in [0, *scans_s] for each in (0, scan_s)])
+    monkeypatch.setattr(file_source.time, "thread_time", lambda: next(cpu_s, 0))
+    source = FileSource("c", {"topic": "logs", "file": f"{tmp_path}/*.log"})
+    source.start(Positions())
+    found = []
+    for _ in range(4):
+        with (tmp_path / "0.log").open("a") as file:
+            file.write("new\n")
+        while batch := source.poll(0):
+            found += [each.value for each in batch.records]
+    source.stop()
+    assert (found.count("new") < 4) == pauses
