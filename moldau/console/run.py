@@ -22,7 +22,14 @@ SHUTDOWN_S = 3  # the time for responses in progress at shutdown
 Say = Callable[[str], None]
 
 
-def run(targets: Sequence[ConsoleCluster], host: str, port: int, options: ConsoleOptions, say: Say) -> None:
+def run(
+    targets: Sequence[ConsoleCluster],
+    host: str,
+    port: int,
+    options: ConsoleOptions,
+    say: Say,
+    ready: Callable[[], None],
+) -> None:
     """Serve until SIGTERM or Ctrl-C. Raises ConfigError if the address cannot be bound."""
     remarks = [remark for target in targets if (remark := startup_notice(target, options))]
     try:
@@ -47,6 +54,7 @@ def run(targets: Sequence[ConsoleCluster], host: str, port: int, options: Consol
     scheme = "https" if options.secure else "http"
     address = f"{scheme}://{options.public}" if options.public else f"http://{shown}:{listening.getsockname()[1]}"
     say(f"the console is ready: {address}{options.root}/ (Ctrl-C stops it)")
+    ready()
     uvicorn.Server(config).run([listening])
 
 

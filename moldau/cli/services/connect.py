@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 import os
+import signal
 import sys
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -43,6 +47,7 @@ def run(files: tuple[str, ...], connection: Connection, once: bool) -> int:
       moldau connect run logs.json -b localhost:9092
     """
     sys.path.insert(0, os.getcwd())  # for the user's own connector classes
+    from moldau.cli.common.readiness import notify_ready
     from moldau.connect.runtime import config_files
     from moldau.connect.runtime.config import WorkerSettings
     from moldau.connect.runtime.worker import ConnectWorker
@@ -61,13 +66,14 @@ def run(files: tuple[str, ...], connection: Connection, once: bool) -> int:
     worker = ConnectWorker(settings, _connection(settings, connection), once=once)
     listener = _listener(worker)
     stopping = ShutdownFlag()
-    with shutdown_on_signals(stopping):
+    with shutdown_on_signals(stopping), _stop_sources_on_signal(worker):
         try:
             listener.start()
             for each in found.connectors:
                 worker.create(each)
             names = ", ".join(worker.connectors) or "none yet"
             message(f"connectors: {names}; status: http://{listener.address}/connectors; Ctrl-C stops them")
+            notify_ready()
             worker.wait(stopping.wait)
             failures = worker.failures() if once else []
         finally:
@@ -76,6 +82,22 @@ def run(files: tuple[str, ...], connection: Connection, once: bool) -> int:
     if failures:
         raise _first_failure(failures)
     return Exit.ERROR if late else Exit.OK
+
+
+@contextmanager
+def _stop_sources_on_signal(worker: ConnectWorker) -> Iterator[None]:
+    """SIGUSR1 stops the sources, so that the rest of a pipeline can drain. `moldau up` waits for the notification."""
+    from moldau.cli.common.readiness import SOURCES_STOPPED, service_manager
+
+    def stop() -> None:
+        worker.stop_sources()
+        service_manager().send(SOURCES_STOPPED)
+
+    before = signal.signal(signal.SIGUSR1, lambda *_: threading.Thread(target=stop, daemon=True).start())
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGUSR1, before)
 
 
 def _first_failure(failures: list[tuple[str, BaseException]]) -> BaseException:

@@ -73,6 +73,7 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
         from moldau.console.run import run
     except ModuleNotFoundError as error:
         raise CliError(f"the console needs the package {error.name}", hint=install_command("console")) from None
+    from moldau.cli.common.readiness import notify_ready
     from moldau.console.auth.clusters import ConsoleCluster
     from moldau.console.records.masking import MaskingRules
     from moldau.console.records.masking import read as read_masking
@@ -95,7 +96,7 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
         masking=read_masking(masking) if masking else MaskingRules(),
     )
     targets = [ConsoleCluster(*each) for each in clusters(connection)]
-    run(targets, host, port, options, message)
+    run(targets, host, port, options, message, notify_ready)
 
 
 def exit_with_parent(parent: int) -> None:

@@ -202,6 +202,7 @@ def project(
     Example:
       moldau eventstore project shop.views:balances shop.events:store --database sqlite:///shop.db
     """
+    from moldau.cli.common.readiness import notify_ready
     from moldau.eventstore import Projection, Store
     from moldau.worker.tracing import tracer_from_environment
 
@@ -212,6 +213,7 @@ def project(
 
     async def work() -> None:
         async with events:
+            notify_ready()
             try:
                 await view.run(events, database, once=once, rebuild=rebuild, progress=told, skip_deleted=skip_deleted)
             except MoldauError:

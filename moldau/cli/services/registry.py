@@ -70,6 +70,7 @@ def registry(
     Example:
       moldau registry -b localhost:9092
     """
+    from moldau.cli.common.readiness import notify_ready
     from moldau.core.base.memory import keep_freed_memory, reduce_gc_frequency
     from moldau.registry.server import RegistryServer, RegistrySettings, parse_listener
     from moldau.worker.shutdown import ShutdownFlag, shutdown_on_signals
@@ -93,6 +94,7 @@ def registry(
     with shutdown_on_signals(stopping):
         try:
             running.start()
+            notify_ready()
             message(f"the schema registry serves {running.url}; Ctrl-C stops it")
             if not running.asks_for_login and not _is_loopback(host):
                 message(

@@ -42,10 +42,12 @@ def run(program: str, connection: Connection, http: str | None, once: bool) -> i
 
     app = load(program)
     require_streams_extra()
+    from moldau.cli.common.readiness import notify_ready_when
     from moldau.streams.runtime.process import run as run_app
 
     connection = app_connection(app, connection)
     message(f"{app.name} runs on {connection.bootstrap}; Ctrl-C stops it")
+    notify_ready_when(lambda: app.is_running)
     run_app(app.plan(), app.attach, connection, http, once=once)
     return Exit.OK
 

@@ -45,7 +45,11 @@ _TOPIC_ERRORS = frozenset({17, 36, 37, _INVALID_REPLICATION_FACTOR, 39, 40, 42, 
 
 
 class Applier:
-    def __init__(self, connection: Connection, cluster: Admin, ledger: Ledger, connect: ConnectClient | None) -> None:
+    """Without a `ledger`, what it creates is not recorded, and can never be pruned."""
+
+    def __init__(
+        self, connection: Connection, cluster: Admin, ledger: Ledger | None, connect: ConnectClient | None
+    ) -> None:
         self._connection = connection
         self._cluster = cluster
         self._ledger = ledger
@@ -79,7 +83,7 @@ class Applier:
 
     def apply(self, changes: Sequence[PlannedChange], done: Callable[[PlannedChange], None]) -> None:
         """Make the changes, record each in the ledger before the next, and call `done`. Raises the first rejection."""
-        if any(change.sign == CREATE for change in changes):
+        if self._ledger is not None and any(change.sign == CREATE for change in changes):
             self._ledger.prepare()  # fail first if the changes could not be recorded
         steps: list[tuple[Sequence[PlannedChange], Callable[[Sequence[PlannedChange]], None]]] = [
             ([each for each in changes if each.key.kind in (TOPIC, SETTING)], self._topics),
@@ -105,6 +109,8 @@ class Applier:
         return True
 
     def _record(self, changes: Sequence[PlannedChange]) -> None:
+        if self._ledger is None:
+            return
         noted: dict[ItemKey, str | None] = {}
         made = {change.key.name for change in changes if change.sign == CREATE and change.key.kind in (TOPIC, SETTING)}
         ids = {topic.name: topic.id for topic in self._cluster.new_topics(list(made))} if made else {}

@@ -121,6 +121,14 @@ class ConnectWorker:
             if not running.tasks:
                 self._start(running)
 
+    def stop_sources(self) -> None:
+        """Stop all source connectors at the same time. Sinks keep running."""
+        with self._changing:
+            sources = [each for each in self._connectors.values() if each.config.is_source]
+            for each in sources:
+                each.state = TaskState.STOPPED
+            self._stop(sources)
+
     def change_offsets(self, name: str, changes: list[ConnectorOffsetChange] | None) -> None:
         """Alter a stopped connector's offsets; None resets them. Raises UnknownConnector, ConfigError."""
         with self._changing:

@@ -109,6 +109,11 @@ class App:
 
         return TableView(lambda: self._engine(), table)
 
+    @property
+    def is_running(self) -> bool:
+        """Whether this process has found or created the program's topics and started to process them."""
+        return self._engine() is not None
+
     def attach(self, engine: Callable[[], StreamEngine | None]) -> None:
         """For runners: make views read from `engine`."""
         self._engine = engine

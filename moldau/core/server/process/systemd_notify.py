@@ -44,6 +44,10 @@ class SystemdNotifier:
         # Half the watchdog timeout, as the manual recommends.
         return cls(address, int(microseconds) / 2_000_000 if wanted else None)
 
+    @property
+    def is_connected(self) -> bool:
+        return self._socket is not None
+
     def send(self, *states: str) -> None:
         """Send READY, STOPPING, ALIVE or `STATUS=text`."""
         if self._socket is not None:
