@@ -12,9 +12,9 @@ from urllib.parse import quote
 
 import msgspec
 
-from moldau.client.net.http_client import HttpClient, HttpFailure, parse_base_url
+from moldau.client.net.credentials import credentials, is_withheld
+from moldau.client.net.http_client import HttpClient, HttpFailure, authorization_header, parse_base_url, trusting
 from moldau.core.base.errors import ConfigError, MoldauError
-from moldau.security.tls.trust import client_context
 
 RESPONSE_MAX = 64 << 20
 
@@ -89,17 +89,33 @@ class SettingCheck:
 class ConnectClient:
     """`url` may contain credentials (http://USER:PASSWORD@HOST:PORT) and a path. Raises ConfigError if invalid.
 
-    All calls raise ConnectUnreachable and ConnectRejected. `ca_file`: the CA to trust for https.
+    All calls raise ConnectUnreachable and ConnectRejected. `ca_file` is trusted in addition to the system's CAs.
     """
 
-    def __init__(self, url: str, *, ca_file: str | None = None, timeout_s: float = 10.0) -> None:
+    def __init__(
+        self,
+        url: str,
+        *,
+        user: str = "",
+        password: str = "",
+        token: str = "",
+        ca_file: str | None = None,
+        timeout_s: float = 10.0,
+    ) -> None:
         base = parse_base_url(url, "the address of Connect")
         self.url, self._path = base.url, base.path
-        tls = client_context(ca_file) if base.is_https else None
+        tls = trusting(ca_file) if base.is_https else None
         self._http = HttpClient(base.host, base.port, tls, timeout_s=timeout_s, response_max=RESPONSE_MAX)
         self._headers = {"Accept": "application/json", "User-Agent": "moldau"}
-        if base.authorization:
-            self._headers["Authorization"] = base.authorization
+        self._headers |= authorization_header(base, user, password, token)
+        self._is_login_withheld = False
+
+    @classmethod
+    def for_user(cls, url: str, settings: Mapping[str, str], timeout_s: float = 10.0) -> ConnectClient:
+        """A client with the CA of a user's cluster `settings`, and their credentials if it is safe to send them."""
+        client = cls(url, **credentials(url, settings), ca_file=settings.get("ssl.ca.location"), timeout_s=timeout_s)
+        client._is_login_withheld = is_withheld(url, settings)
+        return client
 
     def connectors(self) -> list[ConnectorStatus]:
         """The status of every connector, sorted by name."""
@@ -172,7 +188,14 @@ class ConnectClient:
         try:
             status, said, _ = self._http.request(method, self._path + path, content, headers)
         except HttpFailure as error:
-            raise ConnectUnreachable(f"cannot reach Connect at {self.url}: {error}") from None
+            step = "; set ssl.ca.location to the CA certificate to trust" if error.is_untrusted else ""
+            raise ConnectUnreachable(f"cannot reach Connect at {self.url}: {error}{step}") from None
+        if status == 401 and self._is_login_withheld:
+            raise ConnectRejected(
+                status,
+                f"{self.url} requires a login, and yours is sent over https or to this machine only: start the worker "
+                "with --certificate, and use --connect https://...",
+            )
         try:
             answer = msgspec.json.decode(said) if said else None
         except (msgspec.DecodeError, RecursionError):

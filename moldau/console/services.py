@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from urllib.parse import urlsplit
 
 from moldau.client.admin.metadata import ClusterState
 from moldau.client.connect_rest import ConnectClient, ConnectorStatus
 from moldau.client.groups.lag import SINK_GROUP_PREFIX
 from moldau.client.model import is_authorized
+from moldau.client.net.credentials import credentials, is_withheld
 from moldau.console.auth.cache import CachedValue
 from moldau.console.errors import PageError
 from moldau.console.monitoring.cluster_monitor import latest_snapshot
@@ -27,7 +27,6 @@ WITHHELD = (
     "The schema registry requires a login, and the console sends yours over https or to this machine only. Start the "
     "registry with --certificate, and the console with --registry https://..."
 )
-_LOCAL = frozenset({"localhost", "127.0.0.1", "::1"})
 
 
 @contextmanager
@@ -41,7 +40,7 @@ def registry(context: PageContext) -> Iterator[RegistryClient]:
     try:
         yield client
     except RegistryRejected as refused:
-        if refused.status != NOT_LOGGED_IN or not settings.get("sasl.password") or credentials(url, settings):
+        if refused.status != NOT_LOGGED_IN or not is_withheld(url, settings):
             raise
         raise PageError(WITHHELD, 403) from None
     finally:
@@ -54,23 +53,12 @@ def registry_client(url: str, settings: Mapping[str, str]) -> RegistryClient:
     return RegistryClient(url, **credentials(url, settings), ca_file=ca_file, timeout_s=TIMEOUT_S)
 
 
-def credentials(url: str, settings: Mapping[str, str]) -> dict[str, str]:
-    """The user's credentials, if it is safe to send them to `url`. Credentials in the URL take precedence."""
-    parts = urlsplit(url if "//" in url else f"http://{url}")
-    secret = settings.get("sasl.password", "")
-    if parts.username or not secret or not (parts.scheme == "https" or parts.hostname in _LOCAL):
-        return {}
-    if "OAUTHBEARER" in (settings.get("sasl.mechanism"), settings.get("sasl.mechanisms")):
-        return {"token": secret}
-    return {"user": settings.get("sasl.username", ""), "password": secret}
-
-
 def connect(context: PageContext) -> ConnectClient:
     """A Connect client. Raises PageError if no worker is configured."""
     url = context.site.options.connect
     if not url:
         raise PageError("No Connect worker is configured. Start the console with --connect URL.", 404)
-    return ConnectClient(url, timeout_s=TIMEOUT_S)
+    return ConnectClient.for_user(url, context.login.connection.settings, TIMEOUT_S)
 
 
 def cached_connectors(context: PageContext) -> CachedValue[list[ConnectorStatus]]:

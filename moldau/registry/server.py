@@ -13,9 +13,10 @@ from moldau.client.diagnostics.permission_check import RequiredAcl, require_perm
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ConfigError
 from moldau.registry.leader.election import LeaderElection
-from moldau.registry.rest.auth import AllowAll, BrokerAuthenticator
+from moldau.registry.rest.auth import CLIENT_ID, AllowAll, CallerAuthenticator
 from moldau.registry.rest.routes import RegistryRestApi
 from moldau.registry.store.topic import SchemasTopic, ensure_topic, read_to_end
+from moldau.worker.authentication import BrokerAuthenticator, uses_sasl
 from moldau.worker.certificate import ReloadingCertificate
 from moldau.worker.rest import JSON_DEPTH_MAX
 from moldau.worker.rest_server import RestServer
@@ -48,7 +49,7 @@ class RegistryServer:
     """Serves from `start` to `close`. Raises OSError if it cannot listen, ConfigError for an unsuitable topic."""
 
     def __init__(self, connection: Connection, settings: RegistrySettings) -> None:
-        self.asks_for_login = connection.settings.get("security.protocol", "").lower().startswith("sasl")
+        self.asks_for_login = uses_sasl(connection)
         rights = [
             RequiredAcl("read,describe-configs,create", authorization_errors.TOPIC, settings.topic),
             # Without these it still serves reads.
@@ -64,7 +65,8 @@ class RegistryServer:
             cluster_id = brokers.metadata().cluster_id or ""
         self._topic = SchemasTopic(connection, settings.topic)
         self._leadership = LeaderElection(connection, self._topic, settings.group, settings.address)
-        access = BrokerAuthenticator(connection) if self.asks_for_login else AllowAll()
+        log_in = BrokerAuthenticator(connection, client_id=CLIENT_ID).log_in
+        access = CallerAuthenticator(log_in) if self.asks_for_login else AllowAll()
         ca_file = connection.settings.get("ssl.ca.location")
         self._api = RegistryRestApi(self._topic, self._leadership, access, cluster_id, ca_file=ca_file)
         own = urlsplit(settings.address).hostname

@@ -1,1 +1,1 @@
-"""Shared by Connect, streams, the event store and the registry: HTTP server, graceful shutdown, backoff, tracing."""
+"""Shared by Connect, streams, the event store and the registry: HTTP server, logins, shutdown, backoff, tracing."""

@@ -9,6 +9,8 @@ from urllib.parse import unquote
 
 import msgspec
 
+from moldau.client.permissions import ALL_PERMISSIONS, Permissions
+
 JSON_DEPTH_MAX = 100
 JSON_DEPTH_CEILING = 250  # of the setting: routes must copy and compare what they accept within the recursion limit
 REQUESTS_MAX = 32  # handled at the same time
@@ -30,7 +32,8 @@ class RestError(Exception):
 class RestRequest(NamedTuple):
     """`path` and `query` hold the decoded parameters; `query_pairs` also has those that are repeated.
 
-    Header names are case-insensitive. `target` is the path and query string as received.
+    Header names are case-insensitive. `target` is the path and query string as received. `caller`: what the user
+    may do; everything, unless the listener requires logins.
     """
 
     path: Mapping[str, str]
@@ -41,6 +44,7 @@ class RestRequest(NamedTuple):
     method: str = "GET"
     target: str = "/"
     json_depth_max: int = JSON_DEPTH_MAX
+    caller: Permissions = ALL_PERMISSIONS
 
     def json(self) -> Any:
         """The decoded body. Raises RestError if it is not JSON or is nested too deeply."""
@@ -74,20 +78,25 @@ class RestResponse(NamedTuple):
 
 
 RestHandler = Callable[[RestRequest], Any]
+AccessRule = Callable[[RestRequest], None]  # raises RestError; see `moldau.worker.access`
 
 
 class RestRoute(NamedTuple):
     method: str
     pattern: re.Pattern[str]
     handler: RestHandler
+    access: AccessRule | None = None
 
 
-def route(method: str, path: str, handler: RestHandler) -> RestRoute:
-    """`path` is a template such as `/connectors/{name}`. `handler` may block; it returns a RestResponse or a body."""
+def route(method: str, path: str, handler: RestHandler, access: AccessRule | None = None) -> RestRoute:
+    """`path` is a template such as `/connectors/{name}`. `handler` may block; it returns a RestResponse or a body.
+
+    `access`: who may use it on a listener with logins; by default nobody.
+    """
     pattern = "".join(
         f"(?P<{piece}>[^/]+)" if index % 2 else re.escape(piece) for index, piece in enumerate(_NAME.split(path))
     )
-    return RestRoute(method, re.compile(f"{pattern}/?"), handler)
+    return RestRoute(method, re.compile(f"{pattern}/?"), handler, access)
 
 
 def find_route(routes: Sequence[RestRoute], method: str, path: str) -> tuple[RestHandler, dict[str, str]]:

@@ -90,6 +90,7 @@ class RestServer:
         self._socket = listen(host, port)
         bound, port = self._socket.getsockname()[:2]
         self.address = f"[{bound}]:{port}" if ":" in bound else f"{bound}:{port}"
+        self.url = f"{'https' if tls else 'http'}://{self.address}"
         self._tls = tls
         self._keep_alive = keep_alive
         self._connections_max = CONNECTIONS_MAX if keep_alive else REQUESTS_MAX
@@ -297,7 +298,7 @@ class _RestApplication:
         host = headers.get("Host", "")
         name = urlsplit(f"//{host}").hostname or ""
         if not (name in self._names or "*" in self._names or _is_address(name)):
-            raise RestError(403, f"this worker is not called {name}: use its address")
+            raise RestError(403, f"this worker is not called {name}: use its address, or start it with --name {name}")
         origin = headers.get("Origin")
         if origin is not None and urlsplit(origin).netloc != host:
             raise RestError(403, "a web page of another origin may not use this worker")

@@ -11,8 +11,9 @@ import pytest
 from moldau.client.admin.metadata import ClusterState
 from moldau.client.connect_rest import ConnectorStatus
 from moldau.client.model import TopicDescription
+from moldau.client.net.credentials import credentials
 from moldau.console.errors import PageError
-from moldau.console.services import credentials, registry, registry_client, visible_connectors
+from moldau.console.services import registry, registry_client, visible_connectors
 from moldau.security.acl import AclOperation
 from moldau.serialization.registry_client import RegistryRejected, RegistryUnreachable
 from moldau.worker.certificate import ReloadingCertificate

@@ -141,7 +141,7 @@ def export(connection: Connection, sections: tuple[str, ...], form: str, connect
     if "connectors" in sections and connect is None:
         raise CliError("exporting connectors needs --connect URL, the REST API of their worker", code=Exit.USAGE)
     kinds = [kind for section in sections or SECTIONS for kind in SECTIONS[section]]
-    found, _ = current_state(connection, Admin(connection), kinds, ConnectClient(connect) if connect else None)
+    found, _ = current_state(connection, Admin(connection), kinds, _connect_client(connect, connection))
     click.echo(render(found, form), nl=False)
     message("passwords are not exported")
 
@@ -176,7 +176,7 @@ def _compare(
         raise CliError(
             "the files declare connectors: pass --connect URL, the REST API of their worker", code=Exit.USAGE
         )
-    client = ConnectClient(connect) if connect else None
+    client = _connect_client(connect, connection)
     if prune:
         kinds |= {key.kind for key in ledger.made} - ({CONNECTOR} if client is None else set())
     named = {key.name for key in (*wanted.items, *ledger.made) if key.kind in (TOPIC, SETTING)}
@@ -187,6 +187,10 @@ def _compare(
     if found.problems:
         raise CliError("nothing was changed:\n  " + "\n  ".join(found.problems))
     return _Comparison(wanted, found, Applier(connection, cluster, ledger, client))
+
+
+def _connect_client(url: str | None, connection: Connection) -> ConnectClient | None:
+    return ConnectClient.for_user(url, connection.settings) if url else None
 
 
 def _is_ours(key: ItemKey, made: dict[ItemKey, str], ids: dict[str, str]) -> bool:

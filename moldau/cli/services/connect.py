@@ -18,12 +18,14 @@ import click
 from moldau.cli.common.errors import CliError, Exit, describe_error
 from moldau.cli.common.options import connection_options
 from moldau.cli.common.output import message
+from moldau.cli.services.listener_options import listener_options
 from moldau.worker.user_code import describe_user_error
 
 if TYPE_CHECKING:
     from moldau.client.config import Connection
     from moldau.connect.runtime.config import WorkerSettings
     from moldau.connect.runtime.worker import ConnectWorker
+    from moldau.worker.listener import ListenerSecurity
     from moldau.worker.rest_server import RestServer
 
 
@@ -35,8 +37,9 @@ def connect() -> None:
 @connect.command()
 @click.argument("files", nargs=-1, required=True, type=click.Path(exists=True, dir_okay=False), metavar="FILE...")
 @click.option("--once", is_flag=True, help="Process the available data, then exit.")
+@listener_options
 @connection_options
-def run(files: tuple[str, ...], connection: Connection, once: bool) -> int:
+def run(files: tuple[str, ...], connection: Connection, security: ListenerSecurity, once: bool) -> int:
     """Run the connectors defined in FILE until Ctrl-C or SIGTERM.
 
     Files are JSON, properties or TOML. A file without connector.class holds worker settings, as in Kafka Connect. The
@@ -64,7 +67,7 @@ def run(files: tuple[str, ...], connection: Connection, once: bool) -> int:
         message(f"ignored worker settings: {', '.join(settings.ignored)}")
     _check(found.connectors, settings)
     worker = ConnectWorker(settings, _connection(settings, connection), once=once)
-    listener = _listener(worker)
+    listener = _listener(worker, security.over(settings.security))
     stopping = ShutdownFlag()
     with shutdown_on_signals(stopping), _stop_sources_on_signal(worker):
         try:
@@ -72,7 +75,7 @@ def run(files: tuple[str, ...], connection: Connection, once: bool) -> int:
             for each in found.connectors:
                 worker.create(each)
             names = ", ".join(worker.connectors) or "none yet"
-            message(f"connectors: {names}; status: http://{listener.address}/connectors; Ctrl-C stops them")
+            message(f"connectors: {names}; status: {listener.url}/connectors; Ctrl-C stops them")
             notify_ready()
             worker.wait(stopping.wait)
             failures = worker.failures() if once else []
@@ -140,22 +143,36 @@ def _connection(settings: WorkerSettings, connection: Connection) -> Connection:
     return replace(connection, bootstrap=merged["bootstrap.servers"], settings=merged)
 
 
-def _listener(worker: ConnectWorker) -> RestServer:
+def _listener(worker: ConnectWorker, security: ListenerSecurity) -> RestServer:
     from moldau.connect.runtime.rest import RestApi
-    from moldau.worker.rest_server import RestServer
+    from moldau.worker.listener import open_listener
 
     name = worker.settings.listeners
     parts = urlsplit(name if "//" in name else f"//{name}")
     try:
-        if parts.scheme not in ("", "http") or "," in name:
+        if parts.scheme not in ("", "http", "https") or "," in name:
             raise ValueError
         host, port = parts.hostname or "127.0.0.1", parts.port if parts.port is not None else 8083
     except ValueError:
-        raise CliError(f"listeners={name} is not http://HOST:PORT", code=Exit.USAGE) from None
+        raise CliError(f"listeners={name} is not http://HOST:PORT or https://HOST:PORT", code=Exit.USAGE) from None
+    if parts.scheme == "https" and not security.certificate:
+        raise CliError(
+            f"listeners={name} needs a key and a certificate",
+            code=Exit.USAGE,
+            hint="pass them with --certificate PATH, or set listeners.https.ssl.keystore.location",
+        )
     listener: RestServer
     api = RestApi(worker, lambda: listener.address)
     try:
-        listener = RestServer(host, port, api.routes(), json_depth_max=worker.settings.json_depth_max)
+        listener = open_listener(
+            host,
+            port,
+            api.routes(),
+            worker.connection,
+            security,
+            exposure="run code as this worker",
+            json_depth_max=worker.settings.json_depth_max,
+        )
     except OSError as error:
         raise CliError(
             f"the REST API cannot listen on {host}:{port}: {error.strerror or error}",

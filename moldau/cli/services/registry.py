@@ -9,6 +9,7 @@ import click
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import connection_options
 from moldau.cli.common.output import message
+from moldau.cli.services.listener_options import certificate_option
 
 if TYPE_CHECKING:
     from moldau.client.config import Connection
@@ -26,12 +27,7 @@ RETRY_S = 0.5
     metavar="URL",
     help="The URL at which other instances reach this one.  [default: the listener's address]",
 )
-@click.option(
-    "--certificate",
-    default="",
-    metavar="PATH",
-    help="For https: a PEM file with key and certificate, or a directory with tls.key and tls.crt.",
-)
+@certificate_option
 @click.option(
     "--name",
     "names",
@@ -73,6 +69,7 @@ def registry(
     from moldau.cli.common.readiness import notify_ready
     from moldau.core.base.memory import keep_freed_memory, reduce_gc_frequency
     from moldau.registry.server import RegistryServer, RegistrySettings, parse_listener
+    from moldau.worker.listener import is_loopback
     from moldau.worker.shutdown import ShutdownFlag, shutdown_on_signals
 
     keep_freed_memory()
@@ -96,7 +93,7 @@ def registry(
             running.start()
             notify_ready()
             message(f"the schema registry serves {running.url}; Ctrl-C stops it")
-            if not running.asks_for_login and not _is_loopback(host):
+            if not running.asks_for_login and not is_loopback(host):
                 message(
                     "warning: the cluster has no authentication: anyone who reaches this address can change schemas"
                 )
@@ -129,7 +126,3 @@ def _log() -> None:
 
     logging.basicConfig(format="%(asctime)s %(levelname)s %(message)s", level=logging.WARNING)
     logging.getLogger("moldau.registry").setLevel(logging.INFO)
-
-
-def _is_loopback(host: str) -> bool:
-    return host in ("localhost", "::1") or host.startswith("127.")

@@ -10,11 +10,13 @@ import click
 from moldau.cli.common.errors import Exit
 from moldau.cli.common.options import DEFAULT_BOOTSTRAP, connection_options
 from moldau.cli.common.output import confirm, message
+from moldau.cli.services.listener_options import listener_options
 from moldau.cli.services.user_objects import find_object
 
 if TYPE_CHECKING:
     from moldau.client.config import Connection
     from moldau.streams import App
+    from moldau.worker.listener import ListenerSecurity
 
 
 @click.group()
@@ -28,8 +30,9 @@ def streams() -> None:
     "--http", metavar="HOST:PORT", help="The address for state queries.  [default: 127.0.0.1:8084, or a free port]"
 )
 @click.option("--once", is_flag=True, help="Process the available records, then exit.")
+@listener_options
 @connection_options
-def run(program: str, connection: Connection, http: str | None, once: bool) -> int:
+def run(program: str, connection: Connection, security: ListenerSecurity, http: str | None, once: bool) -> int:
     """Run a program until Ctrl-C or SIGTERM.
 
     Several instances, on any machines, share the partitions.
@@ -48,7 +51,7 @@ def run(program: str, connection: Connection, http: str | None, once: bool) -> i
     connection = app_connection(app, connection)
     message(f"{app.name} runs on {connection.bootstrap}; Ctrl-C stops it")
     notify_ready_when(lambda: app.is_running)
-    run_app(app.plan(), app.attach, connection, http, once=once)
+    run_app(app.plan(), app.attach, connection, http, once=once, security=security)
     return Exit.OK
 
 

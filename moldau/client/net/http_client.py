@@ -6,6 +6,7 @@ It follows no redirects and uses no proxies, so credentials go only to the confi
 from __future__ import annotations
 
 import base64
+import os
 import ssl
 import threading
 from collections.abc import Mapping
@@ -15,6 +16,7 @@ from typing import NamedTuple
 from urllib.parse import unquote, urlsplit
 
 from moldau.core.base.errors import ConfigError, MoldauError
+from moldau.security.tls.trust import client_context
 
 _TRUNCATED = "the connection closed before the end of the response"
 _UNTRUSTED = range(18, 22)  # OpenSSL's codes for a certificate chain that ends at no trusted CA
@@ -63,6 +65,25 @@ def parse_base_url(url: str, what: str) -> BaseUrl:
 
 def basic_authorization(user: str, password: str) -> str:
     return f"Basic {base64.b64encode(f'{user}:{password}'.encode()).decode()}"
+
+
+def authorization_header(base: BaseUrl, user: str = "", password: str = "", token: str = "") -> dict[str, str]:
+    """The header for a token, else for a user, else for the credentials in the URL. Raises ConfigError."""
+    if not token.isprintable():
+        raise ConfigError(f"the token for {base.url} has control characters")
+    value = f"Bearer {token}" if token else basic_authorization(user, password) if user else base.authorization
+    return {"Authorization": value} if value else {}
+
+
+def trusting(ca_file: str | None) -> ssl.SSLContext:
+    """Trusts `ca_file` besides the system's CAs: the cluster's CA is not always a service's. Raises ConfigError."""
+    context = client_context()
+    if ca_file and ca_file != "probe":  # librdkafka's word for the system's CAs
+        try:
+            context.load_verify_locations(*((None, ca_file) if os.path.isdir(ca_file) else (ca_file, None)))
+        except OSError as error:
+            raise ConfigError(f"ssl.ca.location: {ca_file}: {error.strerror or 'not a PEM file'}") from None
+    return context
 
 
 class HttpClient:

@@ -16,9 +16,10 @@ from moldau.connect import converters
 from moldau.connect.connector import Connector, SourceConnector
 from moldau.connect.converters import Converter
 from moldau.connect.runtime.plugins import find
-from moldau.connect.settings import BadSettings, Setting, declared, parse_settings
+from moldau.connect.settings import BadSettings, Secret, Setting, declared, parse_settings
 from moldau.core.base import config_providers
 from moldau.core.base.errors import ConfigError
+from moldau.worker.listener import ListenerSecurity
 from moldau.worker.rest import JSON_DEPTH_CEILING, JSON_DEPTH_MAX
 
 # Settings of Kafka Connect's distributed mode, or of the JVM.
@@ -70,6 +71,16 @@ class WorkerSettings:
         doc="Whether records and source offsets are written in one transaction.",
     )
     listeners = Setting("listeners", str, "http://127.0.0.1:8083", doc="Where the REST API listens.")
+    certificate = Setting(
+        "listeners.https.ssl.keystore.location",
+        str,
+        "",
+        doc="For https: a PEM file with key and certificate, or a directory with tls.key and tls.crt.",
+    )
+    certificate_type = Setting("listeners.https.ssl.keystore.type", str, "PEM", allowed=["PEM"], doc="Its format.")
+    key_password = Setting("listeners.https.ssl.key.password", Secret, None, doc="The password of its key.")
+    login = Setting("moldau.rest.login", bool, False, doc="Whether REST callers log in as users of the cluster.")
+    names = Setting("moldau.rest.names", list[str], [], doc="Host names that REST callers may use without a login.")
     json_depth_max = Setting(
         "moldau.rest.json.depth.max",
         int,
@@ -107,6 +118,11 @@ class WorkerSettings:
         self.settings: Mapping[str, Any] = parse_settings(declared(type(self)), own, "a worker")
         for side in ("key", "value"):
             self.converter(side, None, {})
+
+    @property
+    def security(self) -> ListenerSecurity:
+        password = self.key_password.value if self.key_password else ""
+        return ListenerSecurity(self.certificate, self.login, self.names, password)
 
     def resolve(self, settings: Mapping[str, str]) -> dict[str, str]:
         """The settings with their config provider references replaced. Raises BadSettings."""

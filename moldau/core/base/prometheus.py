@@ -68,6 +68,10 @@ class Gauges:
             lines += (metric._replace(labels=tuple(labels)).line(value, *labels.values()) for labels, value in read())
         return "".join(lines)
 
+    def totals(self) -> str:
+        """Each gauge as the sum of its samples, without labels."""
+        return "".join(metric.alone(sum(each.value for each in read())) for metric, read in self._readers.items())
+
 
 class Histogram:
     """Counts integer durations by bucket and shows them in seconds; `per_s` is the number of units per second."""

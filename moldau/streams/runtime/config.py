@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 
 from moldau.client.config import Connection
 from moldau.core.base.options import LONG_MAX, option, parse, table
+from moldau.worker.listener import ListenerSecurity
 
 COMMIT_INTERVAL_MS = 100  # as Kafka Streams with exactly_once_v2
 
@@ -31,6 +32,15 @@ class StreamsConfig:
         "",
         doc="HOST:PORT at which the program's other processes can query this one. Default: the HTTP listener.",
     )
+    certificate: str = option(
+        "moldau.rest.certificate",
+        "",
+        doc="For queries over https: a PEM file with key and certificate, or a directory with tls.key and tls.crt.",
+    )
+    login: bool = option("moldau.rest.login", False, doc="Whether HTTP callers log in as users of the cluster.")
+    names: tuple[str, ...] = option(
+        "moldau.rest.names", (), doc="Host names that HTTP callers may use without a login."
+    )
     state_dir: str = option(
         "state.dir",
         "",
@@ -44,6 +54,10 @@ class StreamsConfig:
         at_most=LONG_MAX,
         doc="The minimum time between snapshots of changed state in `state.dir`; 0 disables snapshots.",
     )
+
+    @property
+    def security(self) -> ListenerSecurity:
+        return ListenerSecurity(self.certificate, self.login, self.names)
 
     def directory(self, app: str, environment: Mapping[str, str] = os.environ) -> str:
         """The snapshot directory of a program."""

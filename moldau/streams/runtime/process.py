@@ -6,6 +6,7 @@ import errno
 import logging
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING
 
 from moldau.client.config import Connection, split_address
@@ -17,6 +18,7 @@ from moldau.streams.runtime.interactive_queries import http_routes, stream_metri
 from moldau.streams.runtime.peers import QueryPeers, advertised_address
 from moldau.streams.runtime.repartition_purger import RepartitionPurger
 from moldau.streams.runtime.worker import StreamWorker
+from moldau.worker.listener import ListenerSecurity, open_listener
 from moldau.worker.shutdown import ShutdownFlag, shutdown_on_signals
 
 if TYPE_CHECKING:
@@ -34,18 +36,20 @@ def run(
     http: str | None = None,
     *,
     once: bool = False,
+    security: ListenerSecurity | None = None,
 ) -> None:
     """Implements `App.run`; `attach` is `App.attach`. Raises OSError if the `http` address cannot be bound."""
     keep_freed_memory()  # else a sixth of the CPU goes into mapping memory for each batch again
     stopping = ShutdownFlag()
     worker = StreamWorker(plan, connection, stopping, once=once)
     attach(lambda: worker.engine)
-    listener = None if http == "" else _listener(plan.app, worker, http)
+    security = (security or ListenerSecurity()).over(worker.options.security)
+    listener = None if http == "" else _listener(plan.app, worker, http, security)
     if listener is not None:
         if not worker.options.application_server:
             worker.options = replace(worker.options, application_server=advertised_address(listener.address))
         listener.start()
-        logger.info("%s answers queries at http://%s/", plan.app, listener.address)
+        logger.info("%s answers queries at %s/", plan.app, listener.url)
     purging = RepartitionPurger(worker.connection, worker.purgeable_offsets, worker.options.purge_interval_ms)
     purging.start()
     try:
@@ -57,15 +61,16 @@ def run(
             listener.close()
 
 
-def _listener(app: str, worker: StreamWorker, http: str | None) -> RestServer:
-    from moldau.worker.rest_server import RestServer
-
+def _listener(app: str, worker: StreamWorker, http: str | None, security: ListenerSecurity) -> RestServer:
     peers = QueryPeers(lambda: describe_group(worker.connection, app, CLASSIC).members, lambda: worker.member)
     routes = http_routes(lambda: worker.engine, stream_metrics(lambda: worker.engine, app), peers)
     host, port = split_address(http or HTTP_ADDRESS)
+    listen = partial(
+        open_listener, routes=routes, connection=worker.connection, security=security, exposure="read the tables"
+    )
     try:
-        return RestServer(host, port, routes)
+        return listen(host, port)
     except OSError as error:
         if http is not None or error.errno != errno.EADDRINUSE:
             raise
-        return RestServer(host, 0, routes)  # another process of the program has the default port
+        return listen(host, 0)  # another process of the program has the default port

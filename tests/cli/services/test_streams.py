@@ -77,6 +77,6 @@ def test_the_command_line_wins_over_the_program(
     app.stream("lines", value=str)
     seen: list[Connection] = []
     monkeypatch.setattr(streams, "load", lambda program: app)
-    monkeypatch.setattr(process, "run", lambda plan, attach, connection, http, once: seen.append(connection))
+    monkeypatch.setattr(process, "run", lambda plan, attach, connection, http, **_: seen.append(connection))
     assert run(["streams", "run", "words_program:app", *words]) == Exit.OK
     assert (seen[0].settings["bootstrap.servers"], seen[0].settings["metadata.max.age.ms"]) == (server, age)

@@ -17,13 +17,14 @@ from moldau.client.admin.acls import create_acls
 from moldau.client.admin.users import set_password
 from moldau.client.config import Connection
 from moldau.registry.errors import HIDDEN_REASONS, RegistryError
-from moldau.registry.rest.auth import BrokerAuthenticator
+from moldau.registry.rest.auth import CallerAuthenticator
 from moldau.registry.server import RegistryServer, RegistrySettings
 from moldau.registry.store.topic import ensure_topic
 from moldau.security import acl_text
 from moldau.security.acl import AclOperation
 from moldau.security.sasl.scram import ScramMechanism
 from moldau.serialization.registry_client import RegistryClient, RegistryRejected, SchemaReference
+from moldau.worker.authentication import BrokerAuthenticator
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import refusing_port
 from tests.support.registry.memory_registry import MemoryTopic
@@ -41,6 +42,10 @@ RULES = {
 
 def basic(user: str, password: str) -> str:
     return f"Basic {base64.b64encode(f'{user}:{password}'.encode()).decode()}"
+
+
+def logins(connection: Connection, now_s: Callable[[], float] = time.monotonic) -> CallerAuthenticator:
+    return CallerAuthenticator(BrokerAuthenticator(connection, now_s).log_in)
 
 
 class Clock:
@@ -63,7 +68,7 @@ def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Connection]:
 
 
 def test_subjects_have_the_rights_of_their_topics(guarded: Connection) -> None:
-    bob = BrokerAuthenticator(guarded).caller(basic("bob", "b"))
+    bob = logins(guarded).caller(basic("bob", "b"))
     names = ["a-key", "a-value", "a", "b-value", "w1-value", ":.lab:a-value", "odd name/-value"]
     assert set(bob.allowed(AclOperation.READ, names)) == {"a-key", "a-value", "a", ":.lab:a-value"}
     assert set(bob.allowed(AclOperation.WRITE, names)) == {"w1-value"}
@@ -72,7 +77,7 @@ def test_subjects_have_the_rights_of_their_topics(guarded: Connection) -> None:
     assert refused.value.code == 40301
     with pytest.raises(RegistryError, match="You may not alter the cluster"):
         bob.require_cluster(AclOperation.ALTER)
-    alice = BrokerAuthenticator(guarded).caller(basic("alice", "secret"))
+    alice = logins(guarded).caller(basic("alice", "secret"))
     alice.require_cluster(AclOperation.ALTER)
     alice.require(AclOperation.ALTER, "not-there-value")
 
@@ -86,14 +91,14 @@ def test_subjects_have_the_rights_of_their_topics(guarded: Connection) -> None:
 )
 def test_who_is_not_let_in(guarded: Connection, authorization: str | None) -> None:
     with pytest.raises(RegistryError) as refused:
-        BrokerAuthenticator(guarded).caller(authorization)
+        logins(guarded).caller(authorization)
     assert refused.value.code == 401
     assert "wrong" not in str(refused.value)
 
 
 def test_answers_hold_for_some_seconds(guarded: Connection) -> None:
     clock = Clock()
-    access = BrokerAuthenticator(guarded, clock)
+    access = logins(guarded, clock)
     with pytest.raises(RegistryError):
         access.caller(basic("bob", "b")).require(AclOperation.READ, "later-value")
     create_acls(guarded, acl_text.entries(["allow", "User:bob", "read", "on", "topic", "later"]))
@@ -107,7 +112,7 @@ def test_a_cluster_that_is_away(guarded: Connection) -> None:
     with refusing_port() as port:
         away = replace(guarded, bootstrap=f"127.0.0.1:{port}")
         with pytest.raises(RegistryError, match="Could not get your permissions from the cluster") as refused:
-            BrokerAuthenticator(away).caller(basic("bob", "b"))
+            logins(away).caller(basic("bob", "b"))
     assert refused.value.code == 50001
 
 
@@ -145,7 +150,7 @@ def test_users_whose_password_is_for_another_mechanism(guarded: Connection) -> N
     set_password(guarded, "dave", "d", [ScramMechanism.SCRAM_SHA_256])
     create_acls(guarded, acl_text.entries(["allow", "User:carol", "read", "on", "topic", "carols"]))
     clock = Clock()
-    access = BrokerAuthenticator(guarded, clock)
+    access = logins(guarded, clock)
     for _ in range(2):
         carol = access.caller(basic("carol", "c"))
         assert carol.allowed(AclOperation.READ, ["carols-value", "a-value"]) == ["carols-value"]
@@ -175,7 +180,7 @@ def test_a_listener_that_wants_certificates_too(tmp_path: Path) -> None:
         "ssl.key.location": own,
     }
     with InProcessBroker(tmp_path / "data", settings) as broker:
-        access = BrokerAuthenticator(Connection.build(f"127.0.0.1:{broker.port}", "", overrides=login))
+        access = logins(Connection.build(f"127.0.0.1:{broker.port}", "", overrides=login))
         access.caller(basic("bob", "b")).require(AclOperation.READ, "s-value")
 
 
@@ -193,7 +198,7 @@ def test_tokens(tmp_path: Path) -> None:
     good = token(claims(int(time.time())))
     login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "OAUTHBEARER", "sasl.password": good}
     with InProcessBroker(tmp_path / "data", settings) as broker:
-        access = BrokerAuthenticator(Connection.build(f"127.0.0.1:{broker.port}", "", overrides=login))
+        access = logins(Connection.build(f"127.0.0.1:{broker.port}", "", overrides=login))
         access.caller(f"Bearer {good}").require(AclOperation.WRITE, "s-value")
         for wrong in (f"Bearer {good[:-8]}AAAAAAAA", "Bearer x", "Bearer a\x01b", basic("bob", "b")):
             with pytest.raises(RegistryError) as refused:
@@ -203,7 +208,7 @@ def test_tokens(tmp_path: Path) -> None:
 
 def test_a_team_has_no_view_of_and_no_lever_on_another(guarded: Connection) -> None:
     create_acls(guarded, acl_text.entries(["allow", "User:bob", "all", "on", "topic", "prefixed", "red."]))
-    api = Api(MemoryTopic(), access=BrokerAuthenticator(guarded))
+    api = Api(MemoryTopic(), access=logins(guarded))
     ask = partial(api.ask, Authorization=basic("bob", "b"))
     admin = partial(api.ask, Authorization=basic("alice", "secret"))
     try:
@@ -232,7 +237,7 @@ def test_a_team_has_no_view_of_and_no_lever_on_another(guarded: Connection) -> N
 def test_references_and_aliases_reveal_nothing_of_another_team(guarded: Connection) -> None:
     for line in ("all on topic prefixed green.", "read on topic blue.public"):
         create_acls(guarded, acl_text.entries(["allow", "User:bob", *line.split()]))
-    api = Api(MemoryTopic(), access=BrokerAuthenticator(guarded))
+    api = Api(MemoryTopic(), access=logins(guarded))
     url = f"http://{api.listener.address}"
 
     def record(name: str, kind: object) -> str:

@@ -1,0 +1,224 @@
+"""Authenticates HTTP callers and looks up their permissions, both at the broker and with their own credentials.
+
+Results are cached for a few seconds; credentials are not.
+"""
+
+from __future__ import annotations
+
+import base64
+import binascii
+import hashlib
+import secrets
+import threading
+import time
+from collections import OrderedDict
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass, field, replace
+
+from moldau.client.config import Connection
+from moldau.client.errors import LoginFailed, raise_for_error
+from moldau.client.net.authentication import mechanism_of
+from moldau.client.net.broker_pool import GROUP_KEY, BrokerPool
+from moldau.client.net.sasl_mechanisms import PASSWORD_MECHANISMS, accepted_mechanisms, without_login
+from moldau.client.permissions import Permissions
+from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
+from moldau.core.protocol.messages.describe_cluster import DescribeClusterRequest, DescribeClusterResponse
+from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
+from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
+from moldau.security.acl import AclOperation
+from moldau.worker.rest import RestError
+
+CACHE_S = 15.0
+CALLERS_MAX = 1000
+NAMES_MAX = 20_000  # topics, and groups, cached per caller
+TOPICS_PER_REQUEST = 1000  # topics in one request
+UNKNOWN = -(1 << 31)  # the broker did not report the authorized operations
+CLIENT_ID = "moldau-http-caller"
+UNAUTHORIZED = 401
+UNAVAILABLE = 503
+FAILED_LOGIN = (ErrorCode.SASL_AUTHENTICATION_FAILED, ErrorCode.ILLEGAL_SASL_STATE)
+# FindCoordinator checks DESCRIBE on the group before it looks for the coordinator.
+_MAY_DESCRIBE = (ErrorCode.NONE, ErrorCode.COORDINATOR_NOT_AVAILABLE)
+
+
+def uses_sasl(connection: Connection) -> bool:
+    """Whether the connection's listener can check logins."""
+    return connection.settings.get("security.protocol", "").lower().startswith("sasl")
+
+
+@dataclass
+class _AuthorizedOperations:
+    """Kafka's authorized-operations bit fields for one login. `mechanism`: the one that the broker accepted."""
+
+    until_s: float
+    mechanism: str = ""
+    cluster: int | None = None
+    topics: dict[str, int] = field(default_factory=dict)
+    groups: dict[str, bool] = field(default_factory=dict)
+
+
+class BrokerAuthenticator:
+    """Logs in to the broker with a caller's credentials: Bearer by OAUTHBEARER, Basic by `connection`'s mechanism.
+
+    If that fails, the broker's other password mechanisms are tried: administrators may be in the broker's settings
+    (PLAIN) and all other users in the metadata (SCRAM).
+    """
+
+    def __init__(
+        self, connection: Connection, now_s: Callable[[], float] = time.monotonic, client_id: str = CLIENT_ID
+    ) -> None:
+        self._client_id = client_id
+        self._connection = connection
+        self._now_s = now_s
+        self._secret = secrets.token_bytes(32)
+        self._known: OrderedDict[bytes, _AuthorizedOperations] = OrderedDict()
+        self._lock = threading.Lock()
+
+    def log_in(self, authorization: str | None) -> Permissions:
+        """Authenticate the value of an `Authorization` header. Raises RestError."""
+        credentials = _credentials(authorization)
+        name = hashlib.blake2b((authorization or "").encode(), key=self._secret).digest()
+        rights = self._rights(name)
+        first = credentials.get("sasl.mechanism") or rights.mechanism or self._own_mechanism()
+        caller = self._caller_for(credentials, first, rights)
+        if rights.cluster is not None:
+            return caller
+        try:
+            caller.log_in()
+        except RestError as refused:
+            if refused.status != UNAUTHORIZED or "sasl.mechanism" in credentials:
+                raise
+            caller = self._try_other_mechanisms(credentials, first, rights, refused)
+        with self._lock:
+            self._known[name] = rights
+            if len(self._known) > CALLERS_MAX:
+                self._known.popitem(last=False)
+        return caller
+
+    def _try_other_mechanisms(
+        self, credentials: Mapping[str, str], tried: str, rights: _AuthorizedOperations, refused: RestError
+    ) -> _BrokerCaller:
+        """Try the broker's other mechanisms. Raises the original error if all fail."""
+        try:
+            accepted = accepted_mechanisms(without_login(self._connection), self._client_id)
+        except MoldauError:
+            raise refused from None
+        for mechanism in PASSWORD_MECHANISMS:
+            if mechanism in accepted and mechanism != tried:
+                caller = self._caller_for(credentials, mechanism, rights)
+                try:
+                    caller.log_in()
+                except RestError as error:
+                    if error.status != UNAUTHORIZED:
+                        raise
+                else:
+                    return caller
+        raise refused
+
+    def _own_mechanism(self) -> str:
+        mechanism = mechanism_of(self._connection.settings)
+        return mechanism if mechanism in PASSWORD_MECHANISMS else PASSWORD_MECHANISMS[0]
+
+    def _caller_for(
+        self, credentials: Mapping[str, str], mechanism: str, rights: _AuthorizedOperations
+    ) -> _BrokerCaller:
+        rights.mechanism = mechanism
+        # Drop the server's own SASL login. Its TLS certificate stays: with SASL it is not an identity, and a listener
+        # may require one from every client.
+        kept = {name: text for name, text in self._connection.settings.items() if not name.startswith("sasl.")}
+        kept.pop("transactional.id", None)
+        settings = {**kept, **credentials, "sasl.mechanism": mechanism, "client.id": self._client_id}
+        return _BrokerCaller(replace(self._connection, settings=settings), rights)
+
+    def _rights(self, name: bytes) -> _AuthorizedOperations:
+        """The cached entry, or an empty one that remembers the last mechanism that worked."""
+        with self._lock:
+            known = self._known.get(name)
+            if known is not None and known.until_s > self._now_s():
+                self._known.move_to_end(name)
+                return known
+            self._known.pop(name, None)
+        return _AuthorizedOperations(self._now_s() + CACHE_S, "" if known is None else known.mechanism)
+
+
+class _BrokerCaller:
+    """The Permissions of an authenticated caller, for one request. Raises RestError if the broker cannot tell them."""
+
+    def __init__(self, connection: Connection, rights: _AuthorizedOperations) -> None:
+        self._rights = rights
+        self._connection = connection
+
+    def log_in(self) -> None:
+        with self._brokers() as brokers:
+            about = brokers.any.ask(DescribeClusterRequest(True), DescribeClusterResponse)
+            raise_for_error(about.error_code, about.error_message)
+            self._rights.cluster = about.cluster_authorized_operations
+
+    def allows_cluster(self, operation: AclOperation) -> bool:
+        return _has(self._rights.cluster or 0, operation)
+
+    def allowed_topics(self, operation: AclOperation, names: Collection[str]) -> Collection[str]:
+        known = self._rights.topics
+        if missing := sorted(set(names) - known.keys()):
+            with self._brokers() as brokers:
+                for start in range(0, len(missing), TOPICS_PER_REQUEST):
+                    known.update(_authorized_operations(brokers, missing[start : start + TOPICS_PER_REQUEST]))
+            if len(known) > NAMES_MAX:
+                self._rights.topics = {name: known[name] for name in missing}
+        return [name for name in names if _has(known[name], operation)]
+
+    def visible_groups(self, names: Collection[str]) -> Collection[str]:
+        known = self._rights.groups
+        if missing := sorted(set(names) - known.keys()):
+            with self._brokers() as brokers:
+                request = FindCoordinatorRequest(key_type=GROUP_KEY, coordinator_keys=missing)
+                found = brokers.any.ask(request, FindCoordinatorResponse).coordinators
+            known.update({each.key: each.error_code in _MAY_DESCRIBE for each in found})
+            if len(known) > NAMES_MAX:
+                self._rights.groups = {}
+        return [name for name in names if known.get(name)]
+
+    @contextmanager
+    def _brokers(self) -> Iterator[BrokerPool]:
+        try:
+            with BrokerPool(self._connection) as brokers:
+                yield brokers
+        except LoginFailed as error:
+            raise RestError(UNAUTHORIZED, f"The cluster does not accept this login: {error}") from None
+        except MoldauError as error:
+            if isinstance(error, KafkaError) and error.code in FAILED_LOGIN:
+                raise RestError(UNAUTHORIZED, f"The cluster does not accept this login: {error.message}") from None
+            raise RestError(UNAVAILABLE, f"Could not get your permissions from the cluster: {error}") from None
+
+
+def _has(bits: int, operation: AclOperation) -> bool:
+    return bits != UNKNOWN and bool(bits >> operation & 1)
+
+
+def _authorized_operations(brokers: BrokerPool, topics: list[str]) -> Mapping[str, int]:
+    """The authorized operations per topic, also for topics that do not exist."""
+    request = MetadataRequest(
+        [MetadataRequestTopic(name=name) for name in topics],
+        allow_auto_topic_creation=False,
+        include_topic_authorized_operations=True,
+    )
+    answer = brokers.any.ask(request, MetadataResponse)
+    found = {topic.name: topic.topic_authorized_operations for topic in answer.topics if topic.name is not None}
+    return {name: found.get(name, 0) for name in topics}
+
+
+def _credentials(authorization: str | None) -> dict[str, str]:
+    """The client settings for an `Authorization` header; Basic leaves the mechanism open. Raises RestError."""
+    scheme, _, value = (authorization or "").strip().partition(" ")
+    if scheme.lower() == "bearer" and value:
+        return {"sasl.mechanism": "OAUTHBEARER", "sasl.password": value.strip()}
+    if scheme.lower() != "basic":
+        raise RestError(UNAUTHORIZED, "This server requires the credentials of a cluster user, as Basic or Bearer")
+    try:
+        user, colon, password = base64.b64decode(value, validate=True).decode().partition(":")
+    except (binascii.Error, UnicodeDecodeError):
+        user = colon = password = ""
+    if not (user and colon and password) or "\0" in user + password:
+        raise RestError(UNAUTHORIZED, "Invalid Basic credentials: expected USER:PASSWORD in base64")
+    return {"sasl.username": user, "sasl.password": password}
