@@ -62,6 +62,7 @@ class SourceConnector(Connector, ABC):
     """Reads records from an external system."""
 
     gives_same_keys = False  # all batches are `SameKeyRecords`, which enables the worker's fast path
+    fixed_schemas = False  # set by the worker: a registry checks schemas, so they must not depend on the values
     record_bytes: int | None = None  # set by the worker: room for a key and a value in `split_topic`, if it is small
 
     @property

@@ -47,7 +47,12 @@ class Schema(msgspec.Struct, frozen=True, omit_defaults=True):
     fields: Mapping[str, Schema] = {}  # of a struct
     items: Schema | None = None  # of an array, and the values of a map
     keys: Schema | None = None  # of a map
-    scale: int = 0  # of a decimal: digits after the point
+    scale: int | None = 0  # of a decimal: digits after the point; None if each value has its own
+    default: Any = None  # the value of a field that a record lacks
+    parameters: Mapping[str, str] = {}  # such as "connect.decimal.precision"
+    doc: str | None = None
+    version: int | None = None
+    micros: bool = False  # of a time or timestamp: whether it has microseconds; Kafka Connect's have milliseconds
 
 
 class SourceRecord(msgspec.Struct, frozen=True, gc=False):

@@ -15,7 +15,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from moldau.connect import BadSettings, Schema
-from moldau.connect.converters import ConversionFailed, JsonConverter, create_converter, infer_schema
+from moldau.connect.converters import ConversionFailed, create_converter
+from moldau.connect.converters.inference import infer_schema
+from moldau.connect.converters.json_converter import JsonConverter
 from moldau.connect.records import Texts
 
 ROW = {

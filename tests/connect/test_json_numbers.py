@@ -8,7 +8,8 @@ from decimal import Decimal
 import pytest
 
 from moldau.connect import Schema
-from moldau.connect.converters import ConversionFailed, JsonConverter
+from moldau.connect.converters import ConversionFailed
+from moldau.connect.converters.json_converter import JsonConverter
 
 
 @pytest.mark.parametrize(

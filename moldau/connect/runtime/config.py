@@ -146,7 +146,7 @@ class WorkerSettings:
                 ("StringConverter", settings) if side == "key" else ("JsonConverter", {**plain, **settings})
             )
         try:
-            return converters.create_converter(name, settings)
+            return converters.create_converter(name, settings, is_key=side == "key")
         except BadSettings as bad:
             start = f"{side}.converter"
             raise BadSettings({f"{start}.{key}" if key else start: why for key, why in bad.problems.items()}) from None

@@ -14,6 +14,7 @@ from sqlalchemy.engine.interfaces import ReflectedColumn
 from sqlalchemy.types import TypeEngine
 
 from moldau.connect.records import Partition, Schema
+from moldau.connect.sql.fields import column_schema
 from moldau.connect.sql.values import ColumnKind, convert, kind_of
 
 OFFSETS_TABLE = "moldau_connect_offsets"
@@ -242,6 +243,11 @@ class Database(ABC):
     @abstractmethod
     def field(self, column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema | list[Schema], Sequence[Any]]:
         """The schema of a column, or one for each value if they differ, and its values for records."""
+
+    def fixed_field(self, column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema, Sequence[Any]]:
+        """`field` with a schema that depends on the column alone. The converter rejects values that do not fit it."""
+        schema, values = self.field(column, values)
+        return column_schema(column) if isinstance(schema, list) else schema, values
 
     def is_unique(self, table: SqlTable, column: str) -> bool:
         """Whether no two rows can have the same value in a column. In a transaction."""

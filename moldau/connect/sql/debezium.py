@@ -9,7 +9,7 @@ import sqlalchemy as sa
 from sqlalchemy.dialects.postgresql import INTERVAL
 from sqlalchemy.types import TypeEngine
 
-from moldau.connect.converters import scaled
+from moldau.connect.converters.logical_types import scaled
 from moldau.connect.records import Schema
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)

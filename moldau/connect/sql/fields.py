@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import UTC, date, datetime, time
-from functools import lru_cache
 from typing import Any
 
 import sqlalchemy as sa
 from sqlalchemy.types import TypeEngine
 
+from moldau.connect.converters.logical_types import PRECISION
 from moldau.connect.records import Schema, SchemaType
 from moldau.connect.sql.values import ColumnKind, convert, kind_of
 
@@ -72,37 +72,53 @@ def field(column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema | list
     if is_read_as_text(column):
         return _TEXT, values
     if kind is ColumnKind.DECIMAL:
-        return _decimals(values, getattr(column, "scale", None) or 0)
+        values = [value if value is None or value.is_finite() else str(value) for value in values]
     if kind is ColumnKind.LOCAL_TIMESTAMP:  # taken as UTC
         values = [value.replace(tzinfo=UTC) if isinstance(value, datetime) else value for value in values]
-    schema = _schema(column)
-    if schema.type != "string" and str in map(type, values):
+    schema = column_schema(column)
+    if schema.type != "string" and schema.scale is not None and str in map(type, values):
         return [_TEXT if isinstance(value, str) else schema for value in values], values
     return schema, values
 
 
-def _schema(column: TypeEngine[Any]) -> Schema:
+def column_schema(column: TypeEngine[Any]) -> Schema:
+    """The schema of the values that fit the type of a column which is not read as text."""
     if isinstance(column, sa.ARRAY):
-        return Schema("array", optional=True, items=_schema(column.item_type))
+        return Schema("array", optional=True, items=column_schema(column.item_type))
     kind = kind_of(column)
+    if kind is ColumnKind.DECIMAL:
+        return _decimal_schema(column)
     if kind is ColumnKind.INTEGER:
         small, big = isinstance(column, sa.SmallInteger), isinstance(column, sa.BigInteger)
         return Schema("int16" if small else "int64" if big else "int32", optional=True)
     return Schema("float" if isinstance(column, sa.REAL) else _PLAIN[kind], optional=True)
 
 
-def _decimals(values: Sequence[Any], declared_scale: int) -> tuple[Schema | list[Schema], Sequence[Any]]:
-    """Each with its own scale. NaN and the infinities are text."""
-    exponents = [-max(declared_scale, 0) if value is None else value.as_tuple().exponent for value in values]
-    different = set(exponents)
-    if not all(isinstance(each, int) for each in different):
-        values = [value if value is None or value.is_finite() else str(value) for value in values]
-    return (_decimal_schema(different.pop()) if len(different) == 1 else list(map(_decimal_schema, exponents))), values
+def _decimal_schema(column: TypeEngine[Any]) -> Schema:
+    """PostgreSQL allows a negative scale, and one above the precision; Avro allows neither."""
+    precision, scale = getattr(column, "precision", None), getattr(column, "scale", None) or 0
+    if precision is None:
+        return Schema("decimal", optional=True, scale=None)
+    digits = max(precision - min(scale, 0), scale)
+    return Schema("decimal", optional=True, scale=max(scale, 0), parameters={PRECISION: str(digits)})
 
 
-@lru_cache(maxsize=1000)
-def _decimal_schema(exponent: int | str) -> Schema:
-    return Schema("decimal", optional=True, scale=-exponent) if isinstance(exponent, int) else _TEXT
+def fixed_sqlite_field(column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema, Sequence[Any]]:
+    """The schema of the declared type, whatever the values are. A value that does not fit it is left unchanged."""
+    kind = kind_of(column)
+    type_: SchemaType = {**_PLAIN, **_SQLITE_NUMBERS}[kind]
+    wanted = _WRITTEN_AS_TEXT.get(kind) or _SQLITE_KINDS[type_]
+
+    def fitted(value: Any) -> Any:
+        # Only text is a time: a number could be seconds, milliseconds or days. Only bytes are bytes.
+        if (kind in _WRITTEN_AS_TEXT) != isinstance(value, str) and type_ != "string":
+            return value
+        try:
+            return convert(wanted, [value])[0]
+        except ValueError:
+            return value
+
+    return Schema(type_, optional=True), list(map(fitted, values))
 
 
 def sqlite_field(column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema, Sequence[Any]]:
@@ -138,3 +154,11 @@ _WRITTEN_AS_TEXT = {
     ColumnKind.LOCAL_TIMESTAMP: ColumnKind.TIMESTAMP,
 }
 _STORED: dict[type, SchemaType] = {int: "int64", float: "double", str: "string", bytes: "bytes"}
+_SQLITE_NUMBERS: dict[ColumnKind, SchemaType] = {ColumnKind.INTEGER: "int64", ColumnKind.DECIMAL: "double"}
+_SQLITE_KINDS = {
+    "boolean": ColumnKind.BOOLEAN,
+    "int64": ColumnKind.INTEGER,
+    "double": ColumnKind.FLOAT,
+    "string": ColumnKind.TEXT,
+    "bytes": ColumnKind.BYTES,
+}

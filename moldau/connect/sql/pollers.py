@@ -10,6 +10,7 @@ from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
+from datetime import time as time_of_day
 from itertools import repeat
 from typing import Any, NamedTuple
 
@@ -23,9 +24,12 @@ from moldau.connect.sql.values import ColumnKind
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _TEXT = Schema("string", optional=True)
+_MICROS = {each.type: each for each in (Schema("time", True, micros=True), Schema("timestamp", True, micros=True))}
 _NANOS = "timestamp_nanos"
 _SKIPPED = "skipped"
 _SCHEMAS_MAX = 1000
+
+MILLISECONDS, MICROSECONDS, MICROSECONDS_TEXT = "connect_logical", "micros_logical", "micros_iso_datetime_string"
 
 
 class PollerSettings(NamedTuple):
@@ -40,7 +44,8 @@ class PollerSettings(NamedTuple):
     gap_ms: int
     gaps: int
     once: bool = False  # whether to end with the rows that were there at the start
-    microseconds: bool = False  # whether times are written as text, which keeps them
+    granularity: str = MILLISECONDS  # of times and timestamps
+    fixed_schemas: bool = False  # whether a column has one schema, even if a value does not fit it
 
 
 class TablePoller(ABC):
@@ -107,13 +112,17 @@ class TablePoller(ABC):
         return SourceBatch(records, self._db.partition(self._table.name), position)
 
     def _field(self, name: str, values: Sequence[Any]) -> tuple[Schema | list[Schema], Sequence[Any]]:
-        schema, values = self._db.field(self._table.columns[name], values)
+        field = self._db.fixed_field if self._asked.fixed_schemas else self._db.field
+        schema, values = field(self._table.columns[name], values)
         if self._table.kinds[name] in (ColumnKind.TIME, ColumnKind.TIMESTAMP, ColumnKind.LOCAL_TIMESTAMP):
             is_time = isinstance(schema, list) or schema.type in ("time", "timestamp")
-            if is_time and self._asked.microseconds:
+            if is_time and self._asked.granularity == MICROSECONDS_TEXT:
                 return _TEXT, [_iso_text(each) for each in values]
+            if is_time and self._asked.granularity == MICROSECONDS:
+                return _with_micros(schema), values
             if finer := sum(getattr(each, "microsecond", 0) % 1000 != 0 for each in values):
                 self.truncated[name] += finer
+                values = list(map(_without_micros, values))
         return schema, values
 
     def _struct(self, columns: Sequence[Schema]) -> Schema:
@@ -122,7 +131,9 @@ class TablePoller(ABC):
         if key not in self._schemas:
             if len(self._schemas) >= _SCHEMAS_MAX:
                 self._schemas.clear()
-            self._schemas[key] = Schema("struct", fields=dict(zip(self._names, columns, strict=True)))
+            # Confluent's source names the schema after the table, and Avro records of another name are incompatible.
+            name = self._table.name.table if self._asked.fixed_schemas else None
+            self._schemas[key] = Schema("struct", name=name, fields=dict(zip(self._names, columns, strict=True)))
         return self._schemas[key]
 
     def _with_key(self, record: SourceRecord) -> SourceRecord:
@@ -139,9 +150,19 @@ class TablePoller(ABC):
 
 
 def _iso_text(value: Any) -> Any:
-    if value is None or isinstance(value, str):
+    if not isinstance(value, datetime | time_of_day):
         return value
     return value.isoformat(timespec="microseconds").replace("+00:00", "Z")
+
+
+def _with_micros(schema: Schema | list[Schema]) -> Schema | list[Schema]:
+    if isinstance(schema, list):
+        return [_MICROS.get(each.type, each) for each in schema]
+    return _MICROS[schema.type]
+
+
+def _without_micros(value: Any) -> Any:
+    return value.replace(microsecond=value.microsecond // 1000 * 1000) if hasattr(value, "microsecond") else value
 
 
 class BulkPoller(TablePoller):

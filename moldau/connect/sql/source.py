@@ -12,11 +12,17 @@ from moldau.connect.settings import BadSettings, Secret, Setting
 from moldau.connect.sql.address import parse_address
 from moldau.connect.sql.database import Database, SqlTable, TableName
 from moldau.connect.sql.drivers import connect
-from moldau.connect.sql.pollers import PollerSettings, TablePoller, poller
+from moldau.connect.sql.pollers import (
+    MICROSECONDS,
+    MICROSECONDS_TEXT,
+    MILLISECONDS,
+    PollerSettings,
+    TablePoller,
+    poller,
+)
 
 logger = logging.getLogger("moldau.connect")
 
-_MICROSECONDS = "micros_iso_datetime_string"
 _WAITING_MS = 50  # between checks of open transactions
 _LEAST_MS = 10
 
@@ -57,9 +63,9 @@ class SqlSource(SourceConnector):
     granularity = Setting(
         "timestamp.granularity",
         str,
-        "connect_logical",
-        allowed=("connect_logical", _MICROSECONDS),
-        doc="Whether times and timestamps are milliseconds, or ISO 8601 text with microseconds.",
+        MILLISECONDS,
+        allowed=(MILLISECONDS, MICROSECONDS, MICROSECONDS_TEXT),
+        doc="Whether times and timestamps have milliseconds or microseconds, or are ISO 8601 text.",
     )
     _database: Database | None = None
 
@@ -145,7 +151,7 @@ class SqlSource(SourceConnector):
                 logger.warning(
                     "%s: %s.%s has microseconds, and Kafka Connect's times keep only milliseconds; "
                     "set timestamp.granularity=%s to keep them",
-                    *(self.name, name, column, _MICROSECONDS),
+                    *(self.name, name, column, MICROSECONDS if self.fixed_schemas else MICROSECONDS_TEXT),
                 )
         poller.truncated.clear()
 
@@ -196,7 +202,7 @@ class SqlSource(SourceConnector):
             raise ValueError(f"{topic!r} is not a valid topic name: read the table through a view with another name")
         asked = PollerSettings(
             self.mode, self.counting, self.timestamps, self.key, self.rows, self.delay_ms, self.gap_ms, self.gaps
-        )._replace(once=self.once, microseconds=self.granularity == _MICROSECONDS)
+        )._replace(once=self.once, granularity=self.granularity, fixed_schemas=self.fixed_schemas)
         partitions = [self._database.partition(table.name), *self._database.former_partitions(table.name)]
         stored = next(filter(None, map(self._positions.get, partitions)), None)
         return poller(self._database, table, topic, asked, stored)

@@ -18,7 +18,7 @@ from sqlalchemy.types import TypeEngine
 from moldau.connect.records import Partition, Schema
 from moldau.connect.sql.address import SQLiteAddress
 from moldau.connect.sql.database import Column, Database, Rows, SqlTable, TableName, TableTraits
-from moldau.connect.sql.fields import sqlite_field
+from moldau.connect.sql.fields import fixed_sqlite_field, sqlite_field
 from moldau.connect.sql.values import ColumnKind, text_of
 
 _BUSY_MS, _BUSY_STEP_MS = 30_000, 250
@@ -91,6 +91,9 @@ class SQLite(Database):
 
     def field(self, column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema, Sequence[Any]]:
         return sqlite_field(column, values)
+
+    def fixed_field(self, column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema, Sequence[Any]]:
+        return fixed_sqlite_field(column, values)
 
     def is_indexed(self, name: TableName, column: str) -> bool:
         asked = f"EXPLAIN QUERY PLAN SELECT 1 FROM {self.quote(name)} WHERE {self.quote(column)} > 0"

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from moldau.connect import BadSettings
-from moldau.connect.converters import JsonConverter, StringConverter
+from moldau.connect.converters.json_converter import JsonConverter
+from moldau.connect.converters.plain import StringConverter
 from moldau.connect.runtime.config import WorkerSettings, validate_config
 
 SOURCE = {"name": "a", "connector.class": "tests.support.apps.connectors:Lines", "file": "f", "topic": "t"}

@@ -11,7 +11,7 @@ import sqlalchemy as sa
 from sqlalchemy.dialects import postgresql
 
 from moldau.connect import Schema
-from moldau.connect.sql.fields import field, is_read_as_text, sqlite_field
+from moldau.connect.sql.fields import field, fixed_sqlite_field, is_read_as_text, sqlite_field
 
 NOON = datetime(2026, 3, 1, 12, tzinfo=UTC)
 
@@ -28,8 +28,8 @@ def _text(*values: str | None) -> tuple[Schema, list[Any]]:
         (sa.BigInteger(), [None], Schema("int64", optional=True), [None]),
         (sa.REAL(), [0.5], Schema("float", optional=True), [0.5]),
         (sa.DateTime(), [NOON.replace(tzinfo=None), None], Schema("timestamp", optional=True), [NOON, None]),
-        (sa.Numeric(), [None], Schema("decimal", optional=True), [None]),
-        (sa.Numeric(), [Decimal("NaN")], Schema("string", optional=True), ["NaN"]),
+        (sa.Numeric(), [None], Schema("decimal", optional=True, scale=None), [None]),
+        (sa.Numeric(), [Decimal("NaN")], Schema("decimal", optional=True, scale=None), ["NaN"]),
         (postgresql.UUID(), ["x"], Schema("string", optional=True), ["x"]),
         (
             postgresql.ARRAY(sa.Text()),
@@ -43,11 +43,37 @@ def test_columns_with_a_type(column: Any, values: list[Any], schema: Schema, exp
     assert field(column, values) == (schema, expected)
 
 
-def test_decimals_keep_their_own_scale_and_all_their_digits() -> None:
-    long = Decimal("1" * 40 + ".5")
-    schemas, values = field(sa.Numeric(), [long, Decimal("0.125"), Decimal("NaN")])
-    assert [(each.type, each.scale) for each in schemas] == [("decimal", 1), ("decimal", 3), ("string", 0)]
-    assert list(values) == [long, Decimal("0.125"), "NaN"]
+@pytest.mark.parametrize(
+    ("column", "scale", "precision"),
+    [
+        (sa.Numeric(), None, None),
+        (sa.Numeric(10, 2), 2, "10"),
+        (sa.Numeric(10), 0, "10"),
+        (sa.Numeric(3, -2), 0, "5"),
+        (sa.Numeric(3, 5), 5, "5"),
+    ],
+)
+def test_the_schema_of_a_decimal_column_does_not_depend_on_its_values(column: Any, scale: Any, precision: Any) -> None:
+    given = [Decimal("1" * 40 + ".5"), Decimal("0.125"), None]
+    parameters = {"connect.decimal.precision": precision} if precision else {}
+    assert field(column, given) == (Schema("decimal", True, scale=scale, parameters=parameters), given)
+
+
+@pytest.mark.parametrize(
+    ("column", "values", "kind", "expected"),
+    [
+        (sa.Integer(), [1, "two", 2.5, None], "int64", [1, "two", 2.5, None]),
+        (sa.Numeric(10, 2), [2], "double", [2.0]),
+        (sa.Boolean(), [1, 2], "boolean", [True, 2]),
+        (sa.DateTime(), [None], "timestamp", [None]),
+        (sa.DateTime(), ["2026-03-01 12:00:00", "soon", 5], "timestamp", [NOON, "soon", 5]),
+        (sa.LargeBinary(), [b"a", "YQ=="], "bytes", [b"a", "YQ=="]),
+        (sa.types.NullType(), [1, "a"], "string", ["1", "a"]),
+    ],
+)
+def test_for_a_registry_the_column_of_sqlite_counts(column: Any, values: list[Any], kind: Any, expected: Any) -> None:
+    schema, found = fixed_sqlite_field(column, values)
+    assert (schema, repr(found)) == (Schema(kind, optional=True), repr(expected))
 
 
 @pytest.mark.parametrize(

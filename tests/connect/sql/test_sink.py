@@ -13,7 +13,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from moldau.connect import BadRecords, BadSettings, Schema, SinkRecord, TopicPartition
-from moldau.connect.converters import JsonConverter
+from moldau.connect.converters.json_converter import JsonConverter
 from moldau.connect.records import RowRecords
 from moldau.connect.runtime.plugins import find
 from moldau.connect.sql.database import TableChanged

@@ -1,0 +1,33 @@
+"""Converters between values and the bytes of record keys and values, by the names that Kafka Connect uses.
+
+A converter's module is imported on first use.
+"""
+
+from __future__ import annotations
+
+import importlib
+from collections.abc import Mapping
+
+from moldau.connect.converters.base import ConversionFailed, Converted, Converter
+from moldau.connect.settings import BadSettings
+
+__all__ = ["ConversionFailed", "Converted", "Converter", "create_converter"]
+
+_KAFKA = "org.apache.kafka.connect"
+# The full name -> the module that has a class with its last part.
+_MODULES = {
+    f"{_KAFKA}.json.JsonConverter": "json_converter",
+    f"{_KAFKA}.storage.StringConverter": "plain",
+    f"{_KAFKA}.converters.ByteArrayConverter": "plain",
+}
+
+
+def create_converter(name: str, settings: Mapping[str, str], *, is_key: bool = False) -> Converter:
+    """The converter of that name, with or without its package. Raises BadSettings."""
+    for full, module in _MODULES.items():
+        if name in (full, short := full.rpartition(".")[2]):
+            converter: Converter = getattr(importlib.import_module(f"{__name__}.{module}"), short)(settings)
+            converter.is_key = is_key
+            return converter
+    available = ", ".join(full.rpartition(".")[2] for full in _MODULES)
+    raise BadSettings({"": f"unknown converter {name}; available: {available}"})

@@ -1,0 +1,58 @@
+"""What a converter does, and how it reports a bad record."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from itertools import repeat
+from typing import Any, NamedTuple, Protocol
+
+from moldau.connect.records import Rows, Schema
+from moldau.core.base.errors import MoldauError
+
+
+class ConversionFailed(ValueError):
+    """A value that the converter cannot write, or bytes that it cannot read."""
+
+
+class UnsupportedSchema(MoldauError):
+    """No record with this schema can be written. It is not the records' fault, so errors.tolerance does not apply."""
+
+
+class Converted(NamedTuple):
+    """What was read, and its schema if it came with one."""
+
+    value: Any
+    schema: Schema | None
+
+
+class Converter(Protocol):
+    """Methods raise ConversionFailed. None, a tombstone, stays None."""
+
+    exact_numbers: bool = False  # whether a number without a schema is read as a Decimal if a float would change it
+    is_key: bool = False
+    fixed_schemas: bool = False  # whether the schemas of a topic's records must be compatible with each other
+
+    def for_topic(self, topic: str) -> Converter:
+        """The converter that writes the records of `topic`."""
+        del topic
+        return self
+
+    def encode(self, value: Any, schema: Schema | None) -> bytes | None: ...
+
+    def encode_all(self, values: Sequence[Any]) -> Sequence[bytes | None]:
+        """Many values without schemas."""
+        return [self.encode(value, None) for value in values]
+
+    def decode(self, content: bytes | None) -> Converted: ...
+
+    def decode_all(self, contents: Sequence[bytes | None]) -> tuple[Sequence[Any], Iterable[Schema | None]]:
+        """The values of many contents, and their schemas."""
+        if contents.count(None) == len(contents):
+            return contents, repeat(None)
+        found = [self.decode(content) for content in contents]
+        return [value for value, _ in found], [schema for _, schema in found]
+
+    def decode_rows(self, contents: Sequence[bytes | None]) -> Rows | None:
+        """The values as rows. None unless they are objects with the same fields and this is faster."""
+        del contents
+        return None

@@ -1,0 +1,39 @@
+"""Schemas for values that come without one."""
+
+from __future__ import annotations
+
+from datetime import date, datetime, time
+from decimal import Decimal
+from typing import Any
+
+import msgspec
+
+from moldau.connect.converters.base import ConversionFailed
+from moldau.connect.converters.logical_types import scale_of
+from moldau.connect.records import Schema
+
+
+def infer_schema(value: Any) -> Schema:
+    """Infer a value's schema. Everything is optional, because the next record may lack it."""
+    if isinstance(value, dict):
+        return Schema("struct", optional=True, fields={name: infer_schema(each) for name, each in value.items()})
+    if isinstance(value, list | tuple):
+        items = [each for each in value if each is not None]
+        if items and all(isinstance(each, Decimal) for each in items):
+            items = [max(items, key=scale_of)]
+        return Schema("array", optional=True, items=infer_schema(items[0] if items else None))
+    if isinstance(value, Decimal):
+        return Schema("decimal", optional=True, scale=scale_of(value))
+    for kind, name in _TYPES:
+        if isinstance(value, kind):
+            return Schema(name, optional=True)  # type: ignore[arg-type]
+    if isinstance(value, msgspec.Raw):
+        return infer_schema(msgspec.json.decode(value))
+    raise ConversionFailed(f"a {type(value).__name__} has no type in Kafka Connect")
+
+
+# bool is an int, and datetime a date: the narrower first.
+_TYPES: tuple[tuple[type, str], ...] = (
+    *((type(None), "string"), (bool, "boolean"), (int, "int64"), (float, "double"), (str, "string")),
+    *((bytes, "bytes"), (datetime, "timestamp"), (date, "date"), (time, "time")),
+)

@@ -1,0 +1,193 @@
+"""JsonConverter. With schemas a record is `{"schema": {...}, "payload": ...}`; without them, the payload alone."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import repeat
+from typing import Any, NamedTuple
+
+import msgspec
+
+from moldau.connect.converters.base import ConversionFailed, Converted, Converter
+from moldau.connect.converters.defaults import Filler, default_filler
+from moldau.connect.converters.inference import infer_schema
+from moldau.connect.converters.json_envelope import schema_from_json, schema_to_json
+from moldau.connect.converters.json_payloads import PLAIN, payload_reader, to_json
+from moldau.connect.json_numbers import exact_number, may_need_decimals
+from moldau.connect.records import Rows, Schema, Texts
+from moldau.connect.settings import Setting, declared, parse_settings
+
+_DECODER = msgspec.json.Decoder()
+_EXACT_DECODER = msgspec.json.Decoder(float_hook=exact_number)
+
+_SKIPPED_BATCHES = 50  # batches to skip after the row reader failed
+_SHAPES_MAX = 100  # each needs a class, which is never freed
+_SCHEMA_CACHE_SIZE = 1000  # cached schemas; bounds a source that creates one per record
+
+
+class _Envelope(msgspec.Struct, forbid_unknown_fields=True):
+    schema: msgspec.Raw
+    payload: msgspec.Raw
+
+
+class JsonConverter(Converter):
+    """JSON, with its schema in each record or without."""
+
+    schemas = Setting("schemas.enable", bool, True, doc="Whether each record includes its schema.")
+    cache = Setting("schemas.cache.size", int, _SCHEMA_CACHE_SIZE, least=1, doc="How many schemas are cached.")
+    decimals = Setting(
+        "decimal.format", str, "BASE64", allowed=["BASE64", "NUMERIC"], doc="How decimals are written in JSON."
+    )
+    replaces_nulls = Setting(
+        "replace.null.with.default", bool, False, doc="Whether a null in an optional field becomes the field's default."
+    )
+
+    def __init__(self, settings: Mapping[str, str]) -> None:
+        self.settings = parse_settings(declared(type(self)), settings, type(self).__name__)
+        self._with_schemas = self.schemas
+        self._numeric = self.decimals == "NUMERIC"
+        self._known_max = self.cache
+        self._written: dict[Any, tuple[Schema, bytes]] = {}
+        self._read: dict[bytes, tuple[Schema | None, Callable[[msgspec.Raw], Any]]] = {}
+        self._rows = _RowReader()
+        self._fillers: dict[int, tuple[Schema, Filler | None]] = {}
+
+    def encode(self, value: Any, schema: Schema | None) -> bytes | None:
+        if value is None and schema is None:
+            return None
+        if schema is not None and (fill := self._filler(schema)) is not None:
+            value = fill(value)
+        payload = to_json(value, self._numeric, schema, self._with_schemas)
+        if not self._with_schemas:
+            return payload
+        return b'{"schema":%b,"payload":%b}' % (self._schema_of(value, schema), payload)
+
+    def encode_all(self, values: Sequence[Any]) -> Sequence[bytes | None]:
+        if isinstance(values, Texts) and not self._with_schemas:
+            return list(map(msgspec.json.encode, values))
+        return super().encode_all(values)
+
+    def _filler(self, schema: Schema) -> Filler | None:
+        known = self._fillers.get(id(schema))
+        if known is None:
+            if len(self._fillers) >= self._known_max:
+                self._fillers.clear()
+            known = self._fillers[id(schema)] = (schema, default_filler(schema, optionals=self.replaces_nulls))
+        return known[1]
+
+    def _schema_of(self, value: Any, schema: Schema | None) -> bytes:
+        key: Any
+        if schema is not None:
+            key = id(schema)  # the cache holds the object, so its id is not reused
+        elif isinstance(value, dict):
+            types = tuple(map(type, value.values()))
+            key = (tuple(value), types) if PLAIN.issuperset(types) else None
+        else:
+            key = type(value) if type(value) in PLAIN else None
+        known = self._written.get(key)
+        if known is not None:
+            return known[1]
+        schema = schema or infer_schema(value)
+        try:
+            written = msgspec.json.encode(schema_to_json(schema, self._numeric))
+        except (TypeError, ValueError) as error:
+            raise ConversionFailed(f"its schema cannot be written as JSON: {error}") from None
+        if key is not None:
+            if len(self._written) >= self._known_max:
+                self._written.clear()
+            self._written[key] = (schema, written)
+        return written
+
+    def decode(self, content: bytes | None) -> Converted:
+        if content is None:
+            return Converted(None, None)
+        try:
+            if not self._with_schemas:
+                return Converted(self._decode_plain(content), None)
+            envelope = msgspec.json.decode(content, type=_Envelope)
+            schema, read = self._reader(bytes(envelope.schema))
+            return Converted(read(envelope.payload), schema)
+        except ConversionFailed:
+            raise
+        except msgspec.ValidationError as error:
+            if not self._with_schemas:
+                raise ConversionFailed(f"it has a number that cannot be read: {error}") from None
+            raise ConversionFailed(
+                f"schemas.enable=true needs {{'schema': ..., 'payload': ...}}, and this is something else ({error}); "
+                "set schemas.enable=false for plain JSON"
+            ) from None
+        except (ValueError, RecursionError) as error:  # also invalid UTF-8
+            raise ConversionFailed(f"it is not valid JSON: {error}") from None
+
+    def _decode_plain(self, content: bytes | msgspec.Raw) -> Any:
+        return (_EXACT_DECODER if self.exact_numbers else _DECODER).decode(content)
+
+    def _needs_exact(self, contents: Sequence[bytes | None]) -> bool:
+        return self.exact_numbers and may_need_decimals(b" ".join(filter(None, contents)))
+
+    def decode_all(self, contents: Sequence[bytes | None]) -> tuple[Sequence[Any], Iterable[Schema | None]]:
+        if self._with_schemas or None in contents:
+            return super().decode_all(contents)
+        decoder = _EXACT_DECODER if self._needs_exact(contents) else _DECODER
+        try:
+            return list(map(decoder.decode, contents)), repeat(None)  # type: ignore[arg-type]
+        except (ValueError, RecursionError) as error:
+            raise ConversionFailed(f"it is not valid JSON: {error}") from None
+
+    def decode_rows(self, contents: Sequence[bytes | None]) -> Rows | None:
+        return None if self._with_schemas else self._rows.read(contents, self._needs_exact(contents))
+
+    def _reader(self, written: bytes) -> tuple[Schema | None, Callable[[msgspec.Raw], Any]]:
+        known = self._read.get(written)
+        if known is None:
+            content = msgspec.json.decode(written)
+            schema = None if content is None else schema_from_json(content)
+            known = (schema, self._decode_plain if schema is None else self._payload_reader(schema))
+            if len(self._read) >= self._known_max:
+                self._read.clear()
+            self._read[written] = known
+        return known
+
+    def _payload_reader(self, schema: Schema) -> Callable[[msgspec.Raw], Any]:
+        read, fill = payload_reader(schema), default_filler(schema, optionals=self.replaces_nulls)
+        return read if fill is None else lambda payload: fill(read(payload))
+
+
+class _RowDecoders(NamedTuple):
+    fast: msgspec.json.Decoder[Any]
+    exact: msgspec.json.Decoder[Any]
+
+
+class _RowReader:
+    """Reads JSON objects that have the fields of the first one, without a dict for each."""
+
+    def __init__(self) -> None:
+        self._decoders: dict[tuple[str, ...], _RowDecoders] = {}  # by the names of the fields
+        self._passes = 0  # batches left to skip after the fields differed
+
+    def read(self, contents: Sequence[bytes | None], exact: bool) -> Rows | None:
+        if self._passes:
+            self._passes -= 1
+            return None
+        try:
+            first = _EXACT_DECODER.decode(contents[0] or b"")
+            fields = tuple(first) if type(first) is dict else ()
+            decoders = self._decoders.get(fields) or self._learn(fields)
+            decode = (decoders.exact if exact else decoders.fast).decode
+            return Rows(fields, list(map(msgspec.structs.astuple, map(decode, contents))))  # type: ignore[arg-type]
+        except (ValueError, TypeError, RecursionError):  # msgspec's errors are ValueErrors; None is not JSON
+            self._passes = _SKIPPED_BATCHES
+            return None
+
+    def _learn(self, fields: tuple[str, ...]) -> _RowDecoders:
+        """Raises ValueError, also for names that msgspec does not take."""
+        if not fields or len(self._decoders) >= _SHAPES_MAX:
+            raise ValueError("no fields, or too many kinds of them")
+        names = {f"field_{index}": field for index, field in enumerate(fields)}
+        row = msgspec.defstruct(
+            "Row", [(name, Any) for name in names], rename=names, forbid_unknown_fields=True, gc=False
+        )
+        self._decoders[fields] = _RowDecoders(
+            msgspec.json.Decoder(row), msgspec.json.Decoder(row, float_hook=exact_number)
+        )
+        return self._decoders[fields]

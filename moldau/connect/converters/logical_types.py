@@ -1,0 +1,104 @@
+"""Kafka Connect's logical types: their names, the primitive types that carry them, and the binary form of decimals.
+
+Kafka Connect has no type for a decimal without a fixed scale, or for times with microseconds. Where a format has none
+either, they are strings with a name of Moldau's: other readers get exact text, and our converters restore the type.
+"""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, time
+from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal, Inexact
+from typing import Any, NamedTuple
+
+from msgspec import structs
+
+from moldau.connect.records import Schema, SchemaType
+
+PRECISION = "connect.decimal.precision"  # the parameter with a decimal's number of digits
+
+_EXACT = Context(prec=MAX_PREC, Emax=MAX_EMAX, Emin=MIN_EMIN, traps=[Inexact])
+_DIGITS_MAX = 200_000  # more than PostgreSQL has; the digits of 1e999999999 would fill the memory
+
+
+class _Logical(NamedTuple):
+    primitive: SchemaType
+    name: str
+
+
+_DATA = "org.apache.kafka.connect.data."
+_KAFKA: dict[SchemaType, _Logical] = {
+    "decimal": _Logical("bytes", f"{_DATA}Decimal"),
+    "date": _Logical("int32", f"{_DATA}Date"),
+    "time": _Logical("int32", f"{_DATA}Time"),
+    "timestamp": _Logical("int64", f"{_DATA}Timestamp"),
+}
+_TEXT: dict[SchemaType, str] = {
+    "decimal": "moldau.connect.VariableScaleDecimal",
+    "time": "moldau.connect.MicroTime",
+    "timestamp": "moldau.connect.MicroTimestamp",
+}
+_BY_KAFKA_NAME = {each.name: kind for kind, each in _KAFKA.items()}
+_BY_TEXT_NAME = {name: kind for kind, name in _TEXT.items()}
+
+
+def needs_text(schema: Schema) -> bool:
+    """Whether Kafka Connect's logical type cannot hold the values of this schema."""
+    return schema.scale is None if schema.type == "decimal" else schema.micros and schema.type in _TEXT
+
+
+def to_primitive(schema: Schema) -> Schema:
+    """A logical type as Kafka Connect describes it: a primitive type with a name. Other schemas are unchanged."""
+    if needs_text(schema):
+        return structs.replace(schema, type="string", name=_TEXT[schema.type])
+    if schema.type not in _KAFKA:
+        return schema
+    primitive, name = _KAFKA[schema.type]
+    scale = {"scale": str(schema.scale)} if schema.type == "decimal" else {}
+    return structs.replace(schema, type=primitive, name=name, version=1, parameters={**scale, **schema.parameters})
+
+
+def from_primitive(schema: Schema) -> Schema:
+    """The inverse of `to_primitive`. Raises ValueError."""
+    if kind := _BY_TEXT_NAME.get(schema.name or ""):
+        is_decimal = kind == "decimal"
+        return structs.replace(schema, type=kind, name=None, scale=None if is_decimal else 0, micros=not is_decimal)
+    if kind := _BY_KAFKA_NAME.get(schema.name or ""):
+        parameters = dict(schema.parameters)
+        scale = int(parameters.pop("scale", 0))
+        return structs.replace(schema, type=kind, name=None, version=None, parameters=parameters, scale=scale)
+    return schema
+
+
+def to_text(value: Any) -> Any:
+    """The text of a decimal, time or timestamp. Other values, such as PostgreSQL's "infinity", are unchanged."""
+    if isinstance(value, Decimal):
+        return format(value, "f") if abs(value.adjusted()) < _DIGITS_MAX else str(value)
+    if isinstance(value, datetime):
+        if value.tzinfo is None:
+            raise ValueError("a datetime without a time zone")
+        return value.astimezone(UTC).isoformat(timespec="microseconds").replace("+00:00", "Z")
+    return value.isoformat(timespec="microseconds") if isinstance(value, time) else value
+
+
+def scale_of(value: Decimal) -> int:
+    """The number of digits after the point. Raises ValueError."""
+    exponent = value.as_tuple().exponent
+    if not isinstance(exponent, int):
+        raise ValueError(f"{value} is not a finite number")
+    return -exponent
+
+
+def unscaled(value: Decimal, scale: int) -> bytes:
+    """Kafka Connect's binary form of a decimal. Raises ValueError."""
+    if not value.is_finite() or value.adjusted() + scale > _DIGITS_MAX:
+        raise ValueError(f"{value} is out of range for a decimal")
+    shifted = value.scaleb(scale, _EXACT)
+    number = int(shifted)
+    if number != shifted:
+        raise ValueError(f"{value} has more digits than the scale {scale} of its schema")
+    return number.to_bytes((number + (number < 0)).bit_length() // 8 + 1, "big", signed=True)
+
+
+def scaled(content: bytes, scale: int) -> Decimal:
+    """The decimal for Kafka Connect's binary form."""
+    return Decimal(int.from_bytes(content, "big", signed=True)).scaleb(-scale, _EXACT)

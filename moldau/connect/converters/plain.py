@@ -1,0 +1,70 @@
+"""The converters whose records have no schema: bytes, text, numbers and MessagePack."""
+
+from __future__ import annotations
+
+import codecs
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import msgspec
+
+from moldau.connect.converters.base import ConversionFailed, Converted, Converter
+from moldau.connect.converters.json_payloads import to_json
+from moldau.connect.records import Schema, Texts
+from moldau.connect.settings import BadSettings, Setting, declared, parse_settings
+
+
+class ByteArrayConverter(Converter):
+    """Passes bytes through."""
+
+    def __init__(self, settings: Mapping[str, str]) -> None:
+        parse_settings({}, settings, type(self).__name__)
+
+    def encode(self, value: Any, schema: Schema | None) -> bytes | None:
+        del schema
+        if value is None or isinstance(value, bytes):
+            return value
+        if isinstance(value, msgspec.Raw):
+            return bytes(value)
+        raise ConversionFailed(f"ByteArrayConverter writes bytes, not {type(value).__name__}")
+
+    def decode(self, content: bytes | None) -> Converted:
+        return Converted(content, None)
+
+
+class StringConverter(Converter):
+    """Text. Values other than str and bytes are written as JSON."""
+
+    encoding = Setting("converter.encoding", str, "UTF-8", doc="The encoding of the text.")
+
+    def __init__(self, settings: Mapping[str, str]) -> None:
+        self.settings = parse_settings(declared(type(self)), settings, type(self).__name__)
+        self._encoding = self.encoding
+        try:
+            self._encoding = codecs.lookup(self._encoding).name  # the canonical name is faster
+        except LookupError:
+            raise BadSettings({"converter.encoding": f"unknown encoding {self._encoding}"}) from None
+
+    def encode(self, value: Any, schema: Schema | None) -> bytes | None:
+        try:
+            if type(value) is str:
+                return value.encode(self._encoding)
+            if value is None or isinstance(value, bytes):
+                return value
+            text = value if isinstance(value, str) else to_json(value, True, schema).decode()
+            return text.encode(self._encoding)
+        except UnicodeEncodeError as error:
+            raise ConversionFailed(f"the text cannot be written in {self._encoding.upper()}: {error.reason}") from None
+
+    def encode_all(self, values: Sequence[Any]) -> Sequence[bytes | None]:
+        if isinstance(values, Texts) and self._encoding == "utf-8":
+            return values.utf8
+        return super().encode_all(values)
+
+    def decode(self, content: bytes | None) -> Converted:
+        try:
+            return Converted(None if content is None else content.decode(self._encoding), None)
+        except UnicodeDecodeError as error:
+            raise ConversionFailed(
+                f"byte 0x{error.object[error.start]:02X} at {error.start} is not {self._encoding.upper()} text"
+            ) from None
