@@ -4,11 +4,26 @@ from __future__ import annotations
 
 import logging
 import ssl
+from contextlib import suppress
 from pathlib import Path
 
+from moldau.client.net.http_client import trusting
 from moldau.core.base.errors import ConfigError
 
 logger = logging.getLogger("moldau.worker")
+
+
+def peer_context(certificate: str, ca_file: str | None) -> ssl.SSLContext:
+    """Verifies other instances of a server: by `ca_file`, the system's CAs, or the server's own certificate and CA.
+
+    Raises ConfigError.
+    """
+    context = trusting(ca_file)
+    own = Path(certificate)
+    for each in (own / "tls.crt", own / "ca.crt", own) if certificate else ():
+        with suppress(OSError):  # it is either a file or a directory, and ca.crt is optional
+            context.load_verify_locations(each)
+    return context
 
 
 class ReloadingCertificate:

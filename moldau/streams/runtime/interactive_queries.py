@@ -12,15 +12,17 @@ from typing import Annotated, Any
 import msgspec
 import polars as pl
 
-from moldau.core.base.prometheus import CONTENT_TYPE, Gauges, Sample
+from moldau.core.base.prometheus import Gauges, Sample
 from moldau.core.protocol.partitioner import partition_of
+from moldau.security.acl import AclOperation
 from moldau.streams.columnar.serde import key_of, named_floats, stored_row
 from moldau.streams.dsl.schema import FieldType
 from moldau.streams.dsl.topology import REDUCED
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.engine.table_partition import TablePartition
 from moldau.streams.runtime.peers import QueryPeers, QueryResponse, local_query_path
-from moldau.worker.rest import RestError, RestRequest, RestResponse, RestRoute, route
+from moldau.worker.access import any_user, anyone, metrics_route, require_group, require_topics
+from moldau.worker.rest import RestError, RestRequest, RestRoute, route
 
 MAX_ROWS = 10_000
 _NEVER = 1 << 62  # after every window
@@ -104,7 +106,7 @@ def _readable(row: Row) -> Row:
 def http_routes(
     engine: Callable[[], StreamEngine | None], metrics: Gauges, peers: QueryPeers | None = None
 ) -> list[RestRoute]:
-    """`/`, `/tables/NAME`, `/tables/NAME/KEY`, `/metrics`, and `/shares/NAME` for the program's other processes."""
+    """`/`, `/tables/NAME`, `/tables/NAME/KEY`, `/metrics`, `/health`, and `/shares/NAME` for the other processes."""
 
     def running() -> StreamEngine:
         found = engine()
@@ -112,15 +114,33 @@ def http_routes(
             raise RestError(503, "the program is not running yet")
         return found
 
-    def status(_request: RestRequest) -> Any:
+    def status(request: RestRequest) -> Any:
         plan = running().plan
+        require_group(request, plan.app)
         return {"app": plan.app, "tables": list(plan.tables), "dropped": dict(running().dropped)}
 
-    def asked(request: RestRequest) -> TableQuery:
-        name = request.path["name"]
-        if name not in running().plan.tables:
-            raise RestError(404, f"unknown table {name}; tables: {', '.join(running().plan.tables) or 'none'}")
+    def health(_request: RestRequest) -> Any:
+        running()
+        return {"status": "healthy"}
+
+    def query(request: RestRequest) -> TableQuery:
+        name, tables = request.path["name"], running().plan.tables
+        if name not in tables:
+            changelogs = request.caller.allowed_topics(AclOperation.READ, [each.changelog for each in tables.values()])
+            readable = [each for each in tables if tables[each].changelog in changelogs]
+            raise RestError(404, f"unknown table {name}; tables: {', '.join(readable) or 'none'}")
         return TableQuery(running(), name, peers)
+
+    def asked(request: RestRequest) -> TableQuery:
+        found = query(request)
+        require_topics(request, AclOperation.READ, [found.changelog])
+        return found
+
+    def share(request: RestRequest) -> QueryResponse:
+        if peers is None:
+            return asked(request).share(request.query)
+        peers.require_peer(request)
+        return query(request).share(request.query)
 
     def table(request: RestRequest) -> Any:
         first = _first(request.query.get("first", "100"))
@@ -130,11 +150,12 @@ def http_routes(
         return asked(request).row(request.query.get("window", ""), request.path["key"])
 
     return [
-        route("GET", "/", status),
-        route("GET", "/tables/{name}", table),
-        route("GET", "/tables/{name}/{key}", row),
-        route("GET", "/shares/{name}", lambda request: asked(request).share(request.query)),
-        route("GET", "/metrics", lambda _: RestResponse(metrics.text().encode(), content_type=CONTENT_TYPE)),
+        route("GET", "/", status, any_user),
+        route("GET", "/tables/{name}", table, any_user),
+        route("GET", "/tables/{name}/{key}", row, any_user),
+        route("GET", "/shares/{name}", share, anyone),
+        route("GET", "/health", health, anyone),
+        metrics_route(metrics),
     ]
 
 
@@ -144,6 +165,7 @@ class TableQuery:
     def __init__(self, engine: StreamEngine, name: str, peers: QueryPeers | None) -> None:
         self._view = TableView(lambda: engine, name)
         self._plan = engine.plan.tables[name]
+        self.changelog = self._plan.changelog
         self._topic = self._plan.repartition or self._plan.source
         self._partitions = engine.partitions[self._topic]
         self._peers = peers

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Mapping
+from contextlib import suppress
 
 from confluent_kafka import KafkaException
 
@@ -21,6 +22,11 @@ _REPARTITION = {"cleanup.policy": "delete", "retention.ms": "-1", "segment.bytes
 _CHANGELOG = {"cleanup.policy": "compact", "segment.bytes": _SEGMENT_BYTES}
 
 
+def key_topic(app: str) -> str:
+    """The topic of the key that signs queries between processes. Only programs with logins have it."""
+    return f"{app}-query-key"
+
+
 def prepare_topics(cluster: Admin, plan: ExecutionPlan) -> dict[str, int]:
     """Create missing internal topics, and return the partition count of each topic that the program reads.
 
@@ -32,9 +38,9 @@ def prepare_topics(cluster: Admin, plan: ExecutionPlan) -> dict[str, int]:
     for table in plan.tables.values():
         count = partitions[table.source]
         if table.repartition:
-            partitions[table.repartition] = _ensure_topic(cluster, table.repartition, count, _REPARTITION)
+            partitions[table.repartition] = ensure_topic(cluster, table.repartition, count, _REPARTITION)
         needed = partitions[table.repartition or table.source]
-        found = _ensure_topic(cluster, table.changelog, needed, _CHANGELOG)
+        found = ensure_topic(cluster, table.changelog, needed, _CHANGELOG)
         if found != needed:
             raise StateMismatch(
                 table.what.name, f"{table.changelog} has {found} partitions, but its input has {needed}"
@@ -58,9 +64,9 @@ def _prepare_join(cluster: Admin, join: JoinPlan, known: Mapping[str, int]) -> d
         raise NotCopartitioned(join.what.name, join.source, found[join.source], join.table, found[join.table])
     count = max(found.values(), default=0) or max(known[join.source], known[join.what.table.topic])
     if join.repartition:
-        found[join.repartition] = _ensure_topic(cluster, join.repartition, count, _REPARTITION)
+        found[join.repartition] = ensure_topic(cluster, join.repartition, count, _REPARTITION)
     if join.copied:
-        found[join.table] = _ensure_topic(cluster, join.table, count, _CHANGELOG)
+        found[join.table] = ensure_topic(cluster, join.table, count, _CHANGELOG)
     if len(set(found.values())) > 1:
         sides = ", ".join(f"{topic} has {number}" for topic, number in found.items())
         raise StateMismatch(join.what.name, f"both sides of a join need the same number of partitions, but {sides}")
@@ -72,6 +78,10 @@ def reset(cluster: Admin, plan: ExecutionPlan) -> list[str]:
     deleted = []
     for topic in plan.internal_topics:
         if cluster.has_topic(topic):
+            cluster.delete_topic(topic)
+            deleted.append(topic)
+    with suppress(KafkaException):  # a program without logins need not have any permission on it
+        if cluster.has_topic(topic := key_topic(plan.app)):
             cluster.delete_topic(topic)
             deleted.append(topic)
     if any(group.name == plan.app for group in cluster.groups()):
@@ -97,7 +107,8 @@ def _partitions(cluster: Admin, topic: str) -> int:
     return len(found.partitions)
 
 
-def _ensure_topic(cluster: Admin, topic: str, partitions: int, configs: dict[str, str]) -> int:
+def ensure_topic(cluster: Admin, topic: str, partitions: int, configs: dict[str, str]) -> int:
+    """Create the topic if it is missing, and return its partition count."""
     if cluster.has_topic(topic):  # CreateTopics would need the right to create it
         return _partitions(cluster, topic)
     try:

@@ -15,9 +15,11 @@ from moldau.core.base.memory import keep_freed_memory
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.runtime.interactive_queries import http_routes, stream_metrics
-from moldau.streams.runtime.peers import QueryPeers, advertised_address
+from moldau.streams.runtime.peers import QueryPeers, advertised_address, with_https
+from moldau.streams.runtime.query_key import QueryKey
 from moldau.streams.runtime.repartition_purger import RepartitionPurger
 from moldau.streams.runtime.worker import StreamWorker
+from moldau.worker.certificate import peer_context
 from moldau.worker.listener import ListenerSecurity, open_listener
 from moldau.worker.shutdown import ShutdownFlag, shutdown_on_signals
 
@@ -46,8 +48,10 @@ def run(
     security = (security or ListenerSecurity()).over(worker.options.security)
     listener = None if http == "" else _listener(plan.app, worker, http, security)
     if listener is not None:
-        if not worker.options.application_server:
-            worker.options = replace(worker.options, application_server=advertised_address(listener.address))
+        address = worker.options.application_server or advertised_address(listener.address)
+        worker.options = replace(
+            worker.options, application_server=with_https(address) if security.certificate else address
+        )
         listener.start()
         logger.info("%s answers queries at %s/", plan.app, listener.url)
     purging = RepartitionPurger(worker.connection, worker.purgeable_offsets, worker.options.purge_interval_ms)
@@ -62,7 +66,12 @@ def run(
 
 
 def _listener(app: str, worker: StreamWorker, http: str | None, security: ListenerSecurity) -> RestServer:
-    peers = QueryPeers(lambda: describe_group(worker.connection, app, CLASSIC).members, lambda: worker.member)
+    peers = QueryPeers(
+        lambda: describe_group(worker.connection, app, CLASSIC).members,
+        lambda: worker.member,
+        QueryKey(worker.connection, app) if security.login else None,
+        partial(peer_context, security.certificate, worker.connection.settings.get("ssl.ca.location")),
+    )
     routes = http_routes(lambda: worker.engine, stream_metrics(lambda: worker.engine, app), peers)
     host, port = split_address(http or HTTP_ADDRESS)
     listen = partial(

@@ -1,0 +1,95 @@
+"""The key with which a program's processes sign their queries to each other, if their listeners require logins.
+
+Any member of the group can advertise any address, so a forwarded query carries no password, neither the caller's nor
+the program's. Its signature is valid for one path at one member. Kafka Connect's workers do the same (KIP-507).
+
+    topic  APP-query-key, one partition, unlimited retention
+    value  32 random bytes. The first record counts, so processes that write at the same time agree.
+"""
+
+from __future__ import annotations
+
+import hmac
+import secrets
+import time
+from threading import Lock
+
+from confluent_kafka import KafkaException
+
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
+from moldau.client.consumer.bulk_reader import BulkReader
+from moldau.client.errors import Unreachable
+from moldau.client.model import EARLIEST, LATEST
+from moldau.core.base.errors import MoldauError
+from moldau.streams.runtime.internal_topics import ensure_topic, key_topic
+from moldau.worker.rest import RestError
+
+KEY_BYTES = 32
+_KNOWN_S = 60.0  # then it is read again, so that deleting the topic replaces the key
+_CONFIGS = {"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"}
+
+
+class QueryKey:
+    """Read on first use, and created by the first query that is forwarded. Thread-safe. Fails with 503."""
+
+    def __init__(self, connection: Connection, app: str) -> None:
+        self._connection = connection
+        self._topic = key_topic(app)
+        self._lock = Lock()
+        self._key = b""
+        self._known_until_s = 0.0
+
+    def sign(self, member: str, path: str) -> str:
+        return _signature(self._current(create=True), member, path)
+
+    def is_valid(self, signature: str, member: str, path: str) -> bool:
+        key = self._current(create=False) if signature else b""
+        return bool(key) and hmac.compare_digest(signature.encode(), _signature(key, member, path).encode())
+
+    def _current(self, *, create: bool) -> bytes:
+        with self._lock:
+            if not self._key or time.monotonic() > self._known_until_s:
+                try:
+                    self._key = self._read() or (self._create() if create else b"")
+                except (MoldauError, KafkaException) as error:
+                    raise RestError(
+                        503, f"queries between processes need READ, WRITE and CREATE on topic {self._topic}: {error}"
+                    ) from None
+                self._known_until_s = time.monotonic() + _KNOWN_S
+            return self._key
+
+    def _read(self) -> bytes:
+        """The first key in the topic; empty if there is none."""
+        if not Admin(self._connection).has_topic(self._topic):
+            return b""
+        with BulkReader(self._connection) as reader:
+            place = [(self._topic, 0)]
+            ends = reader.offsets(place, LATEST)
+            reader.seek(reader.offsets(place, EARLIEST))
+            deadline = time.monotonic() + self._connection.timeout_s
+            while reader.forget_finished(ends):
+                if time.monotonic() > deadline:
+                    raise Unreachable(f"it cannot be read: {reader.problem or 'its leader is slow'}")
+                for part in reader.read(1.0):
+                    for record in part.records():
+                        if record.value is not None and len(record.value) == KEY_BYTES:
+                            return bytes(record.value)
+        return b""
+
+    def _create(self) -> bytes:
+        cluster = Admin(self._connection)
+        ensure_topic(cluster, self._topic, 1, _CONFIGS)
+        cluster.new_topics([self._topic])
+        failures: list[object] = []
+        producer = self._connection.producer({"acks": "all", "linger.ms": 0})
+        key = secrets.token_bytes(KEY_BYTES)
+        producer.produce(self._topic, key, partition=0, on_delivery=lambda error, _: failures.append(error))
+        producer.flush(self._connection.timeout_s)
+        if first := self._read():
+            return first
+        raise Unreachable(f"the key was not stored: {next(filter(None, failures), 'timed out')}")
+
+
+def _signature(key: bytes, member: str, path: str) -> str:
+    return hmac.new(key, f"{member}\n{path}".encode(), "sha256").hexdigest()
