@@ -202,6 +202,16 @@ class RegistryClient:
         """The compatibility level of a subject, or the global one; None if it has none and `inherited` is off."""
         return self._setting("config", subject, "compatibilityLevel", LEVEL_NOT_SET, inherited=inherited)
 
+    def compatibility(self, subject: str) -> tuple[str, str]:
+        """The compatibility level and policy that apply to a subject. The policy is empty unless one is set."""
+        try:
+            answer = self.request("GET", _scoped("config", subject), query=_query(defaultToGlobal=True))
+        except RegistryRejected as refused:
+            if refused.status != NOT_FOUND:
+                raise
+            answer = self.request("GET", "/config")  # older registries ignore defaultToGlobal
+        return str(answer.get("compatibilityLevel", "")), str(answer.get("compatibilityPolicy") or "")
+
     def set_level(self, level: str | None, subject: str | None = None) -> None:
         """None removes the subject's level, so that the global one applies."""
         if level is None:

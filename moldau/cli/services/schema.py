@@ -129,12 +129,15 @@ def registry_error(error: Any) -> CliError:
         hint = "pass the credentials of a cluster user with --command-config FILE, a profile, or -X"
         return CliError(str(error), code=Exit.DENIED, hint=hint)
     if error.status == _INCOMPATIBLE:
-        from moldau.registry.changes.compatibility_messages import plain_lines
+        from moldau.serialization.compatibility import plain_lines
 
-        hint = "`moldau schema check` and `moldau schema diff` show the incompatible changes"
-        text = f"the schema is incompatible: {'; '.join(plain_lines([str(error)]))}"
-        return CliError(text, code=Exit.CHECK_FAILED, hint=hint)
+        return _incompatible("; ".join(plain_lines([str(error)])))
     return CliError(str(error))
+
+
+def _incompatible(why: str) -> CliError:
+    hint = "`moldau schema diff SUBJECT --file FILE` shows the changes, and `moldau schema compat SUBJECT` the level"
+    return CliError(f"the schema is incompatible: {why}", code=Exit.CHECK_FAILED, hint=hint)
 
 
 def schema_options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -268,8 +271,16 @@ def register(client: RegistryClient, output: str, subject: str, normalize: bool,
     Example:
       moldau schema register orders-value order.avsc
     """
+    from moldau.serialization.compatibility import explain_rejection
+    from moldau.serialization.registry_client import RegistryRejected
+
     wanted = _schema_in(**given)
-    schema_id = client.register(subject, normalize=normalize, **wanted)
+    try:
+        schema_id = client.register(subject, normalize=normalize, **wanted)
+    except RegistryRejected as error:
+        if error.status != _INCOMPATIBLE:
+            raise
+        raise _incompatible(" ".join(explain_rejection(client, [str(error)], subject, **wanted))) from None
     found = client.find(subject, normalize=normalize, **wanted)
     item = {"id": schema_id, "subject": subject, "version": found.version}
     emit_object(output, item, lambda: [f"{subject} version {found.version} has id {schema_id}"])
@@ -286,12 +297,14 @@ def check(client: RegistryClient, output: str, subject: str, version: str | None
 
     Exits with 6 if `register` would reject it.
     """
-    from moldau.registry.changes.compatibility_messages import plain_lines
+    from moldau.serialization.compatibility import explain_rejection, plain_lines
 
-    reasons = plain_lines(client.check(subject, version=version, **_schema_in(**given)))
-    item = {"compatible": not reasons, "reasons": reasons}
-    emit_object(output, item, lambda: reasons or ["compatible"])
-    return Exit.CHECK_FAILED if reasons else Exit.OK
+    wanted = _schema_in(**given)
+    messages = client.check(subject, version=version, **wanted)
+    sentences = explain_rejection(client, messages, subject, version=version, **wanted)
+    item = {"compatible": not messages, "reasons": plain_lines(messages), "explanations": sentences}
+    emit_object(output, item, lambda: sentences or ["compatible"])
+    return Exit.CHECK_FAILED if messages else Exit.OK
 
 
 @schema.command()

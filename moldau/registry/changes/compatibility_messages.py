@@ -1,4 +1,4 @@
-"""Incompatibility messages in the format of Confluent's registry, and their conversion to plain lines.
+"""Incompatibility messages in the format of Confluent's registry.
 
     {errorType:'TYPE_MISMATCH', description:'...', additionalInfo:'...'}, {oldSchemaVersion: 1}, {oldSchema: '...'},
     {validateFields: 'false', compatibility: 'BACKWARD'}
@@ -9,15 +9,10 @@ The format resembles JSON but is not. Scripts and consoles look for `errorType` 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
 
 from moldau.serialization.schemas.errors import excerpt
 
 _REASON = re.compile(r"(?P<kind>[A-Z_]+) at (?P<path>\S+): (?P<why>.*)", re.DOTALL)
-_DIFFERENCE = re.compile(
-    r"\{errorType:['\"](?P<kind>\w+)['\"],\s*description:['\"](?P<why>.*?)['\"](?:,\s*additionalInfo:|\})", re.DOTALL
-)
-_VERSION = re.compile(r"\{oldSchemaVersion: (\d+)\}")
 OLD_SCHEMA_MAX = 10_000  # characters of it in a message
 
 
@@ -43,13 +38,3 @@ def old_schema(version: int, text: str) -> list[str]:
 
 def settings(level: str, *, validates_fields: bool) -> str:
     return f"{{validateFields: '{str(validates_fields).lower()}', compatibility: '{level}'}}"
-
-
-def plain_lines(messages: Sequence[str]) -> list[str]:
-    """One plain line per difference. Messages in another format are returned unchanged."""
-    text = "\n".join(messages)
-    found = [f"{each['kind']}: {each['why']}" for each in _DIFFERENCE.finditer(text)]
-    if not found:
-        return list(messages)
-    version = _VERSION.search(text)
-    return [*found, f"compared with version {version[1]}"] if version else found

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple, Protocol
 
 from moldau.core.base.extras import install_command
 from moldau.serialization.schemas import limits
+from moldau.serialization.schemas.differences import SchemaDifference
 from moldau.serialization.schemas.errors import SchemaError, excerpt
 
 SCHEMA_TYPES = ("AVRO", "JSON", "PROTOBUF")
@@ -52,6 +53,14 @@ class ParsedSchema(Protocol):
 
         `lenient` is `compatibilityPolicy` LENIENT: optional properties of JSON Schemas may be added or removed.
         """
+        ...
+
+    def differences(self, writer: Any, *, lenient: bool = False) -> list[SchemaDifference]:
+        """The `incompatibilities` as data."""
+        ...
+
+    def example(self, now_ms: int) -> Any:
+        """A JSON value that `encode` accepts. Its dates and times are `now_ms`."""
         ...
 
     def decode(self, payload: bytes) -> Any:

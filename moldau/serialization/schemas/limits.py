@@ -14,3 +14,7 @@ MAX_EMPTY_ITEMS = 10_000
 MAX_PATTERN_STEPS = 200_000
 # References that are followed while a value is checked against a JSON Schema, beside ten for each of its characters.
 MAX_LOOKUPS = 5_000
+# Values in an example, beyond which it has only what the schema requires.
+MAX_EXAMPLE_VALUES = 500
+# Values that are tried for an example, and the length of one string or list in it.
+MAX_EXAMPLE_STEPS = 10_000

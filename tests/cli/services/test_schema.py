@@ -45,8 +45,12 @@ def test_the_life_of_a_schema(url: str, capsys: pytest.CaptureFixture[str]) -> N
         return capsys.readouterr().out
 
     assert said("register", "orders-value", "order.avsc") == "orders-value version 1 has id 1\n"
-    assert "compared with version 1" in said("check", "orders-value", "more.avsc", code=Exit.CHECK_FAILED)
-    said("register", "orders-value", "more.avsc", code=Exit.CHECK_FAILED)
+    sentence = said("check", "orders-value", "more.avsc", code=Exit.CHECK_FAILED).strip()
+    assert sentence.startswith('Field "sum" was added without a default, so consumers with the new schema could not')
+    checked = json.loads(said("check", "orders-value", "more.avsc", "--output", "json", code=Exit.CHECK_FAILED))
+    assert (checked["explanations"], checked["reasons"][-1]) == ([sentence], "compared with version 1")
+    assert run(["schema", "register", "orders-value", "more.avsc"]) == Exit.CHECK_FAILED
+    assert sentence in " ".join(capsys.readouterr().err.split())
     assert said("compat", "orders-value") == "BACKWARD\n"
     assert said("compat", "orders-value", "--set", "forward") == "FORWARD\n"
     assert json.loads(said("register", "orders-value", "more.avsc", "--output", "json"))["version"] == 2

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from moldau.registry.changes import compatibility_messages
+from moldau.serialization.compatibility import plain_lines
 
 
 def test_there_and_back() -> None:
@@ -14,7 +15,7 @@ def test_there_and_back() -> None:
     )
     other = compatibility_messages.format_reason("JSON", reason, reader="old", writer="new")
     assert other.startswith('{errorType:"TYPE_MISMATCH", description:"at path')
-    assert compatibility_messages.plain_lines([avro, other, *compatibility_messages.old_schema(3, '"int"')]) == [
+    assert plain_lines([avro, other, *compatibility_messages.old_schema(3, '"int"')]) == [
         "TYPE_MISMATCH: at path '/fields/0/type': the data has 'int', the new schema reads string",
         "TYPE_MISMATCH: at path '/fields/0/type': the data has 'int', the old schema reads string",
         "compared with version 3",
@@ -22,4 +23,4 @@ def test_there_and_back() -> None:
 
 
 def test_words_in_another_form_stay() -> None:
-    assert compatibility_messages.plain_lines(["Incompatible schema"]) == ["Incompatible schema"]
+    assert plain_lines(["Incompatible schema"]) == ["Incompatible schema"]

@@ -8,10 +8,12 @@ from typing import Any
 
 from moldau.serialization.schemas import json_text
 from moldau.serialization.schemas.avro.codec import AvroCodec
+from moldau.serialization.schemas.avro.examples import example
 from moldau.serialization.schemas.avro.parser import AvroParser
 from moldau.serialization.schemas.avro.printer import as_json
-from moldau.serialization.schemas.avro.resolution import incompatibilities
+from moldau.serialization.schemas.avro.resolution import differences, incompatibilities
 from moldau.serialization.schemas.avro.types import AvroRecord
+from moldau.serialization.schemas.differences import SchemaDifference
 from moldau.serialization.schemas.errors import SchemaError, limit_recursion
 
 
@@ -48,6 +50,14 @@ class AvroSchema:
     @limit_recursion
     def incompatibilities(self, writer: AvroSchema, *, lenient: bool = False) -> list[str]:  # noqa: ARG002
         return incompatibilities(self.type, writer.type)
+
+    @limit_recursion
+    def differences(self, writer: AvroSchema, *, lenient: bool = False) -> list[SchemaDifference]:  # noqa: ARG002
+        return differences(self.type, writer.type)
+
+    @limit_recursion
+    def example(self, now_ms: int) -> Any:
+        return example(self.type, now_ms)
 
     @cached_property
     def _codec(self) -> AvroCodec:

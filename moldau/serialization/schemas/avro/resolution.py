@@ -7,7 +7,7 @@ with its name for the kind of difference. Logical types play no part in it.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final
+from typing import Final, NamedTuple
 
 from moldau.serialization.schemas import limits
 from moldau.serialization.schemas.avro.types import (
@@ -22,6 +22,7 @@ from moldau.serialization.schemas.avro.types import (
     AvroUnion,
     NamedType,
 )
+from moldau.serialization.schemas.differences import SchemaDifference, as_messages
 from moldau.serialization.schemas.errors import SchemaError, excerpt
 
 _PROMOTIONS: Final = {
@@ -35,7 +36,24 @@ _PROMOTIONS: Final = {
 
 def incompatibilities(reader: AvroType, writer: AvroType) -> list[str]:
     """Why `reader` cannot read what `writer` wrote, each with its path in the reader's schema; empty where it can."""
-    return list(dict.fromkeys(_AvroComparison().differences(reader, writer, "")))
+    return as_messages(differences(reader, writer))
+
+
+def differences(reader: AvroType, writer: AvroType) -> list[SchemaDifference]:
+    return _AvroComparison().differences(reader, writer, _AvroPlace("", ""))
+
+
+class _AvroPlace(NamedTuple):
+    """A path in the reader's schema, and the same place as a field of a record."""
+
+    path: str
+    field: str
+
+    def inside(self, path: str, field: str = "") -> _AvroPlace:
+        return _AvroPlace(f"{self.path}/{path}", f"{self.field}{field}".removeprefix("."))
+
+    def difference(self, kind: str, why: str, written: str = "", read: str = "") -> SchemaDifference:
+        return SchemaDifference(kind, self.path or "/", why, self.field, written, read)
 
 
 class _AvroComparison:
@@ -43,10 +61,10 @@ class _AvroComparison:
     wrong with it is found where it was met first."""
 
     def __init__(self) -> None:
-        self._found: dict[tuple[int, int], list[str]] = {}
+        self._found: dict[tuple[int, int], list[SchemaDifference]] = {}
         self._branches: dict[int, dict[str | AvroName | None, list[AvroType]]] = {}
 
-    def differences(self, reader: AvroType, writer: AvroType, path: str) -> list[str]:
+    def differences(self, reader: AvroType, writer: AvroType, place: _AvroPlace) -> list[SchemaDifference]:
         pair = (id(reader), id(writer))
         known = self._found.get(pair)
         if known is not None:
@@ -55,33 +73,42 @@ class _AvroComparison:
         if len(self._found) >= limits.MAX_COMPARISONS:
             raise SchemaError(f"the schemas are too large to compare: over {limits.MAX_COMPARISONS:,} pairs of types")
         self._found[pair] = []
-        self._found[pair] = found = list(self._compare(reader, writer, path))
+        self._found[pair] = found = list(self._compare(reader, writer, place))
         return found
 
-    def _compare(self, reader: AvroType, writer: AvroType, path: str) -> Iterable[str]:
+    def _compare(self, reader: AvroType, writer: AvroType, place: _AvroPlace) -> Iterable[SchemaDifference]:
         if isinstance(writer, AvroUnion):
+            whole = excerpt(" or ".join(branch.label for branch in writer.branches), 200)
             for branch in writer.branches:
-                yield from self.differences(reader, branch, path)
+                for each in self.differences(reader, branch, place):
+                    is_own = each.kind == "TYPE_MISMATCH" and each.field == place.field
+                    yield each._replace(written=whole) if is_own else each
             return
+        written, read = excerpt(writer.label), excerpt(reader.label)
         match reader:
             case AvroUnion():
-                if all(self.differences(branch, writer, path) for branch in self._candidates(reader, writer)):
-                    offered = ", ".join(branch.label for branch in reader.branches)
-                    yield (
-                        f"MISSING_UNION_BRANCH at {path or '/'}: the data may have {excerpt(writer.label)}, which no "
-                        f"branch of the union [{excerpt(offered, 200)}] reads"
-                    )
+                yield from self._compare_union(reader, writer, place)
             case AvroArray() if isinstance(writer, AvroArray):
-                yield from self.differences(reader.items, writer.items, f"{path}/items")
+                yield from self.differences(reader.items, writer.items, place.inside("items", "[]"))
             case AvroMap() if isinstance(writer, AvroMap):
-                yield from self.differences(reader.values, writer.values, f"{path}/values")
+                yield from self.differences(reader.values, writer.values, place.inside("values", ".*"))
             case NamedType() if reader.kind == writer.kind and isinstance(writer, NamedType):
-                yield from self._compare_named(reader, writer, path)
+                yield from self._compare_named(reader, writer, place)
             case _ if reader.kind != writer.kind and writer.kind not in _PROMOTIONS.get(reader.kind, ()):
-                yield (
-                    f"TYPE_MISMATCH at {path or '/'}: the data has {excerpt(writer.label)}, "
-                    f"this schema reads {excerpt(reader.label)}"
-                )
+                why = f"the data has {written}, this schema reads {read}"
+                yield place.difference("TYPE_MISMATCH", why, written, read)
+
+    def _compare_union(self, reader: AvroUnion, writer: AvroType, place: _AvroPlace) -> Iterable[SchemaDifference]:
+        causes: list[SchemaDifference] = []
+        for branch in self._candidates(reader, writer):
+            found = self.differences(branch, writer, place)
+            if not found:
+                return
+            if branch.kind == writer.kind:
+                causes = found
+        written, offered = excerpt(writer.label), excerpt(", ".join(branch.label for branch in reader.branches), 200)
+        why = f"the data may have {written}, which no branch of the union [{offered}] reads"
+        yield place.difference("MISSING_UNION_BRANCH", why, written, offered)._replace(causes=tuple(causes))
 
     def _candidates(self, reader: AvroUnion, writer: AvroType) -> list[AvroType]:
         """The branches that may read it. A union has many records only where they have different names."""
@@ -98,40 +125,40 @@ class _AvroComparison:
             return by_name.get(None, [])
         return by_name.get(writer.name.short, []) + by_name.get(writer.name, [])
 
-    def _compare_named(self, reader: NamedType, writer: NamedType, path: str) -> Iterable[str]:
+    def _compare_named(self, reader: NamedType, writer: NamedType, place: _AvroPlace) -> Iterable[SchemaDifference]:
+        name = excerpt(reader.name.full)
         # As in Java, the namespace is not compared; an alias is, with its namespace.
         if reader.name.short != writer.name.short and writer.name not in reader.aliases:
-            yield (
-                f"NAME_MISMATCH at {path}/name: the data has {excerpt(writer.name.full)}, this schema has "
-                f"{excerpt(reader.name.full)}; if they are the same type, add the old name to its aliases"
+            other = excerpt(writer.name.full)
+            why = (
+                f"the data has {other}, this schema has {name}; if they are the same type, add the old name to its "
+                "aliases"
             )
+            yield place.inside("name").difference("NAME_MISMATCH", why, other, name)
         match reader, writer:
             case AvroRecord(), AvroRecord():
                 written = {field.name: field for field in writer.fields}
                 for index, field in enumerate(reader.fields):
-                    yield from self._compare_field(field, written, f"{path}/fields/{index}")
+                    inner = place.inside(f"fields/{index}", f".{excerpt(field.name)}")
+                    yield from self._compare_field(field, written, inner)
             case AvroEnum(), AvroEnum():
-                lost = sorted(set(writer.symbols).difference(reader.symbols))
+                lost = excerpt(", ".join(sorted(set(writer.symbols).difference(reader.symbols))), 200)
                 if lost and reader.default is None:
-                    yield (
-                        f"MISSING_ENUM_SYMBOLS at {path}/symbols: {excerpt(reader.name.full)} lacks "
-                        f'{excerpt(", ".join(lost), 200)}; keep the symbols, or give the enum a "default"'
-                    )
+                    why = f'{name} lacks {lost}; keep the symbols, or give the enum a "default"'
+                    yield place.inside("symbols").difference("MISSING_ENUM_SYMBOLS", why, lost)
             case AvroFixed(), AvroFixed() if reader.size != writer.size:
-                yield (
-                    f"FIXED_SIZE_MISMATCH at {path}/size: {excerpt(reader.name.full)} has {writer.size} bytes in the "
-                    f"data and {reader.size} in this schema"
-                )
+                why = f"{name} has {writer.size} bytes in the data and {reader.size} in this schema"
+                yield place.inside("size").difference("FIXED_SIZE_MISMATCH", why, str(writer.size), str(reader.size))
 
-    def _compare_field(self, field: AvroField, written: dict[str, AvroField], path: str) -> Iterable[str]:
+    def _compare_field(
+        self, field: AvroField, written: dict[str, AvroField], place: _AvroPlace
+    ) -> Iterable[SchemaDifference]:
         sources = [written[name] for name in dict.fromkeys((field.name, *field.aliases)) if name in written]
         if len(sources) > 1:
-            names = ", ".join(source.name for source in sources)
-            yield f"NAME_MISMATCH at {path}: {excerpt(field.name)} could be any of {excerpt(names, 200)} in the data"
+            names = excerpt(", ".join(source.name for source in sources), 200)
+            yield place.difference("NAME_MISMATCH", f"{excerpt(field.name)} could be any of {names} in the data", names)
         elif sources:
-            yield from self.differences(field.type, sources[0].type, f"{path}/type")
+            yield from self.differences(field.type, sources[0].type, place.inside("type"))
         elif not field.has_default:
-            yield (
-                f"READER_FIELD_MISSING_DEFAULT_VALUE at {path}: the data has no field {excerpt(field.name)}, and this "
-                'schema no default for it; give it a "default"'
-            )
+            why = f'the data has no field {excerpt(field.name)}, and this schema no default for it; give it a "default"'
+            yield place.difference("READER_FIELD_MISSING_DEFAULT_VALUE", why)

@@ -7,9 +7,11 @@ from collections.abc import Sequence
 from typing import Any
 
 from moldau.serialization.schemas import exact_json, json_text
+from moldau.serialization.schemas.differences import SchemaDifference
 from moldau.serialization.schemas.errors import SchemaError, excerpt, limit_recursion
-from moldau.serialization.schemas.json_schema.comparison import incompatibilities
+from moldau.serialization.schemas.json_schema.comparison import differences, incompatibilities
 from moldau.serialization.schemas.json_schema.documents import SchemaDocument
+from moldau.serialization.schemas.json_schema.examples import example
 from moldau.serialization.schemas.json_schema.validation import validation_error
 
 
@@ -51,6 +53,14 @@ class JsonSchema:
     @limit_recursion
     def incompatibilities(self, writer: JsonSchema, *, lenient: bool = False) -> list[str]:
         return incompatibilities(self.document.root, writer.document.root, lenient=lenient)
+
+    @limit_recursion
+    def differences(self, writer: JsonSchema, *, lenient: bool = False) -> list[SchemaDifference]:
+        return differences(self.document.root, writer.document.root, lenient=lenient)
+
+    @limit_recursion
+    def example(self, now_ms: int) -> Any:
+        return example(self.document, now_ms)
 
     @limit_recursion
     def decode(self, payload: bytes) -> Any:

@@ -9,10 +9,12 @@ and data that could match two branches of `oneOf` is assumed to match one.
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
 from moldau.serialization.schemas import limits
+from moldau.serialization.schemas.differences import SchemaDifference, as_messages
 from moldau.serialization.schemas.errors import SchemaError, excerpt
 from moldau.serialization.schemas.json_schema import constraints, discriminators
 from moldau.serialization.schemas.json_schema.documents import REF_KEYWORDS, SchemaNode
@@ -27,6 +29,7 @@ _OPAQUE: Final = {
 # Each entry of these is a separate constraint.
 _BY_NAME: Final = ("dependencies", "dependentRequired", "dependentSchemas")
 _CLOSED: Final = '"additionalProperties": false'
+_MEMBER: Final = re.compile(r"/(?:properties|required)/([^/]+)|/(items)|/additionalProperties|/patternProperties/[^/]*")
 
 
 def incompatibilities(reader: SchemaNode, writer: SchemaNode, *, lenient: bool = False) -> list[str]:
@@ -34,20 +37,29 @@ def incompatibilities(reader: SchemaNode, writer: SchemaNode, *, lenient: bool =
 
     `lenient`: producers write only properties that their schema names, and consumers skip those that theirs does not.
     """
-    return list(dict.fromkeys(_JsonSchemaComparison(lenient).check((writer,), reader, "#")))
+    return as_messages(differences(reader, writer, lenient=lenient))
+
+
+def differences(reader: SchemaNode, writer: SchemaNode, *, lenient: bool = False) -> list[SchemaDifference]:
+    return _JsonSchemaComparison(lenient).check((writer,), reader, "#")
+
+
+def _difference(kind: str, path: str, why: str, written: str = "", read: str = "") -> SchemaDifference:
+    steps = (f".{found[1]}" if found[1] else "[]" if found[2] else ".*" for found in _MEMBER.finditer(path))
+    return SchemaDifference(kind, path, why, "".join(steps).removeprefix("."), written, read)
 
 
 class _JsonSchemaComparison:
     def __init__(self, lenient: bool) -> None:
         self.lenient = lenient
-        self._found: dict[tuple[int, frozenset[int]], list[str]] = {}
+        self._found: dict[tuple[int, frozenset[int]], list[SchemaDifference]] = {}
         self._cost = 0
         self._sameness = SchemaEquivalence()
         # Derived schemas, cached per purpose so that their identity is stable.
         self._made: dict[tuple[int, str], dict[str, Any]] = {}
         self._marks: dict[int, tuple[discriminators.Discriminators, discriminators.Discriminators]] = {}
 
-    def check(self, written: Iterable[SchemaNode], reader: SchemaNode, path: str) -> list[str]:
+    def check(self, written: Iterable[SchemaNode], reader: SchemaNode, path: str) -> list[SchemaDifference]:
         """The differences between what all of `written` allow and `reader`. A pair that is met again inside itself has
         none: they are found where it was met first."""
         written = list(written)
@@ -67,7 +79,7 @@ class _JsonSchemaComparison:
         self._found[key] = found = list(self._compare(leaves, reader, path))
         return found
 
-    def _compare(self, leaves: list[SchemaNode], reader: SchemaNode, path: str) -> Iterator[str]:
+    def _compare(self, leaves: list[SchemaNode], reader: SchemaNode, path: str) -> Iterator[SchemaDifference]:
         if leaves and not constraints.types(leaves):
             return
         alternatives = list(self._alternatives(leaves))
@@ -77,7 +89,13 @@ class _JsonSchemaComparison:
             return
         parts = self.flat([reader])
         if parts is None:
-            yield f"TYPE_NARROWED at {path}: this schema allows no value here, the data may have one"
+            yield _difference(
+                "TYPE_NARROWED",
+                path,
+                "this schema allows no value here, the data may have one",
+                "any value",
+                "no value",
+            )
             return
         for part in parts:
             yield from _ReaderConstraints(self, leaves, part, path).unmet()
@@ -182,7 +200,7 @@ class _ReaderConstraints:
         self._values = constraints.values(leaves) if leaves else None
         self._types = constraints.types(leaves) if leaves else constraints.ALL_TYPES
 
-    def unmet(self) -> Iterator[str]:
+    def unmet(self) -> Iterator[SchemaDifference]:
         refused = self._types - constraints.named_types(self._schema)
         if refused:
             allowed = self._schema["type"]
@@ -190,6 +208,8 @@ class _ReaderConstraints:
             yield self._difference(
                 "TYPE_NARROWED" if self._types - refused else "TYPE_CHANGED",
                 f"the data may have {_type_names(refused)}, this schema takes {shown} only",
+                _type_names(self._types),
+                shown.replace(", ", " or "),
             )
             if refused == self._types:
                 return
@@ -206,10 +226,10 @@ class _ReaderConstraints:
         if "object" in self._types:
             yield from self._properties()
 
-    def _difference(self, kind: str, explanation: str, member: str = "") -> str:
-        return f"{kind} at {self._path}{member}: {explanation}"
+    def _difference(self, kind: str, why: str, written: str = "", read: object = "") -> SchemaDifference:
+        return _difference(kind, self._path, why, written, str(read))
 
-    def _listed(self) -> Iterator[str]:
+    def _listed(self) -> Iterator[SchemaDifference]:
         allowed = constraints.listed(self._schema)
         if allowed is None:
             return
@@ -224,11 +244,10 @@ class _ReaderConstraints:
             return
         lost = [text for text in map(constraints.canonical, possible) if text not in texts]
         if lost:
-            yield self._difference(
-                "ENUM_ARRAY_NARROWED", f"the data may have {excerpt(', '.join(lost), 200)}; keep them"
-            )
+            shown = excerpt(", ".join(lost), 200)
+            yield self._difference("ENUM_ARRAY_NARROWED", f"the data may have {shown}; keep them", shown)
 
-    def _numbers(self) -> Iterator[str]:
+    def _numbers(self) -> Iterator[SchemaDifference]:
         schemas = [leaf.schema for leaf in self._leaves]
         numbers = [value for value in self._values or () if constraints.type_of(value) in ("integer", "fraction")]
         least, most = constraints.lower(self._schema), constraints.upper(self._schema)
@@ -237,22 +256,24 @@ class _ReaderConstraints:
                 [(min(numbers), False)] if numbers else []
             )
             if not any(bound >= least for bound in bounds):
-                yield self._difference("MINIMUM_INCREASED", f"the data may have numbers below {least[0]}")
+                yield self._difference(
+                    "MINIMUM_INCREASED", f"the data may have numbers below {least[0]}", read=least[0]
+                )
         if most is not None:
             bounds = [bound for bound in map(constraints.upper, schemas) if bound] + (
                 [(max(numbers), False)] if numbers else []
             )
             if not any(bound[0] < most[0] or (bound[0] == most[0] and bound[1] >= most[1]) for bound in bounds):
-                yield self._difference("MAXIMUM_DECREASED", f"the data may have numbers above {most[0]}")
+                yield self._difference("MAXIMUM_DECREASED", f"the data may have numbers above {most[0]}", read=most[0])
         step = self._schema.get("multipleOf")
         if step is not None and not (step == 1 and "fraction" not in self._types):
             steps = [schema["multipleOf"] for schema in schemas if "multipleOf" in schema]
             if not any(other == step or (type(other) is type(step) is int and other % step == 0) for other in steps):
                 yield self._difference(
-                    "MULTIPLE_OF_CHANGED", f"the data may have numbers that are not multiples of {step}"
+                    "MULTIPLE_OF_CHANGED", f"the data may have numbers that are not multiples of {step}", read=step
                 )
 
-    def _pattern(self) -> Iterator[str]:
+    def _pattern(self) -> Iterator[SchemaDifference]:
         source = self._schema.get("pattern")
         if source is None or any(leaf.schema.get("pattern") == source for leaf in self._leaves):
             return
@@ -262,9 +283,10 @@ class _ReaderConstraints:
             yield self._difference(
                 "PATTERN_CHANGED",
                 f"the data may have strings that do not match {excerpt(source, 200)}; keep the pattern",
+                read=excerpt(source, 200),
             )
 
-    def _sizes(self) -> Iterator[str]:
+    def _sizes(self) -> Iterator[SchemaDifference]:
         for name, (least, most) in constraints.SIZES.items():
             if name not in self._types:
                 continue
@@ -274,20 +296,25 @@ class _ReaderConstraints:
             if name == "object":
                 known += [len(set(leaf.schema.get("required") or ())) for leaf in self._leaves]
             if wanted and max(known, default=0) < wanted:
-                yield self._difference(f"{_upper_snake(least)}_INCREASED", f"the data may have less than {wanted}")
+                yield self._difference(
+                    f"{_upper_snake(least)}_INCREASED", f"the data may have less than {wanted}", read=wanted
+                )
             wanted = self._schema.get(most)
             known = [leaf.schema[most] for leaf in self._leaves if most in leaf.schema] + (
                 [max(sizes)] if sizes else []
             )
             if wanted is not None and (not known or min(known) > wanted):
-                yield self._difference(f"{_upper_snake(most)}_DECREASED", f"the data may have more than {wanted}")
+                yield self._difference(
+                    f"{_upper_snake(most)}_DECREASED", f"the data may have more than {wanted}", read=wanted
+                )
 
-    def _opaque(self) -> Iterator[str]:
+    def _opaque(self) -> Iterator[SchemaDifference]:
         for key in (key for name, keys in _OPAQUE.items() if name in self._types for key in keys):
             if key in self._schema and self._schema[key] not in (True, {}) and not self._has_same(key):
                 yield self._difference(
                     f"{_upper_snake(key)}_CHANGED",
                     f'"{key}" is new or was changed, and the data was written without that',
+                    read=key,
                 )
 
     def _has_same(self, key: str) -> bool:
@@ -318,7 +345,7 @@ class _ReaderConstraints:
                 has_few = True
         return has_enough and has_few
 
-    def _choices(self) -> Iterator[str]:
+    def _choices(self) -> Iterator[SchemaDifference]:
         for key in ("anyOf", "oneOf"):
             if key in self._schema and not self._comparison.same_keyword(self._leaves, self._part, key):
                 yield from self._choice(key, self._leaves, self._types)
@@ -336,14 +363,14 @@ class _ReaderConstraints:
                 inner = self._part.at(self._schema.get(key, True))
                 yield from self._comparison.check(self._leaves, inner, f"{self._path}/{key}")
 
-    def _choice(self, key: str, leaves: list[SchemaNode], types: frozenset[str]) -> Iterator[str]:
+    def _choice(self, key: str, leaves: list[SchemaNode], types: frozenset[str]) -> Iterator[SchemaDifference]:
         branches = [self._part.at(branch) for branch in self._schema[key]]
         data = discriminators.of_writer(leaves)
         near = [not discriminators.differ(data, self._comparison.discriminators_of(branch)[1]) for branch in branches]
         reasons = [
             self._comparison.check(leaves, branch, f"{self._path}/{key}/{index}")
             if near[index] or not any(near)
-            else ["the data is told apart"]
+            else [self._difference("SUM_TYPE_NARROWED", "the data is told apart")]
             for index, branch in enumerate(branches)
         ]
         fitting = reasons.count([])
@@ -354,9 +381,15 @@ class _ReaderConstraints:
         elif not fitting:
             nearest = min((each for each, is_near in zip(reasons, near, strict=True) if is_near == any(near)), key=len)
             kinds = _type_names(types)
-            yield self._difference(
-                "SUM_TYPE_NARROWED", f"no branch of {key} takes all {kinds} of the data; nearest: {nearest[0]}"
-            )
+            why = f"no branch of {key} takes all {kinds} of the data; nearest: {nearest[0]}"
+            found = self._difference("SUM_TYPE_NARROWED", why, kinds, key)
+            # Only a branch of the right type says what changed.
+            inside = [
+                each
+                for each, is_near in zip(reasons, near, strict=True)
+                if is_near and not any(one.kind.startswith("TYPE_") and one.field == found.field for one in each)
+            ]
+            yield found._replace(causes=tuple(min(inside, key=len, default=[])))
         elif key == "oneOf" and (fitting > 1 or self._is_covered(branches, reasons.index([]), types)):
             yield self._difference(
                 "SUM_TYPE_CHANGED", "the data fits more than one branch of oneOf, which allows exactly one; use anyOf"
@@ -385,7 +418,7 @@ class _ReaderConstraints:
             for name in sorted(types & constraints.types(leaves)):
                 yield branch, self._comparison.of_type(self._part, name)
 
-    def _items(self) -> Iterator[str]:
+    def _items(self) -> Iterator[SchemaDifference]:
         if self._schema.get("uniqueItems") and not any(leaf.schema.get("uniqueItems") for leaf in self._leaves):
             yield self._difference("UNIQUE_ITEMS_ADDED", "the data may have equal items")
         first, _ = constraints.items(self._schema)
@@ -400,7 +433,7 @@ class _ReaderConstraints:
 
     # Objects.
 
-    def _properties(self) -> Iterator[str]:
+    def _properties(self) -> Iterator[SchemaDifference]:
         named = dict.fromkeys(name for leaf in self._leaves for name in leaf.schema.get("properties", {}))
         ours = self._schema.get("properties", {})
         always = {name for leaf in self._leaves for name in leaf.schema.get("required") or ()}
@@ -412,7 +445,7 @@ class _ReaderConstraints:
             yield from self._other_properties()
         yield from self._required(ours)
 
-    def _property(self, name: str, *, was_named: bool, is_named: bool) -> Iterator[str]:
+    def _property(self, name: str, *, was_named: bool, is_named: bool) -> Iterator[SchemaDifference]:
         written = constraints.written_member(self._leaves, name)
         shown = excerpt(name)
         path = f"{self._path}/properties/{shown}"
@@ -425,31 +458,38 @@ class _ReaderConstraints:
             return
         if is_named and not was_named:
             if all(node.schema in (True, {}) for node in written):
-                yield (
-                    f"PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL at {path}: the other schema does not name {shown}, but "
+                yield _difference(
+                    "PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL",
+                    path,
+                    f"the other schema does not name {shown}, but "
                     f"allows any property, so the data may have {shown} with another type; properties can be added "
-                    f"where the other schema has {_CLOSED} (leaving it out means true)"
+                    f"where the other schema has {_CLOSED} (leaving it out means true)",
                 )
             else:
-                yield (
-                    f"PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL at {path}: the data may have {shown} "
-                    f"as additionalProperties or patternProperties allowed it; {reasons[0]}"
+                yield _difference(
+                    "PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL",
+                    path,
+                    f"the data may have {shown} as additionalProperties or patternProperties allowed it; {reasons[0]}",
                 )
         elif was_named and not is_named:
             if constraints.additional(self._schema) is False:
-                yield (
-                    f"PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL at {path}: the data may have {shown}, and this schema "
-                    f"has {_CLOSED}; keep the property, or allow additional ones"
+                yield _difference(
+                    "PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL",
+                    path,
+                    f"the data may have {shown}, and this schema "
+                    f"has {_CLOSED}; keep the property, or allow additional ones",
                 )
             else:
-                yield (
-                    f"PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL at {path}: the data may have "
-                    f"{shown}, which additionalProperties or patternProperties do not take; {reasons[0]}"
+                yield _difference(
+                    "PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL",
+                    path,
+                    f"the data may have "
+                    f"{shown}, which additionalProperties or patternProperties do not take; {reasons[0]}",
                 )
         else:
             yield from reasons
 
-    def _other_properties(self) -> Iterator[str]:
+    def _other_properties(self) -> Iterator[SchemaDifference]:
         """Properties that neither schema names."""
         ours = self._schema.get("patternProperties", {})
         for source, schema in ours.items():
@@ -466,7 +506,7 @@ class _ReaderConstraints:
                 "leave it out here (an open schema cannot be closed later)",
             )
         elif reasons:
-            yield self._difference("ADDITIONAL_PROPERTIES_NARROWED", reasons[0])
+            yield self._difference("ADDITIONAL_PROPERTIES_NARROWED", str(reasons[0]))
 
     def _covering(self, leaf: SchemaNode, source: str | None, ours: dict[str, Any]) -> SchemaNode:
         """What the writer says of names that match a pattern of the reader; for None, of names that match none."""
@@ -480,7 +520,7 @@ class _ReaderConstraints:
         # The reader's patterns are part of the purpose: they decide which of the writer's are left.
         return self._comparison.any_of(leaf, [rest, *others], f"names {sorted(ours)}")
 
-    def _required(self, ours: dict[str, Any]) -> Iterator[str]:
+    def _required(self, ours: dict[str, Any]) -> Iterator[SchemaDifference]:
         required = self._schema.get("required")
         if not isinstance(required, list):
             return
@@ -488,10 +528,10 @@ class _ReaderConstraints:
         for name in required:
             described = ours.get(name)
             if name not in present and not (isinstance(described, dict) and "default" in described):
-                yield self._difference(
+                yield _difference(
                     "REQUIRED_ATTRIBUTE_ADDED",
+                    f"{self._path}/required/{excerpt(name)}",
                     f'the data may lack {excerpt(name)}; do not require it, or give it a "default"',
-                    f"/required/{excerpt(name)}",
                 )
 
 

@@ -9,8 +9,9 @@ use, and its `.` and `\\s` differ from ECMA-262's.
 
 from __future__ import annotations
 
+import string
 import unicodedata
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import lru_cache
 from typing import Final, NamedTuple
 
@@ -52,6 +53,27 @@ class SchemaPattern:
 
     def search(self, text: str) -> bool:
         return self._run(text, 0, anywhere=True, cost=[0])
+
+    def examples(self, length_max: int) -> Iterator[str]:
+        """Strings that match, shortest first and at most one of each length."""
+        alphabet = string.ascii_lowercase + "1" + string.printable + self._source
+        texts, cost = {0: ""}, 0
+        for _ in range(length_max + 1):
+            after: dict[int, str] = {}
+            waiting = list(texts)
+            for index in waiting:  # it grows: assertions are followed here, and checked by `search`
+                step, text = self._steps[index], texts[index]
+                if step.kind == "match" and self.search(text):
+                    yield text
+                elif step.test is None:
+                    fresh = [target for target in step.to if target not in texts]
+                    texts |= dict.fromkeys(fresh, text)
+                    waiting += fresh
+                elif character := next(filter(step.test, alphabet), ""):
+                    after.setdefault(step.to[0], text + character)
+            texts, cost = after, cost + len(waiting)
+            if not texts or cost > limits.MAX_PATTERN_STEPS:
+                return
 
     def _run(self, text: str, start: int, *, anywhere: bool, cost: list[int]) -> bool:
         threads: set[int] = set()

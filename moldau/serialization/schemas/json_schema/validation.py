@@ -17,7 +17,7 @@ from jsonschema import exceptions, validators
 from moldau.serialization.schemas import limits
 from moldau.serialization.schemas.errors import SchemaError, excerpt
 from moldau.serialization.schemas.json_schema import constraints
-from moldau.serialization.schemas.json_schema.documents import REF_KEYWORDS, SchemaDocument
+from moldau.serialization.schemas.json_schema.documents import REF_KEYWORDS, SchemaDocument, SchemaNode
 from moldau.serialization.schemas.json_schema.patterns import compiled
 
 Keyword = Callable[[Any, Any, Any, Any], Iterator[exceptions.ValidationError] | None]
@@ -40,6 +40,18 @@ def validation_error(document: SchemaDocument, value: Any, length: int) -> str |
         return None
     place = "".join(f"[{part}]" if isinstance(part, int) else f".{excerpt(part)}" for part in error.absolute_path)
     return f"{place.removeprefix('.') or 'the value'}: {excerpt(error.message, 300)}"
+
+
+def allows(document: SchemaDocument, node: SchemaNode, value: Any) -> bool:
+    """Whether a schema inside the document allows a small value."""
+    validator = _bounded(document.validator_class)(document.contents, registry=document.registry)
+    token = _lookups.set([limits.MAX_LOOKUPS])
+    try:
+        return next(validator.descend(value, node.schema, resolver=node.resolver), None) is None
+    except OverflowError:
+        return False
+    finally:
+        _lookups.reset(token)
 
 
 @cache

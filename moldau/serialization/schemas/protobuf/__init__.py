@@ -12,8 +12,9 @@ from google.protobuf import descriptor_pb2 as pb
 from google.protobuf.message import DecodeError
 
 from moldau.serialization.schemas import limits
+from moldau.serialization.schemas.differences import SchemaDifference
 from moldau.serialization.schemas.errors import SchemaError, limit_recursion
-from moldau.serialization.schemas.protobuf import codec, comparison, parser, printer
+from moldau.serialization.schemas.protobuf import codec, comparison, examples, parser, printer
 from moldau.serialization.schemas.protobuf.linker import NAME, LinkedFile
 
 _BASE64: Final = re.compile(r"[A-Za-z0-9+/\s]+={0,2}\s*")
@@ -47,6 +48,14 @@ class ProtobufSchema:
     @limit_recursion
     def incompatibilities(self, writer: ProtobufSchema, *, lenient: bool = False) -> list[str]:  # noqa: ARG002
         return comparison.incompatibilities(self.linked, writer.linked)
+
+    @limit_recursion
+    def differences(self, writer: ProtobufSchema, *, lenient: bool = False) -> list[SchemaDifference]:  # noqa: ARG002
+        return comparison.differences(self.linked, writer.linked)
+
+    @limit_recursion
+    def example(self, now_ms: int) -> Any:
+        return examples.example(self.linked, now_ms)
 
     @limit_recursion
     def decode(self, payload: bytes) -> Any:

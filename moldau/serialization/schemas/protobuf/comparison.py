@@ -12,6 +12,7 @@ from typing import Any, Final
 from google.protobuf import descriptor_pb2 as pb
 
 from moldau.serialization.schemas import limits
+from moldau.serialization.schemas.differences import SchemaDifference, as_messages
 from moldau.serialization.schemas.errors import SchemaError, excerpt
 from moldau.serialization.schemas.protobuf.linker import LinkedFile, messages
 
@@ -28,7 +29,11 @@ _LEGACY_REQUIRED: Final = 3
 
 def incompatibilities(reader: LinkedFile, writer: LinkedFile) -> list[str]:
     """Why `reader` cannot read messages of `writer`; empty where it can."""
-    return list(dict.fromkeys(_ProtobufComparison(reader, writer).differences()))
+    return as_messages(differences(reader, writer))
+
+
+def differences(reader: LinkedFile, writer: LinkedFile) -> list[SchemaDifference]:
+    return list(_ProtobufComparison(reader, writer).differences())
 
 
 class _ProtobufComparison:
@@ -41,14 +46,13 @@ class _ProtobufComparison:
         ]
         self._seen: set[tuple[str, str]] = set()
 
-    def differences(self) -> Iterator[str]:
+    def differences(self) -> Iterator[SchemaDifference]:
         """Follow every message of the writer's own file, and what its fields lead to."""
         package, before = self._reader.file.package, self._writer.file.package
         if package != before:
-            yield (
-                f"PACKAGE_CHANGED at #/: the package is {excerpt(before)!r} in the data and {excerpt(package)!r} in "
-                "this schema; keep the package"
-            )
+            written, read = repr(excerpt(before)), repr(excerpt(package))
+            why = f"the package is {written} in the data and {read} in this schema; keep the package"
+            yield SchemaDifference("PACKAGE_CHANGED", "#/", why, "", written, read)
         theirs, ours = (messages({"": side.file}) for side in (self._writer, self._reader))
         by_short_name = {self._short(name, 0): name for name in ours}
         self._waiting = []
@@ -59,7 +63,8 @@ class _ProtobufComparison:
             if short in by_short_name:
                 self._waiting.append((by_short_name[short], name))
             else:
-                yield f"MESSAGE_REMOVED at #/{excerpt(short)}: the data may have messages of this type; keep it"
+                why = "the data may have messages of this type; keep it"
+                yield SchemaDifference("MESSAGE_REMOVED", f"#/{excerpt(short)}", why, written=excerpt(short))
         while self._waiting:
             pair = self._waiting.pop()
             if pair not in self._seen:
@@ -73,54 +78,54 @@ class _ProtobufComparison:
         package = next((package for package in self._packages[side] if name.startswith(package)), ".")
         return name[len(package) :]
 
-    def _messages(self, our_name: str, their_name: str) -> Iterator[str]:
+    def _messages(self, our_name: str, their_name: str) -> Iterator[SchemaDifference]:
         ours, theirs = self._ours[our_name], self._theirs[their_name]
-        path = f"#/{excerpt(self._short(our_name, 0))}"
+        message = excerpt(self._short(our_name, 0))
         written = {field.number: field for field in theirs.field}
         read = {field.number: field for field in ours.field}
         for number, field in read.items():
-            place = f"{path}/{number}"
             before = written.get(number)
             if _is_required(field) and (before is None or not _is_required(before)):
-                yield (
-                    f"REQUIRED_FIELD_ADDED at {place}: the data may lack {excerpt(field.name)}, which this "
-                    "schema requires; make it optional"
-                )
+                why = f"the data may lack {excerpt(field.name)}, which this schema requires; make it optional"
+                yield _difference("REQUIRED_FIELD_ADDED", message, field, why)
             if before is not None:
-                yield from self._fields(field, before, place)
+                yield from self._fields(field, before, message)
         for number, field in written.items():
             if number not in read and _is_required(field):
-                yield (
-                    f"REQUIRED_FIELD_REMOVED at {path}/{number}: {excerpt(field.name)} is required in the data; "
-                    "make it optional first"
-                )
-        yield from _oneofs(ours, theirs, path)
+                why = f"{excerpt(field.name)} is required in the data; make it optional first"
+                yield _difference("REQUIRED_FIELD_REMOVED", message, field, why)
+        yield from _oneofs(ours, theirs, message)
 
-    def _fields(self, field: Any, before: Any, place: str) -> Iterator[str]:
+    def _fields(self, field: Any, before: Any, message: str) -> Iterator[SchemaDifference]:
         kind, old_kind = (Field.Type.Name(each.type).removeprefix("TYPE_").lower() for each in (field, before))
         name = excerpt(field.name)
         if _WIRE.get(kind, kind) != _WIRE.get(old_kind, old_kind) and (kind, old_kind) != ("bytes", "string"):
             change = "FIELD_KIND_CHANGED" if {"message", "group"} & {kind, old_kind} else "FIELD_SCALAR_KIND_CHANGED"
-            yield (
-                f"{change} at {place}: {name} is {old_kind} in the data and {kind} in this schema; "
-                "give the new field a number of its own"
-            )
+            why = f"{name} is {old_kind} in the data and {kind} in this schema; give the new field a number of its own"
+            yield _difference(change, message, field, why, old_kind, kind)
         elif kind in ("message", "group"):
-            yield from self._named(field, before, place)
+            yield from self._named(field, before, message)
         elif kind not in ("string", "bytes") and _is_repeated(field) != _is_repeated(before):
             one, other = ("one value", "many") if _is_repeated(field) else ("many values", "one")
-            yield f"FIELD_NUMERIC_LABEL_CHANGED at {place}: {name} has {one} in the data and {other} in this schema"
+            why = f"{name} has {one} in the data and {other} in this schema"
+            types = (old_kind, f"repeated {kind}") if _is_repeated(field) else (f"repeated {old_kind}", kind)
+            yield _difference("FIELD_NUMERIC_LABEL_CHANGED", message, field, why, *types)
 
-    def _named(self, field: Any, before: Any, place: str) -> Iterator[str]:
+    def _named(self, field: Any, before: Any, message: str) -> Iterator[SchemaDifference]:
         ours, theirs = self._ours[field.type_name], self._theirs[before.type_name]
         new, old = self._short(field.type_name, 0), self._short(before.type_name, 1)
         if ours.options.map_entry != theirs.options.map_entry or (not ours.options.map_entry and new != old):
-            yield (
-                f"FIELD_NAMED_TYPE_CHANGED at {place}: {excerpt(field.name)} is {excerpt(old)} in the data and "
-                f"{excerpt(new)} in this schema; give the new field a number of its own"
+            why = (
+                f"{excerpt(field.name)} is {excerpt(old)} in the data and {excerpt(new)} in this schema; "
+                "give the new field a number of its own"
             )
+            yield _difference("FIELD_NAMED_TYPE_CHANGED", message, field, why, excerpt(old), excerpt(new))
         else:
             self._waiting.append((field.type_name, before.type_name))
+
+
+def _difference(kind: str, message: str, field: Any, why: str, written: str = "", read: str = "") -> SchemaDifference:
+    return SchemaDifference(kind, f"#/{message}/{field.number}", why, f"{message}.{excerpt(field.name)}", written, read)
 
 
 def _is_repeated(field: Any) -> bool:
@@ -144,7 +149,7 @@ def _groups(message: Any) -> dict[int, tuple[int, str]]:
     }
 
 
-def _oneofs(ours: Any, theirs: Any, path: str) -> Iterator[str]:
+def _oneofs(ours: Any, theirs: Any, message: str) -> Iterator[SchemaDifference]:
     new, old = _groups(ours), _groups(theirs)
     known = {field.number for field in theirs.field}
     kept = {field.number for field in ours.field}
@@ -152,13 +157,12 @@ def _oneofs(ours: Any, theirs: Any, path: str) -> Iterator[str]:
         members = [number for number in known if new.get(number) == (index, name)]
         before = {old.get(number) for number in members}
         if len(members) > 1 and (None in before or len(before) > 1):
-            yield (
-                f"MULTIPLE_FIELDS_MOVED_TO_ONEOF at {path}/{excerpt(name)}: the data may have more than one of these "
-                "fields; only the last one would be kept"
-            )
-    for number, (_, name) in old.items():
-        if number not in kept:
-            yield (
-                f"ONEOF_FIELD_REMOVED at {path}/{number}: the data may have this field as its value of "
-                f"{excerpt(name)}; keep the field"
-            )
+            why = "the data may have more than one of these fields; only the last one would be kept"
+            names = excerpt(", ".join(field.name for field in ours.field if field.number in members), 200)
+            path = f"#/{message}/{excerpt(name)}"
+            yield SchemaDifference("MULTIPLE_FIELDS_MOVED_TO_ONEOF", path, why, f"{message}.{excerpt(name)}", names)
+    for field in theirs.field:
+        if field.number in old and field.number not in kept:
+            oneof = excerpt(old[field.number][1])
+            why = f"the data may have this field as its value of {oneof}; keep the field"
+            yield _difference("ONEOF_FIELD_REMOVED", message, field, why, oneof)

@@ -1,0 +1,79 @@
+"""Explains why a registry rejects a schema as incompatible.
+
+Registries word their reasons differently, and some give none. So the schemas are fetched and compared here, and the
+registry's own messages are the fallback.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+
+from moldau.serialization.registry_client import (
+    RegisteredSchema,
+    RegistryClient,
+    RegistryRejected,
+    RegistryUnreachable,
+    SchemaReference,
+)
+from moldau.serialization.schema_decoder import fetch_references
+from moldau.serialization.schemas import ParsedSchema, parse
+from moldau.serialization.schemas.errors import SchemaError
+from moldau.serialization.schemas.explanations import explain
+
+INCOMPATIBLE = 409  # the HTTP status of such a rejection
+
+_DIFFERENCE = re.compile(
+    r"\{errorType:['\"](?P<kind>\w+)['\"],\s*description:['\"](?P<why>.*?)['\"](?:,\s*additionalInfo:|\})", re.DOTALL
+)
+_VERSION = re.compile(r"\{oldSchemaVersion: (\d+)\}")
+
+
+def explain_rejection(
+    client: RegistryClient,
+    messages: Sequence[str],
+    subject: str,
+    text: str,
+    kind: str = "AVRO",
+    references: Sequence[SchemaReference] = (),
+    *,
+    version: int | str | None = None,
+) -> list[str]:
+    """Sentences for the `messages` of `client.check`, or of the error of `client.register`. Never raises.
+
+    `version`: the only one that the schema was compared with.
+    """
+    lines = plain_lines(messages)
+    if not lines:
+        return []
+    named = _VERSION.search("\n".join(messages))
+    with suppress(RegistryRejected, RegistryUnreachable, SchemaError):
+        new = _parsed(client, RegisteredSchema(0, kind, text, tuple(references)))
+        if sentences := _compared(client, subject, new, named[1] if named else version):
+            return [*sentences, *(line for line in lines if "RESERVED_FIELD" in line.partition(":")[0])]
+    return lines
+
+
+def _compared(client: RegistryClient, subject: str, new: ParsedSchema, version: int | str | None) -> list[str]:
+    level, policy = client.compatibility(subject)
+    versions = [version or "latest"] if version or not level.endswith("_TRANSITIVE") else client.versions(subject)
+    for each in reversed(versions):
+        old = client.version(subject, each)
+        if sentences := explain(new, _parsed(client, old), level, old.version, lenient=policy == "LENIENT"):
+            return sentences
+    return []
+
+
+def _parsed(client: RegistryClient, schema: RegisteredSchema) -> ParsedSchema:
+    return parse(schema.kind, schema.text, fetch_references(client, schema), strict=False)
+
+
+def plain_lines(messages: Sequence[str]) -> list[str]:
+    """One plain line per difference in Confluent's messages. Messages in another format are returned unchanged."""
+    text = "\n".join(messages)
+    found = [f"{each['kind']}: {each['why']}" for each in _DIFFERENCE.finditer(text)]
+    if not found:
+        return list(messages)
+    version = _VERSION.search(text)
+    return [*found, f"compared with version {version[1]}"] if version else found

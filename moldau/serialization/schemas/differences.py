@@ -1,0 +1,30 @@
+"""One reason why a reader's schema cannot read a writer's data. `explanations` turns it into a sentence."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+
+class SchemaDifference(NamedTuple):
+    """As a string, it is the registry's message: `kind` is Confluent's name, `path` a place in the reader's schema.
+
+    `field` is the path in a record, such as `lines[].price`; empty for the whole value. `written` and `read` are what
+    the two schemas have there: types, symbols or limits. `causes` are the differences inside a union's branch.
+    """
+
+    kind: str
+    path: str
+    why: str
+    field: str = ""
+    written: str = ""
+    read: str = ""
+    causes: tuple[SchemaDifference, ...] = ()
+
+    def __str__(self) -> str:
+        return f"{self.kind} at {self.path}: {self.why}"
+
+
+def as_messages(differences: Iterable[SchemaDifference]) -> list[str]:
+    """The distinct messages, in order."""
+    return list(dict.fromkeys(map(str, differences)))

@@ -1,0 +1,232 @@
+"""An example value of a JSON Schema.
+
+Candidates are built from the keywords, best first, and each is validated. So keywords that are not used for building
+(`not`, the exclusiveness of `oneOf`) still hold, and a schema that is too intricate gives an error, not a wrong value.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Sequence
+from decimal import Decimal
+from itertools import chain, islice
+from typing import Any, Final
+
+from moldau.serialization.schemas import limits
+from moldau.serialization.schemas.errors import SchemaError
+from moldau.serialization.schemas.example_values import EMAIL, URL, UUID, ExampleBudget, text_for, timestamp_text
+from moldau.serialization.schemas.json_schema import constraints
+from moldau.serialization.schemas.json_schema.documents import REF_KEYWORDS, SchemaDocument, SchemaNode
+from moldau.serialization.schemas.json_schema.patterns import compiled
+from moldau.serialization.schemas.json_schema.validation import allows
+
+Leaves = Sequence[SchemaNode]  # schemas that all apply, with their references and alternatives resolved
+
+_VARIANTS: Final = 5  # further candidates of a type, for unique items and excluded values
+_PATTERN_LENGTH: Final = 200  # characters that a pattern may need beyond minLength
+# The types in order of preference, each with the keywords that suggest it.
+_TYPES: Final = {
+    "string": ("pattern", "format", "minLength", "maxLength"),
+    "object": ("properties", "required", "additionalProperties", "patternProperties"),
+    "array": ("items", "prefixItems", "minItems", "contains"),
+    "fraction": ("minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum", "multipleOf"),
+    "integer": (),
+    "boolean": (),
+    "null": (),
+}
+_FORMATS: Final = {
+    **dict.fromkeys(("email", "idn-email"), EMAIL),
+    **dict.fromkeys(("hostname", "idn-hostname"), "example.com"),
+    **dict.fromkeys(("uri", "uri-reference", "uri-template", "iri", "iri-reference", "url"), URL),
+    "uuid": UUID,
+    "ipv4": "192.0.2.1",
+    "ipv6": "2001:db8::1",
+    "duration": "PT1H",
+    "json-pointer": "/name",
+    "relative-json-pointer": "0/name",
+    "regex": "^a+$",
+}
+
+
+def example(document: SchemaDocument, now_ms: int) -> Any:
+    """It uses the schema's own examples and defaults, and has all properties except recursive ones."""
+    for value in _JsonExample(document, now_ms).values([document.root], "", frozenset()):
+        return value
+    raise SchemaError("no value was found that meets all constraints of the schema")
+
+
+class _JsonExample:
+    def __init__(self, document: SchemaDocument, now_ms: int) -> None:
+        self._document = document
+        now = timestamp_text(now_ms)
+        self._formats = _FORMATS | {"date-time": now, "date": now[:10], "time": now[11:]}
+        self._budget = ExampleBudget()
+
+    def values(self, nodes: Sequence[SchemaNode], name: str, outer: frozenset[int]) -> Iterator[Any]:
+        """Distinct values that all nodes allow, null last. `outer`: the schemas of the enclosing values."""
+        seen = {"null"}
+        for leaves in self._alternatives(list(nodes), [], frozenset()):
+            for value in self._candidates(leaves, name, outer):
+                self._budget.spend()
+                text = constraints.canonical(value)
+                if text not in seen and self._allowed(nodes, value):
+                    yield value
+                seen.add(text)
+        if self._allowed(nodes, None):
+            yield None
+
+    def _allowed(self, nodes: Sequence[SchemaNode], value: Any) -> bool:
+        return all(allows(self._document, node, value) for node in nodes)
+
+    def _alternatives(self, waiting: list[SchemaNode], leaves: Leaves, seen: frozenset[int]) -> Iterator[Leaves]:
+        """One set of leaves for each choice of branches."""
+        if not waiting:
+            self._budget.spend()
+            yield leaves
+            return
+        node, *rest = waiting
+        schema = node.schema
+        if schema is False:
+            return
+        if schema is True or id(schema) in seen:
+            yield from self._alternatives(rest, leaves, seen)
+            return
+        seen |= {id(schema)}
+        targets = [node.target(schema[key]) for key in REF_KEYWORDS if isinstance(schema.get(key), str)]
+        if targets and node.ref_hides_siblings:
+            yield from self._alternatives([*targets, *rest], leaves, seen)
+            return
+        conditions = (
+            [[]] if "if" not in schema else [[schema["if"], schema.get("then", True)], [schema.get("else", True)]]
+        )
+        for one in schema.get("oneOf", [True]):
+            for other in schema.get("anyOf", [True]):
+                for condition in conditions:
+                    inner = map(node.at, (*schema.get("allOf", ()), one, other, *condition))
+                    yield from self._alternatives([*targets, *inner, *rest], [*leaves, node], seen)
+
+    def _candidates(self, leaves: Leaves, name: str, outer: frozenset[int]) -> Iterator[Any]:
+        for leaf in leaves:
+            examples = leaf.schema.get("examples")
+            yield from examples if isinstance(examples, list) else ()
+            if leaf.schema.get("default") not in (None, "", [], {}):
+                yield leaf.schema["default"]
+        listed = constraints.values(leaves)
+        if listed is not None:
+            yield from listed
+            return
+        own = frozenset(id(leaf.schema) for leaf in leaves)
+        is_recursive = bool(own) and own <= outer
+        for kind in _types(leaves):
+            if kind == "string":
+                yield from self._strings(leaves, name)
+            elif kind == "boolean":
+                yield from (True, False)
+            elif kind in ("integer", "fraction"):
+                yield from _numbers(leaves, whole=kind == "integer")
+            elif kind == "object" and not is_recursive:
+                yield from self._objects(leaves, outer | own)
+            elif kind == "array" and not is_recursive:
+                yield from self._arrays(leaves, name, outer | own)
+
+    def _strings(self, leaves: Leaves, name: str) -> Iterator[str]:
+        least, most = self._size(leaves, "string")
+        formats = [
+            self._formats[each] for each in _all(leaves, "format") if isinstance(each, str) and each in self._formats
+        ]
+        text = formats[0] if formats else text_for(name)
+        yield text.ljust(least, "x")[:most]
+        for pattern in filter(None, map(compiled, _all(leaves, "pattern"))):
+            longest = ""
+            for found in islice(pattern.examples(least + _PATTERN_LENGTH), least + _VARIANTS):
+                longest = found
+                if len(found) >= least:
+                    yield found
+            yield from (longest.ljust(least, "x"), longest.rjust(least, "x"))  # it may match only a part
+        yield from (f"{number}{text}".ljust(least, "x")[:most] for number in range(2, 2 + _VARIANTS))
+
+    def _objects(self, leaves: Leaves, outer: frozenset[int]) -> Iterator[dict[str, Any]]:
+        least, most = self._size(leaves, "object")
+        required = dict.fromkeys(chain(*(each for each in _all(leaves, "required") if isinstance(each, list))))
+        names = dict.fromkeys(chain(*_all(leaves, "properties"), required))
+        spare = list(self._spare_names(leaves, least))
+        value: dict[str, Any] = {}
+        for name in (*names, *spare):
+            is_wanted = name in names or (not names and not value and _describes_a_map(leaves))
+            if name in required or len(value) < least or (is_wanted and not self._budget.is_low):
+                members = [each for leaf in leaves for each in constraints.read_member(leaf, name)]
+                value.update(zip([name], self.values(members, name, outer), strict=False))
+            if name in required and name not in value:
+                return
+        optional = [name for name in value if name not in required]
+        yield value
+        for kept in dict.fromkeys((max(0, (most or 0) - len(required)), max(0, least - len(required)), 1)):
+            yield {name: each for name, each in value.items() if name not in optional[kept:]}
+
+    def _spare_names(self, leaves: Leaves, count: int) -> Iterator[str]:
+        """Names for properties that the schema does not list."""
+        rules = [leaf.at(leaf.schema["propertyNames"]) for leaf in leaves if "propertyNames" in leaf.schema]
+        if rules:
+            yield from islice(
+                (each for each in self.values(rules, "key", frozenset()) if isinstance(each, str)), count + 1
+            )
+        for pattern in filter(None, map(compiled, chain(*_all(leaves, "patternProperties")))):
+            yield from islice(pattern.examples(_PATTERN_LENGTH), count + 1)
+        yield from (f"key{number or ''}" for number in range(count + 1))
+
+    def _arrays(self, leaves: Leaves, name: str, outer: frozenset[int]) -> Iterator[list[Any]]:
+        least, most = self._size(leaves, "array")
+        contained = [leaf.at(leaf.schema["contains"]) for leaf in leaves if "contains" in leaf.schema]
+        matches = max(_all(leaves, "minContains"), default=1) if contained else 0
+        described = max((len(constraints.items(leaf.schema)[0]) for leaf in leaves), default=0)
+        is_unique = any(_all(leaves, "uniqueItems"))
+        items: list[Any] = []
+        for index in range(max(least, int(matches), described, 0 if self._budget.is_low else 1))[:most]:
+            nodes = [*constraints.item(leaves, index), *(contained if index < matches else ())]
+            found = (each for each in self.values(nodes, name, outer) if not (is_unique and each in items))
+            items += islice(found, 1)
+            if len(items) <= index:
+                break
+        yield from (items, items[:least])
+
+    def _size(self, leaves: Leaves, kind: str) -> tuple[int, int | None]:
+        least, most = (_all(leaves, key) for key in constraints.SIZES[kind])
+        if max(least, default=0) > limits.MAX_EXAMPLE_STEPS:
+            self._budget.spend(int(max(least)))
+        return int(max(least, default=0)), int(min(most)) if most else None
+
+
+def _all(leaves: Leaves, keyword: str) -> list[Any]:
+    return [leaf.schema[keyword] for leaf in leaves if keyword in leaf.schema]
+
+
+def _describes_a_map(leaves: Leaves) -> bool:
+    return any(
+        isinstance(each, dict) for each in _all(leaves, "additionalProperties") + _all(leaves, "patternProperties")
+    )
+
+
+def _types(leaves: Leaves) -> list[str]:
+    allowed = constraints.types(leaves)
+    kinds = [kind for kind in _TYPES if kind in allowed]
+    return sorted(kinds, key=lambda kind: not any(_all(leaves, keyword) for keyword in _TYPES[kind]))
+
+
+def _numbers(leaves: Leaves, *, whole: bool) -> Iterator[float]:
+    """Numbers near 1, or near the bounds."""
+    low = max((bound[0] for leaf in leaves if (bound := constraints.lower(leaf.schema))), default=-math.inf)
+    high = min((bound[0] for leaf in leaves if (bound := constraints.upper(leaf.schema))), default=math.inf)
+    start = Decimal(str(min(max(1, low), high)))
+    steps = [Decimal(str(each)) for each in _all(leaves, "multipleOf")]
+    if not start.is_finite() or not all(step.is_finite() and step > 0 for step in steps):
+        return
+    if not whole and not steps:
+        yield from (1.5, *([low / 2 + high / 2] if -1e300 < low <= high < 1e300 else ()))
+        return
+    step = math.prod(set(steps), start=Decimal(1))
+    if whole:
+        step = Decimal(step.as_integer_ratio()[0])
+    for distance in range(_VARIANTS):
+        for sign in (1, -1):
+            number = (math.ceil(start / step) + sign * distance) * step
+            yield int(number) if number == number.to_integral_value() else float(number)

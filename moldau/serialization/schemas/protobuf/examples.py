@@ -1,0 +1,109 @@
+"""An example of a Protobuf file's first message, in the JSON form that the codec encodes."""
+
+from __future__ import annotations
+
+from base64 import b64encode
+from contextlib import suppress
+from typing import Any, Final
+
+from google.protobuf.descriptor import FieldDescriptor
+
+from moldau.serialization.schemas.errors import SchemaError
+from moldau.serialization.schemas.example_values import ExampleBudget, text_for, timestamp_text
+from moldau.serialization.schemas.protobuf.linker import LinkedFile
+
+# Messages with a JSON form of their own, or whose fields depend on each other.
+_WELL_KNOWN: Final[dict[str, Any]] = {
+    "google.protobuf.Any": {},
+    "google.protobuf.Duration": "1.5s",
+    "google.protobuf.FieldMask": "name",
+    "google.protobuf.ListValue": ["text"],
+    "google.protobuf.Struct": {"key": "text"},
+    "google.protobuf.Value": "text",
+    "confluent.type.Decimal": {"value": "AJY=", "precision": 3, "scale": 2},  # 1.50
+}
+
+
+class _RecursiveMessage(Exception):
+    """The message would contain itself."""
+
+
+def example(linked: LinkedFile, now_ms: int) -> Any:
+    """It has all fields except recursive ones, and one field of each oneof."""
+    if not linked.file.message_type:
+        raise SchemaError("the schema has no message")
+    first = linked.descriptor.message_types_by_name[linked.file.message_type[0].name]
+    try:
+        return _ProtobufExample(now_ms).message(first, "")
+    except _RecursiveMessage:
+        raise SchemaError("no value fits the schema: a message requires itself") from None
+
+
+class _ProtobufExample:
+    def __init__(self, now_ms: int) -> None:
+        self._now = timestamp_text(now_ms)
+        self._budget = ExampleBudget()
+        self._open: set[str] = set()  # the messages that are being filled
+
+    def message(self, descriptor: Any, name: str) -> Any:
+        full_name = descriptor.full_name
+        if full_name in _WELL_KNOWN:
+            return _WELL_KNOWN[full_name]
+        if full_name == "google.protobuf.Timestamp":
+            return self._now
+        if full_name == "google.type.Date":
+            return dict(zip(("year", "month", "day"), map(int, self._now[:10].split("-")), strict=True))
+        if descriptor.file.name == "google/protobuf/wrappers.proto":
+            return self._single(descriptor.fields_by_name["value"], name)
+        if full_name in self._open:
+            raise _RecursiveMessage
+        self._open.add(full_name)
+        try:
+            return self._fields(descriptor)
+        finally:
+            self._open.remove(full_name)
+
+    def _fields(self, descriptor: Any) -> dict[str, Any]:
+        value: dict[str, Any] = {}
+        for field in descriptor.fields:
+            oneof = field.containing_oneof
+            if _has_label(field, "required"):
+                value[field.name] = self._field(field)
+            elif not self._budget.is_low and not (oneof and any(each.name in value for each in oneof.fields)):
+                with suppress(_RecursiveMessage):
+                    value[field.name] = self._field(field)
+        return value
+
+    def _field(self, field: Any) -> Any:
+        if field.message_type is not None and field.message_type.GetOptions().map_entry:
+            entry = field.message_type.fields_by_name
+            return {str(self._single(entry["key"], "key")).lower(): self._single(entry["value"], field.name)}
+        value = self._single(field, field.name)
+        return [value] if _has_label(field, "repeated") else value
+
+    def _single(self, field: Any, name: str) -> Any:
+        self._budget.spend()
+        if field.message_type is not None:
+            return self.message(field.message_type, name)
+        default = field.default_value if field.has_default_value else None
+        if field.enum_type is not None:
+            values = field.enum_type.values
+            if default is not None:
+                return field.enum_type.values_by_number[default].name
+            return next((each for each in values if each.number), values[0]).name  # 0 usually means "unspecified"
+        match field.type:
+            case FieldDescriptor.TYPE_BYTES:
+                return b64encode(default or b"bytes").decode()
+            case FieldDescriptor.TYPE_STRING:
+                return default or text_for(name)
+            case FieldDescriptor.TYPE_BOOL:
+                return default is not False
+            case FieldDescriptor.TYPE_FLOAT | FieldDescriptor.TYPE_DOUBLE:
+                return default if default is not None and abs(default) < 1e38 else 1.5  # JSON has no infinity or NaN
+        return 1 if default is None else default
+
+
+def _has_label(field: Any, label: str) -> bool:
+    """Newer releases of protobuf replace `label` by `is_required` and `is_repeated`."""
+    known = getattr(field, f"is_{label}", None)
+    return bool(field.label == getattr(field, f"LABEL_{label.upper()}") if known is None else known)
