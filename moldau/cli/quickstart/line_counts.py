@@ -1,8 +1,8 @@
 """Counts lines by source, severity and minute, exactly once across restarts. It does no I/O.
 
-The state consists of the counts, the next offset of each partition, and the last position in each followed file. They
-change together with each record, so a saved state describes the topic exactly up to its offsets. A record before those
-offsets is a duplicate, whether it is redelivered after a rebalance or a restart.
+The state consists of the counts and the next offset of each partition. They change together with each record, so a
+saved state describes the topic exactly up to its offsets. A record before those offsets is a duplicate, whether it is
+redelivered after a rebalance or a restart.
 
 A run is one process. `begin_run` notes the end offsets, to separate the backlog of earlier runs from the lines that
 this run read.
@@ -15,19 +15,19 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-from moldau.cli.quickstart.log_timestamps import minute_of
 from moldau.connect.files.parsing.severity import severity_of
-from moldau.connect.files.positions import FilePosition, position_of
+from moldau.connect.files.parsing.timestamps import TimestampParser
+from moldau.connect.files.positions import FilePosition
 
 # Minutes kept for each source. Older ones stay in the totals.
 MOST_MINUTES = 240
-# The most files, including rotated ones, whose position is kept.
-MOST_POSITIONS = 10_000
+# Only this many bytes of a line are searched for a timestamp.
+_TIME_WITHIN = 160
 
 Severities = dict[str, int]
 
 
-class SavedCounts(msgspec.Struct):
+class SavedCounts(msgspec.Struct, omit_defaults=True):
     """The stored state, with the ids of the cluster and topic that it describes."""
 
     cluster_id: str
@@ -35,7 +35,7 @@ class SavedCounts(msgspec.Struct):
     nexts: dict[int, int]
     totals: dict[str, Severities]
     minutes: dict[str, dict[int, Severities]]
-    positions: dict[str, FilePosition]
+    positions: dict[str, FilePosition] = {}  # written only by releases that stored no source offsets
 
 
 @dataclass(slots=True)
@@ -51,14 +51,27 @@ class LineCounts:
     repeated: int = 0
     foreign: int = 0
     _began: dict[int, int] = field(default_factory=dict)
-    _positions: dict[str, FilePosition] = field(default_factory=dict)
-    # The last record of each file generation since `positions` was called, so that only its position is parsed.
-    _latest: dict[bytes, LineRecord] = field(default_factory=dict)
+    _arrival_ms: int = 0  # of the current record; it gives the year to a timestamp without one
+    _times: TimestampParser = field(init=False)
 
-    def begin_run(self, ends: Mapping[int, int]) -> int:
-        """Note the current end offsets. Returns the number of records that earlier runs left uncounted."""
+    def __post_init__(self) -> None:
+        self._times = TimestampParser(None, lambda: self._arrival_ms)
+
+    def begin_run(self, ends: Mapping[int, int]) -> None:
+        """Note the current end offsets."""
         self._began = dict(ends)
+
+    def backlog(self) -> int:
+        """The offsets that earlier runs left uncounted."""
+        return self.offsets_before(self._began)
+
+    def offsets_before(self, ends: Mapping[int, int]) -> int:
+        """The offsets that are not counted yet, up to `ends`."""
         return sum(max(0, end - self.nexts.get(partition, 0)) for partition, end in ends.items())
+
+    def skip_to(self, partition: int, offset: int) -> None:
+        """Note that only transaction markers and aborted records remain before an offset."""
+        self.nexts[partition] = max(offset, self.nexts.get(partition, 0))
 
     def count(self, partition: int, offset: int, record: LineRecord) -> bool:
         """Count a record; False for a duplicate. A record without a position header only counts as `foreign`."""
@@ -70,8 +83,9 @@ class LineCounts:
         if header is None:
             self.foreign += 1
             return True
-        self._latest[header.partition(b" ")[0]] = record
-        minute, severity = minute_of(value, timestamp_ms), severity_of(value)
+        self._arrival_ms = timestamp_ms
+        own_ms = self._times.find(value[:_TIME_WITHIN].decode("latin-1"))
+        minute, severity = (timestamp_ms if own_ms is None else own_ms) // 60_000, severity_of(value)
         _add(self.totals.setdefault(key, {}), severity)
         of_source = self.minutes.setdefault(key, {})
         _add(of_source.setdefault(minute, {}), severity)
@@ -83,17 +97,6 @@ class LineCounts:
             self.counted += 1
             _add(self.run.setdefault(key, {}), severity)
         return True
-
-    def positions(self) -> dict[str, FilePosition]:
-        """The last position in each generation, up to `nexts`."""
-        for key, value, header, timestamp_ms in self._latest.values():
-            if header is not None and (known := position_of(key, value, header, timestamp_ms)) is not None:
-                self._positions[known[0]] = known[1]
-        self._latest.clear()
-        if len(self._positions) > MOST_POSITIONS:
-            by_age = sorted(self._positions.items(), key=lambda item: item[1].seen_ms)
-            self._positions = dict(by_age[-MOST_POSITIONS:])
-        return self._positions
 
     def latest_minutes(self) -> Iterator[tuple[str, int, Severities]]:
         """(source, its latest minute, the lines in it)"""
@@ -108,17 +111,28 @@ class LineCounts:
             nexts=self.nexts,
             totals=self.totals,
             minutes=self.minutes,
-            positions=self.positions(),
         )
         return msgspec.json.encode(saved)
 
     @classmethod
     def decode(cls, content: bytes, cluster_id: str, topic_id: str) -> LineCounts:
-        """The saved state, or an empty one if it belongs to another topic. Raises ValueError for invalid content."""
+        """The saved state. It is empty if it is invalid or of another topic: the topic is then counted again."""
+        saved = _saved(content, cluster_id, topic_id)
+        return cls() if saved is None else cls(nexts=saved.nexts, totals=saved.totals, minutes=saved.minutes)
+
+
+def saved_positions(content: bytes, cluster_id: str, topic_id: str) -> dict[str, FilePosition]:
+    """The file positions, by generation, in a state that an earlier release saved."""
+    saved = _saved(content, cluster_id, topic_id)
+    return {} if saved is None else saved.positions
+
+
+def _saved(content: bytes, cluster_id: str, topic_id: str) -> SavedCounts | None:
+    try:
         saved = msgspec.json.decode(content, type=SavedCounts)
-        if (saved.cluster_id, saved.topic_id) != (cluster_id, topic_id):
-            return cls()
-        return cls(nexts=saved.nexts, totals=saved.totals, minutes=saved.minutes, _positions=saved.positions)
+    except (msgspec.DecodeError, ValueError):
+        return None
+    return saved if (saved.cluster_id, saved.topic_id) == (cluster_id, topic_id) else None
 
 
 # key, value, position header (None where a record has none), timestamp in ms

@@ -1,4 +1,4 @@
-"""`moldau quickstart`: wires up a broker, a follower of this machine's log files, and a group that counts lines."""
+"""`moldau quickstart`: wires up a broker, a file source for this machine's log files, and a group that counts lines."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ import shlex
 import shutil
 import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -26,14 +26,13 @@ if TYPE_CHECKING:
     from moldau.cli.quickstart.broker_process import QuickstartBroker
     from moldau.cli.quickstart.live_view import LiveViewState
     from moldau.cli.quickstart.pipeline import LogPipeline
-    from moldau.connect.files.follower import FileFollower
 
 _SHORTEST_SOURCE = 12
 DEFAULT_FOLDER = "/var/log"
 TOPIC = "logs"
 
-_IDLE_S = 0.1
-_SHOW_EVERY_S = 0.25
+_WAIT_S = 0.05
+_WAITS_PER_VIEW = 5
 
 
 @dataclass(slots=True)
@@ -42,22 +41,17 @@ class QuickstartRun:
 
     address: str
     data_dir: Path
-    follower: FileFollower
     pipeline: LogPipeline
     broker: QuickstartBroker | None
     began_s: float
     activation: str = ""
 
-    def step(self, after_each: Callable[[], None]) -> bool:
-        """Produce new lines, calling `after_each` after each chunk. Returns whether there were any."""
-        chunks = self.follower.poll(time.time_ns() // 1_000_000)
-        for chunk in chunks:
-            self.pipeline.feed([chunk])
-            after_each()
-        self.pipeline.serve()
+    def serve(self) -> None:
+        """Wait a moment, then raise what has failed."""
+        time.sleep(_WAIT_S)
         if self.broker is not None:
             self.broker.check()
-        return bool(chunks)
+        self.pipeline.serve()
 
 
 @click.command()
@@ -73,9 +67,8 @@ def quickstart(
     """Run a demo: start a broker, stream log files into a topic, and count their lines live.
 
     PATH is a file or directory. The default is the readable text files in /var/log and the broker's own log. Each
-    record has its file as key, which keeps the lines in order, and carries its position in the file, so the next run
-    resumes where this one stopped, even after a kill. A consumer group of two counts the lines by source, severity and
-    minute.
+    record has its file as key, which keeps the lines in order. The next run resumes where this one stopped, even after
+    a kill. A consumer group of two counts the lines by source, severity and minute.
 
     Without a terminal it behaves as with --once. Exits with 6 if the numbers of lines read and counted differ.
 
@@ -95,13 +88,13 @@ def quickstart(
                 _watch(run)
             else:
                 with deferred_interrupts() as let_through:
-                    while run.step(let_through):
-                        pass
+                    while run.pipeline.is_reading:
+                        run.serve()
+                        let_through()
             drained = run.pipeline.drain()
         finally:
             if run is not None:
                 run.pipeline.close()
-                run.follower.close()
         summary = summarize(run)
         emit_object(output, summary, lambda: _summary_lines(summary, _width()))
         _print_next_steps(run, once=not live)
@@ -110,7 +103,7 @@ def quickstart(
 
 def summarize(run: QuickstartRun) -> dict[str, Any]:
     """This run in numbers, as `--output json` shows it."""
-    counts, read = run.pipeline.counts, run.pipeline.progress.read
+    counts, read = run.pipeline.counts, run.pipeline.read
     return {
         "topic": run.pipeline.topic,
         "bootstrap": run.address,
@@ -128,7 +121,7 @@ def summarize(run: QuickstartRun) -> dict[str, Any]:
             }
             for source in sorted(set(read) | set(counts.run))
         },
-        "left_out": dict(sorted(run.follower.left_out.items())),
+        "left_out": dict(sorted(run.pipeline.left_out.items())),
     }
 
 
@@ -138,25 +131,15 @@ def _start_run(
     from moldau.cli.quickstart.broker_process import LOG_NAME, make_data_dir
     from moldau.cli.quickstart.pipeline import LogPipeline
     from moldau.client.config import Connection
-    from moldau.connect.files.file_system import OsLogFiles
-    from moldau.connect.files.follower import MAX_OPEN_FILES, FileFollower
-    from moldau.core.base.file_descriptors import soft_limit
 
     began_s = time.monotonic()
     make_data_dir(data_dir)
-    pipeline = LogPipeline(Connection.build(address, address), topic, data_dir)
-    chosen = [Path(path).absolute() for path in paths]
-    named = [str(path) for path in chosen if not path.is_dir()]
-    folders = [str(path) for path in chosen if path.is_dir()]
+    files = [str(Path(path).absolute()) for path in paths]
     if not paths:
-        folders = [DEFAULT_FOLDER]
-        named = [str(data_dir / LOG_NAME)] if broker is not None else []
-    most_files = min(MAX_OPEN_FILES, soft_limit() // 4)
-    follower = FileFollower(
-        OsLogFiles(), named, folders, pipeline.positions, once=once, without=[f"{data_dir}/"], most_files=most_files
-    )
+        files = [DEFAULT_FOLDER, *([str(data_dir / LOG_NAME)] if broker is not None else [])]
+    pipeline = LogPipeline(Connection.build(address, address), topic, data_dir, files, once=once)
     pipeline.start()
-    return QuickstartRun(address, data_dir, follower, pipeline, broker, began_s, activation_command())
+    return QuickstartRun(address, data_dir, pipeline, broker, began_s, activation_command())
 
 
 @contextmanager
@@ -182,32 +165,20 @@ def _watch(run: QuickstartRun) -> None:
     from moldau.cli.quickstart.live_view import CounterRate, LiveView
 
     read_rate, count_rate = CounterRate(), CounterRate()
-    due = 0.0
-    with LiveView() as view, deferred_interrupts() as let_through:
-
-        def show() -> None:
-            nonlocal due
-            let_through()
-            now = time.monotonic()
-            if now >= due:
-                due = now + _SHOW_EVERY_S
-                view.show(_view_state(run, read_rate, count_rate, now))
-
-        try:
-            while True:
-                if not run.step(show):
-                    time.sleep(_IDLE_S)
-                show()
-        except KeyboardInterrupt:
-            run.pipeline.flush()
+    with LiveView() as view, deferred_interrupts() as let_through, suppress(KeyboardInterrupt):
+        while True:
+            view.show(_view_state(run, read_rate, count_rate, time.monotonic()))
+            for _ in range(_WAITS_PER_VIEW):
+                run.serve()
+                let_through()
 
 
 def _view_state(run: QuickstartRun, read_rate: Any, count_rate: Any, now: float) -> LiveViewState:
+    from moldau.cli.quickstart.line_counter import GROUP
     from moldau.cli.quickstart.live_view import LiveViewState, SourceRow
-    from moldau.cli.quickstart.pipeline import GROUP
 
     pipeline, counts = run.pipeline, run.pipeline.counts
-    read = pipeline.progress.lines_read
+    read = sum(pipeline.read.values())
     with pipeline.lock:
         rows = [
             SourceRow(source, _minute_text(minute), dict(in_minute), dict(counts.totals[source]))
@@ -225,7 +196,7 @@ def _view_state(run: QuickstartRun, read_rate: Any, count_rate: Any, now: float)
         read_rate=read_rate.at(now, read),
         count_rate=count_rate.at(now, counted),
         lag=pipeline.lag(),
-        left_out=len(run.follower.left_out),
+        left_out=len(run.pipeline.left_out),
         notes=["The default port was in use: note the address."] if moved else [],
         activation=run.activation,
     )

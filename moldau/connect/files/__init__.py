@@ -1,1 +1,1 @@
-"""The FileStreamSource connector, and the file follower that it shares with the quickstart."""
+"""The FileStreamSource connector and its file follower."""

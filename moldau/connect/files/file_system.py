@@ -106,8 +106,6 @@ def why_not_text(data: bytes) -> str | None:
     """Why a file that begins like this is not followed; None if it is."""
     if data.startswith(_COMPRESSED_HEADS):
         return "compressed"
-    if data.startswith(tuple(UTF_16)):
-        return "UTF-16: convert it with iconv -f UTF-16 -t UTF-8"
     if b"\0" not in data[:SAMPLE_BYTES]:
         return None
     # Text can have a NUL in a line, and a run of them after a crash or a truncation.

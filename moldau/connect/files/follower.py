@@ -1,7 +1,7 @@
 r"""Follows text files that grow and rotate, and returns every line once. The file system and time are arguments.
 
 Each line comes with its generation (one file's content from its first byte on) and its byte range [start, end). A
-caller that stores these (`position_header`) can tell a new follower where to resume (`position_of`).
+caller that stores the position of the last line can tell a new follower where to resume.
 
 After a crash only those positions remain. A new follower finds each generation again, and trusts a file only if the
 head and the last line are still where they were. A running follower uses the same search, so an idle file needs no open
@@ -29,7 +29,7 @@ from moldau.connect.files.file_system import SAMPLE_BYTES, UTF_16, FileId, FileS
 from moldau.connect.files.generations import HEAD_BYTES, FileGenerations
 from moldau.connect.files.gzip_files import GZIP, GzipFiles
 from moldau.connect.files.listings import DirectoryListings
-from moldau.connect.files.positions import FilePosition, LineBlock, LineChunk, last_line_end, whole_characters
+from moldau.connect.files.positions import FilePosition, LineBlock, last_line_end, whole_characters
 from moldau.connect.files.rotation_names import is_dated, oldest_first, original_path, without_numbers
 from moldau.connect.files.rotations import RotationSearch, SearchContext, claim_copies
 from moldau.connect.files.trackers import TrackedFile, TrackedFiles, open_with_stat
@@ -61,8 +61,8 @@ _INCOMPLETE_MS = 1_000
 class FileFollower:
     """Follow `named` files, those that `patterns` match, and every text file in `folders`.
 
-    `positions`: where to resume, by generation. With `once` it reads only what exists at the first poll. Without an
-    `encoding`, lines are bytes, and UTF-16 files are excluded. `closed`: generations whose absence needs no warning.
+    `positions`: where to resume, by generation. With `once` it reads only what exists at the first poll. `encoding`:
+    that of files without a byte order mark. `closed`: generations whose absence needs no warning.
     `ran_ms`: when an earlier follower is known to have run; later rotations are read.
     """
 
@@ -77,7 +77,7 @@ class FileFollower:
         without: Sequence[str] = (),
         patterns: Sequence[str] = (),
         most_files: int = MAX_OPEN_FILES,
-        encoding: str | None = None,
+        encoding: str = "utf-8",
         closed: Iterable[str] = (),
         ran_ms: int | None = None,
     ) -> None:
@@ -111,12 +111,8 @@ class FileFollower:
         self._generations.closed.update(closed)
         self._ran_ms = ran_ms
 
-    def poll(self, now_ms: int) -> list[LineChunk]:
-        """The new lines, a chunk per file; empty once everything was returned."""
-        return [LineChunk(block.key, block.generation, block.lines()) for block in self.read(now_ms)]
-
     def read(self, now_ms: int) -> list[LineBlock]:
-        """Like `poll`, but as raw blocks."""
+        """The new lines, a block per file; empty once everything was returned."""
         self._now_ms = now_ms
         if self._reads_backlog() and (blocks := self._read_each(self._backlog)):
             return blocks
@@ -459,7 +455,7 @@ class FileFollower:
         """The end of the last line in `data`, which has no line feed, if the file ends its lines with CR; else 0."""
         feed = "\r".encode(tracker.encoding)
         end = last_line_end(data, feed)
-        if not end or self._encoding is None:  # a position header cannot tell CR from LF
+        if not end:
             return 0
         head = self._files.pread(handle, SAMPLE_BYTES, 0) if tracker.offset else data
         if last_line_end(head, "\n".encode(tracker.encoding)):
@@ -562,6 +558,4 @@ class FileFollower:
         return block
 
     def _encoding_of(self, head: bytes) -> str:
-        if self._encoding is None:
-            return "utf-8"
         return next((name for mark, name in UTF_16.items() if head.startswith(mark)), self._encoding)

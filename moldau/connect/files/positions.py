@@ -1,4 +1,4 @@
-"""Blocks of lines and their byte positions, and the record header from which a later run resumes.
+"""Blocks of lines and their byte positions, and the header that the quickstart's records carry.
 
     moldau.file.position: GENERATION START END
 
@@ -31,14 +31,6 @@ class FilePosition(NamedTuple):
     seen_ms: int  # when that line was read
 
 
-class LineChunk(NamedTuple):
-    """Lines of one generation, in order."""
-
-    key: str
-    generation: str
-    lines: list[Line]
-
-
 class LineBlock(NamedTuple):
     """Bytes of one generation, from `start` on: whole lines, or a piece of one that is too long or has no end yet."""
 
@@ -55,7 +47,9 @@ class LineBlock(NamedTuple):
         return self.newline.encode(self.encoding)
 
     def lines(self) -> list[Line]:
-        """The lines with their positions."""
+        """The lines with their positions. Lines of UTF-8 files keep their bytes, valid or not; others become UTF-8."""
+        if self.encoding != "utf-8" or self.newline != "\n":
+            return self._decoded_lines()
         *whole, rest = self.data.split(b"\n")
         lines: list[Line] = []
         position = self.start
@@ -68,6 +62,15 @@ class LineBlock(NamedTuple):
         text, start, end = lines[0]
         if start == 0:
             lines[0] = text.removeprefix(codecs.BOM_UTF8), start, end
+        return lines
+
+    def _decoded_lines(self) -> list[Line]:
+        lines: list[Line] = []
+        start, feed = 0, self.feed
+        for text in self.texts():
+            end = _end_of_line(self.data, feed, start)
+            lines.append((text.encode(errors="backslashreplace"), self.start + start, self.start + end))
+            start = end
         return lines
 
     def texts(self) -> list[str]:
@@ -139,13 +142,17 @@ def _end_of_lines(data: bytes, feed: bytes, lines: int) -> int:
     if len(feed) == 1:
         return len(data) - len(data.split(feed, lines)[-1])
     end = 0
-    while lines and (found := data.find(feed, end)) >= 0:
-        end = found + len(feed)
-        if found % len(feed):
-            end = found + 1
-        else:
-            lines -= 1
-    return end if not lines else len(data)
+    for _ in range(lines):
+        if (end := _end_of_line(data, feed, end)) == len(data):
+            break
+    return end
+
+
+def _end_of_line(data: bytes, feed: bytes, start: int) -> int:
+    found = data.find(feed, start)
+    while found > 0 and found % len(feed):  # UTF-16: halves of two characters
+        found = data.find(feed, found + 1)
+    return found + len(feed) if found >= 0 else len(data)
 
 
 def position_header(generation: str, start: int, end: int) -> bytes:

@@ -72,9 +72,14 @@ class FileSource(SourceConnector):
     _follower: FileFollower | None = None
 
     @property
-    def split_topic(self) -> str:
+    def split_topic(self) -> str | None:
         """Lines that exceed the topic's limit are sent in pieces."""
         return self.topic
+
+    @property
+    def left_out(self) -> dict[str, str]:
+        """The files that are not read, with the reason."""
+        return {} if self._follower is None else self._follower.left_out.copy()
 
     def check(self) -> None:
         """Validate the topic, regular expressions, time zone, encoding and patterns."""
@@ -117,7 +122,7 @@ class FileSource(SourceConnector):
                 closed += [generation] if at.get("closed") else []
         ran_ms = max((int(at["seen"] or 0) for _, at in positions if "seen" in at), default=None)
         self._has_run = ran_ms is not None
-        paths = [os.path.abspath(os.path.expanduser(path)) for path in rejoin_braces(self.file)]
+        paths = self._paths()
         for path in paths:
             older = positions.get({"filename": path})
             if older is not None and all(position.key != path for position in known.values()):
@@ -130,6 +135,7 @@ class FileSource(SourceConnector):
             folders,
             known,
             once=self.once,
+            without=self._excluded_folders(),
             patterns=patterns,
             # The process needs descriptors for its connections and for other connectors, too.
             most_files=min(self.most_files, soft_limit() // 4),
@@ -166,6 +172,12 @@ class FileSource(SourceConnector):
         if self._follower is not None:
             self._follower.close()
 
+    def _paths(self) -> list[str]:
+        return [os.path.abspath(os.path.expanduser(path)) for path in rejoin_braces(self.file)]
+
+    def _excluded_folders(self) -> list[str]:
+        return []
+
     def _read(self, now_ms: int) -> None:
         assert self._follower is not None
         began = time.thread_time()
@@ -181,27 +193,34 @@ class FileSource(SourceConnector):
         split = lines_of if self._events is None else self._events.split
         for block in blocks:
             for piece, texts in split(block, self.batch_size):
-                at, key = piece.position(now_ms), _printable(piece.key)
-                values: Sequence[Any] = texts
-                most = self._most_value_bytes(key)
-                if self._parse is not None:
-                    values = self._values(self._parse, key, texts, now_ms)
-                elif len(piece.data) * oversized.WORST_GROWTH > most:
-                    values = [part for text in texts for part in self._fitting(key, text, most)]
-                self._batches.append(_batch(SameKeyRecords(self.topic, key, values), piece.generation, at))
+                records = self._records(piece, _printable(piece.key), texts, now_ms)
+                self._batches.append(_batch(records, piece.generation, piece.position(now_ms)))
         held = () if self._events is None else self._events.generations
         for generation, at, closed in self._follower.take_closed_changes(held):
             self._batches.append(_batch([], generation, at, closed=closed))
         if not self._has_run and not blocks and not held:
             self._batches.append(SourceBatch([], {"started": True}, {"seen": now_ms}))
         self._has_run = True
+        self._warn_of_left_out()
+        for key, generation in self._follower.forgotten:
+            self._batches.append(SourceBatch([], {"filename": _printable(key), "generation": generation}, None))
+        self._follower.forgotten.clear()
+
+    def _records(self, piece: LineBlock, key: str, texts: Sequence[str], now_ms: int) -> Sequence[SourceRecord]:
+        values: Sequence[Any] = texts
+        most = self._most_value_bytes(key)
+        if self._parse is not None:
+            values = self._values(self._parse, key, texts, now_ms)
+        elif len(piece.data) * oversized.WORST_GROWTH > most:
+            values = [part for text in texts for part in self._fitting(key, text, most)]
+        return SameKeyRecords(self.topic, key, values)
+
+    def _warn_of_left_out(self) -> None:
+        assert self._follower is not None
         self._left_out &= self._follower.left_out.keys()
         for path in self._follower.left_out.keys() - self._left_out:
             self._left_out.add(path)
             logger.warning("%s: %s is not read: %s", self.name, _printable(path), self._follower.left_out[path])
-        for key, generation in self._follower.forgotten:
-            self._batches.append(SourceBatch([], {"filename": _printable(key), "generation": generation}, None))
-        self._follower.forgotten.clear()
 
     def _most_value_bytes(self, key: str) -> int:
         if self.record_bytes is None:
@@ -249,9 +268,14 @@ class FileSource(SourceConnector):
             )
 
 
-def _batch(records: Sequence[SourceRecord], generation: str, at: FilePosition, *, closed: bool = False) -> SourceBatch:
-    position = {"position": at.end, "line": at.start, "check": at.check, "seen": at.seen_ms}
+def source_offset(generation: str, at: FilePosition) -> tuple[dict[str, Any], dict[str, Any]]:
+    """The source partition and the offset that store a position."""
     partition = {"filename": _printable(at.key), "generation": generation}
+    return partition, {"position": at.end, "line": at.start, "check": at.check, "seen": at.seen_ms}
+
+
+def _batch(records: Sequence[SourceRecord], generation: str, at: FilePosition, *, closed: bool = False) -> SourceBatch:
+    partition, position = source_offset(generation, at)
     return SourceBatch(records, partition, {**position, "closed": True} if closed else position)
 
 

@@ -34,7 +34,8 @@ def test_counts_by_source_severity_and_minute() -> None:
 
 def test_what_earlier_runs_left_is_told_apart() -> None:
     state = LineCounts(nexts={0: 2})
-    assert state.begin_run({0: 5, 1: 1}) == 4
+    state.begin_run({0: 5, 1: 1})
+    assert state.backlog() == 4
     for offset in range(2, 7):
         state.count(0, offset, record("a", b"x"))
     assert (state.caught_up, state.counted) == (3, 2)
@@ -46,16 +47,15 @@ def test_records_of_others_are_passed_over() -> None:
     assert state.count(0, 0, ("k", b"v", None, 0))
     assert (state.foreign, state.counted, state.totals) == (1, 0, {})
     assert not state.count(0, 0, ("k", b"v", None, 0))
-    assert state.count(0, 1, ("k", b"v", b"not a position", 0))
-    assert state.positions() == {}
 
 
-def test_positions_are_those_of_the_last_record() -> None:
+def test_transaction_markers_are_no_backlog() -> None:
     state = LineCounts()
+    state.begin_run({0: 2})
     state.count(0, 0, record("a", b"one"))
-    state.count(0, 1, record("a", b"two", at=4))
-    position = state.positions()["1-a-1-0"]
-    assert (position.key, position.start, position.end, position.seen_ms) == ("a", 4, 8, 60_000)
+    state.skip_to(0, 2)
+    state.skip_to(0, 0)  # from a member that is further back
+    assert (state.backlog(), state.nexts) == (0, {0: 2})
 
 
 def test_old_minutes_leave_the_state_and_stay_in_the_totals(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -67,33 +67,19 @@ def test_old_minutes_leave_the_state_and_stay_in_the_totals(monkeypatch: pytest.
     assert state.totals == {"a": {"plain": 7}}
 
 
-def test_the_oldest_positions_are_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(line_counts, "MOST_POSITIONS", 2)
-    state = LineCounts()
-    for n in range(4):
-        state.count(0, n, ("a", b"x", position_header(f"1-{n}-1-0", 0, 2), n))
-    assert list(LineCounts.decode(state.encode("", ""), "", "").positions()) == ["1-2-1-0", "1-3-1-0"]
-
-
 def test_a_saved_state_comes_back_for_its_topic_only() -> None:
     state = LineCounts()
     state.count(3, 7, record("a", b"ERROR x"))
     content = state.encode("cluster", "topic")
     again = LineCounts.decode(content, "cluster", "topic")
-    assert (again.nexts, again.totals, again.minutes, again.positions()) == (
-        state.nexts,
-        state.totals,
-        state.minutes,
-        state.positions(),
-    )
+    assert (again.nexts, again.totals, again.minutes) == (state.nexts, state.totals, state.minutes)
     assert LineCounts.decode(content, "cluster", "another").nexts == {}
     assert LineCounts.decode(content, "another", "topic").nexts == {}
 
 
 @pytest.mark.parametrize("content", [b"", b"{}", b"[1]", b'{"cluster_id": 1}'])
-def test_what_is_no_state_is_an_error(content: bytes) -> None:
-    with pytest.raises(ValueError):
-        LineCounts.decode(content, "", "")
+def test_an_invalid_state_is_empty(content: bytes) -> None:
+    assert LineCounts.decode(content, "", "").nexts == {}
 
 
 @given(st.data())

@@ -10,9 +10,17 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from moldau.cli.quickstart import log_timestamps
-from moldau.cli.quickstart.log_timestamps import MINUTE_MS, minute_of
+from moldau.cli.quickstart.line_counts import LineCounts
 from moldau.connect.files.parsing.severity import CRITICAL, DEBUG, ERROR, INFO, PLAIN, SEVERITIES, WARNING, severity_of
+
+MINUTE_MS = 60_000
+
+
+def minute_of(line: bytes, arrival_ms: int) -> int:
+    counts = LineCounts()
+    counts.count(0, 0, ("file", line, b"header", arrival_ms))
+    ((_, minute, _),) = counts.latest_minutes()
+    return minute
 
 
 def _minute(text: str) -> int:
@@ -27,11 +35,9 @@ def utc(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """Lines without a zone are local time: here Greenwich's."""
     monkeypatch.setenv("TZ", "UTC")
     time.tzset()
-    log_timestamps._iso_minute.cache_clear()
     yield
     monkeypatch.undo()
     time.tzset()
-    log_timestamps._iso_minute.cache_clear()
 
 
 @pytest.mark.parametrize(

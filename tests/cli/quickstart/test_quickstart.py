@@ -1,30 +1,38 @@
-"""`moldau quickstart` as a command: what it follows, what it sums up, how it exits. Broker and topic are in memory."""
+"""`moldau quickstart` as a command: what it follows, what it sums up, how it exits. All tests share one broker."""
 
 from __future__ import annotations
 
 import json
 import os
 import signal
-from collections.abc import Iterable
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
+from moldau.cli.common import ack_monitor
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
 from moldau.cli.quickstart import broker_process, pipeline, quickstart
-from moldau.client import config
-from moldau.client.model import PartitionKey
-from tests.support.cli.fake_client import FakeTopic, fake_connection
-from tests.support.cli.fake_cluster import FakeCluster
+from moldau.cli.quickstart.line_counter import LineCounter
+from moldau.cli.quickstart.line_source import QuickstartSource
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
+from moldau.client.diagnostics import connectivity
+from moldau.client.errors import LogDirUnwritable
+from moldau.connect.files.positions import HEADER
+from tests.support.brokers.in_process import InProcessBroker
+
+pytestmark = pytest.mark.interop
 
 
 class FakeBroker:
     """A broker that is always there."""
 
-    def __init__(self, data_dir: Path) -> None:
-        self.address = "127.0.0.1:9"
+    def __init__(self, data_dir: Path, address: str) -> None:
+        self.address = address
         self.moved = True
         self.stopped = False
         self.log_path = data_dir / broker_process.LOG_NAME
@@ -37,28 +45,32 @@ class FakeBroker:
         self.stopped = True
 
 
+@pytest.fixture(scope="module")
+def address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    with InProcessBroker(tmp_path_factory.mktemp("broker")) as broker:
+        yield f"127.0.0.1:{broker.port}"
+
+
 @pytest.fixture
-def brokers(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[FakeBroker]:
-    topic = FakeTopic("logs", {number: [] for number in range(pipeline.PARTITIONS)})
-
-    class TopicCluster(FakeCluster):
-        def offsets(self, partitions: Iterable[PartitionKey], *, latest: bool) -> dict[PartitionKey, int]:
-            return {key: topic.bounds(key[1])[latest] for key in partitions}
-
+def brokers(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, address: str) -> Iterator[list[FakeBroker]]:
+    """The brokers that the command has started. All stand for the same one, whose topic is deleted after each test."""
     made: list[FakeBroker] = []
 
     def start(data_dir: Path) -> FakeBroker:
         data_dir.mkdir(parents=True, exist_ok=True)
-        made.append(FakeBroker(data_dir))
+        made.append(FakeBroker(data_dir, address))
         return made[-1]
 
-    connection = fake_connection(topic)
-    monkeypatch.setattr(pipeline, "Admin", TopicCluster())
-    monkeypatch.setattr(pipeline, "_POLL_S", 0.001)
     monkeypatch.setattr(broker_process.QuickstartBroker, "start", start)
-    monkeypatch.setattr(config.Connection, "build", lambda *_args, **_kwargs: connection)
     monkeypatch.setattr(quickstart, "DEFAULT_FOLDER", str(tmp_path / "var-log"))
-    return made
+    yield made
+    delete_topic(address, "logs")
+
+
+def delete_topic(address: str, topic: str) -> None:
+    cluster = Admin(Connection.build(address, address))
+    if cluster.has_topic(topic):
+        cluster.delete_topic(topic)
 
 
 def once(capsys: pytest.CaptureFixture[str], *arguments: str) -> dict[str, Any]:
@@ -80,20 +92,80 @@ def test_only_the_given_paths(brokers: list[FakeBroker], tmp_path: Path, capsys:
         str(folder / "b.log"): {"read": 1, "counted": 1, "severities": {"plain": 1}},
     }
     assert summary["left_out"] == {str(folder / "c.gz"): "compressed"}
-    assert summary["bootstrap"] == "127.0.0.1:9"
+    assert summary["bootstrap"] == brokers[0].address
     assert brokers[0].stopped
 
 
-def test_a_second_run_goes_on(brokers: list[FakeBroker], tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_records_keep_their_bytes_and_carry_their_position(
+    brokers: list[FakeBroker], address: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    odd, windows = tmp_path / "a,b {c,d} ${env:HOME} *.log", tmp_path / "windows.log"
+    odd.write_bytes(b"caf\xe9\r\ntwo\n")
+    windows.write_bytes("\ufeffcaf\u00e9\r\n\u0a00\u0100\n".encode("utf-16-le"))
+    once(capsys, "--data-dir", str(tmp_path / "data"), str(odd), str(windows))
+    consumer = Consumer({"bootstrap.servers": address, "group.id": "reader"})
+    consumer.assign([TopicPartition("logs", partition, 0) for partition in range(pipeline.PARTITIONS)])
+    records: Any = consumer.consume(4, 60)
+    found = {(each.key(), each.value(), dict(each.headers())[HEADER].partition(b" ")[2]) for each in records}
+    consumer.close()
+    assert found == {
+        (bytes(odd), b"caf\xe9", b"0 6"),
+        (bytes(odd), b"two", b"6 10"),
+        (bytes(windows), "caf\u00e9".encode(), b"0 14"),
+        (bytes(windows), "\u0a00\u0100".encode(), b"14 20"),
+    }
+
+
+def test_the_topic_is_enough_to_resume(
+    brokers: list[FakeBroker], address: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     log = tmp_path / "a.log"
     log.write_text("one\ntwo\n")
     arguments = ("--data-dir", str(tmp_path / "data"), str(log))
-    assert once(capsys, *arguments)["lines_read"] == 2
-    assert once(capsys, *arguments)["lines_read"] == 0
+    once(capsys, *arguments)
+    producer = Producer({"bootstrap.servers": address})
+    producer.produce("logs", b"another program's record", bytes(log))
+    producer.flush()
+    del producer
+    (tmp_path / "data" / pipeline.STATE_NAME).write_text("{")
+    delete_topic(address, pipeline.OFFSETS_TOPIC)
     with log.open("a") as file:
         file.write("three\n")
     summary = once(capsys, *arguments)
-    assert (summary["lines_read"], summary["lines_counted"]) == (1, 1)
+    assert (summary["lines_read"], summary["lines_counted"], summary["caught_up"]) == (1, 1, 2)
+    delete_topic(address, "logs")
+    assert once(capsys, *arguments)["lines_read"] == 3
+
+
+def test_a_full_disk_is_reported_instead_of_waiting(
+    brokers: list[FakeBroker], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    log = tmp_path / "a.log"
+    log.write_text("one\n")
+    monkeypatch.setattr(QuickstartSource, "committed", lambda _self, _positions: None)
+    monkeypatch.setattr(connectivity, "find_lasting_cause", lambda _connection: LogDirUnwritable("the disk is full"))
+    monkeypatch.setattr(ack_monitor, "_LOOK_S", -1.0)
+    assert run(["quickstart", "--once", "--data-dir", str(tmp_path / "data"), str(log)]) != Exit.OK
+    assert "the disk is full" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(("part", "method"), [(LineCounter, "_count"), (QuickstartSource, "poll")])
+def test_a_failure_of_a_member_or_the_source_ends_it(
+    brokers: list[FakeBroker],
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    part: type,
+    method: str,
+) -> None:
+    def fail(*_: object) -> None:
+        raise KafkaException(KafkaError(KafkaError.TOPIC_AUTHORIZATION_FAILED, "denied by the test"))
+
+    log = tmp_path / "a.log"
+    log.write_text("one\n")
+    monkeypatch.setattr(part, method, fail)
+    assert run(["quickstart", "--once", "--data-dir", str(tmp_path / "data"), str(log)]) != Exit.OK
+    assert "denied by the test" in capsys.readouterr().err
 
 
 def test_a_last_line_without_a_newline_is_counted_once(
@@ -128,7 +200,7 @@ def test_the_sum_in_words(brokers: list[FakeBroker], tmp_path: Path, capsys: pyt
     shown = capsys.readouterr()
     assert "2 lines read, 2 counted" in shown.out
     assert "ERROR  PLAIN" in shown.out
-    assert "Port 9092 is taken: the broker is at 127.0.0.1:9." in shown.err
+    assert f"Port 9092 is taken: the broker is at {brokers[0].address}." in shown.err
     assert f"moldau serve --data-dir {tmp_path / 'data'}" in shown.err
 
 
@@ -149,11 +221,11 @@ def test_the_sum_fits_the_terminal(
 
 
 def test_another_kafka_needs_no_broker_of_ours(
-    brokers: list[FakeBroker], tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    brokers: list[FakeBroker], address: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     log = tmp_path / "a.log"
     log.write_text("one\n")
-    assert once(capsys, "-b", "kafka:1", "--data-dir", str(tmp_path / "data"), str(log))["bootstrap"] == "kafka:1"
+    assert once(capsys, "-b", address, "--data-dir", str(tmp_path / "data"), str(log))["bootstrap"] == address
     assert brokers == []
 
 
@@ -163,7 +235,7 @@ def test_lines_that_are_not_counted_fail_it(
     log = tmp_path / "a.log"
     log.write_text("one\n")
     monkeypatch.setattr(pipeline, "_STALLED_S", 0.0)
-    monkeypatch.setattr(pipeline.LogPipeline, "start", lambda _self: None)
+    monkeypatch.setattr(LineCounter, "start", lambda _self: None)
     assert run(["quickstart", "--once", "--data-dir", str(tmp_path / "data"), str(log)]) == Exit.CHECK_FAILED
     assert brokers[0].stopped
 
@@ -180,11 +252,11 @@ def test_ctrl_c_while_it_starts_waits_until_it_has_started(
     log, started = tmp_path / "a.log", []
     log.write_text("one\n")
 
-    def start(self: pipeline.LogPipeline) -> None:
+    def start(self: LineCounter) -> None:
         os.kill(os.getpid(), signal.SIGINT)
         started.append(self)
 
-    monkeypatch.setattr(pipeline.LogPipeline, "start", start)
+    monkeypatch.setattr(LineCounter, "start", start)
     assert run(["quickstart", "--once", "--data-dir", str(tmp_path / "data"), str(log)]) == Exit.INTERRUPTED
     assert started
     assert brokers[0].stopped

@@ -38,7 +38,6 @@ def test_reading(tmp_path: Path) -> None:
         (b"a\0b\n", None),
         (b"\0" * 5000 + b"text\n", None),
         (b"\7\0\0\0pts/0\0\0\1\2", "binary"),
-        ("\ufefftext".encode("utf-16-be"), "UTF-16: convert it with iconv -f UTF-16 -t UTF-8"),
     ],
 )
 def test_what_is_left_out(data: bytes, reason: str | None) -> None:

@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 from moldau.connect.files import follower as follow
 from moldau.connect.files.file_system import FileStat, OsLogFiles
 from moldau.connect.files.follower import MAX_LINE_BYTES, FileFollower
-from moldau.connect.files.positions import FilePosition, LineChunk, position_header, position_of
+from moldau.connect.files.positions import FilePosition, LineBlock, position_header, position_of
 from tests.support.call_counter import calls_in
 
 
@@ -99,9 +99,9 @@ class Topic:
         self.records: list[tuple[str, bytes, bytes, int]] = []
         self._on_the_way: list[tuple[str, bytes, bytes, int]] = []
 
-    def send(self, chunks: list[LineChunk], now_ms: int) -> None:
+    def send(self, chunks: list[LineBlock], now_ms: int) -> None:
         for chunk in chunks:
-            for text, start, end in chunk.lines:
+            for text, start, end in chunk.lines():
                 self._on_the_way.append((chunk.key, text, position_header(chunk.generation, start, end), now_ms))
 
     def arrive(self, count: int | None = None) -> None:
@@ -214,7 +214,7 @@ class World:
 
     def poll(self) -> None:
         self.files.now_ms += 10
-        self.topic.send(self.follower.poll(self.files.now_ms), self.files.now_ms)
+        self.topic.send(self.follower.read(self.files.now_ms), self.files.now_ms)
         self.files.now_ms += 10
 
     def settle(self) -> None:
@@ -282,13 +282,13 @@ def check_lines(folder: bool, steps: list[tuple[int, tuple[str, int]]]) -> None:
     assert Counter(world.topic.texts()) == Counter(text for log in world.logs for text in log.written)
 
 
-def texts(chunks: list[LineChunk]) -> list[bytes]:
-    return [text for chunk in chunks for text, _, _ in chunk.lines]
+def texts(chunks: list[LineBlock]) -> list[bytes]:
+    return [text for chunk in chunks for text, _, _ in chunk.lines()]
 
 
 def drained(follower: FileFollower, now_ms: int = 1) -> list[bytes]:
     found: list[bytes] = []
-    while chunks := follower.poll(now_ms):
+    while chunks := follower.read(now_ms):
         found += texts(chunks)
     return found
 
@@ -297,7 +297,7 @@ def test_once_reads_what_was_there_and_no_further(tmp_path: Path) -> None:
     log = tmp_path / "a.log"
     log.write_bytes(b"one\ntwo\n" * 50_000 + b"half")
     follower = FileFollower(OsLogFiles(), [str(log)], [], {}, once=True)
-    found = texts(follower.poll(1))
+    found = texts(follower.read(1))
     with log.open("ab") as file:
         file.write(b" and more\nlater\n")
     found += drained(follower)
@@ -323,7 +323,7 @@ def test_runs_with_once_go_on_behind_a_last_line_without_a_newline(runs: list[li
     for lines in ([], *runs):
         files.append(inode, b"".join(line_end + line for line in lines))
         follower = FileFollower(files, [LOG], [], topic.positions(), once=True)
-        while chunks := follower.poll(1):
+        while chunks := follower.read(1):
             topic.send(chunks, 1)
         topic.arrive()
         follower.close()
@@ -338,7 +338,7 @@ def test_a_last_line_that_goes_on_later_gives_its_rest() -> None:
     for written, found in ((b"one\ntw", [b"one", b"tw"]), (b"o\nthree\n", [b"o", b"three"]), (b"", [])):
         files.append(inode, written)
         follower = FileFollower(files, [LOG], [], topic.positions(), once=True)
-        chunks = [chunk for _ in range(3) for chunk in follower.poll(1)]
+        chunks = [chunk for _ in range(3) for chunk in follower.read(1)]
         topic.send(chunks, 1)
         topic.arrive()
         assert texts(chunks) == found
@@ -349,18 +349,18 @@ def test_the_last_line_of_a_file_that_lies_still_waits_a_minute() -> None:
     inode = files.create(LOG)
     files.append(inode, b"one\ntwo")
     follower = FileFollower(files, [LOG], [], {})
-    assert [texts(follower.poll(now_ms)) for now_ms in (1, 50_000, 70_000, 200_000)] == [[b"one"], [], [b"two"], []]
+    assert [texts(follower.read(now_ms)) for now_ms in (1, 50_000, 70_000, 200_000)] == [[b"one"], [], [b"two"], []]
     files.append(inode, b"\nthree\n")
-    assert texts(follower.poll(200_001)) == [b"three"]
+    assert texts(follower.read(200_001)) == [b"three"]
 
 
 def test_positions_say_which_bytes_a_line_takes_up() -> None:
     files = MemoryFiles()
     content = b"a\n\nbcd\r\n"
     files.append(files.create(LOG), content)
-    (chunk,) = FileFollower(files, [LOG], [], {}).poll(1)
+    (chunk,) = FileFollower(files, [LOG], [], {}).read(1)
     assert chunk.key == LOG
-    assert chunk.lines == [(b"a", 0, 2), (b"", 2, 3), (b"bcd", 3, 8)]
+    assert chunk.lines() == [(b"a", 0, 2), (b"", 2, 3), (b"bcd", 3, 8)]
     assert chunk.generation == f"7-65-8-{zlib.crc32(content):08x}"
 
 
@@ -369,7 +369,7 @@ def test_a_line_that_is_too_long_comes_in_pieces_and_goes_on_after_a_restart() -
     inode = files.create(LOG)
     files.append(inode, b"x" * (MAX_LINE_BYTES + 7))
     first = FileFollower(files, [LOG], [], {})
-    topic.send(first.poll(1), 1)
+    topic.send(first.read(1), 1)
     topic.arrive()
     assert topic.texts() == [b"x" * MAX_LINE_BYTES]
     files.append(inode, b"end\nnext\n")
@@ -407,7 +407,7 @@ def test_older_files_beside_a_named_one_are_not_its_history() -> None:
     files.append(files.create(LOG), b"new\n")
     files.append(files.create(f"{LOG}.1"), b"old\n")
     topic = Topic()
-    topic.send(FileFollower(files, [LOG], [], {}).poll(files.now_ms), files.now_ms)
+    topic.send(FileFollower(files, [LOG], [], {}).read(files.now_ms), files.now_ms)
     topic.arrive()
     assert topic.texts() == [b"new"]
     assert drained(FileFollower(files, [LOG], [], topic.positions())) == []
@@ -417,7 +417,7 @@ def test_a_folder_gives_a_files_history_under_its_own_name() -> None:
     files = MemoryFiles()
     for path, data in ((f"{LOG}.1", b"first\n"), (LOG, b"second\n"), ("/log/other.log.1", b"third\n")):
         files.append(files.create(path), data)
-    chunks = FileFollower(files, [], ["/log"], {}).poll(1)
+    chunks = FileFollower(files, [], ["/log"], {}).read(1)
     assert {(chunk.key, *texts([chunk])) for chunk in chunks} == {
         (LOG, b"first"),
         (LOG, b"second"),
@@ -431,7 +431,7 @@ def test_the_rest_of_a_rotated_file_comes_before_the_new_one(folder: bool) -> No
     old = files.create(LOG)
     files.append(old, b"0\n")
     named, folders = ([], ["/log"]) if folder else ([LOG], [])
-    topic.send(FileFollower(files, named, folders, {}).poll(1), 1)
+    topic.send(FileFollower(files, named, folders, {}).read(1), 1)
     topic.arrive()
     lines = [b"%07d" % number for number in range(1, 200_000)]
     files.append(old, b"\n".join(lines) + b"\n")
@@ -446,7 +446,7 @@ def test_a_file_that_waits_for_its_older_one_is_not_taken_for_a_still_one() -> N
     files.append(files.create(f"{LOG}.1"), b"\n".join(lines) + b"\n")
     files.append(files.create(LOG), b"new\nnewer\n")
     follower = FileFollower(files, [], ["/log"], {})
-    found = [text for minute in range(1, 40) for text in texts(follower.poll(files.now_ms + minute * 61_000))]
+    found = [text for minute in range(1, 40) for text in texts(follower.read(files.now_ms + minute * 61_000))]
     assert found == [*lines, b"new", b"newer"]
 
 
@@ -455,7 +455,7 @@ def test_equal_files_with_different_names_are_both_read() -> None:
     for path in ("/log/a.log", "/log/b.log"):
         files.append(files.create(path), b"same\n" * 3)
     topic = Topic()
-    topic.send(FileFollower(files, [], ["/log"], {}).poll(1), 1)
+    topic.send(FileFollower(files, [], ["/log"], {}).read(1), 1)
     topic.arrive()
     assert len(topic.texts()) == 6
     assert drained(FileFollower(files, [], ["/log"], topic.positions())) == []
@@ -469,12 +469,11 @@ def test_compressed_and_binary_files_are_left_out_with_a_word() -> None:
     files.append(files.create("/log/good"), b"text\n")
     files.append(files.create("/log/windows"), "\ufefftext\n".encode("utf-16-le"))
     follower = FileFollower(files, [], ["/log"], {})
-    assert drained(follower) == [b"text"]
+    assert drained(follower) == [b"text", b"text"]
     assert follower.left_out == {
         "/log/a.gz": "compressed",
         "/log/b": "compressed",
         "/log/wtmp": "binary",
-        "/log/windows": "UTF-16: convert it with iconv -f UTF-16 -t UTF-8",
     }
     files.rename("/log/wtmp", "/log/gone")
     files.append(files.create("/log/wtmp"), b"now text\n")
@@ -485,11 +484,11 @@ def test_the_last_line_of_a_file_that_was_rotated_away_waits_a_minute() -> None:
     files = MemoryFiles()
     files.append(files.create(LOG), b"whole\nhalf")
     follower = FileFollower(files, [LOG], [], {})
-    assert texts(follower.poll(1)) == [b"whole"]
+    assert texts(follower.read(1)) == [b"whole"]
     files.rename(LOG, "/log/elsewhere")
-    assert follower.poll(50_000) == []
-    assert texts(follower.poll(70_000)) == [b"half"]
-    assert follower.poll(200_000) == []
+    assert follower.read(50_000) == []
+    assert texts(follower.read(70_000)) == [b"half"]
+    assert follower.read(200_000) == []
 
 
 def test_what_lies_in_a_folder_to_leave_out_is_not_followed(tmp_path: Path) -> None:
@@ -512,7 +511,7 @@ def test_a_file_that_may_not_be_read_is_left_out(monkeypatch: pytest.MonkeyPatch
 
     monkeypatch.setattr(files, "open", refuse)
     follower = FileFollower(files, [LOG, "/log/absent"], [], {})
-    assert follower.poll(1) == []
+    assert follower.read(1) == []
     assert follower.left_out == {LOG: "Permission denied", "/log/absent": "No such file or directory"}
 
 
@@ -536,10 +535,10 @@ def test_a_restart_finds_each_of_many_files_without_asking_for_all_others() -> N
     def restarted(count: int) -> int:
         files, topic = MemoryFiles(), Topic()
         many_files(files, count)
-        topic.send(FileFollower(files, [], ["/log"], {}).poll(1), 1)
+        topic.send(FileFollower(files, [], ["/log"], {}).read(1), 1)
         topic.arrive()
         again = FileFollower(files, [], ["/log"], topic.positions())
-        calls = calls_in(lambda: again.poll(2))
+        calls = calls_in(lambda: again.read(2))
         assert len(topic.texts()) == 3 * count
         assert again._open
         return calls
@@ -558,7 +557,7 @@ def test_a_rotation_opens_the_history_of_its_own_file_only(monkeypatch: pytest.M
     files.rename(paths[7], f"{paths[7]}.0")
     files.append(files.create(paths[7]), b"new\n")
     files.now_ms += 10
-    assert texts(follower.poll(files.now_ms)) == [b"new"]
+    assert texts(follower.read(files.now_ms)) == [b"new"]
     assert {path[: len(paths[7])] for path in opened} == {paths[7]}
 
 
@@ -576,7 +575,7 @@ def test_files_that_have_nothing_new_are_not_looked_at_for_each_piece_of_another
     looks = []
     stat = files.stat
     monkeypatch.setattr(files, "stat", lambda path: looks.append(path) or stat(path))
-    assert texts(follower.poll(2)) + drained(follower, 3) == lines
+    assert texts(follower.read(2)) + drained(follower, 3) == lines
     assert len(looks) <= 3 * len(names)
 
 
@@ -588,7 +587,7 @@ def test_a_file_that_is_cut_while_it_has_more_is_read_from_its_first_byte() -> N
     follower = FileFollower(files, names, [], {})
     drained(follower)
     files.append(files.names[names[0]], b"old\n" * 100_000)
-    assert set(texts(follower.poll(2))) == {b"old"}
+    assert set(texts(follower.read(2))) == {b"old"}
     files.now_ms += 10
     files.truncate(names[0])
     files.append(files.names[names[0]], b"new\n" * 200_000)
@@ -603,15 +602,15 @@ def test_files_with_names_of_their_own_are_forgotten_a_week_after_they_are_gone(
         path = f"/log/container-{number:x}a.log"
         files.append(files.create(path), b"%d\n" % number)
         files.append(files.create(f"/log/{number}.xz"), b"")
-        assert f"{number}".encode() in texts(follower.poll(files.now_ms))
+        assert f"{number}".encode() in texts(follower.read(files.now_ms))
         del files.names[path], files.names[f"/log/{number}.xz"]
         files.now_ms += hour_ms
     for _ in range(7 * 24 - 21):
-        assert follower.poll(files.now_ms) == []
+        assert follower.read(files.now_ms) == []
         files.now_ms += hour_ms
     assert not follower.forgotten
     for _ in range(25):
-        assert follower.poll(files.now_ms) == []
+        assert follower.read(files.now_ms) == []
         files.now_ms += hour_ms
     assert {key for key, _ in follower.forgotten} == {f"/log/container-{number:x}a.log" for number in range(20)}
     assert [position.key for position in follower._positions.values()] == [LOG]

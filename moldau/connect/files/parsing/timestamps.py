@@ -49,6 +49,7 @@ _YEAR = r"(?: (?P<year>(?:19|20)\d\d)(?!\w))?"
 CTIME = rf"(?:[A-Z][a-z]{{2}} )?(?P<day>[A-Z][a-z]{{2}} [ \d]?\d) {_CLOCK}{_ZONE}{_YEAR}"
 _FORMATS = tuple(map(re.compile, (ISO, ACCESS, CTIME)))
 _EPOCH = re.compile(r"(\d{9,10})(?:\.(\d{1,9}))?|(\d{12,13})|(\d{15,16})|(\d{18,19})")
+_LEADING_EPOCH = re.compile(r"(?:type=\w+ msg=audit\()?(1\d{9}\.\d{3})")  # audit and squid
 
 
 class TimestampParser:
@@ -73,6 +74,15 @@ class TimestampParser:
             else:
                 return _epoch(text)
         return self.of(**found.groupdict())
+
+    def find(self, line: str) -> int | None:
+        """The first timestamp in a line of any format; None if it has none, or an invalid one."""
+        found = _FORMATS[0].match(line)
+        if found is None and ":" in line:
+            if (epoch := _LEADING_EPOCH.match(line)) is not None:
+                return _epoch(epoch[1])
+            found = min(filter(None, (form.search(line) for form in _FORMATS)), key=re.Match.start, default=None)
+        return None if found is None else self.of(**found.groupdict())
 
     def of(
         self,

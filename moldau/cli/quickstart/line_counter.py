@@ -1,0 +1,114 @@
+"""The quickstart's consumer group, whose two members count the lines in the topic.
+
+Each member has its own thread and locks the counts for one batch at a time. Committed offsets are only informational:
+each member seeks to the offsets that are stored with the counts.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Message, TopicPartition
+
+from moldau.cli.quickstart.line_counts import LineCounts, LineRecord
+from moldau.client.config import Connection
+from moldau.client.consumer.headers import headers_of
+from moldau.connect.files.positions import HEADER
+
+GROUP = "quickstart"
+MEMBERS = 2
+BATCH = 2_000
+POLL_S = 0.1
+
+# Committed offsets are only informational, so the last commit is not worth a long wait.
+_LEAVE_S = 5.0
+
+
+class LineCounter:
+    """Read `counts` only while holding `lock`."""
+
+    def __init__(self, connection: Connection, topic: str, counts: LineCounts) -> None:
+        self.counts = counts
+        self.lock = threading.Lock()
+        self._connection = connection
+        self._topic = topic
+        self._stop = threading.Event()
+        self._failure: BaseException | None = None
+        self._members: list[threading.Thread] = []
+
+    def start(self) -> None:
+        for number in range(1, MEMBERS + 1):
+            thread = threading.Thread(target=self._member, args=(number,), name=f"member-{number}", daemon=True)
+            self._members.append(thread)
+            thread.start()
+
+    def check(self) -> None:
+        """Raise the error of a failed member."""
+        if self._failure is not None:
+            raise self._failure
+
+    def close(self) -> None:
+        """Stop the members, giving them a short time to commit and leave."""
+        self._stop.set()
+        deadline = time.monotonic() + _LEAVE_S
+        for member in self._members:
+            member.join(max(0.0, deadline - time.monotonic()))
+
+    def _member(self, number: int) -> None:
+        try:
+            self._count_until_stopped(number)
+        except BaseException as error:  # noqa: BLE001 - re-raised in the main thread
+            self._failure = self._failure or error
+
+    def _count_until_stopped(self, number: int) -> None:
+        # Static membership lets the next run rejoin at once, without waiting for this run's session timeout.
+        settings = {"client.id": f"quickstart-{number}", "group.instance.id": f"quickstart-{number}"}
+        consumer = self._connection.consumer(consumer_settings(GROUP, settings))
+        try:
+            consumer.subscribe([self._topic], on_assign=self._on_assign)
+            while not self._stop.is_set():
+                self._count(consumer.consume(BATCH, POLL_S))
+        finally:
+            consumer.close()
+
+    def _on_assign(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
+        with self.lock:
+            starts = {at.partition: self.counts.nexts.get(at.partition, OFFSET_BEGINNING) for at in partitions}
+        consumer.assign([TopicPartition(self._topic, partition, offset) for partition, offset in starts.items()])
+
+    def _count(self, messages: Sequence[Message]) -> None:
+        with self.lock:
+            for message in messages:
+                error, partition, offset = message.error(), message.partition() or 0, message.offset() or 0
+                if error is None:
+                    self.counts.count(partition, offset, line_record(message))
+                elif error.code() == KafkaError._PARTITION_EOF:
+                    self.counts.skip_to(partition, offset)
+                else:
+                    raise KafkaException(error)
+
+
+def line_record(message: Message) -> LineRecord:
+    header: bytes | None = None
+    for name, content in headers_of(message):
+        if name == HEADER:
+            header = content
+    key, value = message.key() or b"", message.value() or b""
+    return key.decode(errors="backslashreplace"), value, header, message.timestamp()[1]
+
+
+def consumer_settings(group: str, more: Mapping[str, Any]) -> dict[str, Any]:
+    return {
+        "group.id": group,
+        "isolation.level": "read_committed",
+        "auto.offset.reset": "earliest",
+        "auto.commit.interval.ms": 1_000,
+        "session.timeout.ms": 10_000,
+        "enable.partition.eof": True,
+        "fetch.wait.max.ms": 100,
+        "fetch.queue.backoff.ms": 10,
+        **more,
+    }

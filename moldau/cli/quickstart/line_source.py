@@ -1,0 +1,72 @@
+"""The quickstart's connector: FileStreamSource, with each line's bytes unchanged and its byte range in a header.
+
+The header also tells the quickstart's records from others in the same topic.
+"""
+
+from __future__ import annotations
+
+import os
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from urllib.parse import quote, unquote_to_bytes
+
+from moldau.connect.files.positions import HEADER, LineBlock, position_header
+from moldau.connect.files.source import FileSource
+from moldau.connect.records import Positions, SourceBatch, SourceRecord
+from moldau.connect.settings import Setting
+
+
+class QuickstartSource(FileSource):
+    """`counts` has the committed lines of each file. Paths in its settings are percent-encoded: see `path_list`."""
+
+    excluded = Setting("excluded", list[str], [], doc="Folders whose files are read only if `file` names them.")
+    gives_same_keys = False
+    uncommitted_lines = 0
+
+    def start(self, positions: Positions) -> None:
+        self._uncommitted: Counter[str] = Counter()
+        super().start(positions)
+
+    def poll(self, wait_s: float) -> SourceBatch | None:
+        batch = super().poll(wait_s)
+        if batch is not None and batch.records:
+            self._uncommitted[batch.records[0].key] += len(batch.records)
+            self.uncommitted_lines += len(batch.records)
+        return batch
+
+    def committed(self, positions: Positions) -> None:
+        del positions
+        self.counts.update(self._uncommitted)
+        self._uncommitted.clear()
+        self.uncommitted_lines = 0
+
+    @property
+    def split_topic(self) -> str | None:
+        """A record is a byte range of a file, so it is not split again for a topic's limit."""
+        return None
+
+    def _paths(self) -> list[str]:
+        return _decoded(self.file)
+
+    def _excluded_folders(self) -> list[str]:
+        return [os.path.join(folder, "") for folder in _decoded(self.excluded)]
+
+    def _records(self, piece: LineBlock, key: str, texts: Sequence[str], now_ms: int) -> list[SourceRecord]:
+        del texts, now_ms
+        topic, generation = self.topic, piece.generation
+        return [
+            SourceRecord(topic, line, key, headers=((HEADER, position_header(generation, start, end)),))
+            for line, start, end in piece.lines()
+        ]
+
+    def _warn_of_left_out(self) -> None:
+        """The summary lists these files; warnings would disturb the live view."""
+
+
+def path_list(paths: Iterable[str]) -> str:
+    """The value of a setting with these paths, in which commas, braces and `${` have no meaning."""
+    return ",".join(quote(os.fsencode(path)) for path in paths)
+
+
+def _decoded(paths: Iterable[str]) -> list[str]:
+    return [os.fsdecode(unquote_to_bytes(path)) for path in paths]
