@@ -1,1 +1,31 @@
-"""Formats of record keys and values, and the client of schema registries."""
+"""Reads and writes record keys and values, for connectors, stream programs, the CLI and the console.
+
+Import from the modules. None of them imports Protobuf or jsonschema before a schema needs it.
+
+    formats.FORMATS, format_named(name)    every format by name
+        .decode(data), .encode(value)      Python values; formats without a schema
+        .to_json(data), .from_text(text)   what a person reads and types; formats without a schema
+    settings.SerializerSettings.parse(given, client_settings), is_serializer_setting(key)
+                                           Confluent's serializer settings
+    schema_cache.SchemaCache(settings)     cached registry access that blocks only briefly; close it
+        .schema(id or GUID), .latest(subject), .schema_to_write(topic, kind, text, is_key=...) -> CachedSchema
+        .problem                           why the registry is unavailable, or ""
+    schema_cache.wait_for_registry(call, stop)
+                                           repeats a call until the registry responds
+    serdes.RegistryDeserializer(cache, kind, topic, reader_schema=...)
+        (data, headers) -> value;  .read(data, headers) -> (value, schema, Protobuf message name)
+    serdes.RegistrySerializer(cache, kind, topic, schema_text)
+        (value) -> bytes;  .prepare() registers the schema
+    schemas.values                         the Python types of values, and the two types that Python lacks
+    wire_format.frame(data, headers), prefix(id)
+                                           the schema id in a record
+
+For people (CLI and console), with JSON values in place of Python values:
+
+    schema_decoder.SchemaDecoder(client).decode(data, headers)    never raises; reports problems
+    wire_format.from_text(id, parsed_schema, text)                JSON text to a record
+    settings.inherited_credentials(url, client_settings)          the login that is safe to send to a URL
+
+Errors (`errors`): InvalidData is about one record. RegistryUnavailable means: repeat the call later, with the same
+record. A ConfigError, such as SchemaRejected, needs a person; skipping the record does not help.
+"""

@@ -5,6 +5,7 @@ Thread-safe, and without a cache.
 
 from __future__ import annotations
 
+import ssl
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, Self
@@ -74,7 +75,7 @@ class RegistryClient:
     `url` may contain credentials (http://USER:PASSWORD@HOST:PORT) and a path. Raises ConfigError if it is invalid.
 
     All calls raise RegistryUnreachable and RegistryRejected. `ca_file` is trusted in addition to the system's CAs,
-    because the cluster's CA is not always the registry's.
+    because the cluster's CA is not always the registry's. `tls` replaces the default context.
     """
 
     def __init__(
@@ -85,18 +86,26 @@ class RegistryClient:
         password: str = "",
         token: str = "",
         ca_file: str | None = None,
+        tls: ssl.SSLContext | None = None,
         timeout_s: float = 10.0,
+        connect_timeout_s: float | None = None,
     ) -> None:
         base = parse_base_url(url, "the registry's address")
         self.url, self._path = base.url, base.path
-        tls = client_context() if base.is_https else None
+        tls = (tls or client_context()) if base.is_https else None
         if tls is not None and ca_file:
             try:
                 tls.load_verify_locations(ca_file)
             except OSError as error:
                 raise ConfigError(f"ssl.ca.location: {ca_file}: {error.strerror or 'not a PEM file'}") from None
         self._http = HttpClient(
-            base.host, base.port, tls, timeout_s=timeout_s, response_max=RESPONSE_MAX, idle_max=IDLE_MAX
+            base.host,
+            base.port,
+            tls,
+            timeout_s=timeout_s,
+            connect_timeout_s=connect_timeout_s,
+            response_max=RESPONSE_MAX,
+            idle_max=IDLE_MAX,
         )
         if not token.isprintable():
             raise ConfigError("the registry's token has control characters")

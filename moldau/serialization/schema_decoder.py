@@ -8,9 +8,8 @@ from __future__ import annotations
 import logging
 import threading
 import time
-import uuid
 from collections import OrderedDict
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
 from moldau.core.base.errors import MoldauError
@@ -23,26 +22,14 @@ from moldau.serialization.registry_client import (
 )
 from moldau.serialization.schemas import ParsedSchema, ReferencedText, parse
 from moldau.serialization.schemas.errors import SchemaError
+from moldau.serialization.wire_format import Headers, frame
 
 logger = logging.getLogger("moldau.registry")
-
-BY_ID, BY_GUID = 0, 1  # the first byte
-ID_BYTES, GUID_BYTES = 5, 17  # including the first byte
-KEY_HEADER, VALUE_HEADER = "__key_schema_id", "__value_schema_id"
 
 SCHEMAS_MAX = 1000  # in the cache
 RETRY_S = 5.0  # before an unreachable registry is tried again
 UNKNOWN_S = 60.0  # before an unknown id is looked up again
 REFERENCES_MAX = 1000  # of one schema, including transitive ones
-
-Headers = Mapping[str, bytes | str | None] | Iterable[tuple[str, bytes | str | None]]
-
-
-class SchemaFrame(NamedTuple):
-    """A payload and the id of its schema."""
-
-    schema: int | str  # an id, or a GUID
-    payload: bytes
 
 
 class DecodedValue(NamedTuple):
@@ -59,26 +46,6 @@ class _FailedLookup(NamedTuple):
 
     problem: str
     until_s: float
-
-
-def frame(data: bytes, headers: Headers | None = None, *, is_key: bool = False) -> SchemaFrame | None:
-    """Split off the schema id that a serializer added; None if there is none."""
-    if headers:
-        pairs = headers.items() if isinstance(headers, Mapping) else headers
-        name = KEY_HEADER if is_key else VALUE_HEADER
-        marked = next((value for key, value in pairs if key == name and isinstance(value, bytes)), None)
-        found = _split_schema_id(marked) if marked is not None else None
-        if found is not None and not found.payload:
-            return SchemaFrame(found.schema, data)
-    return _split_schema_id(data)
-
-
-def _split_schema_id(data: bytes) -> SchemaFrame | None:
-    if len(data) >= ID_BYTES and data[0] == BY_ID:
-        return SchemaFrame(int.from_bytes(data[1:ID_BYTES], "big"), data[ID_BYTES:])
-    if len(data) >= GUID_BYTES and data[0] == BY_GUID:
-        return SchemaFrame(str(uuid.UUID(bytes=data[1:GUID_BYTES])), data[GUID_BYTES:])
-    return None
 
 
 class SchemaDecoder:

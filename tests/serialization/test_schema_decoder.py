@@ -13,7 +13,8 @@ from moldau.serialization.registry_client import (
     RegistryUnreachable,
     SchemaReference,
 )
-from moldau.serialization.schema_decoder import SchemaDecoder, SchemaFrame, fetch_references, frame
+from moldau.serialization.schema_decoder import SchemaDecoder, fetch_references
+from moldau.serialization.wire_format import SchemaFrame, frame
 
 GUID = "89791762-2336-4186-9674-299b90a802e2"
 

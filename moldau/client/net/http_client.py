@@ -98,9 +98,11 @@ class HttpClient:
         timeout_s: float,
         response_max: int,
         idle_max: int = 0,
+        connect_timeout_s: float | None = None,
     ) -> None:
         self._host, self._port, self._tls = host, port, tls
         self._timeout_s = timeout_s
+        self._connect_timeout_s = connect_timeout_s or timeout_s
         self._response_max = response_max
         self._idle_max = idle_max
         self._idle: list[HTTPConnection] = []
@@ -146,11 +148,12 @@ class HttpClient:
     def _connect(self) -> HTTPConnection:
         try:
             connection = (
-                HTTPSConnection(self._host, self._port, timeout=self._timeout_s, context=self._tls)
+                HTTPSConnection(self._host, self._port, timeout=self._connect_timeout_s, context=self._tls)
                 if self._tls
-                else HTTPConnection(self._host, self._port, timeout=self._timeout_s)
+                else HTTPConnection(self._host, self._port, timeout=self._connect_timeout_s)
             )
             connection.connect()
+            connection.sock.settimeout(self._timeout_s)
         except (HTTPException, OSError, ValueError) as error:
             raise _failure(error, was_sent=False) from None
         return connection

@@ -6,8 +6,9 @@ import msgspec
 
 from moldau.console.errors import PageError
 from moldau.serialization.registry_client import RegistryClient
-from moldau.serialization.schema_decoder import BY_ID, fetch_references
+from moldau.serialization.schema_decoder import fetch_references
 from moldau.serialization.schemas import exact_json, parse
+from moldau.serialization.wire_format import BY_ID
 
 
 def encode(client: RegistryClient, schema: str, text: str) -> bytes:

@@ -20,9 +20,9 @@ from moldau.console.records.display import DisplayContent, DisplayRecord, pretty
 from moldau.console.records.record_query import int_field, read_record
 from moldau.console.services import registry
 from moldau.core.base.errors import MoldauError
-from moldau.serialization.schema_decoder import frame
 from moldau.serialization.schemas import exact_json
 from moldau.serialization.schemas.errors import SchemaError
+from moldau.serialization.wire_format import frame
 
 FORMS = (
     (produce_form.TEXT, "Text or JSON"),

@@ -5,7 +5,7 @@ Each format is imported on first use. JSON Schema and Protobuf need the `schema`
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any, NamedTuple, Protocol
 
@@ -13,6 +13,7 @@ from moldau.core.base.extras import install_command
 from moldau.serialization.schemas import limits
 from moldau.serialization.schemas.differences import SchemaDifference
 from moldau.serialization.schemas.errors import SchemaError, excerpt
+from moldau.serialization.schemas.values import ReadOptions, TypedReader
 
 SCHEMA_TYPES = ("AVRO", "JSON", "PROTOBUF")
 
@@ -33,6 +34,11 @@ class ParsedSchema(Protocol):
     @property
     def text(self) -> str:
         """As a registry stores it."""
+        ...
+
+    @property
+    def name(self) -> str:
+        """The full name of the Avro type or the first Protobuf message, or the JSON Schema's title; or empty."""
         ...
 
     @property
@@ -69,6 +75,14 @@ class ParsedSchema(Protocol):
 
     def encode(self, value: Any) -> bytes:
         """Encode a JSON value as the bytes after the schema id in a record."""
+        ...
+
+    def typed_reader(self, options: ReadOptions) -> TypedReader:
+        """Like `decode`, for the Python values that `values` lists."""
+        ...
+
+    def typed_writer(self, message_name: str = "", *, validate: bool = True) -> Callable[[Any], bytes]:
+        """Like `encode`, for Python values. `message_name` is for Protobuf, `validate` for JSON Schema."""
         ...
 
 

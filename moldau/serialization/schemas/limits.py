@@ -18,3 +18,5 @@ MAX_LOOKUPS = 5_000
 MAX_EXAMPLE_VALUES = 500
 # Values that are tried for an example, and the length of one string or list in it.
 MAX_EXAMPLE_STEPS = 10_000
+# Digits of a decimal in a record. Converting one takes quadratic time.
+MAX_DECIMAL_DIGITS = 20_000

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import cached_property
 from typing import Any
 
@@ -12,9 +12,12 @@ from moldau.serialization.schemas.avro.examples import example
 from moldau.serialization.schemas.avro.parser import AvroParser
 from moldau.serialization.schemas.avro.printer import as_json
 from moldau.serialization.schemas.avro.resolution import differences, incompatibilities
-from moldau.serialization.schemas.avro.types import AvroRecord
+from moldau.serialization.schemas.avro.typed_reader import compile_reader
+from moldau.serialization.schemas.avro.typed_writer import TypedAvroWriter
+from moldau.serialization.schemas.avro.types import AvroRecord, NamedType
 from moldau.serialization.schemas.differences import SchemaDifference
 from moldau.serialization.schemas.errors import SchemaError, limit_recursion
+from moldau.serialization.schemas.values import ReadOptions, TypedReader
 
 
 class AvroSchema:
@@ -34,6 +37,10 @@ class AvroSchema:
         parser.strict = strict
         self.type = parser.parse(json_text.read(text))
         self.text = json_text.write(as_json(self.type, self._referred))
+
+    @property
+    def name(self) -> str:
+        return self.type.name.full if isinstance(self.type, NamedType) else ""
 
     @property
     def fields(self) -> list[str]:
@@ -68,3 +75,10 @@ class AvroSchema:
 
     def encode(self, value: Any) -> bytes:
         return self._codec.encode(value)
+
+    @limit_recursion
+    def typed_reader(self, options: ReadOptions) -> TypedReader:
+        return compile_reader(self.type, (options.schema or self).type, options)
+
+    def typed_writer(self, message_name: str = "", *, validate: bool = True) -> Callable[[Any], bytes]:  # noqa: ARG002
+        return TypedAvroWriter(self.type).encode

@@ -126,7 +126,7 @@ class AvroCodec:
         labels = [None if is_unambiguous(union) or branch.kind == "null" else branch.label for branch in union.branches]
 
         def read(data: bytes, position: int) -> tuple[Any, int]:
-            index, position = _read_long(data, position)
+            index, position = read_long(data, position)
             if not 0 <= index < len(readers):
                 raise SchemaError(f"the data names branch {index} of a union that has {len(readers)}")
             value, position = readers[index](data, position)
@@ -156,11 +156,11 @@ class AvroCodec:
                 return _write_map(self._writer(type_.values))
             case AvroEnum():
                 return _write_enum(type_)
-        plain = _write_fixed(type_) if isinstance(type_, AvroFixed) else _WRITERS[type_.kind]
+        plain = write_fixed(type_) if isinstance(type_, AvroFixed) else WRITERS[type_.kind]
         shown = conversion(type_)
         if shown is not None:
-            return _write_converted(plain, shown.store)
-        return _write_converted(plain, _from_latin) if type_.kind in ("bytes", "fixed") else plain
+            return write_converted(plain, shown.store)
+        return write_converted(plain, _from_latin) if type_.kind in ("bytes", "fixed") else plain
 
     def _record_writer(self, record: AvroRecord) -> ValueWriter:
         fields = [(field, self._writer(field.type)) for field in record.fields]
@@ -213,7 +213,7 @@ class AvroCodec:
         def write(value: Any, out: bytearray) -> None:
             label, value = branch_of(value)
             index, writer = writers[label]
-            _write_long(index, out)
+            write_long(index, out)
             writer(value, out)
 
         return write
@@ -255,7 +255,7 @@ def _write_default(type_: AvroType, value: Any, out: bytearray) -> None:
     match type_:
         case AvroUnion():
             index = next(index for index, branch in enumerate(type_.branches) if fits(branch, value))
-            _write_long(index, out)
+            write_long(index, out)
             _write_default(type_.branches[index], value, out)
         case AvroRecord():
             for field in type_.fields:
@@ -267,9 +267,9 @@ def _write_default(type_: AvroType, value: Any, out: bytearray) -> None:
         case AvroEnum():
             _write_enum(type_)(value, out)
         case AvroFixed():
-            _write_fixed(type_)(_from_latin(value), out)
+            write_fixed(type_)(_from_latin(value), out)
         case _:
-            _WRITERS[type_.kind](_from_latin(value) if type_.kind == "bytes" else value, out)
+            WRITERS[type_.kind](_from_latin(value) if type_.kind == "bytes" else value, out)
 
 
 # Scalars.
@@ -283,7 +283,7 @@ def _read_boolean(data: bytes, position: int) -> tuple[Any, int]:
     return data[position] != 0, position + 1
 
 
-def _read_long(data: bytes, position: int) -> tuple[int, int]:
+def read_long(data: bytes, position: int) -> tuple[int, int]:
     byte = data[position]
     position += 1
     if byte < 0x80:
@@ -314,8 +314,8 @@ def _json_float(number: float) -> float | str:
     return "NaN" if math.isnan(number) else "Infinity" if number > 0 else "-Infinity"
 
 
-def _read_bytes(data: bytes, position: int) -> tuple[bytes, int]:
-    length, position = _read_long(data, position)
+def read_bytes(data: bytes, position: int) -> tuple[bytes, int]:
+    length, position = read_long(data, position)
     return _read_slice(data, position, length)
 
 
@@ -330,7 +330,7 @@ def _read_slice(data: bytes, position: int, length: int) -> tuple[bytes, int]:
 
 
 def _read_string(data: bytes, position: int) -> tuple[Any, int]:
-    text, position = _read_bytes(data, position)
+    text, position = read_bytes(data, position)
     try:
         return text.decode(), position
     except UnicodeDecodeError:
@@ -343,7 +343,7 @@ def _read_fixed(size: int) -> ValueReader:
 
 def _read_enum(symbols: list[str]) -> ValueReader:
     def read(data: bytes, position: int) -> tuple[Any, int]:
-        index, position = _read_long(data, position)
+        index, position = read_long(data, position)
         if not 0 <= index < len(symbols):
             raise SchemaError(f"the data names symbol {index} of an enum that has {len(symbols)}")
         return symbols[index], position
@@ -385,10 +385,10 @@ def _read_record(fields: list[tuple[str, ValueReader]]) -> ValueReader:
 
 def _read_count(data: bytes, position: int) -> tuple[int, int]:
     """The number of items in the next block; a negative one is followed by the block's size."""
-    count, position = _read_long(data, position)
+    count, position = read_long(data, position)
     if count < 0:
         count = -count
-        _, position = _read_long(data, position)
+        _, position = read_long(data, position)
     if count > max(len(data) - position, limits.MAX_EMPTY_ITEMS):
         raise SchemaError(f"the data announces {count:,} items and ends before: it was written with another schema")
     return count, position
@@ -422,7 +422,7 @@ def _read_map(value: ValueReader) -> ValueReader:
     return read
 
 
-def _write_long(number: int, out: bytearray) -> None:
+def write_long(number: int, out: bytearray) -> None:
     number = (number << 1) ^ (number >> 63)
     while number > 0x7F:
         out.append(number & 0x7F | 0x80)
@@ -449,7 +449,7 @@ def _write_integer(bits: int) -> ValueWriter:
             value = int(value)
         if type(value) is not int or not -limit <= value < limit:
             raise AvroValueMismatch(f"a whole number of {bits} bits", value)
-        _write_long(value, out)
+        write_long(value, out)
 
     return write
 
@@ -467,8 +467,8 @@ def _write_real(packer: struct.Struct) -> ValueWriter:
     return write
 
 
-def _write_bytes(value: bytes, out: bytearray) -> None:
-    _write_long(len(value), out)
+def write_bytes(value: bytes, out: bytearray) -> None:
+    write_long(len(value), out)
     out += value
 
 
@@ -476,12 +476,12 @@ def _write_string(value: Any, out: bytearray) -> None:
     if not isinstance(value, str):
         raise AvroValueMismatch("a string", value)
     try:
-        _write_bytes(value.encode(), out)
+        write_bytes(value.encode(), out)
     except UnicodeEncodeError:
         raise AvroValueMismatch("valid Unicode", value) from None
 
 
-def _write_fixed(fixed: AvroFixed) -> ValueWriter:
+def write_fixed(fixed: AvroFixed) -> ValueWriter:
     def write(value: bytes, out: bytearray) -> None:
         if len(value) != fixed.size:
             raise AvroValueMismatch(f"{fixed.size} bytes of {fixed.name.full}", value.decode("latin-1"))
@@ -496,12 +496,12 @@ def _write_enum(enum: AvroEnum) -> ValueWriter:
     def write(value: Any, out: bytearray) -> None:
         if not isinstance(value, str) or value not in indexes:
             raise AvroValueMismatch(f"one of {excerpt(', '.join(enum.symbols), 200)}", value)
-        _write_long(indexes[value], out)
+        write_long(indexes[value], out)
 
     return write
 
 
-def _write_converted(plain: ValueWriter, store: Callable[[Any], Any]) -> ValueWriter:
+def write_converted(plain: ValueWriter, store: Callable[[Any], Any]) -> ValueWriter:
     def write(value: Any, out: bytearray) -> None:
         try:
             stored = store(value)
@@ -517,7 +517,7 @@ def _write_array(item: ValueWriter) -> ValueWriter:
         if not isinstance(value, list):
             raise AvroValueMismatch("a list", value)
         if value:
-            _write_long(len(value), out)
+            write_long(len(value), out)
         for index, each in enumerate(value):
             try:
                 item(each, out)
@@ -534,7 +534,7 @@ def _write_map(item: ValueWriter) -> ValueWriter:
         if not isinstance(value, dict):
             raise AvroValueMismatch("an object", value)
         if value:
-            _write_long(len(value), out)
+            write_long(len(value), out)
         for key, each in value.items():
             _write_string(key, out)
             try:
@@ -550,20 +550,20 @@ def _write_map(item: ValueWriter) -> ValueWriter:
 _READERS: Final[dict[str, ValueReader]] = {
     "null": _read_null,
     "boolean": _read_boolean,
-    "int": _read_long,
-    "long": _read_long,
+    "int": read_long,
+    "long": read_long,
     "float": _read_float,
     "double": _read_double,
-    "bytes": _read_bytes,
+    "bytes": read_bytes,
     "string": _read_string,
 }
-_WRITERS: Final[dict[str, ValueWriter]] = {
+WRITERS: Final[dict[str, ValueWriter]] = {
     "null": _write_null,
     "boolean": _write_boolean,
     "int": _write_integer(32),
     "long": _write_integer(64),
     "float": _write_real(_FLOAT),
     "double": _write_real(_DOUBLE),
-    "bytes": _write_bytes,
+    "bytes": write_bytes,
     "string": _write_string,
 }

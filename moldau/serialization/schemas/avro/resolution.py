@@ -25,7 +25,7 @@ from moldau.serialization.schemas.avro.types import (
 from moldau.serialization.schemas.differences import SchemaDifference, as_messages
 from moldau.serialization.schemas.errors import SchemaError, excerpt
 
-_PROMOTIONS: Final = {
+PROMOTIONS: Final = {
     "long": ("int",),
     "float": ("int", "long"),
     "double": ("int", "long", "float"),
@@ -94,7 +94,7 @@ class _AvroComparison:
                 yield from self.differences(reader.values, writer.values, place.inside("values", ".*"))
             case NamedType() if reader.kind == writer.kind and isinstance(writer, NamedType):
                 yield from self._compare_named(reader, writer, place)
-            case _ if reader.kind != writer.kind and writer.kind not in _PROMOTIONS.get(reader.kind, ()):
+            case _ if reader.kind != writer.kind and writer.kind not in PROMOTIONS.get(reader.kind, ()):
                 why = f"the data has {written}, this schema reads {read}"
                 yield place.difference("TYPE_MISMATCH", why, written, read)
 

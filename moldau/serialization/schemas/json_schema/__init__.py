@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any
 
 from moldau.serialization.schemas import exact_json, json_text
 from moldau.serialization.schemas.differences import SchemaDifference
 from moldau.serialization.schemas.errors import SchemaError, excerpt, limit_recursion
+from moldau.serialization.schemas.json_schema import typed
 from moldau.serialization.schemas.json_schema.comparison import differences, incompatibilities
 from moldau.serialization.schemas.json_schema.documents import SchemaDocument
 from moldau.serialization.schemas.json_schema.examples import example
 from moldau.serialization.schemas.json_schema.validation import validation_error
+from moldau.serialization.schemas.values import ReadOptions, TypedReader
 
 
 class JsonSchema:
@@ -24,6 +27,11 @@ class JsonSchema:
     def __init__(self, text: str, references: Sequence[tuple[str, str]] = ()) -> None:
         self.document = SchemaDocument(json_text.read(text), references)
         self.text = json_text.write(self.document.contents)
+
+    @property
+    def name(self) -> str:
+        contents = self.document.contents
+        return str(contents.get("title", "")) if isinstance(contents, dict) else ""
 
     @property
     def fields(self) -> list[str]:
@@ -79,6 +87,12 @@ class JsonSchema:
         if wrong is not None:
             raise SchemaError(wrong)
         return data
+
+    def typed_reader(self, options: ReadOptions) -> TypedReader:
+        return partial(typed.read, self.document if options.validate else None)
+
+    def typed_writer(self, message_name: str = "", *, validate: bool = True) -> Callable[[Any], bytes]:  # noqa: ARG002
+        return partial(typed.write, self.document if validate else None)
 
 
 def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import binascii
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from google.protobuf import descriptor_pb2 as pb
@@ -14,8 +14,9 @@ from google.protobuf.message import DecodeError
 from moldau.serialization.schemas import limits
 from moldau.serialization.schemas.differences import SchemaDifference
 from moldau.serialization.schemas.errors import SchemaError, limit_recursion
-from moldau.serialization.schemas.protobuf import codec, comparison, examples, parser, printer
+from moldau.serialization.schemas.protobuf import codec, comparison, examples, parser, printer, typed
 from moldau.serialization.schemas.protobuf.linker import NAME, LinkedFile
+from moldau.serialization.schemas.values import ReadOptions, TypedReader
 
 _BASE64: Final = re.compile(r"[A-Za-z0-9+/\s]+={0,2}\s*")
 
@@ -30,6 +31,14 @@ class ProtobufSchema:
         self._written = _read(text_, NAME)
         self.linked = LinkedFile(self._written, [(name, _referred(name, referred)) for name, referred in references])
         self.text = printer.print_file(self._written)
+
+    @property
+    def name(self) -> str:
+        return str(codec.descriptor_at(self.linked, [0]).full_name) if self.linked.file.message_type else ""
+
+    def name_in(self, payload: bytes) -> str:
+        """The full name of the message that a payload holds."""
+        return str(codec.descriptor_at(self.linked, codec.read_indexes(payload)[0]).full_name)
 
     @property
     def fields(self) -> list[str]:
@@ -64,6 +73,12 @@ class ProtobufSchema:
     @limit_recursion
     def encode(self, value: Any) -> bytes:
         return codec.encode(self.linked, value)
+
+    def typed_reader(self, options: ReadOptions) -> TypedReader:  # noqa: ARG002
+        return typed.TypedMessageReader(self.linked)
+
+    def typed_writer(self, message_name: str = "", *, validate: bool = True) -> Callable[[Any], bytes]:  # noqa: ARG002
+        return typed.typed_writer(self.linked, message_name)
 
 
 def _read(text_: str, name: str) -> Any:

@@ -28,7 +28,7 @@ _LONG = (FieldDescriptor.CPPTYPE_INT64, FieldDescriptor.CPPTYPE_UINT64)
 
 def decode(linked: LinkedFile, payload: bytes) -> Any:
     indexes, position = read_indexes(payload)
-    descriptor = _at(linked, indexes)
+    descriptor = descriptor_at(linked, indexes)
     message = message_factory.GetMessageClass(descriptor)()
     try:
         message.ParseFromString(payload[position:])
@@ -110,7 +110,7 @@ def encode(linked: LinkedFile, value: Any) -> bytes:
     indexes, value = _chosen(linked, value)
     if not isinstance(value, dict):
         raise SchemaError(f"a message is an object, not {excerpt(value)}")
-    descriptor = _at(linked, indexes)
+    descriptor = descriptor_at(linked, indexes)
     message = message_factory.GetMessageClass(descriptor)()
     try:
         json_format.ParseDict(value, message, descriptor_pool=linked.pool)
@@ -158,7 +158,7 @@ def _read(payload: bytes, position: int) -> tuple[int, int]:
     raise SchemaError("the data ends before the message: it was written in another format")
 
 
-def _at(linked: LinkedFile, indexes: list[int]) -> Any:
+def descriptor_at(linked: LinkedFile, indexes: list[int]) -> Any:
     """The descriptor at a path. Maps count as messages, though not for Java: a path to a map came from there."""
     holder, space = linked.file.message_type, linked.file.package
     for index in indexes:
@@ -175,15 +175,23 @@ def _chosen(linked: LinkedFile, value: Any) -> tuple[list[int], Any]:
     """The message that a JSON value names, else the first one."""
     if isinstance(value, dict) and len(value) == 1:
         name = next(iter(value))
-        waiting = [([index], message, linked.file.package) for index, message in enumerate(linked.file.message_type)]
         first = {field.name for message in linked.file.message_type[:1] for field in message.field}
-        while waiting and name not in first:
-            indexes, message, space = waiting.pop()
-            full = f"{space}.{message.name}" if space else message.name
-            if full == name:
-                return indexes, value[name]
-            waiting += [([*indexes, index], inner, full) for index, inner in enumerate(message.nested_type)]
+        indexes = None if name in first else indexes_of(linked, name)
+        if indexes is not None:
+            return indexes, value[name]
     return [0], value
+
+
+def indexes_of(linked: LinkedFile, name: str) -> list[int] | None:
+    """The path to the message with this full name."""
+    waiting = [([index], message, linked.file.package) for index, message in enumerate(linked.file.message_type)]
+    while waiting:
+        indexes, message, space = waiting.pop()
+        full = f"{space}.{message.name}" if space else message.name
+        if full == name:
+            return indexes
+        waiting += [([*indexes, index], inner, full) for index, inner in enumerate(message.nested_type)]
+    return None
 
 
 def _with_numbers(descriptor: Any, value: Any) -> None:

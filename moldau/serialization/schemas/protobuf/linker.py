@@ -36,6 +36,16 @@ _CONFLUENT: Final = {
     ),
     "confluent/types/decimal.proto": 'syntax = "proto3"; import public "confluent/type/decimal.proto";',
 }
+# Google's common types that Connect's dates and times use, for installations without googleapis-common-protos.
+_COMMON: Final = {
+    "google/type/date.proto": (
+        'syntax = "proto3"; package google.type; message Date { int32 year = 1; int32 month = 2; int32 day = 3; }'
+    ),
+    "google/type/timeofday.proto": (
+        'syntax = "proto3"; package google.type; '
+        "message TimeOfDay { int32 hours = 1; int32 minutes = 2; int32 seconds = 3; int32 nanos = 4; }"
+    ),
+}
 
 
 class LinkedFile:
@@ -90,7 +100,7 @@ def well_known(name: str) -> Any | None:
     try:
         module = importlib.import_module(f"google.{found[1].replace('/', '.')}{found[2]}_pb2")
     except ImportError:
-        return None
+        return parser.read(_COMMON[name], name) if name in _COMMON else None
     file = pb.FileDescriptorProto()
     module.DESCRIPTOR.CopyToProto(file)
     return file

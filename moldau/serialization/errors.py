@@ -1,0 +1,24 @@
+"""The three ways in which serialization fails. Callers treat each differently, so none is a subclass of another."""
+
+from __future__ import annotations
+
+from moldau.core.base.errors import ConfigError, MoldauError
+
+
+class InvalidData(MoldauError, ValueError):
+    """One record cannot be read, or one value cannot be written. Other records may be fine."""
+
+
+class RegistryUnavailable(MoldauError):
+    """The schema registry has not given a usable response yet. The record is not at fault: repeat the call.
+
+    Before `retry_after_s` have passed, the call raises again without a request.
+    """
+
+    def __init__(self, message: str, retry_after_s: float = 0.0) -> None:
+        super().__init__(message)
+        self.retry_after_s = retry_after_s
+
+
+class SchemaRejected(ConfigError):
+    """The schema to write with is invalid, incompatible or not registered. No record can be written with it."""

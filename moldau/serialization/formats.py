@@ -1,0 +1,237 @@
+"""The table of formats of keys and values. Those without a schema are implemented here.
+
+Numbers, booleans and UUIDs have the bytes that Kafka's serializers write.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import math
+import struct
+import uuid
+from collections.abc import Callable
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any, Final, TypeVar
+
+import msgspec
+
+from moldau.core.base.errors import ConfigError
+from moldau.serialization.errors import InvalidData
+from moldau.serialization.schemas import exact_json
+from moldau.serialization.schemas.errors import excerpt
+
+_T = TypeVar("_T")
+_FAILURES: Final = (ValueError, TypeError, ArithmeticError, RecursionError, struct.error, msgspec.MsgspecError)
+
+
+def _same(value: Any) -> Any:
+    return value
+
+
+def _needs_schema(_value: Any) -> Any:
+    raise ConfigError("this format needs a schema registry")
+
+
+@dataclass(frozen=True, slots=True)
+class DataFormat:
+    """One format. Its methods raise InvalidData. A null key or value is null in every format and never gets here.
+
+    A format with a `schema_type` (AVRO, PROTOBUF or JSON) is read and written by `serdes` and `schema_decoder`.
+    """
+
+    name: str
+    description: str
+    _decode: Callable[[bytes], Any] = _needs_schema
+    _encode: Callable[[Any], bytes] = _needs_schema
+    _to_json: Callable[[bytes], Any] = _needs_schema
+    _from_text: Callable[[bytes], bytes] = _needs_schema
+    schema_type: str = ""
+
+    def decode(self, data: bytes) -> Any:
+        """The Python value."""
+        return self._checked(self._decode, data)
+
+    def encode(self, value: Any) -> bytes:
+        return self._checked(self._encode, value)
+
+    def to_json(self, data: bytes) -> Any:
+        """The value for display, as `exact_json.dumps` can write it."""
+        return self._checked(self._to_json, data)
+
+    def from_text(self, text: bytes) -> bytes:
+        """The bytes of a value that a person typed, in UTF-8."""
+        return self._checked(self._from_text, text)
+
+    def _checked(self, convert: Callable[[Any], _T], given: Any) -> _T:
+        try:
+            return convert(given)
+        except _FAILURES as error:
+            raise InvalidData(f"not valid as {self.name}: {excerpt(str(error), 200)}") from None
+
+
+def _expect(value: Any, *kinds: type) -> Any:
+    if not isinstance(value, kinds) or (isinstance(value, bool) and bool not in kinds):
+        raise TypeError(f"expected {kinds[0].__name__}, got {excerpt(repr(value))}")
+    return value
+
+
+def _json_value(value: Any) -> Any:
+    """Bytes become Base64, keys become strings, and NaN and the infinities are named."""
+    match value:
+        case float() if not math.isfinite(value):
+            return json.dumps(value)
+        case bytes():
+            return base64.b64encode(value).decode()
+        case list() | tuple():
+            return [_json_value(item) for item in value]
+        case dict():
+            shown = {_json_key(key): _json_value(item) for key, item in value.items()}
+            if len(shown) < len(value):
+                raise ValueError("two keys of a map are the same in JSON")
+            return shown
+        case datetime():
+            return msgspec.to_builtins(value)
+        case msgspec.msgpack.Ext():
+            return {"@type": value.code, exact_json.OPAQUE_BYTES: _json_value(bytes(value.data))}
+    return value
+
+
+def _json_key(key: Any) -> str:
+    shown = _json_value(key)
+    return shown if isinstance(shown, str) else json.dumps(shown)
+
+
+def _valid_json(text: bytes) -> bytes:
+    exact_json.loads(text)
+    return text
+
+
+def _msgpack_number(value: Any) -> Any:
+    raise ValueError(f"MessagePack cannot hold {value} exactly")
+
+
+def _binary(name: str, description: str, show: Callable[[bytes], str], parse: Callable[[bytes], bytes]) -> DataFormat:
+    return DataFormat(name, description, _same, lambda value: bytes(_expect(value, bytes, bytearray)), show, parse)
+
+
+def _number(name: str, code: str, kind: type) -> DataFormat:
+    layout = struct.Struct(f">{code}")
+
+    def decode(data: bytes) -> Any:
+        if len(data) != layout.size:
+            raise ValueError(f"expected {layout.size} bytes, got {len(data)}")
+        return layout.unpack(data)[0]
+
+    def encode(value: Any) -> bytes:
+        try:
+            data = layout.pack(_expect(value, kind, int))
+            if isinstance(value, int) and decode(data) != value:
+                raise OverflowError
+        except (struct.error, OverflowError):
+            raise ValueError(f"{value} does not fit {layout.size * 8} bits") from None
+        return data
+
+    def show(data: bytes) -> Any:
+        value = decode(data)
+        return _json_value(_shortest_float(value, data) if code == "f" else value)
+
+    def parse(text: bytes) -> bytes:
+        try:
+            value = kind(text)
+        except ValueError:
+            raise ValueError(f"{excerpt(text.decode(errors='replace'))!r} is not such a number") from None
+        if kind is float and math.isinf(value) and b"inf" not in text.lower():
+            raise ValueError(f"{text.decode()} does not fit {layout.size * 8} bits")
+        return encode(value)
+
+    what = "integer" if kind is int else "floating-point number"
+    return DataFormat(name, f"A {layout.size * 8}-bit {what}, big-endian", decode, encode, show, parse)
+
+
+def _shortest_float(value: float, data: bytes) -> float:
+    """The number with the fewest digits that has these 32 bits: 0.1, not 0.10000000149011612."""
+    for digits in range(1, 10):
+        short = float(f"{value:.{digits}g}")
+        if abs(short) <= 3.4028235e38 and struct.pack(">f", short) == data:
+            return short
+    return value
+
+
+def _decode_boolean(data: bytes) -> bool:
+    if data not in (b"\0", b"\1"):
+        raise ValueError("expected one byte, 0 or 1")
+    return data == b"\1"
+
+
+def _parse_boolean(text: bytes) -> bytes:
+    word = text.strip().lower()
+    if word not in (b"true", b"false"):
+        raise ValueError("expected true or false")
+    return bytes([word == b"true"])
+
+
+def _decode_uuid(data: bytes) -> uuid.UUID:
+    return uuid.UUID(data.decode())
+
+
+_TABLE: Final = (
+    DataFormat(
+        "json", "JSON without a schema", msgspec.json.decode, msgspec.json.encode, exact_json.loads, _valid_json
+    ),
+    DataFormat(
+        "text",
+        "UTF-8 text",
+        bytes.decode,
+        lambda value: _expect(value, str).encode(),
+        bytes.decode,
+        lambda text: text.decode().encode(),
+    ),
+    _binary("bytes", "The bytes as they are", _json_value, _same),
+    _binary("hex", "Bytes as hexadecimal digits", bytes.hex, lambda text: bytes.fromhex(text.decode())),
+    _binary("base64", "Bytes as Base64", _json_value, lambda text: base64.b64decode(text.strip(), validate=True)),
+    _number("short", "h", int),
+    _number("int", "i", int),
+    _number("long", "q", int),
+    _number("float", "f", float),
+    _number("double", "d", float),
+    DataFormat(
+        "boolean",
+        "One byte, 0 or 1",
+        _decode_boolean,
+        lambda value: bytes([_expect(value, bool)]),
+        _decode_boolean,
+        _parse_boolean,
+    ),
+    DataFormat(
+        "uuid",
+        "A UUID as text",
+        _decode_uuid,
+        lambda value: str(_expect(value, uuid.UUID)).encode(),
+        lambda data: str(_decode_uuid(data)),
+        lambda text: str(_decode_uuid(text.strip())).encode(),
+    ),
+    DataFormat(
+        "msgpack",
+        "MessagePack",
+        msgspec.msgpack.decode,
+        msgspec.msgpack.encode,
+        lambda data: _json_value(msgspec.msgpack.decode(data)),
+        lambda text: msgspec.msgpack.encode(exact_json.loads(text), enc_hook=_msgpack_number),
+    ),
+    DataFormat("avro", "Avro, with a schema in the registry", schema_type="AVRO"),
+    DataFormat("protobuf", "Protobuf, with a schema in the registry", schema_type="PROTOBUF"),
+    DataFormat("json-schema", "JSON, with a JSON Schema in the registry", schema_type="JSON"),
+)
+
+FORMATS: Final = {each.name: each for each in _TABLE}
+ALIASES: Final = {"string": "text", "integer": "int", "jsonschema": "json-schema"}
+
+
+def format_named(name: str) -> DataFormat:
+    """Raises ConfigError for an unknown name."""
+    found = FORMATS.get(ALIASES.get(name.lower(), name.lower()))
+    if found is None:
+        raise ConfigError(f"unknown format {excerpt(name)!r}; the formats are {', '.join(FORMATS)}")
+    return found

@@ -1,0 +1,172 @@
+"""Requests to a registry with a cache, failover and back-off. It knows nothing of schemas.
+
+A request runs on a thread of its own, so a registry that hangs delays the caller by `BLOCK_S` at most. The caller
+then gets RegistryUnavailable, keeps its consumer group or transaction alive, and finds the result on a later call.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import threading
+from collections import OrderedDict
+from collections.abc import Callable, Hashable, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final, TypeVar
+
+from moldau.core.base.errors import MoldauError
+from moldau.serialization.errors import RegistryUnavailable
+from moldau.serialization.registry_client import RegistryClient, RegistryRejected, RegistryUnreachable
+from moldau.serialization.settings import SerializerSettings
+
+logger = logging.getLogger("moldau.registry")
+
+BLOCK_S: Final = 2.0
+_POLL_S: Final = 0.1  # the delay that callers are told while a request is running
+_MISSING: Final = (40401, 40402, 40403)  # subject, version, schema
+_FINAL: Final = (409, 413, 422)  # HTTP statuses that say that the request itself is wrong
+_NOTHING: Final = object()
+
+_T = TypeVar("_T")
+
+
+class SchemaNotFound(MoldauError):
+    """No registry has the subject, version or id, and still none had it after a delay."""
+
+
+@dataclass(slots=True)
+class _Lookup:
+    value: Any = _NOTHING
+    error: Exception | None = None
+    valid_until_s: float = -math.inf  # of the error if there is one, else of the value
+    failures: int = 0
+    missing_since_s: float | None = None
+    is_running: bool = False
+    done: threading.Event = field(default_factory=threading.Event)
+
+
+class RegistryLookups:
+    """Thread-safe. `problem` says why the last request failed, and is empty after one that succeeded."""
+
+    def __init__(
+        self, settings: SerializerSettings, clients: Sequence[RegistryClient], now_s: Callable[[], float]
+    ) -> None:
+        self._settings = settings
+        self._clients = list(clients)  # the one that responded last comes first
+        self._now_s = now_s
+        self._lookups: OrderedDict[Hashable, _Lookup] = OrderedDict()
+        self._lock = threading.Lock()
+        self._is_closed = False
+        self.problem = ""
+
+    def get(self, key: Hashable, request: Callable[[RegistryClient], _T], ttl_s: float = math.inf) -> _T:
+        """The cached result of `request`. An expired result is still used while the registry is unavailable.
+
+        Raises RegistryUnavailable, SchemaNotFound, and RegistryRejected for a request that is wrong.
+        """
+        with self._lock:
+            lookup = self._lookups.get(key) or self._add(key)
+            self._lookups.move_to_end(key)
+            is_due = not lookup.is_running and lookup.valid_until_s <= self._now_s()
+            if is_due:
+                lookup.is_running, lookup.done = True, threading.Event()
+                threading.Thread(
+                    target=self._run, args=(lookup, request, ttl_s), name="schema-registry", daemon=True
+                ).start()
+            must_wait = lookup.is_running and (is_due or lookup.value is _NOTHING)
+        if must_wait and not lookup.done.wait(BLOCK_S):
+            with self._lock:
+                if lookup.is_running and not self.problem:
+                    self.problem = f"the schema registry at {self._clients[0].url} has not responded yet"
+        with self._lock:
+            result: _T = self._result(lookup)
+        return result
+
+    def close(self) -> None:
+        self._is_closed = True
+        for client in self._clients:
+            client.close()
+
+    def _add(self, key: Hashable) -> _Lookup:
+        # Writing with one schema takes up to three lookups, which must not evict each other.
+        if len(self._lookups) >= self._settings.cache_size * 3 + 16:
+            self._lookups.popitem(last=False)
+        return self._lookups.setdefault(key, _Lookup())
+
+    def _result(self, lookup: _Lookup) -> Any:
+        error = lookup.error
+        if lookup.value is not _NOTHING and (error is None or isinstance(error, RegistryUnavailable)):
+            return lookup.value
+        if lookup.is_running or error is None:
+            raise RegistryUnavailable(self.problem or "the schema registry has not responded yet", _POLL_S)
+        if isinstance(error, RegistryUnavailable):
+            raise RegistryUnavailable(str(error), max(0.0, lookup.valid_until_s - self._now_s()))
+        raise error.with_traceback(None)
+
+    def _run(self, lookup: _Lookup, request: Callable[[RegistryClient], Any], ttl_s: float) -> None:
+        value, error = _NOTHING, None
+        try:
+            value = self._with_failover(request)
+        except Exception as failure:  # noqa: BLE001 - it is raised in the caller's thread
+            error = failure
+        if self._is_closed:
+            self.close()
+        with self._lock:
+            self._record(lookup, value, error, ttl_s)
+            lookup.is_running = False
+            lookup.done.set()
+
+    def _record(self, lookup: _Lookup, value: Any, error: Exception | None, ttl_s: float) -> None:
+        settings, now_s = self._settings, self._now_s()
+        if isinstance(error, RegistryUnavailable):
+            if not lookup.failures:
+                logger.warning("%s; retrying", error)
+            self.problem = str(error)
+            ttl_s = min(settings.retry_wait_ms << min(lookup.failures, 30), settings.retry_wait_max_ms) / 1000
+            lookup.failures += 1
+        else:
+            if lookup.failures:
+                logger.info("the schema registry is available again")
+            self.problem, lookup.failures = "", 0
+            if error is None:
+                lookup.value, lookup.missing_since_s = value, None
+            else:
+                ttl_s = settings.recheck_ms / 1000
+        if isinstance(error, SchemaNotFound):
+            # A follower may not have read the newest registration yet.
+            if lookup.missing_since_s is None:
+                lookup.missing_since_s = now_s
+            if now_s < lookup.missing_since_s + ttl_s:
+                error = RegistryUnavailable(f"{error}; checking again, because the registry may lag")
+        lookup.error, lookup.valid_until_s = error, now_s + ttl_s
+
+    def _with_failover(self, request: Callable[[RegistryClient], Any]) -> Any:
+        """A schema is missing only if every registry says so: one that is down may be the one that has it."""
+        problems, missing = [], ""
+        for client in self._clients:
+            try:
+                value = request(client)
+            except RegistryUnreachable as error:
+                problems.append(str(error))
+            except RegistryRejected as error:
+                if error.status in _FINAL:
+                    raise
+                if error.code in _MISSING:
+                    missing = str(error)
+                else:
+                    problems.append(_described(client, error))
+            except (KeyError, TypeError, AttributeError):
+                problems.append(f"{client.url} is not a schema registry: its response lacks the expected fields")
+            else:
+                self._clients = [client, *(other for other in self._clients if other is not client)]
+                return value
+        if problems:
+            raise RegistryUnavailable("; ".join(problems))
+        raise SchemaNotFound(missing)
+
+
+def _described(client: RegistryClient, error: RegistryRejected) -> str:
+    text = f"the schema registry at {client.url} responded with HTTP {error.status}: {error}"
+    if error.status == 401:
+        return f"{text}; check basic.auth.user.info (an inherited login is sent only over https or to this machine)"
+    return text

@@ -1,0 +1,220 @@
+"""The schemas of a registry as serializers need them: by id to read, and by subject to write."""
+
+from __future__ import annotations
+
+import math
+import threading
+import time
+from collections.abc import Callable, Sequence
+from functools import cached_property, lru_cache
+from typing import Self, TypeVar
+
+from moldau.core.base.errors import ConfigError
+from moldau.core.base.options import INT_MAX
+from moldau.serialization.compatibility import INCOMPATIBLE, explain_rejection
+from moldau.serialization.errors import InvalidData, RegistryUnavailable, SchemaRejected
+from moldau.serialization.lookups import RegistryLookups, SchemaNotFound
+from moldau.serialization.registry_client import RegisteredSchema, RegistryClient, RegistryRejected, SchemaReference
+from moldau.serialization.schema_decoder import fetch_references
+from moldau.serialization.schemas import ParsedSchema, ReferencedText, parse
+from moldau.serialization.schemas.errors import SchemaError
+from moldau.serialization.settings import SerializerSettings
+
+_T = TypeVar("_T")
+
+
+class CachedSchema:
+    """A registered schema with the texts that it references. `id` is a GUID if it was fetched by one."""
+
+    def __init__(
+        self, schema_id: int | str, registered: RegisteredSchema, referenced: Sequence[ReferencedText]
+    ) -> None:
+        self.id = schema_id
+        self.kind = registered.kind  # AVRO, JSON or PROTOBUF
+        self.registered = registered
+        self.referenced = referenced
+
+    @cached_property
+    def parsed(self) -> ParsedSchema:
+        """Raises ConfigError, for instance if the `schema` extra is missing: the records are not at fault."""
+        try:
+            return parse(self.kind, self.registered.text, self.referenced, strict=False)
+        except SchemaError as error:
+            raise ConfigError(f"cannot use schema {self.id}: {error}") from None
+
+
+class SchemaCache:
+    """Thread-safe. Its methods block for a few seconds at most, and then raise RegistryUnavailable.
+
+    Creating it sends no request. Close it, or use it as a context manager. `clients` replace those of the settings.
+    """
+
+    def __init__(
+        self,
+        settings: SerializerSettings,
+        clients: Sequence[RegistryClient] = (),
+        now_s: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self.settings = settings
+        self._lookups = RegistryLookups(settings, clients or settings.clients(), now_s)
+        self._own = lru_cache(settings.cache_size)(self._parse_own)
+        self._check = lru_cache(settings.cache_size)(_check_compatible)
+
+    @property
+    def problem(self) -> str:
+        """Why the registry is unavailable; empty unless the last request failed."""
+        return self._lookups.problem
+
+    def schema(self, schema_id: int | str) -> CachedSchema:
+        """The schema of an id or GUID. Raises InvalidData if the registry still does not know it after a delay."""
+
+        def fetch(client: RegistryClient) -> CachedSchema:
+            found = client.schema(schema_id) if isinstance(schema_id, int) else client.schema_by_guid(schema_id)
+            return CachedSchema(schema_id, found, fetch_references(client, found))
+
+        if isinstance(schema_id, int) and schema_id > INT_MAX:
+            raise InvalidData(f"{schema_id} is not a schema id: the data was written in another format")
+        try:
+            return self._lookups.get(schema_id, fetch)
+        except SchemaNotFound as error:
+            raise InvalidData(f"the registry does not have schema {schema_id}: {error}") from None
+        except (RegistryRejected, SchemaError) as error:
+            raise ConfigError(f"cannot use schema {schema_id}: {error}") from None
+
+    def latest(self, subject: str) -> CachedSchema:
+        """The latest version, cached for `latest.cache.ttl.sec`. Raises SchemaRejected if there is none."""
+        ttl_s = self.settings.latest_ttl_s if self.settings.latest_ttl_s >= 0 else math.inf
+        try:
+            return self._existing(self._lookups.get(("latest", subject), lambda each: each.version(subject).id, ttl_s))
+        except (SchemaNotFound, RegistryRejected) as error:
+            raise SchemaRejected(f"subject {subject} has no schema to use: {error}") from None
+
+    def schema_to_write(
+        self,
+        topic: str,
+        kind: str,
+        text: str | None,
+        references: Sequence[SchemaReference] = (),
+        *,
+        is_key: bool = False,
+        record_name: str = "",
+    ) -> CachedSchema:
+        """The schema to write with: `text` as it is registered, or the one that the settings select.
+
+        `text` may be None with `use.latest.version` or `use.schema.id`. `record_name` is for the subject name
+        strategy, if it is not the schema's own name. Raises SchemaRejected and other ConfigErrors.
+        """
+        settings, references = self.settings, tuple(references)
+        own = None if text is None else self.parsed(kind, text, references)
+        if settings.schema_id >= 0:
+            return self._check(self._existing(settings.schema_id), kind, own, "id", settings.id_strict)
+        subject = settings.subject(topic, record_name or (own.name if own else ""), is_key=is_key)
+        if settings.use_latest:
+            return self._check(self.latest(subject), kind, own, "latest", settings.latest_strict)
+        if text is None:
+            raise ConfigError(
+                f"no schema to write to {topic} with: give one, or set auto.register.schemas=false and "
+                "use.latest.version=true"
+            )
+        return self._existing(self._id_of(subject, kind, text, references))
+
+    def parsed(self, kind: str, text: str, references: Sequence[SchemaReference] = ()) -> ParsedSchema:
+        """A schema that need not be registered, with registered references. Raises SchemaRejected."""
+        return self._own(kind, text, tuple(references))
+
+    def _parse_own(self, kind: str, text: str, references: tuple[SchemaReference, ...]) -> ParsedSchema:
+        def fetch(client: RegistryClient) -> list[ReferencedText]:
+            return fetch_references(client, RegisteredSchema(-1, kind, text, references))
+
+        try:
+            return parse(kind, text, self._lookups.get(references, fetch) if references else (), strict=False)
+        except (SchemaError, SchemaNotFound, RegistryRejected) as error:
+            raise SchemaRejected(f"invalid {kind} schema: {error}") from None
+
+    def _id_of(self, subject: str, kind: str, text: str, references: tuple[SchemaReference, ...]) -> int:
+        normalize = self.settings.normalize
+
+        def request(client: RegistryClient) -> int:
+            if not self.settings.auto_register:
+                return client.find(subject, text, kind, references, normalize=normalize).id
+            try:
+                return client.register(subject, text, kind, references, normalize=normalize)
+            except RegistryRejected as error:
+                if error.status != INCOMPATIBLE:
+                    raise
+                sentences = explain_rejection(client, [str(error)], subject, text, kind, references)
+                raise RegistryRejected(error.status, error.code, " ".join(sentences).rstrip(".")) from None
+
+        try:
+            return self._lookups.get((subject, kind, text, references), request)
+        except SchemaNotFound:
+            raise SchemaRejected(
+                f"the schema is not registered under {subject}, and auto.register.schemas is false: register it, or "
+                f"set use.latest.version=true. The schema: {text}"
+            ) from None
+        except RegistryRejected as error:
+            if error.status != INCOMPATIBLE:
+                raise SchemaRejected(f"the registry rejected the schema for {subject}: {error}") from None
+            raise SchemaRejected(
+                f"the schema is incompatible with subject {subject}: {error}. "
+                "Change the schema or the subject's compatibility level, or write to another topic"
+            ) from None
+
+    def _existing(self, schema_id: int) -> CachedSchema:
+        """The registry's text is the one to write with: normalization may reorder Protobuf messages."""
+        try:
+            return self.schema(schema_id)
+        except InvalidData as error:
+            raise SchemaRejected(str(error)) from None
+
+    def close(self) -> None:
+        self._lookups.close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+def _check_compatible(
+    chosen: CachedSchema, kind: str, own: ParsedSchema | None, setting: str, is_strict: bool
+) -> CachedSchema:
+    if chosen.kind != kind:
+        raise SchemaRejected(f"schema {chosen.id} is of type {chosen.kind}, not {kind}")
+    try:
+        reasons = chosen.parsed.incompatibilities(own) if own is not None and is_strict else []
+    except SchemaError as error:
+        reasons = [str(error)]
+    if reasons:
+        raise SchemaRejected(
+            f"schema {chosen.id} cannot read the values to write: {'; '.join(reasons)}. "
+            f"{setting}.compatibility.strict=false checks each value instead"
+        )
+    return chosen
+
+
+def wait_for_registry(
+    call: Callable[[], _T],
+    stop: threading.Event | None = None,
+    *,
+    timeout_s: float = math.inf,
+    on_wait: Callable[[RegistryUnavailable], object] | None = None,
+) -> _T:
+    """Repeat `call` while it raises RegistryUnavailable. That is raised once `stop` is set or the time is over.
+
+    `on_wait` is called before each wait, about once a second or more often.
+    """
+    stop = stop or threading.Event()
+    deadline_s = time.monotonic() + timeout_s
+    while True:
+        try:
+            return call()
+        except RegistryUnavailable as error:
+            left_s = deadline_s - time.monotonic()
+            if left_s <= 0:
+                raise
+            if on_wait is not None:
+                on_wait(error)
+            if stop.wait(min(error.retry_after_s, left_s, 1.0)):
+                raise

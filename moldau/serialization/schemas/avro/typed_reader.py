@@ -1,0 +1,314 @@
+"""Reads Avro's binary encoding as Python values, resolving the writer's schema to the reader's.
+
+A pair of schemas is compiled to Python source with one function per record, array and map, which is several times as
+fast as a call per value. Text from a schema enters that source only through `repr` or as a named constant.
+
+Resolution follows the specification, and like Java it compares the names of types only to choose a union's branch.
+A part that cannot be resolved is an error only for the records that contain it. A logical type is converted with the
+writer's unit or scale, so a change from milliseconds to microseconds keeps the value.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable
+from typing import Any, Final, NoReturn
+
+from moldau.serialization.schemas import limits
+from moldau.serialization.schemas.avro import codec, typed_values
+from moldau.serialization.schemas.avro.resolution import PROMOTIONS
+from moldau.serialization.schemas.avro.types import (
+    AvroArray,
+    AvroEnum,
+    AvroField,
+    AvroFixed,
+    AvroMap,
+    AvroRecord,
+    AvroType,
+    AvroUnion,
+    NamedType,
+)
+from moldau.serialization.schemas.errors import SchemaError, excerpt
+from moldau.serialization.schemas.values import ReadOptions, TypedReader, UnionValue
+
+_INLINE_BRANCHES_MAX: Final = 4
+_OTHER_SCHEMA: Final = "it is damaged, or was written with another schema"
+
+# In the generated source, `d` is the data, `p` the position, and `s` a list with the number of empty items left.
+Lines = list[str]
+
+
+def compile_reader(writer: AvroType, reader: AvroType, options: ReadOptions) -> TypedReader:
+    compiler = _ReaderCompiler(options)
+    read = compiler.build(writer, reader)
+    empty_items_max = limits.MAX_EMPTY_ITEMS
+
+    def read_all(data: bytes, start: int) -> Any:
+        try:
+            value, end = read(data, start, [empty_items_max])
+        except (IndexError, struct.error):
+            end = len(data) + 1
+        except UnicodeDecodeError:
+            raise SchemaError(f"a string is not valid UTF-8: {_OTHER_SCHEMA}") from None
+        except RecursionError:
+            raise SchemaError("the value is nested too deeply") from None
+        if end == len(data):
+            return value
+        if end > len(data):
+            raise SchemaError(f"the data ends in the middle of a value: {_OTHER_SCHEMA}")
+        raise SchemaError(f"{len(data) - end} bytes follow the value: {_OTHER_SCHEMA}")
+
+    return read_all
+
+
+def _fail(message: str) -> NoReturn:
+    raise SchemaError(message)
+
+
+def _damaged(what: str) -> NoReturn:
+    raise SchemaError(f"the data has an invalid {what}: {_OTHER_SCHEMA}")
+
+
+def _unconvertible(where: str, logical: str, stored: Any, error: Exception) -> NoReturn:
+    raise SchemaError(f"{where}: {excerpt(stored)} is not a {logical} that Python can hold: {error}") from None
+
+
+def _block(data: bytes, position: int, empty_left: list[int] | None) -> tuple[int, int]:
+    """The number of items in the next block. Those that take no bytes are counted against `empty_left`."""
+    count, position = codec.read_long(data, position)
+    if count < 0:
+        count, position = -count, codec.read_long(data, position)[1]
+    if empty_left is not None:
+        empty_left[0] -= count
+    if count > len(data) - position if empty_left is None else empty_left[0] < 0:
+        _damaged("number of items")
+    return count, position
+
+
+def _indented(lines: Lines) -> Lines:
+    return [f" {line}" for line in lines]
+
+
+def _varint(target: str, bits: int = 64) -> Lines:
+    return [
+        "n = d[p]; p += 1",
+        "if n > 127:",
+        " n &= 127; b = d[p]; p += 1; k = 7",
+        " while b > 127:",
+        "  n |= (b & 127) << k; b = d[p]; p += 1; k += 7",
+        "  if k > 63: damaged('number')",
+        " n |= b << k",
+        f" if n >> {bits}: damaged('number')",
+        f"{target} = (n >> 1) ^ -(n & 1)",
+    ]
+
+
+def _sized(target: str, suffix: str) -> Lines:
+    """A slice beyond the end is short, but the position then shows it."""
+    return [*_varint("n", 32), "if n < 0: damaged('length')", f"{target} = d[p:p + n]{suffix}; p += n"]
+
+
+class _ReaderCompiler:
+    def __init__(self, options: ReadOptions) -> None:
+        self._options = options
+        self._source: Lines = []
+        self._functions: dict[tuple[int, int, bool], str] = {}
+        self._names: dict[str, Any] = {
+            "fail": _fail,
+            "damaged": _damaged,
+            "unconvertible": _unconvertible,
+            "block": _block,
+            "UnionValue": UnionValue,
+            "read_float": struct.Struct("<f").unpack_from,
+            "read_double": struct.Struct("<d").unpack_from,
+        }
+
+    def build(self, writer: AvroType, reader: AvroType) -> Callable[[bytes, int, list[int]], tuple[Any, int]]:
+        name = self._function(writer, reader, "the value", raw=not self._options.logical_types)
+        exec(compile("\n".join(self._source), "<avro reader>", "exec"), self._names)
+        return self._names[name]  # type: ignore[no-any-return]
+
+    def _constant(self, value: Any) -> str:
+        name = f"c{len(self._names)}"
+        self._names[name] = value
+        return name
+
+    def _function(self, writer: AvroType, reader: AvroType, where: str, *, raw: bool) -> str:
+        """The name of a function that reads one value. `raw`: without logical types."""
+        key = id(writer), id(reader), raw
+        if key in self._functions:
+            return self._functions[key]
+        if len(self._functions) >= limits.MAX_COMPARISONS:
+            raise SchemaError(f"the schemas are too large: over {limits.MAX_COMPARISONS:,} pairs of types")
+        name = self._functions[key] = f"f{len(self._functions)}"
+        match writer, reader:
+            case AvroRecord(), AvroRecord():
+                body = self._record(writer, reader, raw)
+            case AvroArray(), AvroArray():
+                item = [*self._value(writer.items, reader.items, "x", where, raw), "v.append(x)"]
+                body = _blocks("[]", item, "s" if _is_empty(writer.items, {}) else "None")
+            case AvroMap(), AvroMap():
+                item = [*_sized("y", ".decode()"), *self._value(writer.values, reader.values, "x", where, raw)]
+                body = _blocks("{}", [*item, "v[y] = x"], "None")
+            case _:
+                body = self._value(writer, reader, "v", where, raw)
+        self._source += [f"def {name}(d, p, s):", *_indented(body), " return v, p"]
+        return name
+
+    def _value(self, writer: AvroType, reader: AvroType, target: str, where: str, raw: bool) -> Lines:
+        """Statements that read one value into the variable `target`."""
+        if isinstance(writer, AvroUnion):
+            return self._union(writer, reader, target, where, raw)
+        if isinstance(reader, AvroUnion):
+            branch = _branch_for(writer, reader)
+            if branch is None:
+                return _mismatch(writer, reader, target, where)
+            lines = self._value(writer, branch, target, where, raw)
+            others = [each for each in reader.branches if each.kind != "null"]
+            if self._options.tag_unions and len(others) > 1 and branch.kind != "null":
+                lines.append(f"{target} = UnionValue({branch.label!r}, {target})")
+            return lines
+        if not _is_readable(writer, reader):
+            return _mismatch(writer, reader, target, where)
+        if isinstance(writer, AvroRecord | AvroArray | AvroMap):
+            return [f"{target}, p = {self._function(writer, reader, where, raw=raw)}(d, p, s)"]
+        if isinstance(writer, AvroEnum) and isinstance(reader, AvroEnum):
+            return self._enum(writer, reader, target, where)
+        lines = _scalar(writer, reader, target)
+        if not raw and typed_values.family(reader):
+            source = writer if typed_values.family(writer) else reader
+            lines += [
+                f"try: {target} = {self._constant(typed_values.loader(source))}({target})",
+                "except (ValueError, OverflowError) as e:",
+                " if p > len(d): raise IndexError",
+                f" unconvertible({where!r}, {source.logical!r}, {target}, e)",
+            ]
+        return lines
+
+    def _union(self, writer: AvroUnion, reader: AvroType, target: str, where: str, raw: bool) -> Lines:
+        lines = _varint("n")
+        if len(writer.branches) > _INLINE_BRANCHES_MAX:
+            table = self._constant(None)
+            functions = [self._function(branch, reader, where, raw=raw) for branch in writer.branches]
+            self._source.append(f"{table} = ({', '.join(f'lambda *a: {each}(*a)' for each in functions)})")
+            return [
+                *lines,
+                f"if not 0 <= n < {len(functions)}: damaged('union branch')",
+                f"{target}, p = {table}[n](d, p, s)",
+            ]
+        lines.append(f"if not 0 <= n < {len(writer.branches)}: damaged('union branch')")
+        for index, branch in enumerate(writer.branches):
+            lines += [f"elif n == {index}:", *_indented(self._value(branch, reader, target, where, raw))]
+        return lines
+
+    def _enum(self, writer: AvroEnum, reader: AvroEnum, target: str, where: str) -> Lines:
+        known = set(reader.symbols)
+        symbols = [symbol if symbol in known else reader.default for symbol in writer.symbols]
+        lines = [
+            *_varint("n"),
+            f"if not 0 <= n < {len(symbols)}: damaged('enum symbol')",
+            f"{target} = {self._constant(symbols)}[n]",
+        ]
+        if None in symbols:
+            problems = [f"{where}: the reader's enum has no symbol {excerpt(each)}" for each in writer.symbols]
+            lines.append(f"if {target} is None: fail({self._constant(problems)}[n])")
+        return lines
+
+    def _record(self, writer: AvroRecord, reader: AvroRecord, raw: bool) -> Lines:
+        written = {field.name for field in writer.fields}
+        own = {field.name: (index, field) for index, field in enumerate(reader.fields)}
+        targets = {name: own[name] for name in own if name in written}
+        for index, field in own.values():
+            alias = next((name for name in field.aliases if name in written and name not in targets), None)
+            if field.name not in written and alias is not None:
+                targets[alias] = index, field
+        lines: Lines = []
+        for source in writer.fields:
+            if source.name in targets:
+                index, field = targets[source.name]
+                lines += self._value(source.type, field.type, f"v{index}", _place(reader, field), raw)
+            else:
+                lines += self._value(source.type, source.type, "x", _place(writer, source), True)
+        found = {index for index, _ in targets.values()}
+        for index, field in own.values():
+            if index not in found:
+                lines += self._default(field, f"v{index}", _place(reader, field), raw)
+        return [*lines, f"v = {{{', '.join(f'{field.name!r}: v{index}' for index, field in own.values())}}}"]
+
+    def _default(self, field: AvroField, target: str, where: str, raw: bool) -> Lines:
+        """The default is decoded for each record, so that records do not share a list or dict."""
+        try:
+            stored = codec.default_bytes(field) if field.has_default else None
+        except (codec.AvroValueMismatch, ValueError):
+            stored = None
+        if stored is None:
+            problem = f"{where}: the data has no such field, and the reader's schema has no valid default for it"
+            return [f"{target} = fail({problem!r})"]
+        read = self._function(field.type, field.type, where, raw=raw)
+        return [f"{target} = {read}({self._constant(stored)}, 0, s)[0]"]
+
+
+def _place(record: AvroRecord, field: AvroField) -> str:
+    return excerpt(f"{record.name.short}.{field.name}", 120)
+
+
+def _blocks(empty: str, item: Lines, empty_left: str) -> Lines:
+    count = f"c, p = block(d, p, {empty_left})"
+    return [f"v = {empty}", count, "while c:", " for _ in range(c):", *_indented(_indented(item)), f" {count}"]
+
+
+def _scalar(writer: AvroType, reader: AvroType, target: str) -> Lines:
+    match writer.kind:
+        case "null":
+            return [f"{target} = None"]
+        case "boolean":
+            return ["n = d[p]; p += 1", "if n > 1: damaged('boolean')", f"{target} = n == 1"]
+        case "int" | "long":
+            lines = _varint(target, 32 if writer.kind == "int" else 64)
+            return [*lines, f"{target} = float({target})"] if reader.kind in ("float", "double") else lines
+        case "float" | "double":
+            return [f"{target} = read_{writer.kind}(d, p)[0]; p += {4 if writer.kind == 'float' else 8}"]
+    if isinstance(writer, AvroFixed):
+        return [f"{target} = d[p:p + {writer.size:d}]; p += {writer.size:d}"]
+    return _sized(target, ".decode()" if reader.kind == "string" else "")
+
+
+def _mismatch(writer: AvroType, reader: AvroType, target: str, where: str) -> Lines:
+    offered = reader.branches if isinstance(reader, AvroUnion) else [reader]
+    expected = excerpt(" or ".join(each.logical or each.label for each in offered), 200)
+    problem = f"{where}: the data has {excerpt(writer.logical or writer.label)}, and the reader expects {expected}"
+    return [f"{target} = fail({problem!r})"]
+
+
+def _is_readable(writer: AvroType, reader: AvroType) -> bool:
+    families = typed_values.family(writer), typed_values.family(reader)
+    if all(families):  # the writer's conversion gives the reader's Python type, however either is stored
+        return families[0] == families[1] and (writer.kind == "string") == (reader.kind == "string")
+    if isinstance(writer, AvroFixed) and isinstance(reader, AvroFixed):
+        return writer.size == reader.size
+    return writer.kind == reader.kind or writer.kind in PROMOTIONS.get(reader.kind, ())
+
+
+def _branch_for(writer: AvroType, reader: AvroUnion) -> AvroType | None:
+    """The same type if the union has it, else the first that it can be promoted to."""
+    if writer in reader.branches:
+        return writer
+    readable = [branch for branch in reader.branches if _is_readable(writer, branch)]
+    if isinstance(writer, NamedType):
+        named = [branch for branch in readable if isinstance(branch, NamedType)]
+        matches = [branch for branch in named if branch.name == writer.name or writer.name in branch.aliases]
+        matches += [branch for branch in named if branch.name.short == writer.name.short]
+        # An optional value has one type to choose from, so its name matters as little as outside a union.
+        is_optional = sum(branch.kind != "null" for branch in reader.branches) == 1
+        return next(iter(matches or (readable if is_optional else ())), None)
+    return min(readable, key=lambda branch: branch.kind != writer.kind, default=None)
+
+
+def _is_empty(type_: AvroType, known: dict[int, bool]) -> bool:
+    """Whether a value takes no bytes."""
+    if isinstance(type_, AvroRecord):
+        if id(type_) not in known:
+            known[id(type_)] = False
+            known[id(type_)] = all(_is_empty(field.type, known) for field in type_.fields)
+        return known[id(type_)]
+    return type_.kind == "null" or (isinstance(type_, AvroFixed) and not type_.size)

@@ -1,0 +1,145 @@
+"""Avro's logical types as Python values, and back."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from functools import partial
+from typing import Any, Final
+from uuid import UUID
+
+from moldau.serialization.schemas import values
+from moldau.serialization.schemas.avro import codec
+from moldau.serialization.schemas.avro.types import AvroFixed, AvroType
+
+_NANOS: Final = {"millis": 1_000_000, "micros": 1000, "nanos": 1}
+_EPOCH_DAY: Final = date(1970, 1, 1).toordinal()
+_DAY_MICROS: Final = 86_400_000_000
+
+Conversion = Callable[[Any], Any]
+
+
+def family(type_: AvroType) -> str | None:
+    """The logical type without its unit; None where values stay as they are stored."""
+    name = type_.logical
+    if name is None or name == "duration":
+        return None
+    kind, _, unit = name.rpartition("-")
+    return kind if unit in _NANOS else name
+
+
+def loader(type_: AvroType) -> Conversion:
+    """Converts stored values of a type that has a family. It raises ValueError or OverflowError."""
+    match family(type_):
+        case "date":
+            return lambda days: date.fromordinal(days + _EPOCH_DAY)
+        case "uuid":
+            return (lambda data: UUID(bytes=data)) if isinstance(type_, AvroFixed) else UUID
+        case "decimal":
+            return partial(values.decimal_of, scale=type_.properties.get("scale", 0))
+        case "big-decimal":
+            return _load_big_decimal
+        case "time":
+            return partial(_load_time, _unit(type_) // 1000)
+        case kind:
+            epoch = values.EPOCH if kind == "timestamp" else values.LOCAL_EPOCH
+            micros = _unit(type_) // 1000
+            if not micros:
+                return partial(values.datetime_of, epoch=epoch)
+            tick = timedelta(0, 0, micros)
+            return lambda ticks: epoch + tick * ticks
+
+
+def storer(type_: AvroType) -> Conversion:
+    """The reverse. Its ValueError says what was expected. An int is taken as the stored form of a date or time."""
+    match family(type_):
+        case "date":
+            return _store_date
+        case "uuid":
+            return partial(_store_uuid, isinstance(type_, AvroFixed))
+        case "decimal":
+            return _decimal_storer(type_)
+        case "big-decimal":
+            return _store_big_decimal
+        case "time":
+            return partial(_store_time, _unit(type_))
+        case kind:
+            return partial(_store_timestamp, _unit(type_), kind == "timestamp")
+
+
+def _unit(type_: AvroType) -> int:
+    return _NANOS[str(type_.logical).rpartition("-")[2]]
+
+
+def _load_time(unit_micros: int, ticks: int) -> time:
+    if not 0 <= ticks * unit_micros < _DAY_MICROS:
+        raise ValueError("it is not within a day")
+    return (values.LOCAL_EPOCH + timedelta(0, 0, ticks * unit_micros)).time()
+
+
+def _load_big_decimal(data: bytes) -> Decimal:
+    unscaled, position = codec.read_bytes(data, 0)
+    return values.decimal_of(unscaled, codec.read_long(data, position)[0])
+
+
+def _store_big_decimal(value: Any) -> bytes:
+    number, out = values.as_decimal(value), bytearray()
+    scale = values.scale_of(number)
+    codec.write_bytes(values.twos_complement(values.unscaled_of(number, scale)), out)
+    codec.write_long(scale, out)
+    return bytes(out)
+
+
+def _decimal_storer(type_: AvroType) -> Conversion:
+    precision, scale = type_.properties["precision"], type_.properties.get("scale", 0)
+
+    def store(value: Any) -> bytes:
+        number = values.as_decimal(value)
+        if number and number.adjusted() >= precision - scale:
+            raise ValueError(f"a Decimal with at most {precision - scale} digits before the point")
+        whole = values.unscaled_of(number, scale)
+        if isinstance(type_, AvroFixed):
+            return whole.to_bytes(type_.size, "big", signed=True)
+        return values.twos_complement(whole)
+
+    return store
+
+
+def _store_date(value: Any) -> int:
+    if type(value) is int:
+        return value
+    if not isinstance(value, date) or isinstance(value, datetime):
+        raise ValueError("a date")
+    return value.toordinal() - _EPOCH_DAY
+
+
+def _store_uuid(as_bytes: bool, value: Any) -> bytes | str:
+    try:
+        found = value if isinstance(value, UUID) else UUID(value)
+    except (ValueError, TypeError, AttributeError):
+        raise ValueError("a UUID") from None
+    return found.bytes if as_bytes else str(found)
+
+
+def _store_time(unit: int, value: Any) -> int:
+    if type(value) is int:
+        return value
+    if not isinstance(value, time) or value.tzinfo is not None:
+        raise ValueError("a time without a time zone")
+    return _ticks(values.nanos_of(datetime.combine(values.LOCAL_EPOCH, value)), unit)
+
+
+def _store_timestamp(unit: int, is_aware: bool, value: Any) -> int:
+    if type(value) is int:
+        return value
+    if not isinstance(value, datetime) or (value.utcoffset() is not None) != is_aware:
+        raise ValueError(f"a datetime {'with' if is_aware else 'without'} a time zone")
+    return _ticks(values.nanos_of(value), unit)
+
+
+def _ticks(nanos: int, unit: int) -> int:
+    ticks, rest = divmod(nanos, unit)
+    if rest:
+        raise ValueError(f"whole {'milli' if unit > 1000 else 'micro'}seconds (round it, or use a finer type)")
+    return ticks

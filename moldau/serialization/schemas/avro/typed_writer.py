@@ -1,0 +1,105 @@
+"""Writes Python values in Avro's binary encoding. It differs from the writer of JSON values in scalars and unions."""
+
+from __future__ import annotations
+
+import math
+from functools import partial
+from typing import Any, Final
+
+from moldau.serialization.schemas.avro import typed_values
+from moldau.serialization.schemas.avro.codec import (
+    WRITERS,
+    AvroCodec,
+    AvroValueMismatch,
+    ValueWriter,
+    write_converted,
+    write_fixed,
+    write_long,
+)
+from moldau.serialization.schemas.avro.types import AvroArray, AvroFixed, AvroRecord, AvroType, AvroUnion
+from moldau.serialization.schemas.errors import excerpt
+from moldau.serialization.schemas.values import UnionValue, check_real
+
+# The branches that are the natural form of a Python type. They are tried before the others.
+_NATURAL: Final[dict[type, tuple[str, ...]]] = {
+    int: ("int", "long"),
+    float: ("double",),
+    str: ("string", "enum"),
+    bytes: ("bytes", "fixed"),
+}
+
+
+class TypedAvroWriter(AvroCodec):
+    """Only `encode` is for Python values."""
+
+    def _make_writer(self, type_: AvroType) -> ValueWriter:
+        if isinstance(type_, AvroArray):
+            return write_converted(super()._make_writer(type_), _as_list)
+        if type_.kind not in WRITERS and not isinstance(type_, AvroFixed):
+            return super()._make_writer(type_)
+        plain = write_fixed(type_) if isinstance(type_, AvroFixed) else WRITERS[type_.kind]
+        if typed_values.family(type_):
+            return write_converted(plain, typed_values.storer(type_))
+        if type_.kind in ("float", "double"):
+            return write_converted(plain, partial(_as_real, 64 if type_.kind == "double" else 32))
+        return write_converted(plain, _as_bytes) if type_.kind in ("bytes", "fixed") else plain
+
+    def _union_writer(self, union: AvroUnion) -> ValueWriter:
+        branches = [(index, branch, self._writer(branch)) for index, branch in enumerate(union.branches)]
+        by_label = {each[1].label: [each] for each in branches}
+        nulls = by_label.get("null", [])
+        others = [each for each in branches if each[1].kind != "null"]
+        by_type = {
+            kind: sorted(others, key=lambda each: each[1].kind not in natural or bool(each[1].logical))
+            for kind, natural in _NATURAL.items()
+        }
+        by_type[type(None)] = nulls
+        wanted = excerpt(" or ".join(by_label), 300)
+
+        def write(value: Any, out: bytearray) -> None:
+            if type(value) is UnionValue:
+                candidates, value = by_label.get(value.branch, []), value.value
+            elif len(others) > 1 and isinstance(value, dict):
+                candidates = sorted(others, key=lambda each: _distance(each[1], value))
+            else:
+                candidates = by_type.get(type(value), others)
+            start = len(out)
+            for index, _, writer in candidates:
+                write_long(index, out)
+                try:
+                    return writer(value, out)
+                except AvroValueMismatch:
+                    if len(candidates) == 1:
+                        raise
+                    del out[start:]
+            raise AvroValueMismatch(wanted, value)
+
+        return write
+
+
+def _distance(branch: AvroType, value: dict[str, Any]) -> float:
+    """The record whose fields are closest to the keys is tried first, a map last."""
+    if not isinstance(branch, AvroRecord):
+        return math.inf
+    return len({field.name for field in branch.fields}.symmetric_difference(value))
+
+
+def _as_list(value: Any) -> Any:
+    return list(value) if isinstance(value, tuple | set | frozenset) else value
+
+
+def _as_bytes(value: Any) -> bytes:
+    if not isinstance(value, bytes | bytearray | memoryview):
+        raise ValueError("bytes")
+    return bytes(value)
+
+
+def _as_real(bits: int, value: Any) -> Any:
+    if type(value) is int:
+        try:
+            check_real(value, bits)
+        except ValueError:
+            raise ValueError(f"a number that fits a floating-point number of {bits} bits") from None
+    elif isinstance(value, str):
+        raise ValueError("a number")
+    return value

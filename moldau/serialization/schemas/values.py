@@ -1,0 +1,133 @@
+"""The Python values that typed readers return and typed writers accept. Nothing is rounded or truncated.
+
+    Python               Avro                       Protobuf
+    dict                 record, map                message (a field with presence that is not set is None), map
+    list                 array                      repeated field
+    str                  string, enum               string, enum (an unknown number stays an int)
+    bytes                bytes, fixed               bytes
+    Decimal              decimal, big-decimal       confluent.type.Decimal
+    datetime in UTC      timestamp-*                google.protobuf.Timestamp
+    naive datetime       local-timestamp-*
+    date, time           date, time-*               google.type.Date, google.type.TimeOfDay
+    timedelta                                       google.protobuf.Duration
+    UUID                 uuid
+    the inner value      union                      google.protobuf wrappers, Struct, Value, ListValue
+
+JSON Schema has JSON's values; a number that a double cannot hold is a Decimal. Its writer also accepts the types above
+and writes their usual text, except that a Decimal is a number.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
+from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal
+from typing import Any, Final, NamedTuple
+
+from moldau.serialization.schemas import limits
+
+TypedReader = Callable[[bytes, int], Any]  # (data, where the payload starts) -> value; raises SchemaError
+
+EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+LOCAL_EPOCH: Final = datetime(1970, 1, 1)
+_EXACT: Final = Context(prec=MAX_PREC, Emax=MAX_EMAX, Emin=MIN_EMIN)
+
+
+class ReadOptions(NamedTuple):
+    """Each format uses those that apply to it."""
+
+    schema: Any = None  # Avro: the reader's parsed schema
+    tag_unions: bool = False  # Avro
+    logical_types: bool = True  # Avro
+    validate: bool = False  # JSON Schema
+
+
+class UnionValue(NamedTuple):
+    """A value of an Avro union with its branch: the full name of a named type, else the type, such as "long"."""
+
+    branch: str
+    value: Any
+
+
+class NanoDatetime(datetime):
+    """A datetime that also has `nanosecond`, 1 to 999. It computes as a datetime, and is written back exactly."""
+
+    nanosecond = 0
+
+
+class NanoTimedelta(timedelta):
+    """The same for a timedelta."""
+
+    nanosecond = 0
+
+
+def datetime_of(nanos: int, epoch: datetime = EPOCH) -> datetime:
+    """Raises OverflowError outside the years 1 to 9999."""
+    micros, rest = divmod(nanos, 1000)
+    moment = epoch + timedelta(0, 0, micros)
+    if not rest:
+        return moment
+    exact = NanoDatetime.combine(moment.date(), moment.timetz())
+    exact.nanosecond = rest
+    return exact
+
+
+def timedelta_of(nanos: int) -> timedelta:
+    micros, rest = divmod(nanos, 1000)
+    if not rest:
+        return timedelta(0, 0, micros)
+    exact = NanoTimedelta(0, 0, micros)
+    exact.nanosecond = rest
+    return exact
+
+
+def nanos_of(value: datetime | timedelta) -> int:
+    """A duration, or the time since the epoch, in nanoseconds."""
+    span = value - (LOCAL_EPOCH if value.utcoffset() is None else EPOCH) if isinstance(value, datetime) else value
+    rest: int = getattr(value, "nanosecond", 0)
+    return ((span.days * 86_400 + span.seconds) * 1_000_000 + span.microseconds) * 1000 + rest
+
+
+def check_real(value: float, bits: int) -> None:
+    """Raises ValueError on overflow, and for an int that would lose digits. A float becomes the nearest of its type."""
+    code = "<f" if bits == 32 else "<d"
+    try:
+        if struct.unpack(code, struct.pack(code, value))[0] == value or isinstance(value, float):
+            return
+    except (OverflowError, struct.error):
+        pass
+    raise ValueError(f"a floating-point number of {bits} bits cannot hold it")
+
+
+def decimal_of(unscaled: bytes, scale: int) -> Decimal:
+    """From a big-endian two's complement. Raises OverflowError if it is too long."""
+    if len(unscaled) * 2 > limits.MAX_DECIMAL_DIGITS or abs(scale) > limits.MAX_DECIMAL_DIGITS:
+        raise OverflowError(f"a decimal has more than {limits.MAX_DECIMAL_DIGITS:,} digits")
+    return Decimal(int.from_bytes(unscaled, "big", signed=True)).scaleb(-scale, _EXACT)
+
+
+def as_decimal(value: Any) -> Decimal:
+    """Raises ValueError with what was expected."""
+    if isinstance(value, bool) or not isinstance(value, Decimal | int | float):
+        raise ValueError("a Decimal")
+    number = Decimal(str(value)) if isinstance(value, float) else Decimal(value)
+    if not number.is_finite() or abs(number.adjusted()) > limits.MAX_DECIMAL_DIGITS:
+        raise ValueError(f"a finite Decimal of at most {limits.MAX_DECIMAL_DIGITS:,} digits")
+    return number
+
+
+def scale_of(number: Decimal) -> int:
+    return -int(number.as_tuple().exponent)
+
+
+def unscaled_of(number: Decimal, scale: int) -> int:
+    """Raises ValueError if digits would be lost."""
+    shifted = number.scaleb(scale, _EXACT)
+    if shifted != shifted.to_integral_value():
+        raise ValueError(f"a Decimal with at most {scale} decimal places")
+    return int(shifted)
+
+
+def twos_complement(whole: int) -> bytes:
+    return whole.to_bytes((whole if whole >= 0 else ~whole).bit_length() // 8 + 1, "big", signed=True)

@@ -1,0 +1,168 @@
+"""Python values from and to Confluent's wire format. `schemas.values` lists their types.
+
+Calls raise InvalidData, RegistryUnavailable or ConfigError; the package docstring says what each means.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any, NamedTuple
+
+from moldau.core.base.errors import ConfigError
+from moldau.serialization.errors import InvalidData, SchemaRejected
+from moldau.serialization.registry_client import SchemaReference
+from moldau.serialization.schema_cache import CachedSchema, SchemaCache
+from moldau.serialization.schemas.errors import SchemaError
+from moldau.serialization.schemas.values import ReadOptions, TypedReader
+from moldau.serialization.wire_format import ID_BYTES, Headers, frame, prefix
+
+
+class TypedValue(NamedTuple):
+    value: Any
+    schema: CachedSchema  # the writer's
+    message_name: str  # the full name of a Protobuf message; empty for the other formats
+
+
+class RegistryDeserializer:
+    """Reads the keys or values of one kind: AVRO, PROTOBUF or JSON. Null stays None.
+
+    `reader_schema`: an Avro schema that every writer's schema is resolved to. `tag_unions`: the value of an Avro union
+    with several branches other than null is a `UnionValue`. `logical_types=False`: Avro values as they are stored.
+    """
+
+    def __init__(
+        self,
+        cache: SchemaCache,
+        kind: str,
+        topic: str = "",
+        *,
+        is_key: bool = False,
+        reader_schema: str | None = None,
+        references: Sequence[SchemaReference] = (),
+        tag_unions: bool = False,
+        logical_types: bool = True,
+    ) -> None:
+        if reader_schema is not None and kind != "AVRO":
+            raise ConfigError("only Avro has reader schemas")
+        self._cache = cache
+        self._kind = kind
+        self._topic = topic
+        self._is_key = is_key
+        self._reader_schema = reader_schema
+        self._references = references
+        self._options = ReadOptions(None, tag_unions, logical_types, cache.settings.validate_json)
+        self._readers: dict[int | str, tuple[TypedReader, CachedSchema]] = {}
+        self._by_prefix: dict[bytes, TypedReader] = {}
+
+    def __call__(self, data: bytes | None, headers: Headers | None = None) -> Any:
+        if data is None:
+            return None
+        reader = None if headers else self._by_prefix.get(data[:ID_BYTES])
+        if reader is not None:
+            try:
+                return reader(data, ID_BYTES)
+            except SchemaError:
+                pass  # `read` words the error
+        return self.read(data, headers).value
+
+    def read(self, data: bytes, headers: Headers | None = None) -> TypedValue:
+        """The value with its schema."""
+        found = frame(data, headers, is_key=self._is_key)
+        if found is None:
+            start = f"starts with byte 0x{data[0]:02x}" if len(data) >= ID_BYTES else f"has only {len(data)} bytes"
+            raise InvalidData(
+                f"{self._what} has no schema id (unknown magic byte): it {start}, "
+                "so it was not written by a schema registry serializer"
+            )
+        reader, schema = self._readers.get(found.schema) or self._load(found.schema)
+        try:
+            name = schema.parsed.name_in(found.payload) if self._kind == "PROTOBUF" else ""  # type: ignore[attr-defined]
+            return TypedValue(reader(found.payload, 0), schema, name)
+        except SchemaError as error:
+            raise InvalidData(f"{self._what} cannot be read with schema {schema.id}: {error}") from None
+
+    @property
+    def _what(self) -> str:
+        return ("the key" if self._is_key else "the value") + (f" in {self._topic}" if self._topic else "")
+
+    def _load(self, schema_id: int | str) -> tuple[TypedReader, CachedSchema]:
+        schema, options = self._cache.schema(schema_id), self._options
+        if schema.kind != self._kind:
+            raise InvalidData(f"{self._what} has schema {schema_id}, which is of type {schema.kind}, not {self._kind}")
+        if self._reader_schema is not None:
+            options = options._replace(schema=self._cache.parsed("AVRO", self._reader_schema, self._references))
+        try:
+            reader = schema.parsed.typed_reader(options)
+        except SchemaError as error:
+            raise ConfigError(f"cannot use schema {schema_id}: {error}") from None
+        if len(self._readers) >= self._cache.settings.cache_size:
+            self._readers.clear()
+            self._by_prefix.clear()
+        self._readers[schema_id] = reader, schema
+        if isinstance(schema_id, int):
+            self._by_prefix[prefix(schema_id)] = reader
+        return reader, schema
+
+
+class RegistrySerializer:
+    """Writes the keys or values of one topic with one schema, which it registers on first use. None stays null.
+
+    `schema` may be None with `use.latest.version` or `use.schema.id`. `message_name` is the full name of a Protobuf
+    message; the default is the first one of the schema.
+    """
+
+    def __init__(
+        self,
+        cache: SchemaCache,
+        kind: str,
+        topic: str,
+        schema: str | None,
+        references: Sequence[SchemaReference] = (),
+        *,
+        is_key: bool = False,
+        message_name: str = "",
+    ) -> None:
+        self._cache = cache
+        self._kind = kind
+        self._topic = topic
+        self._text = schema
+        self._references = references
+        self._is_key = is_key
+        self._message_name = message_name
+        self._expires = cache.settings.use_latest and cache.settings.latest_ttl_s >= 0
+        self._writer: tuple[CachedSchema, bytes, Callable[[Any], bytes]] | None = None
+
+    def __call__(self, value: Any) -> bytes | None:
+        if value is None:
+            return None
+        writer = self._writer
+        schema, head, write = self._prepared() if writer is None or self._expires else writer
+        try:
+            return head + write(value)
+        except SchemaError as error:
+            what = "key" if self._is_key else "value"
+            raise InvalidData(f"the {what} for {self._topic} does not match schema {schema.id}: {error}") from None
+
+    def prepare(self) -> CachedSchema:
+        """Register or look up the schema now, and return the one that values are written with."""
+        return self._prepared()[0]
+
+    def _prepared(self) -> tuple[CachedSchema, bytes, Callable[[Any], bytes]]:
+        if self._writer is not None and not self._expires:
+            return self._writer
+        cache, name = self._cache, self._message_name
+        schema = cache.schema_to_write(
+            self._topic, self._kind, self._text, self._references, is_key=self._is_key, record_name=name
+        )
+        if self._writer is None or self._writer[0] is not schema:
+            settings = cache.settings
+            is_own = not settings.use_latest and settings.schema_id < 0
+            if is_own and not name and self._text is not None:
+                name = cache.parsed(self._kind, self._text, self._references).name
+            try:
+                # Values are built to match the caller's own schema, but nothing says that they match another.
+                write = schema.parsed.typed_writer(name, validate=settings.validate_json or not is_own)
+            except SchemaError as error:
+                raise SchemaRejected(f"cannot write with schema {schema.id}: {error}") from None
+            self._writer = schema, prefix(int(schema.id)), write
+        return self._writer

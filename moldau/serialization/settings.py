@@ -1,0 +1,268 @@
+"""The settings of Confluent's serializers, with their names and defaults, and the registry clients they describe."""
+
+from __future__ import annotations
+
+import dataclasses
+import difflib
+import os
+import ssl
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final, Self
+from urllib.parse import urlsplit
+
+from moldau.client.net.http_client import parse_base_url
+from moldau.core.base import options
+from moldau.core.base.errors import ConfigError
+from moldau.core.base.options import INT_MAX, option
+from moldau.security.tls.trust import client_context
+from moldau.serialization.registry_client import RegistryClient
+
+REGISTRY_VARIABLE: Final = "MOLDAU_REGISTRY"
+TOPIC, RECORD, TOPIC_RECORD = "TopicNameStrategy", "RecordNameStrategy", "TopicRecordNameStrategy"
+
+_LOOPBACK: Final = frozenset({"localhost", "127.0.0.1", "::1"})
+_OWN_PREFIX: Final = "schema.registry."  # Confluent's clients accept their settings with it and without
+_SSL: Final = "schema.registry.ssl."
+_STRATEGY_PACKAGE: Final = "io.confluent.kafka.serializers.subject."
+# Confluent's other settings start like this. They are claimed, so that they are rejected with the right message.
+_PREFIXES: Final = (
+    *(_OWN_PREFIX, "basic.auth.", "bearer.auth.", "rule.", "use.latest.", "latest.cache.", "specific.avro."),
+    *("specific.protobuf.", "context.name.", "reference.subject.", "key.schema.id.", "value.schema.id."),
+)
+
+
+def _strategy_problem(name: str) -> str | None:
+    if name.removeprefix(_STRATEGY_PACKAGE) in (TOPIC, RECORD, TOPIC_RECORD):
+        return None
+    return f"the strategies are {TOPIC}, {RECORD} and {TOPIC_RECORD}"
+
+
+@dataclass(frozen=True, slots=True, repr=False)  # a repr would show passwords
+class SerializerSettings:
+    """Build it with `parse`."""
+
+    urls: tuple[str, ...] = option(
+        "schema.registry.url", (), doc="The registry's addresses, tried in order. Default: `MOLDAU_REGISTRY`."
+    )
+    credentials_source: str = option(
+        "basic.auth.credentials.source",
+        "URL",
+        choices=("URL", "USER_INFO", "SASL_INHERIT"),
+        doc="Where the login comes from: the URL, `basic.auth.user.info`, or the Kafka client's SASL settings.",
+    )
+    user_info: str = option("basic.auth.user.info", "", secret=True, doc="`USER:PASSWORD`. It implies `USER_INFO`.")
+    token_source: str = option(
+        "bearer.auth.credentials.source", "STATIC_TOKEN", choices=("STATIC_TOKEN",), doc="Where the token comes from."
+    )
+    token: str = option("bearer.auth.token", "", secret=True, doc="A bearer token, in place of a password.")
+    ca_file: str = option(f"{_SSL}ca.location", "", doc="A PEM file of CAs to trust in addition to the system's.")
+    certificate_file: str = option(f"{_SSL}certificate.location", "", doc="A PEM file with the client certificate.")
+    key_file: str = option(f"{_SSL}key.location", "", doc="Its private key, unless that is in the same file.")
+    key_password: str = option(f"{_SSL}key.password", "", secret=True, doc="The password of the private key.")
+    connect_timeout_ms: int = option(
+        "http.connect.timeout.ms", 60_000, at_least=1, at_most=INT_MAX, doc="The longest wait for a connection."
+    )
+    read_timeout_ms: int = option(
+        "http.read.timeout.ms", 60_000, at_least=1, at_most=INT_MAX, doc="The longest wait for a response."
+    )
+    retry_wait_ms: int = option(
+        "retries.wait.ms", 1000, at_least=1, at_most=INT_MAX, doc="The first delay after a failed request. It doubles."
+    )
+    retry_wait_max_ms: int = option(
+        "retries.max.wait.ms", 20_000, at_least=1, at_most=INT_MAX, doc="The longest delay between requests."
+    )
+    recheck_ms: int = option(
+        "missing.schema.recheck.ms",
+        2000,
+        at_least=0,
+        at_most=INT_MAX,
+        doc="How long a schema must stay unknown to the registry before that is an error. Moldau's own setting.",
+    )
+    auto_register: bool = option("auto.register.schemas", True, doc="Register the schema that is written with.")
+    normalize: bool = option("normalize.schemas", False, doc="Normalize schemas to register or look up.")
+    use_latest: bool = option(
+        "use.latest.version", False, doc="Write with the subject's latest version. Needs `auto.register.schemas=false`."
+    )
+    schema_id: int = option(
+        "use.schema.id",
+        -1,
+        at_least=-1,
+        at_most=INT_MAX,
+        doc="Write with the schema of this id. Needs `auto.register.schemas=false`.",
+    )
+    latest_strict: bool = option(
+        "latest.compatibility.strict", True, doc="The latest version must be able to read the writer's own schema."
+    )
+    id_strict: bool = option("id.compatibility.strict", True, doc="The same for the schema of `use.schema.id`.")
+    latest_ttl_s: int = option(
+        "latest.cache.ttl.sec", -1, at_least=-1, at_most=INT_MAX, doc="How long a latest version is cached; -1: always."
+    )
+    key_strategy: str = option(
+        "key.subject.name.strategy",
+        TOPIC,
+        check=_strategy_problem,
+        doc=f"The subject of keys: `{TOPIC}`, `{RECORD}` or `{TOPIC_RECORD}`, or the full name of the Java class.",
+    )
+    value_strategy: str = option(
+        "value.subject.name.strategy", TOPIC, check=_strategy_problem, doc="The same for values."
+    )
+    cache_size: int = option(
+        "max.schemas.per.subject", 1000, at_least=1, at_most=INT_MAX, doc="The number of schemas that are cached."
+    )
+    validate_json: bool = option(
+        "json.fail.invalid.schema", False, doc="Validate every JSON value that is read or written against its schema."
+    )
+    # The Kafka client's settings, if its login and CA are inherited.
+    inherited: Mapping[str, str] = field(default_factory=dict, hash=False)
+
+    @classmethod
+    def parse(
+        cls,
+        given: Mapping[str, Any],
+        client_settings: Mapping[str, Any] | None = None,
+        environ: Mapping[str, str] = os.environ,
+    ) -> Self:
+        """Raises ConfigError, also for an unknown key, and if no registry is named.
+
+        `client_settings` are the Kafka client's, by librdkafka's names. Its login and CA are used for the registry of
+        MOLDAU_REGISTRY, and with SASL_INHERIT.
+        """
+        texts = dict(_renamed(key, _text(value)) for key, value in given.items() if value is not None)
+        texts = _without_store_types(texts)
+        parsed = options.parse(cls, texts)
+        changes: dict[str, Any] = {}
+        if not parsed.urls:
+            changes["urls"] = options.parse_value(environ.get(REGISTRY_VARIABLE, ""), tuple, "LIST")
+        if not parsed.urls or parsed.credentials_source == "SASL_INHERIT":
+            changes["inherited"] = {key: _text(value) for key, value in (client_settings or {}).items()}
+        if parsed.user_info and "basic.auth.credentials.source" not in texts:
+            changes["credentials_source"] = "USER_INFO"
+        parsed = dataclasses.replace(parsed, **changes)
+        parsed._check()
+        return parsed
+
+    def _check(self) -> None:
+        if not self.urls:
+            raise ConfigError(f"no schema registry: set schema.registry.url, or {REGISTRY_VARIABLE} in the environment")
+        for url in self.urls:
+            parse_base_url(url, "schema.registry.url")
+        if self.credentials_source == "USER_INFO" and ":" not in self.user_info:
+            raise ConfigError("basic.auth.user.info must be USER:PASSWORD")
+        if self.user_info and self.credentials_source != "USER_INFO":
+            raise ConfigError("basic.auth.user.info has no effect unless basic.auth.credentials.source is USER_INFO")
+        if self.token and self.credentials_source != "URL":
+            raise ConfigError("set bearer.auth.token or the basic.auth settings, not both")
+        if (self.key_file or self.key_password) and not self.certificate_file:
+            raise ConfigError(f"a private key needs its certificate: set {_SSL}certificate.location")
+        if self.auto_register and (self.use_latest or self.schema_id >= 0):
+            name = "use.latest.version" if self.use_latest else "use.schema.id"
+            raise ConfigError(f"{name} has no effect while schemas are registered: set auto.register.schemas=false")
+        if self.use_latest and self.schema_id >= 0:
+            raise ConfigError("set use.latest.version or use.schema.id, not both")
+
+    def subject(self, topic: str, record_name: str, *, is_key: bool) -> str:
+        """The subject of a topic's keys or values. Raises ConfigError if the strategy needs a name and has none."""
+        part = "key" if is_key else "value"
+        strategy = (self.key_strategy if is_key else self.value_strategy).removeprefix(_STRATEGY_PACKAGE)
+        if strategy == TOPIC:
+            return f"{topic}-{part}"
+        if not record_name:
+            raise ConfigError(
+                f"{part}.subject.name.strategy is {strategy}, so the schema needs a name: "
+                "an Avro record, a Protobuf message, or a JSON Schema with a title"
+            )
+        return record_name if strategy == RECORD else f"{topic}-{record_name}"
+
+    def clients(self) -> list[RegistryClient]:
+        """A client for each URL. It connects on first use. Raises ConfigError if a certificate cannot be loaded."""
+        return [
+            RegistryClient(
+                url,
+                **self._credentials(url),
+                tls=self._tls() if url.lower().startswith("https:") else None,
+                timeout_s=self.read_timeout_ms / 1000,
+                connect_timeout_s=self.connect_timeout_ms / 1000,
+            )
+            for url in self.urls
+        ]
+
+    def _credentials(self, url: str) -> dict[str, Any]:
+        if self.token:
+            return {"token": self.token}
+        if self.credentials_source == "USER_INFO":
+            user, _, password = self.user_info.partition(":")
+            return {"user": user, "password": password}
+        if self.credentials_source == "SASL_INHERIT":  # the user asked for it, so the address is their choice
+            return _sasl_credentials(self.inherited)
+        return inherited_credentials(url, self.inherited)
+
+    def _tls(self) -> ssl.SSLContext:
+        context, path = client_context(), self.ca_file or self.inherited.get("ssl.ca.location", "")
+        try:
+            if path:
+                context.load_verify_locations(path)
+            if path := self.certificate_file:
+                context.load_cert_chain(path, self.key_file or None, lambda: self.key_password)
+        except OSError as error:
+            reason = (
+                "not a PEM file, or the wrong key or password" if isinstance(error, ssl.SSLError) else error.strerror
+            )
+            raise ConfigError(f"cannot load {path} for the schema registry: {reason}") from None
+        return context
+
+
+def is_serializer_setting(key: str) -> bool:
+    """Whether `SerializerSettings.parse` should get this key, in settings that are also for other components."""
+    return key in options.table(SerializerSettings) or key.startswith(_PREFIXES)
+
+
+def inherited_credentials(url: str, client_settings: Mapping[str, str]) -> dict[str, str]:
+    """A Kafka client's login as arguments of RegistryClient, if `url` is https or loopback and has no login itself."""
+    parts = urlsplit(url if "//" in url else f"http://{url}")
+    if parts.username or not (parts.scheme == "https" or parts.hostname in _LOOPBACK):
+        return {}
+    return _sasl_credentials(client_settings)
+
+
+def _sasl_credentials(settings: Mapping[str, str]) -> dict[str, str]:
+    secret = settings.get("sasl.password", "")
+    if not secret:
+        return {}
+    if "OAUTHBEARER" in (settings.get("sasl.mechanism"), settings.get("sasl.mechanisms")):
+        return {"token": secret}
+    return {"user": settings.get("sasl.username", ""), "password": secret}
+
+
+def _text(value: Any) -> str:
+    if isinstance(value, list | tuple):
+        return ",".join(map(str, value))
+    return str(value).lower() if isinstance(value, bool) else str(value)
+
+
+# Java's names for PEM files. Its JKS and PKCS12 stores are not supported.
+_JAVA_NAMES: Final = {
+    f"{_SSL}truststore.location": f"{_SSL}ca.location",
+    f"{_SSL}keystore.location": f"{_SSL}certificate.location",
+}
+_STORE_TYPES: Final = (f"{_SSL}truststore.type", f"{_SSL}keystore.type")
+_PEM_ONLY: Final = "only PEM files are supported; convert the store with keytool or openssl"
+
+
+def _renamed(key: str, text: str) -> tuple[str, str]:
+    rows = options.table(SerializerSettings)
+    for name in (key, key.removeprefix(_OWN_PREFIX), _JAVA_NAMES.get(key, "")):
+        if name in rows or name in _STORE_TYPES:
+            return name, text
+    if key.startswith((f"{_SSL}truststore.", f"{_SSL}keystore.")):
+        raise ConfigError(f"{key}: {_PEM_ONLY}")
+    close = difflib.get_close_matches(key, rows, 1, 0.85)
+    hint = f"did you mean {close[0]}?" if close else "docs/serialization.md lists the settings"
+    raise ConfigError(f"{key} is not a supported serializer setting; {hint}")
+
+
+def _without_store_types(texts: dict[str, str]) -> dict[str, str]:
+    for key in _STORE_TYPES:
+        if texts.pop(key, "PEM").upper() != "PEM":
+            raise ConfigError(f"{key}: {_PEM_ONLY}")
+    return texts

@@ -1,0 +1,68 @@
+"""Confluent's wire format: how a record names its schema.
+
+    | 0 | schema id, 4 bytes, big-endian | payload |        | 1 | GUID, 16 bytes | payload |
+
+The part before the payload may be in a record header instead. A Protobuf payload starts with its message indexes.
+"""
+
+from __future__ import annotations
+
+import uuid
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
+
+import msgspec
+
+from moldau.serialization.errors import InvalidData
+from moldau.serialization.schemas import ParsedSchema, exact_json
+from moldau.serialization.schemas.errors import SchemaError
+
+BY_ID, BY_GUID = 0, 1  # the first byte
+ID_BYTES, GUID_BYTES = 5, 17  # including the first byte
+KEY_HEADER, VALUE_HEADER = "__key_schema_id", "__value_schema_id"
+
+Headers = Mapping[str, bytes | str | None] | Iterable[tuple[str, bytes | str | None]]
+
+
+class SchemaFrame(NamedTuple):
+    """A payload and the id of its schema."""
+
+    schema: int | str  # an id, or a GUID
+    payload: bytes
+
+
+def prefix(schema_id: int) -> bytes:
+    """The bytes that precede a payload of this schema."""
+    return b"\0" + schema_id.to_bytes(4, "big")
+
+
+def frame(data: bytes, headers: Headers | None = None, *, is_key: bool = False) -> SchemaFrame | None:
+    """Split off the schema id that a serializer added; None if there is none."""
+    if headers:
+        pairs = headers.items() if isinstance(headers, Mapping) else headers
+        name = KEY_HEADER if is_key else VALUE_HEADER
+        marks = [value for key, value in pairs if key == name and isinstance(value, bytes)]
+        # The last header counts, as for Confluent's deserializers. Protobuf's message indexes follow the id in it.
+        found = _split_schema_id(marks[-1]) if marks else None
+        if found is not None:
+            return SchemaFrame(found.schema, found.payload + data)
+    return _split_schema_id(data)
+
+
+def _split_schema_id(data: bytes) -> SchemaFrame | None:
+    if len(data) >= ID_BYTES and data[0] == BY_ID:
+        return SchemaFrame(int.from_bytes(data[1:ID_BYTES], "big"), data[ID_BYTES:])
+    if len(data) >= GUID_BYTES and data[0] == BY_GUID:
+        return SchemaFrame(str(uuid.UUID(bytes=data[1:GUID_BYTES])), data[GUID_BYTES:])
+    return None
+
+
+def from_text(schema_id: int, schema: ParsedSchema, text: bytes) -> bytes:
+    """Serialize JSON that a person typed. With a string schema, the text needs no quotes. Raises InvalidData."""
+    try:
+        return prefix(schema_id) + schema.encode(exact_json.loads(text))
+    except (ValueError, msgspec.DecodeError, RecursionError) as error:
+        try:
+            return prefix(schema_id) + schema.encode(text.decode())
+        except (UnicodeDecodeError, SchemaError):
+            raise InvalidData(str(error)) from None
