@@ -30,18 +30,20 @@ def record(name: str, **fields: Any) -> dict[str, Any]:
     return {"type": "record", "name": name, "fields": [{"name": key, "type": each} for key, each in fields.items()]}
 
 
-def test_random_avro_schemas() -> None:
-    made = 0
+def test_random_avro_schemas_have_an_example_unless_they_are_endless() -> None:
     for seed in SEEDS:
         text = json.dumps(avro_schemas.SchemaMaker(Random(seed)).record())
         try:
-            schema = parse("AVRO", text, strict=False)  # as it is stored: defaults may be invalid
-            value = schema.example(NOW_MS)
+            schema: Any = parse("AVRO", text, strict=False)  # as it is stored: some defaults are invalid
         except SchemaError:
             continue
-        schema.decode(schema.encode(value))
-        made += 1
-    assert made > 0.8 * len(SEEDS)
+        try:
+            value = schema.example(NOW_MS)
+        except SchemaError:
+            with pytest.raises(avro_schemas.Endless):
+                avro_schemas.ValueMaker(Random(seed)).value(schema.type)
+        else:
+            schema.decode(schema.encode(value))
 
 
 def test_random_protobuf_schemas() -> None:
