@@ -12,6 +12,7 @@ from urllib.parse import quote
 
 import msgspec
 
+from moldau.client.groups.lag import SINK_GROUP_PREFIX
 from moldau.client.net.credentials import credentials, is_withheld
 from moldau.client.net.http_client import HttpClient, HttpFailure, authorization_header, parse_base_url, trusting
 from moldau.core.base.errors import ConfigError, MoldauError
@@ -156,6 +157,11 @@ class ConnectClient:
         """Create the connector, or replace its config."""
         self.ask("PUT", f"/connectors/{_part(name)}/config", dict(config))
 
+    def equal_settings(self, name: str, settings: Mapping[str, str]) -> list[str]:
+        """The names of those `settings` that the connector has with the same value. Only our worker supports this."""
+        found: list[str] = self.ask("POST", f"/connectors/{_part(name)}/config/compare", dict(settings))["equal"]
+        return found
+
     def pause(self, name: str) -> None:
         self.ask("PUT", f"/connectors/{_part(name)}/pause")
 
@@ -207,6 +213,17 @@ class ConnectClient:
         if status in (401, 403):
             raise ConnectRejected(status, f"{self.url} rejected the credentials (HTTP {status})")
         raise ConnectUnreachable(f"the server at {self.url} is not a Connect worker: HTTP {status}")
+
+
+def sink_group(sink: ConnectorStatus) -> str:
+    """The consumer group of a sink connector."""
+    return sink.config.get("consumer.override.group.id") or f"{SINK_GROUP_PREFIX}{sink.name}"
+
+
+def connector_topics(config: Mapping[str, str]) -> list[str]:
+    """The topics that a connector's configuration lists by name."""
+    named = ",".join(config.get(key, "") for key in ("topics", "topic", "kafka.topic"))
+    return [each.strip() for each in named.split(",") if each.strip()]
 
 
 def _status(status: Mapping[str, Any], info: Mapping[str, Any]) -> ConnectorStatus:

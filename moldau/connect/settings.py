@@ -152,6 +152,11 @@ def declared(connector: type[Any]) -> dict[str, Setting[Any]]:
     return {each.name: each for each in found}
 
 
+def password_names(connector: type[Any]) -> list[str]:
+    """The names of the settings of type Secret."""
+    return [name for name, setting in declared(connector).items() if setting.type is Secret]
+
+
 def parse_settings(known: Mapping[str, Setting[Any]], given: Mapping[str, str], owner: str) -> dict[str, Any]:
     """The value of each known setting. Raises BadSettings with all problems."""
     problems: dict[str, str] = {}

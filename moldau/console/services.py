@@ -10,7 +10,7 @@ from contextlib import contextmanager
 
 from moldau.client.admin.metadata import ClusterState
 from moldau.client.connect_rest import ConnectClient, ConnectorStatus
-from moldau.client.groups.lag import SINK_GROUP_PREFIX
+from moldau.client.connector_access import own_connectors
 from moldau.client.model import is_authorized
 from moldau.client.net.credentials import credentials, is_withheld
 from moldau.console.auth.cache import CachedValue
@@ -76,33 +76,27 @@ def cached_connectors(context: PageContext) -> CachedValue[list[ConnectorStatus]
 def visible_connectors(
     connectors: Iterable[ConnectorStatus], state: ClusterState, groups: Collection[str] = ()
 ) -> list[ConnectorStatus]:
-    """The connectors that the user may see. Workers do not authenticate users, so the cluster's ACLs decide.
-
-    Teams read each other's topics, so a connector is the user's only if they may write its topics, or see them and its
-    consumer group. One that lists no topics (it has a pattern or a prefix) needs a permission on the cluster.
-    """
-    if any(
-        is_authorized(state.operations, each)
-        for each in (AclOperation.DESCRIBE, AclOperation.DESCRIBE_CONFIGS, AclOperation.ALTER)
-    ):
-        return list(connectors)
-    visible = {topic.name for topic in state.topics}
-    writable = {topic.name for topic in state.topics if is_authorized(topic.operations, AclOperation.WRITE)}
-
-    def is_own(connector: ConnectorStatus) -> bool:
-        topics = connector_topics(connector.config)
-        has_group = connector.kind == "sink" and sink_group(connector) in groups
-        return bool(topics) and (visible if has_group else writable).issuperset(topics)
-
-    return list(filter(is_own, connectors))
+    """The connectors that the user may see. The console filters too, because a worker may have no logins."""
+    return own_connectors(list(connectors), _SnapshotPermissions(state, groups))
 
 
-def sink_group(sink: ConnectorStatus) -> str:
-    """The consumer group of a sink connector."""
-    return sink.config.get("consumer.override.group.id") or f"{SINK_GROUP_PREFIX}{sink.name}"
+class _SnapshotPermissions:
+    """A user's Permissions, from the topics and groups that the cluster has shown them."""
 
+    def __init__(self, state: ClusterState, groups: Collection[str]) -> None:
+        self._state = state
+        self._groups = groups
 
-def connector_topics(config: Mapping[str, str]) -> list[str]:
-    """The topics that a connector's configuration lists by name."""
-    named = ",".join(config.get(key, "") for key in ("topics", "topic", "kafka.topic"))
-    return [each.strip() for each in named.split(",") if each.strip()]
+    def allows_cluster(self, operation: AclOperation) -> bool:
+        return is_authorized(self._state.operations, operation)
+
+    def allowed_topics(self, operation: AclOperation, names: Collection[str]) -> Collection[str]:
+        return [
+            topic.name
+            for topic in self._state.topics
+            if topic.name in names
+            and (operation is AclOperation.DESCRIBE or is_authorized(topic.operations, operation))
+        ]
+
+    def visible_groups(self, names: Collection[str]) -> Collection[str]:
+        return [name for name in names if name in self._groups]

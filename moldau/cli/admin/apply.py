@@ -14,7 +14,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.connect_rest import ConnectClient
 from moldau.client.declarative.applier import Applier
-from moldau.client.declarative.current_state import current_state
+from moldau.client.declarative.current_state import current_state, fill_in_secrets
 from moldau.client.declarative.export import FORMATS, render
 from moldau.client.declarative.items import ACL, CONNECTOR, QUOTA, SETTING, TOPIC, USER, DeclaredState, ItemKey
 from moldau.client.declarative.ledger import Ledger
@@ -181,6 +181,8 @@ def _compare(
         kinds |= {key.kind for key in ledger.made} - ({CONNECTOR} if client is None else set())
     named = {key.name for key in (*wanted.items, *ledger.made) if key.kind in (TOPIC, SETTING)}
     current, topics = current_state(connection, cluster, kinds, client, named)
+    for warning in fill_in_secrets(current, wanted.items, client) if client else ():
+        message(warning)
     ids = {name: topic.id for name, topic in topics.items()}
     ours = [key for key in ledger.made if prune and _is_ours(key, ledger.made, ids)]
     found = plan(wanted.items, current, ours, new_passwords=new_passwords)

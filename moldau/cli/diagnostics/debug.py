@@ -13,9 +13,9 @@ from moldau.cli.common.errors import CliError
 from moldau.cli.common.options import connection_options_without_x
 from moldau.cli.common.output import message
 from moldau.cli.diagnostics.debug_bundle import BundleSources, pack, parts
-from moldau.cli.diagnostics.redaction import Redactor, secrets_in
 from moldau.client.config import Connection
 from moldau.core.base.errors import ConfigError
+from moldau.security.redaction import Redactor, secrets_in
 
 
 @click.group()

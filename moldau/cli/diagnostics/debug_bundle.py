@@ -20,9 +20,9 @@ from importlib import metadata
 from typing import Any, NamedTuple
 
 from moldau import __version__
-from moldau.cli.diagnostics.redaction import Redactor, is_secret_name
 from moldau.client.config import Connection
 from moldau.core.base.errors import MoldauError
+from moldau.security.redaction import Redactor, is_secret_name
 
 PART_MAX = 8 << 20
 BUNDLE_MAX = 64 << 20

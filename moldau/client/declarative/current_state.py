@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 
 from moldau.client.admin.acls import acls
 from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.quotas import quotas
 from moldau.client.admin.users import users
 from moldau.client.config import Connection
-from moldau.client.connect_rest import ConnectClient
+from moldau.client.connect_rest import ConnectClient, ConnectRejected
 from moldau.client.declarative.items import (
     ACL,
     CONNECTOR,
+    HIDDEN,
     QUOTA,
     SETTING,
     TOPIC,
@@ -28,6 +29,7 @@ from moldau.client.model import TopicDescription
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.security import acl_text
 
+FORBIDDEN = 403
 _NOT_THERE = (ErrorCode.SECURITY_DISABLED, ErrorCode.UNSUPPORTED_VERSION)
 
 
@@ -67,6 +69,32 @@ def current_state(
         for connector in connect.connectors():
             found[ItemKey(CONNECTOR, connector.name)] = {"name": connector.name, **connector.config}
     return found, topics
+
+
+def fill_in_secrets(
+    current: dict[ItemKey, ItemValue], wanted: Mapping[ItemKey, ItemValue], connect: ConnectClient
+) -> list[str]:
+    """Replace the connectors' hidden values in `current` by the wanted ones, where the worker says that they are equal.
+
+    Returns a warning for each connector whose values the user may not compare; these count as unchanged.
+    """
+    warnings = []
+    for key, declared in wanted.items():
+        shown = current.get(key)
+        if not (key.kind == CONNECTOR and isinstance(declared, Mapping) and isinstance(shown, Mapping)):
+            continue
+        unknown = {
+            name: text for name, text in declared.items() if HIDDEN in shown.get(name, "") and HIDDEN not in text
+        }
+        try:
+            equal = connect.equal_settings(key.name, unknown) if unknown else []
+        except ConnectRejected as error:
+            if error.status != FORBIDDEN:
+                raise
+            equal = list(unknown)
+            warnings.append(f"warning: {key}: comparing {', '.join(unknown)} needs ALTER on the cluster")
+        current[key] = {**shown, **{name: unknown[name] for name in equal}}
+    return warnings
 
 
 def is_internal(topic: TopicDescription) -> bool:

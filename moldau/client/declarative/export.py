@@ -7,10 +7,10 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from moldau.client.connector_secrets import hide_value
 from moldau.client.declarative.items import (
     ACL,
     CONNECTOR,
-    HIDDEN,
     KINDS,
     QUOTA,
     SETTING,
@@ -21,7 +21,6 @@ from moldau.client.declarative.items import (
     TopicSize,
 )
 from moldau.client.declarative.native_format import entity_of
-from moldau.client.declarative.planner import is_secret_name
 
 FORMATS = ("toml", "yaml", "json")
 NOTE = "This file holds no passwords."
@@ -30,7 +29,6 @@ USERS_NOTE = (
 )
 _BARE = re.compile(r"[A-Za-z0-9_-]+")
 _UNPRINTABLE = re.compile("[\x7f-\x9f\u2028\u2029\ufeff]")
-_PLACEHOLDER = re.compile(r"\$\{[^{}]*\}")
 
 
 def document(items: Mapping[ItemKey, ItemValue]) -> dict[str, Any]:
@@ -52,15 +50,10 @@ def document(items: Mapping[ItemKey, ItemValue]) -> dict[str, Any]:
         elif key.kind == QUOTA:
             quotas.setdefault(key.name, entity_of(key.name))[key.part] = value
         elif key.kind == CONNECTOR and isinstance(value, Mapping):
-            settings = {name: _without_secret(name, text) for name, text in value.items() if name != "name"}
+            settings = {name: hide_value(name, text) for name, text in value.items() if name != "name"}
             tables["connectors"][key.name] = settings
     whole = {"acls": acls, "quotas": list(quotas.values()), **tables}
     return {name: part for name, part in whole.items() if part}
-
-
-def _without_secret(name: str, text: str) -> str:
-    """A config provider placeholder is not a secret, and is kept."""
-    return HIDDEN if is_secret_name(name) and not _PLACEHOLDER.fullmatch(text) else text
 
 
 def render(items: Mapping[ItemKey, ItemValue], form: str) -> str:

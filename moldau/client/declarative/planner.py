@@ -6,6 +6,7 @@ from collections.abc import Collection, Mapping
 from decimal import Decimal, InvalidOperation
 from typing import NamedTuple
 
+from moldau.client.connector_secrets import hide_value, restore_secrets
 from moldau.client.declarative.items import (
     CONNECTOR,
     HIDDEN,
@@ -20,18 +21,6 @@ from moldau.client.declarative.items import (
 )
 
 CREATE, CHANGE, DELETE = "+", "~", "-"
-SECRET_WORDS = (
-    "password",
-    "secret",
-    "token",
-    "credential",
-    "jaas",
-    "private",
-    ".key",
-    "apikey",
-    "api.key",
-    "passphrase",
-)
 
 
 class PlannedChange(NamedTuple):
@@ -88,7 +77,7 @@ def _created(key: ItemKey, value: ItemValue) -> tuple[PlannedChange | None, str]
             return None, f"{key} does not exist and has no password source: add password: {{file: ...}}"
         text += f" (its password goes to {value.made})" if value.made else ""
     elif isinstance(value, Mapping):
-        hidden = [name for name, each in value.items() if each == HIDDEN]
+        hidden = [name for name, each in value.items() if HIDDEN in each]
         if hidden:
             return None, f"{key} does not exist, and {hidden[0]} is {HIDDEN}: write ${{file:...}} or ${{env:...}}"
     elif value is not None:
@@ -105,10 +94,7 @@ def _changed(
         known = isinstance(value, PasswordSource) and value.known
         return (PlannedChange(CHANGE, key, value, f"{key}: the password") if new_passwords and known else None), ""
     if key.kind == CONNECTOR and isinstance(value, Mapping) and isinstance(there, Mapping):
-        settings = {name: there.get(name, each) if each == HIDDEN else each for name, each in value.items()}
-        names = [name for name in {**there, **settings} if there.get(name) != settings.get(name)]
-        said = "; ".join(_setting(name, there.get(name), settings.get(name)) for name in names)
-        return (PlannedChange(CHANGE, key, settings, f"{key}: {said}") if names else None), ""
+        return _reconfigured(key, value, there)
     if value == there or (key.kind == SETTING and _normalized(str(value)) == _normalized(str(there))):
         return None, ""
     return PlannedChange(CHANGE, key, value, f"{key} = {_shown(value)} (was {_shown(there)})"), ""
@@ -145,19 +131,24 @@ def _resized(key: ItemKey, value: TopicSize, there: TopicSize) -> tuple[PlannedC
     return PlannedChange(CHANGE, key, value, text), problem
 
 
+def _reconfigured(key: ItemKey, value: Mapping[str, str], there: Mapping[str, str]) -> tuple[PlannedChange | None, str]:
+    """A hidden secret keeps its current value: Kafka Connect shows that, and our worker restores it."""
+    kept = {name: there[name] for name, each in value.items() if each == HIDDEN and name in there}
+    settings, problems = restore_secrets({**value, **kept}, there)
+    if problems:
+        return None, "; ".join(f"{key}: {name}: {why}" for name, why in problems.items())
+    names = [name for name in {**there, **settings} if there.get(name) != settings.get(name)]
+    said = "; ".join(_setting(name, there.get(name), settings.get(name)) for name in names)
+    return (PlannedChange(CHANGE, key, settings, f"{key}: {said}") if names else None), ""
+
+
 def _setting(name: str, before: str | None, after: str | None) -> str:
-    if is_secret_name(name):
+    if after is None:
+        return f"{name} is removed"
+    before, after = before and hide_value(name, before), hide_value(name, after)
+    if HIDDEN in (before, after) or before == after:
         return f"{name} changes"
-    return (
-        f"{name} is removed"
-        if after is None
-        else f"{name} = {after}" + (f" (was {before})" if before is not None else "")
-    )
-
-
-def is_secret_name(name: str) -> bool:
-    """Whether a config's name suggests a secret."""
-    return any(word in name.lower() for word in SECRET_WORDS)
+    return f"{name} = {after}" + (f" (was {before})" if before is not None else "")
 
 
 def _shown(value: ItemValue) -> str:

@@ -7,18 +7,23 @@ warning, so that a file written for Kafka Connect can be used.
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+import re
+from collections.abc import Collection, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
 from moldau.client.config import from_java
+from moldau.client.connector_secrets import hide_value, secret_values
 from moldau.connect import converters
 from moldau.connect.connector import Connector, SourceConnector
 from moldau.connect.converters import Converter
 from moldau.connect.runtime.plugins import find
-from moldau.connect.settings import BadSettings, Secret, Setting, declared, parse_settings
+from moldau.connect.settings import BadSettings, Secret, Setting, declared, parse_settings, password_names
 from moldau.core.base import config_providers
-from moldau.core.base.errors import ConfigError
+from moldau.core.base.errors import ConfigError, MoldauError
+from moldau.core.base.options import HIDDEN
+from moldau.security.redaction import Redactor
 from moldau.worker.listener import ListenerSecurity
 from moldau.worker.rest import JSON_DEPTH_CEILING, JSON_DEPTH_MAX
 
@@ -41,6 +46,8 @@ _RENAMED = {"max.request.size": "message.max.bytes", "fetch.max.wait.ms": "fetch
 MAX_POLL_RECORDS = "max.poll.records"  # librdkafka has no such setting: the sink task enforces it
 
 _CLIENT = ("sasl.", "security.", "ssl.", "bootstrap.servers", "client.id", "request.timeout.ms", "retry.backoff.ms")
+
+_QUOTED_VALUE = re.compile(r"Invalid value .*(?<=['\"\d]): ", re.DOTALL)
 
 _PROVIDERS = {"file": "FileConfigProvider", "directory": "DirectoryConfigProvider", "env": "EnvVarConfigProvider"}
 
@@ -102,7 +109,8 @@ class WorkerSettings:
     def __init__(self, given: Mapping[str, str]) -> None:
         """Raises BadSettings."""
         self._providers = _providers(_starting(given, "config.providers"))
-        given = self.resolve(given)
+        written, given = given, self.resolve(given)
+        self._secrets = self._secrets_of(written, ())
         self.names_offsets_topic = "offset.storage.topic" in given
         self.ignored = sorted(_IGNORED & given.keys())
         self.client = {name: value for name, value in given.items() if name.startswith(_CLIENT)}
@@ -135,6 +143,23 @@ class WorkerSettings:
         if problems:
             raise BadSettings(problems)
         return resolved
+
+    def redactor(self, given: Mapping[str, str], client: Mapping[str, str]) -> Redactor:
+        """Removes the secrets of a connector, of this worker and of its `client` settings from a message."""
+        passwords: list[str] = []
+        with suppress(MoldauError):
+            passwords = password_names(find(self._providers.expanded(given.get("connector.class", ""))))
+        return Redactor(self._secrets | self._secrets_of(given, passwords) | secret_values(client))
+
+    def _secrets_of(self, settings: Mapping[str, str], passwords: Collection[str]) -> set[str]:
+        """Whatever comes from a config provider counts as a secret."""
+        found = secret_values(settings, passwords)
+        for name, text in settings.items():
+            with suppress(ConfigError, ValueError):  # `resolve` reports it
+                for value in self._providers.values(text):
+                    found |= secret_values({name: value}, [name])
+                found |= secret_values({name: self._providers.expanded(text)}, passwords)
+        return found
 
     def converter(self, side: str, name: str | None, settings: Mapping[str, str]) -> Converter:
         """A connector's converter: its own, or the worker's. Raises BadSettings."""
@@ -258,6 +283,19 @@ class ConnectorConfig:
 
 def validate_config(given: Mapping[str, str], worker: WorkerSettings) -> ConnectorConfig:
     """Validate a connector's configuration without opening anything. Raises BadSettings with all problems."""
+    try:
+        return _validated(given, worker)
+    except BadSettings as bad:
+        redactor = worker.redactor(given, {})
+        problems = {name: redactor.without_known(why) for name, why in bad.problems.items()}
+        for name in problems.keys() & given.keys():
+            # Also a value that is too short to search for, or that is quoted only in part.
+            if config_providers.is_reference(given[name]) or hide_value(name, given[name]) != given[name]:
+                problems[name] = _QUOTED_VALUE.sub(f"Invalid value {HIDDEN}: ", problems[name])
+        raise BadSettings(problems) from None
+
+
+def _validated(given: Mapping[str, str], worker: WorkerSettings) -> ConnectorConfig:
     if "connector.class" not in given:
         raise BadSettings({"connector.class": "missing required setting"})
     if not given.get("name"):

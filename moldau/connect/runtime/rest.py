@@ -6,30 +6,38 @@
     PUT    /connectors/{name}/config|/pause|/resume|/stop|/topics/reset
     PATCH  /connectors/{name}/config|/offsets                    DELETE /connectors/{name}[/offsets]
     POST   /connectors/{name}/restart|/tasks/{n}/restart
-    PUT    /connector-plugins/{plugin}/config/validate
+    PUT    /connector-plugins/{plugin}/config/validate           POST   /connectors/{name}/config/compare (our own)
     GET    /admin/loggers[/{logger}]                             PUT    /admin/loggers/{logger}
 
-Values from config providers are never shown: a configuration is returned as it was written.
+Responses have `[hidden]` in place of secrets, and config provider references as they were written. With logins, GET
+shows the caller's own connectors (see `rest_views`), and everything else needs ALTER on the cluster.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
+from hmac import compare_digest
 from typing import Any
 
 from moldau import __version__
 from moldau.client.admin.admin_client import Admin
+from moldau.client.connector_access import may_see_details
+from moldau.client.connector_secrets import hide_secrets, hide_value, restore_secrets
 from moldau.connect.connector import Connector, SourceConnector
 from moldau.connect.runtime.config import SinkSettings, SourceSettings, validate_config
 from moldau.connect.runtime.config_files import from_json, texts
 from moldau.connect.runtime.offset_admin import ConnectorOffsetChange, list_offsets, parse_offset_changes
 from moldau.connect.runtime.plugins import BUILT_IN, find
+from moldau.connect.runtime.rest_views import shown_config, shown_offsets, shown_trace, visible
 from moldau.connect.runtime.tasks import TaskState, WorkerTask
 from moldau.connect.runtime.worker import ConnectorExists, ConnectWorker, UnknownConnector, WorkerConnector
-from moldau.connect.settings import TYPE_NAMES, BadSettings, Setting, declared
+from moldau.connect.settings import TYPE_NAMES, BadSettings, Secret, Setting, declared, password_names
 from moldau.core.base.errors import ConfigError
-from moldau.core.base.prometheus import CONTENT_TYPE, Gauges, Sample
+from moldau.core.base.options import HIDDEN
+from moldau.core.base.prometheus import Gauges, Sample
+from moldau.security.acl import AclOperation
 from moldau.worker import log_levels
+from moldau.worker.access import any_user, anyone, metrics_route, on_cluster, require_cluster
 from moldau.worker.rest import RestError, RestHandler, RestRequest, RestResponse, RestRoute, route
 
 
@@ -43,45 +51,91 @@ class RestApi:
 
     def routes(self) -> list[RestRoute]:
         one = "/connectors/{name}"
-        routes: list[tuple[str, str, RestHandler]] = [
-            ("GET", "/", self._root),
-            ("GET", "/health", self._health),
-            ("GET", "/metrics", lambda _: RestResponse(self._metrics.text().encode(), content_type=CONTENT_TYPE)),
-            ("GET", "/connectors", self._list),
+        reads: list[tuple[str, RestHandler]] = [
+            ("/", self._root),
+            ("/connectors", self._list),
+            (one, lambda request: self._info(self._get(request), request)),
+            (f"{one}/config", lambda request: shown_config(self._get(request).config, request.caller)),
+            (f"{one}/status", lambda request: self._status(self._get(request), request)),
+            (f"{one}/tasks", self._tasks),
+            (f"{one}/tasks/{{task}}/status", self._task_status),
+            (f"{one}/offsets", self._offsets),
+            (f"{one}/topics", self._topics),
+            ("/connector-plugins", self._plugins),
+            ("/connector-plugins/{plugin}/config", self._plugin_config),
+        ]
+        administration: list[tuple[str, str, RestHandler]] = [
             ("POST", "/connectors", self._create),
-            ("GET", one, lambda request: self._info(self._get(request))),
             ("DELETE", one, self._delete),
-            ("GET", f"{one}/config", lambda request: self._get(request).config.given),
             ("PUT", f"{one}/config", self._put_config),
             ("PATCH", f"{one}/config", self._patch_config),
-            ("GET", f"{one}/status", lambda request: self._status(self._get(request))),
-            ("GET", f"{one}/tasks", self._tasks),
-            ("GET", f"{one}/tasks/{{task}}/status", self._task_status),
+            ("POST", f"{one}/config/compare", self._compare),
             ("POST", f"{one}/tasks/{{task}}/restart", self._restart_task),
             ("POST", f"{one}/restart", self._restart),
             ("PUT", f"{one}/pause", lambda request: self._set_state(request, TaskState.PAUSED, 202)),
             ("PUT", f"{one}/resume", lambda request: self._set_state(request, TaskState.RUNNING, 202)),
             ("PUT", f"{one}/stop", lambda request: self._set_state(request, TaskState.STOPPED, 204)),
-            ("GET", f"{one}/offsets", self._offsets),
-            (
-                "PATCH",
-                f"{one}/offsets",
-                lambda request: self._change_offsets(request, parse_offset_changes(request.json())),
-            ),
+            ("PATCH", f"{one}/offsets", self._patch_offsets),
             ("DELETE", f"{one}/offsets", lambda request: self._change_offsets(request, None)),
-            ("GET", f"{one}/topics", self._topics),
             ("PUT", f"{one}/topics/reset", self._forget_topics),
             ("GET", "/admin/loggers", lambda _: log_levels.levels()),
             ("GET", "/admin/loggers/{logger}", lambda request: log_levels.level(request.path["logger"])),
             ("PUT", "/admin/loggers/{logger}", _set_level),
-            ("GET", "/connector-plugins", self._plugins),
-            ("GET", "/connector-plugins/{plugin}/config", self._plugin_config),
             ("PUT", "/connector-plugins/{plugin}/config/validate", self._validate),
         ]
-        return [route(method, path, _translated(handler)) for method, path, handler in routes]
+        may_alter = on_cluster(AclOperation.ALTER)
+        return [
+            route("GET", "/health", self._health, anyone),
+            metrics_route(self._metrics),
+            *(route("GET", path, self._translated(handler), any_user) for path, handler in reads),
+            *(route(method, path, self._translated(handler), may_alter) for method, path, handler in administration),
+        ]
+
+    def _translated(self, handler: RestHandler) -> RestHandler:
+        def answer(request: RestRequest) -> Any:
+            try:
+                return handler(request)
+            except UnknownConnector as error:
+                raise RestError(404, str(error)) from None
+            except ConnectorExists as error:
+                raise RestError(409, str(error)) from None
+            except BadSettings as error:
+                lines = "\n".join(f"{name}: {why}" for name, why in error.problems.items())
+                count = len(error.problems)
+                text = f"Connector configuration is invalid and contains the following {count} error(s):\n{lines}"
+                raise RestError(400, text) from None
+            except ConfigError as error:
+                running = self._worker.connectors.get(request.path.get("name", ""))
+                given = running.config.given if running else {}
+                redactor = self._worker.settings.redactor(given, self._worker.connection.settings)
+                raise RestError(400, redactor.without_known(str(error))) from None
+
+        return answer
+
+    def _find(self, request: RestRequest) -> WorkerConnector | None:
+        """A connector that the caller may not see looks like one that does not exist."""
+        name = request.path["name"]
+        found = self._worker.connectors.get(name)
+        return found if found is not None and visible({name: found}, request.caller) else None
 
     def _get(self, request: RestRequest) -> WorkerConnector:
-        return self._worker.get(request.path["name"])
+        found = self._find(request)
+        if found is None:
+            raise UnknownConnector(f"Connector {request.path['name']} not found")
+        return found
+
+    def _with_secrets(self, given: Mapping[str, str]) -> tuple[dict[str, str], dict[str, str]]:
+        """`given` with the stored secrets in place of hidden ones, and the problems of those that stay hidden."""
+        running = self._worker.connectors.get(given.get("name", ""))
+        if running is None:
+            return restore_secrets(given, {})
+        return restore_secrets(given, running.config.given, password_names(running.config.kind))
+
+    def _complete(self, given: Mapping[str, str]) -> dict[str, str]:
+        restored, problems = self._with_secrets(given)
+        if problems:
+            raise BadSettings(problems)
+        return restored
 
     def _root(self, _request: RestRequest) -> Any:
         return {"version": __version__, "commit": "", "kafka_cluster_id": Admin(self._worker.connection).id()}
@@ -92,31 +146,32 @@ class RestApi:
     def _list(self, request: RestRequest) -> Any:
         shown = {"status": self._status, "info": self._info}
         expand = [value for name, value in request.query_pairs if name == "expand" and value in shown]
+        connectors = visible(self._worker.connectors, request.caller)
         if not expand:
-            return list(self._worker.connectors)
-        return {name: {each: shown[each](one) for each in expand} for name, one in self._worker.connectors.items()}
+            return list(connectors)
+        return {name: {each: shown[each](one, request) for each in expand} for name, one in connectors.items()}
 
-    def _info(self, running: WorkerConnector) -> dict[str, Any]:
+    def _info(self, running: WorkerConnector, request: RestRequest) -> dict[str, Any]:
         config = running.config
         return {
             "name": config.name,
-            "config": config.given,
+            "config": shown_config(config, request.caller),
             "tasks": [{"connector": config.name, "task": index} for index in range(len(running.tasks))],
             "type": _type(config.kind),
         }
 
-    def _status(self, running: WorkerConnector) -> dict[str, Any]:
+    def _status(self, running: WorkerConnector, request: RestRequest) -> dict[str, Any]:
         config = running.config
         return {
             "name": config.name,
             "connector": {"state": running.state, "worker_id": self._worker_id(), "version": config.kind.version},
-            "tasks": [self._one_task(config.kind, index, task) for index, task in enumerate(running.tasks)],
+            "tasks": [self._one_task(config.kind, index, task, request) for index, task in enumerate(running.tasks)],
             "type": _type(config.kind),
         }
 
-    def _one_task(self, kind: type[Connector], index: int, task: WorkerTask) -> dict[str, Any]:
+    def _one_task(self, kind: type[Connector], index: int, task: WorkerTask, request: RestRequest) -> dict[str, Any]:
         found = {"id": index, "state": task.state, "worker_id": self._worker_id(), "version": kind.version}
-        return {**found, "trace": task.trace} if task.trace else found
+        return {**found, "trace": shown_trace(task, request.caller)} if task.trace else found
 
     def _create(self, request: RestRequest) -> RestResponse:
         body = request.json()
@@ -126,27 +181,38 @@ class RestApi:
             if asked not in ("RUNNING", "PAUSED", "STOPPED"):
                 raise RestError(400, f"initial_state must be RUNNING, PAUSED or STOPPED, not {asked!r}")
             state = TaskState(asked)
-        running = self._worker.create(from_json(body, "the request"), state)
-        return RestResponse(self._info(running), 201, headers={"Location": _location(running.config.name)})
+        running = self._worker.create(self._complete(from_json(body, "the request")), state)
+        return RestResponse(self._info(running, request), 201, headers={"Location": _location(running.config.name)})
 
     def _put_config(self, request: RestRequest) -> RestResponse:
-        return self._change(request.path["name"], _object(request))
+        return self._change(request, _object(request))
 
     def _patch_config(self, request: RestRequest) -> RestResponse:
-        running = self._get(request)
-        changed = {**running.config.given, **_object(request)}
-        return self._change(running.config.name, {name: value for name, value in changed.items() if value is not None})
+        # The secrets are hidden first, so that a patch cannot send them to another address either.
+        changed = {**shown_config(self._get(request).config, request.caller), **_object(request)}
+        return self._change(request, {name: value for name, value in changed.items() if value is not None})
 
-    def _change(self, name: str, config: dict[str, Any]) -> RestResponse:
-        given = texts(config, "the request")
+    def _compare(self, request: RestRequest) -> Any:
+        """Which of the given settings the connector has with the same value: `moldau apply` cannot see its secrets."""
+        stored, given = self._get(request).config.given, texts(_object(request), "the request")
+        return {
+            "equal": [
+                name
+                for name, value in given.items()
+                if name in stored and compare_digest(stored[name].encode(), value.encode())
+            ]
+        }
+
+    def _change(self, request: RestRequest, config: dict[str, Any]) -> RestResponse:
+        name, given = request.path["name"], texts(config, "the request")
         if given.setdefault("name", name) != name:
             raise RestError(
                 400,
                 f"Connector name configuration ({given['name']}) doesn't match connector name in the URL ({name})",
             )
-        is_new = self._worker.change(given)
+        is_new = self._worker.change(self._complete(given))
         headers = {"Location": _location(name)} if is_new else {}
-        return RestResponse(self._info(self._worker.get(name)), 201 if is_new else 200, headers=headers)
+        return RestResponse(self._info(self._worker.get(name), request), 201 if is_new else 200, headers=headers)
 
     def _delete(self, request: RestRequest) -> RestResponse:
         self._worker.delete(request.path["name"])
@@ -163,13 +229,13 @@ class RestApi:
         self._worker.restart(name, tasks=tasks, only_failed=only_failed)
         if not tasks and not only_failed:
             return RestResponse(status=204)
-        return RestResponse(self._status(self._worker.get(name)), 202)
+        return RestResponse(self._status(self._worker.get(name), request), 202)
 
     def _tasks(self, request: RestRequest) -> Any:
         running = self._get(request)
         name = running.config.name
         return [
-            {"id": {"connector": name, "task": index}, "config": running.config.given}
+            {"id": {"connector": name, "task": index}, "config": shown_config(running.config, request.caller)}
             for index in range(len(running.tasks))
         ]
 
@@ -182,7 +248,7 @@ class RestApi:
 
     def _task_status(self, request: RestRequest) -> Any:
         running, index = self._task(request, "No status found for task")
-        return self._one_task(running.config.kind, index, running.tasks[index])
+        return self._one_task(running.config.kind, index, running.tasks[index], request)
 
     def _restart_task(self, request: RestRequest) -> RestResponse:
         running, index = self._task(request, "Unknown task:")
@@ -190,7 +256,16 @@ class RestApi:
         return RestResponse(status=204)
 
     def _offsets(self, request: RestRequest) -> Any:
-        return {"offsets": list_offsets(self._get(request).config, self._worker.settings, self._worker.connection)}
+        config = self._get(request).config
+        if not may_see_details(request.caller):
+            require_cluster(request, AclOperation.DESCRIBE_CONFIGS)
+        return {"offsets": shown_offsets(list_offsets(config, self._worker.settings, self._worker.connection))}
+
+    def _patch_offsets(self, request: RestRequest) -> Any:
+        changes = parse_offset_changes(request.json())
+        if HIDDEN in str(changes):
+            raise RestError(400, f"the offsets need the secret itself in place of {HIDDEN}")
+        return self._change_offsets(request, changes)
 
     def _change_offsets(self, request: RestRequest, changes: list[ConnectorOffsetChange] | None) -> Any:
         self._worker.change_offsets(request.path["name"], changes)
@@ -198,9 +273,8 @@ class RestApi:
         return {"message": f"The offsets for this connector have been {done} successfully"}
 
     def _topics(self, request: RestRequest) -> Any:
-        name = request.path["name"]
-        found = self._worker.connectors.get(name)
-        return {name: {"topics": sorted(found.topics) if found is not None else []}}
+        found = self._find(request)
+        return {request.path["name"]: {"topics": sorted(found.topics) if found is not None else []}}
 
     def _forget_topics(self, request: RestRequest) -> RestResponse:
         found = self._worker.connectors.get(request.path["name"])
@@ -213,7 +287,10 @@ class RestApi:
         return [{"class": name, "type": _type(kind), "version": kind.version} for name, kind in found]
 
     def _plugin_config(self, request: RestRequest) -> Any:
-        return [_definition(setting, index) for index, setting in enumerate(_settings_of(request.path["plugin"]))]
+        plugin = request.path["plugin"]
+        if ":" in plugin:  # MODULE:CLASS, and importing a module runs it
+            require_cluster(request, AclOperation.ALTER)
+        return [_definition(setting, index) for index, setting in enumerate(_settings_of(plugin))]
 
     def _validate(self, request: RestRequest) -> Any:
         plugin = request.path["plugin"]
@@ -223,11 +300,12 @@ class RestApi:
                 400, f"Included connector type {given['connector.class']} does not match request type {plugin}"
             )
         settings = _settings_of(plugin)
-        problems: dict[str, str] = {}
+        restored, problems = self._with_secrets(given)
         try:
-            validate_config(given, self._worker.settings)
+            validate_config(restored, self._worker.settings)
         except BadSettings as bad:
-            problems = bad.problems
+            problems = {**bad.problems, **problems}
+        given = hide_secrets(given, [setting.name for setting in settings if setting.type is Secret])
         names = {setting.name for setting in settings}
         answer: list[dict[str, Any]] = [
             {
@@ -247,25 +325,6 @@ def _set_level(request: RestRequest) -> Any:
     if level is None:
         raise RestError(400, "Desired 'level' parameter was not specified in request.")
     return log_levels.set_level(request.path["logger"], str(level))
-
-
-def _translated(handler: RestHandler) -> RestHandler:
-    def answer(request: RestRequest) -> Any:
-        try:
-            return handler(request)
-        except UnknownConnector as error:
-            raise RestError(404, str(error)) from None
-        except ConnectorExists as error:
-            raise RestError(409, str(error)) from None
-        except BadSettings as error:
-            lines = "\n".join(f"{name}: {why}" for name, why in error.problems.items())
-            count = len(error.problems)
-            text = f"Connector configuration is invalid and contains the following {count} error(s):\n{lines}"
-            raise RestError(400, text) from None
-        except ConfigError as error:
-            raise RestError(400, str(error)) from None
-
-    return answer
 
 
 def _object(request: RestRequest) -> dict[str, Any]:
@@ -303,7 +362,9 @@ def _default(setting: Setting[Any]) -> str | None:
         return None
     if isinstance(setting.default, list):
         return ",".join(setting.default)
-    return str(setting.default).lower() if isinstance(setting.default, bool) else str(setting.default)
+    if isinstance(setting.default, bool):
+        return str(setting.default).lower()
+    return HIDDEN if setting.type is Secret else hide_value(setting.name, str(setting.default))
 
 
 def _definition(setting: Setting[Any], order: int) -> dict[str, Any]:

@@ -20,6 +20,7 @@ from moldau.client.diagnostics.permission_check import is_authorization_error
 from moldau.connect.connector import Connector
 from moldau.connect.settings import BadSettings
 from moldau.core.base.errors import ConfigError, MoldauError
+from moldau.security.redaction import Redactor
 from moldau.worker.backoff import Backoff
 from moldau.worker.shutdown import ShutdownFlag
 
@@ -64,6 +65,7 @@ class WorkerTask:
         self.counts: Counter[str] = Counter()  # the connector's own
         self.topics: set[str] = set()  # that it wrote to, or read from
         self.connector: Connector | None = None  # the current instance, for `interrupt`
+        self.redactor = Redactor(())  # removes the connector's secrets from its errors
         self._run = run
         self._backoff = backoff
         self._woken = threading.Event()
@@ -96,7 +98,7 @@ class WorkerTask:
             try:
                 self.connector.interrupt()
             except Exception as error:  # noqa: BLE001 - a connector may raise anything
-                logger.warning("%s could not be interrupted: %s", self.name, summary(error))
+                logger.warning("%s could not be interrupted: %s", self.name, self.redacted(error, summary))
 
     def join(self, deadline: float) -> bool:
         """Wait until `deadline` on the monotonic clock. Returns whether the task has ended."""
@@ -126,21 +128,26 @@ class WorkerTask:
                 if self.once:
                     return
             except (Exception, SystemExit) as error:  # noqa: BLE001 - a connector may raise anything
-                self.failure, self.trace, self.state = error, trace_of(error), TaskState.FAILED
+                self.failure, self.trace, self.state = error, self.redacted(error, trace_of), TaskState.FAILED
                 wait_s = self._backoff.failed() if not isinstance(error, TaskFenced) else self._backoff.longest_s
                 is_final = isinstance(error, ConnectorTaskFailed | ConfigError) or is_authorization_error(error)
                 if self.once and (self._backoff.tries == _ONCE_TRIES or is_final):
                     return
                 if self.stopping.is_requested:
-                    logger.warning("%s stopped before it could commit: %s", self.name, summary(error))
+                    logger.warning("%s stopped before it could commit: %s", self.name, self.redacted(error, summary))
                     return
                 self._report(error, wait_s)
                 self._woken.wait(wait_s)
                 self._woken.clear()
                 self.restarts += 1
 
+    def redacted(self, error: BaseException, describe: Callable[[BaseException], str]) -> str:
+        """The description of an error without secrets. In BadSettings, `password: why` is not one."""
+        text = describe(error)
+        return self.redactor.without_known(text) if isinstance(error, BadSettings) else self.redactor(text)
+
     def _report(self, error: BaseException, wait_s: float) -> None:
-        logger.warning("%s failed: %s; restarting in %.1f s", self.name, summary(error), wait_s)
+        logger.warning("%s failed: %s; restarting in %.1f s", self.name, self.redacted(error, summary), wait_s)
 
 
 def summary(error: BaseException) -> str:

@@ -195,6 +195,7 @@ class ConnectWorker:
 
         def run(task: WorkerTask) -> None:
             # Resolve the settings on every start: a provider's secret may have changed.
+            task.redactor = settings.redactor(running.config.given, self.connection.settings)
             config = validate_config(running.config.given, settings)
             if config.is_source:
                 run_source(config, settings, self.connection, task, self._tracer)

@@ -5,21 +5,15 @@ Secrets never reach the browser: their fields are empty, and an empty field keep
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from moldau.client.connect_rest import SettingCheck
+from moldau.client.connector_secrets import hide_value, is_secret_setting
+from moldau.core.base import options
 from moldau.core.base.properties import parse_properties
 
 PREFIX = "set."
-_SECRET = re.compile(
-    r"password|passwd|secret|token|credential|private|api[._-]?key|access[._-]?key|jaas|ssl\.key", re.I
-)
-# A config provider placeholder is not a secret.
-_PROVIDED = re.compile(r"\$\{[^}]*\}")
-# A URL with credentials, such as postgresql://user:password@host.
-_LOGIN = re.compile(r"(://[^:/@\s]*:)[^@\s]+@")
 HIDDEN = "hidden"
 
 
@@ -41,9 +35,10 @@ class ConnectorField:
 
 def is_secret(name: str, value: str | None, check: SettingCheck | None = None) -> bool:
     """Whether the value must be hidden."""
-    if value is not None and (_PROVIDED.fullmatch(value) or value == ""):
-        return False
-    return bool((check and check.kind == "PASSWORD") or _SECRET.search(name) or _LOGIN.search(value or ""))
+    passwords = [name] if check and check.kind == "PASSWORD" else []
+    if value is None:
+        return bool(passwords) or is_secret_setting(name)
+    return options.HIDDEN in hide_value(name, value, passwords)
 
 
 def redacted_config(config: Mapping[str, str]) -> dict[str, str]:

@@ -1,6 +1,6 @@
 """The connector pages, for `moldau connect` and Kafka Connect: status, errors, configs and actions.
 
-Workers do not authenticate users, so the console authorizes: changes need ALTER on the cluster, and viewing configs
+A worker may have no logins, so the console authorizes too: changes need ALTER on the cluster, and viewing configs
 needs DESCRIBE_CONFIGS.
 """
 
@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from starlette.responses import Response
 
-from moldau.client.connect_rest import ConnectClient, ConnectorStatus, ConnectRejected
+from moldau.client.connect_rest import ConnectClient, ConnectorStatus, ConnectRejected, connector_topics, sink_group
 from moldau.client.errors import NotFound
 from moldau.client.model import is_authorized
 from moldau.console.errors import PageError
@@ -22,7 +22,7 @@ from moldau.console.monitoring.cluster_monitor import latest_snapshot
 from moldau.console.page import ConsolePage, PageContext, get, post
 from moldau.console.pages.topics import load_topics
 from moldau.console.rendering.tables import paginate
-from moldau.console.services import cached_connectors, connect, connector_topics, sink_group, visible_connectors
+from moldau.console.services import cached_connectors, connect, visible_connectors
 from moldau.security.acl import AclOperation
 
 HIDDEN_TEXT = "the text is hidden, because it may hold data that you may not see. The worker's log has it."
@@ -226,6 +226,8 @@ def save(context: PageContext) -> Response:
         config = config_of(context.form, before)
     except ValueError as error:
         raise PageError(f"Further settings: {error}.") from None
+    if name:
+        config["name"] = name  # the worker finds the stored secrets by it
     if any(check.errors for check in client.validate(config)):
         return _form(context, client, name, config, before, is_first=False)
     called = name or config.get("name", "")

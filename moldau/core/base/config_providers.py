@@ -49,6 +49,10 @@ class ConfigProviders:
         """`text` with its references replaced. Raises ConfigError, whose message contains no value."""
         return _REFERENCE.sub(self._value, text) if self._names and "${" in text else text
 
+    def values(self, text: str) -> list[str]:
+        """What the references in `text` stand for. Raises ConfigError."""
+        return [self._value(each) for each in _REFERENCE.finditer(text) if each[1] in self._names]
+
     def _value(self, reference: re.Match[str]) -> str:
         name, path, key = reference.groups()
         if name not in self._names:

@@ -11,7 +11,7 @@ import pytest
 
 from moldau.cli.diagnostics import debug_bundle
 from moldau.cli.diagnostics.debug_bundle import pack, tail, versions
-from moldau.cli.diagnostics.redaction import Redactor
+from moldau.security.redaction import Redactor
 
 
 def contents(stream: io.BytesIO) -> dict[str, str]:

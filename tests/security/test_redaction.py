@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.cli.diagnostics.redaction import HIDDEN, Redactor, secrets_in
+from moldau.core.base.options import HIDDEN
+from moldau.security.redaction import Redactor, secrets_in
 
 PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required"
 

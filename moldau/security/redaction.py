@@ -6,16 +6,18 @@ import re
 from collections.abc import Iterable, Mapping
 
 from moldau.core.base.errors import ConfigError
+from moldau.core.base.options import HIDDEN
 from moldau.security.sasl.jaas import jaas_options
-
-HIDDEN = "[hidden]"
 
 # Redacting shorter values would remove much of the text and protect nothing.
 SHORTEST = 4
 
-_NAMES = r"pass(?:word|wd|phrase)|secret|token|credential|api[._-]?key|private[._-]?key|jaas|keystore\.key"
+SECRET_WORDS = (
+    r"pass(?:word|wd|phrase)|secret|token|credential|(?:api|access|account|private)[._-]?key|jaas|keystore\.key"
+    r"|key\.pem|user\.info"
+)
 _HARMLESS = (".ms", ".url", ".class", ".enable", ".name")
-_SECRET_NAME = re.compile(_NAMES, re.IGNORECASE)
+_SECRET_NAME = re.compile(SECRET_WORDS, re.IGNORECASE)
 _VALUE = r"""(?:\\?"(?:[^"\\]|\\.)*"|'[^']*'|[^\s,;&"'<>]+)"""
 _SECRET_PATTERNS = [
     (re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*PRIVATE KEY-----|\Z)", re.DOTALL), HIDDEN),
@@ -24,8 +26,8 @@ _SECRET_PATTERNS = [
     (re.compile(r"(\bbearer\s+)[\w.~+/=-]+", re.IGNORECASE), rf"\1{HIDDEN}"),
     (re.compile(r"\beyJ[\w-]{8,}\.[\w-]+\.[\w-]*"), HIDDEN),  # a JSON Web Token
     (re.compile(r"(://[^\s/:@\"']*:)[^\s/@\"']+@"), rf"\1{HIDDEN}@"),
-    (re.compile(rf"""([\w.-]*(?:{_NAMES})[\w.-]*\\?["']?\s*[=:]\s*){_VALUE}""", re.IGNORECASE), rf"\1{HIDDEN}"),
-    (re.compile(rf"(--[\w-]*(?:{_NAMES})[\w-]*\s+)(?!-){_VALUE}", re.IGNORECASE), rf"\1{HIDDEN}"),
+    (re.compile(rf"""([\w.-]*(?:{SECRET_WORDS})[\w.-]*\\?["']?\s*[=:]\s*){_VALUE}""", re.IGNORECASE), rf"\1{HIDDEN}"),
+    (re.compile(rf"(--[\w-]*(?:{SECRET_WORDS})[\w-]*\s+)(?!-){_VALUE}", re.IGNORECASE), rf"\1{HIDDEN}"),
 ]
 
 
@@ -57,8 +59,11 @@ class Redactor:
         self._known = re.compile("|".join(map(re.escape, texts))) if texts else None
 
     def __call__(self, text: str) -> str:
-        if self._known is not None:
-            text = self._known.sub(HIDDEN, text)
+        text = self.without_known(text)
         for pattern, instead in _SECRET_PATTERNS:
             text = pattern.sub(instead, text)
         return text
+
+    def without_known(self, text: str) -> str:
+        """For our own messages, whose examples would match the patterns."""
+        return text if self._known is None else self._known.sub(HIDDEN, text)

@@ -1,0 +1,128 @@
+"""The secrets in a connector's configuration: finds them, hides them, and restores those that come back hidden. Pure.
+
+Used by the worker's REST API, by `moldau apply` and `export`, and by the console. A config provider reference is not a
+secret. `passwords` are the names of the settings that a connector declares as secret.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Mapping
+from urllib.parse import unquote, unquote_plus
+
+from moldau.core.base.options import HIDDEN
+from moldau.security.redaction import SECRET_WORDS, secrets_in
+
+_SECRET_NAME = re.compile(
+    rf"{SECRET_WORDS}|(?:^|[._-])(?:pass|pwd|auth|authorization)$"
+    r"|(?<!partition)(?<!primary)(?<!message)(?<!record)(?<!routing)(?<!sort)[._-]key$",
+    re.IGNORECASE,
+)
+# Settings about a secret, such as `basic.auth.credentials.source`.
+_HARMLESS = re.compile(r"\.(?:ms|url|class|enabled?|name|source|location|path|file|type|mode|columns?|fields?)$")
+_REFERENCE = re.compile(r"\$\{[^{}]*\}")
+
+_PARAMETER = rf"[\w.-]{{0,40}}?(?:{SECRET_WORDS}|pwd|sig|signature|key)"
+# Secrets inside a value. Each pattern ends with the group that is hidden.
+_EMBEDDED = [
+    re.compile(pattern, re.IGNORECASE)
+    for pattern in (
+        # user:password@host. The second form has an unescaped / or ?, and is not a port with an @ later in the URL.
+        r"://(?:\$\{[^{}/]*\}|[^/:@?\s\[$])*:([^/?]+(?=@)|(?!\d+[/?,;])(?:(?!://)[^@])+(?=@))",
+        r"https?://([^/:@?\s]+)(?=@)",  # a token in place of the user
+        r"jdbc:oracle:\w+:\w+/([^@]+)(?=@)",
+        rf"[?&]{_PARAMETER}=([^&]+)",
+        rf";{_PARAMETER}=(\{{[^}}]*\}}|[^;]+)",
+        rf"""(?:^|[\s,])[\w.-]{{0,40}}?(?:{SECRET_WORDS}|pwd)=("(?:[^"\\]|\\.)+"|'[^']+'|[^\s,;]+)""",
+        rf'(?:{SECRET_WORDS}|authorization)"\s?:\s?"((?:[^"\\]|\\.)+)(?=")',
+        r"(?:authorization|api-key)\s?[:=]\s?(?:basic |bearer )?([^\s,;|]+)",
+    )
+]
+
+# Settings that decide where a secret is sent, or how it is protected on the way.
+_ADDRESS_NAME = re.compile(
+    r"url|uri|host|server|endpoint|address|proxy|dsn|(?:^|[._-])port|protocol|mechanism|ssl|tls|converter$",
+    re.IGNORECASE,
+)
+_ADDRESS = re.compile(r".*://.*|[\w.-]*[a-z.][\w.-]*:\d{2,5}(?:,.*)?", re.IGNORECASE | re.DOTALL)
+# A secret with one of these prefixes belongs to a client of its own, and goes only to that client's addresses.
+_CLIENTS = ("key.converter", "value.converter", "producer.override", "consumer.override")
+
+
+def is_secret_setting(name: str) -> bool:
+    """Whether the name suggests that the whole value is a secret."""
+    return _SECRET_NAME.search(name) is not None and _HARMLESS.search(name) is None
+
+
+def hide_value(name: str, value: str, passwords: Collection[str] = ()) -> str:
+    """The value as it may be shown."""
+    if name in passwords or is_secret_setting(name):
+        return HIDDEN if _is_literal(value) else value
+    return hide_embedded(value)
+
+
+def hide_secrets(config: Mapping[str, str], passwords: Collection[str] = ()) -> dict[str, str]:
+    """The configuration as it may be shown."""
+    return {name: hide_value(name, value, passwords) for name, value in config.items()}
+
+
+def hide_embedded(text: str) -> str:
+    """`text` without the passwords in URLs and connection strings."""
+    for pattern in _EMBEDDED:
+        text = pattern.sub(_hide_group, text)
+    return text
+
+
+def _hide_group(found: re.Match[str]) -> str:
+    return found[0].removesuffix(found[1]) + HIDDEN if _is_literal(found[1].strip("\"'")) else found[0]
+
+
+def _is_literal(value: str) -> bool:
+    return bool(value) and not _REFERENCE.fullmatch(value)
+
+
+def secret_values(config: Mapping[str, str], passwords: Collection[str] = ()) -> set[str]:
+    """The secrets, in the forms in which an error message might quote them."""
+    whole = {name: value for name, value in config.items() if name in passwords or is_secret_setting(name)}
+    found = {*secrets_in(whole), *(value.strip() for value in whole.values())}
+    found |= {value.partition(":")[2] for name, value in whole.items() if name.endswith("user.info")}
+    for value in config.values():
+        for pattern in _EMBEDDED:
+            for each in pattern.findall(value):
+                found |= {each.strip("\"'{}"), unquote(each), unquote_plus(each)}
+    return found | {repr(each)[1:-1] for each in found}
+
+
+def restore_secrets(
+    config: Mapping[str, str], stored: Mapping[str, str], passwords: Collection[str] = ()
+) -> tuple[dict[str, str], dict[str, str]]:
+    """`config` with the `stored` values that it repeats in hidden form, and why the others cannot be restored.
+
+    A stored secret is never combined with a changed address: that would reveal it to whoever listens there.
+    """
+    restored, problems = dict(config), {}
+    shown = hide_secrets(stored, passwords)
+    changed = sorted(name for name in {*config, *stored} if config.get(name) not in (stored.get(name), shown.get(name)))
+    for name, value in config.items():
+        if HIDDEN not in value:
+            continue
+        if name not in stored:
+            problems[name] = f"there is no stored value that {HIDDEN} could stand for: give the value itself"
+        elif name in changed:
+            problems[name] = f"the value has changed, so it needs the secret itself in place of {HIDDEN}"
+        elif moved := [each for each in changed if _is_address_of(name, each, config.get(each, ""))]:
+            problems[name] = f"{moved[0]} has changed, so the stored secret is not used: give it again"
+        else:
+            restored[name] = stored[name]
+    return restored, problems
+
+
+def _is_address_of(secret: str, name: str, value: str) -> bool:
+    if name == "connector.class":
+        return True
+    is_address = not is_secret_setting(name) and bool(_ADDRESS_NAME.search(name) or _ADDRESS.fullmatch(value[:1000]))
+    return is_address and _client_of(name) == _client_of(secret)
+
+
+def _client_of(name: str) -> str:
+    return next((each for each in _CLIENTS if name.startswith(each)), "")
