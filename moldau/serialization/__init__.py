@@ -24,7 +24,6 @@ For people (CLI and console), with JSON values in place of Python values:
 
     schema_decoder.SchemaDecoder(client).decode(data, headers)    never raises; reports problems
     wire_format.from_text(id, parsed_schema, text)                JSON text to a record
-    settings.inherited_credentials(url, client_settings)          the login that is safe to send to a URL
 
 Errors (`errors`): InvalidData is about one record. RegistryUnavailable means: repeat the call later, with the same
 record. A ConfigError, such as SchemaRejected, needs a person; skipping the record does not help.

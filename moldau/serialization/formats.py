@@ -21,6 +21,7 @@ from moldau.core.base.errors import ConfigError
 from moldau.serialization.errors import InvalidData
 from moldau.serialization.schemas import exact_json
 from moldau.serialization.schemas.errors import excerpt
+from moldau.serialization.schemas.values import check_finite
 
 _T = TypeVar("_T")
 _FAILURES: Final = (ValueError, TypeError, ArithmeticError, RecursionError, struct.error, msgspec.MsgspecError)
@@ -48,6 +49,7 @@ class DataFormat:
     _to_json: Callable[[bytes], Any] = _needs_schema
     _from_text: Callable[[bytes], bytes] = _needs_schema
     schema_type: str = ""
+    is_structured: bool = False  # people read and type it as JSON, so a string has quotes
 
     def decode(self, data: bytes) -> Any:
         """The Python value."""
@@ -103,6 +105,13 @@ def _json_key(key: Any) -> str:
     return shown if isinstance(shown, str) else json.dumps(shown)
 
 
+def _encode_json(value: Any) -> bytes:
+    data = msgspec.json.encode(value)
+    if b"null" in data:  # the encoder writes NaN and the infinities as null
+        check_finite(value)
+    return data
+
+
 def _valid_json(text: bytes) -> bytes:
     exact_json.loads(text)
     return text
@@ -141,7 +150,9 @@ def _number(name: str, code: str, kind: type) -> DataFormat:
         try:
             value = kind(text)
         except ValueError:
-            raise ValueError(f"{excerpt(text.decode(errors='replace'))!r} is not such a number") from None
+            raise ValueError(
+                f"{excerpt(text.decode(errors='replace'))!r} is not {'an integer' if kind is int else 'a number'}"
+            ) from None
         if kind is float and math.isinf(value) and b"inf" not in text.lower():
             raise ValueError(f"{text.decode()} does not fit {layout.size * 8} bits")
         return encode(value)
@@ -178,7 +189,13 @@ def _decode_uuid(data: bytes) -> uuid.UUID:
 
 _TABLE: Final = (
     DataFormat(
-        "json", "JSON without a schema", msgspec.json.decode, msgspec.json.encode, exact_json.loads, _valid_json
+        "json",
+        "JSON without a schema",
+        msgspec.json.decode,
+        _encode_json,
+        exact_json.loads,
+        _valid_json,
+        is_structured=True,
     ),
     DataFormat(
         "text",
@@ -219,10 +236,11 @@ _TABLE: Final = (
         msgspec.msgpack.encode,
         lambda data: _json_value(msgspec.msgpack.decode(data)),
         lambda text: msgspec.msgpack.encode(exact_json.loads(text), enc_hook=_msgpack_number),
+        is_structured=True,
     ),
-    DataFormat("avro", "Avro, with a schema in the registry", schema_type="AVRO"),
-    DataFormat("protobuf", "Protobuf, with a schema in the registry", schema_type="PROTOBUF"),
-    DataFormat("json-schema", "JSON, with a JSON Schema in the registry", schema_type="JSON"),
+    DataFormat("avro", "Avro, with a schema in the registry", schema_type="AVRO", is_structured=True),
+    DataFormat("protobuf", "Protobuf, with a schema in the registry", schema_type="PROTOBUF", is_structured=True),
+    DataFormat("json-schema", "JSON, with a JSON Schema in the registry", schema_type="JSON", is_structured=True),
 )
 
 FORMATS: Final = {each.name: each for each in _TABLE}

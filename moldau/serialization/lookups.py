@@ -17,12 +17,14 @@ from typing import Any, Final, TypeVar
 from moldau.core.base.errors import MoldauError
 from moldau.serialization.errors import RegistryUnavailable
 from moldau.serialization.registry_client import RegistryClient, RegistryRejected, RegistryUnreachable
+from moldau.serialization.schemas.errors import SchemaError
 from moldau.serialization.settings import SerializerSettings
 
 logger = logging.getLogger("moldau.registry")
 
 BLOCK_S: Final = 2.0
 _POLL_S: Final = 0.1  # the delay that callers are told while a request is running
+_VERDICT_S: Final = 10.0  # how long a schema that is known to be missing needs no second check
 _MISSING: Final = (40401, 40402, 40403)  # subject, version, schema
 _FINAL: Final = (409, 413, 422)  # HTTP statuses that say that the request itself is wrong
 _NOTHING: Final = object()
@@ -32,6 +34,10 @@ _T = TypeVar("_T")
 
 class SchemaNotFound(MoldauError):
     """No registry has the subject, version or id, and still none had it after a delay."""
+
+    def __init__(self, response: RegistryRejected) -> None:
+        super().__init__(str(response))
+        self.is_id = response.code == _MISSING[2]
 
 
 @dataclass(slots=True)
@@ -124,6 +130,7 @@ class RegistryLookups:
             self.problem = str(error)
             ttl_s = min(settings.retry_wait_ms << min(lookup.failures, 30), settings.retry_wait_max_ms) / 1000
             lookup.failures += 1
+            lookup.missing_since_s = None  # a registry that has just restarted may lag again
         else:
             if lookup.failures:
                 logger.info("the schema registry is available again")
@@ -133,8 +140,9 @@ class RegistryLookups:
             else:
                 ttl_s = settings.recheck_ms / 1000
         if isinstance(error, SchemaNotFound):
-            # A follower may not have read the newest registration yet.
-            if lookup.missing_since_s is None:
+            # A follower may not have read the newest registration yet. An old verdict says nothing about that.
+            is_outdated = isinstance(lookup.error, SchemaNotFound) and now_s > lookup.valid_until_s + _VERDICT_S
+            if lookup.missing_since_s is None or is_outdated:
                 lookup.missing_since_s = now_s
             if now_s < lookup.missing_since_s + ttl_s:
                 error = RegistryUnavailable(f"{error}; checking again, because the registry may lag")
@@ -142,7 +150,8 @@ class RegistryLookups:
 
     def _with_failover(self, request: Callable[[RegistryClient], Any]) -> Any:
         """A schema is missing only if every registry says so: one that is down may be the one that has it."""
-        problems, missing = [], ""
+        problems: list[str] = []
+        missing = None
         for client in self._clients:
             try:
                 value = request(client)
@@ -152,15 +161,17 @@ class RegistryLookups:
                 if error.status in _FINAL:
                     raise
                 if error.code in _MISSING:
-                    missing = str(error)
+                    missing = error
                 else:
                     problems.append(_described(client, error))
-            except (KeyError, TypeError, AttributeError):
+            except SchemaError:
+                raise
+            except (KeyError, TypeError, AttributeError, ValueError):
                 problems.append(f"{client.url} is not a schema registry: its response lacks the expected fields")
             else:
                 self._clients = [client, *(other for other in self._clients if other is not client)]
                 return value
-        if problems:
+        if problems or missing is None:
             raise RegistryUnavailable("; ".join(problems))
         raise SchemaNotFound(missing)
 

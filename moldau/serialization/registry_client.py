@@ -6,7 +6,7 @@ Thread-safe, and without a cache.
 from __future__ import annotations
 
 import ssl
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, Self
 from urllib.parse import quote, urlencode
@@ -75,7 +75,8 @@ class RegistryClient:
     `url` may contain credentials (http://USER:PASSWORD@HOST:PORT) and a path. Raises ConfigError if it is invalid.
 
     All calls raise RegistryUnreachable and RegistryRejected. `ca_file` is trusted in addition to the system's CAs,
-    because the cluster's CA is not always the registry's. `tls` replaces the default context.
+    because the cluster's CA is not always the registry's. `tls` replaces the default context. A `token` that is a
+    function is called for each request.
     """
 
     def __init__(
@@ -84,7 +85,7 @@ class RegistryClient:
         *,
         user: str = "",
         password: str = "",
-        token: str = "",
+        token: str | Callable[[], str] = "",
         ca_file: str | None = None,
         tls: ssl.SSLContext | None = None,
         timeout_s: float = 10.0,
@@ -107,6 +108,7 @@ class RegistryClient:
             response_max=RESPONSE_MAX,
             idle_max=IDLE_MAX,
         )
+        self._token_source, token = (token, "") if callable(token) else (None, token)
         if not token.isprintable():
             raise ConfigError("the registry's token has control characters")
         self._headers = {"Accept": ACCEPTED, "User-Agent": "moldau"}
@@ -254,6 +256,11 @@ class RegistryClient:
         """Send one request and return the decoded JSON response."""
         target = f"{self._path}{path}" + (f"?{urlencode(query)}" if query else "")
         headers = dict(self._headers)
+        if self._token_source is not None:
+            try:
+                headers["Authorization"] = f"Bearer {self._token_source()}"
+            except MoldauError as error:
+                raise RegistryNotListening(f"cannot log in to the schema registry at {self.url}: {error}") from None
         content = None
         if body is not None:
             content = msgspec.json.encode(body)

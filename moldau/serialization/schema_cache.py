@@ -14,7 +14,13 @@ from moldau.core.base.options import INT_MAX
 from moldau.serialization.compatibility import INCOMPATIBLE, explain_rejection
 from moldau.serialization.errors import InvalidData, RegistryUnavailable, SchemaRejected
 from moldau.serialization.lookups import RegistryLookups, SchemaNotFound
-from moldau.serialization.registry_client import RegisteredSchema, RegistryClient, RegistryRejected, SchemaReference
+from moldau.serialization.registry_client import (
+    RegisteredSchema,
+    RegistryClient,
+    RegistryRejected,
+    RegistryUnreachable,
+    SchemaReference,
+)
 from moldau.serialization.schema_decoder import fetch_references
 from moldau.serialization.schemas import ParsedSchema, ReferencedText, parse
 from moldau.serialization.schemas.errors import SchemaError
@@ -70,6 +76,8 @@ class SchemaCache:
 
         def fetch(client: RegistryClient) -> CachedSchema:
             found = client.schema(schema_id) if isinstance(schema_id, int) else client.schema_by_guid(schema_id)
+            if not found.text:
+                raise RegistryUnreachable(f"{client.url} is not a schema registry: its response has no schema")
             return CachedSchema(schema_id, found, fetch_references(client, found))
 
         if isinstance(schema_id, int) and schema_id > INT_MAX:
@@ -77,7 +85,9 @@ class SchemaCache:
         try:
             return self._lookups.get(schema_id, fetch)
         except SchemaNotFound as error:
-            raise InvalidData(f"the registry does not have schema {schema_id}: {error}") from None
+            if not error.is_id:
+                raise ConfigError(f"schema {schema_id} references one that the registry lacks: {error}") from None
+            raise InvalidData(f"the registry does not have schema {schema_id}") from None
         except (RegistryRejected, SchemaError) as error:
             raise ConfigError(f"cannot use schema {schema_id}: {error}") from None
 
@@ -155,10 +165,7 @@ class SchemaCache:
         except RegistryRejected as error:
             if error.status != INCOMPATIBLE:
                 raise SchemaRejected(f"the registry rejected the schema for {subject}: {error}") from None
-            raise SchemaRejected(
-                f"the schema is incompatible with subject {subject}: {error}. "
-                "Change the schema or the subject's compatibility level, or write to another topic"
-            ) from None
+            raise SchemaRejected(f"the schema is incompatible with subject {subject}: {error}") from None
 
     def _existing(self, schema_id: int) -> CachedSchema:
         """The registry's text is the one to write with: normalization may reorder Protobuf messages."""

@@ -9,8 +9,9 @@ import ssl
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final, Self
-from urllib.parse import urlsplit
 
+from moldau.client.net import access_token
+from moldau.client.net.credentials import takes_login
 from moldau.client.net.http_client import parse_base_url
 from moldau.core.base import options
 from moldau.core.base.errors import ConfigError
@@ -21,7 +22,6 @@ from moldau.serialization.registry_client import RegistryClient
 REGISTRY_VARIABLE: Final = "MOLDAU_REGISTRY"
 TOPIC, RECORD, TOPIC_RECORD = "TopicNameStrategy", "RecordNameStrategy", "TopicRecordNameStrategy"
 
-_LOOPBACK: Final = frozenset({"localhost", "127.0.0.1", "::1"})
 _OWN_PREFIX: Final = "schema.registry."  # Confluent's clients accept their settings with it and without
 _SSL: Final = "schema.registry.ssl."
 _STRATEGY_PACKAGE: Final = "io.confluent.kafka.serializers.subject."
@@ -53,9 +53,16 @@ class SerializerSettings:
     )
     user_info: str = option("basic.auth.user.info", "", secret=True, doc="`USER:PASSWORD`. It implies `USER_INFO`.")
     token_source: str = option(
-        "bearer.auth.credentials.source", "STATIC_TOKEN", choices=("STATIC_TOKEN",), doc="Where the token comes from."
+        "bearer.auth.credentials.source",
+        "STATIC_TOKEN",
+        choices=("STATIC_TOKEN", "OAUTHBEARER", "SASL_OAUTHBEARER_INHERIT"),
+        doc="Where a token comes from: `bearer.auth.token`, an OAuth 2.0 issuer, or the Kafka client's settings.",
     )
     token: str = option("bearer.auth.token", "", secret=True, doc="A bearer token, in place of a password.")
+    issuer_url: str = option("bearer.auth.issuer.endpoint.url", "", doc="The token endpoint, for `OAUTHBEARER`.")
+    client_id: str = option("bearer.auth.client.id", "", doc="The client id at the token endpoint.")
+    client_secret: str = option("bearer.auth.client.secret", "", secret=True, doc="Its secret.")
+    scope: str = option("bearer.auth.scope", "", doc="The scope of the token.")
     ca_file: str = option(f"{_SSL}ca.location", "", doc="A PEM file of CAs to trust in addition to the system's.")
     certificate_file: str = option(f"{_SSL}certificate.location", "", doc="A PEM file with the client certificate.")
     key_file: str = option(f"{_SSL}key.location", "", doc="Its private key, unless that is in the same file.")
@@ -134,7 +141,7 @@ class SerializerSettings:
         changes: dict[str, Any] = {}
         if not parsed.urls:
             changes["urls"] = options.parse_value(environ.get(REGISTRY_VARIABLE, ""), tuple, "LIST")
-        if not parsed.urls or parsed.credentials_source == "SASL_INHERIT":
+        if not parsed.urls or parsed._asks_to_inherit:
             changes["inherited"] = {key: _text(value) for key, value in (client_settings or {}).items()}
         if parsed.user_info and "basic.auth.credentials.source" not in texts:
             changes["credentials_source"] = "USER_INFO"
@@ -151,8 +158,13 @@ class SerializerSettings:
             raise ConfigError("basic.auth.user.info must be USER:PASSWORD")
         if self.user_info and self.credentials_source != "USER_INFO":
             raise ConfigError("basic.auth.user.info has no effect unless basic.auth.credentials.source is USER_INFO")
-        if self.token and self.credentials_source != "URL":
-            raise ConfigError("set bearer.auth.token or the basic.auth settings, not both")
+        if sum((bool(self.token), self.token_source != "STATIC_TOKEN", self.credentials_source != "URL")) > 1:
+            raise ConfigError("set only one of bearer.auth.token, bearer.auth.credentials.source and basic.auth.*")
+        is_oauth = self.token_source == "OAUTHBEARER"
+        if is_oauth and not (self.issuer_url and self.client_id):
+            raise ConfigError("OAUTHBEARER needs bearer.auth.issuer.endpoint.url and bearer.auth.client.id")
+        if not is_oauth and (self.issuer_url or self.client_id or self.client_secret or self.scope):
+            raise ConfigError("the settings of a token endpoint need bearer.auth.credentials.source=OAUTHBEARER")
         if (self.key_file or self.key_password) and not self.certificate_file:
             raise ConfigError(f"a private key needs its certificate: set {_SSL}certificate.location")
         if self.auto_register and (self.use_latest or self.schema_id >= 0):
@@ -193,9 +205,21 @@ class SerializerSettings:
         if self.credentials_source == "USER_INFO":
             user, _, password = self.user_info.partition(":")
             return {"user": user, "password": password}
-        if self.credentials_source == "SASL_INHERIT":  # the user asked for it, so the address is their choice
-            return _sasl_credentials(self.inherited)
-        return inherited_credentials(url, self.inherited)
+        if self.token_source == "OAUTHBEARER":
+            return _token_login(
+                {
+                    access_token.ENDPOINT: self.issuer_url,
+                    access_token.CLIENT_ID: self.client_id,
+                    access_token.CLIENT_SECRET: self.client_secret,
+                    access_token.SCOPE: self.scope,
+                }
+            )
+        # If the user asked for the login to be inherited, the address is their choice.
+        return _sasl_login(self.inherited) if self._asks_to_inherit or takes_login(url) else {}
+
+    @property
+    def _asks_to_inherit(self) -> bool:
+        return self.credentials_source == "SASL_INHERIT" or self.token_source == "SASL_OAUTHBEARER_INHERIT"
 
     def _tls(self) -> ssl.SSLContext:
         context, path = client_context(), self.ca_file or self.inherited.get("ssl.ca.location", "")
@@ -217,21 +241,15 @@ def is_serializer_setting(key: str) -> bool:
     return key in options.table(SerializerSettings) or key.startswith(_PREFIXES)
 
 
-def inherited_credentials(url: str, client_settings: Mapping[str, str]) -> dict[str, str]:
-    """A Kafka client's login as arguments of RegistryClient, if `url` is https or loopback and has no login itself."""
-    parts = urlsplit(url if "//" in url else f"http://{url}")
-    if parts.username or not (parts.scheme == "https" or parts.hostname in _LOOPBACK):
-        return {}
-    return _sasl_credentials(client_settings)
-
-
-def _sasl_credentials(settings: Mapping[str, str]) -> dict[str, str]:
-    secret = settings.get("sasl.password", "")
-    if not secret:
-        return {}
+def _sasl_login(settings: Mapping[str, str]) -> dict[str, Any]:
+    """A Kafka client's login as arguments of RegistryClient."""
     if "OAUTHBEARER" in (settings.get("sasl.mechanism"), settings.get("sasl.mechanisms")):
-        return {"token": secret}
-    return {"user": settings.get("sasl.username", ""), "password": secret}
+        return _token_login(settings) if access_token.supports_token_settings(settings) else {}
+    return {"user": settings.get("sasl.username", ""), "password": settings.get("sasl.password", "")}
+
+
+def _token_login(settings: Mapping[str, str]) -> dict[str, Any]:
+    return {"token": lambda: access_token.access_token(settings).text}
 
 
 def _text(value: Any) -> str:

@@ -22,6 +22,10 @@ class JsonText(bytes):
     """A key or value that is JSON. It is embedded in a record's JSON form, not quoted as a string."""
 
 
+class UndecodedBytes(bytes):
+    """A key or value that is Base64 in a record's JSON form even if it is valid UTF-8."""
+
+
 class ConsumedMessage(Protocol):
     """The methods of confluent-kafka's Message that are used here."""
 
@@ -155,6 +159,9 @@ _FIELDS: dict[str, RecordFormatter] = {
 def _put(target: dict[str, Any], name: str, content: bytes | None) -> None:
     if isinstance(content, JsonText):
         target[name] = msgspec.Raw(content)
+        return
+    if isinstance(content, UndecodedBytes):
+        target[f"{name}_base64"] = b64encode(content).decode()
         return
     try:
         target[name] = None if content is None else content.decode()

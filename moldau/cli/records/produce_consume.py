@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import sys
 from contextlib import nullcontext
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -19,6 +20,7 @@ from moldau.cli.common.signals import ShutdownGuard, check_pipe_open
 from moldau.cli.records.input_lines import line_batches, prevalidate_file
 from moldau.client.config import Connection
 from moldau.core.base.errors import ConfigError
+from moldau.serialization.formats import ALIASES, FORMATS
 
 if TYPE_CHECKING:
     from moldau.cli.records.record_writer import CliProducer, ProduceOptions
@@ -26,6 +28,11 @@ if TYPE_CHECKING:
 registry_option = click.option(
     "--registry", "url", envvar=REGISTRY_VARIABLE, metavar="URL", help="The schema registry.  [default: the profile's]"
 )
+_FORMAT = click.Choice([*FORMATS, *ALIASES], case_sensitive=False)
+value_format_option = click.option(
+    "--value-format", type=_FORMAT, metavar="NAME", help=f"The format of values: {', '.join(FORMATS)}."
+)
+key_format_option = click.option("--key-format", type=_FORMAT, metavar="NAME", help="Like --value-format, for keys.")
 
 # How long to wait for in-flight records after Ctrl-C or an error.
 _ABORT_FLUSH_S = 0.4
@@ -60,11 +67,14 @@ _CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
     show_default=True,
     help="The input format. ndjson reads key, value and headers as `consume --output ndjson` writes them.",
 )
+@value_format_option
+@key_format_option
 @click.option(
     "-s",
     "--schema",
     metavar="WHICH",
-    help="Serialize JSON values with this schema: a file (it is registered for TOPIC), a schema id, or latest.",
+    help="Serialize JSON values with this schema: a file (it is registered for TOPIC), a schema id, or latest.  "
+    "[default with a format that has a schema: latest]",
 )
 @click.option("--key-schema", metavar="WHICH", help="Like --schema, for keys.")
 @registry_option
@@ -76,6 +86,8 @@ def produce(
     topic: str,
     schema: str | None,
     key_schema: str | None,
+    key_format: str | None,
+    value_format: str | None,
     url: str | None,
     **given: Any,
 ) -> None:
@@ -86,16 +98,17 @@ def produce(
       moldau produce events < events.txt
       printf 'k1:first\\nk2:second\\n' | moldau produce events -K :
       echo '{"id": 7}' | moldau produce orders --schema order.avsc
+      echo '7:21.5' | moldau produce readings -K : --key-format long --value-format double
     """
     from moldau.cli.records.record_writer import ProduceOptions
 
     if given["key"] is not None and given["key_separator"] is not None:
         raise CliError("give --key or --key-separator, not both", code=Exit.USAGE)
-    if schema or key_schema:
-        from moldau.cli.records.schema_serde import serializer_for
+    if schema or key_schema or key_format or value_format:
+        from moldau.cli.records.key_value_formats import input_encoder
 
-        given["encode_value"] = serializer_for(topic, schema, url, is_key=False)
-        given["encode_key"] = serializer_for(topic, key_schema, url, is_key=True)
+        given["encode_value"] = input_encoder(topic, value_format, schema, url, is_key=False)
+        given["encode_key"] = input_encoder(topic, key_format, key_schema, url, is_key=True)
     with ShutdownGuard() as ending:
         writer = _write(connection, topic, ProduceOptions(**given), ending)
     summary = {"topic": topic, "records": writer.records, "bytes": writer.bytes}
@@ -142,6 +155,8 @@ def produce(
     metavar="NAME=GLOB",
     help="Only records with a matching header. Repeated filters of one kind are alternatives; -n counts matches.",
 )
+@value_format_option
+@key_format_option
 @click.option("-d", "--decode", is_flag=True, help="Show keys and values that have a schema in the registry as JSON.")
 @registry_option
 @connection_options
@@ -152,6 +167,8 @@ def consume(
     topics: tuple[str, ...],
     form: str | None,
     decode: bool,
+    key_format: str | None,
+    value_format: str | None,
     url: str | None,
     **given: Any,
 ) -> None:
@@ -169,6 +186,7 @@ def consume(
       moldau consume events -o -10 -n 10
       moldau consume events -g billing --output ndjson
       moldau consume orders --decode --registry http://localhost:8081
+      moldau consume counts --key-format text --value-format long -f '%k %v\\n'
       moldau consume events -o @2026-11-24T08:00 --filter-key 'user-*' --filter-value '*failed*'
     """
     from moldau.cli.records.record_filters import compile_filters
@@ -180,12 +198,20 @@ def consume(
     keep = compile_filters(given.pop("keys"), given.pop("values"), given.pop("headers"))
     reader = CliConsumer(connection, topics, **given)
     reader.keep = keep
+    ending = ShutdownGuard()
     decoding: Any = nullcontext()
-    if decode:
-        from moldau.cli.records.schema_serde import SchemaDeserializer, registry_of
+    if decode or key_format or value_format:
+        from moldau.cli.records.key_value_formats import OutputDecoder, registry_of
 
-        decoding = reader.prepare = SchemaDeserializer(registry_of(url))
-    with ShutdownGuard() as ending, decoding, reader:
+        decoding = reader.prepare = OutputDecoder(
+            key_format,
+            value_format,
+            partial(registry_of, url),
+            ending.check,
+            detect=decode,
+            timeout_s=connection.timeout_s,
+        )
+    with ending, decoding, reader:
 
         def between() -> None:
             ending.check()

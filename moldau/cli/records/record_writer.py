@@ -6,8 +6,7 @@ import time
 from base64 import b64decode
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
-from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 from confluent_kafka import KafkaError, KafkaException
@@ -18,6 +17,7 @@ from moldau.cli.common.output import ClientErrorPrinter, message
 from moldau.client.config import Connection
 from moldau.client.diagnostics.connectivity import FailureWatch
 from moldau.client.errors import NotFound
+from moldau.serialization.schemas import exact_json
 
 _UNKNOWN_TOPIC = frozenset({3, 5, 100})
 _ANY_PARTITION = -1
@@ -30,10 +30,16 @@ _OTHER_FIELDS = frozenset({"topic", "partition", "offset", "timestamp", "key", "
 _ESCAPED = "--key-separator does not interpret escapes; for a tab, use -K $'\\t'"
 _RECODE = "save the input as UTF-8, or convert it with iconv -f WINDOWS-1252 -t UTF-8"
 
-JsonEncoder = Callable[[bytes], bytes]  # serializes JSON; raises ValueError if it does not match the schema
-
 # key, value, headers
 ParsedRecord = tuple[bytes | None, bytes | None, Any]
+
+
+class InputEncoder(NamedTuple):
+    """Converts the text of a key or value to its format."""
+
+    encode: Callable[[bytes], bytes]  # raises ValueError
+    takes_json: bool  # a string in ndjson keeps its quotes
+    has_schema: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,8 +54,8 @@ class ProduceOptions:
     acks: str = "all"
     tombstones: bool = False
     form: str = "lines"
-    encode_key: JsonEncoder | None = None
-    encode_value: JsonEncoder | None = None
+    encode_key: InputEncoder | None = None
+    encode_value: InputEncoder | None = None
 
 
 class InvalidLine(ValueError):
@@ -72,10 +78,10 @@ class InputLineParser:
         self._tombstones = shape.tombstones
         self._lines = 0
         self._encode_key, self._encode_value = shape.encode_key, shape.encode_value
-        has_schema = shape.encode_key is not None or shape.encode_value is not None
-        self.takes_every_line = shape.form == "lines" and self._separator is None and not has_schema
-        read = self._from_json if shape.form == "ndjson" else self._from_line
-        self._parse: Callable[[bytes], ParsedRecord] = partial(self._encoded, read) if has_schema else read
+        has_format = shape.encode_key is not None or shape.encode_value is not None
+        self.takes_every_line = shape.form == "lines" and self._separator is None and not has_format
+        read = self._from_formatted_line if has_format else self._from_line
+        self._parse: Callable[[bytes], ParsedRecord] = self._from_json if shape.form == "ndjson" else read
 
     def records(self, lines: Sequence[bytes], written: int = 0) -> Iterable[ParsedRecord]:
         """Parse all lines, skipping blank ones that are not valid records.
@@ -99,16 +105,11 @@ class InputLineParser:
         """Raise CliError for an invalid line."""
         self.records(lines)
 
-    def _encoded(self, read: Callable[[bytes], ParsedRecord], line: bytes) -> ParsedRecord:
-        if not line.strip():
+    def _from_formatted_line(self, line: bytes) -> ParsedRecord:
+        key, value, headers = self._from_line(line)
+        if value is not None and not line.strip():
             raise InvalidLine("is empty")
-        key, value, headers = read(line)
-        try:
-            key = key if key is None or self._encode_key is None else self._encode_key(key)
-            value = value if value is None or self._encode_value is None else self._encode_value(value)
-        except ValueError as error:
-            raise InvalidLine(f"does not match the schema: {error}") from None
-        return key, value, headers
+        return _encoded(key, "key", self._encode_key), _encoded(value, "value", self._encode_value), headers
 
     def _from_line(self, line: bytes) -> ParsedRecord:
         key, value = self._key, line
@@ -121,14 +122,15 @@ class InputLineParser:
 
     def _from_json(self, line: bytes) -> ParsedRecord:
         try:
-            item = msgspec.json.decode(line)
+            item = exact_json.loads(line)
             if "value" not in item and "value_base64" not in item and not item.keys() <= _OTHER_FIELDS:
                 # Another format, such as kcat's or a bare value. Sending null would delete its key if compacted.
                 raise InvalidLine('has no "value" in it', f"{_RECORD}; to send each line as a value, omit -i ndjson")
             headers = [_header(header) for header in item.get("headers") or ()]
-            key = _content(item, "key", as_json=self._encode_key is not None)
-            value = _content(item, "value", as_json=self._encode_value is not None)
-            return self._key if key is None else key, value, headers + (self._headers or []) or None
+            key, value = _content(item, "key", self._encode_key), _content(item, "value", self._encode_value)
+            if key is None:
+                key = _encoded(self._key, "key", self._encode_key)
+            return key, value, headers + (self._headers or []) or None
         except InvalidLine:
             raise
         except msgspec.DecodeError as error:
@@ -260,10 +262,23 @@ def _header(item: dict[str, Any]) -> tuple[str, bytes | None]:
     return item["key"], _content(item, "value")
 
 
-def _content(item: dict[str, Any], name: str, *, as_json: bool = False) -> bytes | None:
+def _content(item: dict[str, Any], name: str, encoder: InputEncoder | None = None) -> bytes | None:
     if f"{name}_base64" in item:
-        return b64decode(item[f"{name}_base64"], validate=True)
+        data = b64decode(item[f"{name}_base64"], validate=True)
+        # These are a record's own bytes. But nothing is written for a schema without being checked against it.
+        return _encoded(data, name, encoder) if encoder and encoder.has_schema else data
     text = item.get(name)
     if text is None:
         return None
-    return text.encode() if isinstance(text, str) and not as_json else msgspec.json.encode(text)
+    is_plain = isinstance(text, str) and not (encoder and encoder.takes_json)
+    return _encoded(text.encode() if is_plain else exact_json.dumps(text), name, encoder)
+
+
+def _encoded(text: bytes | None, name: str, encoder: InputEncoder | None) -> bytes | None:
+    if text is None or encoder is None:
+        return text
+    try:
+        return encoder.encode(text)
+    except ValueError as error:
+        problem = "does not match the schema:" if encoder.has_schema else f"has a {name} that is"
+        raise InvalidLine(f"{problem} {error}") from None

@@ -24,6 +24,11 @@ def credentials(url: str, settings: Mapping[str, str]) -> dict[str, str]:
     return {"user": settings.get("sasl.username", ""), "password": settings["sasl.password"]}
 
 
+def takes_login(url: str) -> bool:
+    """Whether `url` is safe and has no credentials of its own."""
+    return _parts(url) == (True, False)
+
+
 def is_withheld(url: str, settings: Mapping[str, str]) -> bool:
     """Whether a request to `url` has no credentials only because others could read them."""
     is_safe, has_own = _parts(url)

@@ -19,6 +19,7 @@ and writes their usual text, except that a Decimal is a number.
 
 from __future__ import annotations
 
+import math
 import struct
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
@@ -98,6 +99,17 @@ def check_real(value: float, bits: int) -> None:
     except (OverflowError, struct.error):
         pass
     raise ValueError(f"a floating-point number of {bits} bits cannot hold it")
+
+
+def check_finite(value: Any) -> None:
+    """Raises ValueError if a value contains NaN or an infinity, which JSON does not have."""
+    if isinstance(value, dict | list | tuple | set | frozenset):
+        for item in value.values() if isinstance(value, dict) else value:
+            check_finite(item)
+    elif not (
+        value.is_finite() if isinstance(value, Decimal) else not isinstance(value, float) or math.isfinite(value)
+    ):
+        raise ValueError(f"JSON has no number {value}")
 
 
 def decimal_of(unscaled: bytes, scale: int) -> Decimal:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from decimal import Decimal
 from typing import Any, Final
 
@@ -12,7 +11,7 @@ from moldau.serialization.schemas import exact_json
 from moldau.serialization.schemas.errors import SchemaError, excerpt
 from moldau.serialization.schemas.json_schema.documents import SchemaDocument
 from moldau.serialization.schemas.json_schema.validation import validation_error
-from moldau.serialization.schemas.values import NanoDatetime
+from moldau.serialization.schemas.values import NanoDatetime, check_finite
 
 
 def _number(digits: str) -> float | Decimal:
@@ -50,22 +49,12 @@ def write(document: SchemaDocument | None, value: Any) -> bytes:
         data = _ENCODER.encode(value)
         # The encoder writes a float that is not finite as null, and such a Decimal by its name.
         if b"null" in data or b"NaN" in data or b"Inf" in data:
-            _check_finite(value)
+            check_finite(value)
     except (msgspec.EncodeError, ValueError, TypeError, RecursionError) as error:
         raise SchemaError(f"not valid JSON: {excerpt(str(error), 200)}") from None
     if document is not None:
         _validate(document, data)
     return data
-
-
-def _check_finite(value: Any) -> None:
-    if isinstance(value, dict | list | tuple | set | frozenset):
-        for item in value.values() if isinstance(value, dict) else value:
-            _check_finite(item)
-    elif (isinstance(value, float) and not math.isfinite(value)) or (
-        isinstance(value, Decimal) and not value.is_finite()
-    ):
-        raise ValueError(f"JSON has no number {value}")
 
 
 def _validate(document: SchemaDocument, data: bytes) -> None:

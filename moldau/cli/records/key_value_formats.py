@@ -1,0 +1,183 @@
+"""Connects the format and schema options of `produce` and `consume` to `moldau.serialization`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import closing
+from functools import partial
+from pathlib import Path
+from typing import Any, Self
+
+import click
+import msgspec
+
+from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.output import message
+from moldau.cli.records.formatters import JsonText, UndecodedBytes
+from moldau.cli.records.record_writer import InputEncoder
+from moldau.cli.services.schema import client_of, registry_error, schema_type_of
+from moldau.client.consumer.headers import headers_of
+from moldau.core.base.text import decode_text
+from moldau.serialization import wire_format
+from moldau.serialization.compatibility import INCOMPATIBLE, explain_rejection
+from moldau.serialization.errors import InvalidData, RegistryUnavailable
+from moldau.serialization.formats import DataFormat, format_named
+from moldau.serialization.registry_client import RegisteredSchema, RegistryClient, RegistryRejected, RegistryUnreachable
+from moldau.serialization.schema_cache import SchemaCache, wait_for_registry
+from moldau.serialization.schema_decoder import SchemaDecoder, fetch_references
+from moldau.serialization.schemas import exact_json, parse
+from moldau.serialization.schemas.errors import SchemaError
+from moldau.serialization.settings import SerializerSettings
+
+LATEST = "latest"
+REPORTED_MAX = 20  # distinct problems that are reported
+_HINT_REGISTRY = "`moldau registry` starts one; --registry URL selects another address"
+
+
+def registry_of(url: str | None) -> RegistryClient:
+    """A registry client with the current command's connection and login options."""
+    given = click.get_current_context().params
+    settings = given.get("client_settings") or ()
+    return client_of(url, given["profile"], given["command_config"], settings, given["timeout_s"])
+
+
+class OutputDecoder:
+    """Replaces the keys and values of records with what `consume` prints. Invalid data is reported and kept.
+
+    A part without a format is decoded only with `detect`, and only if it has a schema id. A format with a schema waits
+    up to `timeout_s` for the registry, and calls `check` meanwhile. As a context manager it closes the registry client.
+    """
+
+    def __init__(
+        self,
+        key_format: str | None,
+        value_format: str | None,
+        registry: Callable[[], RegistryClient],
+        check: Callable[[], None] = lambda: None,
+        *,
+        detect: bool = False,
+        timeout_s: float = 0.0,
+    ) -> None:
+        self._check = check
+        self._formats = [format_named(name) if name else None for name in (key_format, value_format)]
+        self._timeout_s = timeout_s
+        self._reported: set[str] = set()
+        self._failures = 0
+        self._detector: SchemaDecoder | None = None
+        self._cache: SchemaCache | None = None
+        if detect or any(each and each.schema_type for each in self._formats):
+            client = registry()
+            self._detector = SchemaDecoder(client) if detect else None
+            self._cache = SchemaCache(SerializerSettings(), [client])
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self._cache is not None:
+            self._cache.close()
+        if self._failures > len(self._reported):
+            message(f"{self._failures} keys or values were not decoded")
+
+    def __call__(self, record: Any) -> None:
+        for form, data, put, is_key in (
+            (self._formats[0], record.key(), record.set_key, True),
+            (self._formats[1], record.value(), record.set_value, False),
+        ):
+            try:
+                if data is not None:
+                    put(self._shown(form, data, record, is_key))
+            except (InvalidData, SchemaError) as error:
+                self._report(record, "key" if is_key else "value", str(error))
+                put(UndecodedBytes(data) if form else data)
+
+    def _shown(self, form: DataFormat | None, data: bytes, record: Any, is_key: bool) -> bytes:
+        if form is None:
+            found = self._detector and self._detector.decode(data, headers_of(record), is_key=is_key)
+            if found and found.problem:
+                raise InvalidData(found.problem)
+            return JsonText(exact_json.dumps(found.value)) if found else data
+        if form.schema_type:
+            return JsonText(exact_json.dumps(self._with_schema(form, data, record, is_key)))
+        if form.name == "bytes":
+            return UndecodedBytes(data)
+        value = form.to_json(data)
+        if form.name == "json":  # one line, but with the data's own digits and repeated keys
+            return JsonText(msgspec.json.format(data, indent=-1))
+        return (
+            value.encode() if isinstance(value, str) and not form.is_structured else JsonText(exact_json.dumps(value))
+        )
+
+    def _with_schema(self, form: DataFormat, data: bytes, record: Any, is_key: bool) -> Any:
+        assert self._cache is not None
+        found = wire_format.frame(data, headers_of(record), is_key=is_key)
+        if found is None:
+            raise InvalidData(f"not valid as {form.name}: it has no schema id")
+        try:
+            schema = self._cache.schema(found.schema)
+        except RegistryUnavailable as first:
+            # The re-check of an unknown id must not be mistaken for an outage, however short the timeout is.
+            timeout_s = self._timeout_s + first.retry_after_s
+            lookup = partial(self._cache.schema, found.schema)
+            try:
+                schema = wait_for_registry(lookup, timeout_s=timeout_s, on_wait=lambda _: self._check())
+            except RegistryUnavailable as error:
+                raise CliError(str(error), code=Exit.TIMEOUT, hint=_HINT_REGISTRY) from None
+        if schema.kind != form.schema_type:
+            raise InvalidData(f"not valid as {form.name}: schema {schema.id} is of type {schema.kind}")
+        return schema.parsed.decode(found.payload)
+
+    def _report(self, record: Any, part: str, problem: str) -> None:
+        self._failures += 1
+        if problem not in self._reported and len(self._reported) < REPORTED_MAX:
+            self._reported.add(problem)
+            message(f"not decoded: the {part} at {record.topic()}-{record.partition()}@{record.offset()}: {problem}")
+
+
+def input_encoder(
+    topic: str, format_name: str | None, which: str | None, url: str | None, *, is_key: bool
+) -> InputEncoder | None:
+    """`which` is a schema file to register for the topic, a schema id, or `latest`. None: send the input as it is."""
+    form = format_named(format_name) if format_name else None
+    part, option = ("key", "--key-schema") if is_key else ("value", "--schema")
+    if form is not None and not form.schema_type:
+        if which is not None:
+            raise CliError(f"--{part}-format {form.name} has no schema: omit {option}", code=Exit.USAGE)
+        return None if form.name == "bytes" else InputEncoder(form.from_text, form.is_structured, has_schema=False)
+    if form is None and which is None:
+        return None
+    with closing(registry_of(url)) as client:
+        try:
+            schema = _schema(client, f"{topic}-{part}", which or LATEST, form.schema_type if form else None)
+            if form is not None and schema.kind != form.schema_type:
+                raise CliError(f"schema {schema.id} is of type {schema.kind}, not {form.name}", code=Exit.USAGE)
+            parsed = parse(schema.kind, schema.text, fetch_references(client, schema), strict=False)
+        except RegistryRejected as error:
+            raise registry_error(error) from None
+        except RegistryUnreachable as error:
+            raise CliError(str(error), code=Exit.TIMEOUT, hint=_HINT_REGISTRY) from None
+        except SchemaError as error:
+            raise CliError(str(error)) from None
+    return InputEncoder(partial(wire_format.from_text, schema.id, parsed), takes_json=True, has_schema=True)
+
+
+def _schema(client: RegistryClient, subject: str, which: str, kind: str | None) -> RegisteredSchema:
+    if which == LATEST:
+        return client.version(subject)
+    if which.isdecimal():
+        return client.schema(int(which))
+    if not Path(which).is_file():
+        raise CliError(f"{which} is not a file, a schema id or `{LATEST}`", code=Exit.USAGE)
+    text = decode_text(Path(which).read_bytes(), which)
+    try:
+        kind = schema_type_of(which, kind)
+    except CliError as error:
+        error.hint = "--value-format or --key-format gives the type: avro, protobuf or json-schema"
+        raise
+    try:
+        return client.schema(client.register(subject, text, kind))
+    except RegistryRejected as error:
+        if error.status != INCOMPATIBLE:
+            raise
+        why = " ".join(explain_rejection(client, [str(error)], subject, text, kind))
+        raise registry_error(RegistryRejected(error.status, error.code, why)) from None
