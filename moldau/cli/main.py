@@ -18,6 +18,7 @@ from moldau.cli.common.invocation import with_invocation
 
 # name -> (module, attribute, one-line help)
 COMMANDS = {
+    "up": ("moldau.cli.platform.up", "up", "Run a whole platform from one file."),
     "serve": ("moldau.cli.broker.serve", "serve", "Run a broker."),
     "quickstart": (
         "moldau.cli.quickstart.quickstart",
@@ -98,10 +99,10 @@ def cli() -> None:
     """
 
 
-def run(arguments: Sequence[str]) -> int:
-    """Run one command line and return its exit code."""
+def run(arguments: Sequence[str], command: click.Command = cli) -> int:
+    """Run one command line, or one command with its arguments, and return the exit code."""
     try:
-        returned = cli.main(list(arguments), prog_name="moldau", standalone_mode=False)
+        returned = command.main(list(arguments), prog_name="moldau", standalone_mode=False)
         return returned if isinstance(returned, int) else Exit.OK
     except click.exceptions.NoArgsIsHelpError as error:
         error.show()
@@ -116,7 +117,7 @@ def run(arguments: Sequence[str]) -> int:
     except Exception as error:  # noqa: BLE001 - users must not see a traceback
         known = describe_error(error)
         if known is None:
-            known = _bug(error, to_log=list(arguments[:1]) == ["serve"])
+            known = _bug(error, to_log="serve" in (*arguments[:1], command.name))
         click.echo(f"error: {known.message}", err=True)
         if known.hint:
             click.echo(f"hint: {with_invocation(known.hint)}", err=True)

@@ -183,6 +183,23 @@ class Connection:
         return settings
 
 
+def invalid_client_settings(settings: Mapping[str, str]) -> dict[str, str]:
+    """The settings that librdkafka rejects, with the reason for each. Connects to nothing."""
+    problems = {}
+    for name, value in settings.items():
+        from confluent_kafka import KafkaException, Producer
+
+        try:
+            Producer({name: value, **_QUIET})
+        except KafkaException as error:
+            # Only a setting's own name and value count: the others that it needs are missing here.
+            if not error.args[0].str().startswith("Failed to create"):
+                problems[name] = error.args[0].str()
+        except (TypeError, ValueError) as error:
+            problems[name] = str(error)
+    return problems
+
+
 def with_hosts(servers: str) -> str:
     """A bare port means localhost: resolvers would read 30600 as the address 0.0.119.136."""
     return ",".join(

@@ -28,7 +28,7 @@ def run(
     port: int,
     options: ConsoleOptions,
     say: Say,
-    ready: Callable[[], None],
+    ready: Callable[[], None] = lambda: None,
 ) -> None:
     """Serve until SIGTERM or Ctrl-C. Raises ConfigError if the address cannot be bound."""
     remarks = [remark for target in targets if (remark := startup_notice(target, options))]

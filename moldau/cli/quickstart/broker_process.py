@@ -20,9 +20,9 @@ from pathlib import Path
 from tempfile import TemporaryFile
 
 from moldau.cli.common.errors import CliError
+from moldau.cli.common.notify_socket import VARIABLE, NotifyListener
 from moldau.cli.common.output import message
 from moldau.cli.quickstart.lock_owner import listening_holder
-from moldau.cli.quickstart.notify_socket import VARIABLE, NotifyListener
 
 HOST = "127.0.0.1"
 PORT = 9092

@@ -31,7 +31,7 @@ class SchemaParser:
     def parse(
         self, subject: str, kind: str, text: str, references: Sequence[SchemaReference] = (), *, strict: bool = True
     ) -> ParsedSchema:
-        """References are resolved in the context of `subject`. `strict`: see `serialization.schemas.parse`. Raises RegistryError."""
+        """References are resolved in the context of `subject`. `strict` is that of `parse`. Raises RegistryError."""
         if kind not in SCHEMA_TYPES:
             raise invalid_schema(f"{kind!r} is not a schema type; use AVRO, JSON or PROTOBUF")
         key = kind, text, tuple(self._resolved(subject, references)), strict

@@ -1,4 +1,4 @@
-"""The receiving end of sd_notify(3), through which the quickstart's broker reports readiness or failure."""
+"""The receiving end of sd_notify(3), through which a child process reports readiness or failure."""
 
 from __future__ import annotations
 
@@ -31,6 +31,9 @@ class NotifyListener:
         self._socket.close()
         if self._folder is not None:
             self._folder.cleanup()
+
+    def fileno(self) -> int:
+        return self._socket.fileno()
 
     def receive(self, timeout_s: float) -> dict[str, str]:
         """The next message, such as {"READY": "1"}; empty if none comes in time."""

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from moldau.cli.quickstart.notify_socket import NotifyListener
+from moldau.cli.common.notify_socket import NotifyListener
 from moldau.core.server.process.systemd_notify import READY, SystemdNotifier
 
 

@@ -1,0 +1,72 @@
+"""What `moldau up` and the process of a part say to each other: one line of JSON per message, over a socket pair.
+
+    up                            part
+    PartSpec        ------->      imports its code and checks its section
+                    <-------      CheckResult
+    StartRequest    ------->      runs its command, and reports readiness through NOTIFY_SOCKET
+                    <-------      CheckResult again, when it has imported more of the user's files (--watch)
+
+The process that checks is the one that runs, so nothing is imported twice. No secret is on a command line.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+import msgspec
+
+
+class PartKind(StrEnum):
+    """The names of the sections."""
+
+    BROKER = "broker"
+    REGISTRY = "registry"
+    CONNECT = "connect"
+    STREAMS = "streams"
+    PROJECTIONS = "projections"
+    CONSOLE = "console"
+    SERVICES = "services"
+
+
+class PartSpec(msgspec.Struct, frozen=True):
+    """Everything that decides how a part runs: `--watch` restarts a part whose spec has changed."""
+
+    kind: PartKind
+    name: str  # of its section
+    values: dict[str, str] = {}  # the section, without its listener
+    listener: str = ""  # HOST:PORT; for the broker, its setting `listeners`
+    url: str = ""  # at which the other parts reach it
+    bootstrap: str = ""
+    client: dict[str, str] = {}
+    wiring: dict[str, list[str]] = {}  # flags that name other parts; the section overrides them
+    environment: dict[str, str] = {}
+    connectors: dict[str, dict[str, str]] = {}
+    command: list[str] = []  # of a service
+    state: str = ""
+    once: bool = False
+    watch: bool = False
+
+    @property
+    def own_name(self) -> str:
+        """`errors` for `streams.errors`."""
+        return self.name.partition(".")[2] or self.name
+
+
+class CheckResult(msgspec.Struct, frozen=True):
+    """`problems` start with the key. `inputs` and `outputs` are the topics that are known before it runs."""
+
+    problems: list[str] = []
+    inputs: list[str] = []
+    outputs: list[str] = []
+    sources: list[str] = []  # a worker's connectors
+    sinks: list[str] = []
+    brokers: int = 0  # of the cluster, if the broker's section describes all of them
+    files: list[str] = []  # the user's, on which it depends
+
+
+class StartRequest(msgspec.Struct, frozen=True):
+    connectors: list[str] | None = None  # those that a worker runs; by default all
+
+
+def encode(message: msgspec.Struct) -> bytes:
+    return msgspec.json.encode(message) + b"\n"

@@ -1,0 +1,90 @@
+"""`moldau up --once`: runs each stage to the end of its input, in the order in which records flow.
+
+services with `once = true`  ->  source connectors  ->  stream programs  ->  sink connectors and projections
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+
+from moldau.cli.common.errors import CliError
+from moldau.cli.platform.messages import CheckResult, PartKind, StartRequest
+from moldau.cli.platform.supervised_part import SupervisedPart
+from moldau.cli.platform.supervisor import PlatformSupervisor
+
+_ATTEMPTS = 5  # of a stage whose process, or the broker, was killed
+
+
+async def run_once(supervisor: PlatformSupervisor) -> None:
+    """The broker and the registry are running. Raises CliError if a stage fails."""
+    for part in supervisor.of_kind(PartKind.SERVICES):
+        if part.spec.values["once"] == "true":
+            await _run_stage(supervisor, part, StartRequest())
+    workers = supervisor.of_kind(PartKind.CONNECT)
+    for part in workers:
+        if part.checked.sources:
+            await _run_stage(supervisor, part, StartRequest(part.checked.sources))
+    await _run_programs(supervisor)
+    for part in workers:
+        if part.checked.sinks:
+            await _run_stage(supervisor, part, StartRequest(part.checked.sinks))
+    for part in supervisor.of_kind(PartKind.PROJECTIONS):
+        await _run_stage(supervisor, part, StartRequest())
+
+
+def in_flow_order(programs: Mapping[str, CheckResult]) -> list[str]:
+    """Each program after those that write its input. In a cycle, the order of the file decides."""
+    ordered: list[str] = []
+    left = dict(programs)
+    while left:
+
+        def is_first(name: str) -> bool:
+            others = (each for other, each in left.items() if other != name)
+            return not any(set(each.outputs) & set(left[name].inputs) for each in others)
+
+        ordered.append(next(filter(is_first, left), next(iter(left))))
+        del left[ordered[-1]]
+    return ordered
+
+
+async def _run_programs(supervisor: PlatformSupervisor) -> None:
+    """A program runs again if it, or a later one, has written to its input."""
+    programs = {part.spec.name: part.checked for part in supervisor.of_kind(PartKind.STREAMS)}
+    if not programs:
+        return
+    from moldau.cli.platform.resources import topic_sizes
+
+    order = in_flow_order(programs)
+    due, runs = set(order), dict.fromkeys(order, 0)
+    while name := next((each for each in order if each in due), None):
+        due.remove(name)
+        runs[name] += 1
+        if runs[name] > supervisor.platform.file.config.once_runs_max:
+            raise CliError(
+                f"{name} still has new input after {runs[name] - 1} runs",
+                hint="a cycle of programs, or another producer, keeps writing it; once.runs.max in [up] allows more",
+            )
+        done = [each for each in order if each not in due]
+        loops = {topic for each in done for topic in programs[each].inputs} & set(programs[name].outputs)
+        before = await asyncio.to_thread(topic_sizes, supervisor.platform.connection, loops)
+        await _run_stage(supervisor, supervisor.parts[name], StartRequest())
+        after = await asyncio.to_thread(topic_sizes, supervisor.platform.connection, loops)
+        due.update(each for each in done if any(before.get(t) != after.get(t) for t in programs[each].inputs))
+
+
+async def _run_stage(supervisor: PlatformSupervisor, part: SupervisedPart, request: StartRequest) -> None:
+    name = f"{part.spec.name} ({', '.join(request.connectors)})" if request.connectors else part.spec.name
+    needed = supervisor.of_kind(PartKind.BROKER, PartKind.REGISTRY)
+    for attempt in range(1, _ATTEMPTS + 1):
+        await supervisor.wait_for_broker(part)
+        processes = [each.process for each in needed]
+        code = await part.run_to_end(request)
+        if code == 0:
+            supervisor.note(f"{name} has finished")
+            return
+        was_disturbed = code < 0 or any(each.exit_code is not None for each in processes)
+        if not was_disturbed or attempt == _ATTEMPTS:
+            log = supervisor.state.logs / f"{part.spec.name}.log"
+            raise CliError(f"{name} failed: {part.error}", hint=f"its output is in {log}")
+        supervisor.note(f"{name} has ended: {part.error}; running it again")

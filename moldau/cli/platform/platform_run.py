@@ -1,0 +1,144 @@
+"""One run of `moldau up`, from the check of the file to the last stopped part: signals, display and exit code."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from moldau.cli.common.errors import Exit
+from moldau.cli.common.readiness import notify_ready, service_manager
+from moldau.cli.platform.log_output import LogOutput
+from moldau.cli.platform.once import run_once
+from moldau.cli.platform.state_dir import StateDirectory
+from moldau.cli.platform.supervisor import OWN_NAME, STAGES, PlatformSupervisor
+from moldau.cli.platform.watch import PlatformWatcher
+from moldau.cli.platform.wiring import WiredPlatform
+from moldau.client.pipeline.model import PipelineGraph
+from moldau.core.server.process.systemd_notify import STOPPING
+
+if TYPE_CHECKING:
+    from moldau.cli.platform.terminal_view import TerminalView
+
+_REFRESH_S = 0.25
+_SAMPLE_S = 1.0
+_SAME_SIGNAL_S = 0.2  # `timeout` and `make` signal both the process and its group
+
+
+class PlatformRun:
+    """`watched`: the file and the function that loads it again, for --watch. `view`: None without a terminal."""
+
+    def __init__(
+        self,
+        platform: WiredPlatform,
+        state: StateDirectory,
+        view: TerminalView | None,
+        *,
+        once: bool,
+        watched: tuple[Path, Callable[[], WiredPlatform]] | None,
+    ) -> None:
+        self._view = view
+        self._output = view or LogOutput([OWN_NAME, *platform.specs])
+        self._supervisor = PlatformSupervisor(platform, state, self._output)
+        self._once = once
+        self._watched = watched
+        self._graph = PipelineGraph()
+        self._signals = 0
+        self._signalled_s = 0.0
+        self._is_up = asyncio.Event()
+        state.on_error = lambda text: self._output.write(OWN_NAME, [text])
+
+    async def run(self) -> int:
+        """The first signal stops the platform, the second skips the drain, and the third kills all parts."""
+        loop = asyncio.get_running_loop()
+        work = asyncio.create_task(self._work())
+        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+            if number != signal.SIGHUP or signal.getsignal(number) is not signal.SIG_IGN:  # as `nohup` requires
+                loop.add_signal_handler(number, self._on_signal, work)
+        service_manager().keep_alive(loop)
+        display = [asyncio.create_task(each()) for each in (self._draw, self._sample) if self._view is not None]
+        try:
+            await asyncio.wait([work])
+            service_manager().send(STOPPING)
+            if work.cancelled():
+                self._output.announce("stopping")
+            is_orderly = await self._supervisor.stop(lambda: self._signals > 1)
+        finally:
+            for each in display:
+                each.cancel()
+            self._close_output(work)
+        if not work.cancelled():
+            work.result()
+        elif self._once:
+            return Exit.INTERRUPTED
+        return Exit.OK if is_orderly and self._signals < 3 else Exit.ERROR
+
+    def _on_signal(self, work: asyncio.Task[None]) -> None:
+        if self._signals and time.monotonic() - self._signalled_s < _SAME_SIGNAL_S:
+            return
+        self._signals += 1
+        self._signalled_s = time.monotonic()
+        work.cancel()
+        if self._signals > 2:
+            self._supervisor.kill()
+
+    async def _work(self) -> None:
+        supervisor = self._supervisor
+        supervisor.parts = await supervisor.check(supervisor.platform.specs.values())
+        watcher = PlatformWatcher(supervisor, *self._watched) if self._watched else None
+        for note in supervisor.platform.notes:
+            supervisor.note(note)
+        await supervisor.start(STAGES[:2] if self._once else STAGES)
+        notify_ready()  # also if a program keeps failing: a restart of the whole platform would not help
+        self._is_up.set()
+        if self._once:
+            self._output.announce("processing the available records")
+            await run_once(supervisor)
+            return
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._announce_ready())
+            tasks.create_task(watcher.run() if watcher else asyncio.Event().wait())
+
+    async def _announce_ready(self) -> None:
+        supervisor = self._supervisor
+
+        def missing() -> list[str]:
+            return [name for name, part in supervisor.parts.items() if not part.was_ready.is_set()]
+
+        def addresses() -> str:
+            found = supervisor.platform.addresses()
+            shown = {"console": "console", "bootstrap": "broker"}
+            return ", ".join(f"{label} {found[name]}" for name, label in shown.items() if name in found)
+
+        if missing():
+            self._output.announce(f"waiting for {', '.join(missing())}; {addresses()}")
+        while missing():
+            await asyncio.sleep(_REFRESH_S)
+        announced = ""
+        while True:
+            if announced != (announced := f"ready: {addresses()}"):  # --watch may change them
+                self._output.announce(announced)
+            await asyncio.sleep(_SAMPLE_S)
+
+    async def _draw(self) -> None:
+        while self._view is not None:
+            if self._supervisor.parts:
+                self._view.refresh(self._supervisor, self._graph)
+            await asyncio.sleep(_REFRESH_S)
+
+    async def _sample(self) -> None:
+        await self._is_up.wait()
+        while not self._once:
+            self._graph = await self._supervisor.sample()
+            await asyncio.sleep(_SAMPLE_S)
+
+    def _close_output(self, work: asyncio.Task[None]) -> None:
+        has_failed = work.done() and not work.cancelled() and work.exception() is not None
+        if self._supervisor.parts:
+            self._output.announce("finished" if self._once and not (has_failed or work.cancelled()) else "stopped")
+        if self._view is not None and self._supervisor.parts:
+            self._view.refresh(self._supervisor, PipelineGraph())
+        self._output.close()

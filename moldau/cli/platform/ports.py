@@ -1,0 +1,76 @@
+"""Chooses the ports of the parts before any starts, so that each can be told the addresses of the others."""
+
+from __future__ import annotations
+
+import errno
+import socket
+import sys
+
+LOOPBACK = "127.0.0.1"
+
+
+class PortUnavailable(Exception):
+    """An address cannot be listened on. The message says why."""
+
+
+class PortReservations:
+    """A part keeps its port across restarts and reloads, as long as it asks for the same address."""
+
+    def __init__(self) -> None:
+        self._ports: dict[tuple[str, str, int | None], int] = {}
+        self._sockets: list[socket.socket] = []
+
+    def reserve(self, owner: str, host: str, port: int | None, default: int = 0) -> int:
+        """`port` 0 is any free port; None is `default` if that is free, otherwise any. Raises PortUnavailable."""
+        key = (owner, host, port)
+        if key not in self._ports:
+            owned = {each for (name, _, _), each in self._ports.items() if name == owner}
+            # A running part listens on its own port, which would look taken.
+            self._ports[key] = port if port and port in owned else self._choose(host, port, default)
+        return self._ports[key]
+
+    def close(self) -> None:
+        for each in self._sockets:
+            each.close()
+
+    def _choose(self, host: str, port: int | None, default: int) -> int:
+        try:
+            if port is None and default not in self._ports.values():
+                try:
+                    return self._bind(host, default)
+                except OSError as error:
+                    if error.errno != errno.EADDRINUSE:
+                        raise
+            return self._bind(host, port or 0)
+        except OSError as error:
+            address = join_address(host, port or default)
+            if error.errno == errno.EADDRINUSE:
+                reason = f"{address} is in use; stop the program that listens there, or choose another port"
+                raise PortUnavailable(reason) from None
+            raise PortUnavailable(f"cannot listen on {address}: {error.strerror}") from None
+
+    def _bind(self, host: str, port: int) -> int:
+        probe = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET)
+        try:
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            probe.bind((host, port))
+        except OSError:
+            probe.close()
+            raise
+        found: int = probe.getsockname()[1]
+        # On Linux a socket that does not listen lets the part bind the port too, but keeps the kernel from giving it to
+        # an outgoing connection while the part restarts.
+        if sys.platform == "linux":
+            self._sockets.append(probe)
+        else:
+            probe.close()
+        return found
+
+
+def join_address(host: str, port: int) -> str:
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def reachable_host(host: str) -> str:
+    """The address at which this machine reaches a listener."""
+    return {"": LOOPBACK, "0.0.0.0": LOOPBACK, "::": "::1"}.get(host, host)

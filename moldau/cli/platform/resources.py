@@ -1,0 +1,78 @@
+"""Creates the topics, users, ACLs and quotas of a platform file. These calls block."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Iterable
+
+from confluent_kafka import KafkaException
+
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
+from moldau.client.declarative.applier import Applier
+from moldau.client.declarative.current_state import current_state
+from moldau.client.declarative.items import SETTING, TOPIC, DeclaredState, PlanRejected
+from moldau.client.declarative.planner import plan
+from moldau.client.errors import NotListening
+from moldau.core.base.errors import ErrorCode
+
+_RETRY_S = 0.25
+_DEFAULT = -1
+# The part that needs the topic reports what is missing, with the user that it runs as.
+_TOLERATED = (ErrorCode.TOPIC_ALREADY_EXISTS, ErrorCode.TOPIC_AUTHORIZATION_FAILED)
+
+
+def wait_for_cluster(connection: Connection) -> None:
+    """A cluster that is started together with the platform may need a moment. Raises NotListening, LoginFailed."""
+    deadline = time.monotonic() + connection.timeout_s
+    while True:
+        try:
+            return connection.check()
+        except NotListening:
+            if time.monotonic() > deadline:
+                raise
+        time.sleep(_RETRY_S)
+
+
+def apply_resources(connection: Connection, wanted: DeclaredState, links: Collection[str]) -> list[str]:
+    """Create and update, as `moldau apply` does, and describe each change. Nothing is ever deleted.
+
+    `links` are topics that one part writes and another reads: they must exist before the first record does. Raises
+    PlanRejected, KafkaException.
+    """
+    if not wanted.items and not links:
+        return []
+    cluster = Admin(connection)
+    named = {key.name for key in wanted.items if key.kind in (TOPIC, SETTING)}
+    current, _ = current_state(connection, cluster, {key.kind for key in wanted.items}, None, named)
+    found = plan(wanted.items, current, ())
+    if found.problems:
+        raise PlanRejected("\n  ".join(["nothing was changed:", *found.problems]))
+    # Without a ledger, so that `moldau apply --prune` with other files cannot delete what the platform needs.
+    applier = Applier(connection, cluster, None, None)
+    applier.check(found.changes)
+    done: list[str] = []
+    applier.apply(found.changes, lambda change: done.append(f"{change.sign} {change.text}"))
+    for topic in sorted(set(links) - named):
+        try:
+            if not cluster.has_topic(topic):
+                cluster.create_topic(topic, _DEFAULT, _DEFAULT, {})
+                done.append(f"+ topic {topic} (with the broker's defaults)")
+        except KafkaException as error:
+            if error.args[0].code() not in _TOLERATED:
+                raise
+    return done
+
+
+def topic_sizes(connection: Connection, topics: Iterable[str]) -> dict[str, int]:
+    """The sum of each topic's end offsets; 0 for a topic that does not exist."""
+    sizes = dict.fromkeys(topics, 0)
+    if not sizes:
+        return sizes
+    cluster = Admin(connection)
+    existing = [topic for topic in sizes if cluster.has_topic(topic)]
+    described = cluster.topics(existing) if existing else []
+    partitions = [(topic.name, each.id) for topic in described for each in topic.partitions]
+    for (topic, _), offset in cluster.offsets(partitions, latest=True).items():
+        sizes[topic] += offset
+    return sizes

@@ -1,0 +1,99 @@
+"""The directory in which `moldau up` keeps its own files. Nothing in it is needed to recover data.
+
+up.lock          locked by `up` and by every part, until the last has ended
+addresses.json   the address of each part, while the platform runs
+logs/PART.log    each part's output, and the previous file as PART.log.1
+status/          the last report of each program or projection that failed
+streams/         the default `state.dir` of stream programs
+"""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import os
+import shutil
+import time
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Self
+
+from moldau.cli.common.errors import CliError
+
+STATUS = "status"
+
+_LOCK_WAIT_S = 3.0  # for the parts of a killed `up` to end
+_HINT = 'the key state = "DIRECTORY" at the top of the file selects another directory'
+
+
+class StateDirectory:
+    """A context manager that holds the lock. Raises CliError."""
+
+    def __init__(self, path: Path, log_file_bytes: int) -> None:
+        self.path = path
+        self.logs = path / "logs"
+        self.on_error: Callable[[str], None] = lambda _: None
+        self._log_file_bytes = log_file_bytes
+        self._is_failing = False
+
+    def __enter__(self) -> Self:
+        try:
+            self.path.mkdir(0o700, parents=True, exist_ok=True)  # logs may quote records
+            self.logs.mkdir(exist_ok=True)
+            self.lock = os.open(self.path / "up.lock", os.O_RDWR | os.O_CREAT, 0o600)
+        except OSError as error:
+            raise CliError(f"cannot write to {self.path}: {error.strerror}", hint=_HINT) from None
+        try:
+            self._acquire()
+        except BaseException:
+            os.close(self.lock)
+            raise
+        shutil.rmtree(self.path / STATUS, ignore_errors=True)
+        (self.path / "addresses.json").unlink(missing_ok=True)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        (self.path / "addresses.json").unlink(missing_ok=True)
+        os.close(self.lock)
+
+    def write_addresses(self, addresses: Mapping[str, str]) -> None:
+        temporary = self.path / "addresses.tmp"
+        try:
+            temporary.write_text(json.dumps(addresses, indent=2) + "\n")
+            temporary.replace(self.path / "addresses.json")
+        except OSError as error:
+            self._failed(error)
+
+    def log(self, part: str, lines: Sequence[str]) -> None:
+        """A full disk must not stop the supervisor: it is reported once, and the lines are still displayed."""
+        path = self.logs / f"{part}.log"
+        try:
+            with path.open("a", encoding="utf-8", errors="replace") as file:
+                file.write("\n".join(lines) + "\n")
+                is_full = file.tell() >= self._log_file_bytes
+            if is_full:
+                path.replace(path.with_name(f"{path.name}.1"))
+            self._is_failing = False
+        except OSError as error:
+            self._failed(error)
+
+    def _failed(self, error: OSError) -> None:
+        if not self._is_failing:
+            self._is_failing = True
+            self.on_error(f"warning: cannot write to {self.path}: {error.strerror}")
+
+    def _acquire(self) -> None:
+        deadline = time.monotonic() + _LOCK_WAIT_S
+        while True:
+            try:
+                fcntl.flock(self.lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                break
+            except BlockingIOError:
+                if time.monotonic() > deadline:
+                    pid = os.pread(self.lock, 20, 0).decode(errors="replace").strip()
+                    raise CliError(
+                        f"`moldau up` is running with {self.path}, as process {pid}", hint=f"stop it first; {_HINT}"
+                    ) from None
+                time.sleep(0.05)
+        os.ftruncate(self.lock, 0)
+        os.pwrite(self.lock, f"{os.getpid()}\n".encode(), 0)

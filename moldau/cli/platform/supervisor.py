@@ -1,0 +1,232 @@
+"""Starts the parts of a platform in order, and stops them in the reverse order, with the sources first.
+
+check all  ->  broker  ->  topics, users, ACLs, quotas  ->  registry  ->  worker, programs, projections, console
+           ->  services
+"""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import time
+from collections.abc import Callable, Iterable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from functools import partial
+from importlib import import_module
+from typing import TYPE_CHECKING, Protocol
+
+from moldau.cli.common.errors import CliError, Exit, describe_error
+from moldau.cli.common.readiness import SOURCES_STOPPED
+from moldau.cli.platform.drain import pending_nodes
+from moldau.cli.platform.messages import PartKind, PartSpec
+from moldau.cli.platform.part_process import PartProcess
+from moldau.cli.platform.state_dir import STATUS, StateDirectory
+from moldau.cli.platform.supervised_part import PartState, SupervisedPart
+from moldau.cli.platform.wiring import WiredPlatform
+from moldau.client.pipeline.model import NodeKind, PipelineGraph, node_id
+
+if TYPE_CHECKING:
+    from moldau.client.pipeline.monitor import PipelineMonitor
+
+OWN_NAME = "up"
+PROCESSORS = (PartKind.CONNECT, PartKind.STREAMS, PartKind.PROJECTIONS, PartKind.CONSOLE)
+STAGES = ((PartKind.BROKER,), (PartKind.REGISTRY,), PROCESSORS, (PartKind.SERVICES,))
+NODE_KINDS = {PartKind.STREAMS: NodeKind.PROGRAM, PartKind.PROJECTIONS: NodeKind.PROJECTION}
+
+# These run the user's code on the user's data. If one fails, the rest keeps running, so that the console can show why.
+_MAY_FAIL = (PartKind.STREAMS, PartKind.PROJECTIONS, PartKind.SERVICES)
+_POLL_S = 0.05
+_DRAIN_POLL_S = 0.15
+
+
+class CheckFailed(CliError):
+    """`files` are those that the checks have read."""
+
+    def __init__(self, message: str, files: Sequence[str]) -> None:
+        super().__init__(message, code=Exit.USAGE)
+        self.files = files
+
+
+class PlatformOutput(Protocol):
+    def write(self, part: str, lines: Sequence[str]) -> None:
+        """Must not block."""
+
+
+class PlatformSupervisor:
+    """Use it on one event loop. `stop` must be awaited in any case."""
+
+    def __init__(self, platform: WiredPlatform, state: StateDirectory, output: PlatformOutput) -> None:
+        self.platform = platform
+        self.parts: dict[str, SupervisedPart] = {}
+        self.state = state
+        self._output = output
+        self._processes: set[PartProcess] = set()
+        self._has_started = False
+        self._monitor: tuple[WiredPlatform, PipelineMonitor] | None = None
+        self._sampling = ThreadPoolExecutor(1, "monitor")
+
+    def note(self, text: str) -> None:
+        """Tell the user, in the name of `up`."""
+        lines = text.splitlines()
+        self.state.log(OWN_NAME, [f"{time.strftime('%Y-%m-%d %H:%M:%S')} {line}" for line in lines])
+        self._output.write(OWN_NAME, lines)
+
+    def of_kind(self, *kinds: PartKind) -> list[SupervisedPart]:
+        return [part for part in self.parts.values() if part.spec.kind in kinds]
+
+    async def check(self, specs: Iterable[PartSpec]) -> dict[str, SupervisedPart]:
+        """Have a new process check each spec. Raises CheckFailed with all problems, and then leaves no process."""
+        processes = [self._spawn(spec) for spec in specs]
+        checks = asyncio.gather(*(each.check() for each in processes))
+        if self.platform.file.resources.items:
+            await asyncio.to_thread(import_module, "moldau.cli.platform.resources")  # while there is nothing to do
+        problems = [problem for result in await checks for problem in result.problems]
+        if problems:
+            await asyncio.gather(*(each.kill() for each in processes))
+            lines = (f"{self.platform.file.name}: {problem}" for problem in problems)
+            files = [path for each in processes if each.checked for path in each.checked.files]
+            raise CheckFailed("\n       ".join(lines), files)
+        config = self.platform.file.config
+        return {each.spec.name: SupervisedPart(each, config, self._spawn, self.note) for each in processes}
+
+    async def start(self, stages: Sequence[Sequence[PartKind]] = STAGES) -> None:
+        """Start the waiting parts, and return when each is ready or has failed once.
+
+        Raises CliError if a part that the platform cannot do without fails at its first start.
+        """
+        for kinds in stages:
+            starting = [part for part in self.of_kind(*kinds) if part.state is PartState.WAITING]
+            vital = [part for part in starting if not self._has_started and part.spec.kind not in _MAY_FAIL]
+            for part in starting:
+                part.start(partial(self.wait_for_broker, part), is_vital=part in vital)
+            for part in sorted(starting, key=lambda part: part not in vital):
+                await part.first_attempt.wait()
+                if part in vital and not part.was_ready.is_set():
+                    log = self.state.logs / f"{part.spec.name}.log"
+                    raise CliError(f"{part.spec.name} did not start: {part.error}", hint=f"its output is in {log}")
+            if PartKind.BROKER in kinds:
+                await self._try_resources()
+        self._has_started = True
+        self.state.write_addresses(self.platform.addresses())
+
+    async def stop_parts(self, parts: Sequence[SupervisedPart]) -> bool:
+        """Stop them in the reverse order of their start. Returns False if one had to be killed."""
+        results: list[bool] = []
+        for kinds in reversed(STAGES):
+            results += await asyncio.gather(*(part.stop() for part in parts if part.spec.kind in kinds))
+        return all(results)
+
+    async def stop(self, is_hurried: Callable[[], bool]) -> bool:
+        """Stop the sources, let the rest drain unless `is_hurried`, then stop it. False if a part had to be killed."""
+        try:
+            is_orderly = await self.stop_parts(self.of_kind(PartKind.SERVICES))
+            if self._has_started and not any(spec.once for spec in self.platform.specs.values()):
+                await self._drain(is_hurried)
+            return await self.stop_parts(list(self.parts.values())) and is_orderly
+        finally:
+            await asyncio.gather(*(each.kill() for each in self._processes))
+            if self._monitor is not None:
+                self._sampling.submit(self._monitor[1].close)
+            self._sampling.shutdown(wait=False)
+
+    def kill(self) -> None:
+        """End every process at once."""
+        for each in self._processes:
+            each.send_signal(signal.SIGKILL)
+
+    async def sample(self) -> PipelineGraph:
+        return await asyncio.get_running_loop().run_in_executor(self._sampling, self._sample, self.platform)
+
+    def own_nodes(self, part: SupervisedPart) -> list[str]:
+        """The ids of a part's nodes in the pipeline graph."""
+        if part.spec.kind in NODE_KINDS:
+            return [node_id(NODE_KINDS[part.spec.kind], part.spec.own_name)]
+        sources = [node_id(NodeKind.SOURCE, name) for name in part.checked.sources]
+        return sources + [node_id(NodeKind.SINK, name) for name in part.checked.sinks]
+
+    def _spawn(self, spec: PartSpec) -> PartProcess:
+        def on_lines(lines: list[str]) -> None:
+            self.state.log(spec.name, lines)
+            self._output.write(spec.name, lines)
+
+        process = PartProcess(spec, on_lines, self.state.lock)
+        self._processes = {each for each in self._processes if each.exit_code is None} | {process}
+        return process
+
+    async def wait_for_broker(self, part: SupervisedPart) -> None:
+        while any(each is not part and each.state is not PartState.RUNNING for each in self.of_kind(PartKind.BROKER)):
+            await asyncio.sleep(_POLL_S)
+
+    async def _try_resources(self) -> None:
+        """After a change, a rejected topic must not keep the other parts from starting again."""
+        try:
+            await self._apply_resources()
+        except Exception as error:
+            known = describe_error(error)
+            if known is None or not self._has_started:
+                raise
+            self.note(f"error: {known.message}")
+
+    async def _apply_resources(self) -> None:
+        file, connection = self.platform.file, self.platform.connection
+        checks = [part.checked for part in self.parts.values()]
+        links = {topic for each in checks for topic in each.inputs} & {t for each in checks for t in each.outputs}
+        if not file.bootstrap and not file.resources.items and not links:
+            return
+        from moldau.cli.platform import resources
+
+        if file.bootstrap:
+            await asyncio.to_thread(resources.wait_for_cluster, connection)
+        elif brokers := self.parts[PartKind.BROKER].checked.brokers:
+            file.resources.limit_replicas(brokers)  # the same file may serve for a larger cluster
+        for line in await asyncio.to_thread(resources.apply_resources, connection, file.resources, links):
+            self.note(line)
+
+    async def _drain(self, is_hurried: Callable[[], bool]) -> None:
+        running = [part for part in self.parts.values() if part.state is PartState.RUNNING]
+        if not any(self.own_nodes(part) for part in running):
+            return
+        draining = asyncio.create_task(self._stop_sources_and_wait(running))
+        deadline = time.monotonic() + self.platform.file.config.drain_timeout_ms / 1000
+        while not draining.done() and not is_hurried() and time.monotonic() < deadline:
+            await asyncio.wait([draining], timeout=_POLL_S)
+        if draining.cancel():
+            self.note("records are still under way; they will be processed after the next start")
+        with suppress(asyncio.CancelledError):
+            await draining
+
+    async def _stop_sources_and_wait(self, running: Sequence[SupervisedPart]) -> None:
+        for part in running:
+            if part.spec.kind is PartKind.CONNECT:
+                worker = part.process
+                worker.send_signal(signal.SIGUSR1)
+                await worker.until(lambda: worker.status == SOURCES_STOPPED)  # noqa: B023 - awaited in this iteration
+        own = {each for part in running for each in self.own_nodes(part) if not each.startswith(NodeKind.SOURCE)}
+        before, quiet, is_announced = await self.sample(), 0, False
+        # A sample is not taken at one instant: a record may pass between two nodes unseen, but not twice.
+        while own and quiet < 2:
+            now = await self.sample()
+            pending = pending_nodes(before, now, own)
+            before, quiet = now, 0 if pending else quiet + 1
+            if pending and not is_announced:
+                is_announced = True
+                self.note(f"waiting for {', '.join(node.name for node in pending)} to catch up; Ctrl-C skips this")
+            if pending:
+                await asyncio.sleep(_DRAIN_POLL_S)
+
+    def _sample(self, platform: WiredPlatform) -> PipelineGraph:
+        from moldau.client.pipeline.monitor import PipelineMonitor
+
+        if self._monitor is None or self._monitor[0] is not platform:
+            if self._monitor is not None:
+                self._monitor[1].close()
+            monitor = PipelineMonitor(
+                platform.connection,
+                platform.urls(PartKind.CONNECT).get(PartKind.CONNECT),
+                platform.urls(PartKind.STREAMS),
+                platform.urls(PartKind.PROJECTIONS),
+                status_dir=str(self.state.path / STATUS),
+            )
+            self._monitor = (platform, monitor)
+        return self._monitor[1].sample()

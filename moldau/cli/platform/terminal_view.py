@@ -1,0 +1,161 @@
+"""The output of `moldau up` in a terminal: a live table of the parts, below their most recent lines."""
+
+from __future__ import annotations
+
+import re
+from collections import deque
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from typing import NamedTuple
+
+from rich.console import Console, Group, RenderableType
+from rich.live import Live
+from rich.table import Table
+from rich.text import Text
+
+from moldau.cli.platform.log_output import without_greetings
+from moldau.cli.platform.messages import PartKind
+from moldau.cli.platform.supervised_part import PartState, SupervisedPart
+from moldau.cli.platform.supervisor import OWN_NAME, PlatformSupervisor
+from moldau.client.pipeline.model import NodeKind, PipelineGraph, PipelineNode
+
+LINES_PER_REFRESH_MAX = 200
+
+_ERRORS_SHOWN = 3
+_OTHER_LINES = 6 + _ERRORS_SHOWN  # of the view, besides the table's rows
+_ADDRESS_WIDTH = 92  # a narrower terminal omits the addresses
+_COLORS = {"running": "green", "finished": "green", "failed": "red", "restarting": "red", "unreachable": "red"}
+_CONTROL = re.compile(r"\x1b\[[0-9;]*m|[\x00-\x08\x0a-\x1f\x7f-\x9f]")  # records must not control the terminal
+_ROUTINE = re.compile(r"\S+ +(\S+ +)?(INFO|DEBUG) ")
+
+
+class StatusRow(NamedTuple):
+    name: str
+    state: str
+    node: PipelineNode | None = None
+    restarts: int = 0
+    address: str = ""
+    error: str = ""
+
+
+class TerminalView:
+    """`refresh` draws; `write` only collects."""
+
+    def __init__(self, console: Console | None = None) -> None:
+        self._console = console or Console(highlight=False)
+        self._live = Live(console=self._console, auto_refresh=False, redirect_stdout=False, redirect_stderr=False)
+        self._lines: deque[Text] = deque(maxlen=LINES_PER_REFRESH_MAX)
+        self._skipped = 0
+        self._headline = "starting"
+
+    def write(self, part: str, lines: Sequence[str]) -> None:
+        for line in without_greetings(lines):
+            # The table shows what these lines say, and the log files keep them.
+            if (part in (PartKind.BROKER, PartKind.REGISTRY) and _ROUTINE.match(line)) or (
+                part == OWN_NAME and " is running" in line
+            ):
+                continue
+            self._skipped += len(self._lines) == LINES_PER_REFRESH_MAX
+            self._lines.append(Text.assemble((f"{part} | ", "dim"), _printable(line)))
+
+    def announce(self, text: str) -> None:
+        self._headline = text
+
+    def refresh(self, supervisor: PlatformSupervisor, graph: PipelineGraph) -> None:
+        with suppress(OSError):  # the terminal has gone
+            self._live.start()
+            self._print_lines()
+            view = render(self._headline, list(status_rows(supervisor, graph)), *self._console.size)
+            footer = Text(f"Logs are in {supervisor.state.logs}. Ctrl-C stops the platform.", "dim", no_wrap=True)
+            self._live.update(Group(view, footer) if self._headline.startswith("ready") else view, refresh=True)
+
+    def close(self) -> None:
+        with suppress(OSError):
+            self._print_lines()
+            self._live.stop()
+
+    def _print_lines(self) -> None:
+        if self._skipped:
+            self._console.print(Text(f"{self._skipped} lines are only in the log files", "dim"))
+        if self._lines:
+            self._console.print(Text("\n").join(self._lines), soft_wrap=True)
+        self._lines.clear()
+        self._skipped = 0
+
+
+def status_rows(supervisor: PlatformSupervisor, graph: PipelineGraph) -> Iterator[StatusRow]:
+    """The parts, with a worker's connectors after it; then the topics that they read or write."""
+    nodes = {node.id: node for node in graph.nodes}
+    own = set()
+    for part in supervisor.parts.values():
+        if part.spec.once and not part.spec.url and part.state in (PartState.WAITING, PartState.STOPPED):
+            continue  # --once does not run it
+        if part.spec.kind is PartKind.CONNECT:
+            yield _part_row(part, None)
+            for node in (each for each in graph.nodes if each.kind in (NodeKind.SOURCE, NodeKind.SINK)):
+                own.add(node.id)
+                yield StatusRow(f"  {node.name}", node.state, node, address=node.detail, error=_latest_error(node))
+        else:
+            ids = supervisor.own_nodes(part)
+            own.update(ids)
+            yield _part_row(part, next((nodes[each] for each in ids if each in nodes), None))
+    yield from _topic_rows(graph, nodes, own)
+
+
+def _part_row(part: SupervisedPart, node: PipelineNode | None) -> StatusRow:
+    is_running = part.state is PartState.RUNNING
+    error = part.error if part.state in (PartState.RESTARTING, PartState.STARTING) else _latest_error(node)
+    state = node.state if is_running and node is not None and not part.spec.once else part.state
+    return StatusRow(part.spec.name, state, node, part.restarts, part.spec.url, error)
+
+
+def _topic_rows(graph: PipelineGraph, nodes: Mapping[str, PipelineNode], own: set[str]) -> Iterator[StatusRow]:
+    linked = {end for edge in graph.edges if {edge.source, edge.target} & own for end in (edge.source, edge.target)}
+    for node in (nodes[each] for each in sorted(linked - own)):
+        yield StatusRow(f"topic {node.name}", "" if node.state == "running" else node.state, node, address=node.detail)
+
+
+def _latest_error(node: PipelineNode | None) -> str:
+    return node.errors[0].message if node is not None and node.errors else ""
+
+
+def render(headline: str, rows: Sequence[StatusRow], width: int, height: int) -> RenderableType:
+    """It fits the terminal: a live view that is taller cannot be redrawn."""
+    table = Table(box=None, pad_edge=False, header_style="dim")
+    table.add_column("PART", no_wrap=True, max_width=max(12, width // 3))
+    table.add_column("STATE", no_wrap=True, min_width=10)
+    for name in ("RECORDS/S", "LAG", "ERRORS", "RESTARTS"):
+        table.add_column(name, justify="right", no_wrap=True)
+    if width >= _ADDRESS_WIDTH:
+        table.add_column("", no_wrap=True, style="dim", max_width=width // 3)
+    room = max(3, height - _OTHER_LINES)
+    # If not all rows fit, those with a problem are shown.
+    kept = set(sorted(range(len(rows)), key=lambda index: not rows[index].error)[:room])
+    for row in (each for index, each in enumerate(rows) if index in kept):
+        node = row.node
+        table.add_row(
+            Text(_printable(row.name)),
+            Text(row.state, _COLORS.get(row.state, "yellow")),
+            _number(node.rate if node else None),
+            _number(node.lag if node else None),
+            Text(_number(node.error_count or None if node else None), "red"),
+            _number(row.restarts or None),
+            *([Text(_printable(row.address))] if width >= _ADDRESS_WIDTH else []),
+        )
+    more = [Text(f"and {len(rows) - room} more", "dim")] if len(rows) > room else []
+    errors = [
+        Text(_printable(f"{row.name.strip()}: {row.error}"), "red", no_wrap=True, overflow="ellipsis")
+        for row in rows
+        if row.error
+    ]
+    return Group(Text(), Text(headline, "bold"), table, *more, *errors[:_ERRORS_SHOWN])
+
+
+def _number(value: float | None) -> str:
+    if value is None:
+        return ""
+    return f"{value:.1f}" if 0 < value < 10 and isinstance(value, float) else f"{value:,.0f}"
+
+
+def _printable(text: str) -> str:
+    return _CONTROL.sub(lambda found: "" if len(found[0]) > 1 else " ", text)

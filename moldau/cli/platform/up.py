@@ -1,0 +1,106 @@
+"""`moldau up`: run everything that one file describes."""
+
+from __future__ import annotations
+
+import os
+import sys
+from importlib.util import find_spec
+from pathlib import Path
+from typing import Any
+
+import click
+
+from moldau.cli.common.data_dir import VARIABLE, default_data_dir
+from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.options import KEY_VALUE
+from moldau.cli.common.output import message
+from moldau.core.base.extras import install_command
+
+DEFAULT_FILE = "platform.toml"
+
+
+@click.command()
+@click.argument("file", required=False, type=click.Path(exists=True))
+@click.option("--once", is_flag=True, help="Process the available data through all stages, then exit.")
+@click.option("--watch", is_flag=True, help="Restart a part when its code or its section changes.")
+@click.option(
+    "--set",
+    "overrides",
+    type=KEY_VALUE,
+    multiple=True,
+    metavar="KEY=VALUE",
+    help="Override a key of the file, such as broker.listener=127.0.0.1:19092; may be repeated.",
+)
+def up(file: str | None, once: bool, watch: bool, overrides: tuple[tuple[str, str], ...]) -> int:
+    """Run a broker, connectors, stream programs and more from one file, until Ctrl-C or SIGTERM.
+
+    FILE is a TOML file or its directory; the default is platform.toml. If there is none, a broker, a schema registry, a
+    Connect worker and the console start with their defaults. Each part is a process of its own, and is restarted when
+    it ends. Without a terminal, a line that starts with `ready` is printed once all parts are up.
+
+    \b
+    Examples:
+      moldau init logs my-logs && moldau up my-logs
+      moldau up --watch
+      moldau up --once --set bootstrap=kafka.example:9092
+    """
+    if once and watch:
+        raise CliError("--once and --watch exclude each other", code=Exit.USAGE)
+    named = Path(file or ".").absolute()
+    named = named / DEFAULT_FILE if named.is_dir() else named
+    path = named if file is not None or os.path.lexists(named) else None
+    if path is None and (once or watch):
+        hint = "`moldau init logs` writes a project with one"
+        raise CliError(f"there is no {DEFAULT_FILE} in this directory", hint=hint, code=Exit.USAGE)
+    from moldau.core.server.process.container_init import is_pid_1, with_init
+
+    return with_init(lambda: _run(path, overrides, once, watch)) if is_pid_1() else _run(path, overrides, once, watch)
+
+
+def _run(path: Path | None, overrides: tuple[tuple[str, str], ...], once: bool, watch: bool) -> int:
+    import asyncio
+    from contextlib import closing
+
+    from moldau.cli.common.readiness import service_manager
+    from moldau.cli.platform.platform_file import PlatformFile, parse_platform, read_document
+    from moldau.cli.platform.platform_run import PlatformRun
+    from moldau.cli.platform.ports import PortReservations
+    from moldau.cli.platform.state_dir import StateDirectory
+    from moldau.cli.platform.wiring import wire
+
+    service_manager()  # takes systemd's variables, so that the parts do not inherit them
+
+    def read() -> PlatformFile:
+        if path is None:
+            return parse_platform("the default platform", _default_document(), overrides, os.environ)
+        return parse_platform(path.name, read_document(path), overrides, os.environ)
+
+    if path is not None:
+        os.chdir(path.parent)
+    file = read()
+    # The lock comes first: the ports of a platform that is running already are in use too.
+    with StateDirectory(file.state, file.config.log_file_bytes) as state, closing(PortReservations()) as ports:
+        platform = wire(file, ports, once=once, watch=watch)
+        view = None
+        if sys.stdout.isatty() and os.environ.get("TERM") != "dumb":
+            from moldau.cli.platform.terminal_view import TerminalView
+
+            view = TerminalView()
+        watched = (path, lambda: wire(read(), ports, watch=True)) if watch and path is not None else None
+        return asyncio.run(PlatformRun(platform, state, view, once=once, watched=watched).run())
+
+
+def _default_document() -> dict[str, Any]:
+    """The broker has the data of `moldau serve`."""
+    home = os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")
+    document: dict[str, Any] = {
+        "state": os.path.join("/var/lib" if home.startswith("~") else home, "moldau", "up"),
+        "broker": {"data": os.environ.get(VARIABLE) or default_data_dir()},
+        "registry": {},
+        "connect": {},
+        "console": {},
+    }
+    if find_spec("jinja2") is None:
+        del document["console"]
+        message(f"the console is not started, because it needs jinja2: {install_command('console')}")
+    return document

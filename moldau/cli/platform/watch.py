@@ -1,0 +1,110 @@
+"""`moldau up --watch`: restarts the parts whose section or code has changed.
+
+The new process checks its section and imports its code before the old one stops, so a mistake stops nothing.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from importlib.util import cache_from_source
+from pathlib import Path
+
+from moldau.cli.common.errors import CliError, describe_error
+from moldau.cli.platform.supervisor import CheckFailed, PlatformSupervisor
+from moldau.cli.platform.wiring import WiredPlatform
+
+_POLL_S = 0.25
+
+_Version = tuple[int, int, int] | None
+
+
+class PlatformWatcher:
+    """`load` reads the file again. Create it right after the first check, so that no later change is missed."""
+
+    def __init__(self, supervisor: PlatformSupervisor, file: Path, load: Callable[[], WiredPlatform]) -> None:
+        self._supervisor = supervisor
+        self._file = str(file)
+        self._load = load
+        self._versions: dict[str, _Version] = {}
+        self._unapplied: set[str] = set()  # changed files whose change was rejected
+        self._of_failed_check: set[str] = set()  # the files in which its mistake may be
+        self._changed()
+
+    async def run(self) -> None:
+        """Until it is cancelled."""
+        while True:
+            await asyncio.sleep(_POLL_S)
+            changed = self._changed()
+            # Editors save in several steps, and a checkout changes several files.
+            while changed and (more := await self._changed_later()):
+                changed |= more
+            if changed:
+                self._unapplied |= changed
+                await self._try_reload()
+
+    async def _changed_later(self) -> set[str]:
+        await asyncio.sleep(_POLL_S)
+        return self._changed()
+
+    def _changed(self) -> set[str]:
+        files = {self._file, *self._of_failed_check}
+        for part in self._supervisor.parts.values():
+            files.update(part.checked.files, part.process.checked.files if part.process.checked else ())
+        before, self._versions = self._versions, {path: _version(path) for path in files}
+        return {path for path in files if before.get(path, self._versions[path]) != self._versions[path]}
+
+    async def _try_reload(self) -> None:
+        try:
+            await self._reload()
+        except Exception as error:
+            known = describe_error(error)
+            if known is None:
+                raise
+            self._of_failed_check = set(error.files) if isinstance(error, CheckFailed) else set()
+            self._changed()
+            self._supervisor.note(f"error: {known.message}\nthe change is not applied; the platform keeps running")
+
+    async def _reload(self) -> None:
+        supervisor = self._supervisor
+        platform = self._load()
+        if platform.file.state != supervisor.platform.file.state:
+            raise CliError(f"{platform.file.name}: state: it cannot change while the platform runs")
+        _remove_bytecode(self._unapplied)
+        old = supervisor.parts
+
+        def is_outdated(name: str) -> bool:
+            files = {*old[name].checked.files, *(old[name].process.checked or old[name].checked).files}
+            return old[name].spec != platform.specs[name] or not self._unapplied.isdisjoint(files)
+
+        new = await supervisor.check(
+            spec for name, spec in platform.specs.items() if name not in old or is_outdated(name)
+        )
+        self._unapplied.clear()
+        self._of_failed_check.clear()
+        gone = [name for name in old if name not in platform.specs]
+        for verb, names in (("stopping", gone), ("starting", new.keys() - old), ("restarting", new.keys() & old)):
+            if names:
+                supervisor.note(f"{verb} {', '.join(sorted(names))} after a change")
+        await supervisor.stop_parts([old[name] for name in old if name in new or name in gone])
+        supervisor.platform = platform
+        supervisor.parts = {name: new.get(name) or old[name] for name in platform.specs}
+        await supervisor.start()
+
+
+def _version(path: str) -> _Version:
+    try:
+        found = os.stat(path)
+    except OSError:
+        return None
+    return found.st_mtime_ns, found.st_size, found.st_ino
+
+
+def _remove_bytecode(files: Iterable[str]) -> None:
+    """Python reuses bytecode if the source has the same size and changed within the same second."""
+    for path in files:
+        if path.endswith(".py"):
+            with suppress(OSError):
+                os.unlink(cache_from_source(path))

@@ -1,0 +1,200 @@
+"""Turns the sections of a platform file into the specs of its parts: each gets its port and the others' addresses."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from moldau.cli.platform.messages import PartKind, PartSpec
+from moldau.cli.platform.platform_file import InvalidPlatform, PartSection, PlatformFile
+from moldau.cli.platform.ports import LOOPBACK, PortReservations, PortUnavailable, join_address, reachable_host
+from moldau.cli.platform.state_dir import STATUS
+from moldau.client.config import Connection, from_java
+from moldau.core.base.errors import ConfigError
+
+_DEFAULT_PORTS = {PartKind.BROKER: 9092, PartKind.REGISTRY: 8081, PartKind.CONNECT: 8083, PartKind.CONSOLE: 8080}
+_LISTENER = re.compile(r"(?:([\w-]+)://)?(?:(\[[^\]]+\]|[^:/\s]*):)?([0-9]{1,5})/?")
+_PROTOCOLS = ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")
+_LOGIN_PREFIXES = ("sasl.", "ssl.", "security.")
+
+
+@dataclass(frozen=True, slots=True)
+class WiredPlatform:
+    """`connection` is how `up` itself reaches the cluster. `notes` are for the user."""
+
+    file: PlatformFile
+    specs: Mapping[str, PartSpec]
+    connection: Connection
+    notes: tuple[str, ...] = ()
+
+    def urls(self, kind: PartKind) -> dict[str, str]:
+        """The URLs of the parts of one kind, by their own names."""
+        return {spec.own_name: spec.url for spec in self.specs.values() if spec.kind is kind}
+
+    def addresses(self) -> dict[str, str]:
+        """By section, and `bootstrap`."""
+        urls = {name: spec.url for name, spec in self.specs.items() if spec.url}
+        return {"bootstrap": self.connection.bootstrap, **urls}
+
+
+class _Listener(NamedTuple):
+    scheme: str
+    host: str
+    port: int
+
+
+def wire(file: PlatformFile, ports: PortReservations, *, once: bool = False, watch: bool = False) -> WiredPlatform:
+    """Raises InvalidPlatform."""
+    return _Wiring(file, ports, once, watch).build()
+
+
+class _Wiring:
+    def __init__(self, file: PlatformFile, ports: PortReservations, once: bool, watch: bool) -> None:
+        self._file = file
+        self._ports = ports
+        self._once = once
+        self._watch = watch
+        self._client = dict(file.client)
+        self._bootstrap = file.bootstrap
+        self._owners: dict[int, tuple[str, str]] = {}  # port -> (key, host)
+        self._notes: list[str] = []
+
+    def build(self) -> WiredPlatform:
+        specs = {section.name: self._spec(section) for section in self._file.sections}  # the broker is the first
+        registry = specs[PartKind.REGISTRY].url if PartKind.REGISTRY in specs else self._file.registry_url
+        shared = {"MOLDAU_BOOTSTRAP": self._bootstrap, **({"MOLDAU_REGISTRY": registry} if registry else {})}
+        for name, spec in specs.items():
+            if spec.kind is not PartKind.BROKER:
+                own = {} if spec.kind is PartKind.SERVICES else {"MOLDAU_STATUS_DIR": str(self._file.state / STATUS)}
+                specs[name] = replace(spec, environment={**shared, **own, **spec.environment})
+        if PartKind.CONSOLE in specs:
+            specs[PartKind.CONSOLE] = replace(specs[PartKind.CONSOLE], wiring=_console_flags(specs))
+        connection = Connection.build(self._bootstrap, "", overrides=self._client)
+        return WiredPlatform(self._file, specs, connection, tuple(self._notes))
+
+    def _spec(self, section: PartSection) -> PartSpec:
+        values = dict(section.values)
+        spec = PartSpec(section.kind, section.name, state=str(self._file.state), once=self._once, watch=self._watch)
+        if section.kind is PartKind.BROKER:
+            listeners = self._broker_listeners(values)
+            return replace(spec, values=values, listener=listeners, url=self._bootstrap)
+        if section.kind is PartKind.SERVICES:
+            environment = {**({"MOLDAU_ONCE": "1"} if self._once else {}), **section.environment}
+            return replace(spec, values=values, command=list(section.command), environment=environment)
+        listener, url = self._http_listener(section, values)
+        login = {key: values.pop(key) for key in list(values) if key.startswith(_LOGIN_PREFIXES)}
+        try:
+            client = {**self._client, **from_java(login)}
+        except ValueError as error:
+            raise InvalidPlatform(self._file.name, section.name, str(error)) from None
+        connectors = self._file.connectors if section.kind is PartKind.CONNECT else {}
+        return replace(
+            spec,
+            values=values,
+            listener=listener,
+            url=url,
+            bootstrap=self._bootstrap,
+            client=client,
+            connectors={name: dict(settings) for name, settings in connectors.items()},
+        )
+
+    def _broker_listeners(self, values: dict[str, str]) -> str:
+        """The setting `listeners`, with the chosen ports. The parts connect to the first that is not a controller's."""
+        settings = {**self._broker_config_file(values), **values}
+        key = "listener" if "listener" in values else "listeners"
+        given = settings.get(key, "")
+        for each in ("listener", "listeners"):
+            values.pop(each, None)
+        found = [
+            self._reserve(f"broker.{key}", f"broker {index}", text.strip(), _DEFAULT_PORTS[PartKind.BROKER])
+            for index, text in enumerate(given.split(","))
+        ]
+        found = [each._replace(scheme=each.scheme.upper() or "PLAINTEXT") for each in found]
+        controllers = _split(settings.get("controller.listener.names", "").upper())
+        first = next((each for each in found if each.scheme not in controllers), found[0])
+        own = join_address(reachable_host(first.host), first.port)
+        self._bootstrap = self._client.pop("bootstrap.servers", own)
+        protocols = dict(
+            each.partition(":")[::2] for each in _split(settings.get("listener.security.protocol.map", ""))
+        )
+        protocol = protocols.get(first.scheme, first.scheme)
+        if protocol in _PROTOCOLS[1:]:
+            self._client.setdefault("security.protocol", protocol)
+        if protocol.startswith("SASL") and not any(key.startswith("sasl.") for key in self._client):
+            reason = (
+                f"the listener {first.scheme} requires a login: set sasl.mechanism, sasl.username and sasl.password"
+            )
+            raise InvalidPlatform(self._file.name, "client", reason)
+        return ",".join(f"{each.scheme}://{join_address(each.host, each.port)}" for each in found)
+
+    def _broker_config_file(self, values: Mapping[str, str]) -> dict[str, str]:
+        if "config" not in values:
+            return {}
+        from moldau.core.server.config.sources import read_file
+
+        try:
+            return {key: text for path in _split(values["config"]) for key, text in read_file(path).items()}
+        except ConfigError as error:
+            raise InvalidPlatform(self._file.name, "broker.config", str(error)) from None
+
+    def _http_listener(self, section: PartSection, values: dict[str, str]) -> tuple[str, str]:
+        """HOST:PORT, and the URL."""
+        own = "listeners" if section.kind is PartKind.CONNECT and "listeners" in values else "listener"
+        key, text = f"{section.name}.{own}", values.pop(own, "")
+        if self._once and section.kind is PartKind.CONSOLE:  # it does not start, so its port need not be free
+            return join_address(*self._parse(key, text or "0")[1:]), ""
+        scheme, host, port = self._reserve(key, section.name, text, _DEFAULT_PORTS.get(section.kind, 0))
+        if scheme not in ("", "http", "https"):
+            raise InvalidPlatform(self._file.name, key, f"{text!r} is not HOST:PORT")
+        if scheme == "https" and "certificate" not in values:
+            raise InvalidPlatform(self._file.name, key, "https needs the key certificate, a PEM file")
+        is_tls = "certificate" in values
+        # A certificate is issued for a name, and `name` is the one under which clients know this listener.
+        name = next(iter(_split(values.get("name", ""))), "") if is_tls else ""
+        url = f"{'https' if is_tls else 'http'}://{join_address(name or reachable_host(host), port)}"
+        return join_address(host, port), url
+
+    def _reserve(self, key: str, owner: str, text: str, default: int) -> _Listener:
+        scheme, host, port = self._parse(key, text or "0")
+        other, other_host = self._owners.get(port, ("", ""))
+        if other and (host == other_host or any(reachable_host(each) != each for each in (host, other_host))):
+            raise InvalidPlatform(self._file.name, key, f"{other} has port {port} too")
+        try:
+            chosen = self._ports.reserve(owner, host, port if text else None, 0 if self._is_named(default) else default)
+        except PortUnavailable as error:
+            raise InvalidPlatform(self._file.name, key, str(error)) from None
+        if not text and default and chosen != default:
+            self._notes.append(f"port {default} is in use, so {key.partition('.')[0]} listens on port {chosen}")
+        self._owners[chosen] = (key, host)
+        return _Listener(scheme, host, chosen)
+
+    def _is_named(self, port: int) -> bool:
+        """Whether a section asks for this port, which another part then cannot have as its default."""
+        given = (each.values.get(key, "") for each in self._file.sections for key in ("listener", "listeners"))
+        return any(text == str(port) or text.endswith(f":{port}") for text in given)
+
+    def _parse(self, key: str, text: str) -> _Listener:
+        found = _LISTENER.fullmatch(text)
+        if found is None or int(found[3]) > 65535:
+            raise InvalidPlatform(self._file.name, key, f"{text!r} is not HOST:PORT")
+        host = LOOPBACK if found[2] is None else found[2].strip("[]") or "0.0.0.0"
+        return _Listener(found[1] or "", host, int(found[3]))
+
+
+def _console_flags(specs: Mapping[str, PartSpec]) -> dict[str, list[str]]:
+    def named(kind: PartKind) -> list[str]:
+        return [f"{spec.own_name}={spec.url}" for spec in specs.values() if spec.kind is kind]
+
+    return {
+        "connect": [specs[PartKind.CONNECT].url] if PartKind.CONNECT in specs else [],
+        "program": named(PartKind.STREAMS),
+        "projection": named(PartKind.PROJECTIONS),
+    }
+
+
+def _split(text: str) -> list[str]:
+    return [each.strip() for each in text.split(",") if each.strip()]
