@@ -22,17 +22,19 @@ _SECRET_NAME = re.compile(
 _HARMLESS = re.compile(r"\.(?:ms|url|class|enabled?|name|source|location|path|file|type|mode|columns?|fields?)$")
 _REFERENCE = re.compile(r"\$\{[^{}]*\}")
 
-_PARAMETER = rf"[\w.-]{{0,40}}?(?:{SECRET_WORDS}|pwd|sig|signature|key)"
+_PARAMETER = rf"[\w.-]{{0,40}}?(?:{SECRET_WORDS}|pwd|sig|signature|(?<!ssl)key)"
+_USER = r"(?:\$\{[^{}]{0,500}\}|\$(?!\{)|[^/:?\s\[$])*+"
+_NO_PORT = r"(?!\d+[/?,;])"  # a URL without a password can have an @ after its port
 # Secrets inside a value. Each pattern ends with the group that is hidden.
 _EMBEDDED = [
     re.compile(pattern, re.IGNORECASE)
     for pattern in (
-        # user:password@host. The second form has an unescaped / or ?, and is not a port with an @ later in the URL.
-        r"://(?:\$\{[^{}/]*\}|[^/:@?\s\[$])*:([^/?]+(?=@)|(?!\d+[/?,;])(?:(?!://)[^@])+(?=@))",
+        # user:password@host, also with an unescaped @, / or ? in the password.
+        rf"://{_USER}:({_NO_PORT}(?:(?!://)[^?])+(?=@)|[^/?]+(?=@)|{_NO_PORT}(?:(?!://)[^@])+(?=@))",
         r"https?://([^/:@?\s]+)(?=@)",  # a token in place of the user
-        r"jdbc:oracle:\w+:\w+/([^@]+)(?=@)",
+        r"jdbc:oracle:\w+:\w+/([^@]{1,200})(?=@)",
         rf"[?&]{_PARAMETER}=([^&]+)",
-        rf";{_PARAMETER}=(\{{[^}}]*\}}|[^;]+)",
+        rf";{_PARAMETER}=(\{{[^}}]{{0,500}}\}}|[^;]+)",
         rf"""(?:^|[\s,])[\w.-]{{0,40}}?(?:{SECRET_WORDS}|pwd)=("(?:[^"\\]|\\.)+"|'[^']+'|[^\s,;]+)""",
         rf'(?:{SECRET_WORDS}|authorization)"\s?:\s?"((?:[^"\\]|\\.)+)(?=")',
         r"(?:authorization|api-key)\s?[:=]\s?(?:basic |bearer )?([^\s,;|]+)",

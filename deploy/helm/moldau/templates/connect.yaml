@@ -12,6 +12,7 @@ data:
   # Whoever reaches the REST API can read files as the worker: it is for this namespace's own tools.
   worker.properties: |
     listeners=http://0.0.0.0:8083
+    moldau.rest.names={{ $name }},{{ $name }}.{{ .Release.Namespace }},{{ $name }}.{{ .Release.Namespace }}.svc
   {{- range $file, $content := .Values.connect.connectors }}
   {{ $file }}: {{ $content | toJson }}
   {{- end }}
