@@ -1,6 +1,7 @@
 """`moldau up --once`: runs each stage to the end of its input, in the order in which records flow.
 
 services with `once = true`  ->  source connectors  ->  stream programs  ->  sink connectors and projections
+                             ->  services with `once = "last"`
 """
 
 from __future__ import annotations
@@ -31,6 +32,9 @@ async def run_once(supervisor: PlatformSupervisor) -> None:
             await _run_stage(supervisor, part, StartRequest(part.checked.sinks))
     for part in supervisor.of_kind(PartKind.PROJECTIONS):
         await _run_stage(supervisor, part, StartRequest())
+    for part in supervisor.of_kind(PartKind.SERVICES):
+        if part.spec.values["once"] == "last":
+            await _run_stage(supervisor, part, StartRequest())
 
 
 def in_flow_order(programs: Mapping[str, CheckResult]) -> list[str]:

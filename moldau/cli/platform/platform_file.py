@@ -159,6 +159,18 @@ def _expanded(name: str, key: str, value: Any, environment: Mapping[str, str]) -
         raise InvalidPlatform(name, key, str(error)) from None
 
 
+def without_sections(name: str, document: Mapping[str, Any], sections: Sequence[str]) -> dict[str, Any]:
+    """A copy without sections such as `console` or `services.generate`. Raises ConfigError."""
+    tables = {key: dict(value) if isinstance(value, dict) else value for key, value in document.items()}
+    for section in sections:
+        kind, _, own = section.partition(".")
+        parent = document.get(kind) if own else document
+        if not isinstance(parent, Mapping) or (own or kind) not in parent:
+            raise InvalidPlatform(name, f"--without {section}", "there is no such section")
+        (tables.get(kind, {}) if own else tables).pop(own or kind, None)
+    return tables
+
+
 def _override(name: str, tables: dict[str, Any], key: str, text: str) -> None:
     """Set `SECTION.KEY` or `SECTION.NAME.KEY`. The key itself may contain dots."""
     section, _, rest = key.partition(".")
@@ -257,8 +269,8 @@ def _service(name: str, section: str, content: Mapping[str, Any]) -> PartSection
     if not isinstance(words, list) or not words:
         raise InvalidPlatform(name, f"{section}.command", 'must be a list such as ["python", "generate.py"]')
     once = text_of(content.get("once", False), f"{name}: {section}.once")
-    if once not in ("true", "false"):
-        raise InvalidPlatform(name, f"{section}.once", "must be true or false")
+    if once not in ("true", "false", "last"):
+        raise InvalidPlatform(name, f"{section}.once", 'must be true, false or "last"')
     return PartSection(
         PartKind.SERVICES,
         section,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
+from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
@@ -31,7 +32,12 @@ DEFAULT_FILE = "platform.toml"
     metavar="KEY=VALUE",
     help="Override a key of the file, such as broker.listener=127.0.0.1:19092; may be repeated.",
 )
-def up(file: str | None, once: bool, watch: bool, overrides: tuple[tuple[str, str], ...]) -> int:
+@click.option(
+    "--without", multiple=True, metavar="SECTION", help="Ignore a section, such as services.generate; may be repeated."
+)
+def up(
+    file: str | None, once: bool, watch: bool, overrides: tuple[tuple[str, str], ...], without: tuple[str, ...]
+) -> int:
     """Run a broker, connectors, stream programs and more from one file, until Ctrl-C or SIGTERM.
 
     FILE is a TOML file or its directory; the default is platform.toml. If there is none, a broker, a schema registry, a
@@ -54,15 +60,18 @@ def up(file: str | None, once: bool, watch: bool, overrides: tuple[tuple[str, st
         raise CliError(f"there is no {DEFAULT_FILE} in this directory", hint=hint, code=Exit.USAGE)
     from moldau.core.server.process.container_init import is_pid_1, with_init
 
-    return with_init(lambda: _run(path, overrides, once, watch)) if is_pid_1() else _run(path, overrides, once, watch)
+    run = partial(_run, path, overrides, without, once, watch)
+    return with_init(run) if is_pid_1() else run()
 
 
-def _run(path: Path | None, overrides: tuple[tuple[str, str], ...], once: bool, watch: bool) -> int:
+def _run(
+    path: Path | None, overrides: tuple[tuple[str, str], ...], without: tuple[str, ...], once: bool, watch: bool
+) -> int:
     import asyncio
     from contextlib import closing
 
     from moldau.cli.common.readiness import service_manager
-    from moldau.cli.platform.platform_file import PlatformFile, parse_platform, read_document
+    from moldau.cli.platform.platform_file import PlatformFile, parse_platform, read_document, without_sections
     from moldau.cli.platform.platform_run import PlatformRun
     from moldau.cli.platform.ports import PortReservations
     from moldau.cli.platform.state_dir import StateDirectory
@@ -71,9 +80,9 @@ def _run(path: Path | None, overrides: tuple[tuple[str, str], ...], once: bool, 
     service_manager()  # takes systemd's variables, so that the parts do not inherit them
 
     def read() -> PlatformFile:
-        if path is None:
-            return parse_platform("the default platform", _default_document(), overrides, os.environ)
-        return parse_platform(path.name, read_document(path), overrides, os.environ)
+        name = "the default platform" if path is None else path.name
+        document = _default_document() if path is None else read_document(path)
+        return parse_platform(name, without_sections(name, document, without), overrides, os.environ)
 
     if path is not None:
         os.chdir(path.parent)

@@ -64,7 +64,8 @@ class _Wiring:
         self._notes: list[str] = []
 
     def build(self) -> WiredPlatform:
-        specs = {section.name: self._spec(section) for section in self._file.sections}  # the broker is the first
+        sections = [each for each in self._file.sections if self._once or each.values.get("once") != "last"]
+        specs = {section.name: self._spec(section) for section in sections}  # the broker is the first
         registry = specs[PartKind.REGISTRY].url if PartKind.REGISTRY in specs else self._file.registry_url
         shared = {"MOLDAU_BOOTSTRAP": self._bootstrap, **({"MOLDAU_REGISTRY": registry} if registry else {})}
         for name, spec in specs.items():
