@@ -16,6 +16,7 @@ Import from the modules. None of them imports Protobuf or jsonschema before a sc
         (data, headers) -> value;  .read(data, headers) -> (value, schema, Protobuf message name)
     serdes.RegistrySerializer(cache, kind, topic, schema_text)
         (value) -> bytes;  .prepare() registers the schema
+    structs.registry.StructRegistry(cache) values of a msgspec.Struct, with schemas derived from it
     schemas.values                         the Python types of values, and the two types that Python lacks
     wire_format.frame(data, headers), prefix(id)
                                            the schema id in a record

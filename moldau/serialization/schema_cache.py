@@ -15,6 +15,8 @@ from moldau.serialization.compatibility import INCOMPATIBLE, explain_rejection
 from moldau.serialization.errors import InvalidData, RegistryUnavailable, SchemaRejected
 from moldau.serialization.lookups import RegistryLookups, SchemaNotFound
 from moldau.serialization.registry_client import (
+    SUBJECT_NOT_FOUND,
+    VERSION_NOT_FOUND,
     RegisteredSchema,
     RegistryClient,
     RegistryRejected,
@@ -98,6 +100,23 @@ class SchemaCache:
             return self._existing(self._lookups.get(("latest", subject), lambda each: each.version(subject).id, ttl_s))
         except (SchemaNotFound, RegistryRejected) as error:
             raise SchemaRejected(f"subject {subject} has no schema to use: {error}") from None
+
+    def latest_if_any(self, subject: str) -> CachedSchema | None:
+        """The latest version at the first call. Unlike `latest`, it does not wait for a subject to appear."""
+
+        def request(client: RegistryClient) -> int | None:
+            try:
+                return client.version(subject).id
+            except RegistryRejected as error:
+                if error.code not in (SUBJECT_NOT_FOUND, VERSION_NOT_FOUND):
+                    raise
+                return None
+
+        try:
+            found = self._lookups.get(("latest if any", subject), request)
+        except (SchemaNotFound, RegistryRejected) as error:
+            raise SchemaRejected(f"cannot read subject {subject}: {error}") from None
+        return None if found is None else self._existing(found)
 
     def schema_to_write(
         self,

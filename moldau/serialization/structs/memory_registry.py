@@ -1,0 +1,62 @@
+"""A schema registry in memory, for tests of programs. It does not check compatibility."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NoReturn
+
+from moldau.serialization.registry_client import (
+    NOT_FOUND,
+    SUBJECT_NOT_FOUND,
+    RegisteredSchema,
+    RegistryClient,
+    RegistryRejected,
+    SchemaReference,
+)
+from moldau.serialization.schema_cache import SchemaCache
+from moldau.serialization.settings import SerializerSettings
+
+_URL = "http://memory.invalid"
+_SCHEMA_NOT_FOUND = 40403
+
+
+class MemoryRegistryClient(RegistryClient):
+    """Has the calls that reading and registering need. It opens no connection."""
+
+    def __init__(self) -> None:
+        super().__init__(_URL)
+        self._schemas: list[RegisteredSchema] = []
+        self._latest: dict[str, RegisteredSchema] = {}
+
+    def register(
+        self,
+        subject: str,
+        text: str,
+        kind: str = "AVRO",
+        references: Sequence[SchemaReference] = (),
+        *,
+        normalize: bool = False,  # noqa: ARG002
+    ) -> int:
+        found = next((each for each in self._schemas if (each.kind, each.text) == (kind, text)), None)
+        if found is None:
+            found = RegisteredSchema(len(self._schemas) + 1, kind, text, tuple(references))
+            self._schemas.append(found)
+        self._latest[subject] = found
+        return found.id
+
+    def schema(self, schema_id: int, *, subject: str = "", form: str = "") -> RegisteredSchema:  # noqa: ARG002
+        if not 0 < schema_id <= len(self._schemas):
+            raise RegistryRejected(NOT_FOUND, _SCHEMA_NOT_FOUND, "it was not registered in this test")
+        return self._schemas[schema_id - 1]
+
+    def version(self, subject: str, version: int | str = "latest", *, deleted: bool = False) -> RegisteredSchema:  # noqa: ARG002
+        if subject not in self._latest or version != "latest":
+            raise RegistryRejected(NOT_FOUND, SUBJECT_NOT_FOUND, f"no version {version} of subject {subject}")
+        return self._latest[subject]
+
+    def exchange(self, method: str, target: str, *_: object) -> NoReturn:
+        raise RegistryRejected(NOT_FOUND, NOT_FOUND, f"a registry in memory does not support {method} {target}")
+
+
+def memory_cache(client: MemoryRegistryClient | None = None) -> SchemaCache:
+    return SchemaCache(SerializerSettings((_URL,), recheck_ms=0), [client or MemoryRegistryClient()])

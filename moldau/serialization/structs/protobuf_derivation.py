@@ -1,0 +1,215 @@
+"""Derives a Protobuf schema from a Python type, by editing the subject's latest version.
+
+A field keeps the number that its name has there, a new field gets an unused one, and the number of a removed field is
+reserved. The package, the names of messages and the messages that are no longer used stay, as compatibility requires.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import msgspec
+from google.protobuf import descriptor_pb2 as pb
+from msgspec import inspect as mi
+
+from moldau.serialization.schemas.protobuf.linker import messages
+from moldau.serialization.schemas.protobuf.printer import json_name, print_file
+from moldau.serialization.structs import shapes
+
+Field = pb.FieldDescriptorProto
+
+_TIMESTAMP, _DECIMAL = ".google.protobuf.Timestamp", ".confluent.type.Decimal"
+_DATE, _TIME = ".google.type.Date", ".google.type.TimeOfDay"
+_IMPORTS = {
+    _DATE: "google/type/date.proto",
+    _TIME: "google/type/timeofday.proto",
+    _TIMESTAMP: "google/protobuf/timestamp.proto",
+    _DECIMAL: "confluent/type/decimal.proto",
+}
+_INTEGERS = [
+    Field.Type.Value(f"TYPE_{kind}{bits}") for bits in (64, 32) for kind in ("INT", "UINT", "SINT", "FIXED", "SFIXED")
+]
+# The first type is derived. The others are kept if the latest version has them.
+_TYPES: dict[type, tuple[int | str, ...]] = {
+    mi.BoolType: (Field.TYPE_BOOL, ".google.protobuf.BoolValue"),
+    mi.IntType: (*_INTEGERS, _TIMESTAMP, ".google.protobuf.Int64Value", ".google.protobuf.Int32Value"),
+    mi.FloatType: (Field.TYPE_DOUBLE, Field.TYPE_FLOAT, ".google.protobuf.DoubleValue"),
+    mi.StrType: (Field.TYPE_STRING, ".google.protobuf.StringValue"),
+    mi.BytesType: (Field.TYPE_BYTES,),
+    mi.ByteArrayType: (Field.TYPE_BYTES,),
+    mi.DateTimeType: (_TIMESTAMP,),
+    mi.DecimalType: (_DECIMAL,),
+    mi.DateType: (_DATE,),
+    mi.TimeType: (_TIME,),
+    mi.UUIDType: (Field.TYPE_STRING,),
+}
+_INTERNAL_NUMBERS = range(19_000, 20_000)
+
+
+def protobuf_schema(kind: Any, latest: Any = None) -> str:
+    """The schema's text; `kind` is its `root_message`. `latest` is a resolved file descriptor. Raises SchemaError."""
+    file = pb.FileDescriptorProto(syntax="proto3")
+    if latest is not None:
+        file.CopyFrom(latest)
+    info = mi.type_info(kind)
+    if not isinstance(info, mi.StructType):
+        info = mi.type_info(msgspec.defstruct("Value", [(shapes.VALUE_FIELD, kind)]))
+    assert isinstance(info, mi.StructType)
+    _ProtobufDerivation(file).message(info, root_message(file, kind), info.cls.__name__)
+    return print_file(file)
+
+
+def root_message(file: Any, kind: Any) -> str:
+    """The full name of the message for a type: the one of its name, else the first; empty if there is none."""
+    names, own = [each.name for each in file.message_type], shapes.type_name(kind.__name__)
+    space = f".{file.package}" if file.package else ""
+    return f"{space}.{own if own in names else names[0]}" if names else ""
+
+
+class _ProtobufDerivation:
+    def __init__(self, file: Any) -> None:
+        self._file = file
+        self._space = f".{file.package}" if file.package else ""
+        self._messages = messages({"": file})
+        self._enums = {f"{self._space}.{enum.name}": enum for enum in file.enum_type}
+        self._enums |= {f"{name}.{enum.name}": enum for name, each in self._messages.items() for enum in each.enum_type}
+        self._classes: dict[str, type] = {}  # of the messages that were derived
+
+    def message(self, info: mi.StructType, before: str, path: str) -> str:
+        """Derive a message and return its full name. `before`: the name at the same place in the latest version."""
+        name = before
+        if name and name not in self._messages and name not in self._enums:
+            return name  # it is in an imported file, which is not ours to change
+        if name not in self._messages or self._classes.get(name, info.cls) is not info.cls:
+            known = (each for each, cls in self._classes.items() if cls is info.cls)
+            name = next(known, None) or self._new_message(info.cls.__name__)
+        if name not in self._classes:
+            self._classes[name] = info.cls
+            self._set_fields(self._messages[name], shapes.members(info), path)
+        return name
+
+    def _new_message(self, wanted: str) -> str:
+        name = shapes.type_name(wanted, {each.name for each in (*self._file.message_type, *self._file.enum_type)})
+        self._messages[f"{self._space}.{name}"] = self._file.message_type.add(name=name)
+        return f"{self._space}.{name}"
+
+    def _set_fields(self, message: Any, members: list[shapes.StructMember], path: str) -> None:
+        earlier = {field.name: Field.FromString(field.SerializeToString()) for field in message.field}
+        numbers = _unused_numbers(message)
+        del message.field[:]
+        for member in members:
+            place = f"{path}.{member.attribute}"
+            field = earlier.pop(shapes.checked_field_name(member.name, place, "Protobuf"), None)
+            if field is None:
+                field = Field(name=member.name, number=next(numbers), label=Field.LABEL_OPTIONAL)
+                if member.name in message.reserved_name:
+                    message.reserved_name.remove(member.name)
+            self._set_field(message, field, member.type, place)
+            message.field.append(field)
+        for field in earlier.values():
+            message.reserved_range.add(start=field.number, end=field.number + 1)
+
+    def _set_field(self, message: Any, field: Any, info: mi.Type, path: str) -> None:
+        inner, nullable = _only_type(info, path)
+        if isinstance(inner, mi.DictType) and isinstance(shapes.bare(inner.key_type), mi.StrType):
+            entry = _map_entry(message, field.name)
+            self._set_item(entry.field[1], inner.value_type, path)
+            field.label, field.type, field.type_name = Field.LABEL_REPEATED, Field.TYPE_MESSAGE, entry.name
+        elif isinstance(inner, mi.CollectionType):
+            self._set_item(field, inner.item_type, path)
+            field.label = Field.LABEL_REPEATED
+        else:
+            self._set_type(field, inner, path)
+            if field.label == Field.LABEL_REPEATED:
+                field.label = Field.LABEL_OPTIONAL
+            if nullable and field.type != Field.TYPE_MESSAGE and not field.HasField("oneof_index"):
+                field.proto3_optional = self._file.syntax == "proto3"
+
+    def _set_item(self, field: Any, info: mi.Type, path: str) -> None:
+        inner, nullable = _only_type(info, path)
+        if nullable:
+            raise shapes.unsupported(info, path, "Protobuf")
+        self._set_type(field, inner, path)
+
+    def _set_type(self, field: Any, info: mi.Type, path: str) -> None:
+        before = field.type_name or (field.type if field.HasField("type") else None)
+        named = "" if field.type_name.startswith((".google.", ".confluent.")) else field.type_name
+        values = shapes.choices(info)
+        if isinstance(info, mi.StructType):
+            field.type, field.type_name = Field.TYPE_MESSAGE, self.message(info, named, path)
+        elif values and _are_enum_values(values) and before != Field.TYPE_STRING:
+            wanted = info.cls.__name__ if isinstance(info, mi.EnumType) else path.rpartition(".")[2]
+            field.type, field.type_name = Field.TYPE_ENUM, self._enum(values, named, wanted)
+        else:
+            kinds = set(map(type, values))
+            known = _TYPES.get(mi.StrType if kinds == {str} else mi.IntType if kinds == {int} else type(info))
+            if known is None or (isinstance(info, mi.DateTimeType) and info.tz is False):
+                raise shapes.unsupported(info, path, "Protobuf")
+            if before not in known:
+                self._set_known(field, known[0])
+
+    def _set_known(self, field: Any, kind: int | str) -> None:
+        if isinstance(kind, int):
+            field.type = kind
+            field.ClearField("type_name")
+            return
+        field.type, field.type_name = Field.TYPE_MESSAGE, kind
+        if _IMPORTS[kind] not in self._file.dependency:
+            self._file.dependency.append(_IMPORTS[kind])
+
+    def _enum(self, symbols: list[str], name: str, wanted: str) -> str:
+        if name and name not in self._enums and name not in self._messages:
+            return name  # imported
+        if name not in self._enums:
+            # The values of an enum belong to the scope around it, so each enum gets a message of its own.
+            holder = self._new_message(wanted)
+            name = f"{holder}.{shapes.type_name('Enum', symbols)}"
+            self._enums[name] = self._messages[holder].enum_type.add(name=name.rpartition(".")[2])
+            self._enums[name].value.add(name=shapes.UNSPECIFIED, number=0)
+        enum = self._enums[name]
+        for symbol in symbols:
+            if all(value.name != symbol for value in enum.value):
+                used = [*(value.number for value in enum.value), *(each.end for each in enum.reserved_range)]
+                enum.value.add(name=symbol, number=max(used) + 1)
+        return name
+
+
+def _only_type(info: mi.Type, path: str) -> tuple[mi.Type, bool]:
+    others, nullable = shapes.alternatives(info)
+    if len(others) != 1:
+        raise shapes.unsupported(info, path, "Protobuf")
+    return shapes.bare(others[0]), nullable
+
+
+def _are_enum_values(values: list[Any]) -> bool:
+    """protoc rejects values that differ only in case or underscores."""
+    distinct = {*values, shapes.UNSPECIFIED}
+    return shapes.are_symbols(values) and len({each.lower().replace("_", "") for each in distinct}) == len(distinct)
+
+
+def _unused_numbers(message: Any) -> Iterator[int]:
+    """The free numbers after the highest one that a field has or had. A gap below it may have been a field too."""
+    ranges = (*message.reserved_range, *message.extension_range)
+    barred = [_INTERNAL_NUMBERS, *(range(each.start, each.end) for each in ranges)]
+    removed = (each.end - 1 for each in message.reserved_range if each.end < _INTERNAL_NUMBERS.start)
+    first = max((0, *removed, *(field.number for field in message.field))) + 1
+
+    def numbers(number: int) -> Iterator[int]:
+        while True:
+            stop = next((each.stop for each in barred if number in each), None)
+            if stop is None:
+                yield number
+            number = stop or number + 1
+
+    return numbers(first)
+
+
+def _map_entry(message: Any, field: str) -> Any:
+    name = json_name(field)
+    name = f"{name[:1].upper()}{name[1:]}Entry"
+    for entry in message.nested_type:
+        if entry.name == name and entry.options.map_entry:
+            return entry
+    fields = [Field(name="key", number=1, type=Field.TYPE_STRING), Field(name="value", number=2)]
+    return message.nested_type.add(name=name, field=fields, options=pb.MessageOptions(map_entry=True))

@@ -1,0 +1,164 @@
+"""Readers and writers of Python types in Confluent's wire format, which never ask the registry themselves.
+
+`writer` and `fetch` ask it, and raise RegistryUnavailable or a ConfigError. A caller that fetches the schemas of a
+batch first can therefore take every error of a reader or writer as the fault of one record.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Set
+from typing import Any
+
+import msgspec
+
+from moldau.core.base.errors import ConfigError
+from moldau.serialization.errors import InvalidData, RegistryUnavailable, SchemaRejected
+from moldau.serialization.formats import FORMATS
+from moldau.serialization.schema_cache import CachedSchema, SchemaCache
+from moldau.serialization.schemas import parse
+from moldau.serialization.schemas.avro import AvroSchema
+from moldau.serialization.schemas.avro.types import AvroType
+from moldau.serialization.schemas.errors import SchemaError
+from moldau.serialization.schemas.values import TypedReader
+from moldau.serialization.structs import shapes
+from moldau.serialization.structs.avro_derivation import avro_schema
+from moldau.serialization.structs.json_derivation import json_schema
+from moldau.serialization.structs.readers import struct_reader
+from moldau.serialization.structs.writers import struct_writer
+from moldau.serialization.wire_format import BY_ID, ID_BYTES, prefix
+
+_FORMAT_NAMES = {each.schema_type: each.name for each in FORMATS.values() if each.schema_type}
+_FETCH_S = 1.0  # no request is started after this time, so that `fetch` returns soon
+_FETCH_IDS = 256  # per call; each value that is not in the wire format may seem to have an id of its own
+_UNKNOWN_S = 10.0  # how long an id that the registry does not know is not asked for again
+
+
+class StructRegistry:
+    """Not thread-safe. `schema_type` is AVRO, PROTOBUF or JSON in all methods."""
+
+    def __init__(self, cache: SchemaCache, now_s: Callable[[], float] = time.monotonic) -> None:
+        self.cache = cache
+        self._now_s = now_s
+        self._schemas: dict[int, CachedSchema] = {}
+        self._unknown: dict[int, tuple[str, float]] = {}  # why, and since when
+        self._read_types: set[str] = set()
+        self._is_fetching = False  # the last `fetch` has to be repeated
+
+    def fetch(self, ids: Set[int]) -> None:
+        """Make these schemas available to readers until the next call. Repeat it after RegistryUnavailable."""
+        began_s = self._now_s()
+        if not self._is_fetching:
+            self._unknown = {key: each for key, each in self._unknown.items() if began_s - each[1] < _UNKNOWN_S}
+            if len(self._schemas) > self.cache.settings.cache_size:
+                self._schemas = {key: each for key, each in self._schemas.items() if key in ids}
+        missing = sorted(each for each in ids if each not in self._schemas and each not in self._unknown)
+        self._is_fetching = True
+        failure = None
+        for asked, schema_id in enumerate(missing):
+            if asked == _FETCH_IDS or (asked and self._now_s() - began_s > _FETCH_S):
+                raise failure or RegistryUnavailable(f"{len(missing) - asked} schemas have not been fetched yet")
+            try:
+                self._fetch(schema_id)
+            except RegistryUnavailable as error:
+                if self.cache.problem:
+                    raise
+                failure = error  # an id is checked again after a delay, which the other ids can share
+        if failure is not None:
+            raise failure
+        self._is_fetching = False
+
+    def _fetch(self, schema_id: int) -> None:
+        try:
+            schema = self.cache.schema(schema_id)
+        except InvalidData as error:
+            self._unknown[schema_id] = str(error), self._now_s()
+            return
+        if schema.kind in self._read_types:
+            _ = schema.parsed  # a schema that cannot be parsed is not the fault of a record
+        self._schemas[schema_id] = schema
+
+    def avro_type(self, schema_id: int) -> AvroType | None:
+        """A fetched schema; None if it is unknown or not Avro."""
+        schema = self._schemas.get(schema_id)
+        parsed = schema.parsed if schema is not None and schema.kind == "AVRO" else None
+        return parsed.type if isinstance(parsed, AvroSchema) else None
+
+    def reader(self, schema_type: str, kind: Any) -> Callable[[bytes], Any]:
+        """Reads values whose schemas were fetched. It raises ValueError, and whatever `__post_init__` does."""
+        self._read_types.add(schema_type)
+        readers: dict[bytes, TypedReader] = {}
+
+        def read(data: bytes) -> Any:
+            found = readers.get(data[:ID_BYTES])
+            if found is None:
+                if len(readers) >= self.cache.settings.cache_size:
+                    readers.clear()
+                writer = self._schema_of(data, schema_type).parsed
+                found = readers[data[:ID_BYTES]] = struct_reader(
+                    writer, kind, validate=self.cache.settings.validate_json
+                )
+            try:
+                return found(data, ID_BYTES)
+            except (ValueError, msgspec.DecodeError) as error:
+                raise InvalidData(f"{error} (the value has schema {int.from_bytes(data[1:ID_BYTES])})") from None
+
+        return read
+
+    def _schema_of(self, data: bytes, schema_type: str) -> CachedSchema:
+        if len(data) < ID_BYTES or data[0] != BY_ID:
+            raise InvalidData(
+                f"the value does not start with a schema id, so it was not written as {_FORMAT_NAMES[schema_type]} "
+                "by a schema registry serializer"
+            )
+        schema_id = int.from_bytes(data[1:ID_BYTES])
+        if schema_id in self._unknown:
+            raise InvalidData(self._unknown[schema_id][0])
+        schema = self._schemas[schema_id]
+        if schema.kind != schema_type:
+            found, wanted = (_FORMAT_NAMES.get(each, each) for each in (schema.kind, schema_type))
+            raise InvalidData(f'the value has schema {schema_id}, which needs format="{found}", not "{wanted}"')
+        return schema
+
+    def writer(self, topic: str, schema_type: str, kind: Any) -> Callable[[Any], bytes]:
+        """Register or look up the schema of a topic's values, as the settings say, and return a writer for it."""
+        settings = self.cache.settings
+        is_derived = not settings.use_latest and settings.schema_id < 0
+        name = shapes.type_name(kind.__name__)
+        try:
+            if is_derived:
+                latest = self.cache.latest_if_any(settings.subject(topic, name, is_key=False))
+                latest = latest if latest is not None and latest.kind == schema_type else None
+                # An Avro schema is derived with all its types inline; the others keep parts of the latest version.
+                references = latest.registered.references if latest is not None and schema_type != "AVRO" else ()
+                text = _derived(schema_type, kind, latest)
+                schema = self.cache.schema_to_write(topic, schema_type, text, references, record_name=name)
+            else:
+                schema = self.cache.schema_to_write(topic, schema_type, None, record_name=name)
+        except SchemaError as error:
+            raise ConfigError(f"cannot write to {topic}: {error}") from None
+        try:
+            write = struct_writer(schema.parsed, kind, validate=settings.validate_json or not is_derived)
+        except SchemaError as error:
+            raise SchemaRejected(f"cannot write to {topic} with schema {schema.id}: {error}") from None
+        head = prefix(int(schema.id))
+
+        def checked(value: Any) -> bytes:
+            try:
+                return head + write(value)
+            except (ValueError, TypeError, OverflowError) as error:
+                raise InvalidData(f"the value for {topic} does not match schema {schema.id}: {error}") from None
+
+        return checked
+
+
+def _derived(schema_type: str, kind: Any, latest: CachedSchema | None) -> str:
+    before: Any = None if latest is None else latest.parsed
+    if schema_type == "AVRO":
+        return avro_schema(kind, before and before.type)
+    if schema_type == "JSON":
+        return json_schema(kind, before and before.document.contents)
+    parse("PROTOBUF", 'syntax = "proto3";')  # its error says how to install a missing extra
+    from moldau.serialization.structs.protobuf_derivation import protobuf_schema
+
+    return protobuf_schema(kind, before and before.linked.file)

@@ -1,0 +1,108 @@
+"""What schemas need to know about a Python type, from `msgspec.inspect`."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Container
+from datetime import datetime, timedelta
+from typing import Any, NamedTuple
+
+import msgspec
+from msgspec import inspect as mi
+
+from moldau.serialization.schemas.errors import SchemaError
+from moldau.serialization.schemas.values import EPOCH
+
+# A generated struct whose fields cannot have defaults states those for its schema in this attribute, by field name.
+SCHEMA_DEFAULTS = "__schema_defaults__"
+VALUE_FIELD = "value"  # the only field of the message of a type that is not a struct
+
+UNSPECIFIED = "UNSPECIFIED"  # the zero value of a derived Protobuf enum
+
+IDENTIFIER = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
+MILLISECOND = timedelta(milliseconds=1)
+_CONSTANT_FACTORIES = (list, dict, set, frozenset, bytearray)
+
+
+class StructMember(NamedTuple):
+    """A field of a struct. `name` is its name in schemas; `default` is a constant or `msgspec.NODEFAULT`."""
+
+    attribute: str
+    name: str
+    type: mi.Type
+    required: bool
+    default: Any
+
+
+def members(struct: mi.StructType) -> list[StructMember]:
+    """Raises SchemaError for a struct that is not encoded by field name."""
+    if struct.array_like:
+        raise SchemaError(f"{struct.cls.__name__} has array_like=True, but a schema needs named fields")
+    stated = getattr(struct.cls, SCHEMA_DEFAULTS, {})
+    return [
+        StructMember(each.name, each.encode_name, each.type, each.required, stated.get(each.name, constant(each)))
+        for each in struct.fields
+    ]
+
+
+def constant(field: mi.Field | msgspec.structs.FieldInfo) -> Any:
+    """A field's default. A factory such as `uuid4` gives none: the schema would change at each start."""
+    if field.default_factory in _CONSTANT_FACTORIES:
+        return field.default_factory()
+    return msgspec.NODEFAULT if field.default is msgspec.UNSET else field.default
+
+
+def bare(info: mi.Type) -> mi.Type:
+    """A type without its annotations."""
+    return info.type if isinstance(info, mi.Metadata) else info
+
+
+def alternatives(info: mi.Type) -> tuple[list[mi.Type], bool]:
+    """The members of a union other than None, and whether None is one. Any other type is its own only member."""
+    inner = bare(info)
+    if isinstance(inner, mi.UnionType):
+        others = [each for each in inner.types if not isinstance(bare(each), mi.NoneType)]
+        return others, len(others) < len(inner.types)
+    return ([], True) if isinstance(inner, mi.NoneType) else ([info], False)
+
+
+def choices(info: mi.Type) -> list[Any]:
+    """The values of an enum or a Literal; empty for other types."""
+    if isinstance(info, mi.EnumType):
+        return [member.value for member in info.cls]
+    return list(info.values) if isinstance(info, mi.LiteralType) else []
+
+
+def are_symbols(values: list[Any]) -> bool:
+    """Whether the values can be the symbols of an Avro or Protobuf enum."""
+    return all(isinstance(value, str) and IDENTIFIER.fullmatch(value) for value in values)
+
+
+def epoch_milliseconds(time: datetime) -> int:
+    """What an `int` field holds of a timestamp, whatever the unit in the schema."""
+    return (time - EPOCH) // MILLISECOND
+
+
+def type_name(text: str, taken: Container[str] = ()) -> str:
+    """A name for a record, message or enum that is not in `taken`: "views-per-minute" gives ViewsPerMinute."""
+    name = "".join(word[0].upper() + word[1:] for word in re.findall(r"[A-Za-z0-9]+", text))
+    name = found = name if IDENTIFIER.fullmatch(name) else f"Value{name}"
+    number = 1
+    while found in taken:
+        number += 1
+        found = f"{name}{number}"
+    return found
+
+
+def checked_field_name(name: str, path: str, form: str) -> str:
+    if not IDENTIFIER.fullmatch(name):
+        raise SchemaError(f"{path}: {name!r} is not a valid field name in {form}: use letters, digits and '_'")
+    return name
+
+
+def unsupported(info: mi.Type, path: str, form: str) -> SchemaError:
+    kind = type(bare(info)).__name__.removesuffix("Type")
+    return SchemaError(
+        f"{path}: no {form} schema can be derived for this type ({kind}); "
+        "change the type, or register a schema and set use.latest.version=true"
+    )
