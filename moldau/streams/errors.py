@@ -59,6 +59,16 @@ class SourceTopicRecreated(MoldauError):
         )
 
 
+class RegistryTimeout(MoldauError):
+    """A run with `once` has given up on the schema registry."""
+
+    def __init__(self, problem: str, wait_s: float) -> None:
+        super().__init__(
+            f"gave up after {wait_s:g} s: {problem}. No record was skipped: run the program again when the registry "
+            "is available, or increase moldau.once.registry.wait.ms"
+        )
+
+
 class Unwritable(MoldauError):
     """A record that the broker will never accept."""
 

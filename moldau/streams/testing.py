@@ -9,12 +9,19 @@ from typing import Any, NamedTuple
 import msgspec
 
 from moldau.core.protocol.partitioner import partition_of
+from moldau.serialization.schema_cache import wait_for_registry
+from moldau.serialization.structs.memory_registry import memory_cache
+from moldau.serialization.structs.registry import StructRegistry
 from moldau.streams.columnar.records import from_lists
+from moldau.streams.columnar.serde import ValueSerde, schema_id
 from moldau.streams.dsl.app import App
+from moldau.streams.dsl.schema import value_type
+from moldau.streams.dsl.topology import JSON, REGISTRY_FORMATS
 from moldau.streams.dsl.windows import milliseconds
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.engine.error_handling import Headers, OffsetCallback
 from moldau.streams.engine.stream_time import ClockMode, EngineClock
+from moldau.streams.engine.topic_formats import TopicFormats, ValueEncoder
 from moldau.streams.state.internal_formats import Changelog
 from moldau.streams.state.snapshot_file import LoadedSnapshot
 
@@ -30,6 +37,30 @@ class DriverRecord(NamedTuple):
         """The value, decoded."""
         return None if self.value is None else msgspec.json.decode(self.value)
 
+    def decode(self, kind: Any) -> Any:
+        """The value as a `kind`, such as a msgspec.Struct."""
+        return None if self.value is None else ValueSerde(value_type(kind)).decode([self.value])[0]
+
+
+class FormattedRecord(DriverRecord):
+    """A record of a topic whose format is not JSON."""
+
+    formats: TopicFormats
+    format: str
+    written: Any  # the type that the program reads or writes
+
+    def json(self) -> Any:
+        """The value as it would be in JSON."""
+        return msgspec.json.decode(msgspec.json.encode(self.decode(self.written)))
+
+    def decode(self, kind: Any) -> Any:
+        if self.value is None:
+            return None
+        decoder = self.formats.decoder(self.format, value_type(kind))
+        if self.format in REGISTRY_FORMATS and (found := schema_id(self.value)) is not None:
+            _fetch(self.formats, {found})
+        return decoder.decode([self.value])[0]
+
 
 class TestDriver:
     """`partitions`: the partition count of every topic. `now_ms`: the initial time.
@@ -37,6 +68,8 @@ class TestDriver:
     Records may run ahead of the clock without `advance`: any distance if `now_ms` is not given, else in steps of up to
     the stream's `ahead`. Without `now_ms`, a partition without records is idle at once. With `strict_clock` both are
     treated as on a cluster.
+
+    Schemas are registered in memory, whatever the program's registry settings say.
     """
 
     __test__ = False  # not a test class for pytest
@@ -47,6 +80,10 @@ class TestDriver:
             follows=ClockMode.NONE if strict_clock else ClockMode.ALL if now_ms is None else ClockMode.NEAR
         )
         self._plan = app.plan()
+        self._formats = TopicFormats(self._plan, StructRegistry(memory_cache()) if self._plan.uses_registry else None)
+        self._declared = {topic: (form, value) for topic, form, value in self._plan.formats if form != JSON}
+        self._encoders: dict[tuple[str, type], ValueEncoder] = {}
+        wait_for_registry(self._formats.register)
         app.attach(lambda: self._engine)
         self._partitions = partitions
         self._topics: dict[str, list[list[DriverRecord]]] = {}
@@ -65,7 +102,10 @@ class TestDriver:
     def send(
         self, topic: str, value: Any, *, key: str | bytes | None = None, at: int | None = None, partition: int = -1
     ) -> None:
-        """Write a record and process it. A value other than str or bytes is encoded as JSON."""
+        """Write a record and process it. Bytes are written as they are, and other values in the topic's format.
+
+        A struct brings its own schema, so an older version of a class tests how the program reads old records.
+        """
         self.put(topic, value, key=key, at=at, partition=partition)
         self.run()
 
@@ -73,9 +113,7 @@ class TestDriver:
         self, topic: str, value: Any, *, key: str | bytes | None = None, at: int | None = None, partition: int = -1
     ) -> None:
         """Write a record. The next `run`, `send` or `advance` processes all pending records as a batch."""
-        data = value.encode() if isinstance(value, str) else value
-        if data is not None and not isinstance(data, bytes):
-            data = msgspec.json.encode(data)
+        data = value if value is None or isinstance(value, bytes) else self._encoded(topic, value)
         self._write(topic, key.encode() if isinstance(key, str) else key, data, at, partition)
 
     def advance(self, time: timedelta) -> None:
@@ -124,11 +162,30 @@ class TestDriver:
         records = self._order.get(topic, [])
         begin = self._read.get(topic, 0)
         self._read[topic] = len(records)
-        return records[begin:]
+        if topic not in self._declared:
+            return records[begin:]
+        form, value = self._declared[topic]
+        found = [FormattedRecord(*each) for each in records[begin:]]
+        for each in found:
+            each.formats, each.format, each.written = self._formats, form, value.type
+        return list(found)
+
+    def _encoded(self, topic: str, value: Any) -> bytes:
+        if topic not in self._declared:
+            return value.encode() if isinstance(value, str) else msgspec.json.encode(value)
+        form, declared = self._declared[topic]
+        if isinstance(value, dict):
+            value = msgspec.convert(value, declared.type)
+        key = topic, type(value)
+        if key not in self._encoders:
+            self._encoders[key] = wait_for_registry(lambda: self._formats.new_encoder(topic, form, value_type(key[1])))
+        return self._encoders[key](value)
 
     def _start(self) -> None:
         inputs = self._plan.inputs
-        self._engine = StreamEngine(self._plan, dict.fromkeys(inputs, self._partitions), self._write, self._clock)
+        self._engine = StreamEngine(
+            self._plan, dict.fromkeys(inputs, self._partitions), self._write, self._clock, formats=self._formats
+        )
         for topic in inputs:
             for partition in range(self._partitions):
                 logs = {name: self._kept(name, partition) for name in self._engine.logs(topic)}
@@ -151,6 +208,7 @@ class TestDriver:
             [each.timestamp for each in records],
             range(position, position + len(records)),
         )
+        _fetch(self._formats, self._engine.schema_ids(topic, partition, columns))
         self._engine.feed(topic, partition, columns)
         self._positions[topic, partition] = position + len(records)
 
@@ -174,3 +232,8 @@ class TestDriver:
             written(len(self._log(topic)[partition]))
         self._log(topic)[partition].append(record)
         self._order.setdefault(topic, []).append(record)
+
+
+def _fetch(formats: TopicFormats, schema_ids: set[int]) -> None:
+    if schema_ids:
+        wait_for_registry(lambda: formats.registry.fetch(schema_ids))

@@ -79,15 +79,21 @@ class JsonProjection:
 def projection_of(root: Step) -> JsonProjection | None:
     """The projection for a source's steps; None if they need whole values, or the values are not flat."""
     kernels = _kernels()
-    needed = _needed_fields(root)
-    assert isinstance(root.what, SourceNode)
+    needed = needed_fields(root)
     if kernels is None or needed is None or not _is_flat(root.value):
         return None
-    if root.what.timestamp is not None:
-        needed.append(root.what.timestamp)
     if any(root.value.schema[name] not in (_INTEGER, _TEXT) for name in needed):
         return None
-    return JsonProjection(root.value, dict.fromkeys(needed), kernels)
+    return JsonProjection(root.value, needed, kernels)
+
+
+def needed_fields(root: Step) -> list[str] | None:
+    """The fields that a source and its steps read; None if they need whole values."""
+    assert isinstance(root.what, SourceNode)
+    needed = _needed_fields(root)
+    if needed is not None and root.what.timestamp is not None:
+        needed.append(root.what.timestamp)
+    return None if needed is None else list(dict.fromkeys(needed))
 
 
 def _needed_fields(step: Step) -> list[str] | None:

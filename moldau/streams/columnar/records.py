@@ -20,14 +20,24 @@ from moldau.core.protocol.batch import HEADER_SIZE, RecordBatch
 from moldau.core.protocol.compression import decompress
 
 Numbers = npt.NDArray[np.int64]
+PackedValues = tuple[npt.NDArray[np.uint8], Numbers]
 
 
 class RecordColumns:
     """Records of one partition. `lines` holds all values, where none is null and none has a line feed."""
 
-    __slots__ = ("_values", "keys", "lines", "offsets", "timestamps")
+    __slots__ = ("_packed", "_values", "keys", "lines", "offsets", "timestamps")
 
-    def __init__(self, keys: pl.Series, values: Any, timestamps: Numbers, offsets: Numbers, lines: Any = None) -> None:
+    def __init__(
+        self,
+        keys: pl.Series,
+        values: Any,
+        timestamps: Numbers,
+        offsets: Numbers,
+        lines: Any = None,
+        packed: PackedValues | None = None,
+    ) -> None:
+        self._packed = packed
         self.keys = keys
         self._values = values  # the values, or a function that gives them
         self.timestamps = timestamps
@@ -42,6 +52,17 @@ class RecordColumns:
         if callable(self._values):
             self._values = self._values()
         return self._values  # type: ignore[no-any-return]
+
+    def packed(self) -> PackedValues:
+        """All values in one buffer, each followed by a line feed; and 0, then the position after each line feed.
+
+        A null value is empty here.
+        """
+        if self._packed is None:
+            values = [value or b"" for value in self.values]
+            ends = np.cumsum([0, *(len(value) + 1 for value in values)], dtype=np.int64)
+            self._packed = np.frombuffer(bytearray(b"\n").join([*values, b""]), np.uint8), ends
+        return self._packed
 
     def slice(self, start: int, stop: int) -> RecordColumns:
         at = slice(start, stop)
@@ -128,6 +149,7 @@ def _compiled(part: FetchedPartition, kernels: ModuleType) -> RecordColumns:
         timestamps,
         offsets,
         found_values if one_line_each else None,
+        (values[: int(place[2])], value_ends),
     )
     new = offsets >= part.position
     return records if new.all() else records.only(np.flatnonzero(new).tolist())

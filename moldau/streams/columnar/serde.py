@@ -9,10 +9,12 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any
+from typing import Any, Protocol
 
 import msgspec
 
+from moldau.serialization.wire_format import BY_ID, ID_BYTES
+from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.dsl.schema import PYTHON_TYPES, FieldType, ValueType
 
 _PLAIN: dict[Any, Callable[[bytes], Any]] = {str: lambda data: data.decode(), bytes: bytes}
@@ -30,14 +32,27 @@ class Broken(Exception):
         self.index = index
 
 
+class ValueDecoder(Protocol):
+    """Reads the values of one type in one format."""
+
+    def decode_batch(self, records: RecordColumns) -> list[Any] | None:
+        """All values, if there is a faster way than `decode`. None if there is not, or if one is invalid or null."""
+
+    def decode(self, values: Sequence[bytes]) -> list[Any]:
+        """Raises Broken."""
+
+
 class ValueSerde:
-    """Reads and writes the values of one type."""
+    """Reads and writes the values of one type as JSON: the default format, and that of internal topics."""
 
     def __init__(self, value: ValueType) -> None:
         self._plain = _PLAIN.get(value.type)
         self._json = msgspec.json.Decoder(value.type)
         self._lax = msgspec.json.Decoder(value.type, strict=False)
         self._is_text = value.type is str
+
+    def decode_batch(self, records: RecordColumns) -> list[Any] | None:
+        return None if records.lines is None else self.decode_lines(records.lines, len(records))
 
     def decode_lines(self, lines: Any, count: int) -> list[Any] | None:
         """Decode `count` values, one per line. Returns None if one is invalid or empty."""
@@ -79,7 +94,7 @@ class ValueSerde:
             try:
                 found = decode(value)
             except Exception as error:  # noqa: BLE001 - __post_init__ may raise anything
-                found = Broken(index, str(error))
+                found = Broken(index, f"{error}{format_hint(value)}")
             yield found
 
     def _decode(self, value: bytes) -> Any:
@@ -94,6 +109,18 @@ class ValueSerde:
         if self._plain is None:
             return to_json(value)
         return value.encode() if self._is_text else bytes(value)
+
+
+def schema_id(value: bytes) -> int | None:
+    """The id in a value in Confluent's wire format; None for any other value."""
+    return int.from_bytes(value[1:ID_BYTES]) if len(value) >= ID_BYTES and value[0] == BY_ID else None
+
+
+def format_hint(value: bytes) -> str:
+    """What to add to the error for a value that was read without a schema registry."""
+    if schema_id(value) is None:
+        return ""
+    return '; the value seems to start with a schema id: set format="avro", "protobuf" or "json-schema"'
 
 
 def to_json(value: Any) -> bytes:

@@ -8,7 +8,17 @@ from typing import TYPE_CHECKING, Any
 
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.dsl.schema import FieldType, value_type
-from moldau.streams.dsl.topology import AHEAD, IDLE, SourceNode, Step, Stream, TableSource, checked_name
+from moldau.streams.dsl.topology import (
+    AHEAD,
+    IDLE,
+    JSON,
+    SourceNode,
+    Step,
+    Stream,
+    TableSource,
+    checked_format,
+    checked_name,
+)
 from moldau.streams.dsl.windows import milliseconds
 from moldau.streams.errors import require_streams_extra
 
@@ -23,7 +33,7 @@ ERRORS = ("stop", "skip")
 class App:
     """A stream program. `name` is its consumer group id and the prefix of its internal topics.
 
-    `settings`: Kafka client settings. Command-line options override them.
+    `settings`: Kafka client settings, and those of the schema registry. Command-line options override them.
     """
 
     def __init__(
@@ -41,6 +51,7 @@ class App:
         topic: str,
         *,
         value: Any,
+        format: str = JSON,
         timestamp: str | None = None,
         errors: str = "stop",
         dead_letters: str | None = None,
@@ -50,10 +61,13 @@ class App:
     ) -> Stream:
         """The records of a topic.
 
-        `value`: the value type, a msgspec.Struct for JSON, or str, bytes, int, float. `timestamp`: the field with the
-        event time in epoch milliseconds; by default the record's timestamp. `errors`: a record that cannot be processed
-        stops the program ("stop"), or is skipped and counted ("skip"). `dead_letters`: a topic that receives such
-        records unchanged, with the reason in their headers; the program then continues.
+        `value`: the value type, a msgspec.Struct, or str, bytes, int, float. `format`: "json" (in which a str or bytes
+        is written as it is), "msgpack", or with a schema registry "avro", "protobuf" or "json-schema". `timestamp`: the
+        field with the event time, a datetime or an int of epoch milliseconds; by default the record's timestamp.
+
+        `errors`: a record that cannot be processed stops the program ("stop"), or is skipped and counted ("skip").
+        `dead_letters`: a topic that receives such records unchanged, with the reason in their headers; the program
+        then continues.
 
         `partitioned_by_key`: the topic is partitioned as by Kafka's Java clients, so a join on the key needs no
         repartitioning.
@@ -62,24 +76,36 @@ class App:
         a record whose time is further ahead of the clock.
         """
         found = value_type(value)
-        if timestamp is not None and not (found.is_struct and found.schema.get(timestamp) is FieldType.INT):
-            raise ValueError(f"timestamp={timestamp!r} must be an int field of {value.__name__}")
+        if timestamp is not None and not (
+            found.is_struct and (found.schema.get(timestamp) is FieldType.INT or found.is_datetime(timestamp))
+        ):
+            raise ValueError(f"timestamp={timestamp!r} must be an int field of {value.__name__}, or a datetime field")
         if errors not in ERRORS:
             raise ValueError(f"errors must be {' or '.join(map(repr, ERRORS))}, not {errors!r}")
         if dead_letters is not None:
             checked_name(dead_letters, "a topic")
         times = None if idle is None else milliseconds(idle, "idle"), milliseconds(ahead, "ahead")
-        source = SourceNode(checked_name(topic, "a topic"), timestamp, errors, dead_letters, partitioned_by_key, *times)
+        source = SourceNode(
+            checked_name(topic, "a topic"),
+            timestamp,
+            errors,
+            dead_letters,
+            partitioned_by_key,
+            *times,
+            checked_format(format),
+        )
         root = Step(source, found)
         self._roots.append(root)
         return Stream(root, self._register)
 
-    def table(self, topic: str, *, value: Any, partitioned_by_key: bool = False) -> TableSource:
+    def table(self, topic: str, *, value: Any, format: str = JSON, partitioned_by_key: bool = False) -> TableSource:
         """A topic read as a table, for joins: the latest value per key. A null value deletes its key.
 
-        `partitioned_by_key` is as for `stream`: a join then needs no copy of the table.
+        `format` and `partitioned_by_key` are as for `stream`; with the latter, a join does not copy the table.
         """
-        return TableSource(checked_name(topic, "a topic"), value_type(value), partitioned_by_key)
+        return TableSource(
+            checked_name(topic, "a topic"), value_type(value), partitioned_by_key, checked_format(format)
+        )
 
     def plan(self) -> ExecutionPlan:
         """The execution plan."""

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from moldau.streams.dsl.topology import AggregationNode, JoinNode, SourceNode, Step, steps
+from moldau.streams.dsl.schema import ValueType
+from moldau.streams.dsl.topology import REGISTRY_FORMATS, AggregationNode, JoinNode, SinkNode, SourceNode, Step, steps
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,6 +80,23 @@ class ExecutionPlan:
         own = [topic for table in self.tables.values() for topic in (table.repartition, table.changelog)]
         own += [each for join in self.joins.values() for each in (join.repartition, join.table if join.copied else "")]
         return [topic for topic in own if topic]
+
+    @property
+    def steps(self) -> list[Step]:
+        return [step for _, step in steps([root for roots in self.sources.values() for root in roots])]
+
+    @property
+    def formats(self) -> list[tuple[str, str, ValueType]]:
+        """Topic, format and value type of each joined table, stream and output."""
+        tables = (join.what.table for join in self.joins.values())
+        ends = [(step.what, step.value) for step in self.steps if isinstance(step.what, SourceNode | SinkNode)]
+        return [(each.topic, each.format, each.value) for each in tables] + [
+            (each.topic, each.format, value) for each, value in ends
+        ]
+
+    @property
+    def uses_registry(self) -> bool:
+        return any(form in REGISTRY_FORMATS for _, form, _ in self.formats)
 
     def stream_of(self, root: Step) -> SourceNode:
         """The stream that a source or a join belongs to."""

@@ -10,6 +10,7 @@ import types
 import typing
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from datetime import datetime
 from enum import Enum
 from typing import Any
 
@@ -54,6 +55,11 @@ class ValueType:
         """Whether a field may hold something mutable."""
         return FieldType.OTHER in self.schema.values()
 
+    def is_datetime(self, name: str) -> bool:
+        return self.is_struct and any(
+            field.name == name and _bare(field.type) is datetime for field in msgspec.structs.fields(self.type)
+        )
+
     def copies(self, values: Sequence[Any]) -> list[Any]:
         """Values that share nothing mutable with the given ones."""
         return list(map(copy.deepcopy if self.is_nested else copy.copy, values))
@@ -72,12 +78,17 @@ def value_type(kind: Any) -> ValueType:
 
 
 def _kind(annotation: Any) -> FieldType:
+    return _KINDS.get(_bare(annotation), FieldType.OTHER)
+
+
+def _bare(annotation: Any) -> Any:
+    """A type without `| None` and `Annotated`."""
     if typing.get_origin(annotation) in (typing.Union, types.UnionType):
         kinds = [inner for inner in typing.get_args(annotation) if inner is not type(None)]
-        return _kind(kinds[0]) if len(kinds) == 1 else FieldType.OTHER
+        return _bare(kinds[0]) if len(kinds) == 1 else object
     if typing.get_origin(annotation) is typing.Annotated:
-        return _kind(typing.get_args(annotation)[0])
-    return _KINDS.get(annotation, FieldType.OTHER)
+        return _bare(typing.get_args(annotation)[0])
+    return annotation
 
 
 def type_of(expr: Expr, schema: FieldTypes) -> FieldType:

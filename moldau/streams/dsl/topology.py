@@ -16,6 +16,7 @@ from typing import Any
 
 import msgspec
 
+from moldau.serialization.structs import shapes
 from moldau.streams.dsl.aggregates import Aggregate
 from moldau.streams.dsl.expressions import Expr, as_expr
 from moldau.streams.dsl.schema import PYTHON_TYPES, FieldType, ValueType, type_of, value_type
@@ -26,6 +27,10 @@ KEY_FIELD = "key"
 WINDOW_START = "window_start"
 WINDOW_END = "window_end"
 REDUCED = "\0reduced"  # the only column of a reduce: encoded values
+
+JSON = "json"
+REGISTRY_FORMATS = {"avro": "AVRO", "protobuf": "PROTOBUF", "json-schema": "JSON"}  # with their schema types
+FORMATS = (JSON, "msgpack", *REGISTRY_FORMATS)
 
 IDLE = timedelta(seconds=5)
 AHEAD = timedelta(hours=1)
@@ -52,7 +57,7 @@ class Step:
 
 @dataclass(frozen=True, eq=False)
 class SourceNode:
-    """A source topic. `timestamp`: the field with the event time in ms; by default the record's timestamp."""
+    """A source topic. `timestamp`: the field with the event time; by default the record's timestamp."""
 
     topic: str
     timestamp: str | None
@@ -61,6 +66,7 @@ class SourceNode:
     partitioned_by_key: bool = False
     idle_ms: int | None = milliseconds(IDLE, "idle")
     ahead_ms: int = milliseconds(AHEAD, "ahead")
+    format: str = JSON
 
     @property
     def tolerant(self) -> bool:
@@ -68,7 +74,7 @@ class SourceNode:
         return self.errors == "skip" or self.dead_letters is not None
 
     def __str__(self) -> str:
-        return f"read {self.topic}"
+        return f"read {self.topic}{_as(self.format)}"
 
 
 @dataclass(frozen=True, eq=False)
@@ -136,9 +142,10 @@ class AggregationNode:
 @dataclass(frozen=True, eq=False)
 class SinkNode:
     topic: str
+    format: str = JSON
 
     def __str__(self) -> str:
-        return f"write {self.topic}"
+        return f"write {self.topic}{_as(self.format)}"
 
 
 @dataclass(frozen=True, eq=False)
@@ -148,6 +155,7 @@ class TableSource:
     topic: str
     value: ValueType
     partitioned_by_key: bool = False
+    format: str = JSON
 
 
 @dataclass(frozen=True, eq=False)
@@ -161,7 +169,7 @@ class JoinNode:
 
     def __str__(self) -> str:
         kind = "left join" if self.keeps_unmatched else "join"
-        return f"{kind} {self.table.topic} on {'key' if self.on is None else repr(self.on)}"
+        return f"{kind} {self.table.topic}{_as(self.table.format)} on {'key' if self.on is None else repr(self.on)}"
 
 
 TopologyNode = SourceNode | FilterNode | MapNode | AggregationNode | JoinNode | SinkNode
@@ -230,9 +238,9 @@ class Stream:
         self._register(what.name)
         return self._then(what, joined)
 
-    def to(self, topic: str) -> None:
-        """Write the records into a topic."""
-        self._step.then(SinkNode(checked_name(topic, "a topic")), self._step.value)
+    def to(self, topic: str, *, format: str = JSON) -> None:
+        """Write the records into a topic. `format` is as for `App.stream`; a schema is derived and registered."""
+        self._step.then(SinkNode(checked_name(topic, "a topic"), checked_format(format)), self._step.value)
 
     def _then(self, what: TopologyNode, value: ValueType) -> Stream:
         return Stream(self._step.then(what, value), self._register)
@@ -283,9 +291,8 @@ class Grouped:
         fields = dict(self._group.kinds)
         if self._group.window is not None:
             fields |= {WINDOW_START: FieldType.INT, WINDOW_END: FieldType.INT}
-        row = msgspec.defstruct(
-            name, [(column, PYTHON_TYPES[kind] | None) for column, kind in {**fields, **kinds}.items()]
-        )
+        columns = [(column, PYTHON_TYPES[kind] | None) for column, kind in {**fields, **kinds}.items()]
+        row = msgspec.defstruct(name, columns, namespace={shapes.SCHEMA_DEFAULTS: dict.fromkeys(kinds)})
         return self._table(AggregationNode(name, self._group, aggregates, self._step.value), value_type(row))
 
     def reduce(self, name: str, function: Callable[[Any, Any], Any]) -> Table:
@@ -355,7 +362,16 @@ def _joined_type(left: ValueType, table: TableSource, prefix: str, optional: boo
     names |= {prefix + field.name: prefix + field.encode_name for field in msgspec.structs.fields(table.value.type)}
     if both := {name for name in names.values() if list(names.values()).count(name) > 1}:
         raise ValueError(f"both sides write a field {', '.join(sorted(both))}: set prefix= to rename the table's")
-    return value_type(msgspec.defstruct(f"{left.type.__name__}Joined", list({**ours, **theirs}.items()), rename=names))
+    # A side that gains a field with a default must not make the schema of the result incompatible.
+    defaults = dict.fromkeys(theirs) if optional else _defaults(table.value.type, prefix)
+    stated = {shapes.SCHEMA_DEFAULTS: _defaults(left.type, "") | defaults}
+    fields = list({**ours, **theirs}.items())
+    return value_type(msgspec.defstruct(f"{left.type.__name__}Joined", fields, rename=names, namespace=stated))
+
+
+def _defaults(struct: type[msgspec.Struct], prefix: str) -> dict[str, Any]:
+    stated = getattr(struct, shapes.SCHEMA_DEFAULTS, {})
+    return {prefix + each.name: stated.get(each.name, shapes.constant(each)) for each in msgspec.structs.fields(struct)}
 
 
 def _result_type(function: Callable[[Any], Any], given: Any, *, many: bool) -> ValueType:
@@ -371,6 +387,16 @@ def _result_type(function: Callable[[Any], Any], given: Any, *, many: bool) -> V
 
 def _name(function: object) -> str:
     return repr(function) if isinstance(function, Expr) else getattr(function, "__name__", repr(function))
+
+
+def _as(form: str) -> str:
+    return "" if form == JSON else f" as {form}"
+
+
+def checked_format(form: str) -> str:
+    if form not in FORMATS:
+        raise ValueError(f"format must be one of {', '.join(map(repr, FORMATS))}, not {form!r}")
+    return form
 
 
 def checked_name(name: str, what: str) -> str:

@@ -32,6 +32,7 @@ from moldau.streams.engine.tasks import (
     StreamTask,
     Subtopology,
 )
+from moldau.streams.engine.topic_formats import TopicFormats
 from moldau.streams.state.internal_formats import Changelog
 
 Partition = tuple[str, int]
@@ -50,7 +51,9 @@ class StreamEngine:
         write: RecordWriter,
         clock: EngineClock | None = None,
         topic_ids: Mapping[str, str] | None = None,
+        formats: TopicFormats | None = None,
     ) -> None:
+        self.formats = formats or TopicFormats(plan)
         self.clock = clock or EngineClock()
         self.topic_ids = topic_ids or {}
         self._warned: set[str] = set()
@@ -131,6 +134,13 @@ class StreamEngine:
             if (plan.repartition or plan.source) == topic:
                 self.tables.pop((plan.what.name, partition), None)
 
+    def schema_ids(self, topic: str, partition: int, records: RecordColumns) -> set[int]:
+        """The schemas that `formats` must have fetched before `records` are fed: `feed` never asks the registry."""
+        found = self.formats.schema_ids(topic, records)
+        for join in self._waiting.get(topic, ()):
+            found |= self._lookup(join, partition).schema_ids
+        return found
+
     def feed(self, topic: str, partition: int, records: RecordColumns) -> None:
         """Process records. Raises TaskFailed."""
         self.fed[topic] += len(records)
@@ -164,7 +174,7 @@ class StreamEngine:
         return SourceTask(streams, copies)
 
     def _flow(self, root: Step, topic: str, partition: int, time: int, logs: Logs) -> Subtopology:
-        flow = Subtopology(root, self.write, self._policy(root))
+        flow = Subtopology(root, self.write, self._policy(root), self.formats)
         place = (partition, self.partitions[topic])
         for plan in self.plan.tables.values():
             if plan.root is not root:
@@ -189,11 +199,11 @@ class StreamEngine:
     def _lookup(self, join: JoinPlan, partition: int) -> JoinTable:
         place = (join.what.name, partition)
         if place not in self._lookups:
-            self._lookups[place] = JoinTable(join)
+            self._lookups[place] = JoinTable(join, self.formats)
         return self._lookups[place]
 
     def _table(self, plan: TablePlan, partition: int) -> TablePartition:
-        runner = StepRunner(self.write, _no_aggregation)
+        runner = StepRunner(self.write, _no_aggregation, self.formats)
         policy = self._policy(plan.root)
         table: TablePartition
 

@@ -10,9 +10,11 @@ import msgspec
 import polars as pl
 
 from moldau.streams.columnar.batch import INTERNAL_COLUMNS, KEY, ORIGIN, ROW, ColumnBatch, row_numbers
-from moldau.streams.columnar.serde import Broken, ValueSerde
+from moldau.streams.columnar.serde import Broken, schema_id
 from moldau.streams.dsl.plan import JoinPlan
+from moldau.streams.dsl.topology import REGISTRY_FORMATS
 from moldau.streams.engine.error_handling import NULL_KEY, UNMATCHED, DroppedRecords
+from moldau.streams.engine.topic_formats import TopicFormats
 from moldau.streams.state.internal_formats import Changelog, copied_marker, parse_copied_marker
 from moldau.streams.state.snapshot_file import PendingSnapshot
 
@@ -24,8 +26,10 @@ _ROWS = 1 << 13  # rows per frame, so that other threads get the GIL in between
 class JoinTable:
     """The table side: the latest value of each key."""
 
-    def __init__(self, plan: JoinPlan) -> None:
-        self._format = ValueSerde(plan.what.table.value)
+    def __init__(self, plan: JoinPlan, formats: TopicFormats) -> None:
+        self._format = formats.decoder(plan.what.table.format, plan.what.table.value)
+        self._has_schemas = plan.what.table.format in REGISTRY_FORMATS
+        self.schema_ids: set[int] = set()  # of the values, which are decoded only when they are looked up
         self._is_nested = plan.what.table.value.is_nested
         self._values: dict[bytes, bytes] = {}
         self._decoded: dict[bytes, Any] = {}  # those that were looked up
@@ -67,6 +71,8 @@ class JoinTable:
             else:
                 self._values[key] = value
                 self._decoded.pop(key, None)
+                if self._has_schemas and (found := schema_id(value)) is not None:
+                    self.schema_ids.add(found)
 
     def get(self, key: bytes) -> Any:
         """The value, or None. Raises Broken where it cannot be decoded."""

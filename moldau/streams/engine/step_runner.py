@@ -38,17 +38,20 @@ from moldau.streams.dsl.topology import (
     calls_functions,
 )
 from moldau.streams.engine.error_handling import DroppedRecords, Headers, RecordWriter
+from moldau.streams.engine.topic_formats import TopicFormats
 from moldau.streams.errors import WriteFailed
 
 
 class StepRunner:
     """`hand_over` takes the batches that reach an aggregation or a join."""
 
-    def __init__(self, write: RecordWriter, hand_over: Callable[[Step, ColumnBatch, DroppedRecords], None]) -> None:
+    def __init__(
+        self, write: RecordWriter, hand_over: Callable[[Step, ColumnBatch, DroppedRecords], None], formats: TopicFormats
+    ) -> None:
         self._write = write
         self._forward = hand_over
-        self._formats: dict[int, ValueSerde] = {}  # cached by the id of their source object
-        self._conditions: dict[int, pl.Expr] = {}
+        self._formats = formats
+        self._conditions: dict[int, pl.Expr] = {}  # cached by the id of their source object
 
     def run(self, step: Step, batch: ColumnBatch, rejections: DroppedRecords, headers: Headers | None = None) -> None:
         """Run the steps after `step` on its output `batch`. `headers` are added to the records that are written."""
@@ -66,16 +69,14 @@ class StepRunner:
             elif isinstance(what, AggregationNode | JoinNode):
                 self._forward(following, own, rejections)
             elif isinstance(what, SinkNode):
-                self._send(what.topic, own, rejections, headers)
+                self._send(what, own, rejections, headers)
 
-    def _send(self, topic: str, batch: ColumnBatch, rejections: DroppedRecords, headers: Headers | None) -> None:
-        form = self._formats.get(id(batch.value))
-        if form is None:
-            form = self._formats[id(batch.value)] = ValueSerde(batch.value)
+    def _send(self, sink: SinkNode, batch: ColumnBatch, rejections: DroppedRecords, headers: Headers | None) -> None:
+        topic, encode = sink.topic, self._formats.encoder(sink)
         keys, times = batch.frame[KEY].to_list(), batch.frame[TIME].to_list()
         for place, (key, value, time) in enumerate(zip(keys, batch.selected(), times, strict=True)):
             try:
-                self._write(topic, key, form.encode(value), time, -1, headers)
+                self._write(topic, key, encode(value), time, -1, headers)
             except WriteFailed:
                 raise
             except Exception as error:  # noqa: BLE001 - the value cannot be encoded, or the broker will never accept it

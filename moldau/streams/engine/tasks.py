@@ -9,8 +9,9 @@ JoinTask     the stream side of a join, and the steps after it
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from datetime import datetime
 from functools import partial
 from operator import attrgetter
 from typing import Any, Protocol
@@ -19,8 +20,8 @@ import msgspec
 import numpy as np
 import polars as pl
 
+from moldau.serialization.structs.shapes import epoch_milliseconds
 from moldau.streams.columnar.batch import KEY, ORIGIN, ROW, STREAM_TIME, TIME, ColumnBatch, row_numbers
-from moldau.streams.columnar.projection import projection_of
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.topology import Step
@@ -39,6 +40,7 @@ from moldau.streams.engine.repartition import AggregateRepartitioner, JoinRepart
 from moldau.streams.engine.step_runner import StepRunner
 from moldau.streams.engine.stream_time import UNKNOWN, StreamTime, TimeProgress, Timestamps
 from moldau.streams.engine.table_partition import TablePartition
+from moldau.streams.engine.topic_formats import TopicFormats
 from moldau.streams.errors import StateMismatch
 from moldau.streams.state.internal_formats import NO_KEY, RepartitionFormat, SourceTimes, decode_join_record
 
@@ -67,10 +69,11 @@ Target = AggregateRepartitioner | TablePartition | JoinRepartitioner | StreamTab
 class Subtopology:
     """The steps after a source or a join, up to the next repartitioning."""
 
-    def __init__(self, root: Step, write: RecordWriter, policy: ErrorPolicy) -> None:
+    def __init__(self, root: Step, write: RecordWriter, policy: ErrorPolicy, formats: TopicFormats) -> None:
+        self.formats = formats
         self.root = root
         self.policy = policy
-        self._runner = StepRunner(write, self._forward)
+        self._runner = StepRunner(write, self._forward, formats)
         self._targets: dict[int, Target] = {}  # by the id of their step
         self._locate: Callable[[Any], tuple[Timestamps, Timestamps]]
 
@@ -125,8 +128,9 @@ class StreamReader:
         self.time = time
         self._place = place
         self._field = flow.policy.source.timestamp
-        self._format = ValueSerde(flow.root.value)
-        self._projection = projection_of(flow.root)
+        self._is_datetime = self._field is not None and flow.root.value.is_datetime(self._field)
+        self._format = flow.formats.decoder(flow.policy.source.format, flow.root.value)
+        self._projection = flow.formats.projection(flow.root)
         self._warned = warned  # topics whose timestamps look like seconds
 
     def feed(self, records: RecordColumns) -> None:
@@ -142,12 +146,15 @@ class StreamReader:
 
     def _projected(self, records: RecordColumns) -> ColumnBatch | None:
         """A batch with only the columns that the steps need; None if whole values must be decoded."""
-        if self._projection is None or records.lines is None:
-            return None
-        columns = self._projection.read(records.lines, len(records))
+        columns = self._projection(records)
         if columns is None:
             return None
-        timestamps = records.timestamps if self._field is None else columns[self._field].to_numpy()
+        timestamps = records.timestamps
+        if self._field is not None:
+            times = columns[self._field]
+            if times.null_count():
+                return None
+            timestamps = times.to_physical().to_numpy() // 1000 if self._is_datetime else times.to_numpy()
         if not _are_valid(timestamps):
             return None
         return ColumnBatch(
@@ -156,7 +163,7 @@ class StreamReader:
 
     def _decoded(self, records: RecordColumns) -> ColumnBatch | None:
         """A batch of whole values; None if a record is invalid."""
-        rows = None if records.lines is None else self._format.decode_lines(records.lines, len(records))
+        rows = self._format.decode_batch(records)
         timestamps = records.timestamps
         try:
             if rows is None:
@@ -164,8 +171,8 @@ class StreamReader:
                     return None
                 rows = self._format.decode(records.values)  # type: ignore[arg-type]  # none is null
             if self._field is not None:
-                timestamps = np.fromiter(map(attrgetter(self._field), rows), np.int64, len(rows))
-        except (Broken, TypeError, OverflowError):
+                timestamps = np.fromiter(self._times(rows), np.int64, len(rows))
+        except (Broken, TypeError, ValueError, OverflowError):
             return None
         if not _are_valid(timestamps):
             return None
@@ -179,7 +186,7 @@ class StreamReader:
                 continue
             try:
                 (row,) = self._format.decode([value])
-                times.append(_checked(time if self._field is None else getattr(row, self._field)))
+                times.append(_checked(time if self._field is None else next(self._times([row]))))
             except (Broken, ValueError) as error:
                 rejections.fail(place, error)
                 continue
@@ -190,6 +197,11 @@ class StreamReader:
             return None
         frame = self._frame(records.keys[places], np.asarray(times, np.int64))
         return ColumnBatch(frame.with_columns(pl.Series(ORIGIN, places, dtype=pl.UInt32)), self.flow.root.value, rows)
+
+    def _times(self, rows: Sequence[Any]) -> Iterator[Any]:
+        assert self._field is not None
+        times = map(attrgetter(self._field), rows)
+        return map(_milliseconds, times) if self._is_datetime else times
 
     def _frame(self, keys: pl.Series, timestamps: Timestamps) -> pl.DataFrame:
         """The columns that every batch has."""
@@ -205,6 +217,12 @@ class StreamReader:
 
 def _are_valid(timestamps: Timestamps) -> bool:
     return bool(timestamps.view(np.uint64).max() <= _LAST_MS)  # negative ones are huge without their sign
+
+
+def _milliseconds(time: datetime | None) -> int | None:
+    if time is not None and time.utcoffset() is None:
+        raise ValueError(f"the timestamp {time} has no time zone")
+    return None if time is None else epoch_milliseconds(time)
 
 
 def _checked(timestamp: int | None) -> int:

@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 
 from moldau.client.config import Connection
 from moldau.core.base.options import LONG_MAX, option, parse, table
+from moldau.serialization.settings import is_serializer_setting
 from moldau.worker.listener import ListenerSecurity
 
 COMMIT_INTERVAL_MS = 100  # as Kafka Streams with exactly_once_v2
@@ -54,6 +55,12 @@ class StreamsConfig:
         at_most=LONG_MAX,
         doc="The minimum time between snapshots of changed state in `state.dir`; 0 disables snapshots.",
     )
+    registry_wait_ms: int = option(
+        "moldau.once.registry.wait.ms",
+        30_000,
+        at_least=0,
+        doc="How long a run with `--once` waits for a schema registry that is unavailable. Other runs keep waiting.",
+    )
 
     @property
     def security(self) -> ListenerSecurity:
@@ -70,8 +77,10 @@ def _default_state_dir(environment: Mapping[str, str]) -> str:
 
 
 def split_settings(connection: Connection) -> tuple[StreamsConfig, Connection]:
-    """The program's own settings, and the connection without them. Raises ConfigError."""
+    """The program's own settings, and the connection without them and the schema registry's. Raises ConfigError."""
     rows = table(StreamsConfig)
     own = {key: value for key, value in connection.settings.items() if key in rows}
-    others = {key: value for key, value in connection.settings.items() if key not in rows}
+    others = {
+        key: value for key, value in connection.settings.items() if key not in rows and not is_serializer_setting(key)
+    }
     return parse(StreamsConfig, own), replace(connection, settings=others)

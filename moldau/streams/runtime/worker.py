@@ -12,6 +12,7 @@ A cluster error ends the session: its transaction is aborted, and a new session 
 from __future__ import annotations
 
 import logging
+import math
 import sys
 import time
 from collections import Counter, deque
@@ -52,6 +53,7 @@ from moldau.streams.runtime.internal_topics import delete_retention_ms, prepare_
 from moldau.streams.runtime.offset_metadata import OffsetMetadataCodec
 from moldau.streams.runtime.peers import client_id_with_address
 from moldau.streams.runtime.process_identity import ProcessIdentity
+from moldau.streams.runtime.registry_gate import RegistryGate
 from moldau.streams.runtime.rejected_records import PERMANENT, RejectedRecords, fingerprint
 from moldau.streams.state.internal_formats import Changelog
 from moldau.streams.state.snapshot_manager import ChangelogExtent, StateSnapshotManager
@@ -93,6 +95,8 @@ class StreamWorker:
         if commit_interval_ms is not None:
             self.options = replace(self.options, commit_interval_ms=commit_interval_ms)
         self._plan = plan
+        wait_s = self.options.registry_wait_ms / 1000 if once else math.inf
+        self._registry = RegistryGate(plan, connection, stopping, wait_s)
         self._stopping = stopping
         self._snapshots = StateSnapshotManager(self.options.directory(plan.app), self.options.snapshot_interval_ms)
         self._once = once
@@ -121,7 +125,9 @@ class StreamWorker:
         # All sessions share one transactional id, so each immediately aborts what the last one left open.
         with closing(ProcessIdentity(self._plan.app, self.options.directory(self._plan.app))) as identity:
             require_permissions(self.connection, required_acls(self._plan, identity.transactional_id))
-            self._run(identity)
+            with closing(self._registry):
+                self._registry.register()
+                self._run(identity)
 
     def _run(self, identity: ProcessIdentity) -> None:
         backoff = Backoff(_FIRST_WAIT_S, _LONGEST_WAIT_S)
@@ -140,13 +146,16 @@ class StreamWorker:
                     self._snapshots,
                     identity,
                     self._refusals,
+                    self._registry,
                     self._tracer,
                 )
                 session.once = self._once
                 if self._session is not None:
                     session.inherit(self._session)
                 self._session = session
-                engine = StreamEngine(self._plan, partitions, session.write, EngineClock(once=self._once), ids)
+                engine = StreamEngine(
+                    self._plan, partitions, session.write, EngineClock(once=self._once), ids, self._registry.formats
+                )
                 engine.fed.update(session.fed)
                 engine.dropped.update(session.dropped)
                 self.engine = engine
@@ -182,6 +191,7 @@ class WorkerSession:
         snapshots: StateSnapshotManager,
         identity: ProcessIdentity,
         refusals: RejectedRecords,
+        registry: RegistryGate,
         tracer: Tracer | None = None,
     ) -> None:
         self._app = app
@@ -193,6 +203,7 @@ class WorkerSession:
         member = replace(connection, settings={**connection.settings, "client.id": client_id})
         self._identity = identity
         self._refusals = refusals
+        self._registry = registry
         self._transactional_id = identity.transactional_id
         self._consumer: Consumer = member.consumer(
             {
@@ -374,7 +385,6 @@ class WorkerSession:
         """Feed the first part, or as much of it as user functions can process in a short time."""
         part = self._parts[0]
         place, records = part[:2], self._rest
-        self._fed = True
         if records is None:
             if self._tracer is not None:
                 self._traced(value for each in part.records() for name, value in each.headers if name == HEADER)
@@ -382,8 +392,13 @@ class WorkerSession:
         size = self._piece.get(place, _FIRST_PIECE) if self._has_functions else len(records)
         if self._has_functions and part.position <= self.slow_until.get(place, -1):
             size = 1  # the same piece again would time out again
+        piece = records.slice(0, size) if size < len(records) else records
+        if not self._registry.admits(self._engine.schema_ids(*place, piece)):
+            self._rest = records
+            return
+        self._fed = True
         if size < len(records):
-            records, self._rest = records.slice(0, size), records.slice(size, len(records))
+            records, self._rest = piece, records.slice(size, len(records))
             self._parts[0] = part._replace(position=int(self._rest.offsets[0]))
         else:
             self._rest = None

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 
 from moldau.streams import App, TaskFailed, TestDriver, count, tumbling
 from moldau.streams.engine.joins import JoinTable
+from moldau.streams.engine.topic_formats import TopicFormats
 from moldau.streams.state.internal_formats import copied_marker
 
 
@@ -154,8 +155,9 @@ def test_a_broken_value_of_the_table_is_named() -> None:
 
 def test_a_table_is_read_when_all_its_partitions_are_also_if_some_were_added() -> None:
     """Whoever began before that says that there are two."""
-    (join,) = program().plan().joins.values()
-    lookup = JoinTable(join)
+    plan = program().plan()
+    (join,) = plan.joins.values()
+    lookup = JoinTable(join, TopicFormats(plan))
     ready = []
     for mark in (
         copied_marker(0, 2),

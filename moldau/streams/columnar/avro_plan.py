@@ -1,0 +1,240 @@
+"""Compiles a writer's Avro schema and a reader's type into the instructions of `avro_kernels`.
+
+The instructions accept a value only if decoding it whole would succeed, and then give the same fields. Whatever needs
+more than they can check becomes GIVE_UP: the caller then decodes whole values.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable, Mapping
+from enum import IntEnum
+from functools import partial
+
+import msgspec
+from msgspec import inspect as mi
+
+from moldau.serialization.schemas.avro.types import (
+    AvroArray,
+    AvroEnum,
+    AvroFixed,
+    AvroMap,
+    AvroRecord,
+    AvroType,
+    AvroUnion,
+)
+from moldau.serialization.structs import shapes
+
+
+class AvroOp(IntEnum):
+    """An instruction is (operation, column, a, b, c). Column -1 validates without storing.
+
+    The cached kernels contain these numbers, and are compiled again only if their own file changes.
+    """
+
+    END = 0
+    GIVE_UP = 1
+    JUMP = 2  # to a
+    BRANCH = 3  # read an index below a, and skip as many instructions
+    ITEM = 4  # go on if the array or map at depth a has another item, else jump to b
+    INTEGER = 5  # from a to b; divided by c, or multiplied by -c
+    INTEGER_AS_REAL = 6  # from a to b
+    REAL = 7  # of a bytes
+    BOOLEAN = 8
+    TEXT = 9
+    UUID = 10  # a text in the canonical form
+    BYTES = 11  # with a length from a to b
+    FIXED = 12  # of a bytes
+    NULL = 13
+    CONSTANT = 14  # the number a; or for strings, b bytes of the constants from -1 - a on
+
+
+MAX_DEPTH = 16
+_MAX_INSTRUCTIONS = 10_000  # per schema; named types are expanded at each use
+_NO_COLUMN = -1
+_RANGES = {"int": (-(1 << 31), (1 << 31) - 1), "long": (-(1 << 63), (1 << 63) - 1)}
+_TICKS_PER_MS = {"millis": 1, "micros": 1000, "nanos": 1_000_000}
+_DAY_MS = 86_400_000
+_FIRST_DAY, _LAST_DAY = -719_162, 2_932_896  # Python's dates
+_DECIMAL_BYTES, _DECIMAL_SCALE = 16, 38
+_UNCONSTRAINED = (
+    *(mi.BoolType(), mi.IntType(), mi.FloatType(), mi.StrType(), mi.BytesType(), mi.DateTimeType()),
+    *(mi.DateType(), mi.TimeType(), mi.UUIDType(), mi.DecimalType()),
+)
+
+
+class AvroPlans:
+    """The instructions for any number of writer schemas. `columns`: the column of each field that is needed."""
+
+    def __init__(self, reader: mi.StructType, columns: Mapping[str, int]) -> None:
+        self._reader = reader
+        self._columns = columns
+        self.instructions: list[list[int]] = []
+        self.constants = bytearray()
+        self._limit = 0
+
+    def add(self, writer: AvroType) -> int:
+        """Compile a schema and return its first instruction."""
+        entry = len(self.instructions)
+        self._limit = entry + _MAX_INSTRUCTIONS
+        if isinstance(writer, AvroRecord):
+            self._record(writer, self._reader, self._columns, 0)
+        else:
+            self._emit(AvroOp.GIVE_UP)
+        self._emit(AvroOp.END)
+        return entry
+
+    def _emit(self, op: AvroOp, column: int = _NO_COLUMN, a: int = 0, b: int = 0, c: int = 1) -> list[int]:
+        self.instructions.append([op, column, a, b, c])
+        return self.instructions[-1]
+
+    def _value(self, writer: AvroType, reader: mi.Type | None, column: int, depth: int) -> None:
+        """`reader` is None for a value that is skipped."""
+        others, nullable = ([], True) if reader is None else shapes.alternatives(reader)
+        wanted = shapes.bare(others[0]) if others else None
+        if depth >= MAX_DEPTH or len(self.instructions) > self._limit:
+            self._emit(AvroOp.GIVE_UP)
+        elif isinstance(writer, AvroUnion):
+            self._branches([partial(self._value, each, reader, column, depth) for each in writer.branches])
+        elif writer.kind == "null":
+            self._emit(AvroOp.NULL if nullable else AvroOp.GIVE_UP, column)
+        elif reader is not None and len(others) != 1:
+            self._emit(AvroOp.GIVE_UP)
+        elif isinstance(writer, AvroRecord) and (wanted is None or isinstance(wanted, mi.StructType)):
+            self._record(writer, wanted, {}, depth + 1)
+        elif isinstance(writer, AvroEnum):
+            self._branches([partial(self._symbol, each, wanted, column) for each in writer.symbols])
+        elif isinstance(writer, AvroArray | AvroMap):
+            self._items(writer, wanted, depth)
+        elif wanted is None or wanted in _UNCONSTRAINED:
+            op, *arguments = _scalar(writer, None if wanted is None else type(wanted))
+            self._emit(AvroOp(op), column, *arguments)
+        else:
+            self._emit(AvroOp.GIVE_UP)
+
+    def _record(self, writer: AvroRecord, reader: mi.StructType | None, columns: Mapping[str, int], depth: int) -> None:
+        if reader is not None and not is_plain(reader):
+            self._emit(AvroOp.GIVE_UP)
+            return
+        wanted = {} if reader is None else {member.name: member for member in shapes.members(reader)}
+        for field in writer.fields:
+            member = wanted.pop(field.name, None)
+            if member is None:
+                self._value(field.type, None, _NO_COLUMN, depth)
+            else:
+                self._value(field.type, member.type, columns.get(member.attribute, _NO_COLUMN), depth)
+        for member in wanted.values():
+            self._default(member, columns.get(member.attribute, _NO_COLUMN))
+
+    def _default(self, member: shapes.StructMember, column: int) -> None:
+        others, nullable = shapes.alternatives(member.type)
+        value = (None if nullable else msgspec.NODEFAULT) if member.required else member.default
+        kind = (type(value), type(shapes.bare(others[0])) if others else None)
+        if value is msgspec.NODEFAULT:
+            self._emit(AvroOp.GIVE_UP)
+        elif value is None or column == _NO_COLUMN:
+            self._emit(AvroOp.NULL, column)
+        elif kind in ((str, mi.StrType), (bytes, mi.BytesType)):
+            self._constant(value.encode() if isinstance(value, str) else value, column)
+        elif kind == (float, mi.FloatType):
+            self._emit(AvroOp.CONSTANT, column, *struct.unpack("q", struct.pack("d", value)))
+        elif kind in ((int, mi.IntType), (bool, mi.BoolType)) and value.bit_length() < 64:
+            self._emit(AvroOp.CONSTANT, column, int(value))
+        else:
+            self._emit(AvroOp.GIVE_UP)
+
+    def _constant(self, text: bytes, column: int) -> None:
+        self._emit(AvroOp.CONSTANT, column, -1 - len(self.constants), len(text))
+        self.constants += text
+
+    def _symbol(self, symbol: str, wanted: mi.Type | None, column: int) -> None:
+        if wanted == mi.StrType():
+            self._constant(symbol.encode(), column)
+        elif wanted is not None and symbol not in shapes.choices(wanted):
+            self._emit(AvroOp.GIVE_UP)
+
+    def _branches(self, branches: list[Callable[[], None]]) -> None:
+        """`branches`: for each, a function that emits it."""
+        self._emit(AvroOp.BRANCH, a=len(branches))
+        starts, ends = [self._emit(AvroOp.JUMP) for _ in branches], []
+        for start, emit in zip(starts, branches, strict=True):
+            start[2] = len(self.instructions)
+            emit()
+            ends.append(self._emit(AvroOp.JUMP))
+        for end in ends:
+            end[2] = len(self.instructions)
+
+    def _items(self, writer: AvroArray | AvroMap, wanted: mi.Type | None, depth: int) -> None:
+        inner: mi.Type | None = None
+        if isinstance(writer, AvroArray) and isinstance(wanted, mi.ListType | mi.VarTupleType):
+            inner = wanted.item_type
+        elif isinstance(writer, AvroMap) and isinstance(wanted, mi.DictType) and wanted.key_type == mi.StrType():
+            inner = wanted.value_type
+        limits = getattr(wanted, "min_length", None), getattr(wanted, "max_length", None)
+        if wanted is not None and (inner is None or limits != (None, None)):
+            self._emit(AvroOp.GIVE_UP)
+            return
+        start = len(self.instructions)
+        item = self._emit(AvroOp.ITEM, a=depth)
+        if isinstance(writer, AvroMap):
+            self._emit(AvroOp.TEXT)
+        self._value(writer.items if isinstance(writer, AvroArray) else writer.values, inner, _NO_COLUMN, depth + 1)
+        self._emit(AvroOp.JUMP, a=start)
+        item[3] = len(self.instructions)
+
+
+def is_plain(reader: mi.StructType) -> bool:
+    """Whether a struct checks nothing but the types of its fields."""
+    checks = reader.tag_field, reader.array_like, reader.forbid_unknown_fields, hasattr(reader.cls, "__post_init__")
+    return not any(checks)
+
+
+def _scalar(writer: AvroType, wanted: type | None) -> tuple[int, ...]:
+    """The operation and its arguments. `wanted`: the class of the reader's type; None if the value is skipped."""
+    if wanted is None:
+        return next(iter(_readings(writer).values()))
+    logical = writer.logical
+    return (_readings(writer) if logical is None else _logical_readings(writer, logical)).get(wanted, (AvroOp.GIVE_UP,))
+
+
+def _readings(writer: AvroType) -> dict[type, tuple[int, ...]]:
+    """How a value is read as each type that it fits, apart from its logical type."""
+    if isinstance(writer, AvroFixed):
+        return {mi.BytesType: (AvroOp.FIXED, writer.size)}
+    match writer.kind:
+        case "int" | "long":
+            bounds = _RANGES[writer.kind]
+            return {mi.IntType: (AvroOp.INTEGER, *bounds), mi.FloatType: (AvroOp.INTEGER_AS_REAL, *bounds)}
+        case "float" | "double":
+            return {mi.FloatType: (AvroOp.REAL, 4 if writer.kind == "float" else 8)}
+        case "boolean":
+            return {mi.BoolType: (AvroOp.BOOLEAN,)}
+        case "string":
+            return {mi.StrType: (AvroOp.TEXT,), mi.BytesType: (AvroOp.TEXT,)}
+    return {mi.BytesType: (AvroOp.BYTES, 0, _RANGES["int"][1]), mi.StrType: (AvroOp.TEXT,)}
+
+
+def _logical_readings(writer: AvroType, logical: str) -> dict[type, tuple[int, ...]]:
+    family, _, unit = logical.rpartition("-")
+    ticks = _TICKS_PER_MS.get(unit, 1)
+    if family == "timestamp":
+        least, most = _RANGES["long"]
+        bounds = max(_FIRST_DAY * _DAY_MS * ticks, least), min((_LAST_DAY + 1) * _DAY_MS * ticks - 1, most)
+        # The column of a datetime has microseconds, and that of an int milliseconds.
+        return {
+            mi.IntType: (AvroOp.INTEGER, *bounds, ticks),
+            mi.DateTimeType: (AvroOp.INTEGER, *bounds, ticks // 1000 or -1000),
+        }
+    if family == "time":
+        return {mi.TimeType: (AvroOp.INTEGER, 0, _DAY_MS * ticks - 1)}
+    if logical == "date":
+        return {mi.DateType: (AvroOp.INTEGER, _FIRST_DAY, _LAST_DAY)}
+    if logical == "uuid" and writer.kind == "string":
+        return {mi.UUIDType: (AvroOp.UUID,), mi.StrType: (AvroOp.UUID,)}
+    if writer.properties.get("scale", 0) not in range(_DECIMAL_SCALE + 1):
+        return {}
+    if logical == "decimal" and not isinstance(writer, AvroFixed):
+        return {mi.DecimalType: (AvroOp.BYTES, 1, _DECIMAL_BYTES)}
+    if logical == "decimal" and isinstance(writer, AvroFixed) and 0 < writer.size <= _DECIMAL_BYTES:
+        return {mi.DecimalType: (AvroOp.FIXED, writer.size)}
+    return {}

@@ -1,0 +1,123 @@
+"""Reads Avro values as columns, without a Python object per record. Needs numba.
+
+The columns equal the fields of whole values. Anything the kernels do not accept is left to the caller.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from datetime import UTC
+from functools import cache
+from types import ModuleType
+from typing import Any
+
+import numpy as np
+import polars as pl
+from msgspec import inspect as mi
+
+from moldau.serialization.schemas.avro.types import AvroType
+from moldau.serialization.structs import shapes
+from moldau.streams.columnar.avro_plan import AvroPlans, is_plain
+from moldau.streams.columnar.records import RecordColumns
+
+WriterTypes = Callable[[int], AvroType | None]  # by schema id; None if it is not that of an Avro schema
+
+_COLUMN_TYPES = (mi.IntType, mi.FloatType, mi.BoolType, mi.StrType, mi.BytesType, mi.DateTimeType)
+_MAX_SCHEMAS = 256  # with instructions; a further one discards them all
+
+
+class AvroProjection:
+    """Created by `avro_projection`."""
+
+    def __init__(
+        self, reader: mi.StructType, kinds: dict[str, type], writers: WriterTypes, kernels: ModuleType
+    ) -> None:
+        self._reader = reader
+        self._kinds = kinds
+        self._writers = writers
+        self._kernels = kernels
+        self._reset()
+
+    def read(self, records: RecordColumns) -> dict[str, pl.Series] | None:
+        """The needed fields. Returns None if a value may be invalid."""
+        data, ends = records.packed()
+        shape = (len(self._kinds), len(records))
+        found = np.empty(shape, np.int64), np.empty(shape, np.int64), np.empty(shape, np.bool_)
+        while (result := self._kernels.project(data, ends, *self._arrays, *found)) >= 0:
+            if len(self._entries) == _MAX_SCHEMAS:
+                self._reset()
+                return None
+            writer = self._writers(result)
+            if writer is None:
+                return None
+            self._entries[result] = self._plans.add(writer)
+            self._compile()
+        if result == self._kernels.FAILED:
+            return None
+        columns = zip(self._kinds.items(), *found, strict=True)
+        return {name: self._column(kind, data, *parts).alias(name) for (name, kind), *parts in columns}
+
+    def rows(self, records: RecordColumns) -> list[Any] | None:
+        """Whole values, if all fields are columns."""
+        columns = self.read(records)
+        return None if columns is None else list(map(self._reader.cls, *map(_values, columns.values())))
+
+    def _reset(self) -> None:
+        self._plans = AvroPlans(self._reader, {name: column for column, name in enumerate(self._kinds)})
+        self._entries: dict[int, int] = {}
+        self._compile()
+
+    def _compile(self) -> None:
+        ids, entries = (np.asarray(list(each), np.int64) for each in (self._entries, self._entries.values()))
+        self._arrays = ids, entries, np.asarray(self._plans.instructions, np.int64).reshape(-1, 5)
+        self._constants = np.array(self._plans.constants, np.uint8)
+
+    def _column(self, kind: type, data: Any, numbers: Any, lengths: Any, present: Any) -> pl.Series:
+        import pyarrow as pa
+
+        validity = None if present.all() else pa.py_buffer(np.packbits(present, bitorder="little"))
+        if kind in (mi.StrType, mi.BytesType):
+            texts, ends = np.empty(int(lengths.sum()), np.uint8), np.zeros(len(numbers) + 1, np.int64)
+            self._kernels.gather(data, self._constants, numbers, lengths, texts, ends)
+            arrow, buffers = pa.large_string() if kind is mi.StrType else pa.large_binary(), [ends, texts]
+        else:
+            arrow, buffers = pa.float64() if kind is mi.FloatType else pa.int64(), [numbers]
+        column = pl.Series(pa.Array.from_buffers(arrow, len(numbers), [validity, *map(pa.py_buffer, buffers)]))
+        if kind is mi.DateTimeType:
+            return column.cast(pl.Datetime("us"))
+        return column.cast(pl.Boolean) if kind is mi.BoolType else column
+
+
+def _values(column: pl.Series) -> list[Any]:
+    values = column.to_list()
+    if column.dtype == pl.Datetime:
+        return [each and each.replace(tzinfo=UTC) for each in values]
+    return values
+
+
+def avro_projection(kind: Any, needed: Iterable[str] | None, writers: WriterTypes) -> AvroProjection | None:
+    """A projection on the `needed` fields, or on all for `rows`. None without numba, or if they cannot be columns."""
+    reader = mi.type_info(kind)
+    if not isinstance(reader, mi.StructType) or not is_plain(reader):
+        return None
+    kinds = {field.name: _column_type(field.type) for field in reader.fields}
+    if needed is None and (not kinds or tuple(kinds) != kind.__match_args__):  # keyword-only fields
+        return None
+    chosen = {name: kinds[name] for name in (kinds if needed is None else needed)}
+    if not all(each in _COLUMN_TYPES for each in chosen.values()) or (kernels := _kernels()) is None:
+        return None
+    return AvroProjection(reader, chosen, writers, kernels)
+
+
+def _column_type(info: mi.Type) -> type:
+    others, _ = shapes.alternatives(info)
+    return type(shapes.bare(others[0])) if len(others) == 1 else object
+
+
+@cache
+def _kernels() -> ModuleType | None:
+    try:
+        from moldau.streams.columnar import avro_kernels
+    except ImportError:
+        return None
+    return avro_kernels

@@ -1,0 +1,49 @@
+"""Decoders for the values of source topics in MessagePack and in the formats of a schema registry."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+
+from moldau.serialization.wire_format import BY_ID, ID_BYTES
+from moldau.streams.columnar.records import RecordColumns
+from moldau.streams.columnar.serde import Broken
+
+if TYPE_CHECKING:
+    from moldau.streams.columnar.avro_projection import AvroProjection
+
+KERNEL_RECORDS = 64  # fewer are decoded faster one by one
+
+
+class RecordDecoder:
+    """Decodes values one by one with `read`. `columns` decodes large batches faster, if it can."""
+
+    def __init__(self, read: Callable[[bytes], Any], columns: AvroProjection | None = None) -> None:
+        self._read = read
+        self._columns = columns
+
+    def decode_batch(self, records: RecordColumns) -> list[Any] | None:
+        return None if self._columns is None or len(records) < KERNEL_RECORDS else self._columns.rows(records)
+
+    def decode(self, values: Sequence[bytes]) -> list[Any]:
+        """Raises Broken."""
+        rows: list[Any] = []
+        try:
+            for value in values:
+                rows.append(self._read(value))  # noqa: PERF401 - the length says which value failed
+        except Exception as error:  # noqa: BLE001 - __post_init__ may raise anything
+            raise Broken(len(rows), str(error)) from None
+        return rows
+
+
+def schema_ids(records: RecordColumns) -> set[int]:
+    """The `schema_id` of all values."""
+    data, ends = records.packed()
+    starts = ends[:-1][np.diff(ends) > ID_BYTES]
+    starts = starts[data[starts] == BY_ID]
+    if not len(starts):
+        return set()
+    ids = np.ndarray((len(data) - 3,), ">u4", data, strides=(1,))[starts + 1]
+    return {int(ids[0])} if (ids == ids[0]).all() else set(np.unique(ids).tolist())

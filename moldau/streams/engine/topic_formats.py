@@ -1,0 +1,97 @@
+"""The formats of a program's source and output topics. Internal topics always use `ValueSerde`.
+
+Only `register` and `fetch` ask the schema registry. The runner calls them before it feeds the engine, so an outage can
+delay a record, but never interrupt it or make it fail.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+import polars as pl
+
+from moldau.streams.columnar.projection import needed_fields, projection_of
+from moldau.streams.columnar.records import RecordColumns
+from moldau.streams.columnar.serde import ValueDecoder, ValueSerde, format_hint
+from moldau.streams.columnar.value_decoders import KERNEL_RECORDS, RecordDecoder, schema_ids
+from moldau.streams.dsl.plan import ExecutionPlan
+from moldau.streams.dsl.schema import ValueType
+from moldau.streams.dsl.topology import JSON, REGISTRY_FORMATS, SinkNode, SourceNode, Step
+
+if TYPE_CHECKING:
+    from moldau.serialization.structs.registry import StructRegistry
+    from moldau.streams.columnar.avro_projection import AvroProjection
+
+ValueEncoder = Callable[[Any], bytes]
+Projection = Callable[[RecordColumns], dict[str, pl.Series] | None]
+
+
+class TopicFormats:
+    """`registry` is needed if `plan.uses_registry`."""
+
+    def __init__(self, plan: ExecutionPlan, registry: StructRegistry | None = None) -> None:
+        self._registry = registry
+        self._sinks = {step.what: step.value for step in plan.steps if isinstance(step.what, SinkNode)}
+        self._encoders: dict[SinkNode, ValueEncoder] = {}
+        self._with_schemas = {
+            topic
+            for topic, roots in plan.sources.items()
+            if any(plan.stream_of(root).format in REGISTRY_FORMATS for root in roots)
+        }
+
+    @property
+    def registry(self) -> StructRegistry:
+        assert self._registry is not None
+        return self._registry
+
+    def register(self) -> None:
+        """Register or look up the schemas of all output topics. Raises what `StructRegistry.writer` does."""
+        for sink in self._sinks:
+            self.encoder(sink)
+
+    def schema_ids(self, topic: str, records: RecordColumns) -> set[int]:
+        """The schemas that the streams of a topic need for its records."""
+        return schema_ids(records) if topic in self._with_schemas else set()
+
+    def encoder(self, sink: SinkNode) -> ValueEncoder:
+        if sink not in self._encoders:
+            self._encoders[sink] = self.new_encoder(sink.topic, sink.format, self._sinks[sink])
+        return self._encoders[sink]
+
+    def new_encoder(self, topic: str, form: str, value: ValueType) -> ValueEncoder:
+        if form in REGISTRY_FORMATS:
+            return self.registry.writer(topic, REGISTRY_FORMATS[form], value.type)
+        return ValueSerde(value).encode if form == JSON else msgspec.msgpack.encode
+
+    def decoder(self, form: str, value: ValueType) -> ValueDecoder:
+        if form in REGISTRY_FORMATS:
+            read = self.registry.reader(REGISTRY_FORMATS[form], value.type)
+            return RecordDecoder(read, self._avro(value, None) if form == "avro" else None)
+        if form == JSON:
+            return ValueSerde(value)
+        return RecordDecoder(partial(_from_msgpack, msgspec.msgpack.Decoder(value.type).decode))
+
+    def projection(self, root: Step) -> Projection:
+        """Reads the columns that a source's steps need. It gives None if whole values must be decoded."""
+        assert isinstance(root.what, SourceNode)
+        if root.what.format == JSON and (json := projection_of(root)):
+            return lambda records: None if records.lines is None else json.read(records.lines, len(records))
+        needed = needed_fields(root)
+        if root.what.format == "avro" and needed is not None and (avro := self._avro(root.value, needed)):
+            return lambda records: None if len(records) < KERNEL_RECORDS else avro.read(records)
+        return lambda _: None
+
+    def _avro(self, value: ValueType, needed: list[str] | None) -> AvroProjection | None:
+        from moldau.streams.columnar.avro_projection import avro_projection
+
+        return avro_projection(value.type, needed, self.registry.avro_type)
+
+
+def _from_msgpack(decode: Callable[[bytes], Any], value: bytes) -> Any:
+    try:
+        return decode(value)
+    except msgspec.DecodeError as error:
+        raise ValueError(f"{error}{format_hint(value)}") from None

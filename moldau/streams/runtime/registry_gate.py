@@ -1,0 +1,68 @@
+"""Holds a program back while the schema registry is unavailable, without blocking its worker.
+
+Between attempts the worker polls its group and commits, so it keeps its partitions and no transaction times out.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable
+
+from moldau.client.config import Connection
+from moldau.serialization.errors import RegistryUnavailable
+from moldau.serialization.settings import SerializerSettings, is_serializer_setting
+from moldau.streams.dsl.plan import ExecutionPlan
+from moldau.streams.engine.topic_formats import TopicFormats
+from moldau.streams.errors import RegistryTimeout
+from moldau.worker.shutdown import ShutdownFlag
+
+_PAUSE_S = 0.05  # the schema cache spaces the requests themselves
+
+
+class RegistryGate:
+    """`wait_s`: the longest outage. Raises ConfigError if the program needs a registry and its settings are wrong."""
+
+    def __init__(
+        self, plan: ExecutionPlan, connection: Connection, stopping: ShutdownFlag, wait_s: float = math.inf
+    ) -> None:
+        self._stopping = stopping
+        self._wait_s = wait_s
+        self._since_s: float | None = None
+        self._cache = registry = None
+        if plan.uses_registry:
+            from moldau.serialization.schema_cache import SchemaCache
+            from moldau.serialization.structs.registry import StructRegistry
+
+            given = {key: value for key, value in connection.settings.items() if is_serializer_setting(key)}
+            self._cache = SchemaCache(SerializerSettings.parse(given, connection.settings))
+            registry = StructRegistry(self._cache)
+        self.formats = TopicFormats(plan, registry)
+
+    def register(self) -> None:
+        """Wait until the schemas of the outputs are registered, or a stop is requested."""
+        while not self._stopping.is_requested and not self._attempt(self.formats.register):
+            pass
+
+    def admits(self, schema_ids: set[int]) -> bool:
+        """Whether these schemas are fetched. If not, ask again later."""
+        return not schema_ids or self._attempt(lambda: self.formats.registry.fetch(schema_ids))
+
+    def close(self) -> None:
+        if self._cache is not None:
+            self._cache.close()
+
+    def _attempt(self, call: Callable[[], None]) -> bool:
+        """Raises RegistryTimeout and ConfigError."""
+        began_s = time.monotonic()
+        try:
+            call()
+        except RegistryUnavailable as error:
+            if self._since_s is None:
+                self._since_s = began_s
+            if time.monotonic() - self._since_s >= self._wait_s:
+                raise RegistryTimeout(str(error), self._wait_s) from None
+            self._stopping.wait(_PAUSE_S)
+            return False
+        self._since_s = None
+        return True
