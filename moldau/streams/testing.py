@@ -80,10 +80,9 @@ class TestDriver:
             follows=ClockMode.NONE if strict_clock else ClockMode.ALL if now_ms is None else ClockMode.NEAR
         )
         self._plan = app.plan()
-        self._formats = TopicFormats(self._plan, StructRegistry(memory_cache()) if self._plan.uses_registry else None)
+        self._registry = StructRegistry(memory_cache()) if self._plan.uses_registry else None
         self._declared = {topic: (form, value) for topic, form, value in self._plan.formats if form != JSON}
         self._encoders: dict[tuple[str, type], ValueEncoder] = {}
-        wait_for_registry(self._formats.register)
         app.attach(lambda: self._engine)
         self._partitions = partitions
         self._topics: dict[str, list[list[DriverRecord]]] = {}
@@ -182,6 +181,8 @@ class TestDriver:
         return self._encoders[key](value)
 
     def _start(self) -> None:
+        self._formats = TopicFormats(self._plan, self._registry)
+        wait_for_registry(self._formats.register)
         inputs = self._plan.inputs
         self._engine = StreamEngine(
             self._plan, dict.fromkeys(inputs, self._partitions), self._write, self._clock, formats=self._formats

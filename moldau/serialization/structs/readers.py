@@ -44,6 +44,11 @@ def struct_reader(writer: ParsedSchema, kind: Any, *, validate: bool = False) ->
     return lambda data, start: convert(adapt(read(data, start)))
 
 
+def check_readable(kind: Any) -> None:
+    """Raises SchemaError for a type that no Avro or Protobuf value can be read as."""
+    _Adapters(is_protobuf=False).of(mi.type_info(kind))
+
+
 def _json_reader(writer: ParsedSchema, kind: Any, *, validate: bool) -> TypedReader:
     decode, check = msgspec.json.Decoder(kind).decode, writer.typed_reader(ReadOptions(validate=True))
 

@@ -24,7 +24,7 @@ from moldau.serialization.schemas.values import TypedReader
 from moldau.serialization.structs import shapes
 from moldau.serialization.structs.avro_derivation import avro_schema
 from moldau.serialization.structs.json_derivation import json_schema
-from moldau.serialization.structs.readers import struct_reader
+from moldau.serialization.structs.readers import check_readable, struct_reader
 from moldau.serialization.structs.writers import struct_writer
 from moldau.serialization.wire_format import BY_ID, ID_BYTES, prefix
 
@@ -86,6 +86,11 @@ class StructRegistry:
 
     def reader(self, schema_type: str, kind: Any) -> Callable[[bytes], Any]:
         """Reads values whose schemas were fetched. It raises ValueError, and whatever `__post_init__` does."""
+        try:
+            if schema_type != "JSON":
+                check_readable(kind)
+        except SchemaError as error:
+            raise ConfigError(str(error)) from None
         self._read_types.add(schema_type)
         readers: dict[bytes, TypedReader] = {}
 

@@ -243,6 +243,11 @@ def test_a_type_without_a_schema_is_rejected_at_once(form: str, field: Any, mess
         Subject(form).write(defstruct("R", [field])(1))
 
 
+def test_a_type_that_cannot_be_read_is_not_the_fault_of_records() -> None:
+    with pytest.raises(ConfigError, match="array_like"):
+        StructRegistry(memory_cache()).reader("AVRO", defstruct("R", [("x", int)], array_like=True))
+
+
 def test_an_existing_schema_must_have_all_fields() -> None:
     with pytest.raises(SchemaRejected, match="lacks these fields of Place: city, zip"):
         Subject("AVRO", _avro_time("timestamp-millis")).write(Place(), **LATEST)
