@@ -8,8 +8,9 @@ from typing import Any
 
 import pytest
 
-from moldau.client.config import Connection
+from moldau.client.config import Connection, split_address
 from moldau.client.connect_rest import ConnectClient, ConnectRejected
+from moldau.client.net.http_client import HttpClient
 from moldau.client.permissions import ALL_PERMISSIONS
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.prometheus import Gauges, Sample
@@ -72,4 +73,14 @@ def test_a_password_is_not_sent_over_plain_http() -> None:
     listener.start()
     with pytest.raises(ConnectRejected, match="yours is sent over https or to this machine only"):
         ConnectClient.for_user(listener.url, login).connectors()
+    listener.close()
+
+
+def test_host_names_without_a_login() -> None:
+    security = ListenerSecurity(names=["flag.example"]).over(ListenerSecurity(names=["Setting.example"]))
+    listener = open_listener("127.0.0.1", 0, [route("GET", "/", lambda _: {})], SASL, security, exposure="")
+    listener.start()
+    client = HttpClient(*split_address(listener.address), timeout_s=30, response_max=1000)
+    names = ("flag.example", "setting.example", "other.example")
+    assert [client.request("GET", "/", None, {"Host": name}).status for name in names] == [200, 200, 403]
     listener.close()

@@ -7,12 +7,21 @@ as in a client id, can be anybody's and must get no credentials.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import TypedDict
 from urllib.parse import urlsplit
 
 _LOCAL = frozenset({"localhost", "127.0.0.1", "::1"})
 
 
-def credentials(url: str, settings: Mapping[str, str]) -> dict[str, str]:
+class HttpLogin(TypedDict, total=False):
+    """Keyword arguments of the REST clients."""
+
+    user: str
+    password: str
+    token: str
+
+
+def credentials(url: str, settings: Mapping[str, str]) -> HttpLogin:
     """`user` and `password`, or `token`, from client `settings`, if it is safe to send them to `url`.
 
     Credentials in the URL take precedence.
