@@ -7,7 +7,7 @@ from functools import cached_property
 from typing import Any
 
 from moldau.serialization.schemas import json_text
-from moldau.serialization.schemas.avro.codec import AvroCodec
+from moldau.serialization.schemas.avro.codec import AvroCodec, read_bytes, write_bytes
 from moldau.serialization.schemas.avro.examples import example
 from moldau.serialization.schemas.avro.parser import AvroParser
 from moldau.serialization.schemas.avro.printer import as_json
@@ -21,7 +21,10 @@ from moldau.serialization.schemas.values import ReadOptions, TypedReader
 
 
 class AvroSchema:
-    """One schema with the texts it refers to."""
+    """One schema with the texts it refers to.
+
+    If the whole schema is `bytes`, Confluent's serializers omit the length that Avro puts before them, and so does this.
+    """
 
     kind = "AVRO"
 
@@ -71,14 +74,27 @@ class AvroSchema:
         return AvroCodec(self.type)
 
     def decode(self, payload: bytes) -> Any:
-        return self._codec.decode(payload)
+        return self._codec.decode(_with_length(payload) if self.type.kind == "bytes" else payload)
 
     def encode(self, value: Any) -> bytes:
-        return self._codec.encode(value)
+        data = self._codec.encode(value)
+        return _without_length(data) if self.type.kind == "bytes" else data
 
     @limit_recursion
     def typed_reader(self, options: ReadOptions) -> TypedReader:
-        return compile_reader(self.type, (options.schema or self).type, options)
+        read = compile_reader(self.type, (options.schema or self).type, options)
+        return (lambda data, start: read(_with_length(data[start:]), 0)) if self.type.kind == "bytes" else read
 
     def typed_writer(self, message_name: str = "", *, validate: bool = True) -> Callable[[Any], bytes]:  # noqa: ARG002
-        return TypedAvroWriter(self.type).encode
+        write = TypedAvroWriter(self.type).encode
+        return (lambda value: _without_length(write(value))) if self.type.kind == "bytes" else write
+
+
+def _with_length(payload: bytes) -> bytes:
+    out = bytearray()
+    write_bytes(payload, out)
+    return bytes(out)
+
+
+def _without_length(data: bytes) -> bytes:
+    return read_bytes(data, 0)[0]

@@ -146,7 +146,7 @@ def _write(message_class: Any, head: bytes, value: Any) -> bytes:
     try:
         _fill(message, value)
         return head + bytes(message.SerializeToString(deterministic=True))  # equal keys must have equal bytes
-    except (_FieldMismatch, EncodeError, ValueError, TypeError, RecursionError) as error:
+    except (_FieldMismatch, EncodeError, json_format.Error, ValueError, TypeError, RecursionError) as error:
         raise SchemaError(excerpt(str(error), 300)) from None
 
 
@@ -154,6 +154,7 @@ def _fill(message: Any, value: Any) -> None:
     descriptor = message.DESCRIPTOR
     name = descriptor.full_name
     if name in _JSON_TYPES:
+        _check_doubles(value)
         json_format.ParseDict(value, message)
         return
     if not isinstance(value, Mapping):
@@ -169,6 +170,15 @@ def _fill(message: Any, value: Any) -> None:
             raise _FieldMismatch(f"{key}.{error.path}", error.problem) from None
         except (ValueError, TypeError, OverflowError, json_format.Error) as error:
             raise _FieldMismatch(excerpt(key), str(error)) from None
+
+
+def _check_doubles(value: Any) -> None:
+    """Every number in a Struct is a double."""
+    if isinstance(value, dict | list | tuple):
+        for item in value.values() if isinstance(value, dict) else value:
+            _check_doubles(item)
+    elif type(value) is int:
+        values.check_real(value, 64)
 
 
 def _set(message: Any, field: Any, value: Any) -> None:

@@ -1,0 +1,177 @@
+"""Avro as Python values: resolution, unions, and values that must not be changed silently."""
+
+from __future__ import annotations
+
+import io
+import json
+from datetime import UTC, date, datetime, time
+from decimal import Decimal
+from random import Random
+from typing import Any
+
+import fastavro
+import pytest
+
+from moldau.serialization.schemas import parse
+from moldau.serialization.schemas.avro import AvroSchema
+from moldau.serialization.schemas.errors import SchemaError
+from moldau.serialization.schemas.values import ReadOptions, UnionValue
+from tests.support.registry.avro_schemas import Endless, SchemaMaker, ValueMaker, changed
+
+MOMENT = datetime(2024, 1, 31, 12, 0, 0, 5000, UTC)
+
+
+def logical(kind: str, name: str, **more: int) -> dict[str, Any]:
+    return {"type": kind, "logicalType": name, **more}
+
+
+def record(name: str, **fields: Any) -> dict[str, Any]:
+    """A tuple is a type and more attributes."""
+    pairs = {key: each if isinstance(each, tuple) else (each, {}) for key, each in fields.items()}
+    return {"type": "record", "name": name, "fields": [{"name": k, "type": t, **a} for k, (t, a) in pairs.items()]}
+
+
+def enum(*symbols: str, **more: str) -> dict[str, Any]:
+    return {"type": "enum", "name": "E", "symbols": symbols, **more}
+
+
+def write(schema: Any, value: Any) -> bytes:
+    return parse("AVRO", json.dumps(schema)).typed_writer()(value)
+
+
+def read(writer: Any, data: bytes, reader: Any = None, **options: bool) -> Any:
+    wanted = ReadOptions(reader and parse("AVRO", json.dumps(reader)), **options)
+    return parse("AVRO", json.dumps(writer)).typed_reader(wanted)(data, 0)
+
+
+MILLIS, MICROS = logical("long", "timestamp-millis"), logical("long", "timestamp-micros")
+CENTS = logical("bytes", "decimal", precision=4, scale=2)
+
+
+@pytest.mark.parametrize(
+    ("writer", "value", "reader", "expected"),
+    [
+        ("int", 3, ["null", "string", "double"], 3.0),
+        ("int", 3, ["double", "int"], 3),
+        (["null", "string"], "ü", "bytes", "ü".encode()),
+        (MILLIS, MOMENT, MICROS, MOMENT),
+        (MILLIS, MOMENT, "long", 1706702400005),
+        ("long", 1706702400005, MILLIS, MOMENT),
+        (CENTS, Decimal("1.5"), logical("bytes", "decimal", precision=9, scale=4), Decimal("1.50")),
+        (logical("bytes", "big-decimal"), Decimal("-1.2E+30"), None, Decimal("-1.2E+30")),
+        (enum("A", "B"), "B", enum("C", "A", default="C"), "C"),
+        (record("A", x="int"), {"x": 1}, ["null", record("B", y=("long", {"aliases": ["x"]}))], {"y": 1}),
+        (record("A", x=MICROS), {"x": 2**63 - 1}, record("A", y=(CENTS, {"default": "d"})), {"y": Decimal("1.00")}),
+    ],
+)
+def test_resolution(writer: Any, value: Any, reader: Any, expected: Any) -> None:
+    assert repr(read(writer, write(writer, value), reader)) == repr(expected)
+
+
+@pytest.mark.parametrize(
+    ("writer", "value", "reader", "problem"),
+    [
+        (record("A", x=["null", "int"]), {"x": None}, record("A", x="int"), "A.x: the data has null"),
+        (record("A"), {}, record("A", x="int"), "A.x: the data has no such field"),
+        (enum("A", "B"), "B", enum("A"), "no symbol B"),
+        (logical("int", "date"), date(2024, 1, 1), MILLIS, "has date, and the reader expects timestamp-millis"),
+        (record("A", x=MICROS), {"x": 2**63 - 1}, None, "A.x: 9223372036854775807 is not a timestamp-micros"),
+    ],
+)
+def test_what_cannot_be_resolved(writer: Any, value: Any, reader: Any, problem: str) -> None:
+    data = write(writer, value)
+    with pytest.raises(SchemaError, match=problem):
+        read(writer, data, reader)
+
+
+@pytest.mark.parametrize(
+    ("schema", "value", "problem"),
+    [
+        (CENTS, Decimal("1.005"), "at most 2 decimal places"),
+        (CENTS, Decimal("100"), "at most 2 digits before"),
+        (CENTS, Decimal("NaN"), "finite"),
+        (MILLIS, MOMENT.replace(microsecond=1), "whole milliseconds"),
+        (MILLIS, datetime(2024, 1, 1), "with a time zone"),
+        (logical("long", "local-timestamp-millis"), MOMENT, "without a time zone"),
+        (logical("int", "date"), MOMENT, "a date"),
+        (logical("int", "time-millis"), time(1, tzinfo=UTC), "without a time zone"),
+        ("double", 2**53 + 1, "64 bits"),
+        ("float", 1e39, "32 bits"),
+        ("bytes", "text", "bytes"),
+        (record("A", x=["null", "int"]), {"x": 2**31}, "x: expected a whole number of 32 bits"),
+        (record("A"), {"x": 1}, "only fields of A"),
+    ],
+)
+def test_a_value_is_not_changed_to_fit(schema: Any, value: Any, problem: str) -> None:
+    with pytest.raises(SchemaError, match=problem):
+        write(schema, value)
+
+
+def test_nanoseconds_are_kept() -> None:
+    schema = logical("long", "timestamp-nanos")
+    data = write(schema, -1)
+    moment = read(schema, data)
+    assert (moment, moment.nanosecond) == (datetime(1969, 12, 31, 23, 59, 59, 999999, UTC), 999)
+    assert write(schema, moment) == data
+
+
+def test_the_branch_of_a_union() -> None:
+    optional = ("int", {"default": 0})
+    union = [
+        "null",
+        "float",
+        "double",
+        MILLIS,
+        "int",
+        "boolean",
+        record("A", x="int", y=optional),
+        record("B", x="int"),
+    ]
+    for value, branch in [(0.1, "double"), (1, "int"), (True, "boolean"), (MOMENT, "long"), ({"x": 1}, "B")]:
+        assert read(union, write(union, value), tag_unions=True) == UnionValue(branch, value)
+    assert read(union, write(union, UnionValue("A", {"x": 1}))) == {"x": 1, "y": 0}
+
+
+@pytest.mark.parametrize(
+    ("schema", "data", "problem"),
+    [
+        ("int", b"\2\0", "1 bytes follow"),
+        ("int", b"\xff\xff\xff\xff\x7f", "invalid number"),
+        ("long", b"\xff" * 100_000, "invalid number"),
+        ("string", b"\1", "invalid length"),
+        ("string", b"\x08ab", "ends in the middle"),
+        ({"type": "array", "items": {"type": "fixed", "name": "F", "size": 1}}, b"\xfe" * 8 + b"\1", "number of items"),
+        ({"type": "array", "items": {"type": "array", "items": "null"}}, b"\6" + b"\x80\x7f\0" * 3 + b"\0", "of items"),
+        (record("A", next=["null", "A"]), b"\2" * 100_000 + b"\0", "nested too deeply"),
+    ],
+    ids=lambda each: each if isinstance(each, str) else "",
+)
+def test_damaged_data(schema: Any, data: bytes, problem: str) -> None:
+    with pytest.raises(SchemaError, match=problem):
+        read(schema, data)
+
+
+def test_random_schemas_agree_with_fastavro_and_with_the_compatibility_check() -> None:
+    compared = resolved = 0
+    for seed in range(200):
+        random = Random(seed)
+        schema = record("Top", value=SchemaMaker(random).type())
+        try:
+            writer, reader = (
+                AvroSchema(json.dumps(schema)),
+                AvroSchema(json.dumps(record("Top", value=changed(schema["fields"][0]["type"], random)))),
+            )
+            data = writer.encode(ValueMaker(random).value(writer.type))
+        except (SchemaError, Endless):
+            continue
+        tagged = writer.typed_reader(ReadOptions(tag_unions=True))(data, 0)
+        assert writer.typed_writer()(tagged) == data, seed
+        expected = fastavro.schemaless_reader(io.BytesIO(data), json.loads(writer.text))
+        assert writer.typed_reader(ReadOptions())(data, 0) == expected, seed
+        compared += 1
+        # The compatibility check ignores logical types, and that not all bytes are text.
+        if not reader.incompatibilities(writer) and "logicalType" not in reader.text and '"bytes"' not in writer.text:
+            reader.typed_writer()(writer.typed_reader(ReadOptions(reader, tag_unions=True))(data, 0))
+            resolved += 1
+    assert compared > 100
+    assert resolved > 30
