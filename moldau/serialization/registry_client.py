@@ -109,7 +109,8 @@ class RegistryClient:
             response_max=RESPONSE_MAX,
             idle_max=IDLE_MAX,
         )
-        self._token_source, token = (token, "") if callable(token) else (None, token)
+        self._token_source = token if callable(token) else None
+        token = "" if callable(token) else token
         if not token.isprintable():
             raise ConfigError("the registry's token has control characters")
         self._headers = {"Accept": ACCEPTED, "User-Agent": "moldau"}

@@ -66,7 +66,7 @@ class SchemaCache:
         self.settings = settings
         self._lookups = RegistryLookups(settings, clients or settings.clients(), now_s)
         self._own = lru_cache(settings.cache_size)(self._parse_own)
-        self._check = lru_cache(settings.cache_size)(_check_compatible)
+        self._check: Callable[..., CachedSchema] = lru_cache(settings.cache_size)(_check_compatible)
 
     @property
     def problem(self) -> str:

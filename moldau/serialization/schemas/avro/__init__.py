@@ -23,7 +23,7 @@ from moldau.serialization.schemas.values import ReadOptions, TypedReader
 class AvroSchema:
     """One schema with the texts it refers to.
 
-    If the whole schema is `bytes`, Confluent's serializers omit the length that Avro puts before them, and so does this.
+    If the whole schema is `bytes`, a payload lacks the length that Avro puts first, as with Confluent's serializers.
     """
 
     kind = "AVRO"
