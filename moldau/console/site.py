@@ -11,6 +11,7 @@ from urllib.parse import quote, urlencode
 import jinja2
 
 from moldau import __version__
+from moldau.client.pipeline.parts import PartAddress
 from moldau.console.auth.clusters import ConsoleCluster
 from moldau.console.auth.sessions import BrowserSessions
 from moldau.console.records.masking import MaskingRules
@@ -28,6 +29,8 @@ class ConsoleOptions:
     secure: bool = False
     registry: str = ""
     connect: str = ""
+    programs: Sequence[PartAddress] = ()
+    projections: Sequence[PartAddress] = ()
     idle_s: float = 1800.0
     login_always: bool = False  # the console is reachable from other machines, so a login is required
     masking: MaskingRules = field(default_factory=MaskingRules)

@@ -24,15 +24,18 @@ from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from moldau.client.errors import Unreachable
+from moldau.client.pipeline.model import RecordPosition
 from moldau.eventstore.errors import EventsDeleted
 from moldau.eventstore.positions import Position
 from moldau.eventstore.store import Recorded, Store
 from moldau.worker.backoff import Backoff
+from moldau.worker.failures import caused_by
 from moldau.worker.user_code import require_sync, sync_result
 
 if TYPE_CHECKING:
     from sqlalchemy import Connection, Engine, Table
 
+    from moldau.eventstore.projection_status import ProjectionStatus
     from moldau.eventstore.view_database import ViewDatabase
 
 Handler = Callable[["Connection", Recorded], object]
@@ -43,6 +46,7 @@ log = logging.getLogger("moldau.eventstore")
 
 _FIRST_PAUSE_S = 0.5
 _LONGEST_PAUSE_S = 30.0
+_FAILED_EVENT = "_moldau_event"  # an attribute of a handler's exception
 
 EVENTS_PER_TRANSACTION = 1000  # events per database transaction
 
@@ -86,6 +90,7 @@ class Projection:
                 sync_result(handler(database, recorded), "a handler")
             except Exception as error:
                 error.add_note(f"projection {self.name}, at version {recorded.version} of stream {recorded.stream!r}")
+                vars(error)[_FAILED_EVENT] = recorded
                 raise
 
     async def run(
@@ -97,6 +102,7 @@ class Projection:
         rebuild: bool = False,
         progress: Callable[[Progress], None] | None = None,
         skip_deleted: bool = False,
+        status: ProjectionStatus | None = None,
     ) -> None:
         """Keep the view up to date until cancelled, or with `once` until it reaches the current end.
 
@@ -106,6 +112,7 @@ class Projection:
 
         Once the view has started, database and cluster outages are retried. Raises EventsDeleted if the events after
         the checkpoint were deleted from the topic; with `skip_deleted` it logs a warning and continues without them.
+        `status` is kept current for the HTTP listener of `moldau eventstore project`.
         """
         from moldau.eventstore.view_database import CheckpointConflict, DatabaseUnavailable, ViewDatabase
 
@@ -126,6 +133,7 @@ class Projection:
                             rebuild=rebuild,
                             progress=progress,
                             skip_deleted=skip_deleted,
+                            status=status,
                         )
                     except CheckpointConflict as error:
                         log.info("%s: resuming from the stored checkpoint", error)
@@ -134,6 +142,8 @@ class Projection:
                         if not view.opened:
                             raise
                         pause = backoff.failed()
+                        if status is not None:
+                            status.retrying(error)
                         log.warning("view %s: %s; trying again in %.1f s", self.name, error, pause)
                         await asyncio.sleep(pause)
                         rebuild = rebuild and not view.rebuilt
@@ -152,6 +162,7 @@ class Projection:
         rebuild: bool,
         progress: Callable[[Progress], None] | None,
         skip_deleted: bool,
+        status: ProjectionStatus | None,
     ) -> None:
         async def call(function: Callable[[], T]) -> T:
             return await asyncio.get_running_loop().run_in_executor(thread, function)
@@ -159,6 +170,8 @@ class Projection:
         end = await store.end()
         position = await call(partial(view.open, store.identity, len(end.offsets), rebuild=rebuild))
         begun, first = time.monotonic(), sum(position.offsets)
+        if status is not None:
+            status.committed(position.offsets)
         if once and _reached(position, end):
             return
         async with aclosing(store.batches(after=position, needed=self._handlers, skip_deleted=skip_deleted)) as batches:
@@ -182,6 +195,8 @@ class Projection:
                     try:
                         await call(partial(view.advance, position, reached, events))
                     except BaseException as error:
+                        if (failed := vars(error).pop(_FAILED_EVENT, None)) is not None:
+                            caused_by(error, _record_of(failed, store.topic, position))
                         if span is not None:
                             span.end(error)
                         raise
@@ -189,10 +204,19 @@ class Projection:
                         span.add(messaging__batch__message_count=len(events))
                         span.end()
                     position = reached
+                    if status is not None:
+                        status.committed(position.offsets, len(events))
                     if progress is not None:
                         sync_result(progress(_progress(position, end, first, time.monotonic() - begun)), "progress")
                 if once and _reached(position, end):
                     return
+
+
+def _record_of(event: Recorded, topic: str, before: Position) -> RecordPosition:
+    """A batch is from one partition: the one in which the event's position differs from the batch's start."""
+    after = event.position.offsets
+    partition = next(index for index, offset in enumerate(before.offsets) if offset != after[index])
+    return RecordPosition(topic, partition, after[partition] - 1)
 
 
 def _reached(position: Position, end: Position) -> bool:

@@ -22,6 +22,7 @@ import msgspec
 
 from moldau.client.config import Connection, from_java
 from moldau.client.errors import Unreachable
+from moldau.client.pipeline.model import RecordPosition
 from moldau.core.base.errors import KafkaError, MoldauError
 from moldau.eventstore.codec import EventCodec, Upcast
 from moldau.eventstore.decider import Decider
@@ -33,6 +34,7 @@ from moldau.eventstore.positions import Position
 from moldau.eventstore.state_cache import CachedState, StateCache
 from moldau.eventstore.topic_log import TopicLog
 from moldau.eventstore.write_queues import WriteQueues
+from moldau.worker.failures import caused_by
 from moldau.worker.tracing import Tracer, ambient_tracer
 from moldau.worker.user_code import sync_result
 
@@ -398,8 +400,9 @@ class Store:
             position = position.behind(partition, stored.offset + 1)
             try:
                 events.append(self._recorded(stored, position))
-            except UnknownEvent:
-                if needed is None or self._codec.may_be(stored, needed):
+            except Exception as error:
+                if not isinstance(error, UnknownEvent) or needed is None or self._codec.may_be(stored, needed):
+                    caused_by(error, RecordPosition(self.topic, partition, stored.offset))
                     raise
         return Batch(events, position.behind(partition, page.next_offset), page.traces)
 

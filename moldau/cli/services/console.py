@@ -22,6 +22,7 @@ from moldau.core.base.properties import decode_properties
 
 if TYPE_CHECKING:
     from moldau.client.config import Connection
+    from moldau.client.pipeline.parts import PartAddress
 
 PR_SET_PDEATHSIG = 1  # Linux: prctl.h
 _LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
@@ -34,6 +35,20 @@ _LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
     "--registry", default="", envvar="MOLDAU_REGISTRY", metavar="URL", help="A schema registry, for decoding records."
 )
 @click.option("--connect", default="", metavar="URL", help="A Kafka Connect or `moldau connect` REST API.")
+@click.option(
+    "--program",
+    "programs",
+    multiple=True,
+    metavar="[NAME=]URL",
+    help="The HTTP listener of a stream program; may be repeated.",
+)
+@click.option(
+    "--projection",
+    "projections",
+    multiple=True,
+    metavar="[NAME=]URL",
+    help="The HTTP listener of a projection; may be repeated.",
+)
 @click.option(
     "--masking",
     type=click.Path(exists=True, dir_okay=False),
@@ -90,6 +105,8 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
         secure=public.scheme == "https",
         registry=given["registry"].rstrip("/"),
         connect=given["connect"].rstrip("/"),
+        programs=[_part_address("--program", each) for each in given["programs"]],
+        projections=[_part_address("--projection", each) for each in given["projections"]],
         idle_s=idle_min * 60,
         shown_characters_max=given["max_characters"],
         login_always=host not in _LOOPBACK,
@@ -129,6 +146,18 @@ def _connection(name: str, profile: Profile, given: Connection) -> Connection:
     except (OSError, ValueError) as error:
         raise CliError(f"profile {name}: {error}", code=Exit.USAGE) from None
     return replace(built, timeout_s=given.timeout_s)
+
+
+def _part_address(flag: str, text: str) -> PartAddress:
+    """[NAME=]URL. A password in the URL may contain "=" too. Raises ConfigError."""
+    from moldau.client.net.http_client import parse_base_url
+    from moldau.client.pipeline.parts import PartAddress
+
+    name, _, url = text.partition("=")
+    if not url or "//" in name:
+        name, url = "", text
+    parse_base_url(url, f"the value of {flag}")
+    return PartAddress(name, url)
 
 
 def _address(listen: str) -> tuple[str, int]:

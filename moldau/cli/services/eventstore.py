@@ -18,13 +18,15 @@ from moldau.cli.common.errors import TRACEBACK, CliError, Exit
 from moldau.cli.common.options import connection_options, output_option
 from moldau.cli.common.output import emit_object, emit_rows, message
 from moldau.cli.common.signals import interrupted_by_signals
+from moldau.cli.services.listener_options import listener_options
 from moldau.cli.services.user_objects import find_object
-from moldau.client.config import Connection
+from moldau.client.config import Connection, split_address
 from moldau.core.base.errors import MoldauError
 
 if TYPE_CHECKING:
     from moldau.eventstore import Progress
     from moldau.eventstore.log import EncodedEvent, StoredEvent
+    from moldau.worker.listener import ListenerSecurity
 
 T = TypeVar("T")
 
@@ -189,9 +191,17 @@ def _reject_repeated_names(pairs: list[tuple[str, Any]]) -> None:
 @click.option("--once", is_flag=True, help="Exit when the view has caught up.")
 @click.option("--rebuild", is_flag=True, help="Empty the view's tables and start from the first event.")
 @click.option("--skip-deleted", is_flag=True, help="Continue if events were deleted before the view read them.")
+@click.option("--http", metavar="HOST:PORT", help="Serve the projection's status and metrics at this address.")
+@listener_options
 @connection_options
 def project(
-    connection: Connection, projection: str, store: str, database: str, once: bool, rebuild: bool, skip_deleted: bool
+    connection: Connection,
+    security: ListenerSecurity,
+    projection: str,
+    store: str,
+    database: str,
+    http: str | None,
+    **modes: bool,
 ) -> None:
     """Run a projection that keeps a SQL view up to date.
 
@@ -203,10 +213,21 @@ def project(
       moldau eventstore project shop.views:balances shop.events:store --database sqlite:///shop.db
     """
     from moldau.cli.common.readiness import notify_ready
+    from moldau.client.pipeline.reports import ProjectionReport
     from moldau.eventstore import Projection, Store
+    from moldau.eventstore.projection_status import ProjectionStatus
+    from moldau.worker.failures import LastFailure, caused_by, record_of
+    from moldau.worker.listener import open_listener
     from moldau.worker.tracing import tracer_from_environment
 
-    view, events = find_object(projection, Projection), find_object(store, Store)
+    if not http and (security.certificate or security.login or security.names):
+        raise CliError("--certificate, --login and --name need --http HOST:PORT", code=Exit.USAGE)
+    host, port = split_address(http) if http else ("", 0)
+    last_failure = LastFailure(port, ProjectionReport)
+    with last_failure.recording():
+        view, events = find_object(projection, Projection), find_object(store, Store)
+    status = ProjectionStatus(view.name, events.topic, [table.name for table in view.tables])
+    status.last_failure = last_failure
     events.connect(connection)
     events.tracer = tracer_from_environment("moldau-eventstore")
     told = _ProgressPrinter()
@@ -214,22 +235,37 @@ def project(
     async def work() -> None:
         async with events:
             notify_ready()
+            following = asyncio.create_task(status.follow_end(events)) if http else None
             try:
-                await view.run(events, database, once=once, rebuild=rebuild, progress=told, skip_deleted=skip_deleted)
+                await view.run(events, database, progress=told, status=status, **modes)
             except MoldauError:
                 raise
             except Exception as error:  # noqa: BLE001 - raised by the user's handler
                 if os.environ.get(TRACEBACK):
                     traceback.print_exception(error)
                 where = ", ".join(getattr(error, "__notes__", [f"projection {view.name}"]))
-                raise CliError(
+                failure = CliError(
                     f"{where}: {type(error).__name__}: {error}",
                     hint=f"fix the handler and run again: it resumes at this event. {TRACEBACK}=1 shows more",
-                ) from None
+                )
+                raise caused_by(failure, record_of(error)) from None
+            finally:
+                if following is not None:
+                    following.cancel()
 
+    listener = None
     try:
-        _run(work())
+        if http:
+            exposure = "read the projection's status and errors"
+            listener = open_listener(host, port, status.routes(), connection, security, exposure=exposure)
+            listener.start()
+            message(f"{view.name} reports its status at {listener.url}/status")
+        with last_failure.recording(status.report):
+            _run(work())
+        last_failure.forget()
     finally:
+        if listener is not None:
+            listener.close()
         if events.tracer is not None:
             events.tracer.close()
     message(f"{view.name} is up to date")

@@ -41,10 +41,14 @@ def run(program: str, connection: Connection, security: ListenerSecurity, http: 
     Example:
       moldau streams run pages:app -b localhost:9092
     """
+    from moldau.client.config import split_address
+    from moldau.client.pipeline.reports import ProgramReport
     from moldau.streams.errors import require_streams_extra
+    from moldau.worker.failures import LastFailure
 
-    app = load(program)
-    require_streams_extra()
+    with LastFailure(split_address(http)[1] if http else 0, ProgramReport).recording():
+        app = load(program)
+        require_streams_extra()
     from moldau.cli.common.readiness import notify_ready_when
     from moldau.streams.runtime.process import run as run_app
 

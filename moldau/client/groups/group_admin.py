@@ -50,7 +50,7 @@ from moldau.core.protocol.messages.offset_fetch import (
 
 _Results = Iterator[tuple[GroupDescription, int, str | None]]  # with the error code and message
 
-CLASSIC, CONSUMER = "classic", "consumer"
+CLASSIC, CONSUMER, STREAMS = "classic", "consumer", "streams"
 # The protocol type of consumers. Other classic groups, such as Connect's workers, have other assignment formats.
 CONSUMER_PROTOCOL_TYPE = "consumer"
 # Request versions that name topics instead of using their ids. OffsetFetch 8 also takes several groups.
@@ -144,7 +144,7 @@ def _describe_listed(
             with suppress(UnsupportedApi):
                 found = describe(link, node_id, names, True)
                 groups.update((each.name, each) for each, code, _ in found if not code and each.state != "dead")
-    wanted = [name for name in groups if kinds[name] in (CLASSIC, CONSUMER)]
+    wanted = [name for name in groups if kinds[name] in (CLASSIC, CONSUMER, STREAMS)]
     for name, committed in _committed(link, wanted).items():
         groups[name] = replace(groups[name], committed=committed)
     return groups

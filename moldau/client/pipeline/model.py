@@ -1,7 +1,7 @@
 """The pipeline graph as values. The console draws it and ``moldau up`` prints it; nothing here does I/O.
 
-Records flow along the edges, and every edge has a topic at exactly one end. A figure that is not known is ``None``, never 0.
-The graph can have cycles: a program may write to a topic that leads back to its input.
+Records flow along the edges, and every edge has a topic at exactly one end. A figure that is not known is ``None``,
+never 0. The graph can have cycles: a program may write to a topic that leads back to its input.
 """
 
 from dataclasses import dataclass
@@ -30,7 +30,7 @@ class NodeState(StrEnum):
 
 
 def node_id(kind: NodeKind, name: str) -> str:
-    """Unique in a graph and stable between samples, such as ``topic:orders``. It contains the name as it is: escape it."""
+    """Unique in a graph and stable, such as ``topic:orders``. It contains the name as it is: escape it."""
     return f"{kind}:{name}"
 
 
@@ -50,11 +50,13 @@ class PipelineError:
     time_ms: int | None = None
     """Wall clock of the latest occurrence, in milliseconds since the epoch."""
     record: RecordPosition | None = None
-    """The record that caused it. For a source connector, whose input is in no topic, the copy in the dead letter topic."""
+    """The record that caused it. A source connector, whose input is in no topic, has an ``origin`` instead."""
     origin: str = ""
     """Where a source connector read the record, such as a file and a position in it."""
     fatal: bool = False
     """The task or process stopped. Otherwise the record was skipped, dropped or sent to a dead letter topic."""
+    reason: str = ""
+    """Why a stream program dropped the record: the name of its counter, such as ``late``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +67,7 @@ class PipelineNode:
     rate: float | None = None
     """Records per second: written to a topic, produced by a source, consumed by anything else."""
     lag: int | None = None
-    """Offsets that it has yet to consume and commit; 0 means that it has processed everything. ``None`` for topics and sources."""
+    """Offsets that it has yet to consume and commit; 0 if it has processed everything. Topics and sources have none."""
     records: int | None = None
     """What ``rate`` is the rate of: the sum of a topic's end offsets, or a part's count of records."""
     error_count: int = 0

@@ -17,8 +17,10 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.consumer.headers import headers_of
 from moldau.client.diagnostics.permission_check import TOPIC, RequiredAcl, require_permissions
+from moldau.client.pipeline.model import RecordPosition
 from moldau.connect.runtime.config import ConnectorConfig, SinkSettings
 from moldau.connect.runtime.tasks import ConnectorTaskFailed, WorkerTask
+from moldau.worker.failures import caused_by, reported_error
 
 logger = logging.getLogger("moldau.connect")
 
@@ -49,9 +51,11 @@ class DeadLetterQueue:
     def take(self, message: Message, stage: FailureStage, error: Exception, why: str) -> None:
         """Skip a record if errors.tolerance allows it. Raises ConnectorTaskFailed otherwise."""
         place = f"{message.topic()}-{message.partition()}, offset {message.offset()}"
+        record = RecordPosition(message.topic() or "", message.partition() or 0, message.offset() or 0)
         if self._settings.tolerance == "none":
-            raise ConnectorTaskFailed(f"{place}: {why}; errors.tolerance=all skips such records")
+            raise caused_by(ConnectorTaskFailed(f"{place}: {why}; errors.tolerance=all skips such records"), record)
         self._task.skipped += 1
+        self._task.recent_errors.append(reported_error(why, record))
         if self._settings.log_errors:
             shown = f": {message.key()!r} {message.value()!r}" if self._settings.log_records else ""
             logger.error("%s: %s: %s%s", self._config.name, place, why, shown)

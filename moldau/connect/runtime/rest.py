@@ -1,7 +1,7 @@
 """The REST API of Kafka Connect, for the connectors of one worker. Tools written for it work unchanged.
 
     GET    /  /health  /connectors[?expand=status&expand=info]  /connector-plugins[/{plugin}/config]  /metrics
-    POST   /connectors
+    POST   /connectors                                           GET    /activity (our own)
     GET    /connectors/{name}[/config|/status|/tasks|/tasks/{n}/status|/offsets|/topics]
     PUT    /connectors/{name}/config|/pause|/resume|/stop|/topics/reset
     PATCH  /connectors/{name}/config|/offsets                    DELETE /connectors/{name}[/offsets]
@@ -24,6 +24,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.connector_access import may_see_details
 from moldau.client.connector_secrets import hide_secrets, hide_value, restore_secrets
 from moldau.connect.connector import Connector, SourceConnector
+from moldau.connect.runtime.activity import activity_route
 from moldau.connect.runtime.config import SinkSettings, SourceSettings, validate_config
 from moldau.connect.runtime.config_files import from_json, texts
 from moldau.connect.runtime.offset_admin import ConnectorOffsetChange, list_offsets, parse_offset_changes
@@ -87,6 +88,7 @@ class RestApi:
         return [
             route("GET", "/health", self._health, anyone),
             metrics_route(self._metrics),
+            activity_route(self._worker),
             *(route("GET", path, self._translated(handler), any_user) for path, handler in reads),
             *(route(method, path, self._translated(handler), may_alter) for method, path, handler in administration),
         ]

@@ -444,6 +444,8 @@ class SinkTask:
             consumer.assign([KafkaPartition(*place, own.get(place, OFFSET_INVALID)) for place in places])
             if self._task.state is TaskState.PAUSED:
                 consumer.pause(partitions)
+            # After a crash the group's offsets may be before the sink's own, and would show lag until the next record.
+            self._written |= {place: own[place] for place in places if place in own}
             self._assigned = set(places)
             self._has_joined = True
             self._at_end.clear()

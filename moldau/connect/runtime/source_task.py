@@ -32,6 +32,7 @@ from moldau.connect.runtime.config import ConnectorConfig, SourceSettings, Worke
 from moldau.connect.runtime.offset_store import SourceOffsetStore, ensure_offsets_topic
 from moldau.connect.runtime.offsets_topic import offsets_topic
 from moldau.connect.runtime.tasks import ConnectorTaskFailed, TaskFenced, TaskState, WorkerTask
+from moldau.worker.failures import caused_by, reported_error
 from moldau.worker.tracing import HEADER, Tracer
 
 logger = logging.getLogger("moldau.connect")
@@ -78,6 +79,7 @@ class SourceTask:
         self._transactional = worker.exactly_once == "enabled"
         self._stored = SourceOffsetStore(config.name)
         self._new: dict[bytes, tuple[Partition, Position | None, bytes | None]] = {}  # by the key of their record
+        self._place: tuple[Partition, Position | None] = {}, None  # of the batch that is being produced
         self._records = 0  # since the last commit
         self._in_transaction = False
         # A commit fails if a record was rejected, but does not say why. Delivery reports do, but cost too much for
@@ -199,6 +201,7 @@ class SourceTask:
 
     def _take(self, batch: SourceBatch) -> None:
         key, value = self._stored.record(batch.partition, batch.position)
+        self._place = batch.partition, batch.position
         self._begin()
         if self._tracer is None:
             self._produce(batch.records)
@@ -349,9 +352,17 @@ class SourceTask:
 
     def _skip(self, what: str, value: object) -> None:
         """Skip a record if errors.tolerance allows it. Raises ConnectorTaskFailed otherwise."""
+        origin = _origin(*self._place)
         if self._settings.tolerance == "none":
-            raise ConnectorTaskFailed(f"{what}; errors.tolerance=all skips such records")
+            raise caused_by(ConnectorTaskFailed(f"{what}; errors.tolerance=all skips such records"), None, origin)
         self._task.skipped += 1
+        self._task.recent_errors.append(reported_error(what, origin=origin))
         if self._settings.log_errors:
             shown = f": {value!r}" if self._settings.log_records else ""
             logger.error("%s: %s%s", self._config.name, what, shown)
+
+
+def _origin(partition: Partition, position: Position | None) -> str:
+    """Where a record was read. A source gives only the position after its whole batch."""
+    source, after = (", ".join(f"{key}={value}" for key, value in each.items()) for each in (partition, position or {}))
+    return f"{source}, in the batch before {after}" if after else source

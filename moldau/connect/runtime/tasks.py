@@ -12,16 +12,18 @@ import logging
 import threading
 import time
 import traceback
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable
 from enum import StrEnum
 
 from moldau.client.diagnostics.permission_check import is_authorization_error
+from moldau.client.pipeline.model import PipelineError
 from moldau.connect.connector import Connector
 from moldau.connect.settings import BadSettings
 from moldau.core.base.errors import ConfigError, MoldauError
 from moldau.security.redaction import Redactor
 from moldau.worker.backoff import Backoff
+from moldau.worker.failures import RECENT_MAX, fatal_error
 from moldau.worker.shutdown import ShutdownFlag
 
 logger = logging.getLogger("moldau.connect")
@@ -62,6 +64,8 @@ class WorkerTask:
         self.restarts = 0
         self.records = 0  # stored in topics, or in the target
         self.skipped = 0  # because of errors.tolerance
+        self.recent_errors: deque[PipelineError] = deque(maxlen=RECENT_MAX)  # of skipped records
+        self.fatal_error: PipelineError | None = None  # if a record caused it, it outlasts the task's restarts
         self.counts: Counter[str] = Counter()  # the connector's own
         self.topics: set[str] = set()  # that it wrote to, or read from
         self.connector: Connector | None = None  # the current instance, for `interrupt`
@@ -110,10 +114,14 @@ class WorkerTask:
 
     def working(self, state: TaskState = TaskState.RUNNING) -> None:
         self.state, self.trace = state, ""
+        if self.fatal_error is not None and not (self.fatal_error.record or self.fatal_error.origin):
+            self.fatal_error = None
 
     def stored(self, records: int) -> None:
         """Count committed records, and reset the backoff."""
         self.records += records
+        if records:
+            self.fatal_error = None
         self._backoff.succeeded()
 
     def _work(self) -> None:
@@ -128,6 +136,7 @@ class WorkerTask:
                 if self.once:
                     return
             except (Exception, SystemExit) as error:  # noqa: BLE001 - a connector may raise anything
+                self.fatal_error = fatal_error(error, self.redacted(error, summary))
                 self.failure, self.trace, self.state = error, self.redacted(error, trace_of), TaskState.FAILED
                 wait_s = self._backoff.failed() if not isinstance(error, TaskFenced) else self._backoff.longest_s
                 is_final = isinstance(error, ConnectorTaskFailed | ConfigError) or is_authorization_error(error)

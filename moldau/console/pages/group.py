@@ -12,6 +12,7 @@ from moldau.client.errors import NotFound
 from moldau.client.groups.group_admin import delete_group, delete_offsets_of_group, one_group
 from moldau.client.groups.lag import GroupLag
 from moldau.client.model import GroupDescription, is_authorized
+from moldau.client.pipeline.discovery import discover_programs
 from moldau.console.errors import PageError
 from moldau.console.forms.offset_reset import EACH, KINDS, apply, plan_reset, plan_text
 from moldau.console.monitoring.cluster_monitor import ClusterSnapshot, latest_snapshot, monitor_of
@@ -61,9 +62,16 @@ def show(context: PageContext) -> Response:
         row=group_row(monitor_of(context.login), found, lag),
         page=paginate(rows, context.query, "-records", COLUMNS),
         topics=sorted({topic for topic, _ in lag.group.committed}),
+        is_program=lag.group.name in _program_groups(context, found),
         may_reset=is_authorized(lag.group.operations, AclOperation.READ),
         may_delete=is_authorized(lag.group.operations, AclOperation.DELETE),
     )
+
+
+def _program_groups(context: PageContext, found: ClusterSnapshot) -> set[str]:
+    groups = {name: each.group for name, each in found.groups.items()}
+    configured = {each.name for each in context.site.options.programs}
+    return configured | discover_programs(groups, [topic.name for topic in found.state.topics]).keys()
 
 
 def show_chart(context: PageContext) -> Response:

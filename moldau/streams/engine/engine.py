@@ -19,6 +19,7 @@ from moldau.streams.dsl.topology import AggregationNode, Step, steps
 from moldau.streams.engine.error_handling import DroppedRecords, ErrorPolicy, Headers, OriginalRecord, RecordWriter
 from moldau.streams.engine.joins import LOOKUP_SHAPE, JoinTable, StreamTableJoin
 from moldau.streams.engine.partial_aggregates import Aggregator
+from moldau.streams.engine.recent_drops import RecentDrops
 from moldau.streams.engine.repartition import AggregateRepartitioner, JoinRepartitioner, TableCopier
 from moldau.streams.engine.step_runner import StepRunner, result_batch
 from moldau.streams.engine.stream_time import UNKNOWN, EngineClock, StreamTime
@@ -60,6 +61,7 @@ class StreamEngine:
         self.plan = plan
         self.write = write
         self.dropped: Counter[str] = Counter()
+        self.recent_drops = RecentDrops()
         self.fed: Counter[str] = Counter()  # records, by topic
         self.tables: dict[tuple[str, int], TablePartition] = {}
         self._lookups: dict[tuple[str, int], JoinTable] = {}
@@ -224,10 +226,11 @@ class StreamEngine:
         return table
 
     def _policy(self, root: Step) -> ErrorPolicy:
-        return ErrorPolicy(self.plan.stream_of(root), self.write, self.dropped, self.clock)
+        return ErrorPolicy(self.plan.stream_of(root), self.write, self.dropped, self.clock, self.recent_drops)
 
-    def _drop(self, reason: str, number: int) -> None:
-        self.dropped[reason] += number
+    def _drop(self, reason: str, record: tuple[str, int, int]) -> None:
+        self.dropped[reason] += 1
+        self.recent_drops.add(reason, record, self.clock.now_ms)
 
 
 def _step_before(join: JoinPlan) -> Step:

@@ -9,10 +9,13 @@ from typing import NamedTuple, Protocol, TypeVar
 import numpy as np
 import numpy.typing as npt
 
+from moldau.client.pipeline.model import RecordPosition
 from moldau.streams.columnar.batch import ORIGIN, ColumnBatch
 from moldau.streams.dsl.topology import SourceNode
+from moldau.streams.engine.recent_drops import RecentDrops
 from moldau.streams.engine.stream_time import EngineClock
 from moldau.streams.errors import TaskFailed, Unwritable
+from moldau.worker.failures import RECENT_MAX, caused_by
 
 # The names of the counters.
 NULL_VALUE = "null-value"
@@ -24,6 +27,7 @@ FUTURE = "future"
 BROKEN = "broken"
 
 _HINT = '; errors="skip" skips such records, dead_letters="TOPIC" keeps them'
+_EXAMPLES = RECENT_MAX // 2  # from one batch
 _MESSAGE_MAX = 2000  # characters in a header
 
 T = TypeVar("T")
@@ -64,16 +68,24 @@ class OriginalRecord(NamedTuple):
 class ErrorPolicy:
     """A stream's policy for records that fail."""
 
-    def __init__(self, source: SourceNode, write: RecordWriter, dropped: Counter[str], clock: EngineClock) -> None:
+    def __init__(
+        self, source: SourceNode, write: RecordWriter, dropped: Counter[str], clock: EngineClock, recent: RecentDrops
+    ) -> None:
         self.source = source
         self.dropped = dropped
         self._write = write
         self._clock = clock
+        self._recent = recent
+
+    def remember(self, reason: str, place: tuple[str, int, int | None], message: str = "") -> None:
+        """Keep the topic, partition and offset of a dropped record as an example."""
+        self._recent.add(reason, place, self._clock.now_ms, message)
 
     def fail(self, record: OriginalRecord, error: Exception) -> None:
         """Raises TaskFailed unless the stream tolerates errors."""
         if not self.source.tolerant:
-            raise TaskFailed(f"{_where(record)}: {str(error) or type(error).__name__}{_HINT}") from error
+            raise _task_failed(record, f"{str(error) or type(error).__name__}{_HINT}") from error
+        self.remember(BROKEN, record[:3], f"{type(error).__name__}: {error}")
         self.dead_letter(record, type(error).__name__, str(error))
 
     def dead_letter(self, record: OriginalRecord, exception: str, message: str) -> None:
@@ -81,9 +93,10 @@ class ErrorPolicy:
         if self.source.dead_letters is None:
             return
         if self.source.dead_letters == self.source.topic:
-            raise TaskFailed(
-                f"{_where(record)}: {message}; its dead letter would be read again forever, "
-                "so dead_letters= must name another topic than the stream's own"
+            raise _task_failed(
+                record,
+                f"{message}; its dead letter would be read again forever, "
+                "so dead_letters= must name another topic than the stream's own",
             )
         told = {"exception": exception, "message": message[:_MESSAGE_MAX], "topic": record.topic}
         told |= {"partition": str(record.partition), "offset": str(-1 if record.offset is None else record.offset)}
@@ -95,7 +108,7 @@ class ErrorPolicy:
         try:
             self._write(self.source.dead_letters, record.key, record.value, time, headers=headers)
         except Unwritable as error:
-            raise TaskFailed(f"{_where(record)}: {message}; its dead letter was rejected: {error}") from error
+            raise _task_failed(record, f"{message}; its dead letter was rejected: {error}") from error
 
 
 class DroppedRecords:
@@ -109,7 +122,10 @@ class DroppedRecords:
 
     def count(self, reason: str, places: npt.ArrayLike) -> None:
         at = np.unique(np.asarray(places, np.int64))
-        self._policy.dropped[reason] += int(np.count_nonzero(~self._counted[at]))
+        at = at[~self._counted[at]]
+        self._policy.dropped[reason] += len(at)
+        for place in at[-_EXAMPLES:].tolist():
+            self._policy.remember(reason, self.original(place)[:3])
         self._counted[at] = True
 
     def fail(self, place: int, error: Exception) -> None:
@@ -143,7 +159,8 @@ class DroppedRecords:
         yield from self.attempt(batch.having(batch.frame[half:]), compute)
 
 
-def _where(record: OriginalRecord) -> str:
+def _task_failed(record: OriginalRecord, why: str) -> TaskFailed:
     if record.offset is None:
-        return f"the result for key {record.key!r} of table {record.topic}"
-    return f"{record.topic}-{record.partition}, offset {record.offset}"
+        return TaskFailed(f"the result for key {record.key!r} of table {record.topic}: {why}")
+    error = TaskFailed(f"{record.topic}-{record.partition}, offset {record.offset}: {why}")
+    return caused_by(error, RecordPosition(record.topic, record.partition, record.offset))

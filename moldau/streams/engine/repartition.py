@@ -10,6 +10,7 @@ from contextlib import suppress
 
 import polars as pl
 
+from moldau.client.pipeline.model import RecordPosition
 from moldau.streams.columnar.batch import KEY, ORIGIN, STREAM_TIME, TIME, ColumnBatch
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.columnar.records import RecordColumns
@@ -29,11 +30,12 @@ from moldau.streams.state.internal_formats import (
     encode_join_record,
     encode_time,
 )
+from moldau.worker.failures import caused_by
 
 # Stream time is repeated at this interval, for targets that have restarted.
 _REPEAT_MS = 10_000
 
-Dropped = Callable[[str, int], None]
+Dropped = Callable[[str, tuple[str, int, int]], None]
 
 
 class StreamTimeBroadcaster:
@@ -165,14 +167,14 @@ class TableCopier:
     def feed(self, records: RecordColumns) -> None:
         for key, value, offset in zip(records.keys.to_list(), records.values, records.offsets.tolist(), strict=True):
             if key is None:
-                self._dropped(NULL_KEY, 1)
+                self._dropped(NULL_KEY, (self._plan.what.table.topic, self._source[0], offset))
                 continue
             try:
                 self._write(self._topic, key, value)  # without its timestamp, which the copy's topic might reject
             except Unwritable as error:
-                raise TaskFailed(
-                    f"{self._plan.what.table.topic}-{self._source[0]}, offset {offset}: {error}"
-                ) from error
+                record = RecordPosition(self._plan.what.table.topic, self._source[0], offset)
+                failed = TaskFailed(f"{record.topic}-{record.partition}, offset {offset}: {error}")
+                raise caused_by(failed, record) from error
 
     def mark_copied(self) -> None:
         """Tell every target partition that this source partition is fully copied, so that joins may start."""

@@ -172,6 +172,9 @@ class TablePartition:
         is_gone = parts[WINDOW].is_in(gone)
         records = int(parts[RECORDS].filter(is_gone).sum())
         self._policy.dropped[EXPIRED] += records
+        last = parts.filter(is_gone).row(-1, named=True)
+        if last[OFFSET] is not None and last[OFFSET] >= 0:  # parts in the earlier format have no position
+            self._policy.remember(EXPIRED, (self._policy.source.topic, last[PARTITION], last[OFFSET]))
         if self.now_ms - self._warned_ms >= _WARN_AGAIN_MS:
             self._warned_ms = self.now_ms
             logger.warning(

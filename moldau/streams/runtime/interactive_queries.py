@@ -68,24 +68,24 @@ class TableView:
         )
         return next((_readable(row) for frame in found for row in frame.to_dicts()), None)
 
-    def rows(self, window: int | None = None, *, by: str = "", first: int = 100) -> list[Row]:
+    def rows(self, window: int | None = None, *, by: str = "", first: int = 100, ascending: bool = False) -> list[Row]:
         """The `first` rows of a window, or of a table without windows, in descending order of column `by`.
 
-        Raises ValueError for an unknown column.
+        Nulls come last, also with `ascending`. Raises ValueError for an unknown column.
         """
         start = self._latest() if window is None else window
         found: list[Row] = []
         for table in self._tables():
             frame = table.aggregator.finish(table.state.window(start))
             if by in frame.columns:
-                frame = frame.sort(by, descending=True, nulls_last=True, maintain_order=True)
+                frame = frame.sort(by, descending=not ascending, nulls_last=True, maintain_order=True)
             if not by or by in frame.columns:  # a table may have millions of rows: convert only these
                 frame = frame.head(first)
             found += [_readable(row) for row in frame.to_dicts()]
         if by:
             if found and by not in found[0]:
                 raise ValueError(f"{self._name} has no column {by!r}; it has {', '.join(found[0])}")
-            found.sort(key=lambda row: _order(row, by), reverse=True)
+            _sort(found, by, ascending)
         return found[:first]
 
     def _latest(self) -> int:
@@ -144,7 +144,10 @@ def http_routes(
 
     def table(request: RestRequest) -> Any:
         first = _first(request.query.get("first", "100"))
-        return asked(request).rows(request.query.get("window", ""), request.query.get("by", ""), first)
+        order = request.query.get("order", "desc")
+        if order not in ("asc", "desc"):
+            raise RestError(400, f"order must be asc or desc, not {order!r}")
+        return asked(request).rows(request.query.get("window", ""), request.query.get("by", ""), first, order == "asc")
 
     def row(request: RestRequest) -> Any:
         return asked(request).row(request.query.get("window", ""), request.path["key"])
@@ -170,13 +173,15 @@ class TableQuery:
         self._partitions = engine.partitions[self._topic]
         self._peers = peers
 
-    def rows(self, window: str, by: str, first: int) -> Any:
+    def rows(self, window: str, by: str, first: int, ascending: bool = False) -> Any:
         """The first rows of all processes together."""
         start = self._window(window)
-        shares = self._shares({"window": str(start), "by": by, "first": str(first)})
+        shares = self._shares(
+            {"window": str(start), "by": by, "first": str(first), "order": "asc" if ascending else "desc"}
+        )
         found = [row for share in shares for row in share.rows]
         if by:
-            found.sort(key=lambda row: _order(row, by), reverse=True)
+            _sort(found, by, ascending)
         windows = sorted({each for share in shares for each in share.windows})
         return {"window_start": start if windows else None, "windows": windows, "rows": named_floats(found[:first])}
 
@@ -196,7 +201,7 @@ class TableQuery:
             found = [] if row is None else [row]
         else:
             try:
-                found = view.rows(window, by=query.get("by", ""), first=first)
+                found = view.rows(window, by=query.get("by", ""), first=first, ascending=query.get("order") == "asc")
             except ValueError as error:
                 raise RestError(400, str(error)) from None
         own = self._peers.own() if self._peers is not None else ""
@@ -257,8 +262,8 @@ def stream_metrics(engine: Callable[[], StreamEngine | None], program: str) -> G
     return metrics
 
 
-def _order(row: Row, by: str) -> tuple[bool, Any]:
-    return row[by] is not None, row[by]
+def _sort(rows: list[Row], by: str, ascending: bool) -> None:
+    rows.sort(key=lambda row: ((row[by] is None) == ascending, row[by]), reverse=not ascending)
 
 
 def _start(text: str) -> int:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from moldau.client.config import Connection, split_address
 from moldau.client.groups.group_admin import CLASSIC, describe_group
+from moldau.client.pipeline.reports import ProgramReport
 from moldau.core.base.memory import keep_freed_memory
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.engine.engine import StreamEngine
@@ -18,8 +19,10 @@ from moldau.streams.runtime.interactive_queries import http_routes, stream_metri
 from moldau.streams.runtime.peers import QueryPeers, advertised_address, with_https
 from moldau.streams.runtime.query_key import QueryKey
 from moldau.streams.runtime.repartition_purger import RepartitionPurger
+from moldau.streams.runtime.status import ProgramStatus
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.certificate import peer_context
+from moldau.worker.failures import LastFailure
 from moldau.worker.listener import ListenerSecurity, open_listener
 from moldau.worker.shutdown import ShutdownFlag, shutdown_on_signals
 
@@ -46,8 +49,10 @@ def run(
     worker = StreamWorker(plan, connection, stopping, once=once)
     attach(lambda: worker.engine)
     security = (security or ListenerSecurity()).over(worker.options.security)
-    listener = None if http == "" else _listener(plan.app, worker, http, security)
+    status = ProgramStatus(plan, worker)
+    listener = None if http == "" else _listener(plan.app, worker, http, security, status)
     if listener is not None:
+        status.last_failure = LastFailure(split_address(listener.address)[1], ProgramReport)
         address = worker.options.application_server or advertised_address(listener.address)
         worker.options = replace(
             worker.options, application_server=with_https(address) if security.certificate else address
@@ -57,15 +62,18 @@ def run(
     purging = RepartitionPurger(worker.connection, worker.purgeable_offsets, worker.options.purge_interval_ms)
     purging.start()
     try:
-        with shutdown_on_signals(stopping):
+        with shutdown_on_signals(stopping), status.last_failure.recording(status.report):
             worker.run()
+        status.last_failure.forget()
     finally:
         purging.close()
         if listener is not None:
             listener.close()
 
 
-def _listener(app: str, worker: StreamWorker, http: str | None, security: ListenerSecurity) -> RestServer:
+def _listener(
+    app: str, worker: StreamWorker, http: str | None, security: ListenerSecurity, status: ProgramStatus
+) -> RestServer:
     peers = QueryPeers(
         lambda: describe_group(worker.connection, app, CLASSIC).members,
         lambda: worker.member,
@@ -73,6 +81,7 @@ def _listener(app: str, worker: StreamWorker, http: str | None, security: Listen
         partial(peer_context, security.certificate, worker.connection.settings.get("ssl.ca.location")),
     )
     routes = http_routes(lambda: worker.engine, stream_metrics(lambda: worker.engine, app), peers)
+    routes.append(status.route())
     host, port = split_address(http or HTTP_ADDRESS)
     listen = partial(
         open_listener, routes=routes, connection=worker.connection, security=security, exposure="read the tables"

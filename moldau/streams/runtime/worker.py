@@ -15,7 +15,7 @@ import logging
 import math
 import sys
 import time
-from collections import Counter, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, suppress
 from dataclasses import replace
@@ -37,6 +37,7 @@ from moldau.client.diagnostics.authorization_errors import (
 from moldau.client.diagnostics.permission_check import RequiredAcl, require_permissions
 from moldau.client.errors import Unreachable
 from moldau.client.model import EARLIEST, LATEST
+from moldau.client.pipeline.model import PipelineError
 from moldau.client.producer.call_timeout import call_within
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.batch import RecordBatch
@@ -45,6 +46,7 @@ from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.dsl.topology import calls_functions
 from moldau.streams.engine.engine import Partition, StreamEngine
 from moldau.streams.engine.error_handling import Headers, OffsetCallback
+from moldau.streams.engine.recent_drops import RecentDrops
 from moldau.streams.engine.stream_time import EngineClock
 from moldau.streams.errors import Unwritable, WriteFailed
 from moldau.streams.runtime.acls import required_acls
@@ -58,6 +60,7 @@ from moldau.streams.runtime.rejected_records import PERMANENT, RejectedRecords, 
 from moldau.streams.state.internal_formats import Changelog
 from moldau.streams.state.snapshot_manager import ChangelogExtent, StateSnapshotManager
 from moldau.worker.backoff import Backoff
+from moldau.worker.failures import reported_error
 from moldau.worker.shutdown import ShutdownFlag
 from moldau.worker.tracing import HEADER, Span, Tracer, tracer_from_environment
 
@@ -103,16 +106,18 @@ class StreamWorker:
         self._tracer = tracer_from_environment(plan.app)
         self._refusals = RejectedRecords()
         self.engine: StreamEngine | None = None  # the current one, for queries
-        self._session: WorkerSession | None = None
+        self.session: WorkerSession | None = None
+        self.recent_drops = RecentDrops()
+        self.retried_error: PipelineError | None = None  # what ended the last session, until the next one commits
 
     @property
     def member(self) -> str:
         """This process's group member id, or empty."""
-        return "" if self._session is None else self._session.member
+        return "" if self.session is None else self.session.member
 
     def purgeable_offsets(self) -> dict[Partition, int]:
         """The committed offsets in repartition topics. Records before them are never read again."""
-        engine, session = self.engine, self._session
+        engine, session = self.engine, self.session
         committed = {} if session is None else session.committed
         return (
             {}
@@ -131,6 +136,11 @@ class StreamWorker:
 
     def _run(self, identity: ProcessIdentity) -> None:
         backoff = Backoff(_FIRST_WAIT_S, _LONGEST_WAIT_S)
+
+        def committed() -> None:
+            backoff.succeeded()
+            self.retried_error = None
+
         while not self._stopping.is_requested:
             news = self._refusals.findings
             try:
@@ -150,29 +160,31 @@ class StreamWorker:
                     self._tracer,
                 )
                 session.once = self._once
-                if self._session is not None:
-                    session.inherit(self._session)
-                self._session = session
+                if self.session is not None:
+                    session.inherit(self.session)
+                self.session = session
                 engine = StreamEngine(
                     self._plan, partitions, session.write, EngineClock(once=self._once), ids, self._registry.formats
                 )
                 engine.fed.update(session.fed)
                 engine.dropped.update(session.dropped)
+                engine.recent_drops = self.recent_drops
                 self.engine = engine
-                session.run(engine, self._plan.inputs, backoff.succeeded)
+                session.run(engine, self._plan.inputs, committed)
                 self._snapshots.take(self.engine.states, last=True)
             except (KafkaException, KafkaError, Unreachable, WriteFailed) as error:
                 if self._refusals.findings > news:
                     logger.info("the broker rejected a record; repeating the transaction to find it")
                     continue
-                if self._session is not None and self._session.written_topics:
+                if self.session is not None and self.session.written_topics:
                     # A denied write only shows as a failed delivery, and trying again cannot help.
-                    written = sorted(self._session.written_topics)
+                    written = sorted(self.session.written_topics)
                     require_permissions(self.connection, [RequiredAcl("write", TOPIC, topic) for topic in written])
                 wait_s = backoff.failed()
                 if self._once and backoff.tries == _ONCE_TRIES:
                     raise
                 text = error.args[0].str() if isinstance(error, KafkaException) else error
+                self.retried_error = reported_error(f"{text}; trying again")
                 logger.warning("%s; trying again in %.1f s", text, wait_s)
                 self._stopping.wait(wait_s)
         if self._tracer is not None:
@@ -230,7 +242,7 @@ class WorkerSession:
                 "queue.buffering.max.messages": 10_000_000,
             }
         )
-        self.written_topics: set[str] = set()
+        self.written_topics: defaultdict[str, int] = defaultdict(int)  # records, including uncommitted ones
         self._reader = BulkReader(connection)
         self._parts: deque[FetchedPartition] = deque()  # read and not yet fed
         self._rest: RecordColumns | None = None  # of the first part, if it is fed in pieces
@@ -252,11 +264,25 @@ class WorkerSession:
         # The engine's counters as of the last commit: the next session reads and counts later records again.
         self.fed: Counter[str] = Counter()
         self.dropped: Counter[str] = Counter()
+        self.written: Counter[str] = Counter()  # by topic
+        self._written_before: Counter[str] = Counter()  # by earlier sessions
+        self.has_run = False  # it has committed, or has found nothing to do
+        self._processed: dict[Partition, int] = {}  # like `committed`, but also where there was nothing to commit
         self.slow_until: dict[Partition, int] = {}  # the last offset of a slow piece
 
     def inherit(self, earlier: WorkerSession) -> None:
         """Take over what outlasts a failed session."""
         self.fed, self.dropped, self.slow_until = earlier.fed, earlier.dropped, earlier.slow_until
+        self.written = self._written_before = earlier.written
+
+    @property
+    def is_running(self) -> bool:
+        """Whether it has its partitions and their state."""
+        return self._owns_partitions
+
+    def is_past(self, place: Partition, offset: int) -> bool:
+        """Whether this session will not process the record: it has done so, or the partition is another member's."""
+        return place not in self._open or self._processed.get(place, -1) > offset
 
     @property
     def member(self) -> str:
@@ -276,7 +302,7 @@ class WorkerSession:
         written: OffsetCallback | None = None,
     ) -> None:
         """Write a record in the open transaction, beginning one if needed. Raises WriteFailed, Unwritable."""
-        self.written_topics.add(topic)
+        self.written_topics[topic] += 1
         delivered = self._refusals.delivered if written is None else _offset_callback(written, self._refusals)
         suspect = None
         if self._refusals.suspects and (found := fingerprint(topic, key, value)) in self._refusals.suspects:
@@ -340,6 +366,7 @@ class WorkerSession:
                 if self._owns_partitions and time.monotonic() >= due:
                     is_busy = self._commit() or self._waiting or self._parts or self._reader.drained() < self._open
                     committed()
+                    self.has_run = self.has_run or bool(self.committed) or not is_busy
                     self._snapshots.take(engine.states)
                     due = time.monotonic() + self._commit_interval_s
                     busy_s = due if is_busy else busy_s
@@ -422,6 +449,7 @@ class WorkerSession:
         self._engine.clock.now_ms = now_ms
         self._engine.commit(now_ms)
         if not self._fed and not self._in_transaction:
+            self._processed = reached
             return False
         if not self._in_transaction:
             self._producer.begin_transaction()
@@ -435,7 +463,8 @@ class WorkerSession:
         ]
         self._send_offsets(positions)
         self._producer.commit_transaction(_REQUEST_TIMEOUT_S)
-        self.committed = reached
+        self.committed = self._processed = reached
+        self.written = self._written_before + Counter(self.written_topics)
         self.fed, self.dropped = self._engine.fed.copy(), self._engine.dropped.copy()
         self._in_transaction = False
         self._fed = False

@@ -11,7 +11,7 @@ import os
 import shutil
 import subprocess
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Literal, NamedTuple, Self
@@ -140,7 +140,8 @@ class Chromium:
 class Console:
     """`moldau console` as a process. As a context manager it is stopped at exit."""
 
-    def __init__(self, directory: Path, arguments: Sequence[str], *, port: int | None = None) -> None:
+    def __init__(self, directory: Path, arguments: Sequence[str], *, port: int | None = None, environment: Mapping[str, str] = {}) -> None:
+        self._environment = {**clean_environment(), **environment}
         self.port = port or free_port()
         self.url = f"http://127.0.0.1:{self.port}"
         self._log = directory / f"console-{self.port}.log"
@@ -151,7 +152,7 @@ class Console:
         command = [sys.executable, "-m", "moldau", "console", "--listen", f"127.0.0.1:{self.port}", *self._arguments]
         with self._log.open("wb") as log:
             self._process = subprocess.Popen(
-                command, stdin=subprocess.DEVNULL, stdout=log, stderr=subprocess.PIPE, env=clean_environment()
+                command, stdin=subprocess.DEVNULL, stdout=log, stderr=subprocess.PIPE, env=self._environment
             )
         assert self._process.stderr is not None
         said = []

@@ -1,0 +1,319 @@
+"""Builds the pipeline graph from one sample of a cluster and of its parts. Pure."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import TypeVar
+
+from moldau.client.admin.metadata import ClusterState
+from moldau.client.connect_rest import ConnectorStatus, connector_topics, sink_group
+from moldau.client.groups.lag import SINK_GROUP_PREFIX
+from moldau.client.model import GroupDescription, PartitionKey
+from moldau.client.pipeline.discovery import MOLDAU_STREAMS, DiscoveredProgram, discover_programs, topics_of
+from moldau.client.pipeline.model import (
+    NodeKind,
+    NodeState,
+    PipelineEdge,
+    PipelineError,
+    PipelineGraph,
+    PipelineNode,
+    node_id,
+)
+from moldau.client.pipeline.parts import ConnectStatus, PartStatus
+from moldau.client.pipeline.read_lag import LogExtents, ReadOffset
+from moldau.client.pipeline.reports import EXPECTED_DROPS, ConnectorActivity, ProgramReport, ProjectionReport
+
+RateOf = Callable[[Hashable, int | None], float | None]
+R = TypeVar("R", ProgramReport, ProjectionReport)
+N = TypeVar("N", int, float)
+
+ERRORS_MAX = 20  # of a node
+
+_CONNECT_TOPICS = frozenset({"connect-offsets", "connect-configs", "connect-status"})
+_COMMITS_PER_S = 10  # of sources and programs, by default
+_GROUP_STATES = {"stable": NodeState.RUNNING, "empty": NodeState.EMPTY, "dead": NodeState.EMPTY}
+_CONNECTOR_STATES = {"RUNNING": NodeState.RUNNING, "PAUSED": NodeState.PAUSED, "STOPPED": NodeState.STOPPED}
+_WORST_FIRST = (NodeState.FAILED, NodeState.UNREACHABLE, NodeState.STARTING, NodeState.REBALANCING)
+
+
+@dataclass(frozen=True, slots=True)
+class PipelineSample:
+    """`connect` is None if no worker is configured. Without `shows_missing`, a topic that is not in `cluster` is left
+    out: it may exist, hidden by ACLs.
+    """
+
+    cluster: ClusterState
+    groups: Mapping[str, GroupDescription] = field(default_factory=dict)
+    extents: LogExtents = field(default_factory=LogExtents)
+    connect: ConnectStatus | None = None
+    programs: Sequence[PartStatus[ProgramReport]] = ()
+    projections: Sequence[PartStatus[ProjectionReport]] = ()
+    problems: Sequence[str] = ()
+    shows_missing: bool = True
+
+
+def build_graph(sample: PipelineSample, rate_of: RateOf = lambda _key, _count: None) -> PipelineGraph:
+    """`rate_of` turns the value of a counter into its rate."""
+    return _GraphBuilder(sample, rate_of).build()
+
+
+def read_offsets(sample: PipelineSample) -> set[ReadOffset]:
+    """The offsets whose lag the graph of this sample needs from its `extents`."""
+    builder = _GraphBuilder(sample, lambda _key, _count: None)
+    builder.build()
+    return builder.offsets
+
+
+class _GraphBuilder:
+    def __init__(self, sample: PipelineSample, rate_of: RateOf) -> None:
+        self._sample = sample
+        self._rate_of = rate_of
+        self._topics = {topic.name: topic for topic in sample.cluster.topics}
+        self._nodes: list[PipelineNode] = []
+        self._edges: list[PipelineEdge] = []
+        self._linked: set[str] = set()  # topics with an edge
+        self._written: dict[str, list[float | None]] = {}  # the rates that a topic's writers report
+        self.offsets: set[ReadOffset] = set()
+
+    def build(self) -> PipelineGraph:
+        sample = self._sample
+        problems = list(sample.problems)
+        if sample.connect is not None:
+            problems += filter(None, [sample.connect.problem])
+            for connector in sample.connect.connectors:
+                self._connector(connector, sample.connect)
+        discovered = discover_programs(sample.groups, self._topics)
+        for name, programs in _by_name(sample.programs).items():
+            self._program(name, programs, discovered)
+        for name, projections in _by_name(sample.projections).items():
+            self._projection(name, projections)
+        for kind, parts in (("program", sample.programs), ("projection", sample.projections)):
+            problems += [f"{kind} {part.name}: {part.problem}" for part in parts if part.problem]
+        self._other_groups(discovered)
+        self._topic_nodes()
+        order = {kind: index for index, kind in enumerate(NodeKind)}
+        nodes = sorted(self._nodes, key=lambda node: (order[node.kind], node.name))
+        return PipelineGraph(tuple(nodes), tuple(self._edges), tuple(problems))
+
+    # Parts that report about themselves.
+
+    def _connector(self, connector: ConnectorStatus, connect: ConnectStatus) -> None:
+        activity = connect.activity.get(connector.name, ConnectorActivity())
+        errors = activity.errors
+        is_sink = connector.kind == "sink"
+        node = PipelineNode(
+            NodeKind.SINK if is_sink else NodeKind.SOURCE,
+            connector.name,
+            NodeState.UNREACHABLE if connect.problem else _connector_state(connector, errors),
+            records=activity.records if connect.is_counted else None,
+            error_count=activity.skipped + sum(error.fatal for error in errors),
+            errors=_recent(errors),
+            detail=connector.config.get("connector.class", "").rpartition(".")[2],
+            group=sink_group(connector) if is_sink else None,
+        )
+        rate = self._rate_of(node.id, node.records)
+        topics = connector_topics(connector.config)
+        if not is_sink:
+            topics = list(dict.fromkeys([*topics, *activity.topics]))
+            for topic in topics:
+                self._writes(node, topic, rate if len(topics) == 1 else None)
+            self._nodes.append(replace(node, rate=rate))
+            return
+        group = self._sample.groups.get(node.group or "")
+        topics = topics or sorted({*activity.topics, *(topics_of(group) if group else ())})  # topics.regex
+        rates = {topics[0]: rate} if connect.is_counted and len(topics) == 1 else {}
+        node = self._reads(node, topics, group.committed if group else {}, rates)
+        if dead_letters := connector.config.get("errors.deadletterqueue.topic.name"):
+            skipped = self._rate_of((node.id, "skipped"), activity.skipped if connect.is_counted else None)
+            self._writes(node, dead_letters, skipped, dead_letter=True)
+        self._nodes.append(replace(node, rate=rate) if connect.is_counted else node)
+
+    def _program(
+        self, name: str, parts: Sequence[PartStatus[ProgramReport]], discovered: Mapping[str, DiscoveredProgram]
+    ) -> None:
+        reports = [part.report for part in parts if part.report is not None]
+        plan = next((report for report in reports if report.steps), None)
+        errors = [error for report in reports for error in report.errors]
+        dropped = sum(n for each in reports for reason, n in each.dropped.items() if reason not in EXPECTED_DROPS)
+        app = name if plan is None else plan.name
+        node = PipelineNode(
+            NodeKind.PROGRAM,
+            name,
+            _part_state(parts),
+            error_count=dropped + sum(error.fatal for error in errors),
+            errors=_recent(errors),
+            detail=MOLDAU_STREAMS,
+            group=app,
+        )
+        group = self._sample.groups.get(app)
+        if plan is None:
+            internal = discovered[app].internal_topics if app in discovered else ()
+            self._nodes.append(self._group_reads(replace(node, internal_topics=internal), group) if group else node)
+            return
+        # The counters of some of the processes would understate the program's rates.
+        is_whole = not any(part.problem for part in parts) and (group is None or len(group.members) <= len(parts))
+        read = sum((Counter(report.records_in) for report in reports), Counter[str]())
+        written = sum((Counter(report.records_out) for report in reports), Counter[str]())
+        rates = {topic: self._rate_of((node.id, "in", topic), read[topic]) for topic in plan.inputs if is_whole}
+        node = replace(node, internal_topics=tuple(plan.internal_topics))
+        node = self._reads(node, plan.inputs, group.committed if group else {}, rates, lookups=plan.lookups)
+        for topic in dict.fromkeys([*plan.outputs, *plan.dead_letters]):
+            rate = self._rate_of((node.id, "out", topic), written[topic] if is_whole else None)
+            self._writes(node, topic, rate, dead_letter=topic not in plan.outputs)
+        records = sum(read[topic] for topic in plan.source_topics)
+        self._nodes.append(replace(node, records=records if is_whole else None))
+
+    def _projection(self, name: str, parts: Sequence[PartStatus[ProjectionReport]]) -> None:
+        reports = [part.report for part in parts if part.report is not None]
+        errors = [error for report in reports for error in report.errors]
+        node = PipelineNode(NodeKind.PROJECTION, name, _part_state(parts), error_count=len(errors))
+        node = replace(node, errors=_recent(errors))
+        # Processes of one projection share a checkpoint, so the furthest one has it.
+        report = max((each for each in reports if each.topic), key=lambda each: sum(each.position), default=None)
+        if report is not None:
+            node = replace(node, records=sum(each.events for each in reports), detail=", ".join(report.tables))
+            offsets = {(report.topic, partition): offset for partition, offset in enumerate(report.position)}
+            rates = {report.topic: self._rate_of(node.id, node.records)}
+            node = self._reads(node, [report.topic], offsets, rates, from_start=False)
+        self._nodes.append(node)
+
+    # What only the cluster knows.
+
+    def _other_groups(self, discovered: Mapping[str, DiscoveredProgram]) -> None:
+        claimed = {node.group for node in self._nodes}
+        taken = {node.id for node in self._nodes}
+        for name, group in self._sample.groups.items():
+            if name in claimed:
+                continue
+            state = _GROUP_STATES.get(group.state, NodeState.REBALANCING)
+            members = f"{len(group.members)} member{'' if len(group.members) == 1 else 's'}"
+            node = PipelineNode(NodeKind.GROUP, name, state, detail=members, group=name)
+            if name in discovered:
+                library, internal = discovered[name]
+                node = replace(node, kind=NodeKind.PROGRAM, detail=library, internal_topics=internal)
+            elif not topics_of(group):
+                continue  # such as the group of Kafka Connect's workers
+            elif self._sample.connect is None and name.startswith(SINK_GROUP_PREFIX):
+                node = replace(node, kind=NodeKind.SINK, name=name.removeprefix(SINK_GROUP_PREFIX))
+            if node.id in taken:  # a configured program has the name of another one's group
+                node = replace(node, kind=NodeKind.GROUP)
+            self._nodes.append(self._group_reads(node, group))
+
+    def _group_reads(self, node: PipelineNode, group: GroupDescription) -> PipelineNode:
+        return self._reads(node, topics_of(group), group.committed, {}, from_start=node.kind is not NodeKind.GROUP)
+
+    def _topic_nodes(self) -> None:
+        folded = {topic for node in self._nodes for topic in node.internal_topics} | _CONNECT_TOPICS
+        for name in self._linked - self._topics.keys():
+            self._nodes.append(PipelineNode(NodeKind.TOPIC, name, NodeState.MISSING))
+        for name, topic in self._topics.items():
+            if name not in self._linked and (topic.internal or name.startswith("_") or name in folded):
+                continue
+            count = len(topic.partitions)
+            has_leaders = all(key in self._sample.cluster.leaders for key in topic.keys)
+            records = _total(self._sample.extents.ends.get(key) for key in topic.keys)
+            rate = self._rate_of(node_id(NodeKind.TOPIC, name), records)
+            self._nodes.append(
+                PipelineNode(
+                    NodeKind.TOPIC,
+                    name,
+                    NodeState.RUNNING if has_leaders else NodeState.FAILED,
+                    _without_markers(rate, _total(self._written.get(name, [None])), count),
+                    records=records,
+                    detail=f"{count} partition{'' if count == 1 else 's'}",
+                )
+            )
+
+    # Edges.
+
+    def _reads(
+        self,
+        node: PipelineNode,
+        topics: Sequence[str],
+        offsets: Mapping[PartitionKey, int],
+        rates: Mapping[str, float | None],
+        *,
+        from_start: bool = True,
+        lookups: Sequence[str] = (),
+    ) -> PipelineNode:
+        """Add a consumer's edges, and return it with lag and rate. Without `rates`, its offsets give them."""
+        lags, shown_rates = [], []
+        for topic in topics:
+            lag = None if topic in lookups else self._lag(topic, offsets, from_start)
+            if topic not in lookups:  # they are replayed at each start, and their offsets may never be committed
+                lags.append(lag)
+            if topic in node.internal_topics:
+                continue
+            rate = rates[topic] if topic in rates else self._offset_rate(node, topic, offsets)
+            shown_rates.append(rate)
+            if self._link(topic):
+                self._edges.append(PipelineEdge(node_id(NodeKind.TOPIC, topic), node.id, rate, lag))
+        return replace(node, lag=_total(lags), rate=_total(shown_rates) if shown_rates else None)
+
+    def _offset_rate(self, node: PipelineNode, topic: str, offsets: Mapping[PartitionKey, int]) -> float | None:
+        keys = [key for key in self._topics[topic].keys if key in offsets] if topic in self._topics else []
+        # A partition's first commit is a jump, not a rate: it starts a new counter.
+        return self._rate_of((node.id, topic, len(keys)), sum(offsets[key] for key in keys))
+
+    def _lag(self, topic: str, offsets: Mapping[PartitionKey, int], from_start: bool) -> int | None:
+        """`from_start`: a partition without an offset is read from its beginning. Otherwise it is left out."""
+        if topic not in self._topics:
+            return 0 if self._sample.shows_missing and self._sample.extents.is_read else None
+        wanted = [(key, offsets.get(key, 0)) for key in self._topics[topic].keys if from_start or key in offsets]
+        self.offsets.update(wanted)
+        return _total(self._sample.extents.lag(*each) for each in wanted) if wanted else None
+
+    def _writes(self, node: PipelineNode, topic: str, rate: float | None, *, dead_letter: bool = False) -> None:
+        if self._link(topic):
+            self._written.setdefault(topic, []).append(rate)
+            self._edges.append(PipelineEdge(node.id, node_id(NodeKind.TOPIC, topic), rate, dead_letter=dead_letter))
+
+    def _link(self, topic: str) -> bool:
+        is_shown = topic in self._topics or self._sample.shows_missing
+        if is_shown:
+            self._linked.add(topic)
+        return is_shown
+
+
+def _total(values: Iterable[N | None]) -> N | None:
+    """The sum, or None if any value is unknown."""
+    listed = list(values)
+    return None if None in listed else sum(each for each in listed if each is not None)
+
+
+def _without_markers(offset_rate: float | None, reported: float | None, partitions: int) -> float | None:
+    """A topic's rate. Each transaction adds a marker to its offsets, which doubles a low rate.
+
+    The rate that its writers report is used if markers can explain the difference. Otherwise others write too.
+    """
+    if offset_rate is None or not reported:
+        return offset_rate
+    markers = min(reported, _COMMITS_PER_S * partitions)
+    return reported if offset_rate <= 1.1 * (reported + markers) else offset_rate
+
+
+def _by_name(parts: Iterable[PartStatus[R]]) -> dict[str, list[PartStatus[R]]]:
+    found: dict[str, list[PartStatus[R]]] = {}
+    for part in parts:
+        found.setdefault(part.name, []).append(part)
+    return found
+
+
+def _part_state(parts: Sequence[PartStatus[R]]) -> NodeState:
+    states = [NodeState.UNREACHABLE if part.problem or not part.report else part.report.state for part in parts]
+    return next((state for state in _WORST_FIRST if state in states), states[0])
+
+
+def _connector_state(connector: ConnectorStatus, errors: Sequence[PipelineError]) -> NodeState:
+    state = _CONNECTOR_STATES.get(connector.state, NodeState.STARTING)
+    if connector.failed or (state is NodeState.RUNNING and any(error.fatal for error in errors)):
+        return NodeState.FAILED
+    is_starting = any(task.state not in _CONNECTOR_STATES for task in connector.tasks)
+    return NodeState.STARTING if state is NodeState.RUNNING and is_starting else state
+
+
+def _recent(errors: Iterable[PipelineError]) -> tuple[PipelineError, ...]:
+    shown = [error for error in errors if error.reason not in EXPECTED_DROPS]
+    return tuple(sorted(shown, key=lambda error: (not error.fatal, -(error.time_ms or 0)))[:ERRORS_MAX])

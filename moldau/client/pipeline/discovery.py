@@ -1,0 +1,62 @@
+"""Recognizes stream programs and their internal topics from a cluster's groups and topic names alone. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
+
+from moldau.client.groups.group_admin import STREAMS
+from moldau.client.model import GroupDescription
+
+KAFKA_STREAMS, MOLDAU_STREAMS = "Kafka Streams", "Moldau Streams"
+
+_INTERNAL = ("-changelog", "-repartition", "-subscription-registration-topic", "-subscription-response-topic")
+_JOIN_TABLE = "-table"  # also an ordinary name, so it counts only if the program's group reads the topic
+# Our programs end their client id with the address of their HTTP listener, or with "@" alone.
+_OWN_CLIENT_ID = re.compile(r".*@(\S+:\d+)?")
+
+
+class DiscoveredProgram(NamedTuple):
+    """`library` is empty if the group has no member that tells."""
+
+    library: str
+    internal_topics: tuple[str, ...]
+
+
+def discover_programs(groups: Mapping[str, GroupDescription], topics: Iterable[str]) -> dict[str, DiscoveredProgram]:
+    """The groups that are stream programs. A group without members is one if it has internal topics."""
+    libraries = {name: library for name, group in groups.items() if (library := _library(group)) or not group.members}
+    internal: dict[str, list[str]] = {}
+    for topic in topics:
+        suffix = next((each for each in (*_INTERNAL, _JOIN_TABLE) if topic.endswith(each)), None)
+        owner = None if suffix is None else _owner(topic.removesuffix(suffix), libraries)
+        if owner is not None and (suffix != _JOIN_TABLE or topic in topics_of(groups[owner])):
+            internal.setdefault(owner, []).append(topic)
+    return {
+        name: DiscoveredProgram(library, tuple(internal.get(name, ())))
+        for name, library in libraries.items()
+        if library or any(topic.endswith(_INTERNAL) for topic in internal.get(name, ()))
+    }
+
+
+def topics_of(group: GroupDescription) -> list[str]:
+    """The topics that a group is assigned or has offsets for."""
+    return sorted({topic for topic, _ in (*group.committed, *group.owners)})
+
+
+def _library(group: GroupDescription) -> str:
+    if group.kind == STREAMS or group.assignor == "stream":
+        return KAFKA_STREAMS
+    if any("-StreamThread-" in member.client_id for member in group.members):
+        return KAFKA_STREAMS  # a group has no assignor during a rebalance
+    is_own = group.members and all(_OWN_CLIENT_ID.fullmatch(member.client_id) for member in group.members)
+    return MOLDAU_STREAMS if is_own else ""
+
+
+def _owner(stem: str, programs: Mapping[str, str]) -> str | None:
+    """The program in `PROGRAM-STORE`. Both may contain dashes: the longest name wins."""
+    while stem := stem.rpartition("-")[0]:
+        if stem in programs:
+            return stem
+    return None

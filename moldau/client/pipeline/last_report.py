@@ -1,0 +1,54 @@
+"""The last report of a program or projection that failed: `PORT.json` in the directory `$MOLDAU_STATUS_DIR`.
+
+It is named after the port of the HTTP listener, which is all that the process and its observers both know. It is
+replaced by a rename and not synced. A missing or damaged file only costs the explanation of a failure.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+from contextlib import suppress
+from pathlib import Path
+from typing import TypeVar
+
+import msgspec
+
+STATUS_DIR = "MOLDAU_STATUS_DIR"
+
+R = TypeVar("R", bound=msgspec.Struct)
+
+logger = logging.getLogger("moldau.client")
+
+
+class LastReportFile:
+    """Does nothing without a directory or a port. `directory` defaults to the environment's."""
+
+    def __init__(self, port: int, directory: str | None = None) -> None:
+        directory = os.environ.get(STATUS_DIR, "") if directory is None else directory
+        self._path = Path(directory, f"{port}.json") if directory and port else None
+
+    def read(self, kind: type[R]) -> R | None:
+        if self._path is None:
+            return None
+        try:
+            return msgspec.json.decode(self._path.read_bytes(), type=kind)
+        except (OSError, msgspec.DecodeError):
+            return None
+
+    def write(self, report: msgspec.Struct) -> None:
+        if self._path is None:
+            return
+        temporary = self._path.with_suffix(".tmp")
+        try:
+            self._path.parent.mkdir(0o700, parents=True, exist_ok=True)
+            temporary.touch(0o600)  # an error may quote a record
+            temporary.write_bytes(msgspec.json.encode(report))
+            temporary.replace(self._path)
+        except OSError as error:
+            logger.warning("the failure cannot be recorded in %s: %s", STATUS_DIR, error)
+
+    def remove(self) -> None:
+        if self._path is not None:
+            with suppress(OSError):
+                self._path.unlink()

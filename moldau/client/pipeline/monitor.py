@@ -1,0 +1,133 @@
+"""Samples a cluster and its parts, and returns the pipeline graph.
+
+The order of the requests makes a lag of 0 trustworthy: first what was consumed, then the end offsets.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+
+from moldau.client.admin.metadata import ClusterState, cluster_state
+from moldau.client.config import Connection
+from moldau.client.connect_rest import ConnectClient
+from moldau.client.groups.group_admin import all_groups
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.client.pipeline.builder import PipelineSample, build_graph, read_offsets
+from moldau.client.pipeline.model import NodeKind, NodeState, PipelineGraph
+from moldau.client.pipeline.parts import ConnectPoller, PartAddress, PartPoller
+from moldau.client.pipeline.rates import RateTracker
+from moldau.client.pipeline.read_lag import ExtentReader, LogExtents
+from moldau.client.pipeline.reports import ProgramReport, ProjectionReport
+from moldau.core.base.errors import MoldauError
+
+TIMEOUT_S = 2.0  # of each request
+_THREADS_MAX = 16
+
+
+class PipelineSampler:
+    """Takes samples with one user's `settings`, and keeps their rates. Not thread-safe. Raises ConfigError."""
+
+    def __init__(
+        self,
+        settings: Mapping[str, str],
+        connect_url: str | None,
+        programs: Iterable[PartAddress],
+        projections: Iterable[PartAddress],
+        *,
+        status_dir: str | None = None,
+        timeout_s: float = TIMEOUT_S,
+        now: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._connect = ConnectPoller(ConnectClient.for_user(connect_url, settings, timeout_s)) if connect_url else None
+        self._programs = [PartPoller(each, ProgramReport, settings, timeout_s, status_dir) for each in programs]
+        self._projections = [
+            PartPoller(each, ProjectionReport, settings, timeout_s, status_dir) for each in projections
+        ]
+        self._now = now
+        self._extents = ExtentReader()
+        self._rates = RateTracker()
+        self._threads = ThreadPoolExecutor(_THREADS_MAX, "pipeline")
+
+    def with_parts(self, sample: PipelineSample) -> PipelineSample:
+        """Add the parts' reports. They are polled at the same time, so those that hang cost one timeout."""
+        connect = self._connect and self._threads.submit(self._connect.poll)
+        programs = [self._threads.submit(each.poll) for each in self._programs]
+        projections = [self._threads.submit(each.poll) for each in self._projections]
+        return replace(
+            sample,
+            connect=connect.result() if connect else None,
+            programs=[each.result() for each in programs],
+            projections=[each.result() for each in projections],
+        )
+
+    def with_cluster(self, sample: PipelineSample, brokers: BrokerPool) -> PipelineSample:
+        """Add topics, groups and offsets. Raises Unreachable, LoginFailed, KafkaError."""
+        brokers.refresh()
+        found = all_groups(brokers)
+        problems = [f"the groups of broker {node} are missing: {why}" for node, why in found.silent.items()]
+        sample = replace(sample, cluster=cluster_state(brokers), groups=found.groups, problems=problems)
+        return replace(sample, extents=self._extents.read(brokers, sample.cluster, read_offsets(sample)))
+
+    def graph(self, sample: PipelineSample) -> PipelineGraph:
+        now_s = self._now()
+        return build_graph(sample, lambda key, count: self._rates.rate(key, count, now_s))
+
+    def close(self) -> None:
+        self._threads.shutdown(wait=False, cancel_futures=True)
+
+
+def empty_sample() -> PipelineSample:
+    return PipelineSample(ClusterState("", -1, (), ()))
+
+
+class PipelineMonitor:
+    """The pipeline of one cluster, for a supervisor. Not thread-safe. Raises ConfigError for an invalid URL.
+
+    `programs` and `projections` map the names of their nodes to URLs. `status_dir`: see the package's docstring.
+    """
+
+    def __init__(
+        self,
+        connection: Connection,
+        connect_url: str | None = None,
+        programs: Mapping[str, str] | None = None,
+        projections: Mapping[str, str] | None = None,
+        *,
+        status_dir: str | None = None,
+        timeout_s: float = TIMEOUT_S,
+    ) -> None:
+        self._connection = replace(connection, timeout_s=min(connection.timeout_s, timeout_s))
+        self._sampler = PipelineSampler(
+            connection.settings,
+            connect_url,
+            map(PartAddress._make, (programs or {}).items()),
+            map(PartAddress._make, (projections or {}).items()),
+            status_dir=status_dir,
+            timeout_s=timeout_s,
+        )
+        self._brokers = BrokerPool(self._connection)
+        self._last = empty_sample()
+
+    def sample(self) -> PipelineGraph:
+        """The current graph. What is down becomes a problem; without the cluster, every lag is None."""
+        sample = self._sampler.with_parts(self._last)
+        try:
+            self._last = self._sampler.with_cluster(sample, self._brokers)
+        except (MoldauError, OSError) as error:
+            self._brokers.close()
+            self._brokers = BrokerPool(self._connection)
+            stale = replace(sample, extents=LogExtents(), problems=[f"the cluster cannot be read: {error}"])
+            graph = self._sampler.graph(stale)
+            nodes = (
+                replace(node, state=NodeState.UNREACHABLE) if node.kind is NodeKind.TOPIC else node
+                for node in graph.nodes
+            )
+            return replace(graph, nodes=tuple(nodes))
+        return self._sampler.graph(self._last)
+
+    def close(self) -> None:
+        self._sampler.close()
+        self._brokers.close()

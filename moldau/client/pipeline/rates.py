@@ -1,0 +1,37 @@
+"""Rates per second from counters that are sampled now and then. Pure: the time is an argument."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Hashable
+
+WINDOW_S = 5.0  # several commit intervals, so that a steady flow has a steady rate
+FORGET_S = 120.0  # an average over a longer gap says nothing about the present
+
+
+class RateTracker:
+    """The rate of each counter over the last `window_s`, or since the previous sample if that is older."""
+
+    def __init__(self, window_s: float = WINDOW_S) -> None:
+        self._window_s = window_s
+        self._samples: dict[Hashable, deque[tuple[float, int]]] = {}
+        self._swept_s = 0.0
+
+    def rate(self, key: Hashable, count: int | None, now_s: float) -> float | None:
+        """Add a sample. None for the first one, and after the counter went back, as it does at a restart."""
+        self._sweep(now_s)
+        if count is None:
+            return None
+        samples = self._samples.setdefault(key, deque())
+        if samples and (count < samples[-1][1] or now_s - samples[-1][0] > FORGET_S):
+            samples.clear()
+        samples.append((now_s, count))
+        while len(samples) > 2 and now_s - samples[1][0] >= self._window_s:
+            samples.popleft()
+        first_s, first = samples[0]
+        return (count - first) / (now_s - first_s) if now_s > first_s else None
+
+    def _sweep(self, now_s: float) -> None:
+        if now_s - self._swept_s > FORGET_S:
+            self._swept_s = now_s
+            self._samples = {key: each for key, each in self._samples.items() if now_s - each[-1][0] <= FORGET_S}

@@ -1,0 +1,100 @@
+"""What connect workers, stream programs and projections report about themselves, as JSON. Pure.
+
+Counters start with the process or task. Fields may be added, and each has a default, so versions can differ.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import msgspec
+
+from moldau.client.pipeline.model import NodeState, PipelineError
+
+STATUS_PATH = "/status"  # of a program or a projection
+ACTIVITY_PATH = "/activity"  # of a connect worker: a ConnectorActivity by name
+
+# A tombstone, and a record that an inner join leaves out, are dropped by design.
+EXPECTED_DROPS = frozenset({"null-value", "unmatched"})
+
+NEEDS_DESCRIBE_CONFIGS = "The message is hidden: a connector's errors need DESCRIBE_CONFIGS on the cluster."
+_NEEDS_READ = "The message is hidden: it may quote a record, and that needs READ on its topic."
+
+
+def without_message(error: PipelineError, why: str = _NEEDS_READ) -> PipelineError:
+    """For a reader who may not see the record."""
+    return replace(error, message=why, origin="")
+
+
+class ConnectorActivity(msgspec.Struct, frozen=True):
+    """`records`: committed records. `skipped`: by errors.tolerance, with or without a dead letter."""
+
+    topics: list[str] = []
+    records: int = 0
+    skipped: int = 0
+    errors: list[PipelineError] = []
+
+
+class TopologyStep(msgspec.Struct, frozen=True):
+    """One operator. `parent` is the index of the step before it, or None for a source.
+
+    `kind`: source, filter, map, aggregate, join or sink. `topic` is what it reads, joins or writes.
+    """
+
+    kind: str = ""
+    text: str = ""
+    parent: int | None = None
+    topic: str = ""
+    table: str = ""
+    internal_topics: list[str] = []
+
+
+class TableReport(msgspec.Struct, frozen=True):
+    """`columns`: the type of each, without the value of a reduce. `keys` identify a row; `times` are in epoch ms."""
+
+    name: str = ""
+    changelog: str = ""
+    columns: dict[str, str] = {}
+    keys: list[str] = []
+    times: list[str] = []
+    window_ms: int | None = None
+
+
+class ProgramReport(msgspec.Struct, frozen=True):
+    """One process of a stream program. The counters are as of its last commit.
+
+    `lookups` are the topics that it reads as tables, from the beginning at each start. `dropped` is by reason.
+    """
+
+    name: str = ""
+    state: NodeState = NodeState.STARTING
+    steps: list[TopologyStep] = []
+    tables: list[TableReport] = []
+    inputs: list[str] = []
+    lookups: list[str] = []
+    outputs: list[str] = []
+    dead_letters: list[str] = []
+    internal_topics: list[str] = []
+    records_in: dict[str, int] = {}
+    records_out: dict[str, int] = {}
+    dropped: dict[str, int] = {}
+    errors: list[PipelineError] = []
+
+    @property
+    def source_topics(self) -> list[str]:
+        """The inputs that are not internal."""
+        return [topic for topic in self.inputs if topic not in self.internal_topics]
+
+
+class ProjectionReport(msgspec.Struct, frozen=True):
+    """`position`: the next offset of each partition; empty until the checkpoint is read. `rate`: events per second."""
+
+    name: str = ""
+    state: NodeState = NodeState.STARTING
+    topic: str = ""
+    tables: list[str] = []
+    position: list[int] = []
+    lag: int | None = None
+    rate: float | None = None
+    events: int = 0
+    errors: list[PipelineError] = []

@@ -1,0 +1,126 @@
+"""The pipeline graph of a request, sampled with the login's own permissions and limited to what it may see."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import NamedTuple
+
+from msgspec import structs
+
+from moldau.client.connect_rest import connector_topics
+from moldau.client.model import is_authorized
+from moldau.client.pipeline.builder import PipelineSample
+from moldau.client.pipeline.model import PipelineError, PipelineGraph
+from moldau.client.pipeline.monitor import PipelineSampler, empty_sample
+from moldau.client.pipeline.reports import NEEDS_DESCRIBE_CONFIGS, without_message
+from moldau.console.auth.cache import CachedValue, RefreshingCache
+from moldau.console.auth.sessions import ClusterLogin
+from moldau.console.page import PageContext
+from moldau.console.services import visible_connectors
+from moldau.console.site import Site
+from moldau.security.acl import AclOperation
+
+KEY = "pipeline"
+FRESH_S, STALE_S = 1.0, 8.0  # only while a page asks for it
+
+_MASKED = "The message is hidden: it may quote a record that has masked fields."
+
+
+class PipelineView(NamedTuple):
+    """`sample` is what `graph` was built from."""
+
+    graph: PipelineGraph
+    sample: PipelineSample
+
+
+def pipeline_graph(context: PageContext) -> CachedValue[PipelineGraph]:
+    """The graph with its age. Rates appear with the second sample. Raises if the cluster has never responded."""
+    view, age_s, problem = pipeline_view(context)
+    return CachedValue(view.graph, age_s, problem)
+
+
+def pipeline_view(context: PageContext) -> CachedValue[PipelineView]:
+    login = context.login
+    if KEY not in login.store:
+        login.store.setdefault(KEY, _LoginPipeline(context.site, login))
+    pipeline: _LoginPipeline = login.store[KEY]
+    return pipeline.cache.get(KEY, pipeline.load)
+
+
+class _LoginPipeline:
+    """The cache runs one `load` at a time."""
+
+    def __init__(self, site: Site, login: ClusterLogin) -> None:
+        options = site.options
+        self._login = login
+        self._masking = options.masking
+        self._sampler = PipelineSampler(
+            login.connection.settings, options.connect, options.programs, options.projections
+        )
+        self.cache = RefreshingCache(site.executor, fresh_s=FRESH_S, stale_s=STALE_S)
+        login.on_close.append(self._sampler.close)
+
+    def load(self) -> PipelineView:
+        sample = self._sampler.with_parts(empty_sample())
+        with self._login.brokers() as brokers:
+            sample = self._with_safe_errors(_visible(self._sampler.with_cluster(sample, brokers)))
+        return PipelineView(self._sampler.graph(sample), sample)
+
+    def _with_safe_errors(self, sample: PipelineSample) -> PipelineSample:
+        """A message may quote a record. It is shown to who may read the topics, unless they have masking rules."""
+        readable = {topic.name for topic in sample.cluster.topics if "READ" in topic.may}
+        existing = {topic.name for topic in sample.cluster.topics}
+
+        def safe(errors: Sequence[PipelineError], inputs: Sequence[str]) -> list[PipelineError]:
+            found = []
+            for error in errors:
+                topics = [error.record.topic] if error.record else inputs
+                # A join adds another topic's fields to a record, so all inputs count for masking.
+                if self._masking.touches([*topics, *inputs]) and error.reason in ("", "broken"):
+                    found.append(without_message(error, _MASKED))
+                elif all(each in readable or (sample.shows_missing and each not in existing) for each in topics):
+                    found.append(error if topics or sample.shows_missing else without_message(error))
+                else:
+                    found.append(without_message(error))
+            return found
+
+        connect = sample.connect
+        if connect is not None:
+            activity, may_see = {}, is_authorized(sample.cluster.operations, AclOperation.DESCRIBE_CONFIGS)
+            for connector in connect.connectors:
+                own = connect.activity[connector.name]
+                topics = [*connector_topics(connector.config), *own.topics]
+                hidden = [without_message(error, NEEDS_DESCRIBE_CONFIGS) for error in own.errors]
+                activity[connector.name] = structs.replace(own, errors=safe(own.errors, topics) if may_see else hidden)
+            connect = replace(connect, activity=activity)
+        programs = [
+            replace(part, report=structs.replace(report, errors=safe(report.errors, report.source_topics)))
+            if (report := part.report)
+            else part
+            for part in sample.programs
+        ]
+        projections = [
+            replace(part, report=structs.replace(view, errors=safe(view.errors, [view.topic] if view.topic else [])))
+            if (view := part.report)
+            else part
+            for part in sample.projections
+        ]
+        return replace(sample, connect=connect, programs=programs, projections=projections)
+
+
+def _visible(sample: PipelineSample) -> PipelineSample:
+    """Parts without logins tell everybody everything, so the cluster's ACLs decide what a user sees of them."""
+    cluster, connect = sample.cluster, sample.connect
+    if connect is not None:
+        connect = replace(connect, connectors=tuple(visible_connectors(connect.connectors, cluster, sample.groups)))
+    if is_authorized(cluster.operations, AclOperation.DESCRIBE):
+        return replace(sample, connect=connect)
+    topics = {topic.name for topic in cluster.topics}
+    return replace(
+        sample,
+        connect=connect,
+        programs=[part for part in sample.programs if (part.report or part).name in sample.groups],
+        projections=[part for part in sample.projections if part.report and part.report.topic in topics],
+        shows_missing=False,
+    )

@@ -1,0 +1,138 @@
+"""Queries a table of a stream program, and masks and formats its rows.
+
+The masking rules of the table's changelog and of the program's input and output topics apply to the columns by name.
+A masked column can be neither sorted nor looked up, because either would reveal its values.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from typing import Any, NamedTuple
+from urllib.parse import quote, urlencode
+
+import msgspec
+
+from moldau.client.net.http_client import parse_base_url
+from moldau.client.pipeline.parts import PartClient, PartRejected, PartUnreachable
+from moldau.client.pipeline.reports import ProgramReport, TableReport
+from moldau.console.page import PageContext
+from moldau.console.records.masking import TopicMask, mask_fields
+from moldau.console.rendering.filters import NONE, moment, number
+from moldau.console.services import TIMEOUT_S
+
+LIMITS = ("100", "1000", "10000")  # rows; the last is the most that a program returns
+CELL_MAX = 500  # characters
+
+_WINDOW_COLUMNS = ("window_start", "window_end")
+
+
+class TableCell(NamedTuple):
+    text: str
+    is_number: bool = False
+
+
+class TableColumn(NamedTuple):
+    name: str
+    is_number: bool
+    is_sortable: bool
+
+
+@dataclass(frozen=True, slots=True)
+class TableRows:
+    """`window` is the start of the window that is shown. `notice` says why there are no rows, if that is unusual."""
+
+    limit: int
+    order: str = ""
+    key: str = ""
+    may_look_up: bool = True
+    columns: Sequence[TableColumn] = ()
+    rows: Sequence[Sequence[TableCell]] = ()
+    windows: Sequence[int] = ()
+    window: int | None = None
+    notice: str = ""
+
+
+class _TableResponse(msgspec.Struct):
+    window_start: int | None
+    windows: list[int]
+    rows: list[dict[str, Any]]
+
+
+def read_table(context: PageContext, url: str, program: ProgramReport, table: TableReport) -> TableRows:
+    """The rows that the query string selects with `window`, `key`, `sort` and `limit`."""
+    query, options = context.query, context.site.options
+    masks = [options.masking.of(topic) for topic in (table.changelog, *program.source_topics, *program.outputs)]
+    configured = next(each.url for each in options.programs if parse_base_url(each.url, "").url == url)  # with a login
+    client = PartClient(configured, context.login.connection.settings, TIMEOUT_S)
+
+    def is_masked(column: str) -> bool:
+        return _masked({column: None}, table, masks)[column] is not None
+
+    order, may_look_up = query.get("sort", ""), not any(map(is_masked, table.keys))
+    column = order.removeprefix("-")
+    found = TableRows(
+        limit=int(query["limit"] if query.get("limit") in LIMITS else LIMITS[0]),
+        order=order if column in table.columns and not is_masked(column) else "",
+        key=query.get("key", "") if may_look_up else "",
+        may_look_up=may_look_up,
+    )
+    path = f"/tables/{quote(table.name, safe='')}"
+    asked = {
+        "window": query.get("window", "") if table.window_ms else "",
+        "first": 0 if found.key else found.limit,
+        "by": found.order.removeprefix("-"),
+        "order": "desc" if found.order.startswith("-") else "asc",
+    }
+    try:
+        response: _TableResponse = client.get(f"{path}?{urlencode(asked)}", _TableResponse)
+        found, rows = replace(found, windows=response.windows, window=response.window_start), response.rows
+        if found.key:
+            key = quote(_key_text(found.key, table), safe="")
+            rows = [client.get(f"{path}/{key}?window={found.window or 0}", dict[str, Any])]
+    except (PartRejected, PartUnreachable) as error:
+        is_no_row = isinstance(error, PartRejected) and error.status == 404 and found.key
+        return found if is_no_row else replace(found, notice=str(error))
+    rows = [_masked(row, table, masks) for row in rows]
+    names = [
+        name for name in (rows[0] if rows else table.columns) if name not in _WINDOW_COLUMNS or not table.window_ms
+    ]
+    cells = [[_cell(row.get(name), name in table.times, name in table.keys) for name in names] for row in rows]
+    columns = [
+        TableColumn(name, any(row[index].is_number for row in cells), name in table.columns and not is_masked(name))
+        for index, name in enumerate(names)
+    ]
+    return replace(found, columns=columns, rows=cells)
+
+
+def _key_text(typed: str, table: TableReport) -> str:
+    """The program takes several fields as a JSON array. Without brackets they are separated by commas."""
+    if len(table.keys) < 2 or typed.lstrip().startswith("["):
+        return typed
+    fields = [each.strip() for each in typed.split(",")]
+    kinds = [table.columns.get(name) for name in table.keys] + [None] * len(fields)
+    encoded = (json.dumps(each) if kind == "str" else each for each, kind in zip(fields, kinds, strict=False))
+    return f"[{','.join(encoded)}]"
+
+
+def _masked(row: dict[str, Any], table: TableReport, masks: Sequence[TopicMask]) -> dict[str, Any]:
+    for mask in masks:
+        for rule in mask.key:  # a key column does not say which field of the record's key it is
+            row = {name: rule.text if name in table.keys else value for name, value in row.items()}
+        for rule in mask.value:
+            row = dict.fromkeys(row, rule.text) if rule.whole else mask_fields(row, rule.fields, rule.text)
+            if "value" in row:  # the result of a reduce is a whole value
+                row["value"] = mask_fields(row["value"], rule.fields, rule.text)
+    return row
+
+
+def _cell(value: Any, is_time: bool, is_key: bool) -> TableCell:
+    if value is None:
+        return TableCell(NONE)
+    if type(value) is int and is_time:
+        return TableCell(moment(value))
+    if type(value) in (int, float):
+        return TableCell(str(value) if is_key else number(value), is_number=True)
+    text = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
+    return TableCell(text if len(text) <= CELL_MAX else f"{text[:CELL_MAX]}…")

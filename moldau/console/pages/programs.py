@@ -1,0 +1,176 @@
+"""Stream programs and projections: their list, a program's overview, and a projection's page."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from typing import Any, NamedTuple
+
+from starlette.responses import Response
+
+from moldau.client.errors import NotFound
+from moldau.client.model import GroupDescription
+from moldau.client.pipeline.discovery import topics_of
+from moldau.client.pipeline.model import NodeKind, PipelineError, PipelineNode
+from moldau.client.pipeline.reports import EXPECTED_DROPS, ProgramReport, TopologyStep
+from moldau.console.errors import PageError
+from moldau.console.monitoring.pipeline import PipelineView, pipeline_view
+from moldau.console.monitoring.program_tables import read_table
+from moldau.console.page import ConsolePage, PageContext, get
+from moldau.console.rendering.tables import paginate
+
+COLUMNS = ("name", "kind", "state", "rate", "lag", "errors")
+PARTITION_COLUMNS = ("topic", "partition", "committed", "end", "lag", "member")
+
+
+class StepChain(NamedTuple):
+    """Steps that follow each other, and the chains into which the last one branches."""
+
+    steps: list[TopologyStep]
+    branches: list[StepChain]
+
+
+class DropReason(NamedTuple):
+    reason: str
+    total: int
+    is_expected: bool
+    examples: list[PipelineError]
+
+
+def show_list(context: PageContext) -> Response:
+    view, age_s, problem = pipeline_view(context)
+    wanted = context.query.get("q", "").strip()
+    rows = [
+        {"node": node, "errors": node.error_count, **{column: getattr(node, column) for column in COLUMNS[:-1]}}
+        for node in view.graph.nodes
+        if node.kind in (NodeKind.PROGRAM, NodeKind.PROJECTION) and wanted.lower() in node.name.lower()
+    ]
+    page = paginate(rows, context.query, "name", COLUMNS)
+    return context.page("programs.html", age_s=age_s, problem=problem, q=wanted, page=page)
+
+
+def show_program(context: PageContext) -> Response:
+    """Topology, dropped records, instances and partitions. Without a URL, what the cluster knows."""
+    view, age_s, problem = pipeline_view(context)
+    node = _find(context, view, NodeKind.PROGRAM)
+    parts = [part for part in view.sample.programs if part.name == node.name]
+    reports = [part.report for part in parts if part.report is not None]
+    plan = next((report for report in reports if report.steps), None)
+    group = view.sample.groups.get(node.group or "")
+    topics = plan.inputs if plan else topics_of(group) if group else []
+    return context.page(
+        "program.html",
+        age_s=age_s,
+        problem=problem,
+        node=node,
+        parts=parts,
+        plan=plan,
+        group=group,
+        chains=[] if plan is None else chains(plan.steps),
+        inputs=[topic for topic in topics if topic not in node.internal_topics],
+        visible={topic.name for topic in view.sample.cluster.topics},
+        read=sum((Counter(report.records_in) for report in reports), Counter[str]()),
+        written=sum((Counter(report.records_out) for report in reports), Counter[str]()),
+        drops=_drops(reports),
+        page=paginate(list(_partitions(view, topics, group, plan)), context.query, "-lag", PARTITION_COLUMNS),
+    )
+
+
+def show_table(context: PageContext) -> Response:
+    """The rows of one table, from the program itself."""
+    view = pipeline_view(context).value
+    node, name = _find(context, view, NodeKind.PROGRAM), context.query.get("table", "")
+    parts = [part for part in view.sample.programs if part.name == node.name and part.report and part.report.steps]
+    part = min(parts, key=lambda each: bool(each.problem), default=None)  # any process serves the whole table
+    plan = None if part is None else part.report
+    table = next((each for each in plan.tables if each.name == name), None) if plan else None
+    if part is None or plan is None or table is None:
+        raise NotFound(f"Program {node.name} has no table {name}, or the console has no --program URL for it.")
+    if not any(topic.name == table.changelog and "READ" in topic.may for topic in view.sample.cluster.topics):
+        raise PageError(
+            f"Reading table {name} needs READ on topic {table.changelog}, which the program creates at its start.", 403
+        )
+    rows = read_table(context, part.url, plan, table)
+    return context.page("program_table.html", node=node, plan=plan, table=table, found=rows)
+
+
+def show_projection(context: PageContext) -> Response:
+    view, age_s, problem = pipeline_view(context)
+    node = _find(context, view, NodeKind.PROJECTION)
+    parts = [part for part in view.sample.projections if part.name == node.name]
+    reports = [part.report for part in parts if part.report is not None and part.report.topic]
+    report = max(reports, key=lambda each: sum(each.position), default=None)
+    extents = view.sample.extents
+    position = {(report.topic, at): offset for at, offset in enumerate(report.position)} if report else {}
+    rows = [
+        {"partition": key[1], "committed": offset, "end": extents.ends.get(key), "lag": extents.lag(key, offset)}
+        for key, offset in position.items()
+    ]
+    page = paginate(rows, context.query, "partition", ("partition", "committed", "end", "lag"))
+    return context.page(
+        "projection.html", age_s=age_s, problem=problem, node=node, parts=parts, report=report, page=page
+    )
+
+
+def _find(context: PageContext, view: PipelineView, kind: NodeKind) -> PipelineNode:
+    """By its name, or else by its group. Raises NotFound."""
+    name = context.query.get(kind, "")
+    by_group = (node for node in view.graph.nodes if node.kind is kind and node.group == name)
+    node = view.graph.node(kind, name) or next(by_group, None)
+    if node is None:
+        raise NotFound(f"{kind.capitalize()} {name} does not exist, or you may not see it.")
+    return node
+
+
+def chains(steps: Sequence[TopologyStep], parent: int | None = None) -> list[StepChain]:
+    """The steps after `parent`. A step comes after its parent in `steps`."""
+
+    def following(index: int | None) -> list[int]:
+        return [at for at in range(0 if index is None else index + 1, len(steps)) if steps[at].parent == index]
+
+    found = []
+    for first in following(parent):
+        chain = [first]
+        while len(after := following(chain[-1])) == 1:
+            chain += after
+        found.append(StepChain([steps[at] for at in chain], chains(steps, chain[-1])))
+    return found
+
+
+def _drops(reports: Sequence[ProgramReport]) -> list[DropReason]:
+    totals = sum((Counter(report.dropped) for report in reports), Counter[str]())
+    errors = sorted((error for each in reports for error in each.errors), key=lambda error: -(error.time_ms or 0))
+    found = [
+        DropReason(reason, total, reason in EXPECTED_DROPS, [error for error in errors if error.reason == reason])
+        for reason, total in totals.most_common()
+    ]
+    return sorted(found, key=lambda drop: drop.is_expected)
+
+
+def _partitions(
+    view: PipelineView, topics: Sequence[str], group: GroupDescription | None, plan: ProgramReport | None
+) -> Iterator[dict[str, Any]]:
+    committed, owners = (group.committed, group.owners) if group else ({}, {})
+    extents, lookups = view.sample.extents, plan.lookups if plan else ()
+    for topic in view.sample.cluster.topics:
+        for key in topic.keys if topic.name in topics else ():
+            yield {
+                "topic": topic.name,
+                "partition": key[1],
+                "committed": committed.get(key),
+                "end": extents.ends.get(key),
+                "lag": None if topic.name in lookups else extents.lag(key, committed.get(key, 0)),
+                "member": owners[key].client_id.removesuffix("@") if key in owners else None,
+            }
+
+
+PAGE = ConsolePage(
+    "/programs",
+    "Programs",
+    [
+        get("/programs", show_list),
+        get("/programs/show", show_program),
+        get("/programs/table", show_table),
+        get("/projections/show", show_projection),
+    ],
+)

@@ -1,0 +1,108 @@
+"""What a running projection reports about itself: `GET /status`, `/health` and `/metrics`."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Iterator, Sequence
+
+from msgspec import structs
+
+from moldau.client.pipeline.model import NodeState, PipelineError, RecordPosition
+from moldau.client.pipeline.rates import RateTracker
+from moldau.client.pipeline.reports import STATUS_PATH, ProjectionReport
+from moldau.core.base.errors import MoldauError
+from moldau.core.base.prometheus import Gauges, Sample
+from moldau.eventstore.store import Store
+from moldau.security.acl import AclOperation
+from moldau.worker.access import any_user, anyone, metrics_route, require_topics
+from moldau.worker.failures import LastFailure, readable_errors, reported_error
+from moldau.worker.rest import RestError, RestRequest, RestRoute, route
+
+_END_EVERY_S = 1.0
+
+
+class ProjectionStatus:
+    """The event loop writes it; the HTTP listener's threads read it."""
+
+    def __init__(self, name: str, topic: str, tables: Sequence[str]) -> None:
+        self._described = ProjectionReport(name, topic=topic, tables=list(tables))
+        self._position: Sequence[int] = ()
+        self._end: Sequence[int] = ()
+        self._events = 0
+        self._rate: float | None = None
+        self._retried: PipelineError | None = None
+        self.last_failure = LastFailure(0, ProjectionReport)  # replaced once the port is known
+
+    def committed(self, position: Sequence[int], events: int = 0) -> None:
+        """The checkpoint was read, or was advanced with `events`."""
+        self._position, self._retried = position, None
+        self._events += events
+
+    def retrying(self, error: Exception) -> None:
+        self._retried = reported_error(str(error))
+
+    async def follow_end(self, store: Store) -> None:
+        """Keep lag and rate current until cancelled. The projection itself learns the end only as fast as it reads."""
+        rates = RateTracker()
+        while True:
+            try:
+                self._end = (await store.end()).offsets
+            except MoldauError:
+                self._end = ()
+            self._rate = rates.rate("events", self._events, time.monotonic())
+            await asyncio.sleep(_END_EVERY_S)
+
+    def report(self) -> ProjectionReport:
+        position, end, retried = self._position, self._end, self._retried
+        is_known = bool(position) and len(position) == len(end)
+        return structs.replace(
+            self._described,
+            state=NodeState.FAILED if retried else NodeState.RUNNING if position else NodeState.STARTING,
+            position=list(position),
+            lag=sum(max(0, last - at) for at, last in zip(position, end, strict=True)) if is_known else None,
+            rate=self._rate,
+            events=self._events,
+            errors=[retried] if retried else [],
+        )
+
+    def routes(self) -> list[RestRoute]:
+        def status(request: RestRequest) -> ProjectionReport:
+            require_topics(request, AclOperation.DESCRIBE, [self._described.topic])
+            report = self.last_failure.added_to(self.report(), self._is_past)
+            return structs.replace(report, errors=readable_errors(report.errors, [report.topic], request.caller))
+
+        def health(_request: RestRequest) -> dict[str, str]:
+            if self.report().state is not NodeState.RUNNING:
+                raise RestError(503, f"the projection is not running; {STATUS_PATH} says why")
+            return {"status": "healthy"}
+
+        return [
+            route("GET", STATUS_PATH, status, any_user),
+            route("GET", "/health", health, anyone),
+            metrics_route(self._metrics()),
+        ]
+
+    def _is_past(self, record: RecordPosition | None) -> bool:
+        position = self._position
+        if record is None or record.partition >= len(position):
+            return bool(position)
+        # Without lag the record is gone: the topic was recreated.
+        return position[record.partition] > record.offset or self.report().lag == 0
+
+    def _metrics(self) -> Gauges:
+        def of(read: Callable[[ProjectionReport], int | None]) -> Callable[[], Iterator[Sample]]:
+            def samples() -> Iterator[Sample]:
+                if (value := read(self.report())) is not None:
+                    yield Sample({"projection": self._described.name, "topic": self._described.topic}, value)
+
+            return samples
+
+        metrics = Gauges()
+        for name, text, read in (
+            ("events", "Events that were read and committed since the process began.", lambda report: report.events),
+            ("lag", "Offsets between the checkpoint and the end of the topic.", lambda report: report.lag),
+            ("running", "1 while the projection runs.", lambda report: int(report.state is NodeState.RUNNING)),
+        ):
+            metrics.add(f"moldau_projection_{name}", text, of(read))
+        return metrics

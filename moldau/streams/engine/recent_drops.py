@@ -1,0 +1,44 @@
+"""The positions of the last few records that were dropped for each reason, as examples for the counters."""
+
+from __future__ import annotations
+
+from moldau.client.pipeline.model import PipelineError, RecordPosition
+from moldau.worker.failures import RECENT_MAX, printable
+
+_Drop = tuple[str, int, int | None]  # topic, partition and offset; a table's result has no offset
+
+_EXPLANATIONS = {
+    "null-value": "the value is null",
+    "null-key": "the key, or the field to group or join by, is null",
+    "unmatched": "the joined table has no row for its key",
+    "late": "its window had closed",
+    "expired": "its window can no longer be corrected",
+    "future": "its timestamp is too far ahead of the clock",
+    "broken": "it cannot be decoded, processed or written",
+}
+
+
+class RecentDrops:
+    """One thread adds; others may call `errors`. A record that is processed again is listed once."""
+
+    def __init__(self) -> None:
+        self._drops: dict[str, dict[_Drop, tuple[int, str]]] = {}
+
+    def add(self, reason: str, drop: _Drop, now_ms: int, message: str = "") -> None:
+        drops = self._drops.setdefault(reason, {})
+        drops[drop] = now_ms, message
+        if len(drops) > RECENT_MAX:
+            del drops[next(iter(drops))]
+
+    def errors(self) -> list[PipelineError]:
+        """By reason, the newest first."""
+        return [
+            PipelineError(
+                printable(message or _EXPLANATIONS[reason]),
+                now_ms,
+                None if offset is None else RecordPosition(topic, partition, offset),
+                reason=reason,
+            )
+            for reason, drops in self._drops.copy().items()
+            for (topic, partition, offset), (now_ms, message) in reversed(drops.copy().items())
+        ]

@@ -1,0 +1,114 @@
+"""`GET /status` of a stream program: its topology, its counters, and its recent dropped and failed records."""
+
+from __future__ import annotations
+
+from msgspec import structs
+
+from moldau.client.pipeline.model import NodeState, RecordPosition
+from moldau.client.pipeline.reports import STATUS_PATH, ProgramReport, TableReport, TopologyStep
+from moldau.streams.dsl.plan import ExecutionPlan, TablePlan
+from moldau.streams.dsl.topology import (
+    REDUCED,
+    AggregationNode,
+    FilterNode,
+    JoinNode,
+    SinkNode,
+    SourceNode,
+    Step,
+    steps,
+)
+from moldau.streams.runtime.worker import StreamWorker
+from moldau.worker.access import any_user, require_group
+from moldau.worker.failures import LastFailure, readable_errors
+from moldau.worker.rest import RestRequest, RestRoute, route
+
+
+class ProgramStatus:
+    """Reads the worker's counters from another thread. `last_failure` is replaced once the port is known."""
+
+    def __init__(self, plan: ExecutionPlan, worker: StreamWorker) -> None:
+        self._worker = worker
+        self._described = described(plan)
+        self.last_failure = LastFailure(0, ProgramReport)
+
+    def route(self) -> RestRoute:
+        def respond(request: RestRequest) -> ProgramReport:
+            require_group(request, self._described.name)
+            report = self.last_failure.added_to(self.report(), self._is_past)
+            return structs.replace(report, errors=readable_errors(report.errors, report.source_topics, request.caller))
+
+        return route("GET", STATUS_PATH, respond, any_user)
+
+    def report(self) -> ProgramReport:
+        worker, session = self._worker, self._worker.session
+        errors = [*filter(None, [worker.retried_error]), *worker.recent_drops.errors()]
+        if session is None:
+            return structs.replace(self._described, errors=errors)
+        waiting = NodeState.REBALANCING if session.has_run and worker.retried_error is None else NodeState.STARTING
+        return structs.replace(
+            self._described,
+            state=NodeState.RUNNING if session.is_running and worker.retried_error is None else waiting,
+            records_in=dict(session.fed),
+            records_out=dict(session.written),
+            dropped={reason: count for reason, count in session.dropped.items() if count},
+            errors=errors,
+        )
+
+    def _is_past(self, record: RecordPosition | None) -> bool:
+        session = self._worker.session
+        if session is None or not session.has_run or not session.is_running:
+            return False
+        return record is None or session.is_past((record.topic, record.partition), record.offset)
+
+
+def described(plan: ExecutionPlan) -> ProgramReport:
+    """The part of the report that follows from the program's code."""
+    found: list[TopologyStep] = []
+    path: list[int] = []  # the indexes of the current step's ancestors
+    roots = [root for roots in plan.sources.values() for root in roots]
+    for depth, step in steps(roots):
+        del path[depth:]
+        found.append(structs.replace(_step(plan, step), parent=path[-1] if path else None))
+        path.append(len(found) - 1)
+    return ProgramReport(
+        plan.app,
+        steps=found,
+        tables=[_table(plan, table) for table in plan.tables.values()],
+        inputs=plan.inputs,
+        lookups=list(dict.fromkeys(join.table for join in plan.joins.values())),
+        outputs=list(dict.fromkeys(step.topic for step in found if step.kind == "sink")),
+        dead_letters=list(dict.fromkeys(filter(None, (plan.stream_of(root).dead_letters for root in roots)))),
+        internal_topics=plan.internal_topics,
+    )
+
+
+def _step(plan: ExecutionPlan, step: Step) -> TopologyStep:
+    what, text = step.what, str(step.what)
+    if isinstance(what, SourceNode | SinkNode):
+        return TopologyStep("source" if isinstance(what, SourceNode) else "sink", text, topic=what.topic)
+    if isinstance(what, AggregationNode):
+        table = plan.tables[what.name]
+        internal = [topic for topic in (table.repartition, table.changelog) if topic]
+        return TopologyStep("aggregate", text, table=what.name, internal_topics=internal)
+    if isinstance(what, JoinNode):
+        join = plan.joins[what.name]
+        internal = [topic for topic in (join.repartition, join.table if join.copied else "") if topic]
+        return TopologyStep("join", text, topic=what.table.topic, internal_topics=internal)
+    return TopologyStep("filter" if isinstance(what, FilterNode) else "map", text)
+
+
+def _table(plan: ExecutionPlan, table: TablePlan) -> TableReport:
+    what, group = table.what, table.what.group
+    results = {name: each.result(what.of.schema) for name, each in what.aggregates.items() if name != REDUCED}
+    time_field = plan.stream_of(table.root).timestamp
+    times = [
+        name for name, each in what.aggregates.items() if each.kind in ("min", "max") and repr(each.of) == time_field
+    ]
+    return TableReport(
+        what.name,
+        table.changelog,
+        {name: kind.value for name, kind in {**group.kinds, **results}.items()},
+        list(group.kinds),
+        times,
+        None if group.window is None else group.window.size_ms,
+    )
