@@ -157,7 +157,7 @@ def test_records_are_written_resent_and_deleted(served: Served, user: Visitor) -
     form = page.locator("main form.panel").last
     user.fill(form, value_form="base64", value="?")
     user.press(form.get_by_role("button", name="Produce the record"))
-    expect(page.get_by_role("alert")).to_contain_text("The value is not base64")
+    expect(page.get_by_role("alert")).to_contain_text("The value is not valid as base64")
     user.tab.errors.clear()  # the browser notes the status 400
     user.fill(form, key_form="text", key="k", value_form="text", value=EVIL, headers="h: 1")
     user.press(form.get_by_role("button", name="Produce the record"))

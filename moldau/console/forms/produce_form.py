@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from base64 import b64decode, b64encode
+from base64 import b64encode
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
@@ -11,6 +11,8 @@ from typing import Any, NamedTuple
 from moldau.client.config import Connection
 from moldau.client.errors import Unreachable
 from moldau.console.errors import PageError
+from moldau.serialization.errors import InvalidData
+from moldau.serialization.formats import FORMATS
 
 TEXT, BASE64, NONE, SCHEMA = "text", "base64", "none", "schema"
 BYTES_MAX = 100_000_000  # the broker enforces the topic's much lower limit
@@ -20,11 +22,12 @@ Headers = Sequence[tuple[str, bytes | None]]
 
 
 class RecordField(NamedTuple):
-    """A key or value in a form. `schema`: a subject or an id, where `form` is SCHEMA."""
+    """A key or value in a form. `form` is a format's name, NONE, or SCHEMA with a subject or an id in `schema`."""
 
     form: str
     text: str
     schema: str = ""
+    note: str = ""  # shown below the text
 
 
 class ProducedAt(NamedTuple):
@@ -80,12 +83,14 @@ def from_field(name: str, form: str, text: str) -> bytes | None:
     """The bytes of a form field. Raises PageError."""
     if form == NONE:
         return None
-    if form == BASE64:
-        try:
-            return b64decode("".join(text.split()), validate=True)
-        except ValueError:
-            raise PageError(f"The {name} is not base64.") from None
-    return text.replace("\r\n", "\n").encode()
+    chosen = FORMATS.get(form)
+    if chosen is None or chosen.schema_type:
+        raise PageError(f"The {name} cannot be written as {form[:40]!r}.")
+    text = "".join(text.split()) if form == BASE64 else text.replace("\r\n", "\n")
+    try:
+        return chosen.from_text(text.encode())
+    except InvalidData as error:
+        raise PageError(f"The {name} is {error}.") from None
 
 
 def headers_text(headers: Headers) -> str:

@@ -1,27 +1,33 @@
-"""Serializes JSON from a form with a registry schema, in Confluent's wire format."""
+"""Serializes JSON from a form with a registry schema, in Confluent's wire format, and makes examples for that form."""
 
 from __future__ import annotations
 
 import msgspec
 
 from moldau.console.errors import PageError
+from moldau.serialization import wire_format
 from moldau.serialization.registry_client import RegistryClient
 from moldau.serialization.schema_decoder import fetch_references
-from moldau.serialization.schemas import exact_json, parse
-from moldau.serialization.wire_format import BY_ID
+from moldau.serialization.schemas import ParsedSchema, exact_json, parse
 
 
 def encode(client: RegistryClient, schema: str, text: str) -> bytes:
     """`schema`: an id, or a subject whose latest version is used.
 
-    Raises PageError, SchemaError and what the client raises.
+    Raises PageError, SchemaError, InvalidData and what the client raises.
     """
+    return wire_format.from_text(*_fetched(client, schema), text.replace("\r\n", "\n").encode())
+
+
+def example(client: RegistryClient, schema: str, now_ms: int) -> str:
+    """Indented JSON that `encode` accepts. Raises PageError, SchemaError and what the client raises."""
+    _, parsed = _fetched(client, schema)
+    return msgspec.json.format(exact_json.dumps(parsed.example(now_ms)), indent=2).decode()
+
+
+def _fetched(client: RegistryClient, schema: str) -> tuple[int, ParsedSchema]:
     if not schema:
         raise PageError("Enter a subject, such as orders-value, or a schema id.")
-    found = client.schema(int(schema)) if schema.isascii() and schema.isdigit() else client.version(schema)
-    try:
-        value = exact_json.loads(text)
-    except (msgspec.DecodeError, RecursionError) as error:
-        raise PageError(f"A schema needs JSON: {error}.") from None
-    parsed = parse(found.kind, found.text, fetch_references(client, found), strict=False)
-    return bytes([BY_ID]) + found.id.to_bytes(4, "big") + parsed.encode(value)
+    is_id = schema.isascii() and schema.isdigit() and len(schema) < 20
+    found = client.schema(int(schema)) if is_id else client.version(schema)
+    return found.id, parse(found.kind, found.text, fetch_references(client, found), strict=False)

@@ -1,55 +1,62 @@
-"""A topic's messages tab: search and live tail, single records, downloads and exports."""
+"""A topic's messages tab: search, live tail and exports."""
 
 from __future__ import annotations
 
 import csv
 import io
-import json
 import re
 from base64 import b64encode
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from typing import Any
 
 import msgspec
 from starlette.concurrency import run_in_threadpool
-from starlette.responses import Response, StreamingResponse
+from starlette.responses import RedirectResponse, Response, StreamingResponse
 
 from moldau.console.errors import PageError, describe_error
 from moldau.console.page import ConsolePage, PageContext, get
 from moldau.console.pages.topic import find, topic_page
 from moldau.console.records import record_search
-from moldau.console.records.display import DisplayContent, DisplayRecord, as_object, pretty
-from moldau.console.records.record_query import LIMIT_MAX, bulk_reader, int_field, parse_search, read_record, search
+from moldau.console.records.display import DisplayContent, DisplayRecord, as_object
+from moldau.console.records.field_paths import RecordPath, SeenFields, with_condition
+from moldau.console.records.record_query import LIMIT_MAX, bulk_reader, parse_search, search
 from moldau.console.records.record_search import SearchEnd, SearchProgress, SearchRequest, SearchRows
+from moldau.console.records.record_view import RecordView, cell_of, format_titles, parse_view
 from moldau.console.rendering.filters import plain
+from moldau.console.rendering.record_rows import row_of
 from moldau.serialization.schemas import exact_json
 
 EXPORT_MAX = 100_000
 EXPORT_S = 300.0
-VALUE_SHOWN = 400  # characters in the list
-MASKED = "Some of this record is masked: it cannot be sent again from here."
+CSV_COLUMNS = ("partition", "offset", "timestamp", "key", "value", "headers", "key_base64", "value_base64")
 FORMULA = ("=", "+", "-", "@", "\t", "\r")  # spreadsheets treat these prefixes as a formula
 # Control characters that a terminal would execute, and halves of surrogate pairs, which UTF-8 cannot hold.
 UNSAFE = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\ud800-\udfff]")
 
 
 def show(context: PageContext) -> Response:
-    """The page without records: the browser loads them from the stream."""
+    """The page without records: the browser loads them from the stream. `and` adds a condition to the filter."""
     topic, _, _, _ = find(context)
-    problem = ""
+    query = {name: context.query.get(name, "") for name in ("from", "at", "partition", "limit", "q", "filter")}
+    view, problem = RecordView(), ""
     try:
+        view = parse_view(context.lists)
         parse_search(topic.name, context.query)
     except PageError as error:
         problem = str(error)
-    query = {name: context.query.get(name, "") for name in ("from", "at", "partition", "limit", "q", "filter")}
+    if context.query.get("and") and not problem:
+        query["filter"] = with_condition(query["filter"], context.query["and"])
+        return RedirectResponse(context.url("topics", topic.name, **query, **view.query), 303)
     return topic_page(
         context,
         "topic_messages.html",
         "messages",
         topic=topic,
         asked=query,
+        view=view,
+        formats=format_titles(with_schemas=bool(context.registry)),
         problem=problem,
-        masked=bool(context.site.options.masking.of(topic.name)),
+        mask=context.site.options.masking.of(topic.name),
         limit_max=LIMIT_MAX,
         export_max=EXPORT_MAX,
     )
@@ -58,20 +65,26 @@ def show(context: PageContext) -> Response:
 def stream(context: PageContext) -> Response:
     """Server-sent events of a search or live tail, until it ends or the browser disconnects."""
     asked = parse_search(context.params["topic"], context.query)
-    events = _events(context, asked)
+    events = _events(context, asked, parse_view(context.lists))
     return StreamingResponse(_in_thread(events), media_type="text/event-stream")
 
 
-def _events(context: PageContext, asked: SearchRequest) -> Iterator[str]:
+def _events(context: PageContext, asked: SearchRequest, view: RecordView) -> Iterator[str]:
     with context.login.stream() as room:
         if not room:
             yield _event("end", {"reason": "Too many searches are open: close another tab.", "complete": False})
             return
+        seen = SeenFields()
         try:
             with bulk_reader(context, live=asked.start == record_search.LIVE) as reader:
                 for each in search(context, asked, reader).run():
                     if isinstance(each, SearchRows):
-                        yield _event("rows", context.site.render("message_rows.html", context=context, **_rows(each)))
+                        rows = [row_of(record, view.columns) for record in each.rows]
+                        yield _event(
+                            "rows", context.site.render("message_rows.html", context=context, rows=rows, view=view)
+                        )
+                        if fields := seen.new_in(each.rows):
+                            yield _event("fields", [(path.expression, path.title) for path in fields])
                     elif isinstance(each, SearchProgress | SearchEnd):
                         yield _event("end" if isinstance(each, SearchEnd) else "progress", each._asdict())
         except Exception as error:
@@ -81,12 +94,9 @@ def _events(context: PageContext, asked: SearchRequest) -> Iterator[str]:
             yield _event("end", {"reason": known[1], "complete": False})
 
 
-def _rows(found: SearchRows) -> dict[str, Any]:
-    return {"rows": found.rows, "cut": VALUE_SHOWN}
-
-
 def _event(name: str, data: Any) -> str:
-    text = data if isinstance(data, str) else msgspec.json.encode(data).decode()
+    """`data` is markup, or a value that is sent as JSON with nothing in it that looks like markup."""
+    text = data if isinstance(data, str) else msgspec.json.encode(data).decode().replace("<", "\\u003c")
     lines = "".join(f"data: {line}\n" for line in text.splitlines()) or "data:\n"
     return f"event: {name}\n{lines}\n"
 
@@ -107,54 +117,6 @@ async def _in_thread(items: Iterator[str], *first: str) -> AsyncIterator[str]:
         close()
 
 
-def record(context: PageContext) -> Response:
-    topic, _, _, _ = find(context)
-    partition, offset = (
-        int_field(context.query, "partition", 0, 1 << 31),
-        int_field(context.query, "offset", 0, 1 << 63),
-    )
-    found = read_record(context, topic.name, partition, offset)
-    most = context.site.options.shown_characters_max
-    return topic_page(
-        context,
-        "topic_record.html",
-        "messages",
-        topic=topic,
-        record=found,
-        MASKED=MASKED,
-        parts=[_part("key", found.key, most), _part("value", found.value, most)],
-    )
-
-
-def _part(name: str, content: DisplayContent, most: int) -> dict[str, Any]:
-    """`copied` is JSON, because HTML changes line ends and control characters; empty where the text is too large."""
-    text = pretty(content)
-    if len(text) > most:
-        text = content.text  # it may fit without indentation
-    copied = json.dumps(content.text) if len(text) <= most else ""
-    return {"name": name, "content": content, "text": text[:most], "length": len(text), "copied": copied}
-
-
-def download(context: PageContext) -> Response:
-    """The bytes of one key or value; of a masked one, the text that the page shows."""
-    topic, part = context.params["topic"], context.query.get("part", "value")
-    if part not in ("key", "value"):
-        raise PageError("part must be key or value")
-    partition, offset = (
-        int_field(context.query, "partition", 0, 1 << 31),
-        int_field(context.query, "offset", 0, 1 << 63),
-    )
-    found = read_record(context, topic, partition, offset)
-    content = found.key if part == "key" else found.value
-    if content.kind == "null":
-        raise PageError(f"The {part} of this record is null.", 404)
-    return Response(
-        content.text.encode(errors="backslashreplace") if content.raw is None else content.raw,
-        media_type="application/octet-stream",
-        headers={"content-disposition": f'attachment; filename="{topic}-{partition}-{offset}.{part}"'},
-    )
-
-
 def export(context: PageContext) -> Response:
     """The records that a search finds, as a file."""
     topic, form = context.params["topic"], context.query.get("format", "ndjson")
@@ -166,7 +128,8 @@ def export(context: PageContext) -> Response:
     asked = SearchRequest(
         **{**{name: getattr(asked, name) for name in SearchRequest.__slots__}, "seconds_max": EXPORT_S}
     )
-    lines = _csv(_found(context, asked)) if form == "csv" else _ndjson(_found(context, asked), raw=form == "raw")
+    found, columns = _found(context, asked), parse_view(context.lists).columns
+    lines = _csv(found, columns) if form == "csv" else _ndjson(found, raw=form == "raw")
     first = next(lines, "")  # so that a missing topic or a denial gives an error page, not a file
     suffix = "csv" if form == "csv" else "ndjson"
     kind = "text/csv; charset=utf-8" if form == "csv" else "application/x-ndjson"
@@ -190,18 +153,25 @@ def _ndjson(found: Iterator[list[DisplayRecord]], *, raw: bool) -> Iterator[str]
         yield "".join(f"{exact_json.dumps(as_object(each, raw=raw)).decode()}\n" for each in rows)
 
 
-def _csv(found: Iterator[list[DisplayRecord]]) -> Iterator[str]:
-    head = "partition,offset,timestamp,key,value,headers,key_base64,value_base64\r\n"
+def _csv(found: Iterator[list[DisplayRecord]], columns: Sequence[RecordPath]) -> Iterator[str]:
+    """Fields are named by their full paths, which differ from the names of the other columns."""
+    columns = [column for column in columns if column.steps]
+    head = [[*CSV_COLUMNS, *(column.expression for column in columns)]]
     for rows in found:
-        text = io.StringIO(head)
-        text.seek(0, io.SEEK_END)
-        head = ""
+        text = io.StringIO()
         writer = csv.writer(text)
+        writer.writerows(head)
+        head = []
         for each in rows:
             cells = as_cell(each.key.text), as_cell(each.value.text)
             exact = _exact(each.key, cells[0]), _exact(each.value, cells[1])
-            writer.writerow([each.partition, each.offset, each.timestamp, *cells, _headers_cell(each), *exact])
+            fields = [_field_cell(*cell_of(column, each)) for column in columns]
+            writer.writerow([each.partition, each.offset, each.timestamp, *cells, _headers_cell(each), *exact, *fields])
         yield text.getvalue()
+
+
+def _field_cell(value: Any, text: str) -> str:
+    return text if isinstance(value, int | float) else as_cell(text)  # a negative number is no formula
 
 
 def _exact(content: DisplayContent, cell: str) -> str:
@@ -236,8 +206,6 @@ PAGE = ConsolePage(
     [
         get("/topics/{topic}", show),
         get("/topics/{topic}/stream", stream),
-        get("/topics/{topic}/record", record),
-        get("/topics/{topic}/download", download),
         get("/topics/{topic}/export", export),
     ],
 )

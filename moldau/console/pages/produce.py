@@ -2,49 +2,61 @@
 
 from __future__ import annotations
 
+import time
 from contextlib import suppress
 
-from starlette.responses import Response
+from starlette.responses import JSONResponse, Response
 
 from moldau.client.admin.metadata import describe_topic
 from moldau.client.model import TopicDescription
 from moldau.console.errors import PageError, describe_error
 from moldau.console.forms import produce_form
 from moldau.console.forms.produce_form import RecordField
-from moldau.console.forms.schema_encoding import encode
+from moldau.console.forms.schema_encoding import encode, example
 from moldau.console.page import ConsolePage, PageContext, get, post
-from moldau.console.pages.messages import MASKED
+from moldau.console.pages.record import MASKED
 from moldau.console.pages.schemas import subjects
 from moldau.console.pages.topic import find, topic_page
-from moldau.console.records.display import DisplayContent, DisplayRecord, pretty
-from moldau.console.records.record_query import int_field, read_record
+from moldau.console.records.display import BINARY_FORMATS, DisplayContent, DisplayRecord, pretty
+from moldau.console.records.record_lookup import read_record, requested_place
+from moldau.console.records.record_query import int_field
+from moldau.console.records.record_view import format_titles
+from moldau.console.records.subject_names import topic_of
 from moldau.console.services import registry
 from moldau.core.base.errors import MoldauError
 from moldau.serialization.schemas import exact_json
 from moldau.serialization.schemas.errors import SchemaError
 from moldau.serialization.wire_format import frame
 
-FORMS = (
-    (produce_form.TEXT, "Text or JSON"),
-    (produce_form.SCHEMA, "JSON, written with a schema"),
-    (produce_form.BASE64, "Bytes as Base64"),
-    (produce_form.NONE, "None (null)"),
-)
+SUGGESTED_MAX = 500
+EXAMPLE = "This is an example made from the schema. Edit it before you produce it."
 
 
 def show(context: PageContext) -> Response:
-    """The form: empty, or filled with the record that the query selects."""
+    """The form, filled with the record that the query selects, or with an example of the topic's schemas."""
     topic, _, _, _ = find(context)
-    key, value, headers = RecordField(produce_form.NONE, ""), RecordField(produce_form.TEXT, ""), ""
     if "offset" in context.query:
         record = _given(context, topic.name)
-        key, value = _field(record.key), _field(record.value)
         headers = produce_form.headers_text([(name, _bytes(content)) for name, content in record.headers])
-    elif context.registry:
-        key, value = (
-            _usual(context, f"{topic.name}-{part}", usual) for part, usual in (("key", key), ("value", value))
-        )
-    return _form(context, topic, key, value, headers)
+        return _form(context, topic, _field(record.key), _field(record.value), headers)
+    key = _usual(context, topic.name, "key", RecordField(produce_form.NONE, ""))
+    value = _usual(context, topic.name, "value", RecordField(produce_form.TEXT, ""))
+    return _form(context, topic, key, value, "")
+
+
+def show_example(context: PageContext) -> Response:
+    """An example of the schema that the query names, or why there is none, for the form's script."""
+    text, note = _example(context, context.query.get("schema", ""))
+    return JSONResponse({"text": text, "note": note})
+
+
+def _example(context: PageContext, schema: str) -> tuple[str, str]:
+    """The text, and a note on it."""
+    try:
+        with registry(context) as client:
+            return example(client, schema, time.time_ns() // 1_000_000), EXAMPLE
+    except (MoldauError, PageError, SchemaError) as error:
+        return "", f"There is no example: {error}"
 
 
 def _form(
@@ -66,7 +78,12 @@ def _form(
         value=value,
         headers=headers,
         partition=context.form.get("partition", ""),
-        forms=[each for each in FORMS if context.registry or each[0] != produce_form.SCHEMA],
+        forms={
+            **({produce_form.SCHEMA: "Avro, Protobuf or JSON Schema"} if context.registry else {}),
+            **format_titles(with_schemas=False),
+            produce_form.NONE: "None (null)",
+        },
+        subjects=_subjects(context, topic.name),
         status=status,
         problem=problem,
     )
@@ -79,22 +96,33 @@ def _field(content: DisplayContent) -> RecordField:
     if framed is not None and content.schema.isdigit() and framed.schema == int(content.schema) and not content.problem:
         text = pretty(content) if content.structured else exact_json.dumps(content.value).decode()
         return RecordField(produce_form.SCHEMA, text, content.schema)
+    if content.kind in BINARY_FORMATS or content.kind == "hex":
+        with suppress(PageError):  # such as MessagePack with binary data, which JSON cannot express
+            if produce_form.from_field("", content.kind, pretty(content)) == content.raw:
+                return RecordField(content.kind, pretty(content))
     return produce_form.as_field(_bytes(content))
 
 
-def _usual(context: PageContext, subject: str, usual: RecordField) -> RecordField:
-    """Preselect the topic's subject if the registry has it."""
-    with suppress(MoldauError):
-        if subject in subjects(context).value.subjects:
-            return RecordField(produce_form.SCHEMA, "", subject)
+def _usual(context: PageContext, topic: str, part: str, usual: RecordField) -> RecordField:
+    """Preselect the subject that the query names, or else the topic's own if the registry has it."""
+    given = context.query.get(f"{part}_schema", "")
+    subject = given or f"{topic}-{part}"
+    if given or subject in _subjects(context, topic):
+        text, note = _example(context, subject)
+        return RecordField(produce_form.SCHEMA, text, subject, note)
     return usual._replace(schema=subject)
 
 
+def _subjects(context: PageContext, topic: str) -> list[str]:
+    """Subjects to suggest, the topic's own first."""
+    with suppress(MoldauError, PageError):
+        names = subjects(context).value.subjects if context.registry else []
+        return sorted(names, key=lambda name: not (named := topic_of(name)) or named.topic != topic)[:SUGGESTED_MAX]
+    return []
+
+
 def _given(context: PageContext, topic: str) -> DisplayRecord:
-    fields = {**context.query, **context.form}
-    record = read_record(
-        context, topic, int_field(fields, "partition", 0, 1 << 31), int_field(fields, "offset", 0, 1 << 63)
-    )
+    record = read_record(context, topic, *requested_place(context)).record
     if record.masked:
         raise PageError(MASKED, 403)
     return record
@@ -132,7 +160,11 @@ def produce(context: PageContext) -> Response:
         if known is None or known[0] == 401:
             raise
         return _form(context, topic, key, value, headers, status=known[0], problem=known[1])
-    return _done(context, topic.name, sent)
+    # A binary format cannot be detected, so the record's page is told.
+    formats = {
+        f"{name}_format": each.form for name, each in (("key", key), ("value", value)) if each.form in BINARY_FORMATS
+    }
+    return _done(context, topic.name, sent, **formats)
 
 
 def _data(context: PageContext, name: str, field: RecordField) -> bytes | None:
@@ -153,10 +185,10 @@ def resend(context: PageContext) -> Response:
     return _done(context, topic, sent)
 
 
-def _done(context: PageContext, topic: str, sent: produce_form.ProducedAt) -> Response:
+def _done(context: PageContext, topic: str, sent: produce_form.ProducedAt, **formats: str) -> Response:
     return context.done(
         f"The record was written to {topic}, partition {sent.partition}, offset {sent.offset}.",
-        context.url("topics", topic, "record", partition=str(sent.partition), offset=str(sent.offset)),
+        context.url("topics", topic, "record", partition=str(sent.partition), offset=str(sent.offset), **formats),
     )
 
 
@@ -165,6 +197,7 @@ PAGE = ConsolePage(
     "",
     [
         get("/topics/{topic}/produce", show),
+        get("/schemas/example", show_example),
         post("/topics/{topic}/produce", produce),
         post("/topics/{topic}/resend", resend),
     ],

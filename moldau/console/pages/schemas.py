@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from starlette.responses import Response
 
 from moldau.client.config import Connection
+from moldau.client.model import TopicDescription
 from moldau.console.auth.cache import CachedValue
 from moldau.console.errors import PageError
 from moldau.console.page import ConsolePage, PageContext, get, post
+from moldau.console.pages.topics import load_topics
+from moldau.console.records.subject_names import topic_of
 from moldau.console.rendering.diffs import differences, pretty
 from moldau.console.rendering.tables import paginate
 from moldau.console.services import registry
+from moldau.core.base.errors import MoldauError
+from moldau.serialization.compatibility import INCOMPATIBLE, explain_rejection
 from moldau.serialization.registry_client import RegisteredSchema, RegistryClient, RegistryRejected, SchemaReference
 
 USES_MAX = 50
@@ -55,7 +60,8 @@ def show(context: PageContext) -> Response:
         )
     found, age_s, problem = subjects(context)
     q = context.query.get("q", "")
-    rows = [{"name": name} for name in found.subjects if q.lower() in name.lower()]
+    topics = _topics(context)
+    rows = [{"name": name, **_topic_link(name, topics)} for name in found.subjects if q.lower() in name.lower()]
     return context.page(
         "schemas.html",
         age_s=age_s,
@@ -66,6 +72,21 @@ def show(context: PageContext) -> Response:
         levels=LEVELS,
         level=found.level,
     )
+
+
+def _topics(context: PageContext) -> Mapping[str, TopicDescription]:
+    """The topics that the user may see; none while the brokers are down, because schemas do not need them."""
+    try:
+        return context.login.cached_with_brokers("topics", load_topics).value.topics
+    except MoldauError:
+        return {}
+
+
+def _topic_link(subject: str, topics: Mapping[str, TopicDescription]) -> dict[str, Any]:
+    """The topic that a subject is named after, if it exists, and whether the subject is for its keys or values."""
+    named = topic_of(subject)
+    is_key = named is not None and named.part == "key"
+    return {"topic": topics.get(named.topic) if named else None, "part": "key" if is_key else "value"}
 
 
 def show_one(context: PageContext) -> Response:
@@ -95,6 +116,8 @@ def _subject(context: PageContext, client: RegistryClient, subject: str, **more:
         "draft": pretty(schema.text),
         "references": references_text(schema),
         "verdict": None,
+        "is_invalid": False,
+        **_topic_link(subject, _topics(context)),
     }
     return context.page("schema.html", **{**values, **more})
 
@@ -133,6 +156,7 @@ def _given(context: PageContext) -> tuple[str, str, str, list[SchemaReference]]:
 def register(context: PageContext) -> Response:
     """Check or register a schema, depending on the button."""
     subject, text, kind, references = _given(context)
+    is_invalid = False
     with registry(context) as client:
         try:
             if context.form.get("action") == "check":
@@ -144,9 +168,11 @@ def register(context: PageContext) -> Response:
         except RegistryRejected as refused:
             if not _is_known(client, subject):
                 raise
-            verdict = [str(refused)]
+            verdict, is_invalid = [str(refused)], refused.status != INCOMPATIBLE
+        if not is_invalid:
+            verdict = explain_rejection(client, verdict, subject, text, kind, references)
         given = context.form.get("references", "")
-        return _subject(context, client, subject, draft=text, references=given, verdict=verdict)
+        return _subject(context, client, subject, draft=text, references=given, verdict=verdict, is_invalid=is_invalid)
 
 
 def _is_known(client: RegistryClient, subject: str) -> bool:

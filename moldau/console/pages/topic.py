@@ -31,6 +31,7 @@ def find(context: PageContext) -> tuple[TopicDescription, TopicListing, float, s
 TABS = (
     ("messages", "Messages", "", "READ"),
     ("produce", "Produce", "produce", "WRITE"),
+    ("schemas", "Schemas", "schemas", "DESCRIBE"),
     ("partitions", "Partitions", "partitions", "DESCRIBE"),
     ("consumers", "Consumers", "consumers", "DESCRIBE"),
     ("settings", "Settings", "settings", "DESCRIBE_CONFIGS"),
@@ -42,7 +43,7 @@ def topic_page(context: PageContext, template: str, tab: str, *, topic: TopicDes
     tabs = [
         (key, title, context.url("topics", topic.name, *filter(None, [path])))
         for key, title, path, needed in TABS
-        if needed in topic.may or key == tab
+        if (needed in topic.may and (context.registry or key != "schemas")) or key == tab
     ]
     found, sum_age_s, _ = context.login.cached_with_brokers("topics", load_topics)
     return context.page(

@@ -9,6 +9,8 @@ import msgspec
 
 from moldau.console.records.masking import FieldMask, TopicMask, mask_fields
 from moldau.core.protocol.batch import Record
+from moldau.serialization.errors import InvalidData
+from moldau.serialization.formats import FORMATS, DataFormat
 from moldau.serialization.schemas import exact_json
 from moldau.serialization.schemas.exact_json import OPAQUE_BYTES, UNKNOWN_FIELDS
 
@@ -21,13 +23,17 @@ NUMBERS_FROM = frozenset(b"{[0123456789-tfn")
 CONTROLS = bytes(set(range(0x20)) - set(b"\t\n\r"))
 CONTROLS_SHARE = 10  # data with more than one control character per this many bytes is binary
 UNDECODED = "Hidden: some fields of this topic are masked, and this cannot be decoded."
+_SCHEMA_FORMATS = {each.schema_type: each.name for each in FORMATS.values() if each.schema_type}
+_SPELLINGS = frozenset({"json", "text", "uuid", "bytes", "hex", "base64"})  # formats that show the bytes themselves
+BINARY_FORMATS = FORMATS.keys() - _SPELLINGS - set(_SCHEMA_FORMATS.values())
 _OPAQUE = (("**", OPAQUE_BYTES), ("**", UNKNOWN_FIELDS))  # undecoded data may contain a masked field
 
 
 class DisplayContent(NamedTuple):
-    """A key, value or header. `kind`: null, text, json, bytes, masked, or a schema's (avro, protobuf, json schema).
+    """A key, value or header. `kind`: null, masked, or the name of its format.
 
-    `value` is what filters see: a string or a JSON value. `raw` is None if anything is masked.
+    `value` is what filters see: a string or a JSON value. `raw` is None if anything is masked. `is_decoded`: the
+    value was read from a binary encoding or with a schema, so the text is not just a spelling of the bytes.
     """
 
     kind: str
@@ -36,6 +42,7 @@ class DisplayContent(NamedTuple):
     raw: bytes | None
     schema: str = ""
     problem: str = ""
+    is_decoded: bool = False
 
     @property
     def structured(self) -> bool:
@@ -84,9 +91,15 @@ NULL = DisplayContent("null", None, "", None)
 
 
 class DisplayDecoder:
-    """Decodes and masks the records of one topic."""
+    """Decodes and masks the records of one topic. An empty format is detected for each record.
 
-    def __init__(self, topic: str, mask: TopicMask, decode: Decode | None = None) -> None:
+    A key or value with masking rules ignores its format: read in another one, a masked field could lose its name.
+    """
+
+    def __init__(
+        self, topic: str, mask: TopicMask, decode: Decode | None = None, key_format: str = "", value_format: str = ""
+    ) -> None:
+        self._key_format, self._value_format = FORMATS.get(key_format), FORMATS.get(value_format)
         self._topic = topic
         self._mask = mask
         self._decode = decode
@@ -114,6 +127,9 @@ class DisplayDecoder:
         for part in parts:
             if part.whole:
                 return DisplayContent("masked", part.text, part.text, None)
+        chosen = self._key_format if is_key else self._value_format
+        if chosen is not None and not parts:
+            return self._with_schema(chosen, data, headers, is_key) if chosen.schema_type else _as_format(chosen, data)
         found = self._decoded(data, headers, is_key) or plain(data)
         if not parts:
             return found
@@ -135,7 +151,30 @@ class DisplayDecoder:
         value, kind, schema, problem = known
         if problem:
             return plain(data)._replace(schema=schema, problem=problem)
-        return DisplayContent(kind.lower() or "json", value, json_text(value), data, schema)
+        return DisplayContent(_SCHEMA_FORMATS.get(kind, "json"), value, json_text(value), data, schema, is_decoded=True)
+
+    def _with_schema(self, chosen: DataFormat, data: bytes, headers: Headers, is_key: bool) -> DisplayContent:
+        found = self._decoded(data, headers, is_key)
+        if found is None:
+            why = "the console has no schema registry" if self._decode is None else "it has no schema id"
+            return _as_bytes(data, f"not valid as {chosen.name}: {why}")
+        if found.kind == chosen.name and not found.problem:
+            return found
+        problem = found.problem or f"not valid as {chosen.name}: its schema is {found.kind}"
+        return _as_bytes(data, problem)._replace(schema=found.schema)
+
+
+def _as_format(chosen: DataFormat, data: bytes) -> DisplayContent:
+    try:
+        value = chosen.to_json(data)
+    except InvalidData as error:
+        return _as_bytes(data, str(error))
+    text = data.decode() if chosen.name == "json" else json_text(value)
+    return DisplayContent(chosen.name, value, text, data, is_decoded=chosen.name in BINARY_FORMATS)
+
+
+def _as_bytes(data: bytes, problem: str = "") -> DisplayContent:
+    return DisplayContent("bytes", data.hex(), data.hex(" "), data, problem=problem)
 
 
 def plain(data: bytes) -> DisplayContent:
@@ -143,16 +182,16 @@ def plain(data: bytes) -> DisplayContent:
     try:
         text = data.decode()
     except UnicodeDecodeError:
-        return DisplayContent("bytes", data.hex(), data.hex(" "), data)
+        return _as_bytes(data)
     start = data[:1000]
     if (len(start) - len(start.translate(None, CONTROLS))) * CONTROLS_SHARE > len(start):
         return DisplayContent("bytes", text, data.hex(" "), data)
     start = data.lstrip()[:1]
     if start and start[0] in NUMBERS_FROM:
         try:
-            value = exact_json.loads(data)
+            value = FORMATS["json"].to_json(data)
             return DisplayContent("json" if isinstance(value, dict | list) else "text", value, text, data)
-        except (msgspec.DecodeError, RecursionError, ValueError):
+        except InvalidData:
             pass
     return DisplayContent("text", text, text, data)
 
@@ -180,7 +219,7 @@ def pretty(content: DisplayContent) -> str:
 def as_object(record: DisplayRecord, *, raw: bool = False) -> Mapping[str, Any]:
     """The record in the format of `moldau consume --output ndjson`, without masked data.
 
-    With `raw`, keys and values keep their bytes even if a schema decodes them.
+    With `raw`, keys and values keep their bytes even if a schema or a format decodes them.
     """
     shown: dict[str, Any] = {
         "topic": record.topic,
@@ -199,10 +238,10 @@ def as_object(record: DisplayRecord, *, raw: bool = False) -> Mapping[str, Any]:
 
 
 def _put(target: dict[str, Any], name: str, content: DisplayContent, *, raw: bool = False) -> None:
-    """Add the decoded form of masked or schema-decoded content, otherwise the exact bytes."""
+    """Add the decoded form of masked or decoded content, otherwise the exact bytes."""
     if content.kind == "null":
         target[name] = None
-    elif content.raw is None or (content.schema and not content.problem and not raw):
+    elif content.raw is None or (content.is_decoded and not raw):
         target[name] = content.value if content.structured else content.text
     else:
         try:

@@ -1,4 +1,4 @@
-"""Parses record queries from a URL, and creates the readers for lists, streams, exports and single records."""
+"""Parses record queries from a URL, and creates the readers for lists, streams and exports."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from typing import Any
 
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.consumer.start_offset import milliseconds
-from moldau.client.errors import NotFound
 from moldau.console.errors import PageError
 from moldau.console.page import PageContext
 from moldau.console.records import record_search
-from moldau.console.records.display import Decode, DisplayDecoder, DisplayRecord, Headers
+from moldau.console.records.display import Decode, DisplayDecoder, Headers
 from moldau.console.records.filter_expressions import InvalidFilter, compile_expression
-from moldau.console.records.record_search import RecordSearch, SearchRequest, SearchRows
+from moldau.console.records.record_search import RecordSearch, SearchRequest
+from moldau.console.records.record_view import parse_view
 from moldau.console.services import registry_client
 from moldau.serialization.schema_decoder import SchemaDecoder
 
@@ -81,31 +81,27 @@ def _time(text: str) -> int:
         raise PageError(f"at: {text[:40]!r} is not a time such as 2026-01-31T12:00 (UTC)") from None
 
 
-def bulk_reader(context: PageContext, *, live: bool = False) -> BulkReader:
+def bulk_reader(context: PageContext, *, live: bool = False, read_committed: bool = True) -> BulkReader:
     """A reader with its own connection and the user's credentials."""
     most = record_search.TAIL_BYTES if live else 1 << 20
-    return BulkReader(context.login.connection, max_bytes=4 * most, partition_max_bytes=most, max_wait_ms=250)
+    return BulkReader(
+        context.login.connection,
+        read_committed=read_committed,
+        max_bytes=4 * most,
+        partition_max_bytes=most,
+        max_wait_ms=250,
+    )
 
 
 def record_reader(context: PageContext, topic: str) -> DisplayDecoder:
-    """A decoder that uses the registry, if there is one, and the topic's masking rules."""
-    return DisplayDecoder(topic, context.site.options.masking.of(topic), _decode(context))
+    """A decoder that uses the registry, if there is one, the topic's masking rules and the request's formats."""
+    view = parse_view(context.lists)
+    mask = context.site.options.masking.of(topic)
+    return DisplayDecoder(topic, mask, _decode(context), view.key_format, view.value_format)
 
 
 def search(context: PageContext, asked: SearchRequest, reader: BulkReader) -> RecordSearch:
     return RecordSearch(asked, reader, record_reader(context, asked.topic), context.login.ended)
-
-
-def read_record(context: PageContext, topic: str, partition: int, offset: int) -> DisplayRecord:
-    """The record at an offset. Raises NotFound."""
-    asked = SearchRequest(
-        topic, record_search.OFFSET, offset, (partition,), limit=1, seconds_max=10.0, records_max=1000
-    )
-    with bulk_reader(context) as reader:
-        for each in search(context, asked, reader).run():
-            if isinstance(each, SearchRows) and each.rows[0].offset == offset:
-                return each.rows[0]
-    raise NotFound(f"Partition {partition} of {topic} has no record at offset {offset}: it may have been deleted.")
 
 
 def _decode(context: PageContext) -> Decode | None:

@@ -54,6 +54,8 @@ def moment(ms: int | None) -> str:
 
 def plain(text: str) -> str:
     """Untrusted text for one line: control and bidirectional formatting characters are made visible."""
+    if text.isprintable():
+        return text
     return "".join(each if each.isprintable() or each in _ORDINARY else _shown(each) for each in text)
 
 

@@ -13,7 +13,9 @@
     if (!at.hidden) at.querySelector("input").focus();
   });
   form?.addEventListener("formdata", (event) => {
-    for (const [name, value] of [...event.formData]) if (value === "") event.formData.delete(name);
+    const fields = [...event.formData];
+    for (const [name] of fields) event.formData.delete(name);
+    for (const [name, value] of fields) if (value !== "") event.formData.append(name, value);
   });
   if (!state) return;
 
@@ -23,6 +25,8 @@
   const stop = state.querySelector("[data-stop]");
   const again = state.querySelector("[data-again]");
   const more = document.querySelector("[data-more]");
+  const columns = document.querySelector("[data-columns]");
+  const width = document.querySelectorAll(".messages thead th").length;
   const shown = new Set(); // a continued search may find records again
   const live = state.dataset.from === "live";
   const number = (value) => value.toLocaleString("en").replaceAll(",", "\u202f");
@@ -71,6 +75,17 @@
         body.append(...rows.children);
       }
     });
+    source.addEventListener("fields", (event) => {
+      const offered = new Set([...columns.querySelectorAll("input")].map((each) => each.value));
+      for (const [value, title] of JSON.parse(event.data)) {
+        if (offered.has(value)) continue;
+        const box = Object.assign(document.createElement("input"), { type: "checkbox", name: "column", value });
+        box.setAttribute("form", form.id);
+        const label = Object.assign(document.createElement("label"), { className: "check" });
+        label.append(box, title);
+        columns.append(label);
+      }
+    });
     source.addEventListener("progress", (event) => {
       last = JSON.parse(event.data);
       said.textContent = (live ? "Live · " : "") + summary() + (last.problem ? ` · ${last.problem}` : "");
@@ -86,7 +101,7 @@
       more.dataset.after = Object.entries(end.after || {}).map((each) => each.join(":")).join();
       if (!body.children.length) {
         const text = end.complete ? "There are no records here." : "No records were found.";
-        body.innerHTML = `<tr><td colspan="5" class="none">${text}</td></tr>`;
+        body.innerHTML = `<tr><td colspan="${width}" class="none">${text}</td></tr>`;
       }
     });
     source.onerror = () => {
@@ -119,7 +134,8 @@
   // A record opens below its row.
   body.addEventListener("click", (event) => {
     const row = event.target.closest("tr.record");
-    if (!row || event.ctrlKey || event.metaKey || event.shiftKey || getSelection().toString()) return;
+    if (!row || event.target.closest("[data-literal]")) return;
+    if (event.ctrlKey || event.metaKey || event.shiftKey || getSelection().toString()) return;
     event.preventDefault();
     if (row.nextElementSibling?.matches("tr.opened")) {
       row.nextElementSibling.remove();
@@ -128,7 +144,7 @@
     const opened = document.createElement("tr");
     opened.className = "opened";
     const cell = opened.insertCell();
-    cell.colSpan = 5;
+    cell.colSpan = width;
     cell.className = "open";
     cell.textContent = "…";
     row.after(opened);

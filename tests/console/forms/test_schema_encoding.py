@@ -8,9 +8,9 @@ import pytest
 
 from moldau.console.errors import PageError
 from moldau.console.forms.schema_encoding import encode
+from moldau.serialization.errors import InvalidData
 from moldau.serialization.registry_client import RegisteredSchema, RegistryClient
 from moldau.serialization.schemas import parse
-from moldau.serialization.schemas.errors import SchemaError
 from tests.support.console.full_stack import ORDER
 
 
@@ -41,7 +41,7 @@ def test_the_id_stands_before_the_data(registry: RegistryClient, schema: str) ->
 def test_what_does_not_fit(registry: RegistryClient) -> None:
     with pytest.raises(PageError, match="Enter a subject"):
         encode(registry, "", "{}")
-    with pytest.raises(PageError, match="needs JSON"):
+    with pytest.raises(InvalidData, match="truncated"):
         encode(registry, "7", "{")
-    with pytest.raises(SchemaError):
+    with pytest.raises(InvalidData, match="id: expected a string"):
         encode(registry, "7", '{"id": 1}')

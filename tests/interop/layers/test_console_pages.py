@@ -37,6 +37,7 @@ VIEWS = {
     "/topics/{topic}": "topics/lines",
     "/topics/{topic}/record": "topics/lines/record?partition=0&offset=0",
     "/topics/{topic}/produce": "topics/orders/produce",
+    "/topics/{topic}/schemas": "topics/orders/schemas",
     "/topics/{topic}/partitions": "topics/orders/partitions",
     "/topics/{topic}/consumers": "topics/orders/consumers",
     "/topics/{topic}/settings": "topics/orders/settings?q=retention",
@@ -62,6 +63,7 @@ NO_PAGES = {
     "/topics/{topic}/stream",
     "/topics/{topic}/export",
     "/topics/{topic}/download",
+    "/schemas/example",
 }
 
 

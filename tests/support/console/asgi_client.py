@@ -17,6 +17,7 @@ from moldau.console.navigation import PAGES
 from moldau.console.site import ConsoleOptions, Site
 
 _CSRF = re.compile(r'name="csrf" value="([^"]+)"|data-csrf="([^"]+)"')
+_JSON_TOKEN = re.compile(r'<span class="json-[^>]*>([^<]*)</span>')  # colours add no spaces
 
 
 class Answer:
@@ -30,7 +31,7 @@ class Answer:
 
     @property
     def text(self) -> str:
-        without = re.sub(r"<[^>]*>", " ", self.source)
+        without = re.sub(r"<[^>]*>", " ", _JSON_TOKEN.sub(r"\1", self.source))
         return re.sub(r"\s+", " ", html.unescape(without))
 
 

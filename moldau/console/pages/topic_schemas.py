@@ -1,0 +1,58 @@
+"""A topic's schemas tab: the subjects that are named after it, and those that its newest records were written with."""
+
+from __future__ import annotations
+
+from starlette.responses import Response
+
+from moldau.console.page import ConsolePage, PageContext, get
+from moldau.console.pages.schemas import subjects
+from moldau.console.pages.topic import find, topic_page
+from moldau.console.records.record_query import bulk_reader, search
+from moldau.console.records.record_search import SearchRequest, SearchRows
+from moldau.console.records.schema_links import versions_of
+from moldau.console.records.subject_names import topic_of
+from moldau.console.services import registry
+
+RECORDS = 50  # that are examined
+SUBJECTS_MAX = 50  # each needs a request
+
+
+def show(context: PageContext) -> Response:
+    topic, _, _, _ = find(context)
+    listing, age_s, problem = subjects(context)
+    parts = {name: named.part for name in listing.subjects if (named := topic_of(name)) and named.topic == topic.name}
+    used = _used_versions(context, topic.name) if "READ" in topic.may else {}
+    names = sorted(parts.keys() | used.keys())
+    with registry(context) as client:
+        rows = [
+            {"name": name, "part": parts.get(name, ""), "latest": client.version(name), "used": used.get(name, [])}
+            for name in names[:SUBJECTS_MAX]
+        ]
+    return topic_page(
+        context,
+        "topic_schemas.html",
+        "schemas",
+        topic=topic,
+        rows=rows,
+        total=len(names),
+        examined=RECORDS,
+        age_s=age_s,
+        problem=problem,
+    )
+
+
+def _used_versions(context: PageContext, topic: str) -> dict[str, list[int]]:
+    """By subject. Only the records tell which subjects a topic uses under RecordNameStrategy."""
+    with bulk_reader(context) as reader:
+        events = search(context, SearchRequest(topic, limit=RECORDS, seconds_max=5.0), reader).run()
+        records = [record for each in events if isinstance(each, SearchRows) for record in each.rows]
+    found: dict[str, list[int]] = {}
+    for uses in versions_of(
+        context, topic, (each for record in records for each in (record.key, record.value))
+    ).values():
+        for subject, version in uses:
+            found.setdefault(subject, []).append(version)
+    return found
+
+
+PAGE = ConsolePage("/topics", "", [get("/topics/{topic}/schemas", show)])

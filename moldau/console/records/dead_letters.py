@@ -1,0 +1,38 @@
+"""Finds where a dead letter came from, in the headers that Kafka Connect and Kafka Streams give it."""
+
+from __future__ import annotations
+
+import re
+from typing import NamedTuple
+
+from moldau.console.records.display import DisplayRecord
+
+# The prefix of each kind's headers, and the header that has the error's message.
+_KINDS = {"__connect.errors.": "exception.message", "__streams.errors.": "message"}
+_TOPIC = re.compile(r"(?!\.\.?$)[A-Za-z0-9._-]{1,249}")
+_NUMBER = re.compile(r"[0-9]{1,18}")
+
+
+class DeadLetterOrigin(NamedTuple):
+    """`partition` and `offset` are empty if the record did not come directly from the topic."""
+
+    topic: str
+    partition: str
+    offset: str
+    connector: str
+    error: str
+
+
+def origin_of(record: DisplayRecord) -> DeadLetterOrigin | None:
+    """None unless the record is a dead letter. After several failures, the last one's headers count."""
+    headers = {name: content.text for name, content in record.headers if content.kind != "masked"}
+    for name, _ in reversed(record.headers):
+        prefix = name.removesuffix("topic")
+        if prefix in _KINDS and _TOPIC.fullmatch(headers.get(name, "")):
+            partition, offset, connector, error = (
+                headers.get(prefix + each, "") for each in ("partition", "offset", "connector.name", _KINDS[prefix])
+            )
+            if not (_NUMBER.fullmatch(partition) and _NUMBER.fullmatch(offset)):
+                partition = offset = ""
+            return DeadLetterOrigin(headers[name], partition, offset, connector, error)
+    return None

@@ -1,0 +1,163 @@
+"""Paths to the fields of a record, as the filter language writes them: `value["lines"][0]["sku"]`.
+
+They name the list's columns, and the fields in the filters that a click on a value adds.
+"""
+
+from __future__ import annotations
+
+import ast
+import json
+import math
+from collections import deque
+from collections.abc import Iterable, Iterator
+from typing import Any, NamedTuple
+
+from moldau.console.records.display import DisplayContent, DisplayRecord
+from moldau.console.records.filter_expressions import InvalidFilter
+
+ROOTS = ("value", "key", "headers")
+LITERAL_MAX = 500  # characters of a value that can be clicked; a whole filter has 2,000
+SEEN_MAX = 300  # fields that one search offers as columns
+VISITS_MAX = 400  # fields that are examined in one record
+DEPTH_MAX = 6
+
+MISSING: Any = object()
+
+
+class RecordPath(NamedTuple):
+    """`root` is value, key or headers. `steps` are names and list indexes."""
+
+    root: str
+    steps: tuple[str | int, ...] = ()
+
+    @property
+    def expression(self) -> str:
+        return self.root + "".join(map(subscript, self.steps))
+
+    @property
+    def title(self) -> str:
+        """A short name, such as `lines[0].sku` or `headers.region`."""
+        steps = "".join(f".{step}" if _is_plain(step) else subscript(step) for step in self.steps)
+        is_bare = self.root == "value" and self.steps[:1] and _is_plain(self.steps[0]) and self.steps[0] not in ROOTS
+        return steps[1:] if is_bare else self.root + steps
+
+    def of(self, record: DisplayRecord) -> Any:
+        """The field's value after masking, or MISSING."""
+        value = _root(record, self.root)
+        for step in self.steps:
+            try:
+                value = value[step] if isinstance(value, dict | list) else MISSING
+            except (LookupError, TypeError):
+                return MISSING
+        return value
+
+
+def _is_plain(step: str | int) -> bool:
+    return isinstance(step, str) and step.replace("-", "_").isidentifier()
+
+
+def _root(record: DisplayRecord, root: str) -> Any:
+    if root == "headers":
+        return {name: content.value for name, content in record.headers}
+    return record.key.value if root == "key" else record.value.value
+
+
+def parse_path(text: str) -> RecordPath:
+    """Parse `value["user"]["id"]`, or its short form `user.id`. Raises InvalidFilter."""
+    steps: list[str | int] = []
+    try:
+        node = ast.parse(text.strip(), mode="eval").body
+    except (SyntaxError, ValueError, RecursionError, MemoryError):
+        node = ast.Constant(None)
+    while not isinstance(node, ast.Name):
+        match node:
+            case ast.Attribute(value=node, attr=name) | ast.Subscript(value=node, slice=ast.Constant(value=str(name))):
+                steps.append(name)
+            case ast.Subscript(value=node, slice=ast.Constant(value=int(index))):
+                steps.append(index)
+            case _:
+                raise InvalidFilter(f'{text[:60]!r} is not a field such as user.id or value["user"]["id"]')
+    steps.reverse()
+    return RecordPath(node.id, tuple(steps)) if node.id in ROOTS else RecordPath("value", (node.id, *steps))
+
+
+def subscript(step: str | int) -> str:
+    return f"[{_quoted(step) if isinstance(step, str) else int(step)}]"
+
+
+def _quoted(text: str) -> str:
+    """A string literal that has only printable characters, so that it survives in a text field."""
+    quoted = json.dumps(text, ensure_ascii=False)
+    return (
+        quoted
+        if quoted.isprintable()
+        else "".join(each if each.isprintable() else ascii(each)[1:-1] for each in quoted)
+    )
+
+
+def literal(value: Any) -> str:
+    """A value in the filter language; empty for objects, lists, long strings and NaN."""
+    if isinstance(value, str):
+        text = _quoted(value[: LITERAL_MAX + 1])
+    elif value is None or isinstance(value, int | float):
+        text = str(value)
+    else:
+        return ""
+    is_nameless = type(value) is float and not math.isfinite(value)
+    return "" if is_nameless or len(text) > LITERAL_MAX else text
+
+
+def literal_of(content: DisplayContent) -> str:
+    """The literal of a whole key, value or header; empty if it is masked."""
+    return "" if content.kind == "masked" else literal(content.value)
+
+
+def with_condition(expression: str, condition: str) -> str:
+    """A valid filter, narrowed by one more condition."""
+    expression = expression.strip()
+    if not expression:
+        return condition
+    body = ast.parse(expression, mode="eval").body
+    source = ast.get_source_segment(expression, body) or ""  # without a comment, which would hide the condition
+    is_or = isinstance(body, ast.BoolOp) and isinstance(body.op, ast.Or)
+    terms = body.values if isinstance(body, ast.BoolOp) and not is_or else [body]
+    if condition in (ast.get_source_segment(expression, each) for each in terms):
+        return expression
+    return f"({source}) and {condition}" if is_or or "\n" in source else f"{source} and {condition}"
+
+
+class SeenFields:
+    """Collects the fields of the records that one search shows. Of a list, it looks at the first item."""
+
+    def __init__(self) -> None:
+        self._seen: set[RecordPath] = set()
+
+    def new_in(self, records: Iterable[DisplayRecord]) -> list[RecordPath]:
+        found = []
+        for record in records:
+            if len(self._seen) >= SEEN_MAX:
+                break
+            for path in _paths(record):
+                if path not in self._seen and len(self._seen) < SEEN_MAX:
+                    self._seen.add(path)
+                    found.append(path)
+        return found
+
+
+def _paths(record: DisplayRecord) -> Iterator[RecordPath]:
+    """Breadth first, so that a large nested object does not hide the top-level fields."""
+    waiting = deque((RecordPath(root), _root(record, root)) for root in ROOTS)
+    visits = 0
+    while waiting:
+        path, value = waiting.popleft()
+        members = value.items() if isinstance(value, dict) else enumerate(value[:1]) if isinstance(value, list) else ()
+        for step, member in members:
+            visits += 1
+            if visits > VISITS_MAX:
+                return
+            if not isinstance(step, str | int) or len(str(step)) > LITERAL_MAX:
+                continue
+            inner = RecordPath(path.root, (*path.steps, step))
+            yield inner
+            if isinstance(member, dict | list) and len(inner.steps) < DEPTH_MAX:
+                waiting.append((inner, member))

@@ -1,0 +1,46 @@
+"""The cells of a record's row in the list. Their cost does not grow with the size of the record."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+from moldau.console.records.display import DisplayRecord
+from moldau.console.records.field_paths import MISSING, RecordPath, literal, literal_of
+from moldau.console.records.record_view import cell_of
+from moldau.console.rendering.filters import plain
+from moldau.console.rendering.json_markup import highlighted
+
+VALUE_SHOWN = 400  # characters
+CELL_SHOWN = 100
+
+
+class RecordRow(NamedTuple):
+    """Texts are plain strings or markup. `cells` has each column's path, text and literal."""
+
+    record: DisplayRecord
+    key: str
+    key_literal: str
+    value: str
+    cells: list[tuple[RecordPath, str, str]]
+
+
+def row_of(record: DisplayRecord, columns: Sequence[RecordPath]) -> RecordRow:
+    cells = []
+    for column in columns:
+        value, text = cell_of(column, record)
+        text = "" if value is MISSING else _preview(value, text, CELL_SHOWN) or '""'
+        cells.append((column, text, literal(value)))
+    key, value = record.key, record.value
+    return RecordRow(
+        record,
+        _preview(key.value, key.text, CELL_SHOWN),
+        literal_of(key) if key.text else "",
+        _preview(value.value, value.text, VALUE_SHOWN),
+        cells,
+    )
+
+
+def _preview(value: Any, text: str, most: int) -> str:
+    start = f"{text[:most]}…" if len(text) > most else text
+    return plain(start) if isinstance(value, str) else highlighted(start)
