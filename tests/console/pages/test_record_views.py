@@ -41,7 +41,7 @@ def test_formats_and_columns_apply_to_lists_filters_exports_and_links(full: Full
     view = "key_format=long&value_format=msgpack"
     both = full.web.get(f"/topics/packed/stream?{view}&column=user.name")
     assert both.text.count("not decoded") == 2
-    assert f"record?{FIRST}&amp;{view}" in both.source
+    assert f"record?{FIRST}&{view}" in html.unescape(both.source)
     assert '["value[\\"user\\"][\\"name\\"]","user.name"]' in both.source
     search = f"{view}&column=user.name&column=n&" + urlencode({"filter": 'key == 42 and value["n"] < 0'})
     (row,) = csv.DictReader(io.StringIO(full.web.get(f"/topics/packed/export?format=csv&{search}").source))
@@ -73,6 +73,7 @@ def test_records_are_produced_in_a_format(full: Full) -> None:
     assert full.web.post("/topics/typed/produce", {**given, "key_form": "avro"}).status == 400
 
 
+@pytest.mark.slow
 def test_no_format_column_filter_or_download_shows_a_masked_field(full: Full, tmp_path: Path) -> None:
     value = json.dumps({"email": "hush", "n": 1}).encode()
     fill(

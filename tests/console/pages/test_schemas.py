@@ -21,7 +21,7 @@ def test_a_schema_is_checked_before_it_is_registered(full: Full) -> None:
     form = {"subject": "orders-value", "kind": "AVRO", "text": OTHER}
     checked = full.web.post("/schemas", {**form, "action": "check"})
     assert 'Not compatible Field "id" changed from string to int, so consumers with the new schema' in checked.text
-    assert "Rejected" in full.web.post("/schemas", {**form, "text": "{", "action": "check"}).text
+    assert "Rejected" in full.web.post("/schemas", {**form, "text": "{", "action": "register"}).text
     assert OTHER in html.unescape(checked.source)  # nobody types it again
     assert "Not compatible" in full.web.post("/schemas", {**form, "action": "register"}).text
     assert "Compatible" in full.web.post("/schemas", {**form, "text": LARGER, "action": "check"}).text

@@ -28,7 +28,8 @@ MARK = "<img src=x onerror=alert(1)>"
 EVIL = f"=1+1{MARK}\u202e\x1b[31m'\"</script>"
 NAME = f"{MARK}'\""  # where control characters are refused
 SCHEMA = '{"type":"record","name":"R","doc":"<img src=x onerror=alert(1)>\u202e","fields":[]}'
-_LINK = re.compile(r'(?:href|data-stream|data-chart)="([^"]+)"')
+# Without the links from a record to its neighbours, which lead through the whole topic.
+_LINK = re.compile(r'(?<!rel="prev" )(?<!rel="next" )(?:href|data-stream|data-chart)="([^"]+)"')
 _MARKUP = re.compile(r"<img src=x")
 _CONTROLS = re.compile(r"[\u202e\x1b]")
 _FIELDS = re.compile(r"<textarea.*?</textarea>|<[^>]*>", re.S)  # what is sent back has to stay as it is

@@ -44,7 +44,7 @@ class Reading(HTMLParser):
         self.values: list[tuple[str, str]] = []
         self._open: list[dict[str, Any]] = []
         assert markup is not None
-        self.feed(markup)
+        self.feed(str(markup))
         self.close()
         assert self._open == []
 
