@@ -60,10 +60,18 @@ class PortReservations:
         found: int = probe.getsockname()[1]
         # On Linux a socket that does not listen lets the part bind the port too, but keeps the kernel from giving it to
         # an outgoing connection while the part restarts.
-        if sys.platform == "linux":
-            self._sockets.append(probe)
-        else:
+        if sys.platform != "linux":
             probe.close()
+            return found
+        # It does not keep another `up` from choosing the port, which a socket with the address as its name does.
+        claim = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+        try:
+            claim.bind(f"\0moldau-up-{join_address(probe.getsockname()[0], found)}")
+        except OSError:
+            probe.close()
+            claim.close()
+            raise
+        self._sockets += [probe, claim]
         return found
 
 

@@ -1,0 +1,177 @@
+"""The structure of platform.toml, references, overrides, and the wiring of the parts."""
+
+import socket
+import tomllib
+from contextlib import closing
+
+import pytest
+
+from moldau.cli.platform.platform_file import parse_platform, read_document
+from moldau.cli.platform.ports import PortReservations, PortUnavailable
+from moldau.cli.platform.wiring import wire
+from moldau.core.base.errors import ConfigError
+from tests.support.brokers.ports import free_port
+from tests.support.text_encodings import saved
+
+BROKER = "[broker]\nlistener = 0\n"
+
+
+@pytest.fixture
+def ports():
+    with closing(PortReservations()) as reservations:
+        yield reservations
+
+
+def parsed(text, *overrides, **environment):
+    return parse_platform("platform.toml", tomllib.loads(text), overrides, environment)
+
+
+@pytest.mark.parametrize(
+    ("text", "error"),
+    [
+        ("[console]", "broker: add [broker] to start one, or bootstrap"),
+        (BROKER + "[consol]", "consol: unknown key; did you mean console?"),
+        ("broker = 1", "broker: must be a section"),
+        ('bootstrap = "a:b"', "bootstrap: 'a:b' is not HOST:PORT"),
+        (BROKER + '[streams]\napp = "jobs:app"', "streams.app: the section needs a name: write [streams.NAME]"),
+        (BROKER + "[streams.errors]", "streams.errors.app: is missing"),
+        (BROKER + '[streams."../x"]\napp = "a:b"', "streams.../x: a name has up to 100"),
+        (BROKER + '[projections.p]\nprojection = "a:b"\nstore = "a:c"', "projections.p.database: is missing"),
+        (BROKER + "[connectors.files]", "connectors: connectors need a worker: add the section [connect]"),
+        (BROKER + '[connect]\n[connectors.a]\nname = "b"', "connectors.a.name: it differs"),
+        (BROKER + "[topics.logs]\npartitons = 3", "topics: logs: partitons is unknown"),
+        (BROKER + "[services.load]", "services.load.command: must be a list"),
+        (BROKER + '[services.load]\ncomand = "x"', "services.load.comand: unknown key; did you mean command?"),
+        (BROKER + '[services.load]\ncommand = "x \'y"', "services.load.command: no closing quotation"),
+        (BROKER + '[up]\n"drain.timeout.ms" = -1', "up.drain.timeout.ms: Invalid value -1"),
+        (BROKER + '[client]\n"sasl.password" = "${env:UNSET}"', "client.sasl.password: ${env:UNSET} has no value"),
+        (BROKER + '[registry]\nurl = "registry:8081"', "registry.url: must start with http"),
+        ('[broker]\nlistener = "localhost"', "broker.listener: 'localhost' is not HOST:PORT"),
+        ("[broker]\nlistener = 70000", "broker.listener: '70000' is not HOST:PORT"),
+        ('[broker]\nlistener = "SASL_SSL://127.0.0.1:0"', "client: the listener SASL_SSL requires a login"),
+        ('[broker]\nconfig = "absent.properties"', "broker.config: absent.properties: No such file"),
+        (BROKER + '[registry]\nlistener = "https://127.0.0.1:0"', "registry.listener: https needs the key certificate"),
+    ],
+)
+def test_an_error_names_the_key(text, error, ports):
+    with pytest.raises(ConfigError) as raised:
+        wire(parsed(text), ports)
+    assert str(raised.value).startswith(f"platform.toml: {error}")
+
+
+def test_the_file_is_read_however_it_was_saved(tmp_path):
+    text = '[broker]\ndata = "größe"\n'
+    for content in saved(text).values():
+        (tmp_path / "platform.toml").write_bytes(content)
+        assert read_document(tmp_path / "platform.toml") == {"broker": {"data": "größe"}}
+
+
+@pytest.mark.parametrize("text", ['bootstrap = "k:9092"', '[broker]\nbootstrap = "k:9092"\ndata = "data"'])
+def test_bootstrap_replaces_the_broker(text, ports):
+    platform = wire(parsed(f'{text}\n[registry]\nurl = "http://r:8081"\n[connect]\nlistener = 0'), ports)
+    assert list(platform.specs) == ["connect"]
+    assert platform.specs["connect"].bootstrap == "k:9092"
+    assert platform.specs["connect"].environment["MOLDAU_REGISTRY"] == "http://r:8081"
+
+
+def test_references_are_replaced_except_for_the_secrets_of_connectors(tmp_path):
+    (tmp_path / "secrets").write_text("password=s3cret\n")
+    file = parsed(
+        f"""{BROKER}data = "${{env:DATA:-data}}/${{env:EMPTY:-x}}"
+        [client]
+        "sasl.password" = "${{file:{tmp_path}/secrets:password}}"
+        [connect]
+        [connectors.a]
+        "connection.password" = "${{env:DATA:-none}}"
+        "table.name.format" = "${{topic}}_${{env:UNSET:-raw}}"
+        """,
+        DATA="/var/${env:OTHER}",
+        EMPTY="",
+    )
+    assert file.sections[0].values["data"] == "/var/${env:OTHER}/x"
+    assert file.client == {"sasl.password": "s3cret"}
+    assert file.connectors["a"] == {
+        "name": "a",
+        "connection.password": "${env:DATA}",
+        "table.name.format": "${topic}_raw",
+    }
+
+
+def test_set_overrides_keys_with_dots_in_names_with_dots():
+    file = parsed(
+        BROKER + 'log.retention.ms = 1\n[streams."a.b"]\napp = "a:b"\n[topics.logs]\nconfig = {"retention.ms" = 1}',
+        ("broker.log.retention.ms", "2"),
+        ("streams.a.b.commit.interval.ms", "3"),
+        ("topics.logs.config.retention.ms", "4"),
+        ("console.idle", "5"),
+    )
+    values = {section.name: section.values for section in file.sections}
+    assert values["broker"]["log.retention.ms"] == "2"
+    assert values["streams.a.b"] == {"app": "a:b", "commit.interval.ms": "3"}
+    assert values["console"] == {"idle": "5"}
+    assert file.resources.items[("setting", "logs", "retention.ms")] == "4"
+    with pytest.raises(ConfigError, match=r"there is no section \[streams.other\]"):
+        parsed(BROKER, ("streams.other.app", "a:b"))
+
+
+def test_the_parts_know_each_other(ports):
+    sections = "".join(f'[{name}]\nlistener = "0.0.0.0:0"\n' for name in ("broker", "registry", "connect", "console"))
+    platform = wire(parsed(sections + '[streams.errors]\napp = "a:b"\n[services.load]\ncommand = "python a.py"'), ports)
+    addresses = platform.addresses()
+    assert all("127.0.0.1:" in each and not each.endswith(":0") for each in addresses.values())
+    assert platform.specs["console"].wiring == {
+        "connect": [addresses["connect"]],
+        "program": [f"errors={addresses['streams.errors']}"],
+        "projection": [],
+    }
+    assert platform.specs["services.load"].environment == {
+        "MOLDAU_BOOTSTRAP": addresses["bootstrap"],
+        "MOLDAU_REGISTRY": addresses["registry"],
+    }
+    assert wire(platform.file, ports).specs == platform.specs, "a reload keeps the ports"
+
+
+def test_a_part_may_have_a_login_of_its_own(ports):
+    text = """[broker]
+    listeners = "CONTROL://127.0.0.1:0,INSIDE://127.0.0.1:0"
+    "controller.listener.names" = "CONTROL"
+    "listener.security.protocol.map" = "CONTROL:PLAINTEXT,INSIDE:SASL_SSL"
+    [client]
+    "sasl.username" = "admin"
+    "ssl.truststore.location" = "ca.pem"
+    "ssl.truststore.type" = "PEM"
+    [streams.a]
+    app = "a:b"
+    "sasl.username" = "team"
+    """
+    specs = wire(parsed(text), ports).specs
+    assert specs["broker"].listener.endswith(f"INSIDE://{specs['streams.a'].bootstrap}")
+    assert specs["streams.a"].client == {
+        "security.protocol": "SASL_SSL",
+        "ssl.ca.location": "ca.pem",
+        "sasl.username": "team",
+    }
+
+
+def test_a_port_in_use_is_an_error_unless_it_is_only_the_default(ports):
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        port = other.getsockname()[1]
+        with pytest.raises(ConfigError, match=f"console.listener: 127.0.0.1:{port} is in use"):
+            wire(parsed(f"{BROKER}[console]\nlistener = {port}"), ports)
+        assert "console" not in wire(parsed(f"{BROKER}[console]\nlistener = {port}"), ports, once=True).addresses()
+        assert ports.reserve("console", "127.0.0.1", None, port) != port
+
+
+def test_two_parts_cannot_have_one_port(ports):
+    port = free_port()
+    with pytest.raises(ConfigError, match=f"connect.listener: broker.listener has port {port} too"):
+        wire(parsed(f'[broker]\nlistener = "0.0.0.0:{port}"\n[connect]\nlistener = {port}'), ports)
+
+
+def test_two_platforms_that_start_together_choose_different_ports(ports):
+    port = free_port()
+    with closing(PortReservations()) as other:
+        assert ports.reserve("console", "127.0.0.1", None, port) == port
+        assert other.reserve("console", "127.0.0.1", None, port) != port
+        with pytest.raises(PortUnavailable, match="is in use"):
+            other.reserve("broker", "127.0.0.1", port)

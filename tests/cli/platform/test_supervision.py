@@ -1,0 +1,69 @@
+"""The decisions of `moldau up` that need no process: order, drain, log files and the terminal's table."""
+
+import io
+
+from rich.console import Console
+
+from moldau.cli.platform.drain import pending_nodes
+from moldau.cli.platform.messages import CheckResult
+from moldau.cli.platform.once import in_flow_order
+from moldau.cli.platform.state_dir import StateDirectory
+from moldau.cli.platform.terminal_view import StatusRow, render
+from moldau.client.pipeline.model import NodeKind, NodeState, PipelineEdge, PipelineGraph, PipelineNode
+
+
+def test_once_runs_a_program_after_those_that_write_its_input():
+    programs = {
+        "last": CheckResult(inputs=["b", "c"]),
+        "loop": CheckResult(inputs=["a", "c"], outputs=["c"]),
+        "middle": CheckResult(inputs=["a"], outputs=["b"]),
+        "first": CheckResult(inputs=["logs"], outputs=["a"]),
+        "ping": CheckResult(inputs=["x"], outputs=["y"]),
+        "pong": CheckResult(inputs=["y"], outputs=["x"]),
+    }
+    assert in_flow_order(programs) == ["first", "loop", "middle", "last", "ping", "pong"]
+
+
+def chain(logs, errors, state=NodeState.RUNNING):
+    nodes = (
+        PipelineNode(NodeKind.TOPIC, "logs", records=logs),
+        PipelineNode(NodeKind.PROGRAM, "filter", state, lag=5),
+        PipelineNode(NodeKind.TOPIC, "errors", records=errors),
+        PipelineNode(NodeKind.SINK, "database", lag=1),
+        PipelineNode(NodeKind.GROUP, "other", lag=9),
+    )
+    return PipelineGraph(nodes, tuple(PipelineEdge(a.id, b.id) for a, b in zip(nodes, nodes[1:4], strict=False)))
+
+
+def test_a_drain_waits_only_for_own_parts_that_can_catch_up():
+    def pending(before, now):
+        return [node.name for node in pending_nodes(before, now, {"program:filter", "sink:database"})]
+
+    assert pending(chain(10, 1), chain(10, 2)) == ["filter", "database"]
+    assert pending(chain(10, 1), chain(10, 1, NodeState.FAILED)) == ["database"]
+    assert pending(chain(10, 1), chain(11, 1)) == [], "another producer keeps writing"
+
+
+def test_log_files_are_bounded(tmp_path):
+    with StateDirectory(tmp_path, 1024) as state:
+        for number in range(1000):
+            state.log("broker", [f"line {number}"])
+    files = [tmp_path / "logs" / name for name in ("broker.log.1", "broker.log")]
+    assert sorted(files) == sorted((tmp_path / "logs").iterdir())
+    lines = "".join(each.read_text() for each in files).splitlines()
+    assert lines == [f"line {number}" for number in range(1000 - len(lines), 1000)]
+    assert 100 < len(lines) < 250
+
+
+def test_the_table_fits_the_terminal_and_keeps_failures_and_users_text():
+    node = PipelineNode(NodeKind.PROGRAM, "p", rate=12345.6, lag=7, error_count=2)
+    rows = [StatusRow(f"streams.p{number}", "running", node) for number in range(50)]
+    rows.append(StatusRow("streams.bad", "restarting", error="[bold]record\x1b]0;title\x07\nnext" + "x" * 500))
+    for width in (60, 80, 140):
+        console = Console(file=io.StringIO(), width=width, height=24)
+        console.print(render("ready", rows, width, 24))
+        lines = console.file.getvalue().splitlines()
+        assert len(lines) < 24
+        assert lines[3].split() == ["streams.p0", "running", "12,346", "7", "2"]
+        assert lines[-3].split() == ["streams.bad", "restarting"]
+        assert lines[-1].startswith("streams.bad: [bold]record ]0;title  next")

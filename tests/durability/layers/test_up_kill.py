@@ -1,0 +1,60 @@
+"""kill -9 of each part of `moldau up`, and of `up` itself, under load: no orphan, and every line arrives once."""
+
+import random
+import signal
+import threading
+
+import pytest
+
+from tests.support.apps.platform_project import BROKER, PIPELINE, PROGRAM, Project
+from tests.support.scale import amount
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(amount("UP_TIMEOUT_S", test=300, prove=3600))]
+
+SERVERS = """
+[registry]
+listener = 0
+[console]
+listener = 0
+[services.family]
+command = ["sh", "-c", "sleep 1000 & sleep 1001"]
+"""
+PARTS = ["connect", "streams.errors", "broker", "registry", "console"]
+
+
+def test_every_line_arrives_once_and_no_process_is_left(tmp_path):
+    project = Project(tmp_path, BROKER + SERVERS + PIPELINE, jobs=PROGRAM)
+    stopping = threading.Event()
+
+    def load():
+        while not stopping.wait(0.02):
+            project.append(10)
+
+    def flows():
+        target = project.lines
+        project.wait_for("progress", lambda: len(project.stored()) > target)
+
+    writer = threading.Thread(target=load)
+    writer.start()
+    try:
+        with project.cleaned_up():
+            project.start()
+            flows()
+            for seed in range(amount("UP_KILL_ROUNDS", test=1, prove=10)):
+                for part in random.Random(seed).sample(PARTS, len(PARTS)):
+                    project.kill_part(part)
+                flows()
+                assert sum(words[0] == "sleep" for words in project.processes().values()) == 2
+                assert project.stop(signal.SIGKILL) == -signal.SIGKILL
+                project.wait_for("end of all parts", lambda: not project.processes(), while_running=False)
+                project.start()
+                flows()
+            stopping.set()
+            writer.join()
+            project.wait_for("last line", lambda: len(set(project.stored())) == project.lines)
+            assert project.stop() == 0
+    finally:
+        stopping.set()
+        writer.join()
+    assert project.stored() == list(range(project.lines))
+    assert project.processes() == {}
