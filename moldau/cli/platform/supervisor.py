@@ -121,9 +121,12 @@ class PlatformSupervisor:
         """Stop the sources, let the rest drain unless `is_hurried`, then stop it. False if a part had to be killed."""
         try:
             is_orderly = await self.stop_parts(self.of_kind(PartKind.SERVICES))
-            if self._has_started and not any(spec.once for spec in self.platform.specs.values()):
-                await self._drain(is_hurried)
-            return await self.stop_parts(list(self.parts.values())) and is_orderly
+            try:
+                if self._has_started and not any(spec.once for spec in self.platform.specs.values()):
+                    await self._drain(is_hurried)
+            finally:
+                is_orderly &= await self.stop_parts(list(self.parts.values()))
+            return is_orderly
         finally:
             await asyncio.gather(*(each.kill() for each in self._processes))
             if self._monitor is not None:

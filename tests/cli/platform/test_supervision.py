@@ -1,6 +1,7 @@
 """The decisions of `moldau up` that need no process: order, drain, log files and the terminal's table."""
 
 import io
+from itertools import pairwise
 
 from rich.console import Console
 
@@ -32,7 +33,7 @@ def chain(logs, errors, state=NodeState.RUNNING):
         PipelineNode(NodeKind.SINK, "database", lag=1),
         PipelineNode(NodeKind.GROUP, "other", lag=9),
     )
-    return PipelineGraph(nodes, tuple(PipelineEdge(a.id, b.id) for a, b in zip(nodes, nodes[1:4], strict=False)))
+    return PipelineGraph(nodes, tuple(PipelineEdge(a.id, b.id) for a, b in pairwise(nodes[:4])))
 
 
 def test_a_drain_waits_only_for_own_parts_that_can_catch_up():

@@ -12,6 +12,7 @@ from tests.support.scale import amount
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(amount("UP_TIMEOUT_S", test=300, prove=3600))]
 
 SERVERS = """
+"group.min.session.timeout.ms" = 1000
 [registry]
 listener = 0
 [console]
@@ -19,11 +20,16 @@ listener = 0
 [services.family]
 command = ["sh", "-c", "sleep 1000 & sleep 1001"]
 """
+# A killed worker's partitions are reassigned after its session has timed out.
+SHORT_SESSION = """
+"consumer.override.session.timeout.ms" = 3000
+"consumer.override.heartbeat.interval.ms" = 500
+"""
 PARTS = ["connect", "streams.errors", "broker", "registry", "console"]
 
 
 def test_every_line_arrives_once_and_no_process_is_left(tmp_path):
-    project = Project(tmp_path, BROKER + SERVERS + PIPELINE, jobs=PROGRAM)
+    project = Project(tmp_path, BROKER + SERVERS + PIPELINE + SHORT_SESSION, jobs=PROGRAM)
     stopping = threading.Event()
 
     def load():

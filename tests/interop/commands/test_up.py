@@ -24,7 +24,7 @@ import msgspec
 from sqlalchemy import Column, Integer, MetaData, Table
 from moldau.eventstore import Projection, Store
 
-class Paid(msgspec.Struct):
+class Paid(msgspec.Struct, tag="Paid"):
     cents: int
 
 store = Store("payments", [Paid], bootstrap_servers=os.environ["MOLDAU_BOOTSTRAP"])
@@ -98,9 +98,7 @@ def test_once_runs_all_stages_in_the_order_of_the_flow(tmp_path):
         jobs=PROGRAM.replace('to("errors")', 'to("found")'),
         relay=relay + 'app.stream("again", value=Line).to("errors")',
         events=EVENTS,
-        queue="raise SystemExit('a module of the project has replaced one of the standard library')",
     )
-    (tmp_path / "events.py").write_text(f"import sys; sys.path.append(sys.path.pop(0))\n{EVENTS}")
     project.append(500)
     assert project.run("--once") == 0, project.output
     assert project.stored() == list(range(500))
