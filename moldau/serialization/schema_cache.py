@@ -25,7 +25,7 @@ from moldau.serialization.registry_client import (
 )
 from moldau.serialization.schema_decoder import fetch_references
 from moldau.serialization.schemas import ParsedSchema, ReferencedText, parse
-from moldau.serialization.schemas.errors import SchemaError
+from moldau.serialization.schemas.errors import SchemaError, excerpt
 from moldau.serialization.settings import SerializerSettings
 
 _T = TypeVar("_T")
@@ -179,7 +179,7 @@ class SchemaCache:
         except SchemaNotFound:
             raise SchemaRejected(
                 f"the schema is not registered under {subject}, and auto.register.schemas is false: register it, or "
-                f"set use.latest.version=true. The schema: {text}"
+                f"set use.latest.version=true. The schema: {excerpt(text, 2000)}"
             ) from None
         except RegistryRejected as error:
             if error.status != INCOMPATIBLE:
