@@ -14,6 +14,7 @@ from moldau.console.pages import (
     groups,
     messages,
     overview,
+    pipeline_map,
     produce,
     programs,
     quotas,
@@ -29,6 +30,7 @@ from moldau.console.pages import (
 )
 
 PAGES: tuple[ConsolePage, ...] = (
+    pipeline_map.PAGE,
     overview.PAGE,
     topics.PAGE,
     topic.PAGE,

@@ -35,6 +35,7 @@ class ConsoleOptions:
     login_always: bool = False  # the console is reachable from other machines, so a login is required
     masking: MaskingRules = field(default_factory=MaskingRules)
     shown_characters_max: int = 200_000  # of a key or a value on a record's page
+    map_nodes_max: int = 500
 
 
 class Site:

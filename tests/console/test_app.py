@@ -21,7 +21,7 @@ from tests.support.security.token_issuer import AUDIENCE, claims, key_set, token
 
 def test_the_start_leads_to_the_first_page(web: Web) -> None:
     page = web.client.get("/")
-    assert (page.status_code, page.url.path) == (200, "/c/here/overview")
+    assert (page.status_code, page.url.path) == (200, "/c/here/map")
     assert "default-src 'none'" in page.headers["content-security-policy"]
     assert web.client.get("/static/console.css").headers["cache-control"] == "private, max-age=86400"
 
@@ -118,7 +118,7 @@ def test_who_wants_in_logs_in_as_the_clusters_user(closed: InProcessBroker) -> N
         assert entered.startswith("200 /c/here/topics")
         assert "alice" in entered
         assert web.client.cookies["moldau-console-8080"] != cookie
-        assert log_in(web, "bob", "other", "//evil.example/c/").startswith("200 /c/here/overview")
+        assert log_in(web, "bob", "other", "//evil.example/c/").startswith("200 /c/here/map")
         web.client.post("/c/here/logout", data={"csrf": web.csrf()})
         part = web.client.get("/c/here/topics?q=x", headers={"hx-request": "true", "x-refresh": "1"})
         assert part.headers["hx-redirect"] == "/c/here/login?next=%2Fc%2Fhere%2Ftopics%3Fq%3Dx"

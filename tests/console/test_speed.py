@@ -7,10 +7,12 @@ from __future__ import annotations
 
 import http.client
 import json
+import random
 import statistics
 import threading
 import time
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -21,7 +23,7 @@ from moldau.core.protocol.messages.produce import ProduceResponse
 from tests.conftest import Result
 from tests.support import scale
 from tests.support.brokers.moldau_broker import MoldauBroker
-from tests.support.console.browser import Console
+from tests.support.console.browser import Chromium, Console
 from tests.support.wire.connection import Wire
 from tests.support.wire.topic_admin import make_topic, make_topics
 from tests.support.workloads.producer_load import produce_request
@@ -32,8 +34,10 @@ TOPICS = scale.amount("console_topics", test=100, prove=1000)
 GROUPS = scale.amount("console_groups", test=20, prove=200)
 ROUNDS = scale.amount("console_rounds", test=3, prove=30)
 TAIL_S = scale.amount("console_tail_s", test=2, prove=20)
+MAP_LOADS = scale.amount("console_map_loads", test=1, prove=9)
 BATCH, BATCHES_PER_S = 1000, 100
 PAGES = (
+    "map",
     "overview",
     "topics",
     "topics/t-7",
@@ -49,6 +53,7 @@ PAGES = (
 )
 
 MEDIAN_MS, CLICK_MS, ROWS_PER_S, RATE_KEPT = 100, 200, 50, 0.95
+MAP_NODES, MAP_MS = 200, 1000
 
 
 @pytest.fixture(scope="module")
@@ -123,6 +128,24 @@ def test_pages_of_a_large_cluster(console: Console, broker: MoldauBroker, result
     )
     if scale.proving():
         assert max(medians.values()) < MEDIAN_MS, medians
+
+
+def test_a_map_of_200_nodes(broker: MoldauBroker, chromium: Chromium, tmp_path: Path, result: Result) -> None:
+    """One pipeline with many crossings. The time is from the request until the browser has loaded the page."""
+    names, chance = [f"map-{number}" for number in range(MAP_NODES // 2)], random.Random(1)
+    make_topics(broker.bootstrap, names)
+    with BrokerPool(Connection.build(broker.bootstrap, "")) as brokers:
+        for name in names:
+            commit(brokers, name, {(each, 0): 0 for each in (name, chance.choice(names))})
+    with Console(tmp_path, ["-b", broker.bootstrap]) as console, chromium.tab() as tab:
+        times = []
+        for _ in range(MAP_LOADS):
+            tab.page.goto(f"{console.url}/c/127.0.0.1%3A{broker.port}/map?q=map-")
+            times.append(tab.page.evaluate("performance.getEntriesByType('navigation')[0].loadEventStart"))
+            assert tab.page.locator(".node").count() == MAP_NODES
+    result(nodes=MAP_NODES, first_load_ms=round(times[0]), load_ms=round(statistics.median(times)))
+    if scale.proving():
+        assert statistics.median(times) < MAP_MS, times
 
 
 class Load(threading.Thread):

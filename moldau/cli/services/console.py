@@ -71,6 +71,14 @@ _LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
     metavar="N",
     help="The most characters of a key or value that a record's page shows.",
 )
+@click.option(
+    "--max-map-nodes",
+    type=click.IntRange(1, 5000),
+    default=500,
+    show_default=True,
+    metavar="N",
+    help="The most nodes that the pipeline map shows.",
+)
 @click.option("--with-parent", type=int, default=0, hidden=True, help="Exit when the parent process exits.")
 @connection_options
 def console(connection: Connection, listen: str, url: str, masking: str | None, idle_min: float, **given: Any) -> None:
@@ -109,6 +117,7 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
         projections=[_part_address("--projection", each) for each in given["projections"]],
         idle_s=idle_min * 60,
         shown_characters_max=given["max_characters"],
+        map_nodes_max=given["max_map_nodes"],
         login_always=host not in _LOOPBACK,
         masking=read_masking(masking) if masking else MaskingRules(),
     )

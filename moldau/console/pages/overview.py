@@ -5,7 +5,7 @@ from __future__ import annotations
 from starlette.responses import JSONResponse, Response
 
 from moldau.console.monitoring.cluster_monitor import latest_snapshot, monitor_of, observe
-from moldau.console.monitoring.findings import Severity, connector_findings, findings, service_findings
+from moldau.console.monitoring.findings import HealthFinding, Severity, connector_findings, findings, service_findings
 from moldau.console.page import ConsolePage, PageContext, get
 from moldau.console.pages.groups import group_row
 from moldau.console.pages.schemas import subjects
@@ -21,12 +21,7 @@ def show(context: PageContext) -> Response:
     """Findings with their next steps; the groups that are furthest behind; the busiest topics."""
     found, age_s, problem = latest_snapshot(context.login)
     watch = monitor_of(context.login)
-    connectors, _, connect_problem = cached_connectors(context)
-    away = {
-        page: why for page, why in (("connectors", connect_problem), ("schemas", _registry_problem(context))) if why
-    }
-    wrong = [*findings(found, watch.groups, watch.disks), *connector_findings(connectors), *service_findings(away)]
-    wrong.sort(key=lambda each: -each.severity)
+    wrong = all_findings(context)
     behind = [group_row(watch, found, lag) for lag in found.groups.values() if lag.records]
     behind.sort(key=lambda row: (row["members"] == 0, -(row["seconds"] or 0), -row["records"]))
     internal = {topic.name for topic in found.state.topics if topic.internal}
@@ -43,8 +38,19 @@ def show(context: PageContext) -> Response:
         more_behind=max(0, len(behind) - BEHIND_SHOWN),
         topics=[rate for rate in found.rates if rate.name not in internal][:TOPICS_SHOWN],
         partitions=partitions,
-        connectors=connectors,
+        connectors=cached_connectors(context).value,
     )
+
+
+def all_findings(context: PageContext) -> list[HealthFinding]:
+    """The findings about the cluster, its connectors and its registry, the most severe first."""
+    found, watch = latest_snapshot(context.login).value, monitor_of(context.login)
+    connectors, _, connect_problem = cached_connectors(context)
+    away = {
+        page: why for page, why in (("connectors", connect_problem), ("schemas", _registry_problem(context))) if why
+    }
+    wrong = [*findings(found, watch.groups, watch.disks), *connector_findings(connectors), *service_findings(away)]
+    return sorted(wrong, key=lambda each: -each.severity)
 
 
 def _registry_problem(context: PageContext) -> str:

@@ -3,19 +3,30 @@
 (() => {
   "use strict";
 
+  const refreshed = new WeakMap(); // not an attribute, which the refresh itself would remove
   const refresh = () => {
     if (document.hidden || document.querySelector("details.ask[open], [form=chosen]:checked")) return;
     const now = Date.now();
     for (const part of document.querySelectorAll("[data-refresh]")) {
-      const due = Number(part.dataset.refreshed || started) + Number(part.dataset.refresh) * 1000;
+      const due = (refreshed.get(part) ?? started) + Number(part.dataset.refresh) * 1000;
       if (now < due) continue;
-      part.dataset.refreshed = now;
+      refreshed.set(part, now);
       part.dispatchEvent(new CustomEvent("refresh"));
     }
   };
   const started = Date.now();
   setInterval(refresh, 500);
   document.addEventListener("visibilitychange", refresh);
+
+  // Discard a refresh that has failed, or that a filter has overtaken: it would bring back the old filter.
+  const asked = new WeakMap();
+  const addressOf = (ctx) => ctx.sourceElement.getAttribute("hx-get");
+  document.addEventListener("htmx:config:request", ({ detail: { ctx } }) => asked.set(ctx, addressOf(ctx)));
+  document.addEventListener("htmx:before:swap", (event) => {
+    const { ctx } = event.detail;
+    if (!ctx.sourceElement.matches("[data-refresh]")) return;
+    if (ctx.response.status !== 200 || asked.get(ctx) !== addressOf(ctx)) event.preventDefault();
+  });
 
   // On a phone the navigation is wider than the window: scroll the current entry into view.
   for (const here of document.querySelectorAll("nav [aria-current]")) {

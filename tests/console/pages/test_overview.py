@@ -1,4 +1,4 @@
-"""The first page: what is wrong, and who is behind."""
+"""The overview: what is wrong, and who is behind."""
 
 from __future__ import annotations
 

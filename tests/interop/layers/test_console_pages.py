@@ -5,6 +5,8 @@ Writes are done twice: by keyboard in a wide window, and by clicks on a phone. T
 
 from __future__ import annotations
 
+import html
+import re
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -16,22 +18,25 @@ from playwright.sync_api import expect
 from moldau.client.config import Connection
 from moldau.client.groups.group_admin import commit
 from moldau.client.net.broker_pool import BrokerPool
+from moldau.console.forms.produce_form import send
 from moldau.console.navigation import PAGES
 from moldau.console.site import ConsoleOptions
 from tests.support.apps.connect_rig import until
 from tests.support.brokers.cluster import Cluster
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
+from tests.support.brokers.process import BrokerProcess
 from tests.support.console.asgi_client import Web
 from tests.support.console.browser import DESKTOP, LOOKS, PHONE, Chromium, Console, Tab
 from tests.support.console.browser_user import Visitor
-from tests.support.console.full_stack import BROKER, ORDER, fill, surroundings
+from tests.support.console.full_stack import BROKER, ORDER, fill, skipping_sink, surroundings
 from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.interop
 
 # Every view, by its route. A page that is not here fails `test_no_page_is_forgotten`.
 VIEWS = {
+    "/map": "map",
     "/overview": "overview",
     "/topics": "topics",
     "/topics/{topic}": "topics/lines",
@@ -76,6 +81,7 @@ class World:
         fill(around)
         arguments = ["-b", broker.bootstrap, "--registry", around.registry, "--connect", around.connect]
         console = stack.enter_context(Console(directory, arguments))
+        self.around = around
         self.bootstrap = broker.bootstrap
         self.url = f"{console.url}/c/{quote(broker.bootstrap, safe='')}"
         self.browser = stack.enter_context(Chromium())
@@ -120,6 +126,91 @@ def test_dialogues_in_every_look(world: World, window: Tab, path: str, button: s
 def user(world: World, request: pytest.FixtureRequest) -> Iterator[Visitor]:
     with world.browser.tab(request.param) as tab:
         yield Visitor(tab, request.param, world.url)
+
+
+def test_the_map_is_refreshed_in_place(world: World, user: Visitor) -> None:
+    page, topic = user.page, f"live-{user.suffix}"
+    connection = Connection.build(world.bootstrap, "")
+    make_topic(world.bootstrap, topic, 1)
+    with BrokerPool(connection) as brokers:
+        for letter in "bcdef":
+            commit(brokers, f"{topic}-{letter}", {(topic, 0): 0})
+        user.open(f"map?q={topic}")
+        card = page.locator(f"[data-node='group:{topic}-f'] .card")
+        expect(card).to_contain_text("lag 0")
+        for _ in range(3):
+            user.press(page.get_by_role("button", name="Zoom in"))
+        card.focus()
+        assert page.locator("#map").evaluate("map => map.scrollTop") > 0
+        box = card.bounding_box()
+        send(connection, topic, None, b"x", [])
+        expect(card).to_contain_text("lag 1")
+        assert card.bounding_box() == box
+        commit(brokers, f"{topic}-a", {(topic, 0): 0})  # each later group moves to the element of the next
+    expect(page.locator(".node")).to_have_count(7)
+    expect(card).to_be_focused()
+
+
+def test_the_map_is_filtered_focused_and_read_as_a_table(world: World, user: Visitor) -> None:
+    page = user.page
+    user.open("map")
+    reader, billing = (page.locator(f"[data-node='{each}']") for each in ("source:reader", "group:billing"))
+    billing.locator(".card").hover()
+    expect(page.locator("[data-node='sink:broken']")).to_have_attribute("data-dimmed", "")
+    expect(page.locator("[data-node='topic:orders']")).not_to_have_attribute("data-dimmed", "")
+    page.get_by_role("searchbox").fill("READ")
+    expect(billing).to_have_count(0)
+    expect(reader).to_be_visible()
+    page.get_by_role("searchbox").fill("")
+    user.press(page.get_by_role("link", name="Focus on billing"))
+    expect(page.get_by_text("Upstream and downstream of consumer group billing")).to_be_visible()
+    expect(page.locator(".node")).to_have_count(2)
+    page.get_by_label("Table", exact=True).press("Space")
+    expect(page.get_by_role("row", name="billing Consumer group")).to_contain_text("orders")
+    user.tab.look_at("", [PHONE])
+    user.press(page.get_by_role("link", name="Show all"))
+    expect(reader).to_be_visible()
+    page.get_by_label("Problems only").check()
+    expect(reader).to_have_count(0)
+    expect(page.get_by_role("row", name="broken Sink connector")).to_contain_text("failed")
+
+
+def test_a_map_that_is_not_refreshed_says_so(world: World) -> None:
+    with world.browser.tab() as tab:
+        page = tab.page
+        page.clock.install()
+        page.route("**/map", lambda to: to.fulfill(status=204) if "x-refresh" in to.request.headers else to.continue_())
+        page.goto(f"{world.url}/map")
+        page.clock.run_for(15_000)
+        expect(page.get_by_text("The map is out of date")).to_be_visible()
+        page.unroute_all(behavior="wait")
+        expect(page.get_by_text("The map is out of date")).to_be_hidden()
+
+
+def test_a_click_on_an_error_opens_the_record_that_caused_it(world: World, user: Visitor, tmp_path: Path) -> None:
+    with skipping_sink(world.around, f"picky-{user.suffix}", tmp_path) as name:
+        user.open(f"map?q={name}")
+        user.press(user.page.locator("#map").get_by_role("link", name="1 error"))
+        expect(user.page.locator("#record")).to_contain_text("secret, not JSON")
+
+
+@pytest.mark.peer
+def test_the_map_of_apache_kafka(apache_kafka: BrokerProcess) -> None:
+    """Without a worker or a program to ask, groups and topic names tell what is there."""
+    for topic in ("mapped", "mapped-app-counts-changelog"):
+        make_topic(apache_kafka.bootstrap, topic, 1)
+    connection = Connection.build(apache_kafka.bootstrap, "")
+    for _ in range(3):
+        send(connection, "mapped", None, b"x", [])
+    with BrokerPool(connection) as brokers:
+        for group in ("mapped-reader", "connect-mapped-sink", "mapped-app"):
+            commit(brokers, group, {("mapped", 0): 1})
+    with Web({"here": apache_kafka.bootstrap}) as web:
+        page = web.get("/map?focus=topic:mapped")
+        for node in ("Consumer group mapped-reader", "Sink connector mapped-sink", "Stream program mapped-app"):
+            assert f"{node} lag 2" in page.text
+        links = re.findall(r'<a class="card" href="([^"]+)"', page.source)
+        assert [web.client.get(html.unescape(link)).status_code for link in links] == [200] * 4
 
 
 def test_a_group_is_reset_after_its_difference_was_shown_and_deleted(world: World, user: Visitor) -> None:
@@ -245,4 +336,5 @@ def test_partitions_move_and_a_broker_that_is_away_is_seen(tmp_path: Path) -> No
             assert 1 not in cluster.partition("moved").replica_nodes
             cluster.nodes[3].kill()
             until(lambda: "Broker 3 is down Start broker 3 again" in web.get("/overview").text)
+            assert "Broker 3 is down" in web.get("/map").text
             assert "Broker 3 down" in web.get("/brokers").text

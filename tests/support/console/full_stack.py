@@ -96,3 +96,28 @@ def fill(around: Surroundings) -> None:
     with closing(RegistryClient(around.registry)) as registry:
         registry.register("orders-value", ORDER)
         registry.register("orders-value", LARGER)
+
+
+@contextmanager
+def skipping_sink(around: Surroundings, name: str, directory: Path) -> Iterator[str]:
+    """A topic and a sink of this name. The sink has skipped the record at offset 1, whose value is not JSON."""
+    make_topic(around.bootstrap, name, 1)
+    producer = Producer({"bootstrap.servers": around.bootstrap})
+    for value in ("1", "secret, not JSON", "3"):
+        producer.produce(name, value)
+    producer.flush()
+    client, written = ConnectClient(around.connect), directory / name
+    config = {
+        "connector.class": "tests.support.apps.connectors:JsonLines",
+        "topics": name,
+        "file": str(written),
+        "value.converter": "org.apache.kafka.connect.json.JsonConverter",
+        "value.converter.schemas.enable": "false",
+        "errors.tolerance": "all",
+    }
+    client.change(name, config)
+    try:
+        until(lambda: written.exists() and written.read_text() == "1\n3\n")
+        yield name
+    finally:
+        client.delete(name)

@@ -1,0 +1,57 @@
+"""The first page: the pipeline as a map or a table, with its errors and the cluster's findings."""
+
+from __future__ import annotations
+
+from starlette.responses import Response
+
+from moldau.client.pipeline.model import NodeKind, node_id
+from moldau.console.monitoring.cluster_monitor import latest_snapshot, observe
+from moldau.console.monitoring.findings import Severity
+from moldau.console.monitoring.pipeline import pipeline_graph
+from moldau.console.page import ConsolePage, PageContext, get
+from moldau.console.pages.overview import all_findings
+from moldau.console.pipeline_map.labels import compact
+from moldau.console.pipeline_map.selection import MapFilter, with_internal_topics
+from moldau.console.pipeline_map.view import NodeCard, PipelineMap
+
+ERRORS_SHOWN = 20
+LOOSE_TOPICS_SHOWN = 60
+
+
+def show(context: PageContext) -> Response:
+    query = context.query
+    wanted = MapFilter(
+        query.get("q", "").strip(), query.get("focus", ""), query.get("problems") == "1", query.get("internal") == "1"
+    )
+    graph, age_s, problem = pipeline_graph(context)
+    snapshot = latest_snapshot(context.login).value
+    topics = snapshot.state.topics
+    if wanted.internal:
+        graph = with_internal_topics(graph, {each.name: 0.0 for each in topics} | dict(snapshot.rates))
+    findings = [each for each in all_findings(context) if each.severity > Severity.NOTE]
+    lagging = {each.query["group"] for each in findings if "group" in each.query}
+    options = context.site.options
+    shown = PipelineMap(
+        graph,
+        wanted,
+        lambda node: NodeCard(node, context.url, node.group in lagging, has_worker=bool(options.connect)),
+        internal={node_id(NodeKind.TOPIC, each.name) for each in topics if each.internal or each.name.startswith("_")},
+        nodes_max=options.map_nodes_max,
+    )
+    return context.page(
+        "map.html",
+        age_s=age_s,
+        problem=problem,
+        gaps=graph.problems,
+        findings=[each for each in findings if "connector" not in each.query],  # a failed connector is a node
+        Severity=Severity,
+        wanted=wanted,
+        as_table=query.get("view") == "table",
+        map=shown,
+        errors_shown=ERRORS_SHOWN,
+        loose_topics_shown=LOOSE_TOPICS_SHOWN,
+        compact=compact,
+    )
+
+
+PAGE = ConsolePage("/map", "Pipeline map", [get("/map", show)], observe)

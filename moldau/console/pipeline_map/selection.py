@@ -1,0 +1,120 @@
+"""Selects the part of the pipeline graph that the map shows."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass, replace
+
+from moldau.client.pipeline.model import NodeKind, PipelineEdge, PipelineGraph, PipelineNode
+from moldau.console.pipeline_map.layout import EdgeKey, components
+
+EDGES_PER_NODE = 10  # the node limit times this is the edge limit
+
+
+@dataclass(frozen=True, slots=True)
+class MapFilter:
+    """`text` is part of a name and `focus` a node's id; both keep the nodes upstream and downstream too.
+
+    `problems` keeps the nodes with a problem and their neighbours. `internal` shows internal topics.
+    """
+
+    text: str = ""
+    focus: str = ""
+    problems: bool = False
+    internal: bool = False
+
+    def matches(self, node: PipelineNode) -> bool:
+        return self.text.casefold() in node.name.casefold()
+
+
+@dataclass(frozen=True, slots=True)
+class MapSelection:
+    """`loose_topics` have no edge in the whole graph. `omitted` is the number of nodes beyond the limit."""
+
+    nodes: list[PipelineNode]
+    edges: list[PipelineEdge]
+    loose_topics: list[PipelineNode]
+    omitted: int
+
+
+def with_internal_topics(graph: PipelineGraph, rates: Mapping[str, float]) -> PipelineGraph:
+    """The graph with the topics that it leaves out. `rates` has every topic of the cluster."""
+    known = {node.name for node in graph.nodes if node.kind is NodeKind.TOPIC}
+    added = {name: PipelineNode(NodeKind.TOPIC, name, rate=rates[name]) for name in sorted(rates.keys() - known)}
+    edges = [
+        PipelineEdge(node.id, added[name].id, rates[name])
+        for node in graph.nodes
+        for name in node.internal_topics
+        if name in added
+    ]
+    return replace(graph, nodes=(*graph.nodes, *added.values()), edges=(*graph.edges, *edges))
+
+
+def select(
+    graph: PipelineGraph, wanted: MapFilter, *, troubled: Collection[str], internal: Collection[str], nodes_max: int
+) -> MapSelection:
+    """`troubled` has the ids of the nodes with a problem, and `internal` the ids of internal topics."""
+    nodes = {
+        node.id: node
+        for node in graph.nodes
+        if wanted.internal or node.id not in internal or node.id == wanted.focus or node.id in troubled
+    }
+    edges = _between(nodes, [(edge.source, edge.target) for edge in graph.edges])
+    connected = {end for edge in edges for end in edge}
+    kept = set(nodes)
+    if wanted.focus:
+        kept &= _lineage([wanted.focus], edges)
+    if wanted.text:
+        kept &= _lineage([each for each in kept if wanted.matches(nodes[each])], edges)
+    if wanted.problems:
+        wrong = kept.intersection(troubled)
+        kept &= wrong.union(*(edge for edge in edges if not wrong.isdisjoint(edge)))
+    loose = {each for each in kept - connected if nodes[each].kind is NodeKind.TOPIC and each != wanted.focus}
+    kept -= loose
+    ordered = sorted((each for each in nodes if each in kept), key=lambda each: each != wanted.focus)
+    drawn = _within_limit(ordered, _between(kept, edges), nodes_max)
+    return MapSelection(
+        nodes=[node for each, node in nodes.items() if each in drawn],
+        edges=[edge for edge in graph.edges if edge.source in drawn and edge.target in drawn],
+        loose_topics=[node for each, node in nodes.items() if each in loose],
+        omitted=len(kept) - len(drawn),
+    )
+
+
+def _between(nodes: Collection[str], edges: Iterable[EdgeKey]) -> list[EdgeKey]:
+    return [(source, target) for source, target in edges if source in nodes and target in nodes]
+
+
+def _lineage(starts: Collection[str], edges: Collection[EdgeKey]) -> set[str]:
+    """These nodes, and all nodes upstream and downstream of them."""
+    return _reachable(starts, edges) | _reachable(starts, [(target, source) for source, target in edges])
+
+
+def _reachable(starts: Iterable[str], edges: Iterable[EdgeKey]) -> set[str]:
+    successors: dict[str, set[str]] = defaultdict(set)
+    for source, target in edges:
+        successors[source].add(target)
+    found = set(starts)
+    pending = list(found)
+    while pending:
+        new = successors[pending.pop()] - found
+        found |= new
+        pending += new
+    return found
+
+
+def _within_limit(nodes: list[str], edges: list[EdgeKey], nodes_max: int) -> set[str]:
+    """The first nodes, one pipeline after the other, so that at most one pipeline is incomplete."""
+    neighbours: dict[str, list[str]] = defaultdict(list)
+    for source, target in edges:
+        neighbours[source].append(target)
+        neighbours[target].append(source)
+    taken: set[str] = set()
+    edge_count = 0
+    for node in (node for part in components(nodes, edges) for node in part):
+        edge_count += sum(each in taken for each in neighbours[node])
+        if len(taken) >= nodes_max or edge_count > nodes_max * EDGES_PER_NODE:
+            break
+        taken.add(node)
+    return taken

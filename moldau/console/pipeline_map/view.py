@@ -1,0 +1,172 @@
+"""Turns the pipeline graph into what the map's template shows: cards, wires between them, and errors."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from typing import NamedTuple
+
+from moldau.client.pipeline.model import NodeKind, NodeState, PipelineError, PipelineGraph, PipelineNode
+from moldau.console.pipeline_map.labels import KIND_TITLES, compact, node_label
+from moldau.console.pipeline_map.layout import Drawing, Line, layout
+from moldau.console.pipeline_map.selection import MapFilter, select
+
+Url = Callable[..., str]
+
+ANIMATED_MAX = 40  # wires; animating more of them would keep a browser busy
+DOWN = frozenset({NodeState.FAILED, NodeState.UNREACHABLE})
+
+
+@dataclass(frozen=True)
+class NodeCard:
+    """A node with its texts and links.
+
+    `lagging`: its consumer group is behind and does not catch up. Without a Connect worker, connectors have no page.
+    """
+
+    node: PipelineNode
+    url: Url
+    lagging: bool = False
+    has_worker: bool = True
+
+    @cached_property
+    def label(self) -> tuple[str, int]:
+        return node_label(self.node.name)
+
+    @property
+    def kind_title(self) -> str:
+        return KIND_TITLES[self.node.kind]
+
+    @property
+    def tone(self) -> str:
+        """The colour: bad or warn for a problem, idle, or good."""
+        if self.node.state in DOWN:
+            return "bad"
+        if self.node.error_count or self.lagging:
+            return "warn"
+        return "good" if self.node.state is NodeState.RUNNING else "idle"
+
+    @property
+    def status(self) -> str:
+        """The most important thing to know about it, in a word or two; empty if it runs without problems."""
+        count, state = self.node.error_count, self.node.state
+        if count and state not in DOWN:
+            return f"{compact(count)} error{'' if count == 1 else 's'}"
+        if state is NodeState.RUNNING:
+            return "lagging" if self.lagging else ""
+        return {NodeState.EMPTY: "no members", NodeState.MISSING: "not created"}.get(state, state.value)
+
+    @cached_property
+    def address(self) -> str:
+        """The URL of its page."""
+        name = self.node.name
+        match self.node.kind:
+            case NodeKind.TOPIC if self.node.state is NodeState.MISSING:
+                return self.url("topics", q=name)
+            case NodeKind.TOPIC:
+                return self.url("topics", name)
+            case NodeKind.SINK if not self.has_worker:
+                return self.url("groups", "show", group=self.node.group)
+            case NodeKind.SOURCE | NodeKind.SINK:
+                return self.url("connectors", "show", connector=name)
+            case NodeKind.PROGRAM:
+                return self.url("programs", "show", program=name)
+            case NodeKind.PROJECTION:
+                return self.url("projections", "show", projection=name)
+            case NodeKind.GROUP:
+                return self.url("groups", "show", group=name)
+
+    @property
+    def status_address(self) -> str:
+        """Where a click on the status leads: to the cause of the first error, which is the fatal or the newest one."""
+        error = next(iter(self.node.errors), None)
+        explains = error is not None and (error.fatal or self.node.state not in DOWN)
+        return self.cause_address(error if explains else None)
+
+    def cause_address(self, error: PipelineError | None) -> str:
+        """The URL of the record that caused an error, or of the node's page if no record did."""
+        if error is not None and error.record is not None:
+            record = error.record
+            return self.url(
+                "topics", record.topic, "record", partition=str(record.partition), offset=str(record.offset)
+            )
+        if self.node.kind is NodeKind.TOPIC and self.node.state in DOWN:
+            return self.url("topics", self.node.name, "partitions")
+        return self.address
+
+
+class MapWire(NamedTuple):
+    """A line of a drawing. `sources` and `targets` are the numbers of the cards in that drawing."""
+
+    line: Line
+    sources: str
+    targets: str
+    moving: bool
+    dead_letter: bool
+
+
+class MapPicture(NamedTuple):
+    """One independent pipeline."""
+
+    drawing: Drawing
+    cards: list[NodeCard]
+    wires: list[MapWire]
+
+
+class PipelineMap:
+    """A graph after filtering. `internal` has the ids of internal topics."""
+
+    def __init__(
+        self,
+        graph: PipelineGraph,
+        wanted: MapFilter,
+        card_of: Callable[[PipelineNode], NodeCard],
+        *,
+        internal: Collection[str],
+        nodes_max: int,
+    ) -> None:
+        self._cards = {node.id: card_of(node) for node in graph.nodes}
+        # All nodes with a problem, whatever the filter: those that are down first.
+        self.troubled = [card for tone in ("bad", "warn") for card in self._cards.values() if card.tone == tone]
+        troubled = {card.node.id for card in self.troubled}
+        self._selection = select(graph, wanted, troubled=troubled, internal=internal, nodes_max=nodes_max)
+        self.focused = self._cards.get(wanted.focus)
+        self.cards = [self._cards[node.id] for node in self._selection.nodes]
+        self.loose_topics = [self._cards[node.id] for node in self._selection.loose_topics]
+        self.omitted = self._selection.omitted
+        self.inputs: dict[str, list[NodeCard]] = defaultdict(list)
+        self.outputs: dict[str, list[NodeCard]] = defaultdict(list)
+        for edge in self._selection.edges:
+            self.inputs[edge.target].append(self._cards[edge.source])
+            self.outputs[edge.source].append(self._cards[edge.target])
+
+    @cached_property
+    def pictures(self) -> list[MapPicture]:
+        edges = {(edge.source, edge.target): edge for edge in self._selection.edges}
+        pictures = []
+        for drawing in layout({card.node.id: card.label[1] for card in self.cards}, edges):
+            numbers = {each: str(number) for number, each in enumerate(drawing.boxes)}
+            wires = [
+                MapWire(
+                    line,
+                    " ".join(dict.fromkeys(numbers[source] for source, _ in line.edges)),
+                    " ".join(dict.fromkeys(numbers[target] for _, target in line.edges)),
+                    moving=any(edges[each].rate for each in line.edges),
+                    dead_letter=all(edges[each].dead_letter for each in line.edges),
+                )
+                for line in drawing.lines
+            ]
+            pictures.append(MapPicture(drawing, [self._cards[each] for each in drawing.boxes], wires))
+        return pictures
+
+    @property
+    def is_animated(self) -> bool:
+        return sum(wire.moving for picture in self.pictures for wire in picture.wires) <= ANIMATED_MAX
+
+    @cached_property
+    def errors(self) -> Sequence[tuple[NodeCard, PipelineError]]:
+        """The recent errors of the nodes that are shown: fatal ones first, then the newest first."""
+        found = [(card, error) for card in (*self.cards, *self.loose_topics) for error in card.node.errors]
+        return sorted(found, key=lambda each: (not each[1].fatal, -(each[1].time_ms or 0)))
