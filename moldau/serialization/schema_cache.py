@@ -101,8 +101,8 @@ class SchemaCache:
         except (SchemaNotFound, RegistryRejected) as error:
             raise SchemaRejected(f"subject {subject} has no schema to use: {error}") from None
 
-    def latest_if_any(self, subject: str) -> CachedSchema | None:
-        """The latest version at the first call. Unlike `latest`, it does not wait for a subject to appear."""
+    def latest_if_any(self, subject: str, *, fresh: bool = False) -> CachedSchema | None:
+        """The latest version at the first call, or now if `fresh`. It does not wait for a subject to appear."""
 
         def request(client: RegistryClient) -> int | None:
             try:
@@ -113,7 +113,7 @@ class SchemaCache:
                 return None
 
         try:
-            found = self._lookups.get(("latest if any", subject), request)
+            found = self._lookups.get(("latest if any", subject, fresh), request, 0.0 if fresh else math.inf)
         except (SchemaNotFound, RegistryRejected) as error:
             raise SchemaRejected(f"cannot read subject {subject}: {error}") from None
         return None if found is None else self._existing(found)

@@ -9,8 +9,11 @@ import pytest
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
+from moldau.serialization.registry_client import RegistryClient
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.brokers.in_process import InProcessBroker
+from tests.support.registry.memory_registry import MemoryTopic
+from tests.support.registry.registry_api import Api
 from tests.support.wire.topic_admin import make_topic
 
 
@@ -35,3 +38,21 @@ def rig(tmp_path: Path, connection: Connection) -> Iterator[ConnectRig]:
     delete_topics(cluster)
     for group in cluster.groups():
         cluster.delete_group(group.name)
+
+
+@pytest.fixture(scope="session")
+def registry_api() -> Iterator[Api]:
+    api = Api(MemoryTopic())
+    yield api
+    api.close()
+
+
+@pytest.fixture
+def registry(registry_api: Api) -> Iterator[str]:
+    """The address of a schema registry without subjects."""
+    url = f"http://{registry_api.listener.address}"
+    yield url
+    with RegistryClient(url) as client:
+        for subject in client.subjects():
+            client.request("DELETE", f"/subjects/{subject}")
+            client.request("DELETE", f"/subjects/{subject}", query={"permanent": "true"})

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 
 from moldau.connect.converters.base import ConversionFailed, Converted, Converter
 from moldau.connect.settings import BadSettings
+from moldau.core.base.extras import install_command
 
 __all__ = ["ConversionFailed", "Converted", "Converter", "create_converter"]
 
@@ -19,6 +20,16 @@ _MODULES = {
     f"{_KAFKA}.json.JsonConverter": "json_converter",
     f"{_KAFKA}.storage.StringConverter": "plain",
     f"{_KAFKA}.converters.ByteArrayConverter": "plain",
+    f"{_KAFKA}.converters.BooleanConverter": "plain",
+    f"{_KAFKA}.converters.ShortConverter": "plain",
+    f"{_KAFKA}.converters.IntegerConverter": "plain",
+    f"{_KAFKA}.converters.LongConverter": "plain",
+    f"{_KAFKA}.converters.FloatConverter": "plain",
+    f"{_KAFKA}.converters.DoubleConverter": "plain",
+    "moldau.connect.MessagePackConverter": "plain",
+    "io.confluent.connect.avro.AvroConverter": "registry.avro",
+    "io.confluent.connect.protobuf.ProtobufConverter": "registry.protobuf",
+    "io.confluent.connect.json.JsonSchemaConverter": "registry.json_schema",
 }
 
 
@@ -26,7 +37,12 @@ def create_converter(name: str, settings: Mapping[str, str], *, is_key: bool = F
     """The converter of that name, with or without its package. Raises BadSettings."""
     for full, module in _MODULES.items():
         if name in (full, short := full.rpartition(".")[2]):
-            converter: Converter = getattr(importlib.import_module(f"{__name__}.{module}"), short)(settings)
+            try:
+                converter: Converter = getattr(importlib.import_module(f"{__name__}.{module}"), short)(settings)
+            except ImportError as error:
+                raise BadSettings(
+                    {"": f"{short} needs the package {error.name}: {install_command('schema')}"}
+                ) from None
             converter.is_key = is_key
             return converter
     available = ", ".join(full.rpartition(".")[2] for full in _MODULES)

@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import repeat
 from typing import Any, NamedTuple, Protocol
 
 from moldau.connect.records import Rows, Schema
-from moldau.core.base.errors import MoldauError
+from moldau.core.base.errors import ConfigError
 
 
 class ConversionFailed(ValueError):
     """A value that the converter cannot write, or bytes that it cannot read."""
 
 
-class UnsupportedSchema(MoldauError):
-    """No record with this schema can be written. It is not the records' fault, so errors.tolerance does not apply."""
+class UnsupportedSchema(ConfigError):
+    """No record with this schema can be converted. It is not their fault, so errors.tolerance does not apply."""
 
 
 class Converted(NamedTuple):
@@ -31,6 +31,19 @@ class Converter(Protocol):
     exact_numbers: bool = False  # whether a number without a schema is read as a Decimal if a float would change it
     is_key: bool = False
     fixed_schemas: bool = False  # whether the schemas of a topic's records must be compatible with each other
+    reads_headers: bool = False  # whether contents must go through `with_schema_id` before they are decoded
+
+    def open(self, client_settings: Mapping[str, str]) -> None:
+        """Called before a task uses it, with the worker's Kafka settings."""
+        del client_settings
+
+    def close(self) -> None:
+        """Release connections."""
+
+    def with_schema_id(self, content: bytes | None, headers: Sequence[tuple[str, bytes | None]]) -> bytes | None:
+        """The content with the schema id in front, if a header has it."""
+        del headers
+        return content
 
     def for_topic(self, topic: str) -> Converter:
         """The converter that writes the records of `topic`."""

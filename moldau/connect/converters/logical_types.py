@@ -6,6 +6,7 @@ either, they are strings with a name of Moldau's: other readers get exact text, 
 
 from __future__ import annotations
 
+import math
 from datetime import UTC, datetime, time
 from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal, Inexact
 from typing import Any, NamedTuple
@@ -13,10 +14,12 @@ from typing import Any, NamedTuple
 from msgspec import structs
 
 from moldau.connect.records import Schema, SchemaType
+from moldau.serialization.formats import FORMATS
 
 PRECISION = "connect.decimal.precision"  # the parameter with a decimal's number of digits
 
 _EXACT = Context(prec=MAX_PREC, Emax=MAX_EMAX, Emin=MIN_EMIN, traps=[Inexact])
+_FLOAT = FORMATS["float"]
 _DIGITS_MAX = 200_000  # more than PostgreSQL has; the digits of 1e999999999 would fill the memory
 
 
@@ -78,6 +81,14 @@ def to_text(value: Any) -> Any:
             raise ValueError("a datetime without a time zone")
         return value.astimezone(UTC).isoformat(timespec="microseconds").replace("+00:00", "Z")
     return value.isoformat(timespec="microseconds") if isinstance(value, time) else value
+
+
+def shortest_float(value: float) -> float:
+    """A 32-bit float with the digits that it was written with: 0.1, not 0.10000000149011612."""
+    if not math.isfinite(value):
+        return value
+    found: float = _FLOAT.to_json(_FLOAT.encode(value))
+    return found
 
 
 def scale_of(value: Decimal) -> int:

@@ -10,8 +10,11 @@ import msgspec
 
 from moldau.connect.converters.base import ConversionFailed, Converted, Converter
 from moldau.connect.converters.json_payloads import to_json
+from moldau.connect.converters.logical_types import shortest_float
 from moldau.connect.records import Schema, Texts
 from moldau.connect.settings import BadSettings, Setting, declared, parse_settings
+from moldau.serialization.errors import InvalidData
+from moldau.serialization.formats import FORMATS, DataFormat
 
 
 class ByteArrayConverter(Converter):
@@ -68,3 +71,66 @@ class StringConverter(Converter):
             raise ConversionFailed(
                 f"byte 0x{error.object[error.start]:02X} at {error.start} is not {self._encoding.upper()} text"
             ) from None
+
+
+class _FormatConverter(Converter):
+    """One of the serialization package's formats."""
+
+    format: DataFormat
+    schema: Schema | None = None
+
+    def __init__(self, settings: Mapping[str, str]) -> None:
+        parse_settings({}, settings, type(self).__name__)
+
+    def encode(self, value: Any, schema: Schema | None) -> bytes | None:
+        del schema
+        try:
+            return None if value is None else self.format.encode(value)
+        except InvalidData as error:
+            raise ConversionFailed(str(error)) from None
+
+    def decode(self, content: bytes | None) -> Converted:
+        try:
+            return Converted(None if content is None else self.format.decode(content), self.schema)
+        except InvalidData as error:
+            raise ConversionFailed(str(error)) from None
+
+
+class BooleanConverter(_FormatConverter):
+    format, schema = FORMATS["boolean"], Schema("boolean", optional=True)
+
+
+class ShortConverter(_FormatConverter):
+    format, schema = FORMATS["short"], Schema("int16", optional=True)
+
+
+class IntegerConverter(_FormatConverter):
+    format, schema = FORMATS["int"], Schema("int32", optional=True)
+
+
+class LongConverter(_FormatConverter):
+    format, schema = FORMATS["long"], Schema("int64", optional=True)
+
+
+class DoubleConverter(_FormatConverter):
+    format, schema = FORMATS["double"], Schema("double", optional=True)
+
+
+class FloatConverter(_FormatConverter):
+    format, schema = FORMATS["float"], Schema("float", optional=True)
+
+    def decode(self, content: bytes | None) -> Converted:
+        value, schema = super().decode(content)
+        return Converted(None if value is None else shortest_float(value), schema)
+
+
+class MessagePackConverter(_FormatConverter):
+    """MessagePack has timestamps. Decimals, dates and times of day are written as text."""
+
+    format = FORMATS["msgpack"]
+
+    def encode(self, value: Any, schema: Schema | None) -> bytes | None:
+        try:
+            return super().encode(msgspec.json.decode(value) if isinstance(value, msgspec.Raw) else value, schema)
+        except msgspec.DecodeError as error:
+            raise ConversionFailed(f"it is not valid JSON: {error}") from None

@@ -12,15 +12,13 @@ import logging
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
-from typing import cast
 
 import confluent_kafka
 
 from moldau.client.config import Connection
 from moldau.client.producer.bulk_producer import BulkProducer, supports_settings
 from moldau.connect.connector import SourceConnector
-from moldau.connect.converters import ConversionFailed
-from moldau.connect.records import SameKeyRecords, SourceRecord, Texts
+from moldau.connect.records import SameKeyRecords, SourceRecord
 from moldau.connect.runtime.config import ConnectorConfig, WorkerSettings
 from moldau.connect.runtime.source_task import TRANSACTION_TIMEOUT_MS, SourceTask, transactional_id
 from moldau.connect.runtime.tasks import WorkerTask
@@ -109,16 +107,16 @@ class BulkSourceTask(SourceTask):
             return
         if not isinstance(records, SameKeyRecords):
             raise BulkInterrupted("its records differ in more than their values")
-        try:
-            key = self._config.key_converter.encode(records.key, None)
-            values = self._config.value_converter.encode_all(records.values)
-        except ConversionFailed as error:
-            raise BulkInterrupted(f"a record cannot be converted: {error}") from None
-        if key is None or (not isinstance(records.values, Texts) and None in values):
+        key, values = records.key, records.values
+        if key is None or (not all(values) and None in values):  # `all` is several times faster
             raise BulkInterrupted("a record has no key or no value")
         with self._producing():
-            self._bulk.append(records.topic, key, cast(Sequence[bytes], values))
+            self._bulk.append(records.topic, key, values)
         self._count(records.topic, len(values))
+
+    def _skip(self, what: str, value: object) -> None:
+        del value
+        raise BulkInterrupted(what)
 
     def _send(self, topic: str, key: bytes | None, value: bytes | None, **_more: object) -> None:
         assert key is not None

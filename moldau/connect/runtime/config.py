@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Collection, Mapping
-from contextlib import suppress
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -98,6 +98,9 @@ class WorkerSettings:
     )
     stop_ms = Setting(
         "task.shutdown.graceful.timeout.ms", int, 25_000, least=0, doc="The maximum time that tasks get to stop."
+    )
+    registry_wait_ms = Setting(
+        "moldau.once.registry.timeout.ms", int, 60_000, least=0, doc="How long --once waits for a schema registry."
     )
     restart_ms = Setting(
         "moldau.restart.delay.ms", int, 1000, least=1, doc="The wait before a failed task's first restart."
@@ -276,6 +279,13 @@ class ConnectorConfig:
     def tasks(self) -> int:
         """The task count. A source has one task; a sink's tasks share its partitions."""
         return 1 if self.is_source else self.common.tasks_max
+
+    @contextmanager
+    def open_converters(self, client_settings: Mapping[str, str]) -> Iterator[None]:
+        with closing(self.key_converter), closing(self.value_converter):
+            self.key_converter.open(client_settings)
+            self.value_converter.open(client_settings)
+            yield
 
     def make(self) -> Connector:
         return self.kind(self.name, self.own)

@@ -10,7 +10,7 @@ from moldau.client.connector_access import may_see_details, own_connectors
 from moldau.client.connector_secrets import hide_embedded, hide_secrets
 from moldau.client.permissions import Permissions
 from moldau.connect.runtime.config import ConnectorConfig
-from moldau.connect.runtime.tasks import WorkerTask
+from moldau.connect.runtime.tasks import TaskState, WorkerTask
 from moldau.connect.runtime.worker import WorkerConnector
 from moldau.connect.settings import password_names
 from moldau.core.base.options import HIDDEN
@@ -43,7 +43,8 @@ def shown_trace(task: WorkerTask, caller: Permissions) -> str:
     """The task has already removed the secrets."""
     if may_see_details(caller) or not task.trace:
         return task.trace
-    return f"{type(task.failure).__name__}: the message needs DESCRIBE_CONFIGS on the cluster"
+    what = type(task.failure).__name__ if task.state is TaskState.FAILED else "Waiting"
+    return f"{what}: the message needs DESCRIBE_CONFIGS on the cluster"
 
 
 def shown_offsets(value: Any) -> Any:

@@ -24,13 +24,15 @@ from moldau.client.consumer.headers import all_headers, headers_of
 from moldau.client.diagnostics.authorization_errors import GROUP, authorization_error
 from moldau.client.errors import NotFound
 from moldau.connect.connector import BadRecords, SinkConnector
-from moldau.connect.converters import ConversionFailed
+from moldau.connect.converters import ConversionFailed, Converter
 from moldau.connect.records import RowRecords, SinkRecord, TopicPartition
 from moldau.connect.runtime.acls import require_sink_rights
 from moldau.connect.runtime.config import MAX_POLL_RECORDS, ConnectorConfig, SinkSettings, WorkerSettings
 from moldau.connect.runtime.dead_letter_queue import DeadLetterQueue, FailureStage
+from moldau.connect.runtime.registry_outage import RegistryOutage
 from moldau.connect.runtime.tasks import ConnectorTaskFailed, TaskState, WorkerTask
 from moldau.connect.runtime.topic_ids import SinkTopicIds
+from moldau.serialization.errors import RegistryUnavailable
 from moldau.worker.tracing import HEADER, Tracer
 from moldau.worker.user_code import require_sync
 
@@ -80,6 +82,11 @@ class _InFlightBatch(NamedTuple):
     finish: Callable[[], None]
 
 
+class _Unreadable(NamedTuple):
+    stage: FailureStage
+    error: ConversionFailed
+
+
 class SinkTask:
     """One run of a sink, from joining the group to a stop or a failure."""
 
@@ -113,6 +120,10 @@ class SinkTask:
         login = {name: value for name, value in client.items() if name.startswith(_LOGIN)}
         self._cluster = Admin(replace(connection, settings={**connection.settings, **login}))
         self._topic_ids = SinkTopicIds(self._cluster)
+        self._outage = RegistryOutage(task, worker)
+        self._held: list[Message] = []  # read, but not converted because the schema registry is unavailable
+        self._held_until_s = 0.0
+        self._held_partitions: set[TopicPartition] = set()  # paused for that reason
         self._has_joined = False
         self._failure: BaseException | None = None  # from a rebalance callback, which must not raise
         self._sink: SinkConnector
@@ -197,10 +208,9 @@ class SinkTask:
             if self._task.is_paused is not (self._task.state is TaskState.PAUSED):
                 self._pause_or_resume()
             messages = self._read()
-            if messages:
-                self._check_topic_ids()
-                self._put(messages)
-            if messages or self._task.is_paused:
+            if messages or self._held_partitions:
+                self._put_or_hold(messages)
+            if messages or self._held or self._task.is_paused:
                 read_s = time.monotonic()
             elif self._task.once and time.monotonic() - read_s > _ONCE_SILENCE_S:
                 raise ConnectorTaskFailed(
@@ -210,8 +220,29 @@ class SinkTask:
             if time.monotonic() >= due:
                 self._commit()
                 due = time.monotonic() + self._commit_s
-            if self._task.once and self._has_joined and self._at_end >= self._assigned:
+            if self._task.once and self._has_joined and self._at_end >= self._assigned and not self._held:
                 break
+
+    def _put_or_hold(self, messages: list[Message]) -> None:
+        """While the schema registry is unavailable, the task polls paused partitions to stay in its group."""
+        if self._held_partitions:
+            self._held += messages
+            if self._task.state is TaskState.PAUSED or time.monotonic() < self._held_until_s:
+                return
+            messages, self._held = self._held, []
+        try:
+            if messages:
+                self._check_topic_ids()
+                self._put(messages)
+        except RegistryUnavailable as error:
+            self._held, self._held_until_s = messages, time.monotonic() + self._outage.failed(error)
+            self._held_partitions |= self._assigned
+            self._consumer.pause([KafkaPartition(*place) for place in self._assigned])
+            return
+        if self._held_partitions:
+            self._consumer.resume([KafkaPartition(*place) for place in self._held_partitions])
+            self._held_partitions.clear()
+            self._outage.end()
 
     def _check_topic_ids(self) -> None:
         try:
@@ -269,12 +300,21 @@ class SinkTask:
         self._in_flight_offsets = after
 
     def _converted_one_by_one(self, messages: Sequence[Message]) -> tuple[list[SinkRecord], list[Message]]:
+        # All are converted first: after RegistryUnavailable the batch comes again, and must not be skipped twice.
+        results: list[SinkRecord | _Unreadable] = []
+        for message in messages:
+            results.append(self._converted_alone(message))
+            if isinstance(results[-1], _Unreadable) and not self._sink.skips_bad_records:
+                break
         records: list[SinkRecord] = []
         sources: list[Message] = []
         try:
-            for message in messages:
-                if (record := self._converted_alone(message)) is not None:
-                    records.append(record)
+            for message, result in zip(messages, results, strict=False):
+                if isinstance(result, _Unreadable):
+                    stage, error = result
+                    self._dead.take(message, stage, error, f"its {stage.value} cannot be read: {error}")
+                else:
+                    records.append(result)
                     sources.append(message)
         except ConnectorTaskFailed:
             self._write_before_failure(records, sources)
@@ -348,7 +388,7 @@ class SinkTask:
         rows = self._config.value_converter.decode_rows(list(map(Message.value, messages)))
         if rows is None:
             return None
-        self._config.key_converter.decode_all(list(map(Message.key, messages)))  # a bad key is an error here too
+        self._config.key_converter.decode_all(self._keys(messages))  # a bad key is an error here too
 
         def record(index: int) -> SinkRecord:
             (found,) = self._converted(messages[index : index + 1])
@@ -356,10 +396,16 @@ class SinkTask:
 
         return RowRecords(topics.pop(), rows, after, record)
 
+    def _keys(self, messages: Sequence[Message]) -> list[bytes | None]:
+        return _contents(self._config.key_converter, list(map(Message.key, messages)), messages)
+
+    def _values(self, messages: Sequence[Message]) -> list[bytes | None]:
+        return _contents(self._config.value_converter, list(map(Message.value, messages)), messages)
+
     def _converted(self, messages: Sequence[Message]) -> list[SinkRecord]:
         """Convert a batch without a Python loop. Raises ConversionFailed."""
-        keys, key_schemas = self._config.key_converter.decode_all(list(map(Message.key, messages)))
-        values, value_schemas = self._config.value_converter.decode_all(list(map(Message.value, messages)))
+        keys, key_schemas = self._config.key_converter.decode_all(self._keys(messages))
+        values, value_schemas = self._config.value_converter.decode_all(self._values(messages))
         return list(
             map(
                 SinkRecord,
@@ -375,15 +421,14 @@ class SinkTask:
             )
         )
 
-    def _converted_alone(self, message: Message) -> SinkRecord | None:
+    def _converted_alone(self, message: Message) -> SinkRecord | _Unreadable:
         stage = FailureStage.KEY_CONVERTER
         try:
-            key, key_schema = self._config.key_converter.decode(message.key())
+            key, key_schema = self._config.key_converter.decode(*self._keys([message]))
             stage = FailureStage.VALUE_CONVERTER
-            value, value_schema = self._config.value_converter.decode(message.value())
+            value, value_schema = self._config.value_converter.decode(*self._values([message]))
         except ConversionFailed as error:
-            self._dead.take(message, stage, error, f"its {stage.value} cannot be read: {error}")
-            return None
+            return _Unreadable(stage, error)
         return SinkRecord(
             message.topic() or "",
             message.partition() or 0,
@@ -473,11 +518,16 @@ class SinkTask:
     def _leave(self, partitions: Sequence[KafkaPartition]) -> None:
         places = [TopicPartition(each.topic, each.partition) for each in partitions]
         self._assigned -= set(places)
+        self._held = [message for message in self._held if _place(message) in self._assigned]
         for place in places:
             self._written.pop(place, None)
             self._committed.pop(place, None)
         if places:
             self._sink.close(places)
+
+
+def _contents(converter: Converter, contents: list[bytes | None], messages: Sequence[Message]) -> list[bytes | None]:
+    return list(map(converter.with_schema_id, contents, all_headers(messages))) if converter.reads_headers else contents
 
 
 def _matches(pattern: str, topic: str) -> bool:

@@ -13,9 +13,10 @@ import math
 import time
 from collections import deque
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
-from itertools import repeat
-from operator import length_hint
+from itertools import groupby, repeat
+from operator import attrgetter, length_hint
 from typing import Any
 
 from confluent_kafka import KafkaError, KafkaException, Message, Producer
@@ -31,7 +32,9 @@ from moldau.connect.runtime.acls import require_source_rights
 from moldau.connect.runtime.config import ConnectorConfig, SourceSettings, WorkerSettings
 from moldau.connect.runtime.offset_store import SourceOffsetStore, ensure_offsets_topic
 from moldau.connect.runtime.offsets_topic import offsets_topic
+from moldau.connect.runtime.registry_outage import RegistryOutage
 from moldau.connect.runtime.tasks import ConnectorTaskFailed, TaskFenced, TaskState, WorkerTask
+from moldau.serialization.errors import RegistryUnavailable
 from moldau.worker.failures import caused_by, reported_error
 from moldau.worker.tracing import HEADER, Tracer
 
@@ -72,6 +75,7 @@ class SourceTask:
         self._connection = connection
         self._task = task
         self._tracer = tracer
+        self._outage = RegistryOutage(task, worker)
         self._longest_s = longest_s
         # Data that cannot be compressed grows a little.
         self._batch_bytes = None if batch_bytes is None else max(1, batch_bytes - batch_bytes // 100 - _HEADER_BYTES)
@@ -95,6 +99,7 @@ class SourceTask:
         assert isinstance(source, SourceConnector)
         source.counts = self._task.counts
         source.once = self._task.once
+        source.fixed_schemas = self._config.key_converter.fixed_schemas or self._config.value_converter.fixed_schemas
         if self._batch_bytes is not None:
             source.record_bytes = self._batch_bytes - _ENVELOPE_BYTES
         self._task.connector = source
@@ -181,7 +186,7 @@ class SourceTask:
             wait_s = max(0.0, min(_POLL_S, due - time.monotonic())) if self._new else _POLL_S
             batch = source.poll(wait_s)
             if batch is not None:
-                self._take(batch)
+                self._take(source, batch)
             if self._new and (time.monotonic() >= due or (batch is None and self._task.once)):
                 self._commit(source)
                 due = time.monotonic() + interval_s
@@ -199,14 +204,17 @@ class SourceTask:
             pass
         self._task.working()
 
-    def _take(self, batch: SourceBatch) -> None:
+    def _take(self, source: SourceConnector, batch: SourceBatch) -> None:
         key, value = self._stored.record(batch.partition, batch.position)
         self._place = batch.partition, batch.position
+        records = self._await_converted(source, batch.records)
+        if records is None:
+            return  # its offset is not stored, so the next start reads it again
         self._begin()
         if self._tracer is None:
-            self._produce(batch.records)
+            self._produce(records)
         else:
-            self._trace(self._tracer, batch.records)
+            self._trace(self._tracer, records)
         self._new[key] = (batch.partition, batch.position, value)
 
     def _begin(self) -> None:
@@ -274,24 +282,53 @@ class SourceTask:
         if self._rejected:
             raise KafkaException(self._rejected[0])
 
-    def _produce(self, records: Sequence[SourceRecord]) -> None:
-        encode_key, encode_value = self._config.key_converter.encode, self._config.value_converter.encode
-        if isinstance(records, SameKeyRecords):
+    def _await_converted(
+        self, source: SourceConnector, records: Sequence[SourceRecord]
+    ) -> Sequence[SourceRecord] | None:
+        """`_converted`, repeated while the schema registry is unavailable. None if a stop is requested meanwhile."""
+        while True:
             try:
-                key = encode_key(records.key, None)
-                values = self._config.value_converter.encode_all(records.values)
-            except ConversionFailed:
-                pass  # retry record by record
+                converted = self._converted(records)
+            except RegistryUnavailable as error:
+                self._commit(source)  # an open transaction would block readers, and time out
+                if self._task.stopping.wait(self._outage.failed(error)):
+                    return None
+                if self._task.is_paused:
+                    self._pause()
             else:
-                self._send_all(records.topic, key, values)
-                return
+                self._outage.end()
+                return converted
+
+    def _converted(self, records: Sequence[SourceRecord]) -> Sequence[SourceRecord]:
+        """The records with bytes as keys and values. It skips none if it raises RegistryUnavailable."""
+        key_converter, value_converter = self._config.key_converter, self._config.value_converter
+        if isinstance(records, SameKeyRecords):
+            with suppress(ConversionFailed):  # retry record by record
+                key = key_converter.for_topic(records.topic).encode(records.key, None)
+                values = value_converter.for_topic(records.topic).encode_all(records.values)
+                return SameKeyRecords(records.topic, key, values)
+        converted, failed = [], []
+        for topic, of_topic in groupby(records, attrgetter("topic")):
+            encode_key, encode_value = key_converter.for_topic(topic).encode, value_converter.for_topic(topic).encode
+            for each in of_topic:
+                try:
+                    key, value = encode_key(each.key, each.key_schema), encode_value(each.value, each.value_schema)
+                except ConversionFailed as error:
+                    failed.append((f"a record for topic {topic} cannot be converted: {error}", each.value))
+                else:
+                    converted.append(
+                        SourceRecord(topic, value, key, each.timestamp, each.headers, None, None, each.partition)
+                    )
+        for what, given in failed:
+            self._skip(what, given)
+        return converted
+
+    def _produce(self, records: Sequence[SourceRecord]) -> None:
+        """Send converted records."""
+        if isinstance(records, SameKeyRecords):
+            self._send_all(records.topic, records.key, records.values)
+            return
         for record in records:
-            try:
-                key = encode_key(record.key, record.key_schema)
-                value = encode_value(record.value, record.value_schema)
-            except ConversionFailed as error:
-                self._skip(f"a record for topic {record.topic} cannot be converted: {error}", record.value)
-                continue
             more: dict[str, Any] = {}
             if record.timestamp is not None:
                 more["timestamp"] = record.timestamp
@@ -299,7 +336,7 @@ class SourceTask:
                 more["partition"] = record.partition
             if record.headers:
                 more["headers"] = list(record.headers)
-            self._send(record.topic, key, value, **more)
+            self._send(record.topic, record.key, record.value, **more)
 
     def _send_all(self, topic: str, key: bytes | None, values: Sequence[bytes | None]) -> None:
         """Produce many values with one key, without a Python loop."""

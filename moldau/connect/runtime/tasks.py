@@ -23,7 +23,7 @@ from moldau.connect.settings import BadSettings
 from moldau.core.base.errors import ConfigError, MoldauError
 from moldau.security.redaction import Redactor
 from moldau.worker.backoff import Backoff
-from moldau.worker.failures import RECENT_MAX, fatal_error
+from moldau.worker.failures import RECENT_MAX, fatal_error, reported_error
 from moldau.worker.shutdown import ShutdownFlag
 
 logger = logging.getLogger("moldau.connect")
@@ -117,6 +117,11 @@ class WorkerTask:
         if self.fatal_error is not None and not (self.fatal_error.record or self.fatal_error.origin):
             self.fatal_error = None
 
+    def waiting(self, why: str) -> None:
+        """No records move, for a reason that passes by itself. `working` ends it."""
+        if why != self.trace:
+            self.trace, self.fatal_error = why, reported_error(why)
+
     def stored(self, records: int) -> None:
         """Count committed records, and reset the backoff."""
         self.records += records
@@ -171,6 +176,6 @@ def summary(error: BaseException) -> str:
 
 def trace_of(error: BaseException) -> str:
     """The `trace` of a failed task in the REST API."""
-    if isinstance(error, BadSettings | ConnectorTaskFailed):
+    if isinstance(error, ConfigError | ConnectorTaskFailed):
         return str(error)
     return "".join(traceback.format_exception(error))

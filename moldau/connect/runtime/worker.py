@@ -197,10 +197,11 @@ class ConnectWorker:
             # Resolve the settings on every start: a provider's secret may have changed.
             task.redactor = settings.redactor(running.config.given, self.connection.settings)
             config = validate_config(running.config.given, settings)
-            if config.is_source:
-                run_source(config, settings, self.connection, task, self._tracer)
-            else:
-                SinkTask(config, settings, self.connection, task, self._tracer).run()
+            with config.open_converters(self.connection.settings):
+                if config.is_source:
+                    run_source(config, settings, self.connection, task, self._tracer)
+                else:
+                    SinkTask(config, settings, self.connection, task, self._tracer).run()
 
         task = WorkerTask(f"{running.config.name}-{index}", run, backoff, once=self._once)
         task.is_paused = running.state is TaskState.PAUSED

@@ -6,10 +6,12 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
 
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.connect.runtime.config import WorkerSettings
+from moldau.connect.runtime.tasks import WorkerTask
 from moldau.connect.runtime.worker import ConnectWorker
 
 QUICK = {"offset.storage.partitions": "1", "offset.flush.interval.ms": "50", "moldau.restart.delay.ms": "10"}
@@ -49,13 +51,25 @@ class ConnectRig:
         return {**own, **more}
 
     @contextmanager
-    def worker(self, **settings: str) -> Iterator[ConnectWorker]:
+    def worker(self, *, once: bool = False, **settings: str) -> Iterator[ConnectWorker]:
         given = {**QUICK, **{name.replace("_", "."): value for name, value in settings.items()}}
-        worker = ConnectWorker(WorkerSettings(given), self.connection)
+        worker = ConnectWorker(WorkerSettings(given), self.connection, once=once)
         try:
             yield worker
         finally:
             assert worker.close() == []
+
+    def once(self, config: dict[str, str], **settings: str) -> WorkerTask:
+        """Run a connector as --once does, and return its task."""
+        with self.worker(once=True, **settings) as worker:
+            (task,) = worker.create(config).tasks
+            until(lambda: not task.alive)
+        return task
+
+    def produce(self, value: bytes, headers: Any = None) -> None:
+        producer = self.connection.producer({})
+        producer.produce("lines", value, headers=headers)
+        producer.flush()
 
     def values(self, topic: str = "lines") -> list[bytes | None]:
         with BulkReader(self.connection) as reader:

@@ -15,7 +15,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from moldau.connect import BadSettings, Schema
-from moldau.connect.converters import ConversionFailed, create_converter
+from moldau.connect.converters import ConversionFailed, Converted, create_converter
 from moldau.connect.converters.inference import infer_schema
 from moldau.connect.converters.json_converter import JsonConverter
 from moldau.connect.records import Texts
@@ -262,6 +262,60 @@ def test_settings_of_converters_are_checked() -> None:
     with pytest.raises(BadSettings, match=r"schemas\.enabled"):
         create_converter("JsonConverter", {"schemas.enabled": "true"})
     with pytest.raises(BadSettings, match="available: JsonConverter"):
-        create_converter("io.confluent.connect.avro.AvroConverter", {})
+        create_converter("io.confluent.connect.avro.ThriftConverter", {})
     with pytest.raises(BadSettings, match="unknown encoding"):
         create_converter("StringConverter", {"converter.encoding": "odd"})
+
+
+def test_the_envelope_carries_defaults_and_parameters() -> None:
+    price = Schema("decimal", scale=2, default=Decimal("0.50"), parameters={"connect.decimal.precision": "5"})
+    note = Schema("string", True, default="none", doc="A note.", version=2)
+    schema = Schema("struct", fields={"price": price, "note": note})
+    converter = JsonConverter({})
+    written = converter.encode({"note": None}, schema)
+    assert written is not None
+    assert [
+        {name: each.get(name) for name in ("default", "parameters")} for each in json.loads(written)["schema"]["fields"]
+    ] == [
+        {"default": "Mg==", "parameters": {"scale": "2", "connect.decimal.precision": "5"}},
+        {"default": "none", "parameters": None},
+    ]
+    assert converter.decode(written) == ({"price": Decimal("0.50"), "note": None}, schema)
+    assert JsonConverter({"replace.null.with.default": "true"}).decode(written).value["note"] == "none"
+
+
+@pytest.mark.parametrize("decimals", ["BASE64", "NUMERIC"])
+def test_types_that_kafka_connect_lacks_keep_their_digits(decimals: str) -> None:
+    fields = {
+        "free": Schema("decimal", scale=None),
+        "at": Schema("timestamp", micros=True),
+        "names": Schema("map", keys=Schema("int32"), items=Schema("string")),
+    }
+    value = {"free": Decimal("1.230"), "at": datetime(2026, 3, 1, 0, 0, 0, 1, UTC), "names": {1: "a"}}
+    converter, schema = JsonConverter({"decimal.format": decimals}), Schema("struct", fields=fields)
+    written = converter.encode(value, schema)
+    assert b'{"free":"1.230","at":"2026-03-01T00:00:00.000001Z","names":[[1,"a"]]}' in (written or b"")
+    assert repr(converter.decode(written)) == repr(Converted(value, schema))
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "written", "bad"),
+    [
+        ("Boolean", True, "01", 1),
+        ("Short", -2, "fffe", 2**15),
+        ("Integer", 1, "00000001", 1.5),
+        ("Long", 2**40, "0000010000000000", "1"),
+        ("Float", 0.1, "3dcccccd", 1e39),
+        ("Double", 1.5, "3ff8000000000000", True),
+        ("MessagePack", {"a": [1]}, "81a1619101", 2**64),
+    ],
+)
+def test_numbers_and_message_pack(name: str, value: object, written: str, bad: object) -> None:
+    converter = create_converter(f"{name}Converter", {})
+    assert converter.encode(value, None) == bytes.fromhex(written)
+    assert converter.decode(bytes.fromhex(written)).value == value
+    assert converter.encode(None, None) is converter.decode(None).value is None
+    with pytest.raises(ConversionFailed):
+        converter.encode(bad, None)
+    with pytest.raises(ConversionFailed):
+        converter.decode(bytes.fromhex(written + "00"))

@@ -1,0 +1,132 @@
+"""AvroConverter: its settings, and how Avro's values differ from Connect's."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from datetime import UTC
+from functools import partial
+from typing import Any
+
+from moldau.connect.converters.json_payloads import from_payload
+from moldau.connect.converters.logical_types import scaled, shortest_float
+from moldau.connect.converters.registry import avro_schemas
+from moldau.connect.converters.registry.avro_schemas import AvroSchemaReader, AvroSchemaWriter
+from moldau.connect.converters.registry.converter import ConnectReader, RegistryConverter, read_fields
+from moldau.connect.converters.registry.names import type_name
+from moldau.connect.converters.registry.value_mapper import Mapper, ValueMapper, has_string_keys
+from moldau.connect.records import Schema
+from moldau.connect.settings import Setting
+from moldau.serialization.schema_cache import CachedSchema
+from moldau.serialization.schemas.avro import AvroSchema
+from moldau.serialization.schemas.avro.types import AvroArray, AvroMap, AvroRecord, AvroType, AvroUnion
+from moldau.serialization.schemas.values import UnionValue, nanos_of
+
+
+class AvroConverter(RegistryConverter):
+    """Avro in Confluent's wire format."""
+
+    kind = "AVRO"
+    follows_latest = False
+
+    meta_data = Setting("connect.meta.data", bool, True, doc="Whether schemas get Connect's names and parameters.")
+    enhanced = Setting(
+        "enhanced.avro.schema.support", bool, False, doc="Whether enums are written, and unions use full names."
+    )
+    scrubs = Setting("scrub.invalid.names", bool, False, doc="Whether invalid characters in field names are replaced.")
+
+    def schema_text(self, schema: Schema, latest: CachedSchema | None) -> str:
+        del latest
+        writer = AvroSchemaWriter(meta_data=self.meta_data, enhanced=self.enhanced, scrubs=self.scrubs)
+        return json.dumps(writer.write(schema))
+
+    def mapper(self, schema: Schema) -> Mapper:
+        return _AvroValueMapper(scrubs=self.scrubs, replaces_nulls=self.replaces_nulls).mapper(schema)
+
+    def connect_reader(self, written: CachedSchema, message_name: str) -> ConnectReader:
+        del message_name
+        assert isinstance(written.parsed, AvroSchema)
+        schemas = AvroSchemaReader(enhanced=self.enhanced)
+        convert = _AvroValueReader(schemas, self.enhanced).reader(written.parsed.type)
+        return ConnectReader(schemas.read(written.parsed.type), convert)
+
+
+class _AvroValueMapper(ValueMapper):
+    def union(self, schema: Schema) -> Callable[[str, Any], Any] | None:
+        if schema.name != avro_schemas.UNION:
+            return None
+        # The writer finds the branch of other values by their type. Two records may have the same fields.
+        records = {name: type_name(each.name) for name, each in schema.fields.items() if each.fields and each.name}
+        return lambda name, value: UnionValue(records[name], value) if name in records else value
+
+    def map_of(self, schema: Schema, pairs: list[tuple[Any, Any]]) -> Any:
+        return dict(pairs) if has_string_keys(schema) else [{"key": key, "value": each} for key, each in pairs]
+
+
+class _AvroValueReader:
+    """Builds functions for values that are not null. None stands for a type whose values are already Connect's."""
+
+    def __init__(self, schemas: AvroSchemaReader, enhanced: bool) -> None:
+        self._schemas = schemas
+        self._enhanced = enhanced
+        self._records: dict[str, Mapper | None] = {}
+
+    def reader(self, type_: AvroType) -> Mapper | None:
+        if (entry := avro_schemas.map_entry(type_)) is not None:
+            return partial(_map_of_entries, self._record(entry) or dict)
+        match type_:
+            case AvroRecord():
+                return self._record(type_)
+            case AvroUnion():
+                return self._union(type_)
+            case AvroArray():
+                item = self.reader(type_.items)
+                return item and (lambda value: [None if each is None else item(each) for each in value])
+            case AvroMap():
+                item = self.reader(type_.values)
+                return item and (lambda value: {key: None if v is None else item(v) for key, v in value.items()})
+        return _scalar_reader(type_, self._schemas.read(type_))
+
+    def _record(self, record: AvroRecord) -> Mapper | None:
+        name = record.name.full
+        if name not in self._records:
+            self._records[name] = lambda value: (self._records[name] or dict)(value)  # for its use inside itself
+            fields = [(field.name, read) for field in record.fields if (read := self.reader(field.type))]
+            self._records[name] = partial(read_fields, fields) if fields else None
+        return self._records[name]
+
+    def _union(self, union: AvroUnion) -> Mapper | None:
+        branches = avro_schemas.branches_of(union)
+        if len(branches) <= 1:
+            return self.reader(branches[0]) if branches else None
+        readers = {each.label: (avro_schemas.branch_name(each, self._enhanced), self.reader(each)) for each in branches}
+        empty = dict.fromkeys(name for name, _ in readers.values())
+
+        def read(chosen: UnionValue) -> dict[str, Any]:
+            name, convert = readers[chosen.branch]
+            return empty | {name: chosen.value if convert is None else convert(chosen.value)}
+
+        return read
+
+
+def _map_of_entries(read: Mapper, entries: list[dict[str, Any]]) -> dict[Any, Any]:
+    try:
+        return {entry["key"]: entry["value"] for entry in map(read, entries)}
+    except TypeError:
+        raise ValueError("the keys of a map are records or lists, which is not supported") from None
+
+
+def _scalar_reader(type_: AvroType, schema: Schema) -> Mapper | None:
+    logical = type_.logical or ""
+    if logical.endswith("-nanos"):
+        return nanos_of
+    if logical.startswith("local-"):
+        return lambda value: value.replace(tzinfo=UTC)
+    if logical:
+        return str if logical == "uuid" else None
+    # Only connect.name says that these are logical types.
+    if schema.type == "decimal" and type_.kind == "bytes":
+        return partial(scaled, scale=schema.scale or 0)
+    if schema.type in ("decimal", "date", "time", "timestamp"):
+        return from_payload(schema)
+    return shortest_float if schema.type == "float" else None

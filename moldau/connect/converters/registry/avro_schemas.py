@@ -1,0 +1,307 @@
+"""Connect schemas as Avro schemas and back, with the names and properties that Confluent's AvroConverter uses."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from msgspec import structs
+
+from moldau.connect.converters.base import UnsupportedSchema
+from moldau.connect.converters.json_envelope import with_json_default
+from moldau.connect.converters.json_payloads import to_payload
+from moldau.connect.converters.logical_types import PRECISION, from_primitive, scaled, to_primitive, unscaled
+from moldau.connect.converters.registry.names import field_names, type_name
+from moldau.connect.converters.registry.value_mapper import has_string_keys
+from moldau.connect.records import Schema, SchemaType
+from moldau.serialization.schemas.avro.types import (
+    AvroArray,
+    AvroEnum,
+    AvroField,
+    AvroFixed,
+    AvroMap,
+    AvroRecord,
+    AvroType,
+    AvroUnion,
+    NamedType,
+)
+
+_SPACE = "io.confluent.connect.avro"
+UNION, _ENUM, _MAP_ENTRY, _UNNAMED = (f"{_SPACE}.{name}" for name in ("Union", "Enum", "MapEntry", "ConnectDefault"))
+_FIXED_SIZE = "connect.fixed.size"
+_UNKNOWN_PRECISION = 64
+
+_PRIMITIVES: dict[SchemaType, str] = {
+    "int8": "int",
+    "int16": "int",
+    "int32": "int",
+    "int64": "long",
+    "float": "float",
+    "double": "double",
+    "boolean": "boolean",
+    "string": "string",
+    "bytes": "bytes",
+}
+_CONNECT_TYPES = {avro: connect for connect, avro in _PRIMITIVES.items()}
+_TIMES = {
+    "date": Schema("date"),
+    "time-millis": Schema("time"),
+    "time-micros": Schema("time", micros=True),
+    "timestamp-millis": Schema("timestamp"),
+    "timestamp-micros": Schema("timestamp", micros=True),
+}
+_LOGICAL = {
+    **_TIMES,
+    "big-decimal": Schema("decimal", scale=None),
+    "local-timestamp-millis": Schema("timestamp"),
+    "local-timestamp-micros": Schema("timestamp", micros=True),
+    "uuid": Schema("string"),
+    # Python's times end at microseconds. The SQL sink knows the unit of this type.
+    "timestamp-nanos": Schema("int64", name="io.debezium.time.NanoTimestamp"),
+    "local-timestamp-nanos": Schema("int64", name="io.debezium.time.NanoTimestamp"),
+}
+_LOGICAL_NAMES = {(each.type, each.micros): name for name, each in _TIMES.items()}
+
+
+class AvroSchemaWriter:
+    """Builds the JSON of one Avro schema. Raises UnsupportedSchema."""
+
+    def __init__(self, *, meta_data: bool, enhanced: bool, scrubs: bool) -> None:
+        self._meta_data = meta_data
+        self._enhanced = enhanced
+        self._scrubs = scrubs
+        self._defined: dict[str, Schema] = {}  # the named types so far
+        self._unnamed = 0
+
+    def write(self, schema: Schema) -> Any:
+        if schema.name == UNION:
+            branches = [self._required(each) for each in schema.fields.values()]
+            return ["null", *branches] if schema.optional else branches
+        found = self._required(schema)
+        if not schema.optional:
+            return found
+        return ["null", found] if self._default(schema) is None else [found, "null"]  # a default is of the first branch
+
+    def _required(self, schema: Schema) -> Any:
+        found = self._type(schema)
+        if isinstance(found, str):
+            return found
+        if schema.type in ("int8", "int16"):
+            found["connect.type"] = schema.type
+        # Confluent's converter would read a logical type with Kafka's name as milliseconds.
+        if self._meta_data and not schema.micros:
+            plain = to_primitive(schema)
+            described = {
+                "connect.doc": plain.doc if schema.type != "struct" else None,
+                "connect.version": plain.version,
+                "connect.parameters": dict(plain.parameters) or None,
+                "connect.name": plain.name,
+            }
+            found |= {name: value for name, value in described.items() if value is not None}
+        return found["type"] if len(found) == 1 else found
+
+    def _type(self, schema: Schema) -> dict[str, Any] | str:
+        """A definition, or the name of a type that is already defined."""
+        item = schema.items or Schema("string", optional=True)
+        match schema.type:
+            case "struct":
+                return self._record(schema, schema.name or self._next_name())
+            case "array":
+                return {"type": "array", "items": self.write(item)}
+            case "map" if has_string_keys(schema):
+                return {"type": "map", "values": self.write(item)}
+            case "map":
+                entry = Schema("struct", fields={"key": schema.keys or item, "value": item})
+                record = self._record(entry, self._next_name() if _MAP_ENTRY in self._defined else _MAP_ENTRY)
+                assert isinstance(record, dict)
+                return {"type": "array", "items": record | {"connect.internal.type": "MapEntry"}}
+            case "decimal":
+                if schema.scale is None:
+                    return {"type": "string"}
+                if schema.scale < 0:
+                    raise UnsupportedSchema(f"Avro has no decimals with the negative scale {schema.scale}")
+                precision = int(schema.parameters.get(PRECISION, max(_UNKNOWN_PRECISION, schema.scale)))
+                return {"type": "bytes", "logicalType": "decimal", "precision": precision, "scale": schema.scale}
+            case "date" | "time" | "timestamp":
+                is_long = schema.micros or schema.type == "timestamp"
+                return {"type": "long" if is_long else "int", "logicalType": _LOGICAL_NAMES[schema.type, schema.micros]}
+            case "string" if self._enhanced and _ENUM in schema.parameters:
+                symbols = [value for name, value in schema.parameters.items() if name.startswith(f"{_ENUM}.")]
+                name = type_name(schema.parameters[_ENUM])
+                return self._known(name, schema) or {"type": "enum", **_named(name), "symbols": symbols}
+            case "bytes" if schema.name and _FIXED_SIZE in schema.parameters:
+                name, size = type_name(schema.name), int(schema.parameters[_FIXED_SIZE])
+                return self._known(name, schema) or {"type": "fixed", **_named(name), "size": size}
+        return {"type": _PRIMITIVES[schema.type]}
+
+    def _next_name(self) -> str:
+        self._unnamed += 1
+        return _UNNAMED if self._unnamed == 1 else f"{_UNNAMED}{self._unnamed}"
+
+    def _known(self, name: str, schema: Schema) -> str | None:
+        """The name if that type is defined. Otherwise the caller defines it."""
+        if name not in self._defined:
+            self._defined[name] = schema
+            return None
+        if schema.fields and schema.fields != self._defined[name].fields:
+            raise UnsupportedSchema(f"two different types have the name {name}")
+        return name
+
+    def _record(self, schema: Schema, name: str) -> dict[str, Any] | str:
+        name = type_name(name)
+        if self._known(name, schema):
+            return name
+        written = field_names(schema.fields, self._scrubs)
+        fields = [self._field(written[field], each) for field, each in schema.fields.items()]
+        return {"type": "record", **_named(name), **({"doc": schema.doc} if schema.doc else {}), "fields": fields}
+
+    def _field(self, name: str, schema: Schema) -> dict[str, Any]:
+        found = {"name": name, "type": self.write(schema)}
+        if schema.doc and schema.type != "struct":
+            found["doc"] = schema.doc
+        default = self._default(schema)
+        return found | {"default": default} if default is not None or schema.optional else found
+
+    def _default(self, schema: Schema) -> Any:
+        return None if schema.default is None or schema.name == UNION else _default_json(schema, schema.default)
+
+
+def _named(name: str) -> dict[str, str]:
+    """A type without a namespace says so: it would otherwise get that of the record around it."""
+    space, _, short = name.rpartition(".")
+    return {"name": short, "namespace": space}
+
+
+def _default_json(schema: Schema, value: Any) -> Any:
+    """A value as Avro writes defaults: bytes as Latin-1 text, and logical types as their primitives."""
+    if value is None:
+        return None
+    if schema.type == "struct":
+        return {name: _default_json(each, value.get(name, each.default)) for name, each in schema.fields.items()}
+    if schema.items is not None and schema.type == "array":
+        return [_default_json(schema.items, each) for each in value]
+    if schema.items is not None and has_string_keys(schema):
+        return {key: _default_json(schema.items, each) for key, each in value.items()}
+    if schema.items is not None:
+        return [{"key": key, "value": _default_json(schema.items, each)} for key, each in value.items()]
+    if schema.type == "decimal" and schema.scale is not None:
+        value = unscaled(value, schema.scale)
+    if schema.micros:
+        return to_payload(value, False, None) * 1000 + value.microsecond % 1000
+    return value.decode("latin-1") if isinstance(value, bytes) else to_payload(value, False, schema)
+
+
+def branches_of(union: AvroUnion) -> list[AvroType]:
+    """The branches other than null."""
+    return [branch for branch in union.branches if branch.kind != "null"]
+
+
+def branch_name(branch: AvroType, enhanced: bool) -> str:
+    """The field of a union's struct that holds this branch."""
+    return branch.name.short if isinstance(branch, NamedType) and not enhanced else branch.label
+
+
+def map_entry(type_: AvroType) -> AvroRecord | None:
+    """The record of the entries, if this array stands for a map."""
+    entry = type_.items if isinstance(type_, AvroArray) else None
+    if not isinstance(entry, AvroRecord) or [field.name for field in entry.fields] != ["key", "value"]:
+        return None
+    is_entry = entry.name.full == _MAP_ENTRY or entry.properties.get("connect.internal.type") == "MapEntry"
+    return entry if is_entry else None
+
+
+class AvroSchemaReader:
+    """Builds the Connect schema of one Avro schema."""
+
+    def __init__(self, *, enhanced: bool) -> None:
+        self._enhanced = enhanced
+        self._records: dict[str, Schema] = {}
+
+    def read(self, type_: AvroType) -> Schema:
+        if not isinstance(type_, AvroUnion):
+            return _described(self._type(type_), type_)
+        branches = branches_of(type_)
+        optional = len(branches) < len(type_.branches)
+        if len(branches) == 1:
+            return structs.replace(self.read(branches[0]), optional=optional)
+        fields = {
+            branch_name(each, self._enhanced): structs.replace(self.read(each), optional=True) for each in branches
+        }
+        return Schema("struct", optional, UNION, fields)
+
+    def _type(self, type_: AvroType) -> Schema:
+        if type_.logical == "decimal":
+            precision = {PRECISION: str(type_.properties["precision"])}
+            return Schema("decimal", scale=type_.properties.get("scale", 0), parameters=precision)
+        if type_.logical in _LOGICAL:
+            return _LOGICAL[type_.logical]
+        if (entry := map_entry(type_)) is not None:
+            return Schema("map", keys=self.read(entry.fields[0].type), items=self.read(entry.fields[1].type))
+        match type_:
+            case AvroRecord():
+                return self._record(type_)
+            case AvroArray():
+                return Schema("array", items=self.read(type_.items))
+            case AvroMap():
+                return Schema("map", keys=Schema("string"), items=self.read(type_.values))
+            case AvroEnum():
+                parameters = {_ENUM: type_.name.full, **_symbols(type_.symbols)}
+                return Schema("string", name=type_.name.full, parameters=parameters, doc=type_.doc)
+            case AvroFixed():
+                return Schema("bytes", name=type_.name.full, parameters={_FIXED_SIZE: str(type_.size)}, doc=type_.doc)
+        if type_.kind == "null":
+            return Schema("string", optional=True)
+        narrow = type_.properties.get("connect.type")
+        return Schema(narrow if type_.kind == "int" and narrow in ("int8", "int16") else _CONNECT_TYPES[type_.kind])
+
+    def _record(self, record: AvroRecord) -> Schema:
+        full = record.name.full
+        if full not in self._records:
+            # Inside itself, a recursive type is a struct without fields.
+            bare = self._records[full] = Schema("struct", name=None if full.startswith(_UNNAMED) else full)
+            fields = {field.name: self._field(field) for field in record.fields}
+            self._records[full] = structs.replace(bare, fields=fields, doc=record.doc)
+        return self._records[full]
+
+    def _field(self, field: AvroField) -> Schema:
+        schema = self.read(field.type)
+        if field.doc and schema.type != "struct":
+            schema = structs.replace(schema, doc=field.doc)
+        return _with_default(schema, field.default)
+
+
+def _symbols(symbols: Iterable[str]) -> dict[str, str]:
+    return {f"{_ENUM}.{symbol}": symbol for symbol in symbols}
+
+
+def _described(schema: Schema, type_: AvroType) -> Schema:
+    """The schema with Connect's own properties. A logical type of Avro already says all."""
+    if type_.logical is not None and schema.type not in _PRIMITIVES:
+        return schema
+    name, doc, version, parameters = (
+        type_.properties.get(f"connect.{each}") for each in ("name", "doc", "version", "parameters")
+    )
+    described = structs.replace(
+        schema,
+        name=name if isinstance(name, str) else schema.name,
+        doc=doc if isinstance(doc, str) else schema.doc,
+        version=version if isinstance(version, int) else None,
+        parameters={**schema.parameters, **(parameters if isinstance(parameters, dict) else {})},
+    )
+    return from_primitive(described)
+
+
+def _with_default(schema: Schema, default: Any) -> Schema:
+    """Only empty containers keep their default: inside one, Avro does not say which branch a value has."""
+    if default is None or (isinstance(default, list | dict) and (default or schema.type == "struct")):
+        return schema
+    if schema.name == UNION:
+        return schema
+    if isinstance(default, str) and schema.type in ("bytes", "decimal") and schema.scale is not None:
+        content = default.encode("latin-1")
+        return structs.replace(schema, default=content if schema.type == "bytes" else scaled(content, schema.scale))
+    if schema.micros and isinstance(default, int):
+        found = with_json_default(structs.replace(schema, micros=False), default // 1000).default
+        exact = None if found is None else found.replace(microsecond=default % 1_000_000)
+        return structs.replace(schema, default=exact)
+    return with_json_default(schema, default)

@@ -1,0 +1,244 @@
+"""What the three registry converters share: settings, registry access, and the choice of a schema for each value.
+
+Besides ConversionFailed, their methods raise RegistryUnavailable, after which the call is repeated, and ConfigError.
+"""
+
+from __future__ import annotations
+
+import logging
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Mapping, Sequence
+from functools import cached_property
+from typing import Any, ClassVar, NamedTuple, TypeVar
+from uuid import UUID
+
+import msgspec
+
+from moldau.connect.converters.base import ConversionFailed, Converted, Converter, UnsupportedSchema
+from moldau.connect.converters.defaults import default_filler
+from moldau.connect.converters.inference import infer_schema
+from moldau.connect.converters.registry import inferred_struct
+from moldau.connect.converters.registry.value_mapper import Mapper
+from moldau.connect.records import Schema
+from moldau.connect.settings import BadSettings, Setting, declared, parse_settings
+from moldau.core.base.errors import ConfigError
+from moldau.serialization import wire_format
+from moldau.serialization.errors import InvalidData
+from moldau.serialization.schema_cache import CachedSchema, SchemaCache
+from moldau.serialization.serdes import RegistryDeserializer, RegistrySerializer
+from moldau.serialization.settings import SerializerSettings, is_serializer_setting
+
+logger = logging.getLogger("moldau.connect")
+
+_K, _V = TypeVar("_K"), TypeVar("_V")
+_NO_EFFECT = "schemas.enable"  # JsonConverter's; many configurations have it, because Confluent's converters allow it
+
+
+class ConnectReader(NamedTuple):
+    """The Connect schema for a writer's schema, and what turns the deserializer's values into its values."""
+
+    schema: Schema | None
+    convert: Mapper | None
+
+
+class RegistryConverter(Converter, ABC):
+    """Reads the records of any topic. `for_topic` gives the converter that writes."""
+
+    kind: ClassVar[str]  # the registry's name of the format
+    follows_latest: ClassVar[bool] = True  # whether `schema_text` depends on the subject's latest version
+    fixed_schemas = True
+    reads_headers = True
+
+    cache_size = Setting("schemas.cache.config", int, 1000, least=1, doc="How many converted schemas are cached.")
+    keeps_nulls = Setting(
+        "ignore.default.for.nullables", bool, True, doc="Whether a null stays null if its optional field has a default."
+    )
+    fields_max = Setting(
+        "moldau.inferred.fields.max", int, 200, least=1, most=5000, doc="The most fields of an inferred schema."
+    )
+
+    def __init__(self, settings: Mapping[str, str]) -> None:
+        self._given = {name: value for name, value in settings.items() if is_serializer_setting(name)}
+        self._is_told_schemas = _NO_EFFECT in settings
+        own = {name: value for name, value in settings.items() if name not in self._given and name != _NO_EFFECT}
+        self.settings = parse_settings(declared(type(self)), own, type(self).__name__)
+        self._client_settings: Mapping[str, str] = {}
+        self._readers: dict[tuple[int | str, str], ConnectReader] = {}
+        self._writers: dict[str, Converter] = {}
+        try:
+            SerializerSettings.parse(self._given)
+        except ConfigError as error:
+            raise BadSettings({"": str(error)}) from None
+
+    @abstractmethod
+    def schema_text(self, schema: Schema, latest: CachedSchema | None) -> str:
+        """The schema to register. Raises UnsupportedSchema."""
+
+    @abstractmethod
+    def connect_reader(self, written: CachedSchema, message_name: str) -> ConnectReader:
+        """Raises ValueError."""
+
+    @abstractmethod
+    def mapper(self, schema: Schema) -> Mapper:
+        """What turns the values of a Connect schema into those of the serializer."""
+
+    @property
+    def replaces_nulls(self) -> bool:
+        return not self.keeps_nulls
+
+    def open(self, client_settings: Mapping[str, str]) -> None:
+        self._client_settings = client_settings
+        if self._is_told_schemas:
+            logger.warning("%s has no effect on %s, which always uses schemas", _NO_EFFECT, type(self).__name__)
+
+    def close(self) -> None:
+        if "registry" in vars(self):
+            self.registry.close()
+
+    @cached_property
+    def registry(self) -> SchemaCache:
+        return SchemaCache(SerializerSettings.parse(self._given, self._client_settings))
+
+    @cached_property
+    def _deserializer(self) -> RegistryDeserializer:
+        return RegistryDeserializer(self.registry, self.kind, is_key=self.is_key, tag_unions=True)
+
+    def cached(self, cache: dict[_K, _V], key: _K, value: _V) -> _V:
+        """Add a value to a bounded cache."""
+        if len(cache) >= self.cache_size:
+            cache.clear()
+        cache[key] = value
+        return value
+
+    def for_topic(self, topic: str) -> Converter:
+        return self._writers.get(topic) or self.cached(self._writers, topic, _TopicWriter(self, topic))
+
+    def encode(self, value: Any, schema: Schema | None) -> bytes | None:
+        del value, schema
+        raise TypeError("the subject depends on the topic: use for_topic")
+
+    def with_schema_id(self, content: bytes | None, headers: Sequence[tuple[str, bytes | None]]) -> bytes | None:
+        found = wire_format.frame(content, headers, is_key=self.is_key) if headers and content is not None else None
+        if found is None:
+            return content
+        if isinstance(found.schema, int):
+            return wire_format.prefix(found.schema) + found.payload
+        return bytes([wire_format.BY_GUID]) + UUID(found.schema).bytes + found.payload
+
+    def decode(self, content: bytes | None) -> Converted:
+        if content is None:
+            return Converted(None, None)
+        try:
+            value, written, name = self._deserializer.read(content)
+            schema, convert = self._readers.get((written.id, name)) or self._reader(written, name)
+            return Converted(value if convert is None or value is None else convert(value), schema)
+        except (ValueError, ArithmeticError, RecursionError) as error:
+            raise ConversionFailed(str(error)) from None
+
+    def _reader(self, written: CachedSchema, name: str) -> ConnectReader:
+        try:
+            schema, convert = self.connect_reader(written, name)
+        except (ValueError, RecursionError) as error:
+            raise UnsupportedSchema(f"schema {written.id} has no equivalent in Connect: {error}") from None
+        fill = None if schema is None else default_filler(schema, optionals=self.replaces_nulls)
+        return self.cached(self._readers, (written.id, name), ConnectReader(schema, chained(convert, fill)))
+
+
+def chained(first: Mapper | None, second: Mapper | None) -> Mapper | None:
+    return first or second if first is None or second is None else lambda value: second(first(value))
+
+
+def read_fields(fields: Sequence[tuple[str, Mapper]], value: dict[str, Any]) -> dict[str, Any]:
+    """Convert these fields of a deserialized record in place."""
+    for name, read in fields:
+        if (each := value.get(name)) is not None:
+            value[name] = read(each)
+    return value
+
+
+class _TopicWriter(Converter):
+    """Writes the keys or values of one topic."""
+
+    def __init__(self, owner: RegistryConverter, topic: str) -> None:
+        self._owner = owner
+        self._topic = topic
+        self._by_id: dict[int, tuple[Schema, Mapper]] = {}  # it holds the schema, so that its id is not reused
+        self._by_content: dict[str, Mapper] = {}
+        self._inferred: Schema | None = None
+        settings = owner.registry.settings
+        # With a schema that the settings name, there is nothing to infer.
+        is_named = settings.use_latest or settings.schema_id >= 0
+        self._write_as_is = self._serializer(None) if is_named else None
+
+    def decode(self, content: bytes | None) -> Converted:
+        return self._owner.decode(content)
+
+    def encode(self, value: Any, schema: Schema | None) -> bytes | None:
+        if value is None:
+            return None
+        try:
+            if isinstance(value, msgspec.Raw):
+                value = msgspec.json.decode(value)
+            found: bytes = self._schemaless(value) if schema is None else self._writer(schema)(value)
+        except (InvalidData, ValueError, ArithmeticError, RecursionError) as error:
+            raise ConversionFailed(str(error)) from None
+        return found
+
+    def encode_all(self, values: Sequence[Any]) -> Sequence[bytes | None]:
+        objects = [value for value in values if type(value) is dict]
+        if objects and self._write_as_is is None:
+            self._widen(objects)  # one new version for the batch
+        return super().encode_all(values)
+
+    def _schemaless(self, value: Any) -> Any:
+        if self._write_as_is is not None:
+            return self._write_as_is(value)
+        if not isinstance(value, dict):
+            return self._writer(inferred_struct.SCALARS.get(type(value)) or infer_schema(value))(value)
+        schema = self._inferred or self._widen([value])
+        row = inferred_struct.fitted(schema, value)
+        if inferred_struct.OTHER_FIELDS in row and (wider := self._widen([value])) is not schema:
+            schema, row = wider, inferred_struct.fitted(wider, value)
+        return self._writer(schema)(row)
+
+    def _widen(self, objects: Sequence[dict[str, Any]]) -> Schema:
+        """The inferred schema with the fields of these objects."""
+        known, fields_max = self._inferred, self._owner.fields_max
+        if known is not None and inferred_struct.widened(known, objects, fields_max) is known:
+            return known
+        # An earlier run, or another connector, may have added fields.
+        latest = self._latest(inferred_struct.EMPTY)
+        registered = None if latest is None else self._owner.connect_reader(latest, "").schema
+        if registered is None or not inferred_struct.is_inferred(registered):
+            registered = inferred_struct.EMPTY
+        self._inferred = inferred_struct.widened(registered, objects, fields_max)
+        return self._inferred
+
+    def _latest(self, schema: Schema) -> CachedSchema | None:
+        owner = self._owner
+        name = owner.registry.parsed(owner.kind, owner.schema_text(schema, None)).name
+        subject = owner.registry.settings.subject(self._topic, name, is_key=owner.is_key)
+        found = owner.registry.latest_if_any(subject, fresh=True)
+        return found if found is not None and found.kind == owner.kind else None
+
+    def _writer(self, schema: Schema) -> Mapper:
+        known = self._by_id.get(id(schema))
+        if known is None:
+            content = repr(schema)  # a source may build an equal schema for each record
+            write = self._by_content.get(content) or self._owner.cached(self._by_content, content, self._new(schema))
+            known = self._owner.cached(self._by_id, id(schema), (schema, write))
+        return known[1]
+
+    def _new(self, schema: Schema) -> Mapper:
+        owner = self._owner
+        try:
+            latest = self._latest(schema) if owner.follows_latest and self._write_as_is is None else None
+            convert, serialize = owner.mapper(schema), self._serializer(owner.schema_text(schema, latest))
+        except (UnsupportedSchema, ValueError, TypeError, AttributeError) as error:  # the others: a wrong default
+            what = f"the {'key' if owner.is_key else 'value'} schema for topic {self._topic}"
+            raise UnsupportedSchema(f"{type(owner).__name__} cannot write {what}: {error}") from None
+        return lambda value: serialize(convert(value))
+
+    def _serializer(self, text: str | None) -> Callable[[Any], bytes | None]:
+        owner = self._owner
+        return RegistrySerializer(owner.registry, owner.kind, self._topic, text, is_key=owner.is_key)

@@ -1,0 +1,163 @@
+"""JsonSchemaConverter: its settings, and how the JSON of its records differs from Connect's values."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from datetime import date
+from decimal import Decimal
+from functools import partial
+from typing import Any
+
+import msgspec
+
+from moldau.connect.converters.json_payloads import from_payload, to_payload
+from moldau.connect.converters.logical_types import to_primitive
+from moldau.connect.converters.registry import json_schemas
+from moldau.connect.converters.registry.converter import ConnectReader, RegistryConverter, chained, read_fields
+from moldau.connect.converters.registry.inferred_struct import is_inferred
+from moldau.connect.converters.registry.json_schemas import JsonMapping, JsonSchemaReader, to_json_schema
+from moldau.connect.converters.registry.value_mapper import Mapper, ValueMapper, has_string_keys
+from moldau.connect.records import Schema
+from moldau.connect.settings import Setting
+from moldau.serialization.schema_cache import CachedSchema
+from moldau.serialization.schemas.json_schema import JsonSchema
+
+
+class JsonSchemaConverter(RegistryConverter):
+    """JSON in Confluent's wire format, described by a JSON Schema."""
+
+    kind = "JSON"
+
+    decimals = Setting(
+        "decimal.format", str, "BASE64", allowed=["BASE64", "NUMERIC"], doc="How decimals are written in JSON."
+    )
+    is_open = Setting(
+        "object.additional.properties",
+        bool,
+        None,
+        doc="Whether objects allow other properties. By default only if the subject's latest version does.",
+    )
+    omits_nulls = Setting(
+        "use.optional.for.nonrequired", bool, False, doc="Whether an optional field is left out instead of being null."
+    )
+
+    def schema_text(self, schema: Schema, latest: CachedSchema | None) -> str:
+        # A property that is added to an open object is an incompatible change, and so is closing the object.
+        is_open = latest is not None and _is_open(latest) if self.is_open is None else self.is_open
+        mapping = JsonMapping(self.decimals == "NUMERIC", is_open, self.omits_nulls)
+        return msgspec.json.encode(to_json_schema(schema, mapping)).decode()
+
+    def mapper(self, schema: Schema) -> Mapper:
+        mapping = JsonMapping(numeric=self.decimals == "NUMERIC", omits_nulls=self.omits_nulls)
+        return _JsonValueMapper(mapping, self.replaces_nulls).mapper(schema)
+
+    def connect_reader(self, written: CachedSchema, message_name: str) -> ConnectReader:
+        del message_name
+        assert isinstance(written.parsed, JsonSchema)
+        schema = JsonSchemaReader().read(written.parsed.document.root)
+        return ConnectReader(schema, _reader(schema))
+
+
+def _is_open(written: CachedSchema) -> bool:
+    assert isinstance(written.parsed, JsonSchema)
+    content = written.parsed.document.contents
+    if isinstance(content, dict) and "oneOf" in content:  # an optional struct
+        content = content["oneOf"][-1]
+    return not isinstance(content, dict) or content.get("additionalProperties") is not False
+
+
+class _JsonValueMapper(ValueMapper):
+    def __init__(self, mapping: JsonMapping, replaces_nulls: bool) -> None:
+        super().__init__(scrubs=None, replaces_nulls=replaces_nulls)
+        self._mapping = mapping
+
+    def union(self, schema: Schema) -> Callable[[str, Any], Any] | None:
+        return (lambda _name, value: value) if schema.name == json_schemas.UNION else None
+
+    def map_of(self, schema: Schema, pairs: list[tuple[Any, Any]]) -> Any:
+        return dict(pairs) if has_string_keys(schema) else [{"key": key, "value": each} for key, each in pairs]
+
+    def struct(self, schema: Schema) -> Mapper | None:
+        # An inferred schema has the fields of all records, and each record has few of them.
+        if self._mapping.omits_nulls or is_inferred(schema):
+            return lambda row: {name: each for name, each in row.items() if each is not None}
+        return None
+
+    def scalar(self, schema: Schema) -> Mapper | None:
+        if schema.type not in ("decimal", "date", "time", "timestamp"):
+            return super().scalar(schema)
+        return chained(super().scalar(schema), partial(to_payload, numeric=self._mapping.numeric, schema=schema))
+
+
+def _reader(schema: Schema | None) -> Mapper | None:
+    """A function for values that are not null, or None if they are already Connect's.
+
+    Records are not validated by default, so it leaves a value of another JSON type as it is.
+    """
+    if schema is None:
+        return None
+    if schema.name == json_schemas.UNION:
+        return partial(_union, [(name, each, _reader(each)) for name, each in schema.fields.items()])
+    if schema.type == "struct":
+        fields = [(name, read) for name, each in schema.fields.items() if (read := _reader(each))]
+        return (lambda value: read_fields(fields, value) if isinstance(value, dict) else value) if fields else None
+    if schema.type == "map" and not has_string_keys(schema):
+        return partial(_entries, _reader(schema.keys), _reader(schema.items))
+    if schema.type in ("array", "map"):
+        item = _reader(schema.items)
+        return item and partial(_items, item)
+    if schema.type == "date":
+        return partial(_date, from_payload(schema))
+    return from_payload(schema) if schema.type in ("bytes", "decimal", "time", "timestamp") else None
+
+
+def _applied(read: Mapper | None, value: Any) -> Any:
+    return value if read is None or value is None else read(value)
+
+
+def _items(read: Mapper, value: Any) -> Any:
+    if isinstance(value, dict):
+        return {key: _applied(read, each) for key, each in value.items()}
+    return [_applied(read, each) for each in value] if isinstance(value, list) else value
+
+
+def _entries(key: Mapper | None, item: Mapper | None, value: Any) -> dict[Any, Any]:
+    try:
+        return {_applied(key, entry["key"]): _applied(item, entry.get("value")) for entry in value}
+    except (TypeError, KeyError):
+        raise ValueError("a map is not a list of entries with simple keys") from None
+
+
+def _date(of_days: Mapper, value: Any) -> Any:
+    try:
+        return date.fromisoformat(value) if isinstance(value, str) else of_days(value)
+    except ValueError:
+        if isinstance(value, str):
+            return value  # a format is only a hint
+        raise
+
+
+def _union(branches: list[tuple[str, Schema, Mapper | None]], value: Any) -> Any:
+    name, _, read = min(branches, key=lambda branch: _distance(branch[1], value))
+    return {each: None for each, _, _ in branches} | {name: _applied(read, value)}
+
+
+def _distance(schema: Schema, value: Any) -> float:
+    """How far a JSON value is from a branch: of several objects, the one with the closest fields is chosen."""
+    kind = to_primitive(schema).type
+    if not isinstance(value, _CLASSES.get(kind, int)) or isinstance(value, bool) != (kind == "boolean"):
+        return math.inf
+    if kind == "struct":
+        missing = [name for name, each in schema.fields.items() if not each.optional and name not in value]
+        return len(value.keys() - schema.fields.keys()) + len(missing)
+    return 0.5 if kind in ("map", "float", "double") else 0
+
+
+_CLASSES: dict[str, Any] = {
+    **dict.fromkeys(("struct", "map"), dict),
+    **dict.fromkeys(("float", "double"), int | float | Decimal),
+    **dict.fromkeys(("string", "bytes"), str),
+    "array": list,
+    "boolean": bool,
+}

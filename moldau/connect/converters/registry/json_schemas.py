@@ -1,0 +1,191 @@
+"""Connect schemas as JSON Schemas and back, with the keywords that Confluent's JsonSchemaConverter uses."""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+from msgspec import structs
+
+from moldau.connect.converters.json_envelope import with_json_default
+from moldau.connect.converters.json_payloads import to_payload
+from moldau.connect.converters.logical_types import from_primitive, to_primitive
+from moldau.connect.converters.registry.value_mapper import has_string_keys
+from moldau.connect.records import Schema, SchemaType
+from moldau.serialization.schemas.json_schema.documents import SchemaNode
+
+UNION, _ENUM = "io.confluent.connect.json.OneOf", "io.confluent.connect.json.Enum"
+
+_JSON_TYPES: dict[SchemaType, tuple[str, str | None]] = {  # "type" and "connect.type"
+    "int8": ("integer", "int8"),
+    "int16": ("integer", "int16"),
+    "int32": ("integer", "int32"),
+    "int64": ("integer", "int64"),
+    "float": ("number", "float32"),
+    "double": ("number", "float64"),
+    "boolean": ("boolean", None),
+    "string": ("string", None),
+    "bytes": ("string", "bytes"),
+}
+_BY_CONNECT_TYPE = {name: kind for kind, (_, name) in _JSON_TYPES.items() if name}
+_BY_JSON_TYPE: dict[str, SchemaType] = {
+    "integer": "int64",
+    "number": "double",
+    "boolean": "boolean",
+    "string": "string",
+}
+_FORMATS = {"date-time": Schema("timestamp", micros=True), "date": Schema("date")}
+
+
+class JsonMapping(NamedTuple):
+    """The converter's settings that decide how types are mapped."""
+
+    numeric: bool = False  # decimals are numbers, not Base64
+    is_open: bool = False  # objects allow additional properties
+    omits_nulls: bool = False  # an optional field is one that is not required, instead of one that may be null
+
+
+def to_json_schema(schema: Schema, mapping: JsonMapping, *, nullable: bool = True) -> dict[str, Any]:
+    """`nullable`: whether an optional schema allows null."""
+    null = [{"type": "null"}] if schema.optional and nullable else []
+    if schema.name == UNION:
+        return {"oneOf": [*null, *(to_json_schema(each, mapping, nullable=False) for each in schema.fields.values())]}
+    plain = to_primitive(schema)
+    described = {
+        "title": plain.name,
+        "description": plain.doc,
+        "default": None if schema.default is None else to_payload(schema.default, mapping.numeric, schema),
+        "connect.version": plain.version,
+        "connect.parameters": {key: each for key, each in plain.parameters.items() if not key.startswith(_ENUM)}
+        or None,
+    }
+    found = _json_type(schema, mapping) | {name: value for name, value in described.items() if value is not None}
+    return {"oneOf": [*null, found]} if null else found
+
+
+def _json_type(schema: Schema, mapping: JsonMapping) -> dict[str, Any]:
+    if schema.type == "struct":
+        properties = {
+            name: {**to_json_schema(each, mapping, nullable=not mapping.omits_nulls), "connect.index": index}
+            for index, (name, each) in enumerate(schema.fields.items())
+        }
+        required = [name for name, each in schema.fields.items() if mapping.omits_nulls and not each.optional]
+        closed = {} if mapping.is_open else {"additionalProperties": False}
+        return {"type": "object", "properties": properties, **closed, **({"required": required} if required else {})}
+    if schema.type in ("array", "map"):
+        item = to_json_schema(schema.items or Schema("string", optional=True), mapping)
+        if schema.type == "array":
+            return {"type": "array", "items": item}
+        if schema.keys is None or has_string_keys(schema):
+            return {"type": "object", "connect.type": "map", "additionalProperties": item}
+        entry = {"type": "object", "properties": {"key": to_json_schema(schema.keys, mapping), "value": item}}
+        return {"type": "array", "connect.type": "map", "items": entry}
+    if _ENUM in schema.parameters:
+        symbols = [each for key, each in schema.parameters.items() if key.startswith(f"{_ENUM}.")]
+        return {"type": "string", "enum": symbols}
+    kind, narrow = _JSON_TYPES[to_primitive(schema).type]
+    if schema.type == "decimal" and schema.scale is not None and mapping.numeric:
+        kind = "number"
+    formatted = {"format": "date-time"} if schema.type == "timestamp" and schema.micros else {}
+    return {"type": kind, **({"connect.type": narrow} if narrow else {}), **formatted}
+
+
+class JsonSchemaReader:
+    """Builds the Connect schema of one JSON Schema. What allows any value has none, and is left out of its struct."""
+
+    def __init__(self) -> None:
+        self._known: dict[int, Schema | None] = {}  # by the id of the JSON
+
+    def read(self, node: SchemaNode) -> Schema | None:
+        content = node.schema
+        if not isinstance(content, dict):
+            return None
+        if id(content) not in self._known:
+            self._known[id(content)] = None  # inside itself, a recursive type has no schema
+            found = self._type(node)
+            self._known[id(content)] = None if found is None else _described(found, content)
+        return self._known[id(content)]
+
+    def _type(self, node: SchemaNode) -> Schema | None:
+        content = node.schema
+        if isinstance(content.get("$ref"), str):
+            return self.read(node.target(content["$ref"]))
+        kinds = content.get("type") or _implied_types(content)
+        if not kinds and (choices := content.get("oneOf") or content.get("anyOf")):
+            branches = [each for each in choices if not (isinstance(each, dict) and each.get("type") == "null")]
+            return _union([self.read(node.at(each)) for each in branches], len(branches) < len(choices))
+        kinds = [kinds] if isinstance(kinds, str) else kinds
+        own = _union([self._of_kind(node, kind) for kind in kinds if kind != "null"], "null" in kinds)
+        parts = [part for part in (own, *(self.read(node.at(each)) for each in content.get("allOf", ()))) if part]
+        if not parts:
+            return None
+        return structs.replace(parts[0], fields={name: each for part in parts for name, each in part.fields.items()})
+
+    def _of_kind(self, node: SchemaNode, kind: str) -> Schema | None:
+        content = node.schema
+        narrow = content.get("connect.type")
+        if kind == "object":
+            values = self.read(node.at(content.get("additionalProperties")))
+            if narrow == "map" or (values is not None and not content.get("properties")):
+                return Schema("map", keys=Schema("string"), items=values)
+            return Schema("struct", fields=self._fields(node))
+        if kind == "array":
+            items = self.read(node.at(content.get("items")))
+            if narrow == "map" and items is not None and "key" in items.fields:
+                key = items.fields["key"]
+                key = structs.replace(key, optional=key.optional or key.type == "string")  # it stays an array
+                return Schema("map", keys=key, items=items.fields.get("value"))
+            return Schema("array", items=items)
+        if kind == "string" and str(content.get("format")) in _FORMATS:
+            return _FORMATS[content["format"]]
+        if kind == "string" and "enum" in content:
+            symbols = {f"{_ENUM}.{each}": each for each in content["enum"] if isinstance(each, str)}
+            return Schema("string", parameters={_ENUM: "", **symbols})
+        return Schema(_BY_CONNECT_TYPE.get(str(narrow)) or _BY_JSON_TYPE[kind])
+
+    def _fields(self, node: SchemaNode) -> dict[str, Schema]:
+        required = node.schema.get("required", ())
+        fields = {}
+        for name, content in sorted(node.schema.get("properties", {}).items(), key=_index):
+            if (schema := self.read(node.at(content))) is not None:
+                # Confluent's converter lists no required fields, and marks the optional ones with null.
+                is_present = name in required or ("connect.index" in content and not required)
+                fields[name] = schema if is_present else structs.replace(schema, optional=True)
+        return fields
+
+
+def _index(field: tuple[str, Any]) -> int:
+    index = field[1].get("connect.index") if isinstance(field[1], dict) else None
+    return index if isinstance(index, int) else 2**31
+
+
+def _implied_types(content: dict[str, Any]) -> list[str]:
+    if "properties" in content:
+        return ["object"]
+    values = content.get("enum", [content["const"]] if "const" in content else [])
+    names = {type(None): "null", str: "string", bool: "boolean", int: "integer"}
+    return sorted({names[type(each)] for each in values}) if all(type(each) in names for each in values) else []
+
+
+def _union(branches: list[Schema | None], optional: bool) -> Schema | None:
+    known = [each for each in branches if each is not None]
+    if not known or len(known) < len(branches):
+        return None
+    if len(known) == 1:
+        return structs.replace(known[0], optional=optional or known[0].optional)
+    fields = {f"{UNION}.field.{index}": structs.replace(each, optional=True) for index, each in enumerate(known)}
+    return Schema("struct", optional, UNION, fields)
+
+
+def _described(schema: Schema, content: dict[str, Any]) -> Schema:
+    title, doc, version, parameters = map(
+        content.get, ("title", "description", "connect.version", "connect.parameters")
+    )
+    described = structs.replace(
+        schema,
+        name=title if isinstance(title, str) and schema.name != UNION else schema.name,
+        doc=doc if isinstance(doc, str) else schema.doc,
+        version=version if isinstance(version, int) else schema.version,
+        parameters={**schema.parameters, **(parameters if isinstance(parameters, dict) else {})},
+    )
+    found = from_primitive(described)
+    return found if found.type in ("struct", "map") else with_json_default(found, content.get("default"))

@@ -1,0 +1,40 @@
+"""Names of fields and types in Avro and Protobuf, which allow only ASCII letters, digits and underscores."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from functools import lru_cache
+from urllib.parse import quote_plus
+
+from moldau.connect.converters.base import UnsupportedSchema
+
+_VALID = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
+_INVALID_CHARACTER = re.compile(r"[^A-Za-z0-9_]")
+
+
+@lru_cache(maxsize=10_000)
+def scrubbed(name: str) -> str:
+    """A valid name, the same that Confluent's converters choose: "http.status" becomes "http_status"."""
+    if _VALID.fullmatch(name):
+        return name
+    encoded = quote_plus(name, safe="*", errors="replace").replace("~", "%7E")
+    return _INVALID_CHARACTER.sub("_", encoded if encoded[:1].isalpha() else f"x{encoded}")
+
+
+def type_name(name: str) -> str:
+    """A valid name for a type, with its namespace. It is always scrubbed, because no value depends on it."""
+    return ".".join(map(scrubbed, name.split(".")))
+
+
+def field_names(names: Iterable[str], scrubs: bool) -> dict[str, str]:
+    """The name that each field is written with. Raises UnsupportedSchema."""
+    found: dict[str, str] = {}
+    for name in names:
+        written = scrubbed(name)
+        if written != name and not scrubs:
+            raise UnsupportedSchema(f"{name!r} is not a valid field name; scrub.invalid.names=true makes it {written}")
+        if written in found:
+            raise UnsupportedSchema(f"the fields {found[written]!r} and {name!r} would both be named {written}")
+        found[written] = name
+    return {name: written for written, name in found.items()}

@@ -1,0 +1,330 @@
+"""Connect schemas as Protobuf messages and back, with the types and options that Confluent's ProtobufConverter uses.
+
+A field keeps the number that it has in the subject's latest version, and the number of a dropped field is reserved.
+Numbers by position would give a dropped column's number to its neighbour, and old readers would mix them up.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator, Mapping
+from typing import Any, NamedTuple
+
+from google.protobuf import descriptor_pb2 as pb
+from google.protobuf.descriptor import FieldDescriptor
+from msgspec import structs
+
+from moldau.connect.converters.base import UnsupportedSchema
+from moldau.connect.converters.logical_types import PRECISION, from_primitive, to_primitive
+from moldau.connect.converters.registry.names import field_names, scrubbed, type_name
+from moldau.connect.records import Schema, SchemaType
+
+_SPACE = "io.confluent.connect.protobuf"
+UNION, ENUM, _TAG = f"{_SPACE}.Union", f"{_SPACE}.Enum", f"{_SPACE}.Tag"
+_UNNAMED = "ConnectDefault"
+ROOT_VALUE = "moldau.connect.Value"  # holds a key or value of a logical type, for which Protobuf has no wrapper
+_RESERVED_MAX = 10_000  # a larger range was reserved for other reasons than dropped fields
+
+_SCALARS: dict[SchemaType, str] = {
+    "int8": "int32",
+    "int16": "int32",
+    "int32": "int32",
+    "int64": "int64",
+    "float": "float",
+    "double": "double",
+    "boolean": "bool",
+    "string": "string",
+    "bytes": "bytes",
+}
+_MESSAGES: dict[SchemaType, tuple[str, str]] = {  # the message, and its file
+    "decimal": ("confluent.type.Decimal", "confluent/type/decimal.proto"),
+    "date": ("google.type.Date", "google/type/date.proto"),
+    "time": ("google.type.TimeOfDay", "google/type/timeofday.proto"),
+    "timestamp": ("google.protobuf.Timestamp", "google/protobuf/timestamp.proto"),
+}
+JSON_MESSAGES = {  # they are read as the JSON that they stand for
+    "google.protobuf.Struct": Schema("struct"),
+    "google.protobuf.Value": Schema("struct"),
+    "google.protobuf.ListValue": Schema("array"),
+}
+_LOGICAL_MESSAGES = {message: kind for kind, (message, _) in _MESSAGES.items()}
+_CONNECT_TYPES: dict[int, SchemaType] = {
+    FieldDescriptor.CPPTYPE_INT32: "int32",
+    FieldDescriptor.CPPTYPE_UINT32: "int64",
+    FieldDescriptor.CPPTYPE_INT64: "int64",
+    FieldDescriptor.CPPTYPE_FLOAT: "float",
+    FieldDescriptor.CPPTYPE_DOUBLE: "double",
+    FieldDescriptor.CPPTYPE_BOOL: "boolean",
+    FieldDescriptor.CPPTYPE_STRING: "string",
+}
+_WRAPPER = re.compile(r"google\.protobuf\.(Double|Float|U?Int32|U?Int64|Bool|String|Bytes)Value")
+_PARAMETER = re.compile(r'\{\s*(key|value)\s*:\s*"([^"]*)"\s*[,;]?\s*(?:key|value)\s*:\s*"([^"]*)"')
+
+
+class ProtobufMapping(NamedTuple):
+    """The converter's settings that decide how types are mapped."""
+
+    optionals: bool = True
+    wrappers: bool = False
+    enhanced: bool = False
+    scrubs: bool = False
+    enums_as_numbers: bool = False
+    flattens_unions: bool = False
+    numbers_unions: bool = True
+
+
+def is_union(schema: Schema) -> bool:
+    return (schema.name or "").startswith(f"{UNION}.")
+
+
+def is_wrapper(message: Any) -> bool:
+    return _WRAPPER.fullmatch(message.full_name) is not None
+
+
+def is_map_entry(message: Any) -> bool:
+    """Confluent's converter writes a map as a repeated message of its own, which is the same on the wire."""
+    names = [field.name for field in message.fields if field.name != "key" or field.message_type is None]
+    return bool(message.name.endswith("Entry") and names == ["key", "value"])
+
+
+def _wrapper_of(scalar: str) -> str:
+    return f"{scalar.capitalize()}Value"
+
+
+class ProtobufSchemaWriter:
+    """Builds the text of one file. Raises UnsupportedSchema."""
+
+    def __init__(self, mapping: ProtobufMapping) -> None:
+        self._mapping = mapping
+        self._imports: set[str] = set()
+        self._unnamed = 0
+
+    def write(self, schema: Schema, former: Any | None) -> str:
+        """`former` is the descriptor of the message in the subject's latest version."""
+        if schema.type != "struct":
+            return self._raw_primitive(schema)
+        package, _, name = type_name(schema.name or self._next_name()).rpartition(".")
+        message = list(self._message(name, schema, former))
+        head = ['syntax = "proto3";', *([f"package {package};"] if package else [])]
+        return "\n".join([*head, *(f'import "{each}";' for each in sorted(self._imports)), *message, ""])
+
+    def _raw_primitive(self, schema: Schema) -> str:
+        if schema.type in ("array", "map"):
+            raise UnsupportedSchema(f"a Protobuf record is a struct or a single value, not a whole {schema.type}")
+        scalar = _SCALARS.get(schema.type)
+        if scalar is None:
+            return self.write(Schema("struct", name=ROOT_VALUE, fields={"value": schema}), None)
+        return (
+            f'syntax = "proto3";\npackage google.protobuf;\nmessage {_wrapper_of(scalar)} {{ {scalar} value = 1; }}\n'
+        )
+
+    def _next_name(self) -> str:
+        self._unnamed += 1
+        return f"{_UNNAMED}{self._unnamed}"
+
+    def _message(self, name: str, schema: Schema, former: Any | None) -> Iterator[str]:
+        members = {
+            member: each
+            for field, outer in schema.fields.items()
+            for member, each in (outer.fields if is_union(outer) else {field: outer}).items()
+        }
+        written = field_names(members, self._mapping.scrubs)
+        numbers, reserved = _numbers({written[field]: each for field, each in members.items()}, former)
+        nested: dict[str, list[str]] = {}
+
+        def declare(field: str, each: Schema, labelled: bool) -> str:
+            before = None if former is None else former.fields_by_name.get(written[field])
+            type_, options = self._field_type(field, each, before, nested, labelled)
+            return f"{type_} {written[field]} = {numbers[written[field]]}{options};"
+
+        yield f"message {name} {{"
+        if reserved:
+            yield f"reserved {', '.join(map(str, reserved))};"
+        for field, each in schema.fields.items():
+            if is_union(each):
+                yield f"oneof {scrubbed(str(each.name).removeprefix(f'{UNION}.'))} {{"
+                yield from (declare(member, inner, False) for member, inner in each.fields.items())
+                yield "}"
+            else:
+                yield declare(field, each, True)
+        yield from (line for lines in nested.values() for line in lines)
+        yield "}"
+
+    def _field_type(
+        self, field: str, schema: Schema, before: Any | None, nested: dict[str, list[str]], labelled: bool
+    ) -> tuple[str, str]:
+        """The type with its label, and the options."""
+        item = (schema.items or Schema("string")) if schema.type in ("array", "map") else schema
+        if item.type in ("array", "map") or is_union(item):
+            raise UnsupportedSchema(f"{field}: Protobuf cannot have an array, map or union directly in an array or map")
+        message = None if before is None else before.message_type
+        if schema.type == "map" and message is not None and is_map_entry(message):
+            message = message.fields_by_name["value"].message_type
+        type_, options = self._type(item, message, nested), self._options(item)
+        if schema.type == "array":
+            return f"repeated {type_}", options
+        if schema.type == "map":
+            key = _SCALARS.get((schema.keys or Schema("string")).type)
+            if key not in ("string", "int32", "int64", "bool"):
+                raise UnsupportedSchema(f"{field}: the keys of a Protobuf map are strings, integers or booleans")
+            return f"map<{key}, {type_}>", options
+        if labelled and schema.optional and self._mapping.wrappers and type_ in _SCALARS.values():
+            self._imports.add("google/protobuf/wrappers.proto")
+            return f".google.protobuf.{_wrapper_of(type_)}", options
+        is_scalar = type_ in _SCALARS.values() or ENUM in schema.parameters
+        is_optional = labelled and schema.optional and is_scalar and self._mapping.optionals
+        return f"optional {type_}" if is_optional else type_, options
+
+    def _type(self, schema: Schema, former: Any | None, nested: dict[str, list[str]]) -> str:
+        if schema.type == "struct":
+            if schema.name:
+                name = type_name(schema.name).rpartition(".")[2]
+            else:
+                name = former.name if former is not None else self._unused_name(nested)
+            return _define(nested, name, list(self._message(name, schema, former)))
+        if ENUM in schema.parameters:
+            name = type_name(schema.parameters[ENUM]).rpartition(".")[2]
+            symbols = {key.removeprefix(f"{ENUM}."): value for key, value in schema.parameters.items()}
+            lines = [f"{key} = {value};" for key, value in symbols.items() if f"{ENUM}.{key}" in schema.parameters]
+            return _define(nested, name, [f"enum {name} {{", *lines, "}"])
+        if schema.type in _MESSAGES and schema.scale is not None:
+            message, file = _MESSAGES[schema.type]
+            self._imports.add(file)
+            return f".{message}"
+        return _SCALARS.get(schema.type, "string")
+
+    def _unused_name(self, nested: Mapping[str, list[str]]) -> str:
+        return next(name for name in iter(self._next_name, None) if name not in nested)
+
+    def _options(self, schema: Schema) -> str:
+        """What the Protobuf type does not say."""
+        parameters: dict[str, Any] = {}
+        if schema.type in ("int8", "int16"):
+            parameters = {"connect.type": schema.type}
+        elif schema.type == "decimal" and schema.scale is None:
+            parameters = {"connect.name": to_primitive(schema).name}
+        elif schema.type == "decimal":
+            parameters = {"precision": schema.parameters.get(PRECISION), "scale": str(schema.scale)}
+        pairs = [f"{{ key: {json.dumps(key)}, value: {json.dumps(each)} }}" for key, each in parameters.items() if each]
+        if not pairs:
+            return ""
+        self._imports.add("confluent/meta.proto")
+        return f" [(confluent.field_meta) = {{ params: [{', '.join(pairs)}] }}]"
+
+
+def _define(nested: dict[str, list[str]], name: str, lines: list[str]) -> str:
+    if nested.setdefault(name, lines) != lines:
+        raise UnsupportedSchema(f"two different types have the name {name}")
+    return name
+
+
+def _numbers(fields: Mapping[str, Schema], former: Any | None) -> tuple[dict[str, int], list[int]]:
+    """The number of each field, and the numbers that earlier versions used for other fields."""
+    known = {} if former is None else {field.name: field.number for field in former.fields}
+    used = set(known.values())
+    if former is not None:
+        ranges = (range(each.start, each.end) for each in _definition(former).reserved_range)
+        used.update(*(each for each in ranges if len(each) < _RESERVED_MAX))
+    known |= {name: int(each.parameters[_TAG]) for name, each in fields.items() if _TAG in each.parameters}
+    last = max([0, *used, *known.values()])
+    numbers = {name: known.get(name) or (last := last + 1) for name in fields}
+    return numbers, sorted(used - set(numbers.values()))
+
+
+def _definition(message: Any) -> Any:
+    found = pb.DescriptorProto()
+    message.CopyToProto(found)
+    return found
+
+
+def union_fields(message: Any, mapping: ProtobufMapping) -> dict[str, str]:
+    """For each member of a oneof, the name of the struct field that holds it."""
+    if mapping.flattens_unions:
+        return {}
+    synthetic = {field.name for field in _definition(message).field if field.proto3_optional}
+    return {
+        field.name: f"{oneof.name}_{index}" if mapping.numbers_unions else oneof.name
+        for index, oneof in enumerate(message.oneofs)
+        for field in oneof.fields
+        if field.name not in synthetic
+    }
+
+
+class ProtobufSchemaReader:
+    """Builds the Connect schema of one message."""
+
+    def __init__(self, mapping: ProtobufMapping) -> None:
+        self._mapping = mapping
+        self._messages: dict[str, Schema] = {}
+
+    def _struct(self, message: Any) -> Schema:
+        if message.full_name not in self._messages:
+            name = message.full_name if self._mapping.enhanced else message.name
+            # Inside itself, a recursive message is a struct without fields.
+            bare = self._messages[message.full_name] = Schema("struct", name=name)
+            self._messages[message.full_name] = structs.replace(bare, fields=self._with_unions(message))
+        return self._messages[message.full_name]
+
+    def fields(self, message: Any) -> dict[str, Schema]:
+        """The schema of each field, also of the members of a oneof."""
+        options = {field.name: _parameters(field.options) for field in _definition(message).field}
+        return {field.name: self._field(field, options[field.name]) for field in message.fields}
+
+    def _with_unions(self, message: Any) -> dict[str, Schema]:
+        unions, fields = union_fields(message, self._mapping), dict[str, Schema]()
+        for field, schema in zip(message.fields, self.fields(message).values(), strict=True):
+            schema = structs.replace(schema, parameters={**schema.parameters, _TAG: str(field.number)})
+            if (name := unions.get(field.name)) is None:
+                fields[field.name] = schema
+            else:
+                members = {**(fields[name].fields if name in fields else {}), field.name: schema}
+                fields[name] = Schema("struct", True, f"{UNION}.{field.containing_oneof.name}", members)
+        return fields
+
+    def _field(self, field: Any, options: Mapping[str, str]) -> Schema:
+        if not field.is_repeated:
+            return structs.replace(self._type(field, options), optional=field.has_presence and not field.is_required)
+        if field.message_type is not None and is_map_entry(field.message_type):
+            key, value = field.message_type.fields
+            items = self._field(value, options) if value.is_repeated else self._type(value, options)
+            return Schema("map", True, keys=self._type(key, {}), items=items)
+        return Schema("array", True, items=self._type(field, options))
+
+    def _type(self, field: Any, options: Mapping[str, str]) -> Schema:
+        message, enum = field.message_type, field.enum_type
+        if enum is not None:
+            name = enum.full_name if self._mapping.enhanced else enum.name
+            parameters = {ENUM: name, **{f"{ENUM}.{each.name}": str(each.number) for each in enum.values}}
+            return Schema("int32" if self._mapping.enums_as_numbers else "string", name=name, parameters=parameters)
+        return _scalar(field, options) if message is None else self.message(message, options)
+
+    def message(self, message: Any, options: Mapping[str, str]) -> Schema:
+        """`options` are those of the field that has this type."""
+        if message.full_name in JSON_MESSAGES:
+            return JSON_MESSAGES[message.full_name]
+        if is_wrapper(message):
+            return _scalar(message.fields[0], options)
+        kind = _LOGICAL_MESSAGES.get(message.full_name)
+        if kind == "decimal":
+            precision = {PRECISION: options["precision"]} if "precision" in options else {}
+            return Schema(kind, scale=int(options["scale"]) if "scale" in options else None, parameters=precision)
+        return self._struct(message) if kind is None else Schema(kind, micros=kind != "date")
+
+
+def _scalar(field: Any, options: Mapping[str, str]) -> Schema:
+    if field.type == FieldDescriptor.TYPE_BYTES:
+        return Schema("bytes")
+    if field.cpp_type == FieldDescriptor.CPPTYPE_UINT64:  # int64 would make the upper half negative
+        return Schema("decimal", parameters={PRECISION: "20"})
+    kind = _CONNECT_TYPES[field.cpp_type]
+    if kind == "int32" and options.get("connect.type") in ("int8", "int16"):
+        return Schema("int8" if options["connect.type"] == "int8" else "int16")
+    return from_primitive(Schema(kind, name=options.get("connect.name")))
+
+
+def _parameters(options: Any) -> dict[str, str]:
+    """The params of the option confluent.field_meta, which the parser keeps as text."""
+    texts = [each.aggregate_value for each in options.uninterpreted_option if "field_meta" in str(each.name)]
+    pairs = (found for text in texts for found in _PARAMETER.findall(text))
+    return dict((one, other) if first == "key" else (other, one) for first, one, other in pairs)

@@ -1,0 +1,163 @@
+"""Checks a value against its Connect schema, and gives it the shape that a format's serializer takes.
+
+The serializers are more lenient: they would take any number for a timestamp, for example.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Mapping
+from datetime import date, datetime, time
+from decimal import Decimal
+from typing import Any
+
+from moldau.connect.converters.logical_types import to_text
+from moldau.connect.converters.registry.names import field_names
+from moldau.connect.records import Schema
+from moldau.serialization.schemas.errors import excerpt
+
+Mapper = Callable[[Any], Any]
+
+_CLASSES: dict[str, tuple[type, ...]] = {
+    **dict.fromkeys(("int8", "int16", "int32", "int64"), (int,)),
+    **dict.fromkeys(("float", "double"), (float, int)),
+    **dict.fromkeys(("map", "struct"), (dict,)),
+    "boolean": (bool,),
+    "string": (str,),
+    "bytes": (bytes,),
+    "array": (list, tuple),
+    "decimal": (Decimal, int),
+    "date": (date,),
+    "time": (time,),
+    "timestamp": (datetime,),
+}
+
+
+def has_string_keys(schema: Schema) -> bool:
+    """Whether a map's keys suit an Avro map or a JSON object. Other maps are arrays of entries."""
+    return schema.keys is None or (schema.keys.type == "string" and not schema.keys.optional)
+
+
+class FieldMismatch(ValueError):
+    """A value does not match its schema. `path` is built from the inside out."""
+
+    def __init__(self, problem: str, path: str = "") -> None:
+        super().__init__(f"{path}: {problem}" if path else problem)
+        self.problem, self.path = problem, path
+
+
+class ValueMapper(ABC):
+    """Builds functions that raise ValueError. A subclass has what is special to its format."""
+
+    def __init__(self, *, scrubs: bool | None, replaces_nulls: bool) -> None:
+        """`scrubs` is None for a format that allows all names."""
+        self._scrubs = scrubs
+        self._replaces_nulls = replaces_nulls
+
+    def mapper(self, schema: Schema) -> Mapper:
+        convert, classes = self._converter(schema), _CLASSES[schema.type]
+        if schema.scale is None:
+            classes = (*classes, str)  # PostgreSQL's NaN and infinities
+        optional = schema.optional
+        default = schema.default if self._replaces_nulls or not optional else None
+
+        def mapped(value: Any) -> Any:
+            if value is None:
+                if default is None:
+                    if optional:
+                        return None
+                    raise FieldMismatch("it is null, and its schema is not optional")
+                value = default
+            # A bool is an int, and a datetime a date, but neither is meant as one.
+            if type(value) not in classes and (isinstance(value, bool | datetime) or not isinstance(value, classes)):
+                raise FieldMismatch(f"{excerpt(repr(value))} is not of type {schema.type}")
+            return value if convert is None else convert(value)
+
+        return mapped
+
+    @abstractmethod
+    def union(self, schema: Schema) -> Callable[[str, Any], Any] | None:
+        """If the struct stands for a union: a function of the field that is set and its mapped value."""
+
+    def map_of(self, schema: Schema, pairs: list[tuple[Any, Any]]) -> Any:
+        del schema
+        return dict(pairs)
+
+    def struct(self, schema: Schema) -> Mapper | None:
+        """What to do with a struct after its fields are mapped."""
+        del schema
+        return None
+
+    def scalar(self, schema: Schema) -> Mapper | None:
+        if schema.type in ("int8", "int16", "int32", "int64"):
+            return _in_range(int(schema.type.removeprefix("int")))
+        if schema.type == "decimal":
+            return _decimal_text if schema.scale is None else Decimal
+        return _whole_milliseconds if schema.type in ("time", "timestamp") and not schema.micros else None
+
+    def _converter(self, schema: Schema) -> Mapper | None:
+        if schema.type == "struct":
+            choose = self.union(schema)
+            return self._struct(schema) if choose is None else self._union(schema, choose)
+        if schema.type not in ("array", "map"):
+            return self.scalar(schema)
+        item = self.mapper(schema.items or Schema("string", optional=True))
+        if schema.type == "array":
+            return lambda value: list(map(item, value))
+        key = self.mapper(schema.keys or Schema("string"))
+        return lambda value: self.map_of(schema, [(key(name), item(each)) for name, each in value.items()])
+
+    def _struct(self, schema: Schema) -> Mapper:
+        written = {} if self._scrubs is None else field_names(schema.fields, self._scrubs)
+        fields = [(name, written.get(name, name), self.mapper(each)) for name, each in schema.fields.items()]
+        known, finish = frozenset(schema.fields), self.struct(schema)
+
+        def mapped(value: Mapping[str, Any]) -> Any:
+            if not known.issuperset(value):
+                raise FieldMismatch("its schema has no such field", str(next(iter(value.keys() - known))))
+            row = {}
+            for name, target, convert in fields:
+                try:
+                    row[target] = convert(value.get(name))
+                except FieldMismatch as error:
+                    raise FieldMismatch(error.problem, f"{name}.{error.path}".rstrip(".")) from None
+                except ValueError as error:
+                    raise FieldMismatch(str(error), name) from None
+            return row if finish is None else finish(row)
+
+        return mapped
+
+    def _union(self, schema: Schema, choose: Callable[[str, Any], Any]) -> Mapper:
+        branches = {name: self.mapper(each) for name, each in schema.fields.items()}
+
+        def mapped(value: Mapping[str, Any]) -> Any:
+            chosen = [name for name, each in value.items() if each is not None]
+            if len(chosen) != 1 or chosen[0] not in branches:
+                raise FieldMismatch(f"a union has exactly one of the fields {', '.join(branches)}")
+            return choose(chosen[0], branches[chosen[0]](value[chosen[0]]))
+
+        return mapped
+
+
+def _in_range(bits: int) -> Mapper:
+    limit = 1 << (bits - 1)
+
+    def checked(value: int) -> int:
+        if not -limit <= value < limit:
+            raise FieldMismatch(f"{excerpt(value)} is out of range for int{bits}")
+        return value
+
+    return checked
+
+
+def _decimal_text(value: Any) -> Any:
+    try:
+        return to_text(Decimal(value))
+    except ArithmeticError:
+        raise FieldMismatch(f"{excerpt(repr(value))} is not of type decimal") from None
+
+
+def _whole_milliseconds(value: datetime | time) -> datetime | time:
+    if value.microsecond % 1000:
+        raise FieldMismatch(f"{value} has microseconds, and its schema has milliseconds; give the schema micros=True")
+    return value
