@@ -39,6 +39,7 @@ class Converter(Protocol):
 
     def close(self) -> None:
         """Release connections."""
+        return
 
     def with_schema_id(self, content: bytes | None, headers: Sequence[tuple[str, bytes | None]]) -> bytes | None:
         """The content with the schema id in front, if a header has it."""

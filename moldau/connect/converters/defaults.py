@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from moldau.connect.records import Schema
@@ -15,26 +16,29 @@ def default_filler(schema: Schema, *, optionals: bool) -> Filler | None:
 
     `optionals`: whether a null is also replaced where the schema allows it.
     """
+    return _filler(schema, optionals, {})
+
+
+def _filler(schema: Schema, optionals: bool, structs: dict[int, Filler | None]) -> Filler | None:
+    """`structs` is by the id of their fields: following each use of a shared type could take exponential time."""
     default = schema.default if optionals or not schema.optional else None
-    inner = _container_filler(schema, optionals)
+    inner: Filler | None = None
+    if schema.items is not None and (item := _filler(schema.items, optionals, structs)):
+        inner = partial(_filled_items, fill=item)
+    elif schema.fields:
+        if id(schema.fields) not in structs:
+            fields = {name: fill for name, each in schema.fields.items() if (fill := _filler(each, optionals, structs))}
+            structs[id(schema.fields)] = partial(_filled_fields, fields=fields) if fields else None
+        inner = structs[id(schema.fields)]
     if default is None and inner is None:
         return None
     return lambda value: default if value is None else value if inner is None else inner(value)
 
 
-def _container_filler(schema: Schema, optionals: bool) -> Filler | None:
-    if schema.items is not None and (item := default_filler(schema.items, optionals=optionals)):
-        return lambda value: _filled_items(value, item)
-    fields = {name: fill for name, each in schema.fields.items() if (fill := default_filler(each, optionals=optionals))}
-    if not fields:
-        return None
-
-    def filled(value: Any) -> Any:
-        if not isinstance(value, dict):
-            return value
-        return value | {name: each for name, fill in fields.items() if (each := fill(value.get(name))) is not None}
-
-    return filled
+def _filled_fields(value: Any, fields: dict[str, Filler]) -> Any:
+    if not isinstance(value, dict):
+        return value
+    return value | {name: each for name, fill in fields.items() if (each := fill(value.get(name))) is not None}
 
 
 def _filled_items(value: Any, fill: Filler) -> Any:

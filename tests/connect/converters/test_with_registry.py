@@ -19,6 +19,7 @@ from moldau.connect.converters import ConversionFailed, Converter, create_conver
 from moldau.connect.converters.base import UnsupportedSchema
 from moldau.serialization.errors import SchemaRejected
 from moldau.serialization.registry_client import RegistryClient
+from moldau.serialization.wire_format import prefix
 from tests.support.registry.confluent_serdes import CONVERTERS, deserialized, serialized
 
 New = Callable[..., Converter]
@@ -277,6 +278,27 @@ def test_unions_and_enums_that_were_read_can_be_written(registry: str, new: New,
     assert ("enum" in _versions(registry)[0]) is (kind != "JSON")
 
 
+@formats
+def test_a_type_that_is_used_many_times_is_converted_once(registry: str, new: New, kind: str) -> None:
+    """Each level uses the one below it twice, so there are 2**40 paths."""
+    avro: Any = "int"
+    protobuf, definitions = "message T0 {}", {"T0": {"type": "integer"}}
+    for level in range(1, 41):
+        again = f"T{level - 1}" if level > 1 else "int"
+        fields = [{"name": "a", "type": ["null", avro]}, {"name": "b", "type": ["null", again]}]
+        avro = {"type": "record", "name": f"T{level}", "fields": fields}
+        protobuf = f"message T{level} {{ T{level - 1} a = 1; T{level - 1} b = 2; }} {protobuf}"
+        definitions[f"T{level}"] = {"properties": dict.fromkeys("ab", {"$ref": f"#/definitions/T{level - 1}"})}
+    text, payload = {
+        "AVRO": (json.dumps(avro), b"\0\0"),
+        "PROTOBUF": (f'syntax = "proto3"; {protobuf}', b"\0"),
+        "JSON": (json.dumps({"$ref": "#/definitions/T40", "definitions": definitions}), b'{"a":null,"b":null}'),
+    }[kind]
+    with RegistryClient(registry) as client:
+        record = prefix(client.register("t-value", text, kind)) + payload
+    assert new(kind).decode(record).value == {"a": None, "b": None}
+
+
 def test_the_latest_version_is_used_on_request(registry: str, new: New) -> None:
     serialized(registry, "AVRO", "t", _avro(at=_logical("long", "timestamp-millis")), {"at": 0})
     converter = new("AVRO", auto_register_schemas="false", use_latest_version="true")
@@ -305,7 +327,7 @@ def test_objects_without_a_schema_share_one_that_grows(registry: str, new: New, 
     ]
     for _ in range(2):
         for value, expected in lines:
-            converter = new(kind)  # as after a restart
+            converter = new(kind, **({"use_optional_for_nonrequired": "true"} if kind == "JSON" else {}))  # a restart
             assert _present(converter.decode(converter.encode(value, None)).value) == expected
     assert len(_versions(registry)) == 4
 

@@ -47,7 +47,8 @@ def test_a_table_of_postgresql_is_copied(rig: ConnectRig, postgresql: Target, re
             bytes bytea, day date, clock time, at timestamptz, code uuid, tags text[]
         );
         INSERT INTO lines VALUES
-        (1, 0, {"9" * 38}.5, 0.{"1" * 70}, false, 0.1, '', '\\x00ff', '0001-01-01', '23:59:59.999999', '{AT}', '{CODE}', '{{ü}}'),
+        (1, 0, {"9" * 38}.5, 0.{"1" * 70}, false, 0.1, '', '\\x00ff', '0001-01-01', '23:59:59.999999',
+         '{AT}', '{CODE}', '{{ü}}'),
         (2, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, '{{}}')"""
     )
     converters = _converter("key", kind, registry) | _converter("value", kind, registry)

@@ -12,8 +12,9 @@ from moldau.connect.converters.json_payloads import from_payload
 from moldau.connect.converters.logical_types import scaled, shortest_float
 from moldau.connect.converters.registry import avro_schemas
 from moldau.connect.converters.registry.avro_schemas import AvroSchemaReader, AvroSchemaWriter
-from moldau.connect.converters.registry.converter import ConnectReader, RegistryConverter, read_fields
+from moldau.connect.converters.registry.converter import ConnectReader, RegistryConverter
 from moldau.connect.converters.registry.names import type_name
+from moldau.connect.converters.registry.readers import read_fields, read_items
 from moldau.connect.converters.registry.value_mapper import Mapper, ValueMapper, has_string_keys
 from moldau.connect.records import Schema
 from moldau.connect.settings import Setting
@@ -79,12 +80,9 @@ class _AvroValueReader:
                 return self._record(type_)
             case AvroUnion():
                 return self._union(type_)
-            case AvroArray():
-                item = self.reader(type_.items)
-                return item and (lambda value: [None if each is None else item(each) for each in value])
-            case AvroMap():
-                item = self.reader(type_.values)
-                return item and (lambda value: {key: None if v is None else item(v) for key, v in value.items()})
+            case AvroArray() | AvroMap():
+                item = self.reader(type_.items if isinstance(type_, AvroArray) else type_.values)
+                return item and partial(read_items, item)
         return _scalar_reader(type_, self._schemas.read(type_))
 
     def _record(self, record: AvroRecord) -> Mapper | None:

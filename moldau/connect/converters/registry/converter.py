@@ -18,6 +18,7 @@ from moldau.connect.converters.base import ConversionFailed, Converted, Converte
 from moldau.connect.converters.defaults import default_filler
 from moldau.connect.converters.inference import infer_schema
 from moldau.connect.converters.registry import inferred_struct
+from moldau.connect.converters.registry.readers import chained
 from moldau.connect.converters.registry.value_mapper import Mapper
 from moldau.connect.records import Schema
 from moldau.connect.settings import BadSettings, Setting, declared, parse_settings
@@ -30,7 +31,8 @@ from moldau.serialization.settings import SerializerSettings, is_serializer_sett
 
 logger = logging.getLogger("moldau.connect")
 
-_K, _V = TypeVar("_K"), TypeVar("_V")
+_K = TypeVar("_K")
+_V = TypeVar("_V")
 _NO_EFFECT = "schemas.enable"  # JsonConverter's; many configurations have it, because Confluent's converters allow it
 
 
@@ -142,18 +144,6 @@ class RegistryConverter(Converter, ABC):
             raise UnsupportedSchema(f"schema {written.id} has no equivalent in Connect: {error}") from None
         fill = None if schema is None else default_filler(schema, optionals=self.replaces_nulls)
         return self.cached(self._readers, (written.id, name), ConnectReader(schema, chained(convert, fill)))
-
-
-def chained(first: Mapper | None, second: Mapper | None) -> Mapper | None:
-    return first or second if first is None or second is None else lambda value: second(first(value))
-
-
-def read_fields(fields: Sequence[tuple[str, Mapper]], value: dict[str, Any]) -> dict[str, Any]:
-    """Convert these fields of a deserialized record in place."""
-    for name, read in fields:
-        if (each := value.get(name)) is not None:
-            value[name] = read(each)
-    return value
 
 
 class _TopicWriter(Converter):

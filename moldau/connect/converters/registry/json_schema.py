@@ -14,9 +14,10 @@ import msgspec
 from moldau.connect.converters.json_payloads import from_payload, to_payload
 from moldau.connect.converters.logical_types import to_primitive
 from moldau.connect.converters.registry import json_schemas
-from moldau.connect.converters.registry.converter import ConnectReader, RegistryConverter, chained, read_fields
+from moldau.connect.converters.registry.converter import ConnectReader, RegistryConverter
 from moldau.connect.converters.registry.inferred_struct import is_inferred
 from moldau.connect.converters.registry.json_schemas import JsonMapping, JsonSchemaReader, to_json_schema
+from moldau.connect.converters.registry.readers import chained, read_fields, read_items, read_optional
 from moldau.connect.converters.registry.value_mapper import Mapper, ValueMapper, has_string_keys
 from moldau.connect.records import Schema
 from moldau.connect.settings import Setting
@@ -56,7 +57,7 @@ class JsonSchemaConverter(RegistryConverter):
         del message_name
         assert isinstance(written.parsed, JsonSchema)
         schema = JsonSchemaReader().read(written.parsed.document.root)
-        return ConnectReader(schema, _reader(schema))
+        return ConnectReader(schema, _JsonValueReader().reader(schema))
 
 
 def _is_open(written: CachedSchema) -> bool:
@@ -90,41 +91,41 @@ class _JsonValueMapper(ValueMapper):
         return chained(super().scalar(schema), partial(to_payload, numeric=self._mapping.numeric, schema=schema))
 
 
-def _reader(schema: Schema | None) -> Mapper | None:
-    """A function for values that are not null, or None if they are already Connect's.
+class _JsonValueReader:
+    """Builds functions for values that are not null. None stands for a type whose values are already Connect's.
 
-    Records are not validated by default, so it leaves a value of another JSON type as it is.
+    Records are not validated by default, so a container of another JSON type is left as it is.
     """
-    if schema is None:
-        return None
-    if schema.name == json_schemas.UNION:
-        return partial(_union, [(name, each, _reader(each)) for name, each in schema.fields.items()])
-    if schema.type == "struct":
-        fields = [(name, read) for name, each in schema.fields.items() if (read := _reader(each))]
+
+    def __init__(self) -> None:
+        self._structs: dict[int, Mapper | None] = {}  # by the id of their fields, which all uses of a type share
+
+    def reader(self, schema: Schema | None) -> Mapper | None:
+        if schema is None:
+            return None
+        if schema.type == "struct":
+            if id(schema.fields) not in self._structs:
+                self._structs[id(schema.fields)] = self._struct(schema)
+            return self._structs[id(schema.fields)]
+        if schema.type == "map" and not has_string_keys(schema):
+            return partial(_entries, self.reader(schema.keys), self.reader(schema.items))
+        if schema.type in ("array", "map"):
+            item = self.reader(schema.items)
+            return item and partial(read_items, item)
+        if schema.type == "date":
+            return partial(_date, from_payload(schema))
+        return from_payload(schema) if schema.type in ("bytes", "decimal", "time", "timestamp") else None
+
+    def _struct(self, schema: Schema) -> Mapper | None:
+        if schema.name == json_schemas.UNION:
+            return partial(_union, [(name, each, self.reader(each)) for name, each in schema.fields.items()])
+        fields = [(name, read) for name, each in schema.fields.items() if (read := self.reader(each))]
         return (lambda value: read_fields(fields, value) if isinstance(value, dict) else value) if fields else None
-    if schema.type == "map" and not has_string_keys(schema):
-        return partial(_entries, _reader(schema.keys), _reader(schema.items))
-    if schema.type in ("array", "map"):
-        item = _reader(schema.items)
-        return item and partial(_items, item)
-    if schema.type == "date":
-        return partial(_date, from_payload(schema))
-    return from_payload(schema) if schema.type in ("bytes", "decimal", "time", "timestamp") else None
-
-
-def _applied(read: Mapper | None, value: Any) -> Any:
-    return value if read is None or value is None else read(value)
-
-
-def _items(read: Mapper, value: Any) -> Any:
-    if isinstance(value, dict):
-        return {key: _applied(read, each) for key, each in value.items()}
-    return [_applied(read, each) for each in value] if isinstance(value, list) else value
 
 
 def _entries(key: Mapper | None, item: Mapper | None, value: Any) -> dict[Any, Any]:
     try:
-        return {_applied(key, entry["key"]): _applied(item, entry.get("value")) for entry in value}
+        return {read_optional(key, entry["key"]): read_optional(item, entry.get("value")) for entry in value}
     except (TypeError, KeyError):
         raise ValueError("a map is not a list of entries with simple keys") from None
 
@@ -140,7 +141,7 @@ def _date(of_days: Mapper, value: Any) -> Any:
 
 def _union(branches: list[tuple[str, Schema, Mapper | None]], value: Any) -> Any:
     name, _, read = min(branches, key=lambda branch: _distance(branch[1], value))
-    return {each: None for each, _, _ in branches} | {name: _applied(read, value)}
+    return {each: None for each, _, _ in branches} | {name: read_optional(read, value)}
 
 
 def _distance(schema: Schema, value: Any) -> float:

@@ -116,8 +116,8 @@ class JsonSchemaReader:
         kinds = [kinds] if isinstance(kinds, str) else kinds
         own = _union([self._of_kind(node, kind) for kind in kinds if kind != "null"], "null" in kinds)
         parts = [part for part in (own, *(self.read(node.at(each)) for each in content.get("allOf", ()))) if part]
-        if not parts:
-            return None
+        if len(parts) <= 1:
+            return parts[0] if parts else None
         return structs.replace(parts[0], fields={name: each for part in parts for name, each in part.fields.items()})
 
     def _of_kind(self, node: SchemaNode, kind: str) -> Schema | None:
@@ -147,9 +147,7 @@ class JsonSchemaReader:
         fields = {}
         for name, content in sorted(node.schema.get("properties", {}).items(), key=_index):
             if (schema := self.read(node.at(content))) is not None:
-                # Confluent's converter lists no required fields, and marks the optional ones with null.
-                is_present = name in required or ("connect.index" in content and not required)
-                fields[name] = schema if is_present else structs.replace(schema, optional=True)
+                fields[name] = schema if name in required else structs.replace(schema, optional=True)
         return fields
 
 

@@ -10,7 +10,7 @@ from typing import Any
 
 from moldau.connect.converters.logical_types import scaled, shortest_float, to_text, unscaled
 from moldau.connect.converters.registry import protobuf_schemas
-from moldau.connect.converters.registry.converter import ConnectReader, RegistryConverter, chained, read_fields
+from moldau.connect.converters.registry.converter import ConnectReader, RegistryConverter
 from moldau.connect.converters.registry.inferred_struct import is_inferred
 from moldau.connect.converters.registry.names import scrubbed
 from moldau.connect.converters.registry.protobuf_schemas import (
@@ -18,6 +18,7 @@ from moldau.connect.converters.registry.protobuf_schemas import (
     ProtobufSchemaReader,
     ProtobufSchemaWriter,
 )
+from moldau.connect.converters.registry.readers import chained, read_fields, read_items, read_optional
 from moldau.connect.converters.registry.value_mapper import Mapper, ValueMapper
 from moldau.connect.records import Schema
 from moldau.connect.settings import Setting
@@ -140,9 +141,9 @@ class _ProtobufValueReader:
             return self._item(field, schema)
         if schema.type == "array":
             item = self._item(field, schema.items)
-            return item and (lambda value: list(map(item, value)))
+            return item and partial(read_items, item)
         entry = self._field(field.message_type.fields[1], schema.items)
-        return partial(_map_of, entry or (lambda value: value))
+        return partial(_map_of, entry)
 
     def _item(self, field: Any, schema: Schema) -> Mapper | None:
         if field.message_type is not None:
@@ -155,12 +156,12 @@ class _ProtobufValueReader:
 
 
 def _scalar_reader(schema: Schema) -> Mapper | None:
-    return {"decimal": Decimal, "float": shortest_float}.get(schema.type)
+    return Decimal if schema.type == "decimal" else shortest_float if schema.type == "float" else None
 
 
-def _map_of(read: Mapper, value: Any) -> dict[Any, Any]:
+def _map_of(read: Mapper | None, value: Any) -> dict[Any, Any]:
     pairs = value.items() if isinstance(value, dict) else ((entry["key"], entry["value"]) for entry in value)
-    return {key: None if each is None else read(each) for key, each in pairs}
+    return {key: read_optional(read, each) for key, each in pairs}
 
 
 def _with_unions(unions: dict[str, str], value: dict[str, Any]) -> dict[str, Any]:
