@@ -35,7 +35,7 @@ def struct_reader(writer: ParsedSchema, kind: Any, *, validate: bool = False) ->
     adapt = _Adapters(is_protobuf=writer.kind == "PROTOBUF").of(info)
     # Without `builtin_types`, a string would be taken for Base64.
     convert = partial(msgspec.convert, type=kind, builtin_types=(bytes, bytearray))
-    if isinstance(writer, AvroSchema):
+    if isinstance(writer, AvroSchema) and writer.type.kind != "bytes":  # a whole value of bytes has no length
         read = compile_reader(writer.type, _pruned(writer.type, info, {}), ReadOptions())
     else:
         read = writer.typed_reader(ReadOptions())

@@ -5,6 +5,7 @@ Between attempts the worker polls its group and commits, so it keeps its partiti
 
 from __future__ import annotations
 
+import logging
 import math
 import time
 from collections.abc import Callable
@@ -17,6 +18,9 @@ from moldau.streams.engine.topic_formats import TopicFormats
 from moldau.streams.errors import RegistryTimeout
 from moldau.worker.shutdown import ShutdownFlag
 
+logger = logging.getLogger("moldau.streams")
+
+_WARN_S = 3.0  # longer than the second check of an unknown schema id
 _PAUSE_S = 0.05  # the schema cache spaces the requests themselves
 
 
@@ -29,6 +33,8 @@ class RegistryGate:
         self._stopping = stopping
         self._wait_s = wait_s
         self._since_s: float | None = None
+        self._has_warned = False
+        self.problem = ""  # why the program is waiting, for other threads
         self._cache = registry = None
         if plan.uses_registry:
             from moldau.serialization.schema_cache import SchemaCache
@@ -48,6 +54,10 @@ class RegistryGate:
         """Whether these schemas are fetched. If not, ask again later."""
         return not schema_ids or self._attempt(lambda: self.formats.registry.fetch(schema_ids))
 
+    def stop_waiting(self) -> None:
+        """The schemas were fetched, or their records were assigned to another process."""
+        self._since_s, self._has_warned, self.problem = None, False, ""
+
     def close(self) -> None:
         if self._cache is not None:
             self._cache.close()
@@ -60,9 +70,14 @@ class RegistryGate:
         except RegistryUnavailable as error:
             if self._since_s is None:
                 self._since_s = began_s
-            if time.monotonic() - self._since_s >= self._wait_s:
+            waited_s = time.monotonic() - self._since_s
+            if waited_s >= self._wait_s:
                 raise RegistryTimeout(str(error), self._wait_s) from None
+            self.problem = f"processing waits for the schema registry: {error}"
+            if waited_s >= _WARN_S and not self._has_warned:
+                self._has_warned = True
+                logger.warning("%s", self.problem)
             self._stopping.wait(_PAUSE_S)
             return False
-        self._since_s = None
+        self.stop_waiting()
         return True

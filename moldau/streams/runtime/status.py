@@ -41,13 +41,14 @@ class ProgramStatus:
 
     def report(self) -> ProgramReport:
         worker, session = self._worker, self._worker.session
-        errors = [*filter(None, [worker.retried_error]), *worker.recent_drops.errors()]
+        problem = worker.problem
+        errors = [*filter(None, [problem]), *worker.recent_drops.errors()]
         if session is None:
             return structs.replace(self._described, errors=errors)
-        waiting = NodeState.REBALANCING if session.has_run and worker.retried_error is None else NodeState.STARTING
+        waiting = NodeState.REBALANCING if session.has_run and problem is None else NodeState.STARTING
         return structs.replace(
             self._described,
-            state=NodeState.RUNNING if session.is_running and worker.retried_error is None else waiting,
+            state=NodeState.RUNNING if session.is_running and problem is None else waiting,
             records_in=dict(session.fed),
             records_out=dict(session.written),
             dropped={reason: count for reason, count in session.dropped.items() if count},

@@ -115,6 +115,12 @@ class StreamWorker:
         """This process's group member id, or empty."""
         return "" if self.session is None else self.session.member
 
+    @property
+    def problem(self) -> PipelineError | None:
+        """Why the program makes no progress, if it knows."""
+        waiting = self._registry.problem
+        return reported_error(waiting) if waiting else self.retried_error
+
     def purgeable_offsets(self) -> dict[Partition, int]:
         """The committed offsets in repartition topics. Records before them are never read again."""
         engine, session = self.engine, self.session
@@ -520,6 +526,7 @@ class WorkerSession:
         self._reader.forget(gone)
         if self._parts and self._parts[0][:2] in gone:
             self._rest = None
+            self._registry.stop_waiting()
         self._parts = deque(part for part in self._parts if part[:2] not in gone)
         for place in gone:
             self._engine.close(*place)

@@ -238,11 +238,12 @@ def test_an_outage_delays_records_and_breaks_none(
         try:
             produce(broker, source, old, new, old)
             wait_until("a failed request", lambda: "retrying" in caplog.text)
+            wait_until("the status", lambda: "waits for the schema registry" in str(worker.problem))
         finally:
             os.kill(registry.pid, signal.SIGCONT)
         assert [each.value for each in read(broker, target, 4)] == [b"none", b"none", b"new", b"none"]
         assert worker.engine is not None
-        assert (worker.member, +worker.engine.dropped) == (member, {})
+        assert (worker.member, +worker.engine.dropped, worker.problem) == (member, {}, None)
 
     # A program that waits stops when it is asked to, and one that runs once gives up. Neither commits the record.
     produce(broker, source, new)
