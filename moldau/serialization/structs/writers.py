@@ -56,7 +56,7 @@ def _names(struct: Any) -> list[tuple[str, str]]:
 
 def _plain(value: Any, places: TimestampPlaces) -> Any:
     """A value as the typed writers take it."""
-    kind = type(value)
+    kind: type = type(value)
     if kind in _UNCHANGED:
         return value
     if kind is int:
