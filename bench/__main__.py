@@ -23,6 +23,7 @@ from bench.failover import Failover, failover_rows, kafka_controlled_rows
 from bench.figures import Rounds, table, write_results
 from bench.many_topics import many_topics_rows
 from bench.memory import Filler
+from bench.platform_start import PlatformStart
 from bench.rows import Row, Scale, all_rows
 from bench.side_by_side import side_by_side_rows
 from bench.sides import ClientFailed, Side
@@ -45,6 +46,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         *eventstore_rows(),
         *streams_rows(),
         *connect_rows(),
+        PlatformStart(),
     ]
     by_start = {
         started: wanted(of_one_broker, options.rows),

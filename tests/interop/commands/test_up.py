@@ -167,7 +167,9 @@ def test_a_terminal_shows_states_and_the_error_of_a_program_that_keeps_failing(t
             shown.extend(os.read(screen, 1 << 16))
         except BlockingIOError:
             pass
-        return re.search(pattern, re.sub(r"\x1b\[[0-9;?]*\w", "", shown.decode(errors="replace")))
+        text = re.sub(r"\x1b\[[0-9;?]*\w", "", shown.decode(errors="replace"))
+        project.output_path.write_text(text)  # for the message of a failure
+        return re.search(pattern, text)
 
     try:
         with project.cleaned_up():
