@@ -40,7 +40,7 @@ class ProjectionStatus:
         self._events += events
 
     def retrying(self, error: Exception) -> None:
-        self._retried = reported_error(str(error))
+        self._retried = reported_error(f"{error}; trying again")
 
     async def follow_end(self, store: Store) -> None:
         """Keep lag and rate current until cancelled. The projection itself learns the end only as fast as it reads."""
@@ -58,7 +58,7 @@ class ProjectionStatus:
         is_known = bool(position) and len(position) == len(end)
         return structs.replace(
             self._described,
-            state=NodeState.FAILED if retried else NodeState.RUNNING if position else NodeState.STARTING,
+            state=NodeState.RUNNING if position and not retried else NodeState.STARTING,
             position=list(position),
             lag=sum(max(0, last - at) for at, last in zip(position, end, strict=True)) if is_known else None,
             rate=self._rate,

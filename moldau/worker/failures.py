@@ -88,11 +88,12 @@ class LastFailure(Generic[R]):
         self._file = LastReportFile(port)
         self.report: R = self._file.read(kind) or kind()
         self._error = next((error for error in self.report.errors if error.fatal), None)
+        self._has_failed = False  # this process too: a request while it exits must not remove the new report
 
     def added_to(self, report: R, is_past: Callable[[RecordPosition | None], bool]) -> R:
         """The report, FAILED with the previous error until `is_past` says that its record is processed."""
         error = self._error
-        if error is not None and is_past(error.record):
+        if error is not None and not self._has_failed and is_past(error.record):
             self.forget()
             return report
         if error is None:
@@ -109,6 +110,7 @@ class LastFailure(Generic[R]):
         try:
             yield
         except Exception as error:
+            self._has_failed = True
             last: R = self.report if report is None else report()
             self._error = fatal_error(error)
             errors = [self._error, *(each for each in last.errors if not each.fatal)]

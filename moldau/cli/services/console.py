@@ -162,8 +162,8 @@ def _part_address(flag: str, text: str) -> PartAddress:
     from moldau.client.net.http_client import parse_base_url
     from moldau.client.pipeline.parts import PartAddress
 
-    name, _, url = text.partition("=")
-    if not url or "//" in name:
+    name, equals, url = text.partition("=")
+    if not equals or "//" in name:
         name, url = "", text
     parse_base_url(url, f"the value of {flag}")
     return PartAddress(name, url)

@@ -49,13 +49,14 @@ def run(program: str, connection: Connection, security: ListenerSecurity, http: 
     with LastFailure(split_address(http)[1] if http else 0, ProgramReport).recording():
         app = load(program)
         require_streams_extra()
+        plan = app.plan()
     from moldau.cli.common.readiness import notify_ready_when
     from moldau.streams.runtime.process import run as run_app
 
     connection = app_connection(app, connection)
     message(f"{app.name} runs on {connection.bootstrap}; Ctrl-C stops it")
     notify_ready_when(lambda: app.is_running)
-    run_app(app.plan(), app.attach, connection, http, once=once, security=security)
+    run_app(plan, app.attach, connection, http, once=once, security=security)
     return Exit.OK
 
 

@@ -142,7 +142,7 @@ class _GraphBuilder:
             NodeKind.PROGRAM,
             name,
             _part_state(parts),
-            error_count=dropped + sum(error.fatal for error in errors),
+            error_count=dropped + sum(not error.reason for error in errors),
             errors=_recent(errors),
             detail=MOLDAU_STREAMS,
             group=app,

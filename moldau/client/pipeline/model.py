@@ -19,7 +19,7 @@ class NodeKind(StrEnum):
 
 class NodeState(StrEnum):
     RUNNING = "running"  # also a topic that has all its leaders, and a stable group
-    STARTING = "starting"  # also restoring state, and a connector that is not assigned yet
+    STARTING = "starting"  # also restoring state, retrying during an outage, and a connector that is not assigned yet
     REBALANCING = "rebalancing"
     PAUSED = "paused"
     STOPPED = "stopped"
@@ -54,7 +54,7 @@ class PipelineError:
     origin: str = ""
     """Where a source connector read the record, such as a file and a position in it."""
     fatal: bool = False
-    """The task or process stopped. Otherwise the record was skipped, dropped or sent to a dead letter topic."""
+    """The task or process stopped. Otherwise a record was skipped or dropped, or an outage is being retried."""
     reason: str = ""
     """Why a stream program dropped the record: the name of its counter, such as ``late``."""
 

@@ -49,13 +49,13 @@ class PipelineSampler:
         self._now = now
         self._extents = ExtentReader()
         self._rates = RateTracker()
-        self._threads = ThreadPoolExecutor(_THREADS_MAX, "pipeline")
 
     def with_parts(self, sample: PipelineSample) -> PipelineSample:
         """Add the parts' reports. They are polled at the same time, so those that hang cost one timeout."""
-        connect = self._connect and self._threads.submit(self._connect.poll)
-        programs = [self._threads.submit(each.poll) for each in self._programs]
-        projections = [self._threads.submit(each.poll) for each in self._projections]
+        with ThreadPoolExecutor(_THREADS_MAX, "pipeline") as threads:
+            connect = self._connect and threads.submit(self._connect.poll)
+            programs = [threads.submit(each.poll) for each in self._programs]
+            projections = [threads.submit(each.poll) for each in self._projections]
         return replace(
             sample,
             connect=connect.result() if connect else None,
@@ -74,9 +74,6 @@ class PipelineSampler:
     def graph(self, sample: PipelineSample) -> PipelineGraph:
         now_s = self._now()
         return build_graph(sample, lambda key, count: self._rates.rate(key, count, now_s))
-
-    def close(self) -> None:
-        self._threads.shutdown(wait=False, cancel_futures=True)
 
 
 def empty_sample() -> PipelineSample:
@@ -129,5 +126,4 @@ class PipelineMonitor:
         return self._sampler.graph(self._last)
 
     def close(self) -> None:
-        self._sampler.close()
         self._brokers.close()

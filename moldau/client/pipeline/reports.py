@@ -50,7 +50,10 @@ class TopologyStep(msgspec.Struct, frozen=True):
 
 
 class TableReport(msgspec.Struct, frozen=True):
-    """`columns`: the type of each, without the value of a reduce. `keys` identify a row; `times` are in epoch ms."""
+    """`columns`: the type of each, without the value of a reduce. `keys` identify a row; `times` are in epoch ms.
+
+    `fields`: the input fields that each column is computed from. A count has none.
+    """
 
     name: str = ""
     changelog: str = ""
@@ -58,6 +61,7 @@ class TableReport(msgspec.Struct, frozen=True):
     keys: list[str] = []
     times: list[str] = []
     window_ms: int | None = None
+    fields: dict[str, list[str]] = {}
 
 
 class ProgramReport(msgspec.Struct, frozen=True):

@@ -59,7 +59,6 @@ class _LoginPipeline:
             login.connection.settings, options.connect, options.programs, options.projections
         )
         self.cache = RefreshingCache(site.executor, fresh_s=FRESH_S, stale_s=STALE_S)
-        login.on_close.append(self._sampler.close)
 
     def load(self) -> PipelineView:
         sample = self._sampler.with_parts(empty_sample())

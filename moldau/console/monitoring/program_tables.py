@@ -1,7 +1,8 @@
 """Queries a table of a stream program, and masks and formats its rows.
 
-The masking rules of the table's changelog and of the program's input and output topics apply to the columns by name.
-A masked column can be neither sorted nor looked up, because either would reveal its values.
+The masking rules of the table's changelog and of the program's input and output topics apply to a column by its name,
+and by the fields that it is computed from. A masked column can be neither sorted nor looked up, because either would
+reveal its values.
 """
 
 from __future__ import annotations
@@ -122,6 +123,12 @@ def _masked(row: dict[str, Any], table: TableReport, masks: Sequence[TopicMask])
             row = {name: rule.text if name in table.keys else value for name, value in row.items()}
         for rule in mask.value:
             row = dict.fromkeys(row, rule.text) if rule.whole else mask_fields(row, rule.fields, rule.text)
+            for column in row.keys() & table.fields.keys():
+                if any(
+                    mask_fields({field: None}, rule.fields, rule.text)[field] is not None
+                    for field in table.fields[column]
+                ):
+                    row[column] = rule.text
             if "value" in row:  # the result of a reduce is a whole value
                 row["value"] = mask_fields(row["value"], rule.fields, rule.text)
     return row

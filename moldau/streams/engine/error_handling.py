@@ -11,6 +11,7 @@ import numpy.typing as npt
 
 from moldau.client.pipeline.model import RecordPosition
 from moldau.streams.columnar.batch import ORIGIN, ColumnBatch
+from moldau.streams.columnar.serde import Broken
 from moldau.streams.dsl.topology import SourceNode
 from moldau.streams.engine.recent_drops import RecentDrops
 from moldau.streams.engine.stream_time import EngineClock
@@ -85,7 +86,9 @@ class ErrorPolicy:
         """Raises TaskFailed unless the stream tolerates errors."""
         if not self.source.tolerant:
             raise _task_failed(record, f"{str(error) or type(error).__name__}{_HINT}") from error
-        self.remember(BROKEN, record[:3], f"{type(error).__name__}: {error}")
+        self.remember(
+            BROKEN, record[:3], str(error) if isinstance(error, Broken) else f"{type(error).__name__}: {error}"
+        )
         self.dead_letter(record, type(error).__name__, str(error))
 
     def dead_letter(self, record: OriginalRecord, exception: str, message: str) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from moldau.client.pipeline.model import PipelineError, RecordPosition
-from moldau.worker.failures import RECENT_MAX, printable
+from moldau.worker.failures import MESSAGE_MAX, RECENT_MAX, printable
 
 _Drop = tuple[str, int, int | None]  # topic, partition and offset; a table's result has no offset
 
@@ -26,7 +26,7 @@ class RecentDrops:
 
     def add(self, reason: str, drop: _Drop, now_ms: int, message: str = "") -> None:
         drops = self._drops.setdefault(reason, {})
-        drops[drop] = now_ms, message
+        drops[drop] = now_ms, message[:MESSAGE_MAX]
         if len(drops) > RECENT_MAX:
             del drops[next(iter(drops))]
 

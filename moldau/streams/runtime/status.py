@@ -6,6 +6,7 @@ from msgspec import structs
 
 from moldau.client.pipeline.model import NodeState, RecordPosition
 from moldau.client.pipeline.reports import STATUS_PATH, ProgramReport, TableReport, TopologyStep
+from moldau.streams.dsl.expressions import fields_of
 from moldau.streams.dsl.plan import ExecutionPlan, TablePlan
 from moldau.streams.dsl.topology import (
     REDUCED,
@@ -101,6 +102,7 @@ def _step(plan: ExecutionPlan, step: Step) -> TopologyStep:
 def _table(plan: ExecutionPlan, table: TablePlan) -> TableReport:
     what, group = table.what, table.what.group
     results = {name: each.result(what.of.schema) for name, each in what.aggregates.items() if name != REDUCED}
+    computed = {name: each.of for name, each in what.aggregates.items() if each.of is not None and each.kind != "count"}
     time_field = plan.stream_of(table.root).timestamp
     times = [
         name for name, each in what.aggregates.items() if each.kind in ("min", "max") and repr(each.of) == time_field
@@ -112,4 +114,5 @@ def _table(plan: ExecutionPlan, table: TablePlan) -> TableReport:
         list(group.kinds),
         times,
         None if group.window is None else group.window.size_ms,
+        {name: sorted(set(fields_of(expr))) for name, expr in {**group.by, **computed}.items()},
     )

@@ -36,7 +36,7 @@ def test_every_profile_is_shown(started: list[tuple[Any, ...]], tmp_path: Path) 
     run(["console", "-b", "o:3", "--listen", "0.0.0.0:1", "--url", "https://h:4/k/"])
     assert [shown(call[0]) for call in started] == [{"prod": "p:1", "test": "t:2"}, {"test": "t:2"}, {"o:3": "o:3"}]
     assert [target.registry for target in started[0][0]] == ["", "http://r"]
-    _, host, port, options, _ = started[-1]
+    _, host, port, options, *_ = started[-1]
     assert (host, port, options.root, options.public, options.secure) == ("0.0.0.0", 1, "/k", "h:4", True)
     assert options.login_always
 
@@ -46,7 +46,23 @@ def test_without_profiles_it_is_the_default_address(started: list[tuple[Any, ...
     assert shown(started[0][0]) == {"localhost:9092": "localhost:9092"}
 
 
-@pytest.mark.parametrize("wrong", [["--url", "example.com"], ["--listen", "a b:c"], ["--idle", "0"]])
+def test_programs_and_projections_may_have_names(started: list[tuple[Any, ...]]) -> None:
+    run(["console", "--program", "job=h:1", "--program", "https://ann:a=b@h:2", "--projection", "view=http://h:3"])
+    options = started[0][3]
+    assert options.programs == [("job", "h:1"), ("", "https://ann:a=b@h:2")]
+    assert options.projections == [("view", "http://h:3")]
+
+
+@pytest.mark.parametrize(
+    "wrong",
+    [
+        ["--program", "job=ftp://h"],
+        ["--program", "job="],
+        ["--url", "example.com"],
+        ["--listen", "a b:c"],
+        ["--idle", "0"],
+    ],
+)
 def test_what_cannot_be(started: list[tuple[Any, ...]], wrong: list[str]) -> None:
     assert run(["console", *wrong]) == Exit.USAGE
     assert started == []

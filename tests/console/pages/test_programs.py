@@ -1,0 +1,180 @@
+"""The pages of stream programs and projections: what they show, to whom, and in a browser."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+from playwright.sync_api import expect
+
+from moldau.client.pipeline.parts import PartAddress
+from moldau.client.pipeline.reports import TopologyStep
+from moldau.console.pages.programs import StepChain, chains
+from moldau.console.records import masking
+from moldau.console.site import ConsoleOptions
+from moldau.eventstore import Store
+from tests.support.apps.accounts import EVENTS, Deposited
+from tests.support.apps.shop_processes import HOSTILE, START_MS, ShopProcess, fill_shop
+from tests.support.clients.group_members import wait_until
+from tests.support.console.asgi_client import Answer, Web
+from tests.support.console.browser import Chromium, Console
+from tests.support.security.limited_user import Team, team_in
+
+BY_CITY = f"/programs/table?program=sales&table=by-city&window={START_MS}"
+BY_CUSTOMER = "/programs/table?program=sales&table=by-customer"
+
+
+class Shop(NamedTuple):
+    """`sales` runs; `deposits` has stopped on a bad event. Neither has logins, but the cluster has."""
+
+    team: Team
+    sales: ShopProcess
+    deposits: ShopProcess
+
+    def options(self, **more: masking.MaskingRules) -> ConsoleOptions:
+        programs, projections = [PartAddress("", self.sales.url)], [PartAddress("", self.deposits.url)]
+        return ConsoleOptions(programs=programs, projections=projections, **more)  # type: ignore[arg-type]
+
+
+@pytest.fixture(scope="module")
+def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
+    directory = tmp_path_factory.mktemp("shop")
+    with team_in(directory / "data") as team, pytest.MonkeyPatch.context() as patch:
+        fill_shop(team.admin)
+        login = [f"-X{name}={value}" for name, value in team.admin.settings.items() if name.startswith(("sa", "se"))]
+        sales, deposits = (ShopProcess(name, directory, team.admin.bootstrap, *login) for name in ("sales", "deposits"))
+
+        async def append() -> None:
+            store = Store("accounts", EVENTS, partitions=2)
+            store.connect(team.admin)
+            async with store:
+                await store.append("ann", [Deposited(-1)])
+
+        asyncio.run(append())
+        patch.setenv("MOLDAU_STATUS_DIR", sales.status_dir)
+        found = Shop(team, sales, deposits)
+        with sales.running(), deposits.running() as failing, Web({"here": team.admin}, found.options()) as web:
+            assert failing.wait(100) == 1
+            log_in(web, "alice", "secret")
+            wait_until("the rows", lambda: "Brno" in web.get(BY_CITY).text and "ann@" in web.get(BY_CUSTOMER).text)
+            wait_until("the join", lambda: "unmatched" in web.get("/programs/show?program=sales").text)
+            yield found
+
+
+def log_in(web: Web, user: str, password: str) -> None:
+    assert web.post("/login", {"user": user, "password": password, "next": "/c/here/topics"}).status == 200
+
+
+@pytest.fixture
+def alice(shop: Shop) -> Iterator[Web]:
+    with Web({"here": shop.team.admin}, shop.options()) as web:
+        log_in(web, "alice", "secret")
+        yield web
+
+
+def test_a_topology_is_split_into_chains_where_it_branches() -> None:
+    read, kept, one, other, second = (
+        TopologyStep(text=str(index), parent=parent) for index, parent in enumerate([None, 0, 1, 1, None])
+    )
+    assert chains([read, kept, one, other, second]) == [
+        StepChain([read, kept], [StepChain([one], []), StepChain([other], [])]),
+        StepChain([second], []),
+    ]
+
+
+def test_a_cluster_without_programs(web: Web) -> None:
+    assert "No stream program runs on this cluster" in web.get("/programs").text
+    for path in ("/programs/show?program=x", "/programs/table?program=x&table=y", "/projections/show?projection=x"):
+        assert web.get(path).status == 404
+
+
+@pytest.mark.slow
+def test_rows_are_sorted_looked_up_and_readable(alice: Web) -> None:
+    page = alice.get(f"{BY_CITY}&sort=-total")
+    assert "Window from 2023-11-14 22:14:00 to 2023-11-14 22:15:00 UTC" in page.text
+    assert f"Prague 2 1 520 2023-11-14 22:14:02.000 {HOSTILE} 1 50" in page.text
+    assert HOSTILE not in page.source
+    assert f"Brno 1 7 2023-11-14 22:14:03.000 {HOSTILE}" in alice.get(f"{BY_CITY}&sort=total").text
+    one = alice.get(f"{BY_CITY}&key=Brno").text
+    assert ("Brno 1 7" in one, "Prague" in one) == (True, False)
+    assert "No row has this key" in alice.get(f"{BY_CITY}&key=a/b%3F").text
+    assert "ann@shop.test 1500 1" in alice.get(f"{BY_CUSTOMER}&key=ann@shop.test, 1500").text
+    assert "is not a valid key" in alice.get(f"{BY_CUSTOMER}&key=ann@shop.test").text
+    assert "window must be latest, closed or a time" in alice.get(f"{BY_CITY}x&sort=nothing&limit=-1").text
+
+
+@pytest.mark.slow
+def test_masking_rules_hide_columns_and_messages(shop: Shop, tmp_path: Path) -> None:
+    (tmp_path / "rules").write_text('[[mask]]\ntopics = ["orders"]\nvalue = ["email", "time"]\n')
+    with Web({"here": shop.team.admin}, shop.options(masking=masking.read(str(tmp_path / "rules")))) as web:
+        log_in(web, "alice", "secret")
+        page = web.get(f"{BY_CUSTOMER}&sort=email&key=nobody, 1")
+        assert "••• 1500 1" in page.text
+        assert not [each for each in ("ann@", "Look up", "aria-sort") if each in page.source]
+        assert "Brno 1 7 •••" in web.get(BY_CITY).text  # the column `last` is max(time)
+        assert "it may quote a record that has masked fields" in web.get("/programs/show?program=sales").text
+
+
+@pytest.mark.slow
+def test_acls_apply_although_the_program_has_no_login(shop: Shop) -> None:
+    def as_bob(path: str) -> Answer:
+        with Web({"here": shop.team.admin}, shop.options()) as web:
+            log_in(web, "bob", "b")
+            return web.get(path)
+
+    assert "No stream program runs" in as_bob("/programs").text
+    shop.team.allow("describe on group sales", "describe on topic orders", "describe on topic sales-by-city-changelog")
+    overview = as_bob("/programs/show?program=sales").text
+    assert ("that needs READ on its topic" in overview, "JSON is malformed" in overview) == (True, False)
+    assert as_bob(BY_CITY).status == 403
+    shop.team.allow("read on topic sales-by-city-changelog", "read on topic orders")
+    assert "Prague" in as_bob(BY_CITY).text
+    assert "JSON is malformed" in as_bob("/programs/show?program=sales").text
+
+
+@pytest.mark.slow
+def test_without_a_url_the_page_names_the_flag(shop: Shop) -> None:
+    with Web({"here": shop.team.admin}) as web:
+        log_in(web, "alice", "secret")
+        assert "/programs/show?program=sales" in web.get("/groups/show?group=sales").source
+        text = web.get("/programs/show?program=sales").text
+    assert "start the console with --program URL" in text
+    assert "sales-by-city-changelog" in text
+
+
+@pytest.mark.interop
+def test_in_a_browser_an_error_leads_to_its_record(shop: Shop, chromium: Chromium, tmp_path: Path) -> None:
+    flags = ["-b", shop.team.admin.bootstrap, "--program", shop.sales.url, f"--projection=deposits={shop.deposits.url}"]
+    with (
+        Console(tmp_path, flags, environment={"MOLDAU_STATUS_DIR": shop.sales.status_dir}) as console,
+        chromium.tab() as tab,
+    ):
+        page = tab.page
+        page.goto(console.url)
+        page.get_by_label("Name").fill("alice")
+        page.get_by_label("Password").fill("secret")
+        page.get_by_role("button", name="Log in", exact=True).click()
+        programs = page.get_by_role("navigation", name="Pages").get_by_role("link", name="Programs")
+        programs.click()
+        expect(page.get_by_role("row", name="deposits")).to_contain_text("failed")
+        tab.look_at()
+        page.get_by_role("link", name="deposits").click()
+        expect(page.get_by_role("status")).to_contain_text("a deposit of -1")
+        tab.look_at()
+        programs.click()
+        page.get_by_role("link", name="sales").click()
+        expect(page.get_by_role("region", name="Topology")).to_contain_text("filter (amount > 100)")
+        tab.look_at()
+        page.get_by_role("link", name="orders-0 at offset 4").click()
+        expect(page.get_by_text("{broken")).to_be_visible()
+        page.go_back()
+        page.get_by_role("link", name="Table by-city").click()
+        page.get_by_label("Window").select_option(str(START_MS))
+        expect(page.get_by_role("row", name="Brno")).to_be_visible()
+        tab.look_at()
+        page.get_by_role("searchbox").fill("Prague")
+        expect(page.get_by_role("row", name="Brno")).to_be_hidden()
+        expect(page.get_by_role("row", name="Prague")).to_be_visible()
