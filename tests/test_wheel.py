@@ -53,7 +53,9 @@ def test_the_wheel_holds_the_package_and_nothing_else(wheel: Path) -> None:
         names = archive.namelist()
     modules = {str(path.relative_to(ROOT)) for path in (ROOT / "moldau").rglob("*.py")}
     info = f"moldau-{moldau.__version__}.dist-info/"
-    assert modules | {"moldau/py.typed"} <= set(names)
+    templates = (ROOT / "moldau" / "cli" / "platform" / "templates").rglob("*.*")
+    projects = {str(path.relative_to(ROOT)) for path in templates if path.suffix != ".pyc"}
+    assert modules | projects | {"moldau/py.typed"} <= set(names)
     assert {name for name in names if not name.startswith(("moldau/", info))} == set()
     assert f"{info}licenses/LICENSE" in names
 

@@ -19,6 +19,7 @@ from moldau.cli.common.invocation import with_invocation
 # name -> (module, attribute, one-line help)
 COMMANDS = {
     "up": ("moldau.cli.platform.up", "up", "Run a whole platform from one file."),
+    "init": ("moldau.cli.platform.init", "init", "Write a small working project for `up`."),
     "serve": ("moldau.cli.broker.serve", "serve", "Run a broker."),
     "quickstart": (
         "moldau.cli.quickstart.quickstart",

@@ -14,16 +14,30 @@ from pathlib import Path
 NAME = "moldau"
 
 
-def command_prefix() -> str:
-    """What to type in this terminal: `moldau`, `.venv/bin/moldau` or `.venv/bin/python -m moldau`."""
+def command_prefix(*, anywhere: bool = False) -> str:
+    """What to type in this terminal: `moldau`, `.venv/bin/moldau` or `.venv/bin/python -m moldau`.
+
+    With `anywhere` it also works in another directory.
+    """
     typed = Path(sys.argv[0])
     if typed.name not in (NAME, "__main__.py"):
         return NAME  # run by another program
     if _is_ours(shutil.which(NAME)):
         return NAME
     if typed.name == NAME:
-        return shlex.quote(str(typed))
-    return f"{shlex.quote(_from_here(sys.executable))} -m {NAME}"
+        return _from_home(typed.absolute()) if anywhere else shlex.quote(str(typed))
+    return f"{_interpreter(anywhere)} -m {NAME}"
+
+
+def python_command(*, anywhere: bool = False) -> str:
+    """What to type for the interpreter that has Moldau and its extras."""
+    found = shutil.which("python")
+    is_ours = found is not None and Path(found).parent.resolve() == Path(sys.executable).parent.resolve()
+    return "python" if is_ours else _interpreter(anywhere)
+
+
+def _interpreter(anywhere: bool) -> str:
+    return _from_home(Path(sys.executable)) if anywhere else shlex.quote(_from_here(sys.executable))
 
 
 def with_invocation(text: str) -> str:

@@ -1,0 +1,108 @@
+"""`moldau init`: copies one of the projects in `templates/` into a directory."""
+
+from __future__ import annotations
+
+import os
+import shlex
+from importlib.util import find_spec
+from pathlib import Path
+
+import click
+
+from moldau.cli.common.errors import CliError
+from moldau.cli.common.invocation import command_prefix, python_command
+from moldau.cli.common.output import message
+from moldau.core.base.extras import install_command
+
+TEMPLATES = Path(__file__).with_name("templates")
+# The extras that each project needs, and the modules that show whether an extra is installed.
+PROJECT_EXTRAS = {
+    "logs": ("streams", "connect", "console"),
+    "streams": ("streams", "connect", "console"),
+    "events": ("eventstore", "console"),
+}
+_MODULES = {
+    "streams": ("polars", "pyarrow", "numpy"),
+    "connect": ("sqlalchemy",),
+    "eventstore": ("sqlalchemy",),
+    "console": ("jinja2",),
+}
+
+
+@click.command()
+@click.argument("kind", type=click.Choice(list(PROJECT_EXTRAS)))
+@click.argument("directory", required=False, type=click.Path(file_okay=False, path_type=Path))
+def init(kind: str, directory: Path | None) -> None:
+    """Write a small working project, with a platform.toml for `moldau up` and a test.
+
+    DIRECTORY is created if needed; the default is the current one. No file is overwritten.
+
+    \b
+      logs     log files, parsed and counted, into SQLite
+      streams  a stream program with a window, fed by a producer
+      events   an event store with commands and a SQL view
+
+    \b
+    Example:
+      moldau init logs my-logs
+    """
+    directory = directory or Path()
+    files = _project_files(kind)
+    # A repository may have these two already, and the project works without them.
+    kept = [name for name in (".gitignore", "README.md") if os.path.lexists(directory / name)]
+    files = {name: content for name, content in files.items() if name not in kept}
+    if existing := [name for name in files if os.path.lexists(directory / name)]:
+        raise CliError(
+            f"{directory.absolute()} already contains {', '.join(existing)}; nothing was written",
+            hint=f"name a new directory: `moldau init {kind} my-{kind}`",
+        )
+    _write(directory, files)
+    click.echo(f"Wrote {', '.join(files)} to {directory.absolute()}")
+    for name in kept:
+        message(f"{name} exists and was not changed" + ("; add data/ to it" if name == ".gitignore" else ""))
+    _print_next_steps(kind, directory)
+
+
+def _project_files(kind: str) -> dict[str, bytes]:
+    """The content of each file, by its path in the project."""
+    folder = TEMPLATES / kind
+    paths = [
+        path for path in folder.rglob("*") if path.is_file() and "__pycache__" not in path.parts[len(folder.parts) :]
+    ]
+    files = {path.relative_to(folder).as_posix(): path.read_bytes() for path in sorted(paths)}
+    return {**files, ".gitignore": b"data/\n__pycache__/\n.pytest_cache/\n"}
+
+
+def _write(directory: Path, files: dict[str, bytes]) -> None:
+    """Write all files or none. Raises CliError."""
+    written: list[Path] = []
+    try:
+        for name, content in files.items():
+            path = directory / name
+            path.parent.mkdir(parents=True, exist_ok=True)
+            with path.open("xb") as file:
+                written.append(path)
+                file.write(content)
+    except OSError as error:
+        for path in written:
+            path.unlink()
+        raise CliError(f"cannot write {error.filename or directory}: {error.strerror}") from None
+
+
+def _print_next_steps(kind: str, directory: Path) -> None:
+    moves = directory.resolve() != Path.cwd()
+    moldau, python = command_prefix(anywhere=moves), python_command(anywhere=moves)
+    missing = [extra for extra in PROJECT_EXTRAS[kind] if not all(map(find_spec, _MODULES[extra]))]
+    steps = [(install_command(extra), f"the extra {extra} is missing") for extra in missing]
+    steps += [] if find_spec("pytest") else [(f"{python} -m pip install pytest", "for the test")]
+    steps += [(f"cd {shlex.quote(str(directory))}", "")] if moves else []
+    steps += [
+        (f"{moldau} up", "run it; open the console's address to see the pipeline"),
+        (f"{moldau} up --once", "or process the sample input, show the results and exit"),
+        (f"{python} report.py", "show the results while it runs"),
+        (f"{python} -m pytest", "run the test"),
+    ]
+    click.echo("\nNext:")
+    width = max(len(command) for command, _ in steps[-4:])
+    for command, remark in steps:
+        click.echo(f"  {command:{width}}  # {remark}" if remark else f"  {command}")

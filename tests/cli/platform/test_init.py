@@ -1,0 +1,96 @@
+"""`moldau init`: what it writes, and that each project works as its README says."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from moldau.cli.common.errors import Exit
+from moldau.cli.main import run
+from moldau.cli.platform import init
+from tests.support.brokers.process import clean_environment
+from tests.support.cli.projects import MOLDAU, free_ports, running, wait_until_records_move
+
+# The report on each sample input.
+RESULTS = {
+    "logs": [r"6  info +\S+/sample.log", r"3  error +\S+/sample.log", r"2  warning +\S+/sample.log"],
+    "streams": ["cake +1 +9.00", "coffee +2 +14.00", "cake +1 +4.50", "coffee +1 +7.00", "tea +2 +9.00"],
+    "events": ["ann +70.00", "bob +30.00"],
+}
+NODES = {
+    "logs": ["source:log-files", "topic:logs", "program:log-counts", "topic:log-counts", "sink:counts-to-sql"],
+    "streams": ["topic:orders", "program:sales", "topic:sales", "sink:sales-to-sql"],
+    "events": ["topic:accounts", "projection:balances"],
+}
+
+
+def output_of(project: Path, *command: str) -> str:
+    done = subprocess.run(command, cwd=project, env=clean_environment(), capture_output=True, text=True, timeout=110)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def test_it_writes_nothing_if_a_file_exists(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    (tmp_path / "jobs.py").write_text("mine")
+    (tmp_path / "report.py").symlink_to("missing")
+    assert run(["init", "logs", str(tmp_path)]) == Exit.ERROR
+    assert "already contains jobs.py, report.py; nothing was written" in capsys.readouterr().err
+    assert sorted(each.name for each in tmp_path.iterdir()) == ["jobs.py", "report.py"]
+    assert (tmp_path / "jobs.py").read_text() == "mine"
+
+
+def test_a_failed_write_leaves_no_file(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    (tmp_path / "logs").write_text("a file where a folder is needed")
+    assert run(["init", "logs", str(tmp_path)]) == Exit.ERROR
+    assert f"cannot write {tmp_path / 'logs'}" in capsys.readouterr().err
+    assert [each.name for each in tmp_path.iterdir()] == ["logs"]
+
+
+def test_a_repository_keeps_its_readme_and_gitignore(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    for name in ("README.md", ".gitignore"):
+        Path(name).write_text("mine")
+    assert run(["init", "events"]) == Exit.OK
+    assert Path("README.md").read_text() == Path(".gitignore").read_text() == "mine"
+    assert Path("platform.toml").exists()
+    shown = capsys.readouterr()
+    assert "add data/ to it" in shown.err
+    assert "  cd " not in shown.out
+
+
+def test_the_next_steps_name_missing_extras(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(init, "find_spec", lambda name: name != "polars")
+    assert run(["init", "streams", str(tmp_path / "my shop")]) == Exit.OK
+    install, change, start, *_ = capsys.readouterr().out.partition("Next:\n")[2].splitlines()
+    assert re.fullmatch(r".* -m pip install .*polars.*# the extra streams is missing", install)
+    assert change == f"  cd '{tmp_path}/my shop'"
+    assert "moldau up " in start
+
+
+@pytest.mark.interop
+@pytest.mark.parametrize("kind", list(init.PROJECT_EXTRAS))
+def test_a_new_project_passes_its_tests_and_shows_a_result(kind: str, tmp_path: Path) -> None:
+    assert run(["init", kind, str(tmp_path)]) == Exit.OK
+    own_plugins_only = ("env", "PYTEST_DISABLE_PLUGIN_AUTOLOAD=1")
+    assert "2 passed" in output_of(tmp_path, *own_plugins_only, sys.executable, "-m", "pytest", "-q")
+    shown = output_of(tmp_path, *MOLDAU, "up", "--once", *free_ports(tmp_path))
+    assert [row for row in RESULTS[kind] if not re.search(rf"^services.report +\| .*{row}$", shown, re.M)] == [], shown
+
+
+@pytest.mark.prove
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("kind", list(init.PROJECT_EXTRAS))
+def test_records_move_through_a_new_project(kind: str, tmp_path: Path) -> None:
+    assert run(["init", kind, str(tmp_path)]) == Exit.OK
+    with running([*MOLDAU, "up", *free_ports(tmp_path)], tmp_path, tmp_path / "data") as addresses:
+        wait_until_records_move(addresses, NODES[kind])
+    report = output_of(tmp_path, sys.executable, "report.py")
+    assert len(report.splitlines()) > 1 + len(RESULTS[kind])
