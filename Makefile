@@ -18,8 +18,8 @@ setup: ## what `make test` needs: Python and system packages, Apache Kafka, clie
 setup-run setup-check setup-prove: setup-%:
 	@tools/setup.sh $*
 
-run: setup-run ## start a broker and stream this machine's log files through it
-	@exec .venv/bin/moldau quickstart
+run: setup-run ## the whole platform on this machine's log files (FOR=SECONDS, ARGS=flags of `moldau up`)
+	@exec $(PYTHON) tools/run.py '$(FOR)' $(ARGS)
 
 check: setup-check ## style, types, layers, unit tests
 	@.venv/bin/ruff check

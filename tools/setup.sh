@@ -114,10 +114,10 @@ python_packages() {
     key=$(hash_of requirements/dev.txt pyproject.toml)
     if fresh .installed "$key" && [ -x "$venv/bin/moldau" ]; then return; fi
     if [ "$what" = run ]; then
-        if fresh .installed-base "$key" && [ -x "$venv/bin/moldau" ]; then return; fi
-        say "Moldau and its base dependencies"
-        pip_install -c requirements/dev.txt -e .
-        stamp .installed-base "$key"
+        if fresh .installed-run "$key" && [ -x "$venv/bin/moldau" ]; then return; fi
+        say "Moldau with the extras streams, connect and console"
+        pip_install -c requirements/dev.txt -e '.[streams,connect,console]'
+        stamp .installed-run "$key"
     else
         say "Python packages at the versions of requirements/dev.txt"
         pip_install -r requirements/dev.txt

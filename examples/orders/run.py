@@ -1,138 +1,32 @@
-"""An HTTP service for orders and payments. Its only state is its events, so it survives kill -9.
-
-Without -b it starts a broker. The broker's data and the view's database are in --data-dir.
-"""
+"""Runs platform.toml without the console. The broker's data and the view's database are in --data-dir."""
 
 from __future__ import annotations
 
 import argparse
-import asyncio
 import json
-import signal
-import threading
-from collections.abc import Coroutine
-from contextlib import AsyncExitStack
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+import sys
 from pathlib import Path
-from typing import Any
-from urllib.parse import parse_qs, unquote, urlsplit
 
-import msgspec
-from orders import EVENTS, ORDERS, Cancel, NotAllowed, Pay, Place
-from sqlalchemy import Engine, create_engine, select
-from views import VIEW
-from views import orders as table
+from sqlalchemy import create_engine
+from views import list_orders
 
-from moldau import Broker
-from moldau.eventstore import Store, Unreachable
+sys.path.append(str(Path(__file__).absolute().parents[1]))
+from launcher import moldau_up
 
-COMMANDS = {"": Place, "payments": Pay, "cancellation": Cancel}
+HERE = Path(__file__).parent
 
 
-class Service:
-    """What the routes do. Requests come on threads; the store lives on the event loop."""
-
-    def __init__(self, store: Store, database: Engine) -> None:
-        self._store = store
-        self._database = database
-        self._loop = asyncio.get_running_loop()
-
-    def _wait(self, work: Coroutine[Any, Any, Any]) -> Any:
-        return asyncio.run_coroutine_threadsafe(work, self._loop).result(30)
-
-    def command(self, path: list[str], body: bytes, key: str | None) -> tuple[int, Any]:
-        """POST /orders/ID, /orders/ID/payments, /orders/ID/cancellation"""
-        kind = COMMANDS.get("/".join(path[2:]))
-        if path[0] != "orders" or len(path) < 2 or kind is None:
-            return 404, {"error": "there is no such page"}
-        try:
-            command = msgspec.json.decode(body or b"{}", type=kind)
-            # A client that got no answer sends the same Idempotency-Key again: the command is carried out once.
-            done = self._wait(self._store.handle(ORDERS, path[1], command, id=key))
-        except NotAllowed as error:
-            return 409, {"error": str(error)}
-        except (msgspec.MsgspecError, ValueError) as error:  # the second: of a key that is too long
-            return 400, {"error": str(error)}
-        except Unreachable as error:  # it may have been carried out: with the same key it can be sent again
-            return 503, {"error": str(error)}
-        return 200, {"order": path[1], "version": done.version}
-
-    def query(self, path: list[str], customer: str | None) -> tuple[int, Any]:
-        """GET /orders/ID from the order's events, GET /orders?customer=NAME from the view"""
-        if path[0] != "orders" or len(path) > 2:
-            return 404, {"error": "there is no such page"}
-        if len(path) == 2:
-            order, version = self._wait(self._store.load(ORDERS, path[1]))
-            return (
-                (200, {**msgspec.to_builtins(order), "version": version}) if version else (404, {"error": "no order"})
-            )
-        query = select(table).order_by(table.c.id).limit(1000)
-        if customer is not None:
-            query = query.where(table.c.customer == customer)
-        with self._database.connect() as database:
-            return 200, [dict(row._mapping) for row in database.execute(query)]
-
-
-def listen(service: Service, port: int) -> ThreadingHTTPServer:
-    class Requests(BaseHTTPRequestHandler):
-        def _answer(self, status: int, value: Any) -> None:
-            body = json.dumps(value).encode() + b"\n"
-            self.send_response(status)
-            self.send_header("Content-Type", "application/json")
-            self.send_header("Content-Length", str(len(body)))
-            self.end_headers()
-            self.wfile.write(body)
-
-        def do_GET(self) -> None:
-            customer = parse_qs(urlsplit(self.path).query).get("customer", [None])[0]
-            self._answer(*service.query(self._names(), customer))
-
-        def do_POST(self) -> None:
-            body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
-            self._answer(*service.command(self._names(), body, self.headers["Idempotency-Key"]))
-
-        def _names(self) -> list[str]:
-            return [unquote(name) for name in urlsplit(self.path).path.strip("/").split("/")]
-
-        def log_message(self, format: str, *args: Any) -> None:
-            """Quiet."""
-
-    server = ThreadingHTTPServer(("127.0.0.1", port), Requests)
-    threading.Thread(target=server.serve_forever, daemon=True).start()
-    return server
-
-
-async def main(options: argparse.Namespace) -> None:
-    directory = Path(options.data_dir)
-    directory.mkdir(parents=True, exist_ok=True)
-    view_url = f"sqlite:///{directory / 'view.db'}"
-    async with AsyncExitStack() as stack:
-        address = options.bootstrap
-        if address is None:
-            address = (await stack.enter_async_context(Broker(directory / "broker"))).bootstrap_servers
-        store = Store("orders", EVENTS, bootstrap_servers=address, index=directory / "streams.db")
-        await stack.enter_async_context(store)
-        await VIEW.run(store, view_url, once=True)
-        database = create_engine(view_url)
-        stack.callback(database.dispose)
-        service = Service(store, database)
-        if options.once:
-            rows = service.query(["orders"], None)[1]
-            print("\n".join(map(json.dumps, rows)) or "no orders yet; without --once the service takes them")
-            return
-        server = listen(service, options.port)
-        stack.callback(server.shutdown)
-        print(
-            f"orders at http://127.0.0.1:{server.server_port}/orders, events in the topic orders at {address}",
-            flush=True,
-        )
-        following = asyncio.create_task(VIEW.run(store, view_url))
-        for number in (signal.SIGINT, signal.SIGTERM):
-            asyncio.get_running_loop().add_signal_handler(number, following.cancel)
-        try:
-            await following
-        except asyncio.CancelledError:
-            print("stopped; everything that was answered is in the topic")
+def main(options: argparse.Namespace) -> None:
+    data = Path(options.data_dir)
+    flags = ["--without=console", *(["--once"] if options.once else [])]
+    settings = {"bootstrap": options.bootstrap}
+    with moldau_up(HERE, data, *flags, settings=settings, ORDERS_PORT=str(options.port)) as platform:
+        if not options.once:
+            print(platform.wait_for("orders at http.*")[0], flush=True)
+        platform.wait()
+    if options.once:
+        rows = list_orders(create_engine(f"sqlite:///{data / 'view.db'}"))
+        print("\n".join(map(json.dumps, rows)) or "no orders yet; without --once the service takes them")
 
 
 if __name__ == "__main__":
@@ -143,4 +37,4 @@ if __name__ == "__main__":
         "--port", type=int, default=8080, help="of the service; 0 takes a free one. Default: %(default)s"
     )
     parser.add_argument("--once", action="store_true", help="bring the view up to date, print it, and end")
-    asyncio.run(main(parser.parse_args()))
+    main(parser.parse_args())

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from orders import Cancelled, Paid, Placed
-from sqlalchemy import Column, Connection, Integer, MetaData, String, Table
+from typing import Any
 
-from moldau.eventstore import Projection, Recorded
+from orders import EVENTS, Cancelled, Paid, Placed
+from sqlalchemy import Column, Connection, Engine, Integer, MetaData, String, Table, inspect, select
+
+from moldau.eventstore import Projection, Recorded, Store
 
 orders = Table(
     "orders",
@@ -16,6 +18,17 @@ orders = Table(
     Column("due", Integer, nullable=False),
 )
 VIEW = Projection("orders", [orders])
+STORE = Store("orders", EVENTS)  # what the projection reads; `moldau up` connects it
+
+
+def list_orders(database: Engine, customer: str | None = None) -> list[dict[str, Any]]:
+    query = select(orders).order_by(orders.c.id).limit(1000)
+    if customer is not None:
+        query = query.where(orders.c.customer == customer)
+    with database.connect() as connection:
+        if not inspect(connection).has_table(orders.name):  # the projection is only just starting
+            return []
+        return [dict(row._mapping) for row in connection.execute(query)]
 
 
 @VIEW.on(Placed)

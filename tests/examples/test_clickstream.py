@@ -23,7 +23,7 @@ def test_once(tmp_path: Path) -> None:
     home = {**os.environ, "HOME": str(tmp_path)}
     done = subprocess.run(command, capture_output=True, text=True, timeout=110, env=home)
     assert done.returncode == 0, done.stderr
-    assert not list(tmp_path.rglob("*.snapshot"))  # the next run could only warn of it
+    assert not list(tmp_path.rglob("*.snapshot"))  # its state is as temporary as its broker
     rows = re.findall(r"^\d\d:\d\d +(\d+)  (cz|de|at)  /", done.stdout, re.M)
     assert len(rows) == 5
     views = [int(number) for number, _ in rows]
