@@ -13,6 +13,7 @@ import pytest
 import yaml
 
 from moldau.cli.broker import container
+from moldau.cli.main import run
 from moldau.core.server.config.broker_config import ListenerAddress
 from moldau.core.server.config.cluster_config import advertised_controllers, inter_broker_listener, is_multi_node
 from moldau.core.server.config.node_config import options, parse_node_config
@@ -23,7 +24,7 @@ from tests.support.deploy import containers
 from tests.support.deploy.containers import PATIENCE_S, Container, Network
 from tests.support.deploy.deploy_files import DEPLOY, command, last_stage
 
-FILES = ["apache-kafka.yaml", "cluster.yaml", "compose.yaml", "secure.yaml"]
+FILES = ["apache-kafka.yaml", "cluster.yaml", "compose.yaml", "secure.yaml"]  # with monitoring
 DATA = "/var/lib/moldau"
 NO_SCHEMAS = "There are no schemas yet"  # the console says so only if the registry has answered
 
@@ -37,7 +38,7 @@ def project(name: str) -> dict[str, Any]:
     return found
 
 
-@pytest.mark.parametrize("name", FILES)
+@pytest.mark.parametrize("name", [*FILES, "platform.yaml"])
 def test_a_file_is_whole(name: str) -> None:
     found = project(name)
     for service in found["services"].values():
@@ -213,3 +214,27 @@ def test_the_secure_broker_serves_who_logs_in(tmp_path: Path) -> None:
         )
         page = console_page(console, "http://localhost:8080", "schemas", password, f"{DATA}/cookies")
         assert NO_SCHEMAS in page, page
+
+
+@pytest.mark.interop
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+def test_a_read_only_project_runs_in_one_container(tmp_path: Path) -> None:
+    containers.need()
+    service = project("platform.yaml")["services"]["platform"]
+    (source,) = [mount for mount in service["volumes"] if mount["type"] == "bind"]
+    assert source["read_only"]
+    with Network(tmp_path) as network:
+        assert run(["init", "events", str(network.folder("project", user=0))]) == 0
+        volumes = [{**each, "source": "project"} if each is source else each for each in service["volumes"]]
+        made = start(network, "platform", {**service, "volumes": volumes})
+
+        def has_results() -> bool:
+            assert made.running
+            return "customer-" in made.call("python", f"{source['target']}/report.py", **service["environment"]).stdout
+
+        wait_until("it is ready", lambda: not made.running or "\nready" in made.log.read_text(), PATIENCE_S)
+        wait_until("the view has rows", has_results, PATIENCE_S)
+        assert get(made, "http://localhost:8080/", "--location").endswith("200")
+        assert made.stop() == [0]
+        assert list(network.folder("formatted").iterdir())

@@ -14,10 +14,12 @@ from pathlib import Path
 import pytest
 
 from moldau.cli.common.errors import Exit
+from moldau.cli.common.notify_socket import VARIABLE, NotifyListener
 from moldau.cli.main import run
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import clean_environment
+from tests.support.cli.projects import free_ports, running
 from tests.support.clients.group_members import wait_until
 from tests.support.deploy import containers
 from tests.support.deploy.containers import PATIENCE_S, Container, Network
@@ -25,6 +27,7 @@ from tests.support.deploy.deploy_files import DEPLOY
 
 BROKER, BACKUP = DEPLOY / "moldau.service", DEPLOY / "moldau-backup.service"
 INSTANCE = DEPLOY / "moldau@.service"
+PLATFORM = DEPLOY / "moldau-up@.service"
 UNITS = sorted(DEPLOY.glob("*.service"))
 SERVICES = [unit for unit in UNITS if unit != BACKUP]
 DYNAMIC_USER = 61184  # the first that systemd takes
@@ -135,6 +138,31 @@ def test_instances_run_side_by_side(tmp_path: Path) -> None:
             assert any(line == f"moldau is ready: PLAINTEXT://127.0.0.1:{port}\n" for line in process.stderr)
     assert [process.returncode for process, _ in started] == [0, 0]
     assert sorted(each.name for each in (tmp_path / "var/lib").iterdir()) == ["moldau-first", "moldau-second"]
+
+
+@pytest.mark.interop
+def test_a_platform_notifies_systemd_and_writes_only_to_its_state_directories(tmp_path: Path) -> None:
+    found = service(PLATFORM)
+    assert (found["Type"], found["KillMode"]) == (["notify"], ["mixed"])
+
+    def placed(text: str) -> str:
+        return text.replace("%i", "shop").replace("/var/", f"{tmp_path}/var/").replace("/srv/", f"{tmp_path}/srv/")
+
+    project = Path(placed("/srv/moldau/%i"))
+    assert run(["init", "events", str(project)]) == Exit.OK
+    files = set(project.iterdir())
+    state, markers = (Path(placed(f"/var/lib/{each}")) for each in found["StateDirectory"])
+    markers.mkdir(parents=True)
+    command = shlex.split(placed(found["ExecStart"][0]).replace("/opt/moldau/bin/", f"{sys.executable} -m "))
+    variables = dict(placed(each).split("=", 1) for each in found["Environment"])
+    with NotifyListener() as systemd:
+        with running([*command, *free_ports(project)], Path("/"), state, {**variables, VARIABLE: systemd.address}):
+            assert "READY" in systemd.receive(60.0)
+            wait_until("the view exists", (state / "results.db").exists)
+        assert "STOPPING" in systemd.receive(60.0)
+    assert set(project.iterdir()) - {project / "__pycache__"} == files
+    assert (state / "broker" / "meta.properties").exists()
+    assert list(markers.iterdir())
 
 
 def test_its_options_exist() -> None:
