@@ -26,7 +26,7 @@ def show(context: PageContext) -> Response:
     topic, _, _, _ = find(context)
     partition, offset = requested_place(context)
     view = parse_view(context.lists)
-    place = {"topic": topic, "partition": partition, "offset": offset, "view": view}
+    place: dict[str, Any] = {"topic": topic, "partition": partition, "offset": offset, "view": view}
     try:
         record, offsets, notice = read_record(context, topic.name, partition, offset)
     except MissingRecord as missing:

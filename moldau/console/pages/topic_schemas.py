@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from starlette.responses import Response
 
 from moldau.console.page import ConsolePage, PageContext, get
@@ -12,6 +14,7 @@ from moldau.console.records.record_search import SearchRequest, SearchRows
 from moldau.console.records.schema_links import versions_of
 from moldau.console.records.subject_names import topic_of
 from moldau.console.services import registry
+from moldau.serialization.registry_client import RegistryRejected
 
 RECORDS = 50  # that are examined
 SUBJECTS_MAX = 50  # each needs a request
@@ -23,18 +26,19 @@ def show(context: PageContext) -> Response:
     parts = {name: named.part for name in listing.subjects if (named := topic_of(name)) and named.topic == topic.name}
     used = _used_versions(context, topic.name) if "READ" in topic.may else {}
     names = sorted(parts.keys() | used.keys())
+    rows = []
     with registry(context) as client:
-        rows = [
-            {"name": name, "part": parts.get(name, ""), "latest": client.version(name), "used": used.get(name, [])}
-            for name in names[:SUBJECTS_MAX]
-        ]
+        for name in names[:SUBJECTS_MAX]:
+            with suppress(RegistryRejected):  # it was deleted meanwhile, or the user may not read it
+                latest = client.version(name)
+                rows.append({"name": name, "part": parts.get(name, ""), "latest": latest, "used": used.get(name, [])})
     return topic_page(
         context,
         "topic_schemas.html",
         "schemas",
         topic=topic,
         rows=rows,
-        total=len(names),
+        total=len(names) if len(names) > SUBJECTS_MAX else 0,
         examined=RECORDS,
         age_s=age_s,
         problem=problem,

@@ -45,10 +45,10 @@ class RecordPath(NamedTuple):
         """The field's value after masking, or MISSING."""
         value = _root(record, self.root)
         for step in self.steps:
-            try:
-                value = value[step] if isinstance(value, dict | list) else MISSING
-            except (LookupError, TypeError):
-                return MISSING
+            if isinstance(value, list) and isinstance(step, int) and step < len(value):
+                value = value[step]
+            else:
+                value = value.get(step, MISSING) if isinstance(value, dict) else MISSING
         return value
 
 

@@ -151,6 +151,7 @@ def test_protobuf_oneofs_maps_imports_and_well_known_types() -> None:
         ({"type": "string", "minLength": 6}, "textxx"),
         ({"type": "integer", "exclusiveMinimum": 10, "multipleOf": 5}, 15),
         ({"type": "number", "exclusiveMinimum": 0, "exclusiveMaximum": 1}, 0.5),
+        ({"$id": "https://example.com/node#", "type": "object", "properties": {"up": {"$ref": "#"}}}, {}),
         ({"type": "integer", "exclusiveMaximum": -3}, -4),
         ({"type": "integer", "default": "wrong", "examples": [42]}, 42),
         ({"oneOf": [{"type": "null"}, {"enum": ["a", "b"], "default": "b"}]}, "b"),

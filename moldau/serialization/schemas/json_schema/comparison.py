@@ -389,7 +389,8 @@ class _ReaderConstraints:
                 for each, is_near in zip(reasons, near, strict=True)
                 if is_near and not any(one.kind.startswith("TYPE_") and one.field == found.field for one in each)
             ]
-            yield found._replace(causes=tuple(min(inside, key=len, default=[])))
+            inside.sort(key=len)
+            yield found._replace(causes=tuple(inside[0])) if inside else found
         elif key == "oneOf" and (fitting > 1 or self._is_covered(branches, reasons.index([]), types)):
             yield self._difference(
                 "SUM_TYPE_CHANGED", "the data fits more than one branch of oneOf, which allows exactly one; use anyOf"

@@ -55,7 +55,7 @@ class SchemaDocument:
         self.is_new = any(name in self._draft for name in _NEWER)
         self.others = {name: _referred(name, text) for name, text in references}
         base = contents.get("$id", contents.get("id", "")) if isinstance(contents, dict) else ""
-        base = base if isinstance(base, str) else ""
+        base = base.removesuffix("#") if isinstance(base, str) else ""  # an empty fragment, usual up to draft 7
         root = self._resource(contents)
         registry: Registry[Any] = Registry(retrieve=partial(_named, self.others, self._resource)).combine(DRAFTS)  # type: ignore[call-arg]
         resources = [(urljoin(base, name), self._resource(other)) for name, other in self.others.items()]

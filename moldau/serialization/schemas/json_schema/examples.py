@@ -22,7 +22,7 @@ from moldau.serialization.schemas.json_schema.validation import allows
 
 Leaves = Sequence[SchemaNode]  # schemas that all apply, with their references and alternatives resolved
 
-_VARIANTS: Final = 5  # further candidates of a type, for unique items and excluded values
+_VARIANTS: Final = 12  # further candidates of a type, for unique items and excluded values
 _PATTERN_LENGTH: Final = 200  # characters that a pattern may need beyond minLength
 # The types in order of preference, each with the keywords that suggest it.
 _TYPES: Final = {
@@ -34,6 +34,7 @@ _TYPES: Final = {
     "boolean": (),
     "null": (),
 }
+_MEMBERS: Final = frozenset((*_TYPES["object"], *_TYPES["array"]))  # only schemas with these can contain themselves
 _FORMATS: Final = {
     **dict.fromkeys(("email", "idn-email"), EMAIL),
     **dict.fromkeys(("hostname", "idn-hostname"), "example.com"),
@@ -115,7 +116,7 @@ class _JsonExample:
         if listed is not None:
             yield from listed
             return
-        own = frozenset(id(leaf.schema) for leaf in leaves)
+        own = frozenset(id(leaf.schema) for leaf in leaves if not _MEMBERS.isdisjoint(leaf.schema))
         is_recursive = bool(own) and own <= outer
         for kind in _types(leaves):
             if kind == "string":
