@@ -13,6 +13,7 @@ from itertools import pairwise
 
 Arc = tuple[int, int]
 
+WAYPOINTS_MAX = 5000  # beyond this, short edges matter more than edges that lead to the right
 SWEEPS = 8
 SWEEP_BUDGET = 60_000  # segments visited in all sweeps; a dense graph gets fewer sweeps
 
@@ -22,7 +23,7 @@ class LayeredGraph:
     """`layers` holds the nodes of each layer from top to bottom. Numbers from N on are waypoints of long edges.
 
     `routes` has the node or waypoint in each layer that an edge passes, from left to right. The route of an edge that
-    closes a cycle therefore starts at its target. `left` and `right` are the neighbours in the adjacent layers.
+    leads back therefore starts at its target. `left` and `right` are the neighbours in the adjacent layers.
     """
 
     layers: list[list[int]]
@@ -33,9 +34,12 @@ class LayeredGraph:
 
 def layered(count: int, edges: Sequence[Arc], wide: Collection[int] = ()) -> LayeredGraph:
     """Lay out a connected graph without self-loops. A `wide` node at an end goes to the first or the last layer."""
-    rank = _topological_ranks(count, edges)
-    forward = [(a, b) if rank[a] < rank[b] else (b, a) for a, b in edges]
-    layer_of = _layer_numbers(rank, forward, wide)
+    for ranks in (_topological_ranks, _breadth_first_ranks):
+        rank = ranks(count, edges)
+        forward = [(a, b) if rank[a] < rank[b] else (b, a) for a, b in edges]
+        layer_of = _layer_numbers(rank, forward, wide)
+        if sum(layer_of[end] - layer_of[start] - 1 for start, end in forward) <= WAYPOINTS_MAX:
+            break
     # Long edges from one node share their waypoints, so they are drawn as one line that branches.
     waypoints: dict[tuple[int, bool, int], int] = {}
     routes: dict[Arc, list[int]] = {}
@@ -74,6 +78,21 @@ def _topological_ranks(count: int, edges: Sequence[Arc]) -> list[int]:
     for number, node in enumerate(reversed(finished)):
         rank[node] = number
     return rank
+
+
+def _breadth_first_ranks(count: int, edges: Sequence[Arc]) -> list[int]:
+    """Ranks that ignore the direction of edges. They keep the drawing of a tangled graph small."""
+    neighbours: list[set[int]] = [set() for _ in range(count)]
+    for source, target in edges:
+        neighbours[source].add(target)
+        neighbours[target].add(source)
+    rank = {0: 0}
+    order = [0]
+    for node in order:
+        for each in sorted(neighbours[node].difference(rank)):
+            rank[each] = len(order)
+            order.append(each)
+    return [rank[node] for node in range(count)]
 
 
 def _layer_numbers(rank: Sequence[int], edges: Sequence[Arc], wide: Collection[int]) -> list[int]:

@@ -98,6 +98,14 @@ def test_a_chain_is_one_row_even_if_it_is_very_long() -> None:
     assert len({box.y for box in drawing.boxes.values()}) == 1
 
 
+def test_a_tangle_of_cycles_stays_small() -> None:
+    chance = random.Random(1)
+    pairs = [(f"topic{chance.randrange(100)}", f"job{chance.randrange(100)}") for _ in range(1000)]
+    edges = [pair if chance.random() < 0.5 else (pair[1], pair[0]) for pair in pairs]
+    (drawing,) = layout({name: 160 for edge in edges for name in edge}, edges)
+    assert sum(len(line.points) for line in drawing.lines) < 6 * len(edges)
+
+
 def test_only_the_edge_that_closes_a_cycle_leads_back() -> None:
     edges = [("orders", "job"), ("job", "retry"), ("retry", "job"), ("job", "out")]
     (drawing,) = layout(dict.fromkeys(["job", "orders", "out", "retry"], 160), edges)
