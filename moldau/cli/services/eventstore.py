@@ -226,7 +226,7 @@ def project(
     last_failure = LastFailure(port, ProjectionReport)
     with last_failure.recording():
         view, events = find_object(projection, Projection), find_object(store, Store)
-    status = ProjectionStatus(view.name, events.topic, [table.name for table in view.tables])
+    status = ProjectionStatus(view.name, events.topic, [str(table.name) for table in view.tables])
     status.last_failure = last_failure
     events.connect(connection)
     events.tracer = tracer_from_environment("moldau-eventstore")
