@@ -15,7 +15,7 @@ from moldau.core.base.errors import MoldauError
 from moldau.core.base.prometheus import Gauges, Sample
 from moldau.eventstore.store import Store
 from moldau.security.acl import AclOperation
-from moldau.worker.access import any_user, anyone, metrics_route, require_topics
+from moldau.worker.access import FORBIDDEN, any_user, anyone, metrics_route
 from moldau.worker.failures import LastFailure, readable_errors, reported_error
 from moldau.worker.rest import RestError, RestRequest, RestRoute, route
 
@@ -68,7 +68,8 @@ class ProjectionStatus:
 
     def routes(self) -> list[RestRoute]:
         def status(request: RestRequest) -> ProjectionReport:
-            require_topics(request, AclOperation.DESCRIBE, [self._described.topic])
+            if not request.caller.allowed_topics(AclOperation.DESCRIBE, [self._described.topic]):
+                raise RestError(FORBIDDEN, "You need DESCRIBE on the event store's topic for this")
             report = self.last_failure.added_to(self.report(), self._is_past)
             return structs.replace(report, errors=readable_errors(report.errors, [report.topic], request.caller))
 

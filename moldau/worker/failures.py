@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from typing import Generic, TypeVar
@@ -63,15 +63,20 @@ def _message(error: BaseException) -> str:
     return f"{type(error).__name__}: {error}"
 
 
-def readable_errors(errors: list[PipelineError], inputs: list[str], caller: Permissions) -> list[PipelineError]:
-    """A message may quote a record, so it needs READ on its topic, or on all `inputs` if the record is not known."""
+def readable_errors(
+    errors: list[PipelineError], inputs: list[str], caller: Permissions, joined: Sequence[str] = ()
+) -> list[PipelineError]:
+    """A message may quote a record, so it needs READ on its topic, or on all `inputs` if the record is not known.
+
+    It needs READ on the `joined` topics too, because a join adds their fields to a record.
+    """
     if not errors:
         return errors
-    topics = {*inputs, *(error.record.topic for error in errors if error.record)}
+    topics = {*inputs, *joined, *(error.record.topic for error in errors if error.record)}
     readable = set(caller.allowed_topics(AclOperation.READ, topics))
     return [
         _redacted(error)
-        if readable.issuperset([error.record.topic] if error.record else inputs)
+        if readable.issuperset([*joined, *([error.record.topic] if error.record else inputs)])
         else without_message(error)
         for error in errors
     ]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -12,9 +13,11 @@ from moldau.client.config import Connection, split_address
 from moldau.client.connect_rest import ConnectClient, ConnectRejected
 from moldau.client.net.http_client import HttpClient
 from moldau.client.permissions import ALL_PERMISSIONS
+from moldau.client.pipeline.model import PipelineError, RecordPosition
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.prometheus import Gauges, Sample
 from moldau.worker.access import guarded, metrics_route
+from moldau.worker.failures import readable_errors
 from moldau.worker.listener import ListenerSecurity, open_listener
 from moldau.worker.rest import RestError, RestRequest, route
 from tests.support.security.certificates import Site
@@ -84,3 +87,10 @@ def test_host_names_without_a_login() -> None:
     names = ("flag.example", "setting.example", "other.example")
     assert [client.request("GET", "/", None, {"Host": name}).status for name in names] == [200, 200, 403]
     listener.close()
+
+
+def test_an_error_after_a_join_needs_read_on_both_topics() -> None:
+    reads_orders: Any = SimpleNamespace(allowed_topics=lambda _, names: {"orders"} & set(names))
+    errors = [PipelineError("no city Ulm", record=RecordPosition("orders", 0, 1))]
+    assert readable_errors(errors, ["orders"], reads_orders) == errors
+    assert "Ulm" not in readable_errors(errors, ["orders"], reads_orders, ["cities"])[0].message

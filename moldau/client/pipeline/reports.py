@@ -5,11 +5,13 @@ Counters start with the process or task. Fields may be added, and each has a def
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import replace
 
 import msgspec
 
 from moldau.client.pipeline.model import NodeState, PipelineError
+from moldau.core.base.options import HIDDEN
 
 STATUS_PATH = "/status"  # of a program or a projection
 ACTIVITY_PATH = "/activity"  # of a connect worker: a ConnectorActivity by name
@@ -83,11 +85,56 @@ class ProgramReport(msgspec.Struct, frozen=True):
     records_out: dict[str, int] = {}
     dropped: dict[str, int] = {}
     errors: list[PipelineError] = []
+    has_hidden_topics: bool = False
 
     @property
     def source_topics(self) -> list[str]:
         """The inputs that are not internal."""
         return [topic for topic in self.inputs if topic not in self.internal_topics]
+
+    @property
+    def joined_topics(self) -> list[str]:
+        return [step.topic for step in self.steps if step.kind == "join" and step.topic]
+
+    @property
+    def external_topics(self) -> set[str]:
+        """All topics that it reads or writes, except its internal ones."""
+        return {*self.source_topics, *self.joined_topics, *self.outputs, *self.dead_letters}
+
+    def limited_to(self, visible: Collection[str]) -> ProgramReport:
+        """For a reader who may describe only these topics: without the names of the others."""
+        hidden = self.external_topics.difference(visible)
+        if not hidden:
+            return self
+
+        def is_shown(topic: str) -> bool:
+            """The internal topics of a join have its topic in their names."""
+            return topic not in hidden and not any(f"-{each}-" in topic for each in hidden & {*self.joined_topics})
+
+        def shown(topics: list[str]) -> list[str]:
+            return list(filter(is_shown, topics))
+
+        return msgspec.structs.replace(
+            self,
+            steps=[
+                TopologyStep(step.kind, step.text.replace(f" {step.topic}", f" {HIDDEN}", 1), step.parent)
+                if step.topic in hidden
+                else step
+                for step in self.steps
+            ],
+            inputs=shown(self.inputs),
+            lookups=shown(self.lookups),
+            outputs=shown(self.outputs),
+            dead_letters=shown(self.dead_letters),
+            internal_topics=shown(self.internal_topics),
+            records_in={topic: count for topic, count in self.records_in.items() if is_shown(topic)},
+            records_out={topic: count for topic, count in self.records_out.items() if is_shown(topic)},
+            errors=[
+                error if error.record and is_shown(error.record.topic) else replace(without_message(error), record=None)
+                for error in self.errors
+            ],
+            has_hidden_topics=True,
+        )
 
 
 class ProjectionReport(msgspec.Struct, frozen=True):

@@ -64,6 +64,7 @@ class _LoginPipeline:
         sample = self._sampler.with_parts(empty_sample())
         with self._login.brokers() as brokers:
             sample = self._with_safe_errors(_visible(self._sampler.with_cluster(sample, brokers)))
+        sample = _without_hidden_topics(sample)
         return PipelineView(self._sampler.graph(sample), sample)
 
     def _with_safe_errors(self, sample: PipelineSample) -> PipelineSample:
@@ -71,10 +72,12 @@ class _LoginPipeline:
         readable = {topic.name for topic in sample.cluster.topics if "READ" in topic.may}
         existing = {topic.name for topic in sample.cluster.topics}
 
-        def safe(errors: Sequence[PipelineError], inputs: Sequence[str]) -> list[PipelineError]:
+        def safe(
+            errors: Sequence[PipelineError], inputs: Sequence[str], joined: Sequence[str] = ()
+        ) -> list[PipelineError]:
             found = []
             for error in errors:
-                topics = [error.record.topic] if error.record else inputs
+                topics = [*joined, *([error.record.topic] if error.record else inputs)]
                 # A join adds another topic's fields to a record, so all inputs count for masking.
                 if self._masking.touches([*topics, *inputs]) and error.reason in ("", "broken"):
                     found.append(without_message(error, _MASKED))
@@ -94,7 +97,10 @@ class _LoginPipeline:
                 activity[connector.name] = structs.replace(own, errors=safe(own.errors, topics) if may_see else hidden)
             connect = replace(connect, activity=activity)
         programs = [
-            replace(part, report=structs.replace(report, errors=safe(report.errors, report.source_topics)))
+            replace(
+                part,
+                report=structs.replace(report, errors=safe(report.errors, report.source_topics, report.joined_topics)),
+            )
             if (report := part.report)
             else part
             for part in sample.programs
@@ -106,6 +112,14 @@ class _LoginPipeline:
             for part in sample.projections
         ]
         return replace(sample, connect=connect, programs=programs, projections=projections)
+
+
+def _without_hidden_topics(sample: PipelineSample) -> PipelineSample:
+    if sample.shows_missing:
+        return sample
+    topics = {topic.name for topic in sample.cluster.topics}
+    programs = [replace(part, report=part.report and part.report.limited_to(topics)) for part in sample.programs]
+    return replace(sample, programs=programs)
 
 
 def _visible(sample: PipelineSample) -> PipelineSample:

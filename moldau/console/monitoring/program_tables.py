@@ -18,6 +18,7 @@ import msgspec
 from moldau.client.net.http_client import parse_base_url
 from moldau.client.pipeline.parts import PartClient, PartRejected, PartUnreachable
 from moldau.client.pipeline.reports import ProgramReport, TableReport
+from moldau.console.errors import PageError
 from moldau.console.page import PageContext
 from moldau.console.records.masking import TopicMask, mask_fields
 from moldau.console.rendering.filters import NONE, moment, number
@@ -64,6 +65,8 @@ class _TableResponse(msgspec.Struct):
 def read_table(context: PageContext, url: str, program: ProgramReport, table: TableReport) -> TableRows:
     """The rows that the query string selects with `window`, `key`, `sort` and `limit`."""
     query, options = context.query, context.site.options
+    if program.has_hidden_topics and options.masking.touches(()):  # their masking rules cannot be looked up
+        raise PageError("With masking rules, reading a table needs DESCRIBE on all topics of its program.", 403)
     masks = [options.masking.of(topic) for topic in (table.changelog, *program.source_topics, *program.outputs)]
     configured = next(each.url for each in options.programs if parse_base_url(each.url, "").url == url)  # with a login
     client = PartClient(configured, context.login.connection.settings, TIMEOUT_S)

@@ -6,6 +6,7 @@ from msgspec import structs
 
 from moldau.client.pipeline.model import NodeState, RecordPosition
 from moldau.client.pipeline.reports import STATUS_PATH, ProgramReport, TableReport, TopologyStep
+from moldau.security.acl import AclOperation
 from moldau.streams.dsl.expressions import fields_of
 from moldau.streams.dsl.plan import ExecutionPlan, TablePlan
 from moldau.streams.dsl.topology import (
@@ -36,7 +37,12 @@ class ProgramStatus:
         def respond(request: RestRequest) -> ProgramReport:
             require_group(request, self._described.name)
             report = self.last_failure.added_to(self.report(), self._is_past)
-            return structs.replace(report, errors=readable_errors(report.errors, report.source_topics, request.caller))
+            caller = request.caller
+            errors = readable_errors(report.errors, report.source_topics, caller, report.joined_topics)
+            report = structs.replace(report, errors=errors)
+            if caller.allows_cluster(AclOperation.DESCRIBE):
+                return report
+            return report.limited_to(caller.allowed_topics(AclOperation.DESCRIBE, report.external_topics))
 
         return route("GET", STATUS_PATH, respond, any_user)
 

@@ -60,7 +60,13 @@ def test_no_response_has_a_secret(
     until(lambda: bool(client.connector("out").failed) and "rejected" in caplog.text)
     reads = ("", "/config", "/status", "/tasks", "/tasks/0/status", "/offsets")
     said += [client.ask("GET", ONE + each) for each in reads]
-    said += [client.connectors(), client.ask("GET", plugin), client.validate(config), caplog.text]
+    said += [
+        client.connectors(),
+        client.ask("GET", "/activity"),
+        client.ask("GET", plugin),
+        client.validate(config),
+        caplog.text,
+    ]
     for provided in ("S-provided", "S-", "0098765"):
         monkeypatch.setenv("SIZE", provided)
         said.append(client.validate({**config, "size": "${env:SIZE}"}))

@@ -132,6 +132,9 @@ def test_acls_apply_although_the_program_has_no_login(shop: Shop) -> None:
     assert as_bob(BY_CITY).status == 403
     shop.team.allow("read on topic sales-by-city-changelog", "read on topic orders")
     assert "Prague" in as_bob(BY_CITY).text
+    overview = as_bob("/programs/show?program=sales").text
+    assert [text for text in ("JSON is malformed", "cities", "large-orders") if text in overview] == []
+    shop.team.allow("read on topic cities")  # an error after the join could quote it
     assert "JSON is malformed" in as_bob("/programs/show?program=sales").text
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hmac
 import json
+import os
 import signal
 import subprocess
 import sys
@@ -37,12 +38,13 @@ from tests.support.security.certificates import Site
 from tests.support.security.sasl_listener import SaslListener, add_sasl
 from tests.support.wire.topic_admin import make_topic
 
+ROOT = Path(__file__).parents[3]
 USERS = ("admin", "team", "stranger", "program")
 RIGHTS = (
     "User:admin alter on cluster",
     "User:admin read on topic prefixed words-",
     "User:team write on topic team.lines",
-    "User:team read on topic shared",
+    "User:team read on topic prefixed shared",
     "User:team read on group connect-team.sink",
     "User:team read on topic words-counts-changelog",
     "User:team describe on group words",
@@ -59,6 +61,12 @@ app = App("words", settings={"state.dir": "state"})
 lines = app.stream("lines", value=str)
 lines.group_by("value").aggregate("counts", n=count())
 lines.group_by("value").aggregate("private", n=count())
+"""
+PROJECTION = """
+from moldau.eventstore import Projection, Store
+from tests.support.apps.accounts import EVENTS
+
+store, view = Store("shared.events", EVENTS, partitions=1), Projection("view", [])
 """
 
 
@@ -84,7 +92,11 @@ class Cluster(NamedTuple):
 
     @contextmanager
     def process(self, port: int, *words: str) -> Iterator[None]:
-        with subprocess.Popen([sys.executable, "-m", "moldau", *words], cwd=self.directory) as process:
+        with subprocess.Popen(
+            [sys.executable, "-m", "moldau", *words],
+            cwd=self.directory,
+            env={**os.environ, "PYTHONPATH": str(ROOT), "XDG_STATE_HOME": str(self.directory)},
+        ) as process:
             try:
                 until(lambda: process.poll() is not None or self.ask(port, "", "/health")[0] == 200)
                 assert process.poll() is None
@@ -145,6 +157,8 @@ def test_a_connect_worker(cluster: Cluster, capsys: pytest.CaptureFixture[str]) 
         until(lambda: "/absent/a.db" in ask(port, "admin", task)[1].get("trace", ""))
         assert "the message needs DESCRIBE_CONFIGS" in ask(port, "team", task)[1]["trace"]
         assert ask(port, "team", "/connectors/team.sink/config")[1] == {**connectors[2], "connection.url": "[hidden]"}
+        assert list(ask(port, "team", "/activity")[1]) == ["team.source", "team.sink"]
+        assert "/absent" not in str(ask(port, "team", "/activity"))
         assert "team" not in ask(port, "", "/metrics")[1]
         assert 'connector="team.sink"' in ask(port, "admin", "/metrics")[1]
 
@@ -201,7 +215,21 @@ def test_the_processes_of_a_stream_program(cluster: Cluster) -> None:
         assert [ask(port, user, "/")[0] for user in ("", "stranger", "team")] == [401, 403, 200]
         assert [ask(port, user, "/shares/private?first=5")[0] for user in ("", "team")] == [403, 403]
         assert "lines" not in ask(port, "", "/metrics")[1]
+        assert ask(port, "stranger", "/status")[0] == 403
+        assert ask(port, "program", "/status")[1]["steps"][0]["topic"] == "lines"
+        status, report = ask(port, "team", "/status")
+        assert (status, report["steps"][0]["text"], "lines" in str(report)) == (200, "read [hidden]", False)
     assert Admin(cluster.root).has_topic("words-query-key")
+
+
+def test_a_projection(cluster: Cluster) -> None:
+    port, ask = free_port(), cluster.ask
+    (cluster.directory / "views.py").write_text(PROJECTION)
+    command = ["eventstore", "project", "views:view", "views:store", "--database", "sqlite:///view.db"]
+    secure = ["--http", f"127.0.0.1:{port}", "--certificate", cluster.site.broker, "--login"]
+    with cluster.process(port, *command, *secure, *cluster.login("worker")):
+        assert [ask(port, user, "/status")[0] for user in ("", "stranger", "team")] == [401, 403, 200]
+        assert "shared" not in str([ask(port, "stranger", "/status"), ask(port, "", "/metrics")])
 
 
 def test_a_forwarded_query_is_valid_only_where_it_was_sent(cluster: Cluster) -> None:
