@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import msgspec
+import json
 
 from moldau.console.errors import PageError
 from moldau.serialization import wire_format
 from moldau.serialization.registry_client import RegistryClient
 from moldau.serialization.schema_decoder import fetch_references
-from moldau.serialization.schemas import ParsedSchema, exact_json, parse
+from moldau.serialization.schemas import ParsedSchema, parse
 
 
 def encode(client: RegistryClient, schema: str, text: str) -> bytes:
@@ -22,7 +22,8 @@ def encode(client: RegistryClient, schema: str, text: str) -> bytes:
 def example(client: RegistryClient, schema: str, now_ms: int) -> str:
     """Indented JSON that `encode` accepts. Raises PageError, SchemaError and what the client raises."""
     _, parsed = _fetched(client, schema)
-    return msgspec.json.format(exact_json.dumps(parsed.example(now_ms)), indent=2).decode()
+    text = json.dumps(parsed.example(now_ms), indent=2, ensure_ascii=False)
+    return text.encode(errors="backslashreplace").decode()  # a default may have half of a surrogate pair
 
 
 def _fetched(client: RegistryClient, schema: str) -> tuple[int, ParsedSchema]:
