@@ -1,4 +1,4 @@
-"""Runs the shop's programs and projection as `moldau up` does: as processes, on fixed ports, with a status directory."""
+"""Runs the shop's programs and projection as `moldau up` does: as processes on fixed ports, with a status directory."""
 
 from __future__ import annotations
 

@@ -140,7 +140,9 @@ class Chromium:
 class Console:
     """`moldau console` as a process. As a context manager it is stopped at exit."""
 
-    def __init__(self, directory: Path, arguments: Sequence[str], *, port: int | None = None, environment: Mapping[str, str] = {}) -> None:
+    def __init__(
+        self, directory: Path, arguments: Sequence[str], *, port: int | None = None, environment: Mapping[str, str] = {}
+    ) -> None:
         self._environment = {**clean_environment(), **environment}
         self.port = port or free_port()
         self.url = f"http://127.0.0.1:{self.port}"
