@@ -222,6 +222,7 @@ def test_the_processes_of_a_stream_program(cluster: Cluster) -> None:
     assert Admin(cluster.root).has_topic("words-query-key")
 
 
+@pytest.mark.parametrize("cluster", ["moldau"], indirect=True)  # the event store needs Moldau brokers
 def test_a_projection(cluster: Cluster) -> None:
     port, ask = free_port(), cluster.ask
     (cluster.directory / "views.py").write_text(PROJECTION)
