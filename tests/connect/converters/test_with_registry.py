@@ -288,7 +288,7 @@ def test_a_type_that_is_used_many_times_is_converted_once(registry: str, new: Ne
         fields = [{"name": "a", "type": ["null", avro]}, {"name": "b", "type": ["null", again]}]
         avro = {"type": "record", "name": f"T{level}", "fields": fields}
         protobuf = f"message T{level} {{ T{level - 1} a = 1; T{level - 1} b = 2; }} {protobuf}"
-        definitions[f"T{level}"] = {"properties": dict.fromkeys("ab", {"$ref": f"#/definitions/T{level - 1}"})}
+        definitions[f"T{level}"] = {"properties": {name: {"$ref": f"#/definitions/T{level - 1}"} for name in "ab"}}
     text, payload = {
         "AVRO": (json.dumps(avro), b"\0\0"),
         "PROTOBUF": (f'syntax = "proto3"; {protobuf}', b"\0"),
