@@ -65,6 +65,7 @@ class SchemaCache:
     ) -> None:
         self.settings = settings
         self._lookups = RegistryLookups(settings, clients or settings.clients(), now_s)
+        self._fresh_reads = 0  # part of a key: an expired result would still be used during an outage
         self._own = lru_cache(settings.cache_size)(self._parse_own)
         self._check: Callable[..., CachedSchema] = lru_cache(settings.cache_size)(_check_compatible)
 
@@ -113,10 +114,12 @@ class SchemaCache:
                 return None
 
         try:
-            found = self._lookups.get(("latest if any", subject, fresh), request, 0.0 if fresh else math.inf)
+            found = self._lookups.get(("latest if any", subject, self._fresh_reads if fresh else -1), request)
         except (SchemaNotFound, RegistryRejected) as error:
             raise SchemaRejected(f"cannot read subject {subject}: {error}") from None
-        return None if found is None else self._existing(found)
+        schema = None if found is None else self._existing(found)
+        self._fresh_reads += fresh
+        return schema
 
     def schema_to_write(
         self,

@@ -306,6 +306,9 @@ class SqlSink(SinkConnector):
         missing = [field for field in fields if table is None or table.column(field) is None]
         if table is None or missing:
             types = dict(_types(missing, rows, records))
+            if table is not None and types and self.auto_evolve:  # another task may have added them
+                table = self._find(name) or table
+                types = {field: each for field, each in types.items() if table.column(field) is None}
             if table is None:
                 if not self.auto_create:
                     raise UnusableTable(f"the table {name} does not exist: create it, or set auto.create=true")

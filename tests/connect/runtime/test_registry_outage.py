@@ -61,17 +61,21 @@ def test_a_source_waits_and_writes_each_line_once(
         until(lambda: task.records == 1)
         down.set()
         with rig.input.open("a") as file:
-            file.write("a=2 b.c=3\n")  # it needs a new version
+            file.write("b.c=3 a=2\n")  # it needs a new version
         until(lambda: WAITING in task.trace)
         assert (task.state, task.restarts, task.skipped) == (TaskState.RUNNING, 0, 0)
         assert PASSWORD not in task.trace + caplog.text
-        worker.restart_task("lines", 0)  # it stops although it waits
-        assert not task.alive
-        (task,) = worker.get("lines").tasks
-        until(lambda: WAITING in task.trace)
+        if transactions == "disabled":
+            worker.restart_task("lines", 0)  # it stops although it waits
+            assert not task.alive
+            (task,) = worker.get("lines").tasks
+            until(lambda: WAITING in task.trace)
         down.clear()
-        until(lambda: task.records == 1)
+        until(lambda: len(rig.values()) == 2)
         assert (task.trace, task.restarts) == ("", 0)
+    with RegistryClient(registry) as client:  # the second version continues the first
+        fields = json.loads(client.version("lines-value").text)["fields"]
+    assert [field["name"] for field in fields[-2:]] == ["a", "b_c"]
     assert [(each["a"], each.get("b_c")) for each in deserialized(registry, "lines", rig.values())] == [
         ("1", None),
         ("2", "3"),

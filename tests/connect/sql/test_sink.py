@@ -522,3 +522,18 @@ def test_a_trigger_may_satisfy_a_deferred_constraint(postgresql: Target) -> None
     )
     run(postgresql, {}, records((None, {"id": 1}), (None, {"id": 2})))
     assert postgresql.sql("SELECT id FROM t ORDER BY id") == [(1,), (2,)]
+
+
+def test_a_column_that_another_task_added_is_not_added_again(target: Target) -> None:
+    target.sql("CREATE TABLE t (id int)")
+    sink = SqlSink("c", {"connection.url": target.url, "auto.evolve": "true"})
+    sink.start()
+    try:
+        first, second = records((None, {"id": 1}), (None, {"id": 2, "added": 3}))
+        sink.open([TopicPartition(first.topic, first.partition)])
+        sink.put([first])
+        target.sql("ALTER TABLE t ADD added int")
+        sink.put([second])
+    finally:
+        sink.stop()
+    assert target.sql("SELECT * FROM t ORDER BY id") == [(1, None), (2, 3)]

@@ -60,11 +60,15 @@ def fitted(schema: Schema, value: dict[str, Any]) -> dict[str, Any]:
                 raise _Misfit
             row[field] = _fitted(fields[field], each)
         except _Misfit:
-            text = to_text(each.isoformat() if type(each) is date else each)
-            others[str(name)] = text if isinstance(text, str) else to_json(each, True).decode()
+            others[str(name)] = _text(each)
     if others:
         row[OTHER_FIELDS] = others
     return row
+
+
+def _text(value: Any) -> str:
+    text = to_text(value.isoformat() if type(value) is date else value)
+    return text if isinstance(text, str) else to_json(value, True).decode()
 
 
 def _fitted(schema: Schema, value: Any) -> Any:
@@ -73,6 +77,8 @@ def _fitted(schema: Schema, value: Any) -> Any:
         return value
     if kind is int and schema.type == "double" and abs(value) <= 2**53:
         return float(value)
+    if kind in (int, float, bool) and schema.type == "string":
+        return _text(value)
     if kind in (list, tuple) and schema.type == "array" and schema.items is not None:
         return [_fitted(schema.items, each) for each in value]
     if kind is dict and schema.type == "struct":
