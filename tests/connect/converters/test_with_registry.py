@@ -144,6 +144,14 @@ def test_a_value_is_never_changed_to_fit(new: New, kind: str, value: Any, proble
 
 
 @formats
+def test_a_required_field_needs_a_value_or_a_default(new: New, kind: str) -> None:
+    converter, schema = new(kind), _struct(id=Schema("int32"), n=Schema("int32", default=7))
+    assert converter.decode(converter.encode({"id": 1}, schema)).value == {"id": 1, "n": 7}
+    with pytest.raises(ConversionFailed, match="id: it is null, and its schema is not optional"):
+        converter.encode({"n": 1}, schema)
+
+
+@formats
 def test_columns_can_be_added_and_a_type_cannot_change(registry: str, new: New, kind: str) -> None:
     text = Schema("string", True)
     new(kind).encode({"a": "1"}, _struct(a=text))

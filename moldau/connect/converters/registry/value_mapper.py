@@ -109,16 +109,19 @@ class ValueMapper(ABC):
 
     def _struct(self, schema: Schema) -> Mapper:
         written = {} if self._scrubs is None else field_names(schema.fields, self._scrubs)
-        fields = [(name, written.get(name, name), self.mapper(each)) for name, each in schema.fields.items()]
-        known, finish = frozenset(schema.fields), self.struct(schema)
+        fields = {name: (written.get(name, name), self.mapper(each)) for name, each in schema.fields.items()}
+        nulls, finish = dict.fromkeys(target for target, _ in fields.values()), self.struct(schema)
+        # Other missing fields need no call. A record of an inferred schema lacks most of them.
+        always = {name: None for name, each in schema.fields.items() if not each.optional or each.default is not None}
 
-        def mapped(value: Mapping[str, Any]) -> Any:
-            if not known.issuperset(value):
-                raise FieldMismatch("its schema has no such field", str(next(iter(value.keys() - known))))
-            row = {}
-            for name, target, convert in fields:
+        def mapped(value: dict[str, Any]) -> Any:
+            row = nulls.copy()
+            for name, each in (always | value if always else value).items():
+                if name not in fields:
+                    raise FieldMismatch("its schema has no such field", str(name))
+                target, convert = fields[name]
                 try:
-                    row[target] = convert(value.get(name))
+                    row[target] = convert(each)
                 except FieldMismatch as error:
                     raise FieldMismatch(error.problem, f"{name}.{error.path}".rstrip(".")) from None
                 except ValueError as error:

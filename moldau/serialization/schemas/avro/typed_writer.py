@@ -57,6 +57,8 @@ class TypedAvroWriter(AvroCodec):
         wanted = excerpt(" or ".join(by_label), 300)
 
         def write(value: Any, out: bytearray) -> None:
+            if value is None and nulls:  # most fields of a wide record
+                return write_long(nulls[0][0], out)
             if type(value) is UnionValue:
                 candidates, value = by_label.get(value.branch, []), value.value
             elif len(others) > 1 and isinstance(value, dict):
