@@ -166,7 +166,8 @@ def test_nothing_is_in_them_that_should_not_be(wheel: Path, sdist: Path) -> None
     for name, data in texts.items():
         is_package = name.endswith((".py", ".pyi", ".md", "py.typed", ".toml", "LICENSE", "PKG-INFO", ".gitignore"))
         is_page = "moldau/console/" in name and name.endswith((".html", ".css", ".js", ".svg"))
-        assert is_package or is_page or ".dist-info/" in name, name
+        is_sample = "moldau/cli/platform/templates/" in name and name.endswith((".log", ".csv", ".jsonl"))
+        assert is_package or is_page or is_sample or ".dist-info/" in name, name
         for private in (str(ROOT).encode(), str(Path.home()).encode() + b"/", b"BEGIN PRIVATE KEY"):
             assert private not in data, f"{name} names {private.decode()}"
 
@@ -175,9 +176,9 @@ def test_extras_that_users_are_told_to_install_exist_and_are_explained() -> None
     extras = PYPROJECT["project"]["optional-dependencies"]
     places = [*(ROOT / "moldau").rglob("*.py"), *(ROOT / "docs").rglob("*.md"), *(ROOT / "examples").rglob("*.md")]
     mention = re.compile(r"""(?:'moldau\[|'\.\[|install_command\(")([\w,-]+)""")
-    named = {name for path in places for name in mention.findall(path.read_text())}
+    named = {extra for path in places for name in mention.findall(path.read_text()) for extra in name.split(",")}
     assert "streams" in named
-    assert {extra for name in named for extra in name.split(",")} <= set(extras)
+    assert named <= set(extras)
     page = (ROOT / "docs" / "install.md").read_text()
     assert [extra for extra in extras if f"| `{extra}` |" not in page] == []
 

@@ -44,6 +44,8 @@ _WORKER = {
     "task.shutdown.graceful.timeout.ms": "5000",
 }
 _SAVE_EVERY_S = 1.0
+# A cluster's first transaction has to wait for the creation of its transaction log.
+_COMMIT_TIMEOUT_S = 30.0
 # Stop waiting for the members after this long without progress.
 _STALLED_S = 60.0
 
@@ -78,7 +80,7 @@ class LogPipeline:
         self.counts.begin_run(ends)
         if any(ends.values()):
             self._recover_offsets(saved, ends)
-        self._commits = AckMonitor(FailureWatch(connection), connection.timeout_s)
+        self._commits = AckMonitor(FailureWatch(connection), _COMMIT_TIMEOUT_S)
 
     def start(self) -> None:
         self._worker.set_state(self._connector.config.name, TaskState.RUNNING)

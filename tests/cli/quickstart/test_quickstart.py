@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import signal
+import threading
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -142,8 +143,14 @@ def test_a_full_disk_is_reported_instead_of_waiting(
 ) -> None:
     log = tmp_path / "a.log"
     log.write_text("one\n")
-    monkeypatch.setattr(QuickstartSource, "committed", lambda _self, _positions: None)
-    monkeypatch.setattr(connectivity, "find_lasting_cause", lambda _connection: LogDirUnwritable("the disk is full"))
+    diagnosed = threading.Event()
+
+    def find_lasting_cause(_connection: Connection) -> LogDirUnwritable:
+        diagnosed.set()
+        return LogDirUnwritable("the disk is full")
+
+    monkeypatch.setattr(QuickstartSource, "committed", lambda _self, _positions: diagnosed.wait(60))
+    monkeypatch.setattr(connectivity, "find_lasting_cause", find_lasting_cause)
     monkeypatch.setattr(ack_monitor, "_LOOK_S", -1.0)
     assert run(["quickstart", "--once", "--data-dir", str(tmp_path / "data"), str(log)]) != Exit.OK
     assert "the disk is full" in capsys.readouterr().err
