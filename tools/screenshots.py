@@ -1,10 +1,11 @@
-"""`python -m tools.screenshots`: takes the console's screenshots in docs/images, using a demo shop's cluster.
+"""`python -m tools.screenshots`: takes the console's screenshots in docs/images.
 
-docs/images/overview.png   groups.png   messages.png   phone.png
+map.png shows the platform of `make run` on a generated log file. The others show a demo shop's cluster.
 """
 
 from __future__ import annotations
 
+import base64
 import os
 import random
 import sys
@@ -16,12 +17,14 @@ from typing import Any
 
 import msgspec
 
+from examples.launcher import moldau_up
 from moldau.client.config import Connection
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.console.browser import DESKTOP, PHONE, Chromium, Console, Tab
 from tests.support.wire.topic_admin import make_topic
 
-IMAGES = Path(__file__).parent.parent / "docs" / "images"
+ROOT = Path(__file__).parent.parent
+IMAGES = ROOT / "docs" / "images"
 TOPICS = {"orders": 6, "payments": 6, "shipments": 3, "customers": 3, "clicks": 12}
 CITIES = ("Praha", "Brno", "Plzen", "Linz", "Dresden", "Passau")
 STATES = ("paid", "paid", "paid", "packed", "shipped", "failed")
@@ -30,6 +33,9 @@ SLOW = "mail"
 READERS = {"billing": "payments", "search": "orders", SLOW: "shipments"}
 OPEN_S = 60.0  # so that the charts have lines
 WIDE = DESKTOP._replace(height=640)
+MAP = DESKTOP._replace(height=520)
+MAP_OPEN_S = 45.0  # so that the rates have settled
+SEVERITIES = ("INFO",) * 12 + ("DEBUG",) * 4 + ("WARNING",) * 3 + ("ERROR",)
 
 # picture -> (path below the cluster, look)
 PICTURES = {
@@ -92,8 +98,43 @@ def take(tab: Tab, address: str, path: str, name: str) -> None:
     print(f"docs/images/{name}.png", file=sys.stderr)
 
 
-def main() -> None:
-    IMAGES.mkdir(exist_ok=True)
+def take_map() -> None:
+    """Write log lines, read them in one more group, and take the map at twice the resolution."""
+    with tempfile.TemporaryDirectory() as folder, Chromium() as chromium, chromium.tab(MAP) as tab:
+        log, chance = Path(folder) / "app.log", random.Random(7)
+        settings: dict[str, str | None] = {"connectors.log-files.file": str(log), "topics.log-events.partitions": "3"}
+        settings |= {f"{part}.listener": "127.0.0.1:0" for part in ("broker", "registry", "connect", "console")}
+        with moldau_up(ROOT / "examples" / "log_pipeline", Path(folder) / "data", settings=settings) as platform:
+            addresses = platform.addresses()
+            alerts = Connection.build(addresses["broker"], "").consumer(
+                {"group.id": "alerts", "enable.auto.commit": "true", "auto.commit.interval.ms": "200"}
+            )
+            alerts.subscribe(["log-events"])
+            tab.page.goto(addresses["console"])
+            closed = threading.Event()
+
+            def write() -> None:
+                with log.open("a", buffering=1) as file:
+                    while not closed.wait(0.02):
+                        for _ in range(chance.randrange(20, 30)):
+                            file.write(f"{time.strftime('%F %T')} {chance.choice(SEVERITIES)} request served\n")
+                        alerts.consume(1000, 0)
+
+            writer = threading.Thread(target=write, daemon=True)
+            writer.start()
+            tab.page.wait_for_timeout(1000 * MAP_OPEN_S)
+            tab.page.locator(".cluster").evaluate("name => name.remove()")  # the broker's random port
+            clip = {"x": 0, "y": 0, "width": MAP.width, "height": MAP.height, "scale": 2}
+            taken = tab.context.new_cdp_session(tab.page).send("Page.captureScreenshot", {"clip": clip})
+            (IMAGES / "map.png").write_bytes(base64.b64decode(taken["data"]))
+            print("docs/images/map.png", file=sys.stderr)
+            tab.page.close()
+            closed.set()
+            writer.join()
+            alerts.close()
+
+
+def take_shop() -> None:
     with tempfile.TemporaryDirectory() as folder, MoldauBroker(Path(folder)) as broker:
         connection = Connection.build(broker.bootstrap, "")
         for topic, partitions in TOPICS.items():
@@ -115,4 +156,6 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    IMAGES.mkdir(exist_ok=True)
+    take_map()
+    take_shop()
