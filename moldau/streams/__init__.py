@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 from moldau.streams.dsl.aggregates import Aggregate, count, max, mean, min, sum
 from moldau.streams.dsl.app import App
 from moldau.streams.dsl.expressions import Expr, col
-from moldau.streams.dsl.topology import Grouped, Stream, Table
+from moldau.streams.dsl.stream import Grouped, Stream, Table
 from moldau.streams.dsl.windows import Tumbling, tumbling
 from moldau.streams.errors import MissingExtra, StateMismatch, TaskFailed, require_streams_extra
 

@@ -8,6 +8,7 @@ only indexed.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from enum import IntEnum
 from typing import Any
 
 import numpy as np
@@ -22,6 +23,16 @@ STREAM_TIME = "\0stream_time"
 ROW = "\0row"
 ORIGIN = "\0origin"
 INTERNAL_COLUMNS = (KEY, TIME, STREAM_TIME, ROW, ORIGIN)
+CHANGE = "\0change"  # a `ChangeKind`; without this column, every record is an INSERT
+
+
+class ChangeKind(IntEnum):
+    """What a record of an updating stream means. The negative ones take back an earlier record with the same value."""
+
+    INSERT = 1  # also the new value of an updated row
+    UPDATE_BEFORE = -1  # an INSERT with the same key follows, so topics do not get this one
+    RETRACT = -2  # written with the header `moldau.retraction`, because its key does not identify it
+    DELETE = -3  # written as a tombstone
 
 
 class ColumnBatch:
@@ -71,6 +82,19 @@ class ColumnBatch:
     def having(self, frame: pl.DataFrame) -> ColumnBatch:
         """A batch with the same rows and a filtered `frame`."""
         return ColumnBatch(frame, self.value, self._rows)
+
+
+def internal_columns(frame: pl.DataFrame) -> list[str]:
+    """The columns that describe a record besides its value. They stay when the value is replaced."""
+    return [name for name in frame.columns if name.startswith("\0")]
+
+
+def concat_rows(frames: list[pl.DataFrame]) -> pl.DataFrame:
+    """Frames of records as one. An optional column, such as CHANGE, may be missing in some."""
+    joined = pl.concat(frames, how="diagonal")
+    if CHANGE in joined.columns and joined[CHANGE].null_count():
+        return joined.with_columns(pl.col(CHANGE).fill_null(int(ChangeKind.INSERT)))
+    return joined
 
 
 def row_numbers(name: str, count: int) -> pl.Series:

@@ -16,7 +16,7 @@ import polars as pl
 
 from moldau.streams.dsl.expressions import Expr, fields_of
 from moldau.streams.dsl.schema import FieldType, ValueType
-from moldau.streams.dsl.topology import AggregationNode, FilterNode, SourceNode, Step
+from moldau.streams.dsl.topology import AggregationNode, FilterNode, InputNode, SourceNode, Step
 
 _MAX_FIELDS = 60  # the fields seen are bits of one integer
 _LONGEST_PAUSE = 64  # batches
@@ -109,6 +109,8 @@ def _needed_fields(step: Step) -> list[str] | None:
         elif isinstance(what, AggregationNode) and not what.reduces:
             exprs = [*what.group.by.values(), *(each.of for each in what.aggregates.values() if each.of is not None)]
             found += [name for expr in exprs for name in fields_of(expr)]
+        elif isinstance(what, InputNode) and what.fields is not None:
+            found += [*what.fields, *(name for expr in what.by for name in fields_of(expr))]
         else:
             return None
     return found

@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING, Any
 
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.dsl.schema import FieldType, value_type
+from moldau.streams.dsl.stream import Stream
 from moldau.streams.dsl.topology import (
     AHEAD,
     IDLE,
     JSON,
     SourceNode,
     Step,
-    Stream,
     TableSource,
     checked_format,
     checked_name,

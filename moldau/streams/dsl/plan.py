@@ -6,14 +6,24 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from moldau.streams.dsl.schema import ValueType
-from moldau.streams.dsl.topology import REGISTRY_FORMATS, AggregationNode, JoinNode, SinkNode, SourceNode, Step, steps
+from moldau.streams.dsl.topology import (
+    REGISTRY_FORMATS,
+    AggregationNode,
+    InputNode,
+    JoinNode,
+    OperatorNode,
+    SinkNode,
+    SourceNode,
+    Step,
+    steps,
+)
 
 
 @dataclass(frozen=True, slots=True)
 class TablePlan:
     """One aggregation. `repartition` is empty if the input is already partitioned by group."""
 
-    root: Step  # the source or join before it
+    root: Step  # the source, join, table or operator before it
     step: Step
     what: AggregationNode
     source: str  # the topic its records come from
@@ -43,12 +53,34 @@ class JoinPlan:
         return self.repartition or self.source
 
 
+@dataclass(frozen=True, slots=True)
+class InputPlan:
+    """One input of an operator. Its records come from `root` through the topic `source`."""
+
+    root: Step
+    step: Step
+    what: InputNode
+    source: str
+
+
+@dataclass(frozen=True, slots=True)
+class OperatorPlan:
+    """One operator. All its inputs share `repartition`, so they are co-partitioned whatever their sources are."""
+
+    step: Step
+    what: OperatorNode
+    repartition: str
+    changelog: str
+    inputs: dict[int, InputPlan]
+
+
 class ExecutionPlan:
     def __init__(self, app: str, roots: Sequence[Step]) -> None:
         self.app = app
         self.sources: dict[str, list[Step]] = {}
         self.tables: dict[str, TablePlan] = {}
         self.joins: dict[str, JoinPlan] = {}
+        self.operators: dict[str, OperatorPlan] = {}
         joined = [step.what.table for _, step in steps(list(roots)) if isinstance(step.what, JoinNode)]
         self._copied = {table.topic for table in joined if not table.partitioned_by_key}
         for root in roots:
@@ -57,6 +89,9 @@ class ExecutionPlan:
         for root in roots:
             assert isinstance(root.what, SourceNode)
             self._add(root, root, root.what.topic, by_key=root.what.partitioned_by_key)
+        for name, operator in self.operators.items():
+            if operator.step.input_count != len(operator.inputs):
+                raise ValueError(f"{name} reads a stream of another app")
 
     @property
     def table_sources(self) -> dict[str, list[JoinPlan]]:
@@ -72,13 +107,26 @@ class ExecutionPlan:
         """The topics that the consumer group subscribes to."""
         joins = [topic for join in self.joins.values() for topic in (join.table, join.repartition) if topic]
         tables = [table.repartition for table in self.tables.values() if table.repartition]
-        return list(dict.fromkeys([*self.sources, *self.table_sources, *joins, *tables]))
+        operators = [operator.repartition for operator in self.operators.values()]
+        return list(dict.fromkeys([*self.sources, *self.table_sources, *joins, *tables, *operators]))
+
+    @property
+    def stages(self) -> list[TablePlan | JoinPlan | OperatorPlan]:
+        """The steps that have topics, each after those that it reads from."""
+        found: list[TablePlan | JoinPlan | OperatorPlan]
+        found = [*self.tables.values(), *self.joins.values(), *self.operators.values()]
+        return sorted(found, key=lambda stage: stage.step.number)
+
+    @property
+    def changelogs(self) -> list[str]:
+        return [stage.changelog for stage in self.stages if not isinstance(stage, JoinPlan)]
 
     @property
     def internal_topics(self) -> list[str]:
         """The internal topics."""
         own = [topic for table in self.tables.values() for topic in (table.repartition, table.changelog)]
         own += [each for join in self.joins.values() for each in (join.repartition, join.table if join.copied else "")]
+        own += [topic for each in self.operators.values() for topic in (each.repartition, each.changelog)]
         return [topic for topic in own if topic]
 
     @property
@@ -99,11 +147,14 @@ class ExecutionPlan:
         return any(form in REGISTRY_FORMATS for _, form, _ in self.formats)
 
     def stream_of(self, root: Step) -> SourceNode:
-        """The stream that a source or a join belongs to."""
-        while isinstance(root.what, JoinNode):
-            root = self.joins[root.what.name].root
-        assert isinstance(root.what, SourceNode)
-        return root.what
+        """The stream whose error policy applies after a source, a join, a table or an operator: its first input's."""
+        while not isinstance(what := root.what, SourceNode):
+            if isinstance(what, OperatorNode):
+                root = self.operators[what.name].inputs[0].root
+            else:
+                assert isinstance(what, JoinNode | AggregationNode)
+                root = (self.joins if isinstance(what, JoinNode) else self.tables)[what.name].root
+        return what
 
     def _add(self, step: Step, root: Step, source: str, *, by_key: bool) -> None:
         """Plan the steps after `step`, whose records come from `root` through the topic `source`.
@@ -116,12 +167,28 @@ class ExecutionPlan:
                 repartition = f"{self.app}-{what.name}-repartition" if what.group.needs_repartition else ""
                 changelog = f"{self.app}-{what.name}-changelog"
                 self.tables[what.name] = TablePlan(root, following, what, source, repartition, changelog)
-            elif isinstance(what, JoinNode):
+                self._add(following, following, repartition or source, by_key=False)
+                continue
+            if isinstance(what, InputNode):
+                operator = self._operator(what.operator)
+                operator.inputs[what.index] = InputPlan(root, following, what, source)
+                if what.index == 0:
+                    self._add(operator.step, operator.step, operator.repartition, by_key=False)
+                continue
+            if isinstance(what, JoinNode):
                 join = self.joins[what.name] = self._join(following, what, root, source, by_key=by_key)
                 if join.repartition:
                     self._add(following, following, join.repartition, by_key=True)
                     continue
             self._add(following, root, source, by_key=by_key)
+
+    def _operator(self, step: Step) -> OperatorPlan:
+        what = step.what
+        assert isinstance(what, OperatorNode)
+        prefix = f"{self.app}-{what.name}"
+        return self.operators.setdefault(
+            what.name, OperatorPlan(step, what, f"{prefix}-repartition", f"{prefix}-changelog", {})
+        )
 
     def _join(self, step: Step, what: JoinNode, root: Step, source: str, *, by_key: bool) -> JoinPlan:
         topic = what.table.topic
@@ -146,4 +213,7 @@ class ExecutionPlan:
                 join = self.joins[step.what.name]
                 through = f"through {join.repartition}, " if join.repartition else ""
                 lines.append(f"{'  ' * (depth + 2)}({through}the table in {join.table})")
+            elif isinstance(step.what, OperatorNode):
+                operator = self.operators[step.what.name]
+                lines.append(f"{'  ' * (depth + 2)}(through {operator.repartition}, state in {operator.changelog})")
         return "\n".join(lines)

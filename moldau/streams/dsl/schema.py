@@ -60,6 +60,12 @@ class ValueType:
             field.name == name and _bare(field.type) is datetime for field in msgspec.structs.fields(self.type)
         )
 
+    def from_columns(self, columns: Any) -> list[Any]:
+        """The values in a data frame that has a column for each field."""
+        if not self.is_struct:
+            return list(columns[TEXT_FIELD])
+        return [self.type(*row) for row in columns.select(list(self.schema)).iter_rows()]
+
     def copies(self, values: Sequence[Any]) -> list[Any]:
         """Values that share nothing mutable with the given ones."""
         return list(map(copy.deepcopy if self.is_nested else copy.copy, values))

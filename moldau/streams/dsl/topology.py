@@ -1,27 +1,23 @@
-"""The DSL, which builds a program's tree of steps and computes nothing.
+"""A program's topology: a graph of steps, which `stream` builds. Does not import polars.
 
-    app.stream(...) -> Stream -> group_by -> Grouped -> window -> Windowed -> aggregate -> Table
-
-Fields, types and names are checked here, before the program runs. Does not import polars.
+Steps that run in one task form a tree. An `InputNode` ends such a tree and sends its records to an operator, which may
+have several inputs and starts the next tree.
 """
 
 from __future__ import annotations
 
 import re
-import typing
-from collections.abc import Callable, Iterator, Mapping
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import timedelta
-from typing import Any
+from itertools import count
+from typing import Any, NamedTuple
 
-import msgspec
-
-from moldau.serialization.structs import shapes
 from moldau.streams.dsl.aggregates import Aggregate
-from moldau.streams.dsl.expressions import Expr, as_expr
-from moldau.streams.dsl.schema import PYTHON_TYPES, FieldType, ValueType, type_of, value_type
+from moldau.streams.dsl.expressions import Expr
+from moldau.streams.dsl.schema import FieldType, ValueType
 from moldau.streams.dsl.windows import Tumbling, milliseconds
-from moldau.worker.user_code import require_sync
 
 KEY_FIELD = "key"
 WINDOW_START = "window_start"
@@ -43,14 +39,22 @@ _NAME = re.compile(r"[A-Za-z0-9._-]{1,150}")
 
 @dataclass(eq=False)
 class Step:
-    """A node of the topology: its operation, its output type, and the steps after it."""
+    """A node of the topology: its operation, its output type, and the steps after it.
+
+    `is_updating`: a record of its output may retract an earlier one. `is_keyed`: the records of a key are all in one
+    task. `number` grows with each step, so sorting by it puts a step after all its inputs.
+    """
 
     what: TopologyNode
     value: ValueType
     next: list[Step] = field(default_factory=list)
+    is_updating: bool = False
+    is_keyed: bool = True
+    input_count: int = 1
+    number: int = field(default_factory=count().__next__)
 
     def then(self, what: TopologyNode, value: ValueType) -> Step:
-        step = Step(what, value)
+        step = Step(what, value, is_updating=self.is_updating, is_keyed=self.is_keyed)
         self.next.append(step)
         return step
 
@@ -82,7 +86,7 @@ class FilterNode:
     predicate: Expr | Callable[[Any], object]
 
     def __str__(self) -> str:
-        return f"filter {_name(self.predicate)}"
+        return f"filter {function_name(self.predicate)}"
 
 
 @dataclass(frozen=True, eq=False)
@@ -91,7 +95,7 @@ class MapNode:
     many: bool
 
     def __str__(self) -> str:
-        return f"{'flat_map' if self.many else 'map'} {_name(self.function)}"
+        return f"{'flat_map' if self.many else 'map'} {function_name(self.function)}"
 
 
 @dataclass(frozen=True, eq=False)
@@ -105,11 +109,12 @@ class Grouping:
     keep_ms: int = 0  # how long a closed window stays queryable
     revise_ms: int = milliseconds(REVISE_FOR, "revise_for")
     revise_bytes: int = REVISE_BYTES
+    is_keyed: bool = True  # of the input
 
     @property
     def needs_repartition(self) -> bool:
         """Whether the input must be repartitioned."""
-        return bool(self.by)
+        return bool(self.by) or not self.is_keyed
 
     def closed_before(self, time: int) -> int:
         """At stream time `time`, the windows that start before the result are closed."""
@@ -172,160 +177,62 @@ class JoinNode:
         return f"{kind} {self.table.topic}{_as(self.table.format)} on {'key' if self.on is None else repr(self.on)}"
 
 
-TopologyNode = SourceNode | FilterNode | MapNode | AggregationNode | JoinNode | SinkNode
+@dataclass(frozen=True, eq=False)
+class OperatorNode(ABC):
+    """Base class: a stateful step whose inputs are repartitioned by key. `name` identifies its topics and its state."""
 
-
-class Stream:
-    """Records, each with a key, a value and a timestamp. Methods return a new stream and leave this one unchanged."""
-
-    def __init__(self, step: Step, register: Callable[[str], None]) -> None:
-        self._step = step
-        self._register = register
-
-    def filter(self, predicate: Expr | Callable[[Any], object]) -> Stream:
-        """Keep the records for which `predicate` is true: an expression, or a function of the value."""
-        if isinstance(predicate, Expr):
-            if type_of(predicate, self._step.value.schema) is not FieldType.BOOL:
-                raise TypeError(f"a filter needs a condition, but {predicate!r} is not boolean")
-        elif not callable(predicate):
-            raise TypeError(f"a filter takes an expression or a function, not {predicate!r}")
-        else:
-            require_sync(predicate, "the function of filter")
-        return self._then(FilterNode(predicate), self._step.value)
-
-    def map(self, function: Callable[[Any], Any], *, value: Any = None) -> Stream:
-        """Transform each value. `value` is the result type; by default the function's return annotation."""
-        require_sync(function, "the function of map")
-        return self._then(MapNode(function, many=False), _result_type(function, value, many=False))
-
-    def flat_map(self, function: Callable[[Any], Any], *, value: Any = None) -> Stream:
-        """Transform each value into zero or more values of type `value`."""
-        require_sync(function, "the function of flat_map")
-        return self._then(MapNode(function, many=True), _result_type(function, value, many=True))
-
-    def group_by(self, *fields: str, **named: Expr) -> Grouped:
-        """Group by fields or by named expressions. Records where one of them is null are dropped and counted."""
-        by = {**{name: as_expr(name) for name in fields}, **named}
-        if not by:
-            raise ValueError("group_by needs a field; group_by_key() groups by the record's key")
-        kinds = {name: type_of(expr, self._step.value.schema) for name, expr in by.items()}
-        return Grouped(self._step, self._register, Grouping(by, kinds, None, 0))
-
-    def group_by_key(self) -> Grouped:
-        """Group by the record key, as a string, without repartitioning."""
-        return Grouped(self._step, self._register, Grouping({}, {KEY_FIELD: FieldType.STR}, None, 0))
-
-    def join(
-        self, table: TableSource, on: str | Expr | None = None, *, how: str = "inner", prefix: str = "", name: str = ""
-    ) -> Stream:
-        """Add to each record the fields of the table's current value for its key.
-
-        `on`: the field with the table's key; by default the record key. `how`: "inner" drops records without a match,
-        "left" keeps them with nulls. `prefix` is prepended to the table's field names. `name` names the join's internal
-        topics; set it to join a table more than once.
-        """
-        if how not in ("inner", "left"):
-            raise ValueError(f"how must be 'inner' or 'left', not {how!r}")
-        expr = None if on is None else as_expr(on)
-        if expr is not None and type_of(expr, self._step.value.schema) not in (
-            FieldType.STR,
-            FieldType.INT,
-            FieldType.BYTES,
-        ):
-            raise TypeError(f"{expr!r} cannot be a join key: it must be a str, an int or bytes")
-        joined = _joined_type(self._step.value, table, prefix, how == "left")
-        what = JoinNode(checked_name(name or f"{table.topic}-join", "a join"), table, expr, how == "left")
-        self._register(what.name)
-        return self._then(what, joined)
-
-    def to(self, topic: str, *, format: str = JSON) -> None:
-        """Write the records into a topic. `format` is as for `App.stream`; a schema is derived and registered."""
-        self._step.then(SinkNode(checked_name(topic, "a topic"), checked_format(format)), self._step.value)
-
-    def _then(self, what: TopologyNode, value: ValueType) -> Stream:
-        return Stream(self._step.then(what, value), self._register)
-
-
-class Grouped:
-    """Grouped records. `aggregate` or `reduce` turns them into a table."""
-
-    def __init__(self, step: Step, register: Callable[[str], None], group: Grouping) -> None:
-        self._step = step
-        self._register = register
-        self._group = group
-
-    def window(
-        self,
-        window: Tumbling,
-        grace: timedelta = timedelta(0),
-        keep: timedelta | None = None,
-        *,
-        revise_for: timedelta = REVISE_FOR,
-        revise_bytes: int = REVISE_BYTES,
-    ) -> Grouped:
-        """Aggregate per window. A window's result is emitted when it has ended and `grace` has passed.
-
-        It stays queryable for `keep` after that; by default for the window's size.
-
-        A window that idleness closed keeps its state for corrections: for `revise_for` after its close, and up to
-        `revise_bytes` of such state in each partition of the table.
-        """
-        if self._group.window is not None:
-            raise ValueError("window() was already called on this grouping")
-        keep_ms = window.size_ms if keep is None else milliseconds(keep, "keep")
-        if not isinstance(revise_bytes, int) or revise_bytes < 0:
-            raise ValueError(f"revise_bytes must be a number of bytes, not {revise_bytes!r}")
-        budget = milliseconds(revise_for, "revise_for"), revise_bytes
-        group = Grouping(self._group.by, self._group.kinds, window, milliseconds(grace, "grace"), keep_ms, *budget)
-        return Grouped(self._step, self._register, group)
-
-    def aggregate(self, name: str, **aggregates: Aggregate) -> Table:
-        """A table with one column per aggregate. `name` identifies its stored state, so do not change it."""
-        if not aggregates:
-            raise ValueError(f"{name} needs an aggregate, such as n=count()")
-        schema = self._step.value.schema
-        kinds = {column: aggregate.result(schema) for column, aggregate in aggregates.items()}
-        taken = {*self._group.kinds, WINDOW_START, WINDOW_END} & set(kinds)
-        if taken:
-            raise ValueError(f"{name} has two columns named {', '.join(sorted(taken))}")
-        fields = dict(self._group.kinds)
-        if self._group.window is not None:
-            fields |= {WINDOW_START: FieldType.INT, WINDOW_END: FieldType.INT}
-        columns = [(column, PYTHON_TYPES[kind] | None) for column, kind in {**fields, **kinds}.items()]
-        row = msgspec.defstruct(name, columns, namespace={shapes.SCHEMA_DEFAULTS: dict.fromkeys(kinds)})
-        return self._table(AggregationNode(name, self._group, aggregates, self._step.value), value_type(row))
-
-    def reduce(self, name: str, function: Callable[[Any, Any], Any]) -> Table:
-        """A table named `name` with one value per group: `function(a, b)` combines two values.
-
-        It must be associative: subsets of a group are reduced first, and then their results.
-        """
-        require_sync(function, "the function of reduce")
-        aggregates = {REDUCED: Aggregate("reduce", function=function)}
-        return self._table(AggregationNode(name, self._group, aggregates, self._step.value), self._step.value)
-
-    def _table(self, what: AggregationNode, value: ValueType) -> Table:
-        self._register(checked_name(what.name, "a table"))
-        return Table(self._step.then(what, value), self._register)
-
-
-class Table(Stream):
-    """Results by group, and their stream: emitted when a window closes, or without windows on every change."""
+    name: str
 
     @property
-    def name(self) -> str:
-        what = self._step.what
-        assert isinstance(what, AggregationNode)
-        return what.name
+    @abstractmethod
+    def shape(self) -> str:
+        """What its stored state depends on. State of another shape is rejected."""
 
-    def group_by(self, *fields: str, **named: Expr) -> Grouped:  # noqa: ARG002
-        raise ValueError(f"write {self.name} into a topic, and group what app.stream() reads from there")
+    @property
+    def calls_functions(self) -> bool:
+        return False
 
-    def group_by_key(self) -> Grouped:
-        return self.group_by()
 
-    def join(self, *_: Any, **__: Any) -> Stream:
-        raise ValueError(f"write {self.name} into a topic, and join what app.stream() reads from there")
+@dataclass(frozen=True, eq=False)
+class InputNode:
+    """Sends records to input `index` of an operator. See `OperatorInput` for the other fields."""
+
+    operator: Step
+    index: int
+    by: Sequence[Expr]
+    fields: Sequence[str] | None
+    keeps_null_keys: bool
+    is_timed: bool
+
+    def __str__(self) -> str:
+        assert isinstance(self.operator.what, OperatorNode)
+        return f"repartition by {', '.join(map(repr, self.by)) or 'key'} for {self.operator.what.name}"
+
+
+class OperatorInput(NamedTuple):
+    """`by`: the group key; by default the record key. `fields`: the columns that the operator gets; None: whole values.
+
+    `keeps_null_keys`: a record without a group key is not dropped. `is_timed`: one from the future is dropped.
+    """
+
+    step: Step
+    by: Sequence[Expr] = ()
+    fields: Sequence[str] | None = None
+    keeps_null_keys: bool = False
+    is_timed: bool = True
+
+
+TopologyNode = SourceNode | FilterNode | MapNode | AggregationNode | JoinNode | SinkNode | OperatorNode | InputNode
+
+
+def add_operator(what: OperatorNode, value: ValueType, inputs: Sequence[OperatorInput], *, is_updating: bool) -> Step:
+    """A step that reads `inputs`. It follows the first of them in `next`, so that a traversal finds it once."""
+    operator = Step(what, value, is_updating=is_updating, is_keyed=False, input_count=len(inputs))
+    for index, (step, *options) in enumerate(inputs):
+        sending = step.then(InputNode(operator, index, *options), step.value)  # type: ignore[arg-type]
+        if index == 0:
+            sending.next.append(operator)
+    return operator
 
 
 def steps(roots: list[Step]) -> Iterator[tuple[int, Step]]:
@@ -344,48 +251,17 @@ def calls_functions(step: Step) -> bool:
         isinstance(what, MapNode)
         or (isinstance(what, FilterNode) and not isinstance(what.predicate, Expr))
         or (isinstance(what, AggregationNode) and what.reduces)
+        or (isinstance(what, OperatorNode) and what.calls_functions)
         for what in (each.what for _, each in steps([step]))
     )
 
 
-def _joined_type(left: ValueType, table: TableSource, prefix: str, optional: bool) -> ValueType:
-    if not left.is_struct or not table.value.is_struct:
-        raise TypeError("a join needs a msgspec.Struct on both sides")
-    ours = {field.name: field.type for field in msgspec.structs.fields(left.type)}
-    theirs = {
-        f"{prefix}{field.name}": field.type | None if optional else field.type
-        for field in msgspec.structs.fields(table.value.type)
-    }
-    if both := set(ours) & set(theirs):
-        raise ValueError(f"both sides have a field {', '.join(sorted(both))}: set prefix= to rename the table's")
-    names = {field.name: field.encode_name for field in msgspec.structs.fields(left.type)}
-    names |= {prefix + field.name: prefix + field.encode_name for field in msgspec.structs.fields(table.value.type)}
-    if both := {name for name in names.values() if list(names.values()).count(name) > 1}:
-        raise ValueError(f"both sides write a field {', '.join(sorted(both))}: set prefix= to rename the table's")
-    # A side that gains a field with a default must not make the schema of the result incompatible.
-    defaults = dict.fromkeys(theirs) if optional else _defaults(table.value.type, prefix)
-    stated = {shapes.SCHEMA_DEFAULTS: _defaults(left.type, "") | defaults}
-    fields = list({**ours, **theirs}.items())
-    return value_type(msgspec.defstruct(f"{left.type.__name__}Joined", fields, rename=names, namespace=stated))
+def needs_retractions(step: Step) -> bool:
+    """Whether this step, or one after it in the same task, must see the old value of an updated row."""
+    return isinstance(step.what, InputNode) or any(map(needs_retractions, step.next))
 
 
-def _defaults(struct: type[msgspec.Struct], prefix: str) -> dict[str, Any]:
-    stated = getattr(struct, shapes.SCHEMA_DEFAULTS, {})
-    return {prefix + each.name: stated.get(each.name, shapes.constant(each)) for each in msgspec.structs.fields(struct)}
-
-
-def _result_type(function: Callable[[Any], Any], given: Any, *, many: bool) -> ValueType:
-    if given is None:
-        hints = typing.get_type_hints(function) if hasattr(function, "__annotations__") else {}
-        given = hints.get("return")
-        if many and given is not None:
-            (given, *_) = typing.get_args(given) or (None,)
-    if given is None:
-        raise TypeError(f"the result type of {_name(function)} is unknown: pass value=..., or annotate it")
-    return value_type(given)
-
-
-def _name(function: object) -> str:
+def function_name(function: object) -> str:
     return repr(function) if isinstance(function, Expr) else getattr(function, "__name__", repr(function))
 
 

@@ -9,19 +9,22 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping
 
+import numpy as np
 import polars as pl
 
 from moldau.streams.columnar.batch import KEY
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import ValueSerde
-from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan, TablePlan
+from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan, OperatorPlan, TablePlan
 from moldau.streams.dsl.topology import AggregationNode, Step, steps
 from moldau.streams.engine.error_handling import DroppedRecords, ErrorPolicy, Headers, OriginalRecord, RecordWriter
 from moldau.streams.engine.joins import LOOKUP_SHAPE, JoinTable, StreamTableJoin
+from moldau.streams.engine.operator_task import OperatorTask
 from moldau.streams.engine.partial_aggregates import Aggregator
 from moldau.streams.engine.recent_drops import RecentDrops
 from moldau.streams.engine.repartition import AggregateRepartitioner, JoinRepartitioner, TableCopier
-from moldau.streams.engine.step_runner import StepRunner, result_batch
+from moldau.streams.engine.shuffle import ShuffleWriter
+from moldau.streams.engine.step_runner import result_batch
 from moldau.streams.engine.stream_time import UNKNOWN, EngineClock, StreamTime
 from moldau.streams.engine.table_partition import TablePartition
 from moldau.streams.engine.tasks import (
@@ -69,6 +72,8 @@ class StreamEngine:
         self._tasks: dict[Partition, StreamTask] = {}
         self._merges = {table.repartition: table for table in plan.tables.values() if table.repartition}
         self._joins = {join.repartition: join for join in plan.joins.values() if join.repartition}
+        self._operators = {operator.repartition: operator for operator in plan.operators.values()}
+        self.operators: dict[tuple[str, int], OperatorTask] = {}  # by name and partition
         self._sides: dict[str, list[JoinPlan]] = {}
         self._waiting: dict[str, list[JoinPlan]] = {}
         for join in plan.joins.values():
@@ -79,6 +84,8 @@ class StreamEngine:
         """The topics whose partition must be read completely before `open`."""
         if topic in self._sides:
             return [topic]
+        if topic in self._operators:
+            return [self._operators[topic].changelog]
         return [table.changelog for table in self.plan.tables.values() if (table.repartition or table.source) == topic]
 
     def shape(self, log: str) -> str:
@@ -95,7 +102,8 @@ class StreamEngine:
 
     def repartition_partitions(self) -> list[Partition]:
         """The assigned partitions of repartition topics."""
-        return [place for place in list(self._tasks) if place[0] in self._merges or place[0] in self._joins]
+        topics = {*self._merges, *self._joins, *self._operators}
+        return [place for place in list(self._tasks) if place[0] in topics]
 
     def is_replayed(self, topic: str) -> bool:
         """Whether a topic is replayed from the beginning at each start, ignoring its committed offset."""
@@ -114,6 +122,8 @@ class StreamEngine:
             table = self._table(self._merges[topic], partition)
             table.restore(logs[self._merges[topic].changelog], UNKNOWN)
             self._tasks[topic, partition] = MergeTask(table)
+        elif topic in self._operators:
+            self._tasks[topic, partition] = self._operator(self._operators[topic], partition, logs)
         elif topic in self._sides:
             lookups = [self._lookup(join, partition) for join in self._sides[topic]]
             for join, lookup in zip(self._sides[topic], lookups, strict=True):
@@ -130,6 +140,10 @@ class StreamEngine:
     def close(self, topic: str, partition: int) -> None:
         """Discard the task of a partition that was reassigned, or whose changes were not committed."""
         self._tasks.pop((topic, partition), None)
+        if topic in self._operators and (
+            task := self.operators.pop((self._operators[topic].what.name, partition), None)
+        ):
+            task.close()
         for join in self._sides.get(topic, ()):
             self._lookups.pop((join.what.name, partition), None)
         for plan in self.plan.tables.values():
@@ -196,7 +210,19 @@ class StreamEngine:
                 later = [step.what.group for _, step in steps([join.step]) if isinstance(step.what, AggregationNode)]
                 targets = self.partitions[join.repartition]
                 flow.attach(join.step, JoinRepartitioner(join, place, targets, self.write, later))
+        for operator in self.plan.operators.values():
+            for each in operator.inputs.values():
+                if each.root is root:
+                    target = (operator.repartition, self.partitions[operator.repartition])
+                    flow.attach(each.step, ShuffleWriter(each, place, target, self.write, flow.policy, self.clock))
         return flow
+
+    def _operator(self, plan: OperatorPlan, partition: int, logs: Logs) -> OperatorTask:
+        flow = self._flow(plan.step, plan.repartition, partition, UNKNOWN, logs)
+        policies = [self._policy(plan.inputs[index].root) for index in sorted(plan.inputs)]
+        task = OperatorTask(plan, partition, flow, policies, self.write, self.clock, logs[plan.changelog])
+        self.operators[plan.what.name, partition] = task
+        return task
 
     def _lookup(self, join: JoinPlan, partition: int) -> JoinTable:
         place = (join.what.name, partition)
@@ -205,7 +231,7 @@ class StreamEngine:
         return self._lookups[place]
 
     def _table(self, plan: TablePlan, partition: int) -> TablePartition:
-        runner = StepRunner(self.write, _no_aggregation, self.formats)
+        flow = self._flow(plan.step, plan.repartition or plan.source, partition, UNKNOWN, {})
         policy = self._policy(plan.root)
         table: TablePartition
 
@@ -217,11 +243,13 @@ class StreamEngine:
                 return OriginalRecord(plan.what.name, partition, None, batch.frame[KEY][at], value, None)
 
             headers: Headers | None = [(REVISION, str(revision).encode())] if revision else None
-            runner.run(plan.step, batch, DroppedRecords(policy, len(batch), original), headers)
+            unknown = np.full(len(batch), -1)
+            flow.run(batch, DroppedRecords(policy, len(batch), original), unknown, unknown, headers)
 
         topics = (policy.source.topic, plan.repartition)
         inputs = {topic: self.topic_ids[topic] for topic in topics if topic in self.topic_ids}
-        table = TablePartition(Aggregator(plan.what), (plan.changelog, partition), self.write, results, policy, inputs)
+        place = (plan.changelog, partition)
+        table = TablePartition(Aggregator(plan.what), place, self.write, results, policy, inputs, flow.commit)
         self.tables[plan.what.name, partition] = table
         return table
 
@@ -236,7 +264,3 @@ class StreamEngine:
 def _step_before(join: JoinPlan) -> Step:
     """The step whose values come into the join."""
     return next(step for _, step in steps([join.root]) if join.step in step.next)
-
-
-def _no_aggregation(_step: Step, _batch: object, _rejections: object) -> None:
-    raise AssertionError("a table's results are not grouped again")

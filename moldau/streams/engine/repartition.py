@@ -17,7 +17,7 @@ from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import ValueSerde, key_of
 from moldau.streams.dsl.expressions import fields_of
 from moldau.streams.dsl.plan import JoinPlan, TablePlan
-from moldau.streams.dsl.topology import Grouping
+from moldau.streams.dsl.topology import Grouping, InputNode, steps
 from moldau.streams.engine.error_handling import NULL_KEY, DroppedRecords, RecordWriter
 from moldau.streams.engine.partial_aggregates import Aggregator
 from moldau.streams.engine.stream_time import TimeProgress
@@ -33,7 +33,8 @@ from moldau.streams.state.internal_formats import (
 from moldau.worker.failures import caused_by
 
 # Stream time is repeated at this interval, for targets that have restarted.
-_REPEAT_MS = 10_000
+REPEAT_MS = 10_000
+IDLE_STEP_MS = 1000  # each broadcast is a transaction, and the time of an idle partition never stops
 
 Dropped = Callable[[str, tuple[str, int, int]], None]
 
@@ -42,8 +43,17 @@ class StreamTimeBroadcaster:
     """Broadcasts a source partition's stream time to all partitions of a repartition topic."""
 
     def __init__(
-        self, topic: str, source: tuple[int, int], targets: int, groups: Iterable[Grouping], write: RecordWriter
+        self,
+        topic: str,
+        source: tuple[int, int],
+        targets: int,
+        groups: Iterable[Grouping],
+        write: RecordWriter,
+        *,
+        step_ms: int = 0,
     ) -> None:
+        """`step_ms`: also broadcast when the time has advanced this far, for operators after the target."""
+        self._step_ms = step_ms
         self._topic = topic
         self._source = source  # partition and partition count
         self._targets = targets
@@ -54,10 +64,12 @@ class StreamTimeBroadcaster:
 
     def broadcast(self, progress: TimeProgress, now_ms: int) -> None:
         """Windows wait for a partition until it reports a time, or that it is idle."""
-        if not self._groups or (progress == TimeProgress() and self._sent is None):
+        if not (self._groups or self._step_ms) or (progress == TimeProgress() and self._sent is None):
             return
         closing = [progress.idle, *(group.closed_before(time) for group in self._groups for time in progress[:2])]
-        if closing == self._sent and now_ms - self._sent_ms < _REPEAT_MS:
+        if self._step_ms:
+            closing += [progress.shown, progress.closing // self._step_ms]
+        if closing == self._sent and now_ms - self._sent_ms < REPEAT_MS:
             return
         self._sent, self._sent_ms = closing, now_ms
         told = encode_time(*self._source, progress)
@@ -111,7 +123,8 @@ class JoinRepartitioner:
         self._plan = plan
         self._write = write
         self._partition = source[0] % targets
-        self._times = StreamTimeBroadcaster(plan.repartition, source, targets, groups, write)
+        step_ms = IDLE_STEP_MS if any(isinstance(step.what, InputNode) for _, step in steps([plan.step])) else 0
+        self._times = StreamTimeBroadcaster(plan.repartition, source, targets, groups, write, step_ms=step_ms)
 
     def add(self, batch: ColumnBatch, rejections: DroppedRecords) -> None:
         form, without_key = ValueSerde(batch.value), []

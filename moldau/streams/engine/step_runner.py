@@ -13,13 +13,15 @@ import numpy as np
 import polars as pl
 
 from moldau.streams.columnar.batch import (
-    INTERNAL_COLUMNS,
+    CHANGE,
     KEY,
     ORIGIN,
     ROW,
     STREAM_TIME,
     TIME,
+    ChangeKind,
     ColumnBatch,
+    internal_columns,
     row_numbers,
 )
 from moldau.streams.columnar.polars_expressions import to_polars
@@ -31,19 +33,23 @@ from moldau.streams.dsl.topology import (
     WINDOW_END,
     AggregationNode,
     FilterNode,
+    InputNode,
     JoinNode,
     MapNode,
     SinkNode,
     Step,
     calls_functions,
+    needs_retractions,
 )
 from moldau.streams.engine.error_handling import DroppedRecords, Headers, RecordWriter
 from moldau.streams.engine.topic_formats import TopicFormats
 from moldau.streams.errors import WriteFailed
 
+RETRACTION = "moldau.retraction"
+
 
 class StepRunner:
-    """`hand_over` takes the batches that reach an aggregation or a join."""
+    """`hand_over` takes the batches that reach an aggregation, a join or the input of an operator."""
 
     def __init__(
         self, write: RecordWriter, hand_over: Callable[[Step, ColumnBatch, DroppedRecords], None], formats: TopicFormats
@@ -61,12 +67,14 @@ class StepRunner:
             what = following.what
             # Branches run one after the other, so the last one may change the values.
             own = batch.copied() if following is not step.next[-1] and calls_functions(following) else batch
+            if CHANGE in own.frame.columns and not needs_retractions(following):
+                own = own.having(own.frame.filter(pl.col(CHANGE) != ChangeKind.UPDATE_BEFORE))
             if isinstance(what, FilterNode):
                 for kept in self._filtered(what.predicate, own, rejections):
                     self.run(following, kept, rejections, headers)
             elif isinstance(what, MapNode):
                 self.run(following, _mapped(what, following.value, own, rejections), rejections, headers)
-            elif isinstance(what, AggregationNode | JoinNode):
+            elif isinstance(what, AggregationNode | JoinNode | InputNode):
                 self._forward(following, own, rejections)
             elif isinstance(what, SinkNode):
                 self._send(what, own, rejections, headers)
@@ -74,9 +82,15 @@ class StepRunner:
     def _send(self, sink: SinkNode, batch: ColumnBatch, rejections: DroppedRecords, headers: Headers | None) -> None:
         topic, encode = sink.topic, self._formats.encoder(sink)
         keys, times = batch.frame[KEY].to_list(), batch.frame[TIME].to_list()
+        changes = batch.frame[CHANGE].to_list() if CHANGE in batch.frame.columns else None
         for place, (key, value, time) in enumerate(zip(keys, batch.selected(), times, strict=True)):
             try:
-                self._write(topic, key, encode(value), time, -1, headers)
+                if changes is None or changes[place] == ChangeKind.INSERT:
+                    self._write(topic, key, encode(value), time, -1, headers)
+                elif changes[place] == ChangeKind.DELETE:
+                    self._write(topic, key, None, time, -1, headers)
+                else:
+                    self._write(topic, key, encode(value), time, -1, [*(headers or ()), (RETRACTION, b"true")])
             except WriteFailed:
                 raise
             except Exception as error:  # noqa: BLE001 - the value cannot be encoded, or the broker will never accept it
@@ -116,7 +130,7 @@ def _called(function: Callable[[Any], Any], batch: ColumnBatch, rejections: Drop
 
 
 def _mapped(what: MapNode, value: ValueType, batch: ColumnBatch, rejections: DroppedRecords) -> ColumnBatch:
-    own = batch.frame.select(INTERNAL_COLUMNS)
+    own = batch.frame.select(internal_columns(batch.frame))
     if what.many:
         lists = _called(lambda each: list(what.function(each)), batch, rejections)
         results = [each for found in lists if found is not _FAILED for each in found]
@@ -134,12 +148,11 @@ def result_batch(results: pl.DataFrame, table: Step, now: int) -> ColumnBatch:
     what = table.what
     assert isinstance(what, AggregationNode)
     keys = [key_of(row) for row in results.select(list(what.group.kinds)).iter_rows()]
+    times = pl.Series(results[WINDOW_END] - 1 if what.group.window is not None else [now] * len(keys), dtype=pl.Int64)
     own = [
         pl.Series(KEY, keys, dtype=pl.Binary),
-        pl.Series(
-            TIME, results[WINDOW_END] - 1 if what.group.window is not None else [now] * len(keys), dtype=pl.Int64
-        ),
-        pl.Series(STREAM_TIME, [now] * len(keys), dtype=pl.Int64),
+        times.alias(TIME),
+        times.alias(STREAM_TIME),  # a result is never late
         row_numbers(ROW, len(keys)),
         row_numbers(ORIGIN, len(keys)),
     ]

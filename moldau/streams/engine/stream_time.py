@@ -40,18 +40,22 @@ class EngineClock:
 
 
 class TimeProgress(NamedTuple):
-    """Windows that end before `shown` are final. Those before `closing` get a result, which may be corrected."""
+    """Windows that end before `shown` are final. Those before `closing` get a result, which may be corrected.
+
+    `ended`: with --once, everything was read.
+    """
 
     shown: int = UNKNOWN
     closing: int = UNKNOWN
     idle: bool = False
+    ended: bool = False
 
 
 def combined_progress(sources: Collection[TimeProgress]) -> TimeProgress:
     """The progress of several partitions: an idle one keeps no window open."""
     active = [each.closing for each in sources if not each.idle]
     closing = min(active) if active else max(each.closing for each in sources)
-    return TimeProgress(min(each.shown for each in sources), closing, not active)
+    return TimeProgress(min(each.shown for each in sources), closing, not active, all(each.ended for each in sources))
 
 
 class StreamTime:
@@ -109,7 +113,7 @@ class StreamTime:
         idle_ms, empty = self._source.idle_ms, self.shown == UNKNOWN
         if self._quiet_since_ms is not None:
             if self._clock.once:
-                return TimeProgress(self.shown, self.shown, empty)
+                return TimeProgress(self.shown, self.shown, empty, ended=True)
             if idle_ms is not None and empty:
                 if self._clock.follows is ClockMode.ALL:  # a test that does not set the clock waits for nothing
                     return TimeProgress(idle=True)

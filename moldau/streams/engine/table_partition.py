@@ -44,7 +44,10 @@ class TablePartition:
         results: Callable[[pl.DataFrame, int], None],
         policy: ErrorPolicy,
         inputs: Mapping[str, str],
+        advanced: Callable[[TimeProgress, int], None] = lambda _progress, _now_ms: None,
     ) -> None:
+        """`advanced` gets the progress of the results at the end of each commit, and the time."""
+        self._advanced = advanced
         self.aggregator = aggregator
         self._group = aggregator.what.group
         self.state = AggregateStore(aggregator)
@@ -139,6 +142,17 @@ class TablePartition:
         if checkpoint != self._kept and (self._shape_kept or self.times.expected or progress.shown != UNKNOWN):
             self._kept = checkpoint
             self._write(self.changelog, TIMES_KEY, checkpoint, None, self.partition)
+        self._advanced(self._result_progress(progress), now_ms)
+
+    def _result_progress(self, progress: TimeProgress) -> TimeProgress:
+        """The timestamp of the first window that is not final, and of the first that has no result."""
+        if self._group.window is None:
+            return TimeProgress(idle=True)  # its results have no event time
+        last_ms = self._group.window.size_ms - 1
+        shown, closing = (
+            each if each == UNKNOWN else each + last_ms for each in (self._closings.final_before, self._closing_before)
+        )
+        return progress._replace(shown=shown, closing=closing)
 
     def _commit_windows(self, parts: list[pl.DataFrame], progress: TimeProgress) -> None:
         closings = self._closings

@@ -4,12 +4,14 @@ SourceTask   a source topic: streams, and tables that are copied for joins
 MergeTask    an aggregation's repartition topic: merges parts into the table
 LookupTask   the table side of a join
 JoinTask     the stream side of a join, and the steps after it
+
+`operator_task` has the task of an operator's repartition topic.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from datetime import datetime
 from functools import partial
@@ -31,17 +33,21 @@ from moldau.streams.engine.error_handling import (
     NULL_VALUE,
     DroppedRecords,
     ErrorPolicy,
+    Headers,
     OriginalRecord,
+    Places,
     RecordWriter,
 )
 from moldau.streams.engine.joins import JoinTable, StreamTableJoin
 from moldau.streams.engine.partial_aggregates import OFFSET, PARTITION, RECORDS, Aggregator, PartialAggregates
 from moldau.streams.engine.repartition import AggregateRepartitioner, JoinRepartitioner, TableCopier
+from moldau.streams.engine.shuffle import ShuffleWriter
 from moldau.streams.engine.step_runner import StepRunner
 from moldau.streams.engine.stream_time import UNKNOWN, StreamTime, TimeProgress, Timestamps
 from moldau.streams.engine.table_partition import TablePartition
 from moldau.streams.engine.topic_formats import TopicFormats
 from moldau.streams.errors import StateMismatch
+from moldau.streams.operators.operator import TOPIC
 from moldau.streams.state.internal_formats import NO_KEY, RepartitionFormat, SourceTimes, decode_join_record
 
 logger = logging.getLogger("moldau.streams")
@@ -63,11 +69,11 @@ class StreamTask(Protocol):
         """The stream time to store with the committed offset."""
 
 
-Target = AggregateRepartitioner | TablePartition | JoinRepartitioner | StreamTableJoin
+Target = AggregateRepartitioner | TablePartition | JoinRepartitioner | StreamTableJoin | ShuffleWriter
 
 
 class Subtopology:
-    """The steps after a source or a join, up to the next repartitioning."""
+    """The steps after a source, a join, a table or an operator, up to the next repartitioning."""
 
     def __init__(self, root: Step, write: RecordWriter, policy: ErrorPolicy, formats: TopicFormats) -> None:
         self.formats = formats
@@ -75,15 +81,27 @@ class Subtopology:
         self.policy = policy
         self._runner = StepRunner(write, self._forward, formats)
         self._targets: dict[int, Target] = {}  # by the id of their step
-        self._locate: Callable[[Any], tuple[Timestamps, Timestamps]]
+        self._places: tuple[Timestamps, Timestamps]
+        self._topics: pl.Series | None = None
 
     def attach(self, step: Step, target: Target) -> None:
         self._targets[id(step)] = target
 
-    def run(self, batch: ColumnBatch, rejections: DroppedRecords, partitions: Timestamps, offsets: Timestamps) -> None:
-        """`partitions` and `offsets`: where the records were read, by origin."""
-        self._locate = lambda origins: (partitions[origins], offsets[origins])
-        self._runner.run(self.root, batch, rejections)
+    def run(
+        self,
+        batch: ColumnBatch,
+        rejections: DroppedRecords,
+        partitions: Timestamps,
+        offsets: Timestamps,
+        headers: Headers | None = None,
+        topics: pl.Series | None = None,
+    ) -> None:
+        """`partitions`, `offsets` and `topics` say where the records were read, by origin.
+
+        An offset of -1 is unknown. By default the topic is that of the policy's stream.
+        """
+        self._places, self._topics = (partitions, offsets), topics
+        self._runner.run(self.root, batch, rejections, headers)
 
     def commit(self, progress: TimeProgress, now_ms: int) -> None:
         for target in self._targets.values():
@@ -98,6 +116,9 @@ class Subtopology:
         if isinstance(target, JoinRepartitioner):
             target.add(batch, rejections)
             return
+        if isinstance(target, ShuffleWriter):
+            target.add(batch, rejections, self._provenance)
+            return
         for parts in rejections.attempt(batch, partial(self._partial, target.aggregator)):
             for reason, origins in ((NULL_KEY, parts.without_key), (LATE, parts.late)):
                 if len(origins):
@@ -105,9 +126,19 @@ class Subtopology:
             if len(parts.future):
                 rejections.future(parts.future)
             frame = parts.frame
-            partitions, offsets = self._locate(frame.drop_in_place(ORIGIN).to_numpy())
+            origins = frame.drop_in_place(ORIGIN).to_numpy()
+            partitions, offsets = (each[origins] for each in self._places)
+            if self._topics is not None:  # parts do not carry a topic
+                is_own = (self._topics[origins] == self.policy.source.topic).fill_null(False)
+                offsets = np.where(is_own.to_numpy(), offsets, -1)
             records = frame.drop_in_place(RECORDS).cast(pl.Int64)
             target.add(frame.hstack([records, pl.Series(PARTITION, partitions), pl.Series(OFFSET, offsets)]))
+
+    def _provenance(self, origins: Places) -> list[pl.Series]:
+        own = pl.repeat(self.policy.source.topic, len(origins), dtype=pl.String, eager=True)
+        topics = own if self._topics is None else self._topics[origins]
+        partitions, offsets = (each[origins] for each in self._places)
+        return [topics.alias(TOPIC), pl.Series(PARTITION, partitions), pl.Series(OFFSET, offsets)]
 
     def _partial(self, aggregator: Aggregator, batch: ColumnBatch) -> PartialAggregates:
         """A reduce that raises is left to the table, which applies records in order and can name the failing one."""
@@ -349,7 +380,7 @@ class JoinTask:
         """Time comes from the source partitions."""
 
     def commit(self, now_ms: int) -> None:
-        shown, closing, idle = self._times.progress()
+        shown, closing, idle, _ = self._times.progress()
         self._shown = max(self._shown, shown)
         self._flow.commit(TimeProgress(self._shown, max(self._shown, closing), idle), now_ms)
 

@@ -15,7 +15,7 @@ def required_acls(plan: ExecutionPlan, transactional_id: str) -> list[RequiredAc
     outputs += [part.dead_letters for part in parts if isinstance(part, SourceNode) and part.dead_letters]
     inputs = [*plan.sources, *(join.what.table.topic for join in plan.joins.values())]
     internal = [topic for topic in plan.inputs if topic not in inputs]
-    internal += [table.changelog for table in plan.tables.values()]
+    internal += plan.changelogs
     return [
         RequiredAcl("read", GROUP, plan.app),
         RequiredAcl("write", TRANSACTIONAL_ID, transactional_id, prefix),

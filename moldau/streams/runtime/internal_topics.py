@@ -10,7 +10,7 @@ from confluent_kafka import KafkaException
 
 from moldau.client.admin.admin_client import Admin
 from moldau.core.base.errors import ErrorCode
-from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan
+from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan, TablePlan
 from moldau.streams.errors import MissingSourceTopic, NotCopartitioned, StateMismatch
 
 logger = logging.getLogger("moldau.streams")
@@ -33,17 +33,18 @@ def prepare_topics(cluster: Admin, plan: ExecutionPlan) -> dict[str, int]:
     Raises MissingSourceTopic, StateMismatch, KafkaException.
     """
     partitions = {topic: _partitions(cluster, topic) for topic in [*plan.sources, *plan.table_sources]}
-    for join in plan.joins.values():
-        partitions.update(_prepare_join(cluster, join, partitions))
-    for table in plan.tables.values():
-        count = partitions[table.source]
-        if table.repartition:
-            partitions[table.repartition] = ensure_topic(cluster, table.repartition, count, _REPARTITION)
-        needed = partitions[table.repartition or table.source]
-        found = ensure_topic(cluster, table.changelog, needed, _CHANGELOG)
+    for stage in plan.stages:
+        if isinstance(stage, JoinPlan):
+            partitions.update(_prepare_join(cluster, stage, partitions))
+            continue
+        sources = [stage.source] if isinstance(stage, TablePlan) else [each.source for each in stage.inputs.values()]
+        needed = max(partitions[each] for each in sources)
+        if stage.repartition:
+            needed = partitions[stage.repartition] = ensure_topic(cluster, stage.repartition, needed, _REPARTITION)
+        found = ensure_topic(cluster, stage.changelog, needed, _CHANGELOG)
         if found != needed:
             raise StateMismatch(
-                table.what.name, f"{table.changelog} has {found} partitions, but its input has {needed}"
+                stage.what.name, f"{stage.changelog} has {found} partitions, but its input has {needed}"
             )
     return partitions
 

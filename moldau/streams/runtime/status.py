@@ -14,6 +14,7 @@ from moldau.streams.dsl.topology import (
     AggregationNode,
     FilterNode,
     JoinNode,
+    OperatorNode,
     SinkNode,
     SourceNode,
     Step,
@@ -102,6 +103,9 @@ def _step(plan: ExecutionPlan, step: Step) -> TopologyStep:
         join = plan.joins[what.name]
         internal = [topic for topic in (join.repartition, join.table if join.copied else "") if topic]
         return TopologyStep("join", text, topic=what.table.topic, internal_topics=internal)
+    if isinstance(what, OperatorNode):
+        operator = plan.operators[what.name]
+        return TopologyStep("aggregate", text, internal_topics=[operator.repartition, operator.changelog])
     return TopologyStep("filter" if isinstance(what, FilterNode) else "map", text)
 
 

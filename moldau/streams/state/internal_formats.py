@@ -214,7 +214,7 @@ class RepartitionFormat:
 
 
 def encode_time(partition: int, partitions: int, progress: TimeProgress) -> bytes:
-    return _encode((_TIME, partition, partitions, *progress))
+    return _encode((_TIME, partition, partitions, *progress[:3]))
 
 
 def encode_join_record(record: JoinRecord) -> bytes:

@@ -38,4 +38,4 @@ def test_with_once_only_an_empty_partition_is_idle() -> None:
     for time in times:
         time.wait(0)
         time.wait(60_000)
-    assert combined_progress([time.progress() for time in times]) == TimeProgress(UNKNOWN, 100)
+    assert combined_progress([time.progress() for time in times]) == TimeProgress(UNKNOWN, 100, ended=True)

@@ -1,0 +1,59 @@
+"""Group keys and their partitions for whole columns, with the results of `key_of` and `partition_of`."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import numpy as np
+import numpy.typing as npt
+import polars as pl
+
+from moldau.core.protocol.partitioner import partition_of
+from moldau.streams.columnar.serde import key_of
+
+_SEED = np.uint32(0x9747B28C)
+_M = np.uint32(0x5BD1E995)
+_KEYS_MIN = 64  # fewer keys of one length are hashed faster one by one
+
+
+def group_keys(groups: pl.DataFrame) -> pl.Series:
+    """The key of each row; null if one of its values is."""
+    if groups.width == 1 and groups.dtypes[0] in (pl.String, pl.Binary):
+        return groups.to_series().cast(pl.Binary)
+    if all(dtype == pl.Int64 for dtype in groups.dtypes):
+        text = pl.concat_str(pl.all().cast(pl.String), separator=",")
+        return groups.select(text if groups.width == 1 else "[" + text + "]").to_series().cast(pl.Binary)
+    return pl.Series([None if None in row else key_of(row) for row in groups.iter_rows()], dtype=pl.Binary)
+
+
+def partitions_of(keys: pl.Series, partitions: int) -> npt.NDArray[np.int64]:
+    """The partition of each key. None of them is null."""
+    found = np.zeros(len(keys), np.int64)
+    if partitions == 1 or not len(keys):
+        return found
+    array = keys.rechunk().alias("keys").to_arrow(compat_level=pl.CompatLevel.oldest())  # Arrow takes no NUL in a name
+    _, offsets, content = array.buffers()
+    ends = np.frombuffer(offsets, np.int64)[array.offset : array.offset + len(keys) + 1]
+    data = np.frombuffer(content or b"", np.uint8)
+    sizes = np.diff(ends)
+    for size in np.unique(sizes).tolist():
+        places = np.flatnonzero(sizes == size)
+        if len(places) < _KEYS_MIN:
+            found[places] = [partition_of(key, partitions) for key in keys[places]]
+        else:
+            padded = np.zeros((len(places), size // 4 * 4 + 4), np.uint8)
+            padded[:, :size] = data[ends[places, None] + np.arange(size)]
+            found[places] = (_murmur2(padded.view("<u4"), size) & np.uint32(0x7FFF_FFFF)) % partitions
+    return found
+
+
+def _murmur2(words: npt.NDArray[np.uint32], size: int) -> npt.NDArray[np.uint32]:
+    """A row per key of `size` bytes. Its last word has the bytes after the whole ones."""
+    hashed: npt.NDArray[Any] = np.full(len(words), _SEED ^ np.uint32(size))
+    for index in range(size // 4):
+        block = words[:, index] * _M
+        hashed = hashed * _M ^ (block ^ block >> 24) * _M
+    if size % 4:
+        hashed = (hashed ^ words[:, -1]) * _M
+    hashed = (hashed ^ hashed >> 13) * _M
+    return hashed ^ hashed >> 15

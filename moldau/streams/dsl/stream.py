@@ -1,0 +1,241 @@
+"""The DSL, which builds a program's topology and computes nothing.
+
+    app.stream(...) -> Stream -> group_by -> Grouped -> window -> Grouped -> aggregate -> Table
+
+Fields, types and names are checked here, before the program runs. Does not import polars.
+"""
+
+from __future__ import annotations
+
+import typing
+from collections.abc import Callable
+from dataclasses import replace
+from datetime import timedelta
+from typing import Any
+
+import msgspec
+
+from moldau.serialization.structs import shapes
+from moldau.streams.dsl.aggregates import Aggregate
+from moldau.streams.dsl.expressions import Expr, as_expr
+from moldau.streams.dsl.schema import PYTHON_TYPES, FieldType, ValueType, type_of, value_type
+from moldau.streams.dsl.topology import (
+    JSON,
+    KEY_FIELD,
+    REDUCED,
+    REVISE_BYTES,
+    REVISE_FOR,
+    WINDOW_END,
+    WINDOW_START,
+    AggregationNode,
+    FilterNode,
+    Grouping,
+    JoinNode,
+    MapNode,
+    OperatorNode,
+    SinkNode,
+    Step,
+    TableSource,
+    TopologyNode,
+    checked_format,
+    checked_name,
+    function_name,
+)
+from moldau.streams.dsl.windows import Tumbling, milliseconds
+from moldau.worker.user_code import require_sync
+
+
+class Stream:
+    """Records, each with a key, a value and a timestamp. Methods return a new stream and leave this one unchanged."""
+
+    def __init__(self, step: Step, register: Callable[[str], None]) -> None:
+        self._step = step
+        self._register = register
+
+    def filter(self, predicate: Expr | Callable[[Any], object]) -> Stream:
+        """Keep the records for which `predicate` is true: an expression, or a function of the value."""
+        if isinstance(predicate, Expr):
+            if type_of(predicate, self._step.value.schema) is not FieldType.BOOL:
+                raise TypeError(f"a filter needs a condition, but {predicate!r} is not boolean")
+        elif not callable(predicate):
+            raise TypeError(f"a filter takes an expression or a function, not {predicate!r}")
+        else:
+            require_sync(predicate, "the function of filter")
+        return self._then(FilterNode(predicate), self._step.value)
+
+    def map(self, function: Callable[[Any], Any], *, value: Any = None) -> Stream:
+        """Transform each value. `value` is the result type; by default the function's return annotation."""
+        require_sync(function, "the function of map")
+        return self._then(MapNode(function, many=False), _result_type(function, value, many=False))
+
+    def flat_map(self, function: Callable[[Any], Any], *, value: Any = None) -> Stream:
+        """Transform each value into zero or more values of type `value`."""
+        require_sync(function, "the function of flat_map")
+        return self._then(MapNode(function, many=True), _result_type(function, value, many=True))
+
+    def group_by(self, *fields: str, **named: Expr) -> Grouped:
+        """Group by fields or by named expressions. Records where one of them is null are dropped and counted."""
+        by = {**{name: as_expr(name) for name in fields}, **named}
+        if not by:
+            raise ValueError("group_by needs a field; group_by_key() groups by the record's key")
+        kinds = {name: type_of(expr, self._step.value.schema) for name, expr in by.items()}
+        return Grouped(self._step, self._register, Grouping(by, kinds, None, 0))
+
+    def group_by_key(self) -> Grouped:
+        """Group by the record key, as a string. Unless the keys have changed, this needs no repartitioning."""
+        group = Grouping({}, {KEY_FIELD: FieldType.STR}, None, 0, is_keyed=self._step.is_keyed)
+        return Grouped(self._step, self._register, group)
+
+    def join(
+        self, table: TableSource, on: str | Expr | None = None, *, how: str = "inner", prefix: str = "", name: str = ""
+    ) -> Stream:
+        """Add to each record the fields of the table's current value for its key.
+
+        `on`: the field with the table's key; by default the record key. `how`: "inner" drops records without a match,
+        "left" keeps them with nulls. `prefix` is prepended to the table's field names. `name` names the join's internal
+        topics; set it to join a table more than once.
+        """
+        if how not in ("inner", "left"):
+            raise ValueError(f"how must be 'inner' or 'left', not {how!r}")
+        if self._step.is_updating:
+            raise ValueError("results that are updated cannot be joined: write them into a topic first")
+        expr = None if on is None else as_expr(on)
+        if expr is not None and type_of(expr, self._step.value.schema) not in (
+            FieldType.STR,
+            FieldType.INT,
+            FieldType.BYTES,
+        ):
+            raise TypeError(f"{expr!r} cannot be a join key: it must be a str, an int or bytes")
+        joined = _joined_type(self._step.value, table, prefix, how == "left")
+        what = JoinNode(checked_name(name or f"{table.topic}-join", "a join"), table, expr, how == "left")
+        self._register(what.name)
+        step = self._step.then(what, joined)
+        step.is_keyed = True
+        return Stream(step, self._register)
+
+    def to(self, topic: str, *, format: str = JSON) -> None:
+        """Write the records into a topic. `format` is as for `App.stream`; a schema is derived and registered."""
+        self._step.then(SinkNode(checked_name(topic, "a topic"), checked_format(format)), self._step.value)
+
+    def _then(self, what: TopologyNode, value: ValueType) -> Stream:
+        return Stream(self._step.then(what, value), self._register)
+
+
+class Grouped:
+    """Grouped records. `aggregate` or `reduce` turns them into a table."""
+
+    def __init__(self, step: Step, register: Callable[[str], None], group: Grouping) -> None:
+        self._step = step
+        self._register = register
+        self._group = group
+
+    def window(
+        self,
+        window: Tumbling,
+        grace: timedelta = timedelta(0),
+        keep: timedelta | None = None,
+        *,
+        revise_for: timedelta = REVISE_FOR,
+        revise_bytes: int = REVISE_BYTES,
+    ) -> Grouped:
+        """Aggregate per window. A window's result is emitted when it has ended and `grace` has passed.
+
+        It stays queryable for `keep` after that; by default for the window's size.
+
+        A window that idleness closed keeps its state for corrections: for `revise_for` after its close, and up to
+        `revise_bytes` of such state in each partition of the table.
+        """
+        if self._group.window is not None:
+            raise ValueError("window() was already called on this grouping")
+        keep_ms = window.size_ms if keep is None else milliseconds(keep, "keep")
+        if not isinstance(revise_bytes, int) or revise_bytes < 0:
+            raise ValueError(f"revise_bytes must be a number of bytes, not {revise_bytes!r}")
+        group = replace(
+            self._group,
+            window=window,
+            grace_ms=milliseconds(grace, "grace"),
+            keep_ms=keep_ms,
+            revise_ms=milliseconds(revise_for, "revise_for"),
+            revise_bytes=revise_bytes,
+        )
+        return Grouped(self._step, self._register, group)
+
+    def aggregate(self, name: str, **aggregates: Aggregate) -> Table:
+        """A table with one column per aggregate. `name` identifies its stored state, so do not change it."""
+        if not aggregates:
+            raise ValueError(f"{name} needs an aggregate, such as n=count()")
+        schema = self._step.value.schema
+        kinds = {column: aggregate.result(schema) for column, aggregate in aggregates.items()}
+        taken = {*self._group.kinds, WINDOW_START, WINDOW_END} & set(kinds)
+        if taken:
+            raise ValueError(f"{name} has two columns named {', '.join(sorted(taken))}")
+        fields = dict(self._group.kinds)
+        if self._group.window is not None:
+            fields |= {WINDOW_START: FieldType.INT, WINDOW_END: FieldType.INT}
+        columns = [(column, PYTHON_TYPES[kind] | None) for column, kind in {**fields, **kinds}.items()]
+        row = msgspec.defstruct(name, columns, namespace={shapes.SCHEMA_DEFAULTS: dict.fromkeys(kinds)})
+        return self._table(AggregationNode(name, self._group, aggregates, self._step.value), value_type(row))
+
+    def reduce(self, name: str, function: Callable[[Any, Any], Any]) -> Table:
+        """A table named `name` with one value per group: `function(a, b)` combines two values.
+
+        It must be associative: subsets of a group are reduced first, and then their results.
+        """
+        require_sync(function, "the function of reduce")
+        aggregates = {REDUCED: Aggregate("reduce", function=function)}
+        return self._table(AggregationNode(name, self._group, aggregates, self._step.value), self._step.value)
+
+    def _table(self, what: AggregationNode, value: ValueType) -> Table:
+        if self._step.is_updating:
+            raise ValueError(f"{what.name} cannot aggregate results that are updated: write them into a topic first")
+        self._register(checked_name(what.name, "a table"))
+        step = self._step.then(what, value)
+        step.is_updating, step.is_keyed = True, False
+        return Table(step, self._register)
+
+
+class Table(Stream):
+    """Results by group, and their stream: emitted when a window closes, or without windows on every change."""
+
+    @property
+    def name(self) -> str:
+        what = self._step.what
+        assert isinstance(what, AggregationNode | OperatorNode)
+        return what.name
+
+
+def _joined_type(left: ValueType, table: TableSource, prefix: str, optional: bool) -> ValueType:
+    if not left.is_struct or not table.value.is_struct:
+        raise TypeError("a join needs a msgspec.Struct on both sides")
+    ours = {field.name: field.type for field in msgspec.structs.fields(left.type)}
+    theirs = {
+        f"{prefix}{field.name}": field.type | None if optional else field.type
+        for field in msgspec.structs.fields(table.value.type)
+    }
+    if both := set(ours) & set(theirs):
+        raise ValueError(f"both sides have a field {', '.join(sorted(both))}: set prefix= to rename the table's")
+    names = {field.name: field.encode_name for field in msgspec.structs.fields(left.type)}
+    names |= {prefix + field.name: prefix + field.encode_name for field in msgspec.structs.fields(table.value.type)}
+    if both := {name for name in names.values() if list(names.values()).count(name) > 1}:
+        raise ValueError(f"both sides write a field {', '.join(sorted(both))}: set prefix= to rename the table's")
+    # A side that gains a field with a default must not make the schema of the result incompatible.
+    defaults = dict.fromkeys(theirs) if optional else _defaults(table.value.type, prefix)
+    stated = {shapes.SCHEMA_DEFAULTS: _defaults(left.type, "") | defaults}
+    fields = list({**ours, **theirs}.items())
+    return value_type(msgspec.defstruct(f"{left.type.__name__}Joined", fields, rename=names, namespace=stated))
+
+
+def _defaults(struct: type[msgspec.Struct], prefix: str) -> dict[str, Any]:
+    stated = getattr(struct, shapes.SCHEMA_DEFAULTS, {})
+    return {prefix + each.name: stated.get(each.name, shapes.constant(each)) for each in msgspec.structs.fields(struct)}
+
+
+def _result_type(function: Callable[[Any], Any], given: Any, *, many: bool) -> ValueType:
+    if given is None:
+        hints = typing.get_type_hints(function) if hasattr(function, "__annotations__") else {}
+        given = hints.get("return")
+        if many and given is not None:
+            (given, *_) = typing.get_args(given) or (None,)
+    if given is None:
+        raise TypeError(f"the result type of {function_name(function)} is unknown: pass value=..., or annotate it")
+    return value_type(given)

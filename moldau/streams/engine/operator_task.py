@@ -1,0 +1,172 @@
+"""The task of one partition of an operator: feeds it, tracks its senders' progress, and writes its changelog."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import numpy as np
+import polars as pl
+
+from moldau.streams.columnar.batch import KEY, ORIGIN, ROW, STREAM_TIME, TIME, ColumnBatch, row_numbers
+from moldau.streams.columnar.records import RecordColumns
+from moldau.streams.columnar.serde import Broken, ValueSerde
+from moldau.streams.dsl.plan import OperatorPlan
+from moldau.streams.engine.error_handling import BROKEN, DroppedRecords, ErrorPolicy, OriginalRecord, RecordWriter
+from moldau.streams.engine.partial_aggregates import OFFSET, PARTITION
+from moldau.streams.engine.shuffle import original_record
+from moldau.streams.engine.stream_time import UNKNOWN, EngineClock, TimeProgress, combined_progress
+from moldau.streams.engine.tasks import Subtopology
+from moldau.streams.errors import StateMismatch
+from moldau.streams.operators.factory import create_operator
+from moldau.streams.operators.operator import GROUP_KEY, TOPIC, VALUE, InputProgress, Sender
+from moldau.streams.state import shuffle_format
+from moldau.streams.state.internal_formats import Changelog
+from moldau.streams.state.keyed_store import KeyedStore
+from moldau.streams.state.shuffle_format import CHECKPOINT_KEY, OperatorCheckpoint, ShuffleProgress
+
+_EXAMPLES = 5  # of the records that one call drops
+
+
+class OperatorTask:
+    """Also the operator's context. `policies`: that of each input. Raises StateMismatch."""
+
+    def __init__(
+        self,
+        plan: OperatorPlan,
+        partition: int,
+        flow: Subtopology,
+        policies: Sequence[ErrorPolicy],
+        write: RecordWriter,
+        clock: EngineClock,
+        log: Changelog,
+    ) -> None:
+        self.partition = partition
+        self.clock = clock
+        self.store = KeyedStore()
+        self._plan = plan
+        self._flow = flow
+        self._policies = policies
+        self._write = write
+        self._serdes = [ValueSerde(plan.inputs[index].step.value) for index in sorted(plan.inputs)]
+        self._kept = dict(log.pairs).get(CHECKPOINT_KEY)  # the last checkpoint in the changelog
+        stored = shuffle_format.decode_checkpoint(self._kept) if self._kept else OperatorCheckpoint("", UNKNOWN)
+        if stored.shape not in ("", plan.what.shape):
+            raise StateMismatch(plan.what.name, f"it holds {stored.shape}, and the program {plan.what.shape}")
+        self.watermark = stored.shown  # of its input
+        self._partitions = stored.partitions
+        self._senders = {Sender(input, at): TimeProgress(shown, shown) for input, at, shown in stored.senders}
+        self._is_used = bool(self._kept)
+        self.store.restore(log.pairs)
+        self.operator = create_operator(plan.what, self)
+
+    # As a task.
+
+    def feed(self, records: RecordColumns) -> None:
+        self._is_used = True
+        for value in records.values:
+            message = shuffle_format.decode_message(value or b"")
+            sender = Sender(message.input, message.partition)
+            if sender.input not in self._plan.inputs:
+                raise StateMismatch(self._plan.what.name, "its repartition topic has records of an input that is gone")
+            if isinstance(message, ShuffleProgress):
+                # A sender may not have seen added partitions yet.
+                self._partitions[sender.input] = max(message.partitions, self._partitions.get(sender.input, 0))
+                self._senders[sender] = TimeProgress(*message.progress)
+                continue
+            if known := self._senders.get(sender):  # its progress follows, but maybe only after the next commit
+                self._senders[sender] = TimeProgress(known.shown, known.shown)
+            self.operator.add(sender, self._checked(sender.input, shuffle_format.frame_from_bytes(message.rows)))
+
+    def wait(self, now_ms: int | None) -> None:
+        """Time comes from the senders."""
+
+    def commit(self, now_ms: int) -> None:
+        progress = self.operator.advance(self._progress(), now_ms)
+        self._flow.commit(progress, now_ms)
+        for key, value in self.store.take_changes():
+            self._write(self._plan.changelog, key, value, None, self.partition)
+        senders = sorted((*sender, each.shown) for sender, each in self._senders.items())
+        stored = shuffle_format.encode(
+            OperatorCheckpoint(self._plan.what.shape, self.watermark, self._partitions, senders)
+        )
+        if self._is_used and stored != self._kept:
+            self._kept = stored
+            self._write(self._plan.changelog, CHECKPOINT_KEY, stored, None, self.partition)
+
+    def times(self) -> str:
+        return ""
+
+    def close(self) -> None:
+        self.store.close()
+
+    def _checked(self, input: int, frame: pl.DataFrame) -> pl.DataFrame:
+        fields = self._plan.inputs[input].what.fields
+        if missing := set([VALUE] if fields is None else fields).difference(frame.columns):
+            lacking = "whole values" if fields is None else ", ".join(sorted(missing))
+            reason = f"records that an earlier version of the program has repartitioned lack {lacking}"
+            raise StateMismatch(self._plan.what.name, f"{reason}; run that version with --once first")
+        return frame
+
+    def _progress(self) -> InputProgress:
+        senders = {
+            Sender(input, at): self._senders.get(Sender(input, at), TimeProgress())
+            for input, count in self._partitions.items()
+            for at in range(count)
+        }
+        inputs = [
+            combined_progress([each for sender, each in senders.items() if sender.input == input] or [TimeProgress()])
+            for input in range(len(self._plan.inputs))
+        ]
+        combined = combined_progress(inputs)
+        self.watermark = max(self.watermark, combined.shown)
+        combined = combined._replace(shown=self.watermark, closing=max(self.watermark, combined.closing))
+        return InputProgress(combined, inputs, senders, len(self._partitions) == len(inputs))
+
+    # As the operator's context.
+
+    def values(self, input: int, frame: pl.DataFrame) -> list[Any]:
+        try:
+            return self._serdes[input].decode(frame[VALUE].to_list()) if frame.height else []
+        except Broken as error:
+            raise StateMismatch(
+                self._plan.what.name, f"a stored or repartitioned value has another type: {error}"
+            ) from None
+
+    def emit(self, frame: pl.DataFrame, values: Sequence[Any] | None = None) -> None:
+        if not frame.height:
+            return
+        value, count = self._plan.step.value, frame.height
+        has_places = OFFSET in frame.columns
+        places = frame.select(TOPIC, PARTITION, OFFSET) if has_places else None
+        own = frame.drop(GROUP_KEY, VALUE, TOPIC, PARTITION, OFFSET, strict=False).with_columns(
+            pl.col(STREAM_TIME if STREAM_TIME in frame.columns else TIME).alias(STREAM_TIME),
+            row_numbers(ROW, count),
+            row_numbers(ORIGIN, count),
+        )
+        batch = ColumnBatch(own, value, (lambda: value.from_columns(frame)) if values is None else values)
+
+        def original(at: int) -> OriginalRecord:
+            row = {KEY: own[KEY][at], TIME: own[TIME][at], **({} if places is None else places.row(at, named=True))}
+            try:
+                row[VALUE] = ValueSerde(value).encode(batch.rows[at])
+            except Exception:  # noqa: BLE001 - this may be the very failure that is reported
+                row[VALUE] = None
+            return original_record(row, self._plan.what.name, self.partition)
+
+        rejections = DroppedRecords(self._flow.policy, count, original)
+        if places is None:
+            self._flow.run(batch, rejections, np.full(count, -1), np.full(count, -1))
+        else:
+            partitions, offsets = (places[name].fill_null(-1).to_numpy() for name in (PARTITION, OFFSET))
+            self._flow.run(batch, rejections, partitions, offsets, topics=places[TOPIC])
+
+    def drop(self, reason: str, frame: pl.DataFrame) -> None:
+        policy = self._flow.policy
+        policy.dropped[reason] += frame.height
+        for row in frame.tail(_EXAMPLES).iter_rows(named=True):
+            policy.remember(reason, original_record(row, self._plan.what.name, self.partition)[:3])
+
+    def fail(self, input: int, row: Mapping[str, Any], error: Exception) -> None:
+        self._policies[input].fail(original_record(row, self._plan.what.name, self.partition), error)
+        self._policies[input].dropped[BROKEN] += 1

@@ -1,0 +1,156 @@
+"""Sends the records of one input of an operator, and its progress, to the operator's repartition topic."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any
+
+import numpy as np
+import polars as pl
+
+from moldau.streams.columnar.batch import (
+    KEY,
+    ORIGIN,
+    ROW,
+    STREAM_TIME,
+    TIME,
+    ColumnBatch,
+    concat_rows,
+    internal_columns,
+)
+from moldau.streams.columnar.keys import group_keys, partitions_of
+from moldau.streams.columnar.polars_expressions import to_polars
+from moldau.streams.columnar.serde import ValueSerde, to_json
+from moldau.streams.dsl.expressions import fields_of
+from moldau.streams.dsl.plan import InputPlan
+from moldau.streams.engine.error_handling import (
+    BROKEN,
+    NULL_KEY,
+    DroppedRecords,
+    ErrorPolicy,
+    OriginalRecord,
+    Places,
+    RecordWriter,
+)
+from moldau.streams.engine.partial_aggregates import OFFSET, PARTITION
+from moldau.streams.engine.repartition import IDLE_STEP_MS, REPEAT_MS
+from moldau.streams.engine.stream_time import FUTURE, ClockMode, EngineClock, TimeProgress
+from moldau.streams.errors import Unwritable
+from moldau.streams.operators.operator import GROUP_KEY, TOPIC, VALUE
+from moldau.streams.state import shuffle_format
+from moldau.streams.state.shuffle_format import ShuffleChunk, ShuffleProgress
+
+CHUNK_BYTES = 1 << 19  # half of Kafka's default limit for a record
+
+
+class ShuffleWriter:
+    """`source`: this task's partition and their count. `target`: the repartition topic and its partition count."""
+
+    def __init__(
+        self,
+        plan: InputPlan,
+        source: tuple[int, int],
+        target: tuple[str, int],
+        write: RecordWriter,
+        policy: ErrorPolicy,
+        clock: EngineClock,
+    ) -> None:
+        self._what = plan.what
+        self._partition, self._partitions = source
+        self._topic, self._targets = target
+        self._write = write
+        self._policy = policy
+        self._clock = clock
+        value = plan.step.value
+        self._by = [to_polars(expr, value.schema).alias(str(index)) for index, expr in enumerate(plan.what.by)]
+        named = [*(plan.what.fields or ()), *(name for expr in plan.what.by for name in fields_of(expr))]
+        self._fields = list(dict.fromkeys(named))
+        self._encode = ValueSerde(value).encode
+        self._new: list[pl.DataFrame] = []
+        self._sent: TimeProgress | None = None
+        self._sent_ms = 0
+
+    def add(self, batch: ColumnBatch, rejections: DroppedRecords, locate: Callable[[Places], list[pl.Series]]) -> None:
+        """`locate` gives the columns TOPIC, PARTITION and OFFSET for origins."""
+        for frame in rejections.attempt(batch, self._rows):
+            if frame[GROUP_KEY].null_count() and not self._what.keeps_null_keys:
+                rejections.count(NULL_KEY, frame.filter(pl.col(GROUP_KEY).is_null())[ORIGIN].to_numpy())
+                frame = frame.drop_nulls(GROUP_KEY)
+            if frame[STREAM_TIME].max() == FUTURE:
+                frame = self._without_future(frame, rejections)
+            if frame.height:
+                self._new.append(frame.with_columns(locate(frame[ORIGIN].to_numpy())).drop(ROW, ORIGIN))
+
+    def commit(self, progress: TimeProgress, now_ms: int) -> None:
+        new, self._new = self._new, []
+        if new:
+            self._send(new[0] if len(new) == 1 else concat_rows(new))
+        if self._is_news(progress, now_ms):
+            self._sent, self._sent_ms = progress, now_ms
+            told = ShuffleProgress(self._what.index, self._partition, self._partitions, progress)
+            for target in range(self._targets):
+                self._write(self._topic, None, shuffle_format.encode(told), None, target)
+
+    def _rows(self, batch: ColumnBatch) -> pl.DataFrame:
+        frame = batch.with_fields(self._fields)
+        keys = group_keys(frame.select(self._by)) if self._by else frame[KEY]
+        added = [keys.alias(GROUP_KEY)]
+        if self._what.fields is None:
+            added.append(pl.Series(VALUE, list(map(self._encode, batch.selected())), dtype=pl.Binary))
+        return frame.select([*internal_columns(frame), *(self._what.fields or ())]).with_columns(added)
+
+    def _without_future(self, frame: pl.DataFrame, rejections: DroppedRecords) -> pl.DataFrame:
+        is_future = pl.col(STREAM_TIME) == FUTURE
+        if self._what.is_timed:
+            rejections.future(frame.filter(is_future)[ORIGIN].to_numpy())
+            return frame.filter(~is_future)
+        # It keeps its place among the others, without moving the time.
+        known = pl.when(~is_future).then(pl.col(STREAM_TIME)).forward_fill()
+        return frame.with_columns(known.fill_null(0 if self._sent is None else max(self._sent.shown, 0)))
+
+    def _send(self, frame: pl.DataFrame) -> None:
+        keys = frame[GROUP_KEY]
+        targets = partitions_of(keys.fill_null(b""), self._targets)
+        if keys.null_count():
+            targets[keys.is_null().to_numpy()] = self._partition % self._targets
+        counts = np.bincount(targets, minlength=self._targets)
+        ordered = frame if counts.max() == frame.height else frame[np.argsort(targets, kind="stable")]
+        row_bytes = max(1, int(frame.estimated_size()) // frame.height)
+        rows = max(1, CHUNK_BYTES * 3 // 4 // row_bytes)
+        for target, (end, count) in enumerate(zip(np.cumsum(counts).tolist(), counts.tolist(), strict=True)):
+            for start in range(end - count, end, rows):
+                self._send_chunk(ordered[start : min(start + rows, end)], target)
+
+    def _send_chunk(self, frame: pl.DataFrame, target: int) -> None:
+        data = shuffle_format.frame_to_bytes(frame)
+        if len(data) <= CHUNK_BYTES or frame.height == 1:
+            chunk = shuffle_format.encode(ShuffleChunk(self._what.index, self._partition, data))
+            try:
+                self._write(self._topic, None, chunk, None, target)
+                return
+            except Unwritable as error:
+                if frame.height == 1:
+                    self._policy.fail(original_record(frame.row(0, named=True), self._topic, self._partition), error)
+                    self._policy.dropped[BROKEN] += 1
+                    return
+        self._send_chunk(frame[: frame.height // 2], target)
+        self._send_chunk(frame[frame.height // 2 :], target)
+
+    def _is_news(self, progress: TimeProgress, now_ms: int) -> bool:
+        sent = self._sent
+        if sent is None:
+            return progress != TimeProgress()
+        if now_ms - self._sent_ms >= REPEAT_MS or progress._replace(closing=0) != sent._replace(closing=0):
+            return True
+        step_ms = IDLE_STEP_MS if self._clock.follows is ClockMode.NONE else 1  # a test's clock costs nothing
+        return abs(progress.closing - sent.closing) >= step_ms
+
+
+def original_record(row: Mapping[str, Any], name: str, partition: int) -> OriginalRecord:
+    """A row of an input frame, for error handling. One that was read from no topic is attributed to `name`."""
+    key = row.get(KEY, row.get(GROUP_KEY))
+    fields = {column: value for column, value in row.items() if not column.startswith("\0")}
+    value = row.get(VALUE, to_json(fields) if fields else None)
+    if row.get(OFFSET) is None or row[OFFSET] < 0:
+        return OriginalRecord(name, partition, None, key, value, row.get(TIME))
+    return OriginalRecord(row[TOPIC], row[PARTITION], row[OFFSET], key, value, row.get(TIME))

@@ -1,0 +1,52 @@
+"""The records of an operator's repartition topic, and what its task keeps in the changelog. All in msgpack.
+
+    repartition  key    null          value  a `ShuffleChunk` of rows, or a `ShuffleProgress`
+    changelog    key    "checkpoint"  value  an `OperatorCheckpoint`; the other records are the store's
+
+Rows travel as Arrow IPC streams, so that neither side handles them one by one.
+"""
+
+from __future__ import annotations
+
+import io
+
+import msgspec
+import polars as pl
+
+CHECKPOINT_KEY = b"checkpoint"
+
+
+class ShuffleChunk(msgspec.Struct, array_like=True, tag=1):
+    input: int
+    partition: int
+    rows: bytes
+
+
+class ShuffleProgress(msgspec.Struct, array_like=True, tag=2):
+    input: int
+    partition: int
+    partitions: int
+    progress: tuple[int, int, bool, bool]
+
+
+class OperatorCheckpoint(msgspec.Struct):
+    """Idleness is not stored: senders repeat it."""
+
+    shape: str
+    shown: int
+    partitions: dict[int, int] = {}  # of each input
+    senders: list[tuple[int, int, int]] = []  # input, partition, shown
+
+
+encode = msgspec.msgpack.encode
+decode_message = msgspec.msgpack.Decoder(ShuffleChunk | ShuffleProgress).decode
+decode_checkpoint = msgspec.msgpack.Decoder(OperatorCheckpoint).decode
+
+
+def frame_to_bytes(frame: pl.DataFrame) -> bytes:
+    # The oldest level has no views, which could drag in the buffers of the frame that this one was sliced from.
+    return frame.write_ipc_stream(None, compat_level=pl.CompatLevel.oldest()).getvalue()
+
+
+def frame_from_bytes(data: bytes) -> pl.DataFrame:
+    return pl.read_ipc_stream(io.BytesIO(data))
