@@ -16,7 +16,7 @@ from moldau.streams.columnar.batch import KEY
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan, OperatorPlan, TablePlan
-from moldau.streams.dsl.topology import AggregationNode, Step, steps
+from moldau.streams.dsl.topology import AggregationNode, Step, needs_retractions, steps
 from moldau.streams.engine.error_handling import DroppedRecords, ErrorPolicy, Headers, OriginalRecord, RecordWriter
 from moldau.streams.engine.joins import LOOKUP_SHAPE, JoinTable, StreamTableJoin
 from moldau.streams.engine.operator_task import OperatorTask
@@ -249,7 +249,10 @@ class StreamEngine:
         topics = (policy.source.topic, plan.repartition)
         inputs = {topic: self.topic_ids[topic] for topic in topics if topic in self.topic_ids}
         place = (plan.changelog, partition)
-        table = TablePartition(Aggregator(plan.what), place, self.write, results, policy, inputs, flow.commit)
+        retracts = any(map(needs_retractions, plan.step.next))
+        table = TablePartition(
+            Aggregator(plan.what), place, self.write, results, policy, inputs, flow.commit, retracts=retracts
+        )
         self.tables[plan.what.name, partition] = table
         return table
 

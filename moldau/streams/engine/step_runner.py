@@ -158,6 +158,6 @@ def result_batch(results: pl.DataFrame, table: Step, now: int) -> ColumnBatch:
     ]
     if what.reduces:
         values = ValueSerde(table.value).decode(results[REDUCED].to_list())
-        return ColumnBatch(pl.DataFrame(own), table.value, values)
-    row = table.value.type
-    return ColumnBatch(results.with_columns(own), table.value, lambda: [row(*each) for each in results.iter_rows()])
+        return ColumnBatch(pl.DataFrame([*own, *([results[CHANGE]] if CHANGE in results else [])]), table.value, values)
+    row, fields = table.value.type, results.drop(CHANGE, strict=False)
+    return ColumnBatch(results.with_columns(own), table.value, lambda: [row(*each) for each in fields.iter_rows()])

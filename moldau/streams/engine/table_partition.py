@@ -8,7 +8,9 @@ from collections.abc import Callable, Iterator, Mapping
 import msgspec
 import polars as pl
 
+from moldau.streams.columnar.batch import CHANGE, ChangeKind
 from moldau.streams.columnar.serde import Broken, key_of
+from moldau.streams.dsl.topology import WINDOW_START
 from moldau.streams.engine.error_handling import BROKEN, EXPIRED, ErrorPolicy, OriginalRecord, RecordWriter
 from moldau.streams.engine.partial_aggregates import OFFSET, PARTITION, RECORDS, WINDOW, Aggregator
 from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
@@ -45,8 +47,14 @@ class TablePartition:
         policy: ErrorPolicy,
         inputs: Mapping[str, str],
         advanced: Callable[[TimeProgress, int], None] = lambda _progress, _now_ms: None,
+        *,
+        retracts: bool = False,
     ) -> None:
-        """`advanced` gets the progress of the results at the end of each commit, and the time."""
+        """`advanced` gets the progress of the results at the end of each commit, and the time.
+
+        `retracts`: a result that replaces another follows that one's UPDATE_BEFORE.
+        """
+        self._retracts = retracts
         self._advanced = advanced
         self.aggregator = aggregator
         self._group = aggregator.what.group
@@ -135,9 +143,11 @@ class TablePartition:
         if self._group.window is not None:
             self._commit_windows(parts, progress)
         elif parts:
-            changed = self._merge(pl.concat(parts))
+            added = pl.concat(parts)
+            old = self.state.get(added) if self._retracts else None
+            changed = self._merge(added)
             self._log(changed)
-            self._results(self.aggregator.finish(changed), 0)
+            self._results(self._updates(old, changed), 0)
         checkpoint = msgspec.msgpack.encode(self._checkpoint({}))
         if checkpoint != self._kept and (self._shape_kept or self.times.expected or progress.shown != UNKNOWN):
             self._kept = checkpoint
@@ -159,10 +169,13 @@ class TablePartition:
         final = max(closings.final_before, self._before(progress.shown))
         before = max(final, self._before(progress.closing))
         if parts:
-            changed = self._merge(self._unexpired(pl.concat(parts)))
+            added, old = self._unexpired(pl.concat(parts)), None
+            if self._retracts and closings.revisable:
+                old = self.state.get(added.filter(pl.col(WINDOW).is_in(list(closings.revisable))))
+            changed = self._merge(added)
             self._log(_since(changed, final - self._group.keep_ms))
             if closings.revisable:
-                self._revise(changed)
+                self._revise(old, changed)
         if parts or before != self._closing_before or final > closings.final_before:
             self._close(before, final)
         if final > closings.final_before:
@@ -247,12 +260,23 @@ class TablePartition:
     def _reached(self, offset: int) -> None:
         self.offset = offset + 1
 
-    def _revise(self, changed: pl.DataFrame) -> None:
+    def _revise(self, old: pl.DataFrame | None, changed: pl.DataFrame) -> None:
         """Emit corrected results for windows that were closed early by idleness."""
         for window in sorted(self._closings.revisable.keys() & set(changed[WINDOW].to_list())):
             closing = self._closings.revisable[window]
             self._keep_revisable(window, closing.closed_ms, closing.revision + 1)
-            self._results(self.aggregator.finish(changed.filter(pl.col(WINDOW) == window)), closing.revision + 1)
+            self._results(self._updates(old, changed.filter(pl.col(WINDOW) == window)), closing.revision + 1)
+
+    def _updates(self, old: pl.DataFrame | None, changed: pl.DataFrame) -> pl.DataFrame:
+        """The results of `changed`, each directly after the UPDATE_BEFORE of its row in `old`, if it has one."""
+        aggregator = self.aggregator
+        results = aggregator.finish(changed)
+        if old is None or not old.height:
+            return results
+        before = aggregator.finish(old.join(changed, on=aggregator.keys, how="semi"))
+        both = pl.concat([_marked(before, ChangeKind.UPDATE_BEFORE), _marked(results, ChangeKind.INSERT)])
+        window = [] if self._group.window is None else [WINDOW_START]
+        return both.sort([*window, *aggregator.group], maintain_order=True)
 
     def _close(self, before: int, final: int) -> None:
         """Write the first results of the windows that begin before a time."""
@@ -278,6 +302,10 @@ class TablePartition:
             self._write(self.changelog, *closing_record(window, None), None, self.partition)
         for key in self._format.closed(rows):
             self._write(self.changelog, key, None, None, self.partition)
+
+
+def _marked(results: pl.DataFrame, kind: ChangeKind) -> pl.DataFrame:
+    return results.with_columns(pl.lit(int(kind), pl.Int8).alias(CHANGE))
 
 
 def _since(rows: pl.DataFrame, window: int) -> pl.DataFrame:

@@ -91,6 +91,15 @@ class LayeredFrame:
         self._fold()
         return merged
 
+    def get(self, by: pl.DataFrame) -> pl.DataFrame:
+        """The rows with the keys of `by`."""
+        recent = self._recent.join(by, on=self._keys, how="semi")
+        if not self._older:
+            return recent
+        hashes = np.unique(_hashes(by, self._keys).to_numpy())
+        frames = [recent, *(each.having(by, hashes) for each in reversed(self._older))]
+        return pl.concat(frames).unique(self._keys, keep="first")
+
     def put(self, rows: pl.DataFrame) -> None:
         """Add rows, or replace those with the same keys."""
         self._recent = _replaced(self._recent, rows, self._keys)
@@ -162,6 +171,11 @@ class AggregateStore:
             changed.append(merged)
         self._windows.update(updated)
         return changed[0] if len(changed) == 1 else pl.concat([self._empty, *changed])
+
+    def get(self, keys: pl.DataFrame) -> pl.DataFrame:
+        """The stored rows of some groups and windows. `keys` may have duplicates and further columns."""
+        found = [self._windows[window].get(rows) for window, rows in _by_window(keys) if window in self._windows]
+        return pl.concat([self._empty, *found])
 
     def restore(self, rows: pl.DataFrame) -> None:
         """Load changelog rows without merging: the last row of a group wins."""
