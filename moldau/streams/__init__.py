@@ -11,7 +11,25 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from moldau.streams.dsl.aggregates import Aggregate, count, max, mean, min, sum
+from moldau.streams.dsl.aggregates import (
+    Accumulator,
+    Aggregate,
+    accumulate,
+    approx_count_distinct,
+    approx_quantile,
+    bottom,
+    collect,
+    count,
+    count_distinct,
+    first,
+    last,
+    max,
+    mean,
+    min,
+    quantile,
+    sum,
+    top,
+)
 from moldau.streams.dsl.app import App
 from moldau.streams.dsl.expressions import Expr, col
 from moldau.streams.dsl.stream import Grouped, Stream, Table
@@ -22,6 +40,7 @@ if TYPE_CHECKING:
     from moldau.streams.testing import TestDriver
 
 __all__ = [
+    "Accumulator",
     "Aggregate",
     "App",
     "Expr",
@@ -33,12 +52,22 @@ __all__ = [
     "TaskFailed",
     "TestDriver",
     "Tumbling",
+    "accumulate",
+    "approx_count_distinct",
+    "approx_quantile",
+    "bottom",
     "col",
+    "collect",
     "count",
+    "count_distinct",
+    "first",
+    "last",
     "max",
     "mean",
     "min",
+    "quantile",
     "sum",
+    "top",
     "tumbling",
 ]
 

@@ -67,7 +67,7 @@ class ColumnBatch:
 
     def with_fields(self, names: Iterable[str]) -> pl.DataFrame:
         """The frame with a column for each of `names`. Raises OverflowError for an integer beyond 64 bits."""
-        missing = [name for name in names if name not in self.frame.columns]
+        missing = [name for name in names if name not in self.frame.columns or self.frame[name].dtype == pl.Object]
         if missing:
             values = self.selected()
             self.frame = self.frame.with_columns(_column(name, values, self.value) for name in missing)

@@ -106,9 +106,8 @@ def _needed_fields(step: Step) -> list[str] | None:
             if later is None:
                 return None
             found += [*fields_of(what.predicate), *later]
-        elif isinstance(what, AggregationNode) and not what.reduces:
-            exprs = [*what.group.by.values(), *(each.of for each in what.aggregates.values() if each.of is not None)]
-            found += [name for expr in exprs for name in fields_of(expr)]
+        elif isinstance(what, AggregationNode) and what.fields is not None:
+            found += what.fields
         elif isinstance(what, InputNode) and what.fields is not None:
             found += [*what.fields, *(name for expr in what.by for name in fields_of(expr))]
         else:

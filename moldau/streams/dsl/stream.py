@@ -164,15 +164,15 @@ class Grouped:
         """A table with one column per aggregate. `name` identifies its stored state, so do not change it."""
         if not aggregates:
             raise ValueError(f"{name} needs an aggregate, such as n=count()")
-        schema = self._step.value.schema
-        kinds = {column: aggregate.result(schema) for column, aggregate in aggregates.items()}
+        kinds = {column: aggregate.annotation(self._step.value) for column, aggregate in aggregates.items()}
         taken = {*self._group.kinds, WINDOW_START, WINDOW_END} & set(kinds)
         if taken:
             raise ValueError(f"{name} has two columns named {', '.join(sorted(taken))}")
         fields = dict(self._group.kinds)
         if self._group.window is not None:
             fields |= {WINDOW_START: FieldType.INT, WINDOW_END: FieldType.INT}
-        columns = [(column, PYTHON_TYPES[kind] | None) for column, kind in {**fields, **kinds}.items()]
+        columns = [(column, PYTHON_TYPES[kind] | None) for column, kind in fields.items()]
+        columns += [(column, kind | None) for column, kind in kinds.items()]
         row = msgspec.defstruct(name, columns, namespace={shapes.SCHEMA_DEFAULTS: dict.fromkeys(kinds)})
         return self._table(AggregationNode(name, self._group, aggregates, self._step.value), value_type(row))
 

@@ -15,7 +15,7 @@ from itertools import count
 from typing import Any, NamedTuple
 
 from moldau.streams.dsl.aggregates import Aggregate
-from moldau.streams.dsl.expressions import Expr
+from moldau.streams.dsl.expressions import Expr, fields_of
 from moldau.streams.dsl.schema import FieldType, ValueType
 from moldau.streams.dsl.windows import Tumbling, milliseconds
 
@@ -134,6 +134,23 @@ class AggregationNode:
         """Whether it is a `reduce` with a user's function."""
         return REDUCED in self.aggregates
 
+    @property
+    def calls_functions(self) -> bool:
+        return self.reduces or any(each.accumulator is not None for each in self.aggregates.values())
+
+    @property
+    def columns(self) -> list[str]:
+        """The fields that it reads as columns."""
+        grouped = [name for expr in self.group.by.values() for name in fields_of(expr)]
+        return list(
+            dict.fromkeys([*grouped, *(name for each in self.aggregates.values() for name in each.columns(self.of))])
+        )
+
+    @property
+    def fields(self) -> list[str] | None:
+        """`columns`, or None if it also needs whole values."""
+        return None if any(each.needs_rows(self.of) for each in self.aggregates.values()) else self.columns
+
     def __str__(self) -> str:
         by = ", ".join(f"{name}={expr!r}" if repr(expr) != name else name for name, expr in self.group.by.items())
         window = f" in {self.group.window!r}" if self.group.window is not None else ""
@@ -250,8 +267,7 @@ def calls_functions(step: Step) -> bool:
     return any(
         isinstance(what, MapNode)
         or (isinstance(what, FilterNode) and not isinstance(what.predicate, Expr))
-        or (isinstance(what, AggregationNode) and what.reduces)
-        or (isinstance(what, OperatorNode) and what.calls_functions)
+        or (isinstance(what, AggregationNode | OperatorNode) and what.calls_functions)
         for what in (each.what for _, each in steps([step]))
     )
 

@@ -15,11 +15,13 @@ import numpy as np
 import numpy.typing as npt
 import polars as pl
 
+from moldau.streams.aggregation.columns import COLUMNAR_KINDS, finished_column, merged_column, partial_columns
+from moldau.streams.aggregation.elements import GROUP, SIGN, GroupedRows
+from moldau.streams.aggregation.summaries import create_summary, result_column
 from moldau.streams.columnar.batch import KEY, ORIGIN, ROW, STREAM_TIME, TIME, ColumnBatch
 from moldau.streams.columnar.polars_expressions import DTYPES, to_polars
 from moldau.streams.columnar.serde import ValueSerde
-from moldau.streams.dsl.aggregates import Aggregate
-from moldau.streams.dsl.expressions import FieldExpr, fields_of
+from moldau.streams.dsl.expressions import FieldExpr
 from moldau.streams.dsl.schema import FieldType
 from moldau.streams.dsl.topology import KEY_FIELD, WINDOW_END, WINDOW_START, AggregationNode
 from moldau.streams.engine.stream_time import FUTURE
@@ -32,17 +34,11 @@ PARTITION = "\0partition"
 OFFSET = "\0offset"
 PROVENANCE = (RECORDS, PARTITION, OFFSET)
 
+RecordPlaces = tuple[npt.NDArray[np.int64], npt.NDArray[np.int64]]  # partitions and offsets, by origin
+
+_SINGLE = "\0single"
 _HUGE_SUM = 1 << 56  # 128 of them overflow
 _NOTHING = np.empty(0, np.uint32)
-
-
-class PartialColumn(NamedTuple):
-    """A column of partial aggregates: how it is computed from rows, and how two are merged."""
-
-    name: str
-    kind: FieldType
-    compute: pl.Expr
-    merge: str  # sum, min, max or reduce
 
 
 class PartialAggregates(NamedTuple):
@@ -61,7 +57,11 @@ class Aggregator:
         self.what = what
         self.group = list(what.group.kinds)
         self.keys = [*self.group, WINDOW]
-        self.parts = [part for name, each in what.aggregates.items() for part in _parts(name, each, what)]
+        aggregates = what.aggregates.items()
+        self.parts = [part for name, each in aggregates for part in partial_columns(name, each, what.of.schema)]
+        self._summaries = {
+            name: create_summary(each, what.of) for name, each in aggregates if each.kind not in COLUMNAR_KINDS
+        }
         self.kinds = [*what.group.kinds.values(), FieldType.INT, *(part.kind for part in self.parts)]
         self.columns = [*self.keys, *(part.name for part in self.parts)]
         self.schema = {name: DTYPES[kind] for name, kind in zip(self.columns, self.kinds, strict=True)}
@@ -69,8 +69,8 @@ class Aggregator:
         self._format = ValueSerde(what.of)
         sums = [name for name, each in what.aggregates.items() if each.kind == "sum"]
         self._integer_sums = [name for name in sums if self.schema[name] == pl.Int64]
-        exprs = [*what.group.by.values(), *(each.of for each in what.aggregates.values() if each.of is not None)]
-        self._fields = list(dict.fromkeys(field for expr in exprs for field in fields_of(expr)))
+        self._fields = what.columns
+        self._calls_functions = what.calls_functions
         # Group columns get a prefix, because a group's name may equal a field that an aggregate reads.
         self._by = {f"\0by_{name}": expr for name, expr in what.group.by.items()}
         self._computed = [
@@ -105,13 +105,16 @@ class Aggregator:
         """The state schema with its column types, which a snapshot also depends on."""
         return f"{self.shape} as ({', '.join(kind.value for kind in self.kinds)})"
 
-    def partial(self, batch: ColumnBatch, *, separate: bool = False) -> PartialAggregates:
+    def partial(
+        self, batch: ColumnBatch, *, separate: bool = False, places: RecordPlaces | None = None
+    ) -> PartialAggregates:
         """The parts of a batch. Raises pl.exceptions.InvalidOperationError where an integer overflows.
 
-        `separate`: one part for each record, so that a merge that fails can name the record.
+        `separate`: one part for each record, so that a merge that fails can name the record. `places` break ties
+        between equal timestamps, unless the batch has the columns PARTITION and OFFSET.
         """
         # A polars call costs as much as a thousand rows, so unnecessary calls are avoided.
-        if self.what.reduces:
+        if self._calls_functions and self.what.fields is None:
             batch = batch.copied()  # the function may change its arguments
         given = batch.with_fields(self._fields)
         groups = self._groups(given)
@@ -133,15 +136,27 @@ class Aggregator:
         frame = frame.hstack([pl.Series(WINDOW, starts)])
         by: list[str | pl.Expr] = [*(column.name for column in groups), WINDOW]
         if separate:
-            by.append(pl.col(ROW).alias(OFFSET))
+            by.append(pl.col(ROW).alias(_SINGLE))
         computed = [part.compute.alias(part.name) for part in self.parts]
+        if self._summaries:
+            frame = _numbered(frame, by, places)
+            computed.append(pl.first(GROUP))
         parts = frame.group_by(by, maintain_order=separate).agg(*computed, pl.len().alias(RECORDS), pl.first(ORIGIN))
+        if self._summaries:
+            parts = self._summarized(parts, GroupedRows(frame, batch))
         if separate:
-            parts = parts.drop(OFFSET)
+            parts = parts.drop(_SINGLE)
         parts.columns = [*self.columns, RECORDS, ORIGIN]
         if self.what.reduces:
             parts = self._reduced(parts, lambda rows: [batch.rows[index] for index in rows])
         return PartialAggregates(parts, late, future, without_key)
+
+    def _summarized(self, parts: pl.DataFrame, rows: GroupedRows) -> pl.DataFrame:
+        groups = parts.drop_in_place(GROUP).to_list()
+        return parts.with_columns(
+            pl.Series(name, list(map(summary.partial(rows).get, groups)), pl.Binary)
+            for name, summary in self._summaries.items()
+        )
 
     def has_huge_sum(self, parts: pl.DataFrame) -> bool:
         """Whether a part is likely to overflow the state. Its records then stay separate, so that they fail alone."""
@@ -161,12 +176,16 @@ class Aggregator:
         """One row per group and window of several frames of parts."""
         if len(frames) == 1:
             return frames[0]
-        columns = list(map(_merged, self.parts))
+        columns = list(map(merged_column, self.parts))
         if OFFSET in frames[0].columns:
             columns += [pl.sum(RECORDS), pl.first(PARTITION), pl.first(OFFSET)]
         merged = pl.concat(frames).group_by(self.keys, maintain_order=self.what.reduces).agg(columns)
         if self.what.reduces:
             merged = self._reduced(merged, lambda values: self._format.decode(values))
+        for name, summary in self._summaries.items():
+            collected = merged[name].list.drop_nulls().to_list()
+            states = [summary.merge(each) if len(each) > 1 else each[0] if each else None for each in collected]
+            merged = merged.with_columns(pl.Series(name, states, pl.Binary))
         return merged
 
     def finish(self, parts: pl.DataFrame) -> pl.DataFrame:
@@ -178,8 +197,12 @@ class Aggregator:
                 pl.col(WINDOW).alias(WINDOW_START),
                 (pl.col(WINDOW) + what.group.window.size_ms).alias(WINDOW_END),
             ]
-        results = [_finished(name, each) for name, each in what.aggregates.items()]
-        return parts.sort([WINDOW, *self.group]).select(*self.group, *ends, *results)
+        results = [finished_column(name, each) for name, each in what.aggregates.items()]
+        finished = parts.sort([WINDOW, *self.group]).select(*self.group, *ends, *results)
+        for name, summary in self._summaries.items():
+            values = list(map(summary.result, finished[name].to_list()))
+            finished = finished.with_columns(result_column(name, what.aggregates[name].annotation(what.of), values))
+        return finished
 
     def _reduced(self, parts: pl.DataFrame, rows: Callable[[list[Any]], list[Any]]) -> pl.DataFrame:
         """Fold the lists that a user's function has to reduce."""
@@ -190,42 +213,10 @@ class Aggregator:
         return parts.with_columns(pl.Series(part.name, folded, dtype=pl.Binary))
 
 
-def _parts(name: str, aggregate: Aggregate, what: AggregationNode) -> list[PartialColumn]:
-    if aggregate.kind == "reduce":
-        return [PartialColumn(name, FieldType.BYTES, pl.col(ROW), "reduce")]
-    if aggregate.of is None:
-        return [PartialColumn(name, FieldType.INT, pl.len().cast(pl.Int64), "sum")]
-    of, kind = to_polars(aggregate.of, what.of.schema), aggregate.result(what.of.schema)
-    present = of.count().cast(pl.Int64)
-    if aggregate.kind == "count":
-        return [PartialColumn(name, FieldType.INT, present, "sum")]
-    if aggregate.kind == "mean":
-        total = of.cast(pl.Float64).sum()
-        return [
-            PartialColumn(f"{name}\0sum", FieldType.FLOAT, total, "sum"),
-            PartialColumn(f"{name}\0count", FieldType.INT, present, "sum"),
-        ]
-    if aggregate.kind == "sum":
-        return [PartialColumn(name, kind, _sum(of, kind), "sum")]
-    return [PartialColumn(name, kind, of.min() if aggregate.kind == "min" else of.max(), aggregate.kind)]
-
-
-def _sum(of: pl.Expr, kind: FieldType) -> pl.Expr:
-    # Polars would wrap around; the strict cast back raises.
-    return of.cast(pl.Int128).sum().cast(pl.Int64) if kind is FieldType.INT else of.sum()
-
-
-def _merged(part: PartialColumn) -> pl.Expr:
-    column = pl.col(part.name)
-    if part.merge == "reduce":
-        return column
-    if part.merge == "sum":
-        return _sum(column, part.kind)
-    return column.min() if part.merge == "min" else column.max()
-
-
-def _finished(name: str, aggregate: Aggregate) -> pl.Expr:
-    if aggregate.kind != "mean":
-        return pl.col(name)
-    count = pl.col(f"{name}\0count")
-    return pl.when(count > 0).then(pl.col(f"{name}\0sum") / count).otherwise(None).alias(name)
+def _numbered(frame: pl.DataFrame, by: Sequence[str | pl.Expr], places: RecordPlaces | None) -> pl.DataFrame:
+    """With the columns that summaries need."""
+    if OFFSET not in frame.columns:
+        origins = frame[ORIGIN].to_numpy()
+        partitions, offsets = (np.full(len(origins), -1),) * 2 if places is None else (each[origins] for each in places)
+        frame = frame.hstack([pl.Series(PARTITION, partitions), pl.Series(OFFSET, offsets)])
+    return frame.with_row_index(GROUP).with_columns(pl.first(GROUP).over(by), pl.lit(1, pl.Int64).alias(SIGN))

@@ -143,8 +143,9 @@ class Subtopology:
     def _partial(self, aggregator: Aggregator, batch: ColumnBatch) -> PartialAggregates:
         """A reduce that raises is left to the table, which applies records in order and can name the failing one."""
         if not aggregator.what.reduces:
-            parts = aggregator.partial(batch)
-            return aggregator.partial(batch, separate=True) if aggregator.has_huge_sum(parts.frame) else parts
+            parts = aggregator.partial(batch, places=self._places)
+            is_huge = aggregator.has_huge_sum(parts.frame)
+            return aggregator.partial(batch, separate=True, places=self._places) if is_huge else parts
         if not self.policy.source.tolerant:
             with suppress(Exception):
                 return aggregator.partial(batch)

@@ -1,0 +1,73 @@
+"""The partial aggregates that polars computes and merges by itself: count, sum, min, max and mean."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import polars as pl
+
+from moldau.streams.columnar.batch import ROW
+from moldau.streams.columnar.polars_expressions import to_polars
+from moldau.streams.dsl.aggregates import Aggregate
+from moldau.streams.dsl.schema import FieldType, FieldTypes
+
+COLUMNAR_KINDS = ("count", "sum", "min", "max", "mean", "reduce")
+
+
+class PartialColumn(NamedTuple):
+    """A column of partial aggregates: how it is computed from rows, and how two are merged."""
+
+    name: str
+    kind: FieldType
+    compute: pl.Expr
+    merge: str  # sum, min, max, reduce or summary
+
+
+def argument(aggregate: Aggregate, schema: FieldTypes) -> pl.Expr:
+    """The value of each record, null where the filter rejects it."""
+    of = pl.lit(1) if aggregate.of is None else to_polars(aggregate.of, schema)
+    return of if aggregate.where is None else pl.when(to_polars(aggregate.where, schema)).then(of)
+
+
+def partial_columns(name: str, aggregate: Aggregate, schema: FieldTypes) -> list[PartialColumn]:
+    if aggregate.kind == "reduce":
+        return [PartialColumn(name, FieldType.BYTES, pl.col(ROW), "reduce")]
+    if aggregate.kind not in COLUMNAR_KINDS:
+        return [PartialColumn(name, FieldType.BYTES, pl.lit(None, pl.Binary), "summary")]
+    if aggregate.of is None and aggregate.where is None:
+        return [PartialColumn(name, FieldType.INT, pl.len().cast(pl.Int64), "sum")]
+    of, kind = argument(aggregate, schema), aggregate.result(schema)
+    present = of.count().cast(pl.Int64)
+    if aggregate.kind == "count":
+        return [PartialColumn(name, FieldType.INT, present, "sum")]
+    if aggregate.kind == "mean":
+        total = of.cast(pl.Float64).sum()
+        return [
+            PartialColumn(f"{name}\0sum", FieldType.FLOAT, total, "sum"),
+            PartialColumn(f"{name}\0count", FieldType.INT, present, "sum"),
+        ]
+    if aggregate.kind == "sum":
+        return [PartialColumn(name, kind, _sum(of, kind), "sum")]
+    return [PartialColumn(name, kind, of.min() if aggregate.kind == "min" else of.max(), aggregate.kind)]
+
+
+def _sum(of: pl.Expr, kind: FieldType) -> pl.Expr:
+    # Polars would wrap around; the strict cast back raises.
+    return of.cast(pl.Int128).sum().cast(pl.Int64) if kind is FieldType.INT else of.sum()
+
+
+def merged_column(part: PartialColumn) -> pl.Expr:
+    """The states of a reduce or a summary are only collected."""
+    column = pl.col(part.name)
+    if part.merge in ("reduce", "summary"):
+        return column
+    if part.merge == "sum":
+        return _sum(column, part.kind)
+    return column.min() if part.merge == "min" else column.max()
+
+
+def finished_column(name: str, aggregate: Aggregate) -> pl.Expr:
+    if aggregate.kind != "mean":
+        return pl.col(name)
+    count = pl.col(f"{name}\0count")
+    return pl.when(count > 0).then(pl.col(f"{name}\0sum") / count).otherwise(None).alias(name)

@@ -1,0 +1,222 @@
+"""The values that an aggregate keeps, as "elements": bytes that sort with the best one first.
+
+    element     rank, tiebreak, payload, the size of the rank (4 bytes)
+    rank        the sort keys of `by`; inverted if the highest is the best
+    tiebreak    the sort keys of timestamp, partition and offset, as far as a retraction would repeat them
+    payload     the value, as JSON
+
+Polars selects the candidates of a batch, so that only those are encoded.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Sequence
+from itertools import repeat
+from typing import Any, NamedTuple
+
+import msgspec
+import numpy as np
+import polars as pl
+
+from moldau.streams.columnar.batch import ROW, TIME, ColumnBatch
+from moldau.streams.columnar.polars_expressions import to_polars
+from moldau.streams.columnar.serde import ValueSerde, to_json
+from moldau.streams.dsl.aggregates import Aggregate
+from moldau.streams.dsl.expressions import FieldExpr
+from moldau.streams.dsl.field_annotations import is_plain
+from moldau.streams.dsl.schema import ValueType
+from moldau.streams.state.keyed_store import key_prefix
+
+GROUP = "\0group_number"
+SIGN = "\0sign"
+PARTITION = "\0partition"
+OFFSET = "\0offset"
+ARRIVAL = (TIME, PARTITION, OFFSET)
+
+_ARGUMENT = "\0argument"
+_INVERTED = bytes(range(255, -1, -1))
+_TOP_BIT = np.uint64(1 << 63)
+
+Counts = dict[bytes, int]
+
+
+class GroupedRows(NamedTuple):
+    """`frame` has GROUP, SIGN (1, or -1 for a retraction), ARRIVAL, and the aggregates' fields. ROW is of `batch`."""
+
+    frame: pl.DataFrame
+    batch: ColumnBatch
+
+
+def sort_keys(column: pl.Series, *, descending: bool = False) -> list[bytes]:
+    """Bytes in the order of the values, of which none is null. No key starts with another one."""
+    if column.dtype in (pl.String, pl.Binary):
+        keys = list(map(key_prefix, column.cast(pl.Binary).to_list()))
+    elif column.dtype.is_decimal():
+        keys = [(each + (1 << 127)).to_bytes(16) for each in column.to_physical().to_list()]
+    else:
+        if column.dtype.is_float():
+            numbers = column.to_numpy() + 0.0  # without -0.0, and with one NaN
+            bits = np.where(np.isnan(numbers), np.nan, numbers).view(np.uint64)
+            bits = np.where(bits & _TOP_BIT, ~bits, bits | _TOP_BIT)
+        else:
+            bits = column.to_physical().cast(pl.Int64).to_numpy().view(np.uint64) ^ _TOP_BIT
+        return (~bits if descending else bits).astype(">u8").view("V8").tolist()  # type: ignore[no-any-return]
+    return [key.translate(_INVERTED) for key in keys] if descending else keys
+
+
+def key_float(key: bytes) -> float:
+    """The float that has this sort key."""
+    bits = np.uint64(int.from_bytes(key[:8]))
+    return float((bits ^ _TOP_BIT if bits & _TOP_BIT else ~bits).view(np.float64))
+
+
+def counts_by_group(groups: Iterable[int], elements: Iterable[Any], signs: Iterable[int]) -> dict[int, dict[Any, int]]:
+    """A count may be 0."""
+    found: dict[int, dict[Any, int]] = defaultdict(dict)
+    for group, element, sign in zip(groups, elements, signs, strict=True):
+        counts = found[group]
+        counts[element] = counts.get(element, 0) + sign
+    return found
+
+
+class Arguments:
+    """Selects the records that an aggregate takes, and reads their values."""
+
+    def __init__(self, aggregate: Aggregate, value: ValueType) -> None:
+        self.annotation = aggregate.value_annotation(value)
+        self._value = value
+        self._where = None if aggregate.where is None else to_polars(aggregate.where, value.schema)
+        self._is_whole = aggregate.of is None
+        self._from_columns = not aggregate.needs_rows(value)
+        self._field = aggregate.of.name if isinstance(aggregate.of, FieldExpr) and not self._from_columns else None
+        self._of = None if aggregate.of is None or self._field else to_polars(aggregate.of, value.schema)
+        self._takes_nan = aggregate.passes_values or "distinct" in aggregate.kind
+
+    def selected(self, rows: GroupedRows) -> pl.DataFrame:
+        frame = rows.frame if self._where is None else rows.frame.filter(self._where)
+        if self._field is not None:
+            return frame.filter(pl.Series([each is not None for each in self.values(frame, rows.batch)], dtype=bool))
+        if self._of is None:
+            return frame
+        frame = frame.with_columns(self._of.alias(_ARGUMENT))
+        column = frame[_ARGUMENT]
+        if column.dtype.is_float() and not self._takes_nan:
+            return frame.filter(column.is_not_nan())
+        return frame.drop_nulls(_ARGUMENT) if column.null_count() else frame
+
+    @staticmethod
+    def column(selected: pl.DataFrame) -> pl.Series:
+        return selected[_ARGUMENT]
+
+    def netted(self, rows: GroupedRows, *by: str) -> pl.DataFrame:
+        """One row for each value of a group, with the sum of its signs."""
+        return self.selected(rows).group_by(GROUP, _ARGUMENT, *by).agg(pl.sum(SIGN)).filter(pl.col(SIGN) != 0)
+
+    def values(self, selected: pl.DataFrame, batch: ColumnBatch) -> list[Any]:
+        if self._of is not None:
+            return selected[_ARGUMENT].to_list()
+        if self._from_columns:
+            if is_plain(self._value.type):
+                return self._value.from_columns(selected)
+            return [self._value.type(**row) for row in selected.select(list(self._value.schema)).iter_rows(named=True)]
+        records = batch.having(selected.select(ROW)).selected()
+        if self._field is None:
+            return records
+        return [each.get(self._field) if isinstance(each, dict) else getattr(each, self._field) for each in records]
+
+    def codec(self) -> tuple[Callable[[Any], bytes], Callable[[bytes], Any]]:
+        if self._is_whole:
+            serde = ValueSerde(self._value)
+            return serde.encode, lambda data: serde.decode([data])[0]
+        return to_json, json_decoder(self.annotation)
+
+
+def json_decoder(annotation: Any) -> Callable[[bytes], Any]:
+    """The inverse of `to_json`, which writes NaN and the infinities as strings."""
+    return msgspec.json.Decoder(annotation, strict=False).decode
+
+
+class Elements:
+    """For first, last, top, bottom, collect, min and max. `tiebreak`: those of ARRIVAL that a retraction repeats."""
+
+    def __init__(self, aggregate: Aggregate, value: ValueType, tiebreak: Sequence[str] = ARRIVAL) -> None:
+        kind = aggregate.kind
+        self._aggregate = aggregate
+        self._arguments = Arguments(aggregate, value)
+        self._encode, self._decode = self._arguments.codec()
+        self._descending = kind in ("last", "top", "max")
+        self._size = None if kind == "collect" else aggregate.n or 1
+        by = aggregate.by or ([aggregate.of] if kind in ("min", "max") and aggregate.of is not None else [])
+        self._by = {f"\0rank{at}": to_polars(expr, value.schema) for at, expr in enumerate(by)}
+        # If only the value itself ranks it, equal values cannot be told apart, and are merely counted.
+        self._is_own_rank = bool(by) and list(map(repr, by)) == [repr(aggregate.of)]
+        self._is_own_rank &= not aggregate.needs_rows(value)
+        self._tiebreak = [] if self._is_own_rank or aggregate.distinct else list(tiebreak)
+
+    def counts(self, rows: GroupedRows, *, best_only: bool) -> dict[int, Counts]:
+        """The elements of each group. `best_only` may leave out those that `best` would."""
+        frame = self._arguments.selected(rows)
+        if self._by:
+            frame = frame.with_columns(**self._by).drop_nulls(list(self._by))
+            if floats := [name for name in self._by if frame.schema[name].is_float()]:
+                frame = frame.filter(pl.col(name).is_not_nan() for name in floats)
+        if best_only and self._size is not None:
+            frame = self._candidates(frame, self._size)
+        if self._is_own_rank:
+            frame = frame.group_by(GROUP, _ARGUMENT, *self._by).agg(pl.sum(SIGN))
+        return counts_by_group(frame[GROUP].to_list(), self._elements(frame, rows.batch), frame[SIGN].to_list())
+
+    def _candidates(self, frame: pl.DataFrame, size: int) -> pl.DataFrame:
+        lead = pl.col(next(iter(self._by), TIME)).to_physical()
+        if size == 1:
+            return frame.filter(lead == (lead.max() if self._descending else lead.min()).over(GROUP))
+        return frame.filter(lead.rank("min", descending=self._descending).over(GROUP) <= size)
+
+    def _elements(self, frame: pl.DataFrame, batch: ColumnBatch) -> list[bytes]:
+        keys = [sort_keys(frame[name], descending=self._descending) for name in self._by]
+        ranks = list(map(b"".join, zip(*keys, strict=True))) if keys else [b""] * frame.height
+        latest_first = self._aggregate.kind == "last"
+        ties = [sort_keys(frame[name], descending=latest_first) for name in self._tiebreak]
+        payloads = map(self._encode, self._arguments.values(frame, batch))
+        sizes = map(int.to_bytes, map(len, ranks), repeat(4))
+        return list(map(b"".join, zip(ranks, *ties, payloads, sizes, strict=True)))
+
+    def best(self, ordered: Iterable[tuple[bytes, int]]) -> Counts:
+        """The elements of the result, from the start of all elements in their order."""
+        if self._size is None:
+            return dict(ordered)
+        found, left, rank = {}, self._size, b""
+        for element, count in ordered:
+            if left <= 0 and not element.startswith(rank):
+                break
+            found[element] = count if self._aggregate.ties else min(count, left)
+            left -= count
+            if left <= 0:
+                if not self._aggregate.ties:
+                    break
+                rank = element[: int.from_bytes(element[-4:])]
+        return found
+
+    def result(self, best: Counts) -> Any:
+        start, once = 8 * len(self._tiebreak), self._aggregate.distinct
+        values = [
+            self._decode(element[int.from_bytes(element[-4:]) + start : -4])
+            for element, count in best.items()
+            for _ in range(1 if once else count)
+        ]
+        if self._aggregate.n is None and self._size is not None:
+            return values[0] if values else None
+        return values
+
+
+def value_counts(arguments: Arguments, rows: GroupedRows, *, as_floats: bool) -> dict[int, Counts]:
+    """The sort keys of each group's values: the elements of count_distinct, and as floats those of quantile."""
+    frame = arguments.netted(rows)
+    column = arguments.column(frame)
+    keys = sort_keys(column.cast(pl.Float64) if as_floats else column)
+    return counts_by_group(frame[GROUP].to_list(), keys, frame[SIGN].to_list())
+
+
+def interpolated(low: float, high: float, fraction: float) -> float:
+    return low if low == high or not fraction else low * (1 - fraction) + high * fraction

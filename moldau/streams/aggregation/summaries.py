@@ -1,0 +1,182 @@
+"""Aggregates whose state is one mergeable value per group, stored as bytes.
+
+first, last, top, bottom, collect, count_distinct, quantile     msgpack {element: count}, in order
+accumulate                                                      the user's state, as JSON
+"""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Sequence
+from functools import reduce
+from typing import Any, Protocol
+
+import msgspec
+import numpy as np
+import polars as pl
+
+from moldau.streams.aggregation.elements import (
+    GROUP,
+    SIGN,
+    Arguments,
+    Counts,
+    Elements,
+    GroupedRows,
+    interpolated,
+    json_decoder,
+    key_float,
+    value_counts,
+)
+from moldau.streams.aggregation.sketches import DDSketch, HyperLogLog
+from moldau.streams.columnar.polars_expressions import DTYPES
+from moldau.streams.columnar.serde import to_json
+from moldau.streams.dsl.aggregates import Aggregate, return_type
+from moldau.streams.dsl.field_annotations import is_plain, without_none
+from moldau.streams.dsl.schema import ValueType, value_type
+from moldau.streams.errors import TaskFailed
+
+STATE_BYTES_MAX = 1 << 19  # a state is part of one changelog record; this is half of Kafka's default limit
+
+encode_counts = msgspec.msgpack.encode
+decode_counts = msgspec.msgpack.Decoder(Counts).decode
+
+
+class Summary(Protocol):
+    def partial(self, rows: GroupedRows) -> dict[int, bytes]:
+        """The state of each group that has values."""
+
+    def merge(self, states: Sequence[bytes]) -> bytes: ...
+
+    def result(self, state: bytes | None) -> Any: ...
+
+
+def create_summary(aggregate: Aggregate, value: ValueType) -> Summary:
+    if aggregate.accumulator is not None:
+        return Accumulation(aggregate, value)
+    if aggregate.kind == "approx_count_distinct":
+        return HyperLogLog(Arguments(aggregate, value))
+    if aggregate.kind == "approx_quantile":
+        return DDSketch(aggregate, Arguments(aggregate, value))
+    return (AllValues if aggregate.kind in ("count_distinct", "quantile") else BestElements)(aggregate, value)
+
+
+def result_column(name: str, annotation: Any, values: Sequence[Any]) -> pl.Series:
+    """Lists, records and the like stay Python objects; a batch converts them when an expression needs them."""
+    if not is_plain(annotation := without_none(annotation)):
+        return pl.Series(name, np.fromiter(values, object, len(values)), pl.Object)
+    (kind,) = value_type(annotation).schema.values()
+    return pl.Series(name, values, DTYPES[kind])
+
+
+def bounded(state: bytes, aggregate: Aggregate) -> bytes:
+    if len(state) > STATE_BYTES_MAX:
+        hint = "use smaller groups, or an approximate aggregate" if aggregate.grows else "keep fewer or smaller values"
+        raise OverflowError(f"the state of {aggregate!r} for one group exceeds {STATE_BYTES_MAX >> 10} KiB: {hint}")
+    return state
+
+
+def added(all_counts: Sequence[Counts]) -> list[tuple[bytes, int]]:
+    """The sum, in order."""
+    total = dict(all_counts[0])
+    for counts in all_counts[1:]:
+        for element, count in counts.items():
+            total[element] = total.get(element, 0) + count
+    return sorted(total.items())
+
+
+class BestElements:
+    def __init__(self, aggregate: Aggregate, value: ValueType) -> None:
+        self._aggregate = aggregate
+        self._elements = Elements(aggregate, value)
+
+    def partial(self, rows: GroupedRows) -> dict[int, bytes]:
+        return {group: self._state([counts]) for group, counts in self._elements.counts(rows, best_only=True).items()}
+
+    def merge(self, states: Sequence[bytes]) -> bytes:
+        return self._state(list(map(decode_counts, states)))
+
+    def result(self, state: bytes | None) -> Any:
+        return self._elements.result(decode_counts(state) if state else {})
+
+    def _state(self, all_counts: Sequence[Counts]) -> bytes:
+        return bounded(encode_counts(self._elements.best(added(all_counts))), self._aggregate)
+
+
+class AllValues:
+    """Exact distinct counts and quantiles where a group's state must be one value, as in sessions."""
+
+    def __init__(self, aggregate: Aggregate, value: ValueType) -> None:
+        self._aggregate = aggregate
+        self._arguments = Arguments(aggregate, value)
+
+    def partial(self, rows: GroupedRows) -> dict[int, bytes]:
+        found = value_counts(self._arguments, rows, as_floats=self._aggregate.q is not None)
+        return {group: self._state([counts]) for group, counts in found.items()}
+
+    def merge(self, states: Sequence[bytes]) -> bytes:
+        return self._state(list(map(decode_counts, states)))
+
+    def result(self, state: bytes | None) -> Any:
+        counts = decode_counts(state) if state else {}
+        if self._aggregate.q is None:
+            return len(counts)
+        if not counts:
+            return None
+        place = self._aggregate.q * (sum(counts.values()) - 1)
+        return interpolated(_at(counts, math.floor(place)), _at(counts, math.ceil(place)), place % 1)
+
+    def _state(self, all_counts: Sequence[Counts]) -> bytes:
+        return bounded(encode_counts(dict(added(all_counts))), self._aggregate)
+
+
+def _at(counts: Counts, place: int) -> float:
+    for key, count in counts.items():
+        place -= count
+        if place < 0:
+            return key_float(key)
+    raise IndexError(place)
+
+
+class Accumulation:
+    def __init__(self, aggregate: Aggregate, value: ValueType) -> None:
+        assert aggregate.accumulator is not None
+        self._aggregate = aggregate
+        self._accumulator: Any = aggregate.accumulator
+        self._arguments = Arguments(aggregate, value)
+        self._decode = json_decoder(return_type(aggregate.accumulator, "create"))
+
+    def partial(self, rows: GroupedRows) -> dict[int, bytes]:
+        return {group: self.applied(None, changes) for group, changes in self.changes(rows).items()}
+
+    def changes(self, rows: GroupedRows) -> dict[int, list[tuple[Any, int]]]:
+        """The values of each group, with their signs."""
+        frame, found = self._arguments.selected(rows), defaultdict(list)
+        values = self._arguments.values(frame, rows.batch)
+        for group, value, sign in zip(frame[GROUP].to_list(), values, frame[SIGN].to_list(), strict=True):
+            found[group].append((value, sign))
+        return found
+
+    def applied(self, stored: bytes | None, changes: Sequence[tuple[Any, int]]) -> bytes:
+        accumulator = self._accumulator
+        state = accumulator.create() if stored is None else self._decode(stored)
+        for value, sign in changes:
+            state = accumulator.add(state, value) if sign > 0 else accumulator.retract(state, value)
+        return self._stored(state)
+
+    def merge(self, states: Sequence[bytes]) -> bytes:
+        return self._stored(reduce(self._accumulator.merge, map(self._decode, states)))
+
+    def result(self, state: bytes | None) -> Any:
+        try:
+            return self._accumulator.result(self._accumulator.create() if state is None else self._decode(state))
+        except Exception as error:
+            raise TaskFailed(f"the result of {self._aggregate!r} failed: {type(error).__name__}: {error}") from error
+
+    def _stored(self, state: Any) -> bytes:
+        stored = bounded(to_json(state), self._aggregate)
+        try:
+            self._decode(stored)
+        except msgspec.ValidationError as error:  # such as None from a method that only changes its argument
+            raise TypeError(f"{self._aggregate!r} must return a state of the type of create(): {error}") from None
+        return stored
