@@ -14,7 +14,7 @@ from typing import Any
 import numpy as np
 import polars as pl
 
-from moldau.streams.columnar.polars_expressions import DTYPES
+from moldau.streams.columnar.columns import field_column
 from moldau.streams.dsl.schema import ValueType
 
 KEY = "\0key"
@@ -66,11 +66,11 @@ class ColumnBatch:
         return self.frame[KEY].to_list()
 
     def with_fields(self, names: Iterable[str]) -> pl.DataFrame:
-        """The frame with a column for each of `names`. Raises OverflowError for an integer beyond 64 bits."""
-        missing = [name for name in names if name not in self.frame.columns or self.frame[name].dtype == pl.Object]
+        """The frame with a column for each of `names`. Raises as `field_column`."""
+        missing = [name for name in names if name not in self.frame.columns]
         if missing:
             values = self.selected()
-            self.frame = self.frame.with_columns(_column(name, values, self.value) for name in missing)
+            self.frame = self.frame.with_columns(field_column(name, values, self.value) for name in missing)
         return self.frame
 
     def copied(self) -> ColumnBatch:
@@ -99,11 +99,3 @@ def concat_rows(frames: list[pl.DataFrame]) -> pl.DataFrame:
 
 def row_numbers(name: str, count: int) -> pl.Series:
     return pl.Series(name, np.arange(count, dtype=np.uint32))
-
-
-def _column(name: str, values: Sequence[Any], value: ValueType) -> pl.Series:
-    found = [getattr(each, name) for each in values] if value.is_struct else values
-    try:
-        return pl.Series(name, found, dtype=DTYPES[value.schema[name]], strict=True)
-    except TypeError:
-        raise OverflowError(f"the field {name!r} holds an integer beyond 64 bits") from None

@@ -6,20 +6,25 @@ Integers are 64 bits wide and never wrap: where polars would overflow silently, 
 from __future__ import annotations
 
 from collections.abc import Callable
+from datetime import timedelta
+from decimal import Decimal
 from typing import Any
 
 import polars as pl
 
+from moldau.streams.columnar.columns import DTYPES, to_cell, to_column
+from moldau.streams.dsl.expression_types import (
+    ARITHMETIC,
+    COMPARISONS,
+    argument,
+    common_type,
+    is_null_literal,
+    type_of,
+)
 from moldau.streams.dsl.expressions import Expr, FieldExpr, LiteralExpr, OperationExpr
-from moldau.streams.dsl.schema import FieldType, FieldTypes, type_of
+from moldau.streams.dsl.field_types import FieldType, FieldTypes
 
-DTYPES: dict[FieldType, Any] = {
-    FieldType.INT: pl.Int64,
-    FieldType.FLOAT: pl.Float64,
-    FieldType.STR: pl.String,
-    FieldType.BOOL: pl.Boolean,
-    FieldType.BYTES: pl.Binary,
-}
+__all__ = ["DTYPES", "checked_sum", "to_polars"]
 
 _BINARY: dict[str, Callable[[Any, Any], Any]] = {
     "==": lambda a, b: a == b,
@@ -37,38 +42,139 @@ _BINARY: dict[str, Callable[[Any, Any], Any]] = {
     "&": lambda a, b: a & b,
     "|": lambda a, b: a | b,
     "fill_null": lambda a, b: a.fill_null(b),
+}
+
+# These take constants after their first operand.
+_METHODS: dict[str, Callable[..., Any]] = {
+    "~": lambda a: ~a,
+    "is_null": lambda a: a.is_null(),
+    "field": lambda a, name: a.struct.field(name),
+    "list.len": lambda a: a.list.len().cast(pl.Int64),
+    "list.get": lambda a, index: a.list.get(index, null_on_oob=True),
     "str.starts_with": lambda a, b: a.str.starts_with(b),
     "str.ends_with": lambda a, b: a.str.ends_with(b),
     "str.contains": lambda a, b: a.str.contains(b, literal=True),
-}
-
-_UNARY: dict[str, Callable[[Any], Any]] = {
-    "~": lambda a: ~a,
-    "is_null": lambda a: a.is_null(),
+    "str.matches": lambda a, b: a.str.contains(b),
     "str.to_lowercase": lambda a: a.str.to_lowercase(),
     "str.to_uppercase": lambda a: a.str.to_uppercase(),
     "str.len_chars": lambda a: a.str.len_chars().cast(pl.Int64),
+    "str.strip_chars": lambda a, characters: a.str.strip_chars(characters),
+    "str.split": lambda a, by: a.str.split(by),
+    "str.slice": lambda a, offset, length: a.str.slice(offset, length),
+    "str.extract": lambda a, pattern, group: a.str.extract(pattern, group),
+    "str.replace": lambda a, pattern, value, literal: a.str.replace(pattern, value, literal=literal),
+    "str.replace_all": lambda a, pattern, value, literal: a.str.replace_all(pattern, value, literal=literal),
 }
 
 _MAY_OVERFLOW = frozenset("+-*")
+_NUMBERS = ("int", "float", "decimal")
 
 
 def to_polars(expr: Expr, schema: FieldTypes) -> pl.Expr:
     """Raises as `type_of`."""
+    return _compiled(expr, schema, None)
+
+
+def checked_sum(of: pl.Expr, kind: FieldType) -> pl.Expr:
+    """A sum that raises where polars would wrap around: a strict cast finds the overflow."""
+    if kind.family == "decimal":
+        return of.sum() + of.cast(pl.Float64).sum().cast(DTYPES[kind]) * 0
+    return of.cast(pl.Int128).sum().cast(pl.Int64) if kind is FieldType.INT else of.sum()
+
+
+def _compiled(expr: Expr, schema: FieldTypes, only: pl.Expr | None) -> pl.Expr:
+    """`only`: the rows that need a result. Polars computes all branches of `when`, so the others must not fail."""
     kind = type_of(expr, schema)
     if isinstance(expr, FieldExpr):
-        return pl.col(expr.name)
+        column = pl.col(expr.name)
+        return column if only is None else pl.when(only).then(column)
     if isinstance(expr, LiteralExpr):
-        return pl.lit(expr.value, dtype=DTYPES.get(kind))
+        return pl.lit(to_cell(kind, expr.value), dtype=DTYPES[kind]) if kind.has_column else pl.lit(expr.value)
     assert isinstance(expr, OperationExpr)
-    if expr.name == "is_in":
-        values = expr.of[1]
-        assert isinstance(values, LiteralExpr)
-        return to_polars(expr.of[0], schema).is_in(list(values.value))
-    inner = [to_polars(each, schema) for each in expr.of]
-    if len(inner) == 1:
-        return _UNARY[expr.name](inner[0])  # type: ignore[no-any-return]
-    if kind is FieldType.INT and expr.name in _MAY_OVERFLOW:
-        wide = [each.cast(pl.Int128) for each in inner]
-        return _BINARY[expr.name](*wide).cast(pl.Int64)  # type: ignore[no-any-return]
-    return _BINARY[expr.name](*inner)  # type: ignore[no-any-return]
+    name, first = expr.name, _compiled(expr.of[0], schema, only)
+    if name == "when":
+        is_true = first.fill_null(False)
+        branches = [
+            pl.lit(None) if is_null_literal(each) else _compiled(each, schema, rows if only is None else only & rows)
+            for each, rows in zip(expr.of[1:], (is_true, ~is_true), strict=True)
+        ]
+        return pl.when(is_true).then(branches[0].cast(DTYPES[kind])).otherwise(branches[1].cast(DTYPES[kind]))
+    if name in _BINARY:
+        return _binary(expr, kind, [first, _compiled(expr.of[1], schema, only)], schema)
+    constants = [argument(expr, index) for index in range(1, len(expr.of))]
+    if name in _METHODS:
+        return _METHODS[name](first, *constants)  # type: ignore[no-any-return]
+    given = type_of(expr.of[0], schema)
+    if name.startswith("dt."):
+        return _temporal(name.removeprefix("dt."), first, given, *constants)
+    if name == "is_in":
+        known = [each for each in constants[0] if each is not None]
+        if given.family in _NUMBERS and any(type(each) is not given.python for each in known):
+            return pl.any_horizontal(_compiled(expr.of[0] == each, schema, only) for each in known)
+        cells = [to_cell(type_of(LiteralExpr(each), schema), each) for each in known]
+        return first.is_in(pl.Series(cells, dtype=DTYPES[given]).implode())
+    if name == "list.contains":
+        assert given.item is not None
+        return first.list.contains(_compiled(expr.of[1], schema, None).cast(DTYPES[given.item]))
+    if name == "cast":
+        return _cast(first, given, kind)
+    if kind is FieldType.INT:
+        return first.cast(pl.Int128).abs().cast(pl.Int64) if name == "abs" else first
+    return first.abs() if name == "abs" else first.round(constants[0], mode="half_to_even").cast(DTYPES[kind])
+
+
+def _binary(expr: OperationExpr, kind: FieldType, operands: list[pl.Expr], schema: FieldTypes) -> pl.Expr:
+    name = expr.name
+    if kind is FieldType.INT and name in _MAY_OVERFLOW:
+        return _BINARY[name](*(each.cast(pl.Int128) for each in operands)).cast(pl.Int64)  # type: ignore[no-any-return]
+    if kind is FieldType.DATETIME and name in ARITHMETIC:
+        micros = argument(expr, 1) // timedelta(microseconds=1)
+        return _datetime(_BINARY[name](operands[0].dt.epoch("us"), pl.lit(micros, pl.Int64)))
+    common = common_type(expr, expr.of, schema) if name in COMPARISONS else kind
+    if common.family == "decimal":  # in the scale of the result, polars does not have to round
+        operands = [each.cast(DTYPES[common]) for each in operands]
+    return _BINARY[name](*operands)  # type: ignore[no-any-return]
+
+
+def _temporal(part: str, time: pl.Expr, kind: FieldType, zone: str, *arguments: Any) -> pl.Expr:
+    local = time if kind is FieldType.DATE or zone == "UTC" else time.dt.convert_time_zone(zone)
+    found: pl.Expr = getattr(local.dt, part)(*arguments)
+    if part == "truncate":
+        return found.dt.convert_time_zone("UTC")
+    return found if part in ("date", "strftime") else found.cast(pl.Int64)
+
+
+def _cast(value: pl.Expr, given: FieldType, kind: FieldType) -> pl.Expr:
+    source, target = given.family, kind.family
+    if source == target:
+        return value
+    if (source, target) == ("datetime", "int"):
+        return value.dt.epoch("us") // 1000
+    if (source, target) == ("int", "datetime"):
+        return _datetime(value.cast(pl.Int128) * 1000)
+    if (source, target) == ("decimal", "int"):  # a cast would round
+        unit, digits = pl.lit(10**given.scale, pl.Int128), value.to_physical()
+        return (digits.abs() // unit * digits.sign()).cast(pl.Int64)
+    is_parsed = target in ("decimal", "datetime", "date") and source != "int"
+    if is_parsed or (target == "str" and source in ("decimal", "datetime")):
+        # Polars would round, pad with zeros, or guess a format from the first row.
+        return value.map_batches(lambda cells: _converted(cells, given, kind), DTYPES[kind], is_elementwise=True)
+    return value.cast(DTYPES[kind])
+
+
+def _converted(cells: pl.Series, given: FieldType, kind: FieldType) -> pl.Series:
+    values = given.from_cells(cells.to_list())
+    if kind is FieldType.STR:
+        values = [each if each is None else _text(each) for each in values]
+    return to_column(cells.name, kind, values, is_untyped=True)
+
+
+def _text(value: Any) -> str:
+    return f"{value:f}" if isinstance(value, Decimal) else str(value.isoformat()).replace("+00:00", "Z")
+
+
+def _datetime(micros: pl.Expr) -> pl.Expr:
+    """Fails outside the years 1 to 9999, which Python cannot represent."""
+    is_valid = micros.is_between(-62_135_596_800_000_000, 253_402_300_799_999_999).fill_null(True)
+    too_large = pl.lit(1 << 64, pl.Int128)
+    return pl.when(is_valid).then(micros).otherwise(too_large).cast(pl.Int64).cast(DTYPES[FieldType.DATETIME])

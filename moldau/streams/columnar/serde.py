@@ -9,19 +9,30 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Callable, Iterator, Sequence
+from datetime import UTC, datetime
+from decimal import Decimal
 from typing import Any, Protocol
 
 import msgspec
 
 from moldau.serialization.wire_format import BY_ID, ID_BYTES
+from moldau.streams.columnar.model_hooks import read_external, read_internal, write_external, write_internal
 from moldau.streams.columnar.records import RecordColumns
-from moldau.streams.dsl.schema import PYTHON_TYPES, FieldType, ValueType
+from moldau.streams.dsl.field_types import trimmed
+from moldau.streams.dsl.schema import FieldType, ValueType
+from moldau.streams.dsl.value_classes import is_model
 
 _PLAIN: dict[Any, Callable[[bytes], Any]] = {str: lambda data: data.decode(), bytes: bytes}
+_CANONICAL = frozenset({int, str, bytes, float, bool, type(None)})
 
 # JSON has no numbers for these floats. They are written as the strings that Jackson and Protobuf's JSON use.
 _NOT_FINITE = re.compile(rb'"(NaN|-?Infinity)"')
 _NOT_FINITE_MSGPACK = re.compile(rb"\xcb[\x7f\xff][\xf0-\xff]")
+
+_ENCODERS: dict[Any, tuple[Callable[[Any], bytes], Callable[[Any], bytes]]] = {
+    hook: (msgspec.json.Encoder(enc_hook=hook).encode, msgspec.msgpack.Encoder(enc_hook=hook).encode)
+    for hook in (write_external, write_internal)
+}
 
 
 class Broken(Exception):
@@ -43,12 +54,19 @@ class ValueDecoder(Protocol):
 
 
 class ValueSerde:
-    """Reads and writes the values of one type as JSON: the default format, and that of internal topics."""
+    """Reads and writes the values of one type as JSON: the default format, and that of internal topics.
 
-    def __init__(self, value: ValueType) -> None:
+    `is_external`: for a user's topic, where the validators and aliases of pydantic models apply.
+    """
+
+    def __init__(self, value: ValueType, *, is_external: bool = False) -> None:
         self._plain = _PLAIN.get(value.type)
-        self._json = msgspec.json.Decoder(value.type)
-        self._lax = msgspec.json.Decoder(value.type, strict=False)
+        if is_external and is_model(value.type):
+            self._plain = value.type.model_validate_json
+        read, self._hook = (read_external, write_external) if is_external else (read_internal, write_internal)
+        self._json = msgspec.json.Decoder(value.type, dec_hook=read)
+        self._lax = msgspec.json.Decoder(value.type, strict=False, dec_hook=read)
+        self._is_raw = value.type in _PLAIN
         self._is_text = value.type is str
 
     def decode_batch(self, records: RecordColumns) -> list[Any] | None:
@@ -106,8 +124,8 @@ class ValueSerde:
             return self._lax.decode(value)
 
     def encode(self, value: Any) -> bytes:
-        if self._plain is None:
-            return to_json(value)
+        if not self._is_raw:
+            return to_json(value, self._hook)
         return value.encode() if self._is_text else bytes(value)
 
 
@@ -123,17 +141,18 @@ def format_hint(value: bytes) -> str:
     return '; the value seems to start with a schema id: set format="avro", "protobuf" or "json-schema"'
 
 
-def to_json(value: Any) -> bytes:
+def to_json(value: Any, hook: Callable[[Any], Any] = write_external) -> bytes:
     """JSON in which NaN and the infinities do not become null."""
-    found = msgspec.json.encode(value)
+    as_json, as_msgpack = _ENCODERS[hook]
+    found = as_json(value)
     if b"null" not in found:
         return found
     try:
-        if not _NOT_FINITE_MSGPACK.search(msgspec.msgpack.encode(value)):  # far cheaper than a walk in Python
+        if not _NOT_FINITE_MSGPACK.search(as_msgpack(value)):  # far cheaper than a walk in Python
             return found
     except OverflowError:
         pass  # an integer beyond 64 bits
-    return msgspec.json.encode(named_floats(msgspec.to_builtins(value)))
+    return msgspec.json.encode(named_floats(msgspec.to_builtins(value, enc_hook=hook)))
 
 
 def named_floats(value: Any) -> Any:
@@ -146,15 +165,27 @@ def named_floats(value: Any) -> Any:
 
 
 def key_of(values: Sequence[Any]) -> bytes:
-    """The record key of a group: a string or bytes unchanged, anything else as JSON."""
+    """The record key of a group: bytes and anything textual unquoted, all else as JSON. Equal values have one key."""
     if len(values) > 1:
-        return to_json(values)
-    (value,) = values
+        return to_json(values if _CANONICAL.issuperset(map(type, values)) else _canonical(values))
+    value = values[0] if type(values[0]) in _CANONICAL else _canonical(values[0])
     if isinstance(value, bytes):
         return value
     return value.encode() if isinstance(value, str) else to_json(value)
 
 
+def _canonical(value: Any) -> Any:
+    if type(value) in _CANONICAL:
+        return value
+    if isinstance(value, Decimal):
+        return f"{trimmed(value):f}"
+    if isinstance(value, datetime) and value.utcoffset() is not None:
+        value = value.astimezone(UTC)
+    if isinstance(value, dict):
+        return {name: _canonical(each) for name, each in value.items()}
+    return list(map(_canonical, value)) if isinstance(value, list | tuple) else msgspec.to_builtins(value)
+
+
 def stored_row(kinds: Sequence[FieldType]) -> Any:
     """A type for a row of stored columns, as `msgspec.msgpack.Decoder` takes it."""
-    return tuple[tuple(PYTHON_TYPES[kind] | None for kind in kinds)]  # type: ignore[misc]
+    return tuple[tuple(kind.stored | None for kind in kinds)]  # type: ignore[misc]

@@ -1,42 +1,36 @@
-"""The field types of a stream's values, and type checking of expressions.
-
-Checks run when the program is built, so a misspelt field fails before anything runs. Does not import polars.
-"""
+"""`ValueType`: the type of a stream's values, whatever kind of class it is. Does not import polars."""
 
 from __future__ import annotations
 
 import copy
-import types
 import typing
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from datetime import datetime
-from enum import Enum
+from operator import attrgetter
 from typing import Any
 
 import msgspec
 
-from moldau.streams.dsl.expressions import Expr, FieldExpr, LiteralExpr, OperationExpr
+from moldau.serialization.structs import shapes
+from moldau.streams.dsl.expression_types import type_of
+from moldau.streams.dsl.field_types import PYTHON_TYPES, FieldSchema, FieldType, FieldTypes, field_type
+from moldau.streams.dsl.value_classes import ValueField, constructor, fields_of_class, is_typed_dict
+
+__all__ = [
+    "PYTHON_TYPES",
+    "TEXT_FIELD",
+    "CombinedType",
+    "FieldType",
+    "FieldTypes",
+    "ValueType",
+    "combined_type",
+    "struct_type",
+    "type_of",
+    "value_type",
+]
 
 TEXT_FIELD = "value"  # the field name of a plain string or number in expressions
-
-
-class FieldType(Enum):
-    """A column's type. Only Python functions can use OTHER."""
-
-    INT = "int"
-    FLOAT = "float"
-    STR = "str"
-    BOOL = "bool"
-    BYTES = "bytes"
-    OTHER = "other"
-
-
-_KINDS = {int: FieldType.INT, float: FieldType.FLOAT, str: FieldType.STR, bool: FieldType.BOOL, bytes: FieldType.BYTES}
-PYTHON_TYPES: dict[FieldType, Any] = {kind: python_type for python_type, kind in _KINDS.items()}
-_NUMBERS = (FieldType.INT, FieldType.FLOAT)
-
-FieldTypes = Mapping[str, FieldType]
+_PLAIN = (str, bytes, int, float, bool)
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,104 +38,156 @@ class ValueType:
     """The type of a topic's values, and its fields."""
 
     type: Any
-    schema: FieldTypes
+    schema: FieldSchema
 
     @property
     def is_struct(self) -> bool:
         return isinstance(self.type, type) and issubclass(self.type, msgspec.Struct)
 
     @property
+    def is_plain(self) -> bool:
+        """Whether a value is a string, bytes or a number."""
+        return self.type in _PLAIN
+
+    @property
+    def is_dict(self) -> bool:
+        return self.schema.is_open or is_typed_dict(self.type)
+
+    @property
     def is_nested(self) -> bool:
-        """Whether a field may hold something mutable."""
-        return FieldType.OTHER in self.schema.values()
+        """Whether a field may hold something mutable, or anything else that a column does not restore exactly."""
+        return self.schema.is_open or not all(kind.is_exact for kind in self.schema.values())
+
+    @property
+    def fields(self) -> Sequence[ValueField]:
+        """The declared fields."""
+        if self.is_plain or self.schema.is_open:
+            return [ValueField(name, name, kind.python) for name, kind in self.schema.items()]
+        return fields_of_class(self.type) or ()
 
     def is_datetime(self, name: str) -> bool:
-        return self.is_struct and any(
-            field.name == name and _bare(field.type) is datetime for field in msgspec.structs.fields(self.type)
-        )
+        return self.schema.get(name) is FieldType.DATETIME
+
+    def field_values(self, name: str, values: Sequence[Any]) -> Sequence[Any]:
+        """The field or dotted path `name` of each value; None where it is missing."""
+        if self.is_plain:
+            return values
+        if name in self.schema and not self.is_dict:
+            return list(map(attrgetter(name), values))
+        path, _ = self.schema.split(name)
+        whole = ".".join(path)
+        if self.schema.is_open and len(path) > 1:  # a key may contain dots
+            return [each[whole] if whole in each else _at(each, path) for each in values]
+        if self.is_dict and len(path) == 1:
+            return [each.get(whole) for each in values]
+        return [_at(each, path) for each in values]
+
+    def from_fields(self, fields: Sequence[Sequence[Any]]) -> list[Any]:
+        """The values, given a list for each declared field."""
+        if self.is_plain:
+            return list(fields[0])
+        if self.schema.is_open:
+            return [dict(zip(self.schema, row, strict=True)) for row in zip(*fields, strict=True)]
+        return list(map(constructor(self.type), *fields))
 
     def from_columns(self, columns: Any) -> list[Any]:
         """The values in a data frame that has a column for each field."""
-        if not self.is_struct:
-            return list(columns[TEXT_FIELD])
-        return [self.type(*row) for row in columns.select(list(self.schema)).iter_rows()]
+        return self.from_fields([kind.from_cells(columns[name].to_list()) for name, kind in self.schema.items()])
+
+    def as_tuple(self) -> Callable[[Any], tuple[Any, ...]]:
+        """A function that returns the declared fields of a value. It raises TypeError for a value of another type."""
+        if self.is_struct:
+            return msgspec.structs.astuple
+
+        def read(value: Any) -> tuple[Any, ...]:
+            if not isinstance(value, dict if self.is_dict else self.type):
+                raise TypeError(f"expected {self.type.__name__}, not {type(value).__name__}")
+            return (value,) if self.is_plain else tuple(_at(value, (name,)) for name in self.schema)
+
+        return read
+
+    def as_dict(self, value: Any) -> dict[str, Any]:
+        return dict(value) if self.is_dict else dict(zip(self.schema, self.as_tuple()(value), strict=True))
 
     def copies(self, values: Sequence[Any]) -> list[Any]:
         """Values that share nothing mutable with the given ones."""
         return list(map(copy.deepcopy if self.is_nested else copy.copy, values))
 
 
+def _at(value: Any, path: Sequence[str]) -> Any:
+    for name in path:
+        if value is None:
+            return None
+        if isinstance(value, dict):
+            value = value.get(name)
+        elif isinstance(value, (*_PLAIN, list)):
+            raise TypeError(f"the field {'.'.join(path)!r} cannot be read: a {type(value).__name__} has no {name!r}")
+        else:
+            value = getattr(value, name)
+    return None if value is msgspec.UNSET else value
+
+
 def value_type(kind: Any) -> ValueType:
-    """Fields of a msgspec.Struct; `str`, `int`, `float` and `bytes` have the one field "value".
-
-    Raises TypeError for other types.
-    """
-    if isinstance(kind, type) and issubclass(kind, msgspec.Struct):
-        return ValueType(kind, {field.name: _kind(field.type) for field in msgspec.structs.fields(kind)})
-    if kind in _KINDS:
-        return ValueType(kind, {TEXT_FIELD: _KINDS[kind]})
-    raise TypeError(f"the value type must be a msgspec.Struct, str, bytes, int, float or bool, not {kind!r}")
-
-
-def _kind(annotation: Any) -> FieldType:
-    return _KINDS.get(_bare(annotation), FieldType.OTHER)
-
-
-def _bare(annotation: Any) -> Any:
-    """A type without `| None` and `Annotated`."""
-    if typing.get_origin(annotation) in (typing.Union, types.UnionType):
-        kinds = [inner for inner in typing.get_args(annotation) if inner is not type(None)]
-        return _bare(kinds[0]) if len(kinds) == 1 else object
-    if typing.get_origin(annotation) is typing.Annotated:
-        return _bare(typing.get_args(annotation)[0])
-    return annotation
-
-
-def type_of(expr: Expr, schema: FieldTypes) -> FieldType:
-    """The type of an expression. Raises ValueError for an unknown field, TypeError for a type error."""
-    if isinstance(expr, FieldExpr):
-        if expr.name not in schema:
-            raise ValueError(f"there is no field {expr.name!r}; the fields are {', '.join(schema)}")
-        if schema[expr.name] is FieldType.OTHER:
-            raise TypeError(f"the field {expr.name!r} has a type that expressions cannot use: use a Python function")
-        return schema[expr.name]
-    if isinstance(expr, LiteralExpr):
-        return _KINDS.get(type(expr.value), FieldType.OTHER)
-    if isinstance(expr, OperationExpr):
-        return _operation(expr, schema)
-    raise TypeError(f"{expr!r} is not an expression")
-
-
-def _operation(expr: OperationExpr, schema: FieldTypes) -> FieldType:
-    if expr.name == "is_in":
-        type_of(expr.of[0], schema)
-        return FieldType.BOOL
-    kinds = [type_of(inner, schema) for inner in expr.of]
-    name = expr.name
-    if name in ("&", "|", "~"):
-        return _only(expr, kinds, (FieldType.BOOL,), FieldType.BOOL)
-    if name in ("+", "-", "*", "//", "%"):
-        if name == "+" and set(kinds) == {FieldType.STR}:
-            return FieldType.STR
-        return _only(expr, kinds, _NUMBERS, FieldType.FLOAT if FieldType.FLOAT in kinds else FieldType.INT)
-    if name == "/":
-        return _only(expr, kinds, _NUMBERS, FieldType.FLOAT)
-    if name.startswith("str."):
-        given = (
-            FieldType.INT if name.endswith("len_chars") else FieldType.STR if name.endswith("case") else FieldType.BOOL
+    """`str`, `int`, `float`, `bool` and `bytes` have the one field "value". Raises TypeError."""
+    if kind is dict or typing.get_origin(kind) is dict:
+        return ValueType(kind, FieldSchema({}, is_open=True))
+    if kind in _PLAIN:
+        return ValueType(kind, FieldSchema({TEXT_FIELD: field_type(kind)}))
+    fields = fields_of_class(kind) if isinstance(kind, type) else None
+    if fields is None:
+        raise TypeError(
+            "the value type must be a msgspec.Struct, a dataclass, a pydantic model, a TypedDict, "
+            f"dict, str, bytes, int, float or bool, not {kind!r}"
         )
-        return _only(expr, kinds, (FieldType.STR,), given)
-    if name == "is_null":
-        return FieldType.BOOL
-    if len(set(kinds)) > 1 and not set(kinds) <= set(_NUMBERS):
-        raise TypeError(f"{expr!r} compares {kinds[0].value} with {kinds[1].value}")
-    if name == "fill_null":
-        return FieldType.FLOAT if FieldType.FLOAT in kinds else kinds[0]
-    return FieldType.BOOL
+    return ValueType(kind, FieldSchema({each.name: field_type(each.type, (kind,)) for each in fields}))
 
 
-def _only(expr: OperationExpr, kinds: list[FieldType], allowed: tuple[FieldType, ...], given: FieldType) -> FieldType:
-    for kind in kinds:
-        if kind not in allowed:
-            raise TypeError(f"{expr!r} needs {' or '.join(each.value for each in allowed)}, not {kind.value}")
-    return given
+def struct_type(name: str, fields: Sequence[ValueField]) -> ValueType:
+    """A generated Struct. Its defaults only go into derived schemas, so that a new field is a compatible change."""
+    stated = {shapes.SCHEMA_DEFAULTS: {each.name: each.default for each in fields}}
+    names = {each.name: each.encode_name for each in fields}
+    columns = [(each.name, each.type) for each in fields]
+    return value_type(msgspec.defstruct(name, columns, rename=names, namespace=stated))
+
+
+class CombinedType(typing.NamedTuple):
+    """The result of a join. `combine(left, right)` takes None for a missing side, and raises TypeError."""
+
+    value: ValueType
+    combine: Callable[[Any, Any], Any]
+
+
+def combined_type(
+    left: ValueType, right: ValueType, prefix: str, *, left_optional: bool = False, right_optional: bool = False
+) -> CombinedType:
+    """The fields of both sides, those of `right` after `prefix`: a Struct, or a dict if one side is a plain dict."""
+    ours = [each._replace(type=each.type | None, default=None) if left_optional else each for each in left.fields]
+    theirs = [each._replace(type=each.type | None, default=None) if right_optional else each for each in right.fields]
+    theirs = [each._replace(name=prefix + each.name, encode_name=prefix + each.encode_name) for each in theirs]
+    for verb, part in (("have", attrgetter("name")), ("write", attrgetter("encode_name"))):
+        if both := set(map(part, ours)) & set(map(part, theirs)):
+            names = ", ".join(sorted(both))
+            raise ValueError(f"both sides {verb} a field {names}: set prefix= to rename the table's")
+    if left.schema.is_open or right.schema.is_open:
+        known = {**left.schema, **{prefix + name: kind for name, kind in right.schema.items()}}
+        return CombinedType(ValueType(dict, FieldSchema(known, is_open=True)), _dict_combiner(left, right, prefix))
+    value = struct_type(f"{left.type.__name__}Joined", [*ours, *theirs])
+    create, first, second = value.type, left.as_tuple(), right.as_tuple()
+    no_left, no_right = (None,) * len(ours), (None,) * len(theirs)
+    return CombinedType(
+        value, lambda a, b: create(*(no_left if a is None else first(a)), *(no_right if b is None else second(b)))
+    )
+
+
+def _dict_combiner(left: ValueType, right: ValueType, prefix: str) -> Callable[[Any, Any], Any]:
+    def combine(a: Any, b: Any) -> dict[str, Any]:
+        found = dict.fromkeys(left.schema) if a is None else left.as_dict(a)
+        for name, value in (dict.fromkeys(right.schema) if b is None else right.as_dict(b)).items():
+            ours = found.get(prefix + name)
+            if ours is None:
+                found[prefix + name] = value
+            elif b is not None and ours != value:
+                raise TypeError(f"both sides have a field {prefix}{name}, with different values: set prefix=")
+        return found
+
+    return combine

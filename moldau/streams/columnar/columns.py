@@ -1,0 +1,135 @@
+"""Builds columns from Python values. What a column cannot hold exactly raises, where polars would round or guess."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import date, datetime, timedelta
+from decimal import Context, Decimal, DecimalException, Inexact, InvalidOperation
+from enum import Enum
+from functools import cache
+from typing import Any
+from uuid import UUID
+
+import msgspec
+import polars as pl
+
+from moldau.serialization.schemas.values import EPOCH
+from moldau.streams.dsl.expression_types import EXACT_FLOAT_MAX
+from moldau.streams.dsl.field_types import DECIMAL_DIGITS, PRESENCE, FieldType
+from moldau.streams.dsl.schema import ValueType
+
+_EXACT = Context(prec=DECIMAL_DIGITS, traps=[Inexact, InvalidOperation])
+_MICROSECOND = timedelta(microseconds=1)
+_CLASSES = {"int": int, "float": (int, float), "str": str, "bool": bool, "bytes": bytes, "uuid": UUID}
+_CLASSES |= {"datetime": datetime, "date": date, "decimal": (Decimal, int), "list": (list, tuple, set, frozenset)}
+
+
+class _Dtypes(dict[FieldType, Any]):
+    def __missing__(self, kind: FieldType) -> Any:
+        if kind.family == "decimal":
+            return pl.Decimal(DECIMAL_DIGITS, kind.scale)
+        if not kind.has_column:
+            raise KeyError(kind)
+        if kind.item is not None:
+            return self[kind.item] if kind.family == "enum" else pl.List(self[kind.item])
+        return pl.Struct({name: self[each] for name, each in kind.fields})
+
+
+DTYPES: dict[FieldType, Any] = _Dtypes(
+    {
+        FieldType.INT: pl.Int64,
+        FieldType.FLOAT: pl.Float64,
+        FieldType.STR: pl.String,
+        FieldType.BOOL: pl.Boolean,
+        FieldType.BYTES: pl.Binary,
+        FieldType.DATETIME: pl.Datetime("us", "UTC"),
+        FieldType.DATE: pl.Date,
+        FieldType.UUID: pl.String,
+        FieldType.ANY: pl.String,
+    }
+)
+
+
+def field_column(name: str, values: Sequence[Any], value: ValueType) -> pl.Series:
+    """The column `name` of a stream's values. Raises OverflowError, ValueError and TypeError."""
+    found = value.field_values(name, values)
+    path, declared = value.schema.split(name)
+    if declared == PRESENCE:
+        return pl.Series(name, [None if each is None else True for each in found], dtype=pl.Boolean)
+    is_untyped = value.schema.is_open or value.schema.at(path) is FieldType.ANY
+    return to_column(name, value.schema[name], found, is_untyped=is_untyped, label=".".join(path))
+
+
+def to_column(
+    name: str, kind: FieldType, values: Sequence[Any], *, is_untyped: bool = False, label: str = ""
+) -> pl.Series:
+    """`is_untyped`: the values are as JSON has them, and have not been validated."""
+    field = f"the field {label or name!r}"
+    kind = FieldType.STR if kind is FieldType.ANY else kind
+    if is_untyped:
+        values = _validated(field, kind, values)
+    try:
+        if kind is FieldType.DATETIME:
+            micros = [None if each is None else (to_cell(kind, each) - EPOCH) // _MICROSECOND for each in values]
+            return pl.Series(name, micros, dtype=pl.Int64).cast(DTYPES[kind])
+        cells = values if kind.is_exact else [to_cell(kind, each) for each in values]
+    except ValueError as error:
+        raise ValueError(f"{field} {error}") from None
+    try:
+        return pl.Series(name, cells, dtype=DTYPES[kind], strict=True)
+    except (TypeError, OverflowError):
+        if kind.is_exact and (wrong := [each for each in cells if not isinstance(each, kind.python | None)]):
+            raise TypeError(f"{field} holds a {type(wrong[0]).__name__}, not {kind.value}") from None
+        raise OverflowError(f"{field} holds an integer beyond 64 bits") from None
+
+
+def _validated(field: str, kind: FieldType, values: Sequence[Any]) -> list[Any]:
+    try:
+        found: list[Any] = msgspec.convert(values, list[kind.python | None])  # type: ignore[name-defined]
+    except msgspec.ValidationError as error:
+        reason = str(error).partition(" - at ")[0]
+        raise TypeError(f"{field} is read as {kind.value} ({reason}); col(NAME, TYPE) sets another type") from None
+    if kind is FieldType.FLOAT and any(type(each) is int and abs(each) > EXACT_FLOAT_MAX for each in values):
+        raise ValueError(f"{field} is read as float, but holds an integer beyond 53 bits; use col(NAME, int)")
+    return found
+
+
+def to_cell(kind: FieldType, value: Any) -> Any:
+    """Raises ValueError with the end of a sentence about the field."""
+    if value is None or value is msgspec.UNSET:
+        return None
+    family = kind.family
+    if family == "enum":
+        return value.value if isinstance(value, Enum) else kind.python(value).value
+    if family == "struct":
+        get = value.get if isinstance(value, dict) else lambda name: getattr(value, name)
+        return {name: to_cell(each, get(name)) for name, each in kind.fields}
+    if not isinstance(value, _CLASSES[family]):  # type: ignore[arg-type]
+        raise ValueError(f"holds a {type(value).__name__}, not {kind.value}")  # noqa: TRY004
+    if family == "datetime" and value.utcoffset() is None:
+        raise ValueError(f"holds {value}, which has no time zone")
+    if family == "decimal":
+        return _decimal(Decimal(value), kind.scale)
+    if family == "int" and not -(1 << 63) <= value < 1 << 63:
+        raise ValueError("holds an integer beyond 64 bits")
+    if kind.item is not None:
+        cells = [to_cell(kind.item, each) for each in value]
+        return sorted(cells, key=repr) if isinstance(value, set | frozenset) else cells
+    return str(value) if family == "uuid" else float(value) if family == "float" else value
+
+
+def _decimal(value: Decimal, scale: int) -> Decimal:
+    try:
+        if value.is_finite():
+            return value.quantize(_unit(scale), context=_EXACT)
+    except DecimalException:
+        pass
+    raise ValueError(
+        f"holds {value}, but expressions have {DECIMAL_DIGITS - scale} digits before the point and {scale} after it; "
+        'declare Annotated[Decimal, msgspec.Meta(extra={"scale": N})] for another scale'
+    )
+
+
+@cache
+def _unit(scale: int) -> Decimal:
+    return Decimal(1).scaleb(-scale)

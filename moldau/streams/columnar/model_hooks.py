@@ -1,0 +1,59 @@
+"""The hooks with which msgspec reads and writes pydantic models, at any depth of a value.
+
+In a user's topic, a model's validators, serializers and aliases apply. In internal topics and state they do not: a
+validator that converts a value must not convert it again after each repartitioning.
+"""
+
+from __future__ import annotations
+
+import sys
+from functools import cache
+from typing import Any
+
+import msgspec
+
+from moldau.streams.dsl.value_classes import is_model, restored_model
+
+
+def read_external(cls: Any, value: Any) -> Any:
+    return _adapter(cls).validate_json(msgspec.json.encode(value))
+
+
+def write_external(value: Any) -> Any:
+    return _adapter(type(value)).dump_python(value, mode="json", by_alias=True)
+
+
+def read_internal(cls: Any, value: Any) -> Any:
+    if not is_model(cls) or not isinstance(value, dict):
+        return read_external(cls, value)
+    fields = cls.model_fields
+    if missing := [name for name, field in fields.items() if field.is_required() and name not in value]:
+        raise ValueError(f"{cls.__name__} needs the field {missing[0]}")
+    return restored_model(
+        cls, {name: _field(fields[name].annotation, each) if name in fields else each for name, each in value.items()}
+    )
+
+
+def write_internal(value: Any) -> Any:
+    if is_model(type(value)):
+        return {**{name: getattr(value, name) for name in type(value).model_fields}, **(value.model_extra or {})}
+    return value.get_secret_value() if hasattr(value, "get_secret_value") else write_external(value)
+
+
+def _field(annotation: Any, value: Any) -> Any:
+    is_strict = value not in ("NaN", "Infinity", "-Infinity")
+    try:
+        return msgspec.convert(value, annotation, strict=is_strict, dec_hook=read_internal)
+    except TypeError:  # a type that msgspec does not support, such as a union of models
+        return _adapter(annotation).validate_json(msgspec.json.encode(value), by_name=True)
+
+
+@cache
+def _adapter(cls: Any) -> Any:
+    pydantic = sys.modules.get("pydantic")
+    if pydantic is not None:
+        try:
+            return pydantic.TypeAdapter(cls)
+        except pydantic.PydanticUserError:
+            pass
+    raise TypeError(f"Encoding objects of type {getattr(cls, '__name__', cls)} is unsupported")
