@@ -31,7 +31,7 @@ from moldau.streams.dsl.aggregates import (
     top,
 )
 from moldau.streams.dsl.app import App
-from moldau.streams.dsl.expressions import Expr, col
+from moldau.streams.dsl.expressions import Expr, col, header, lit, record_key, record_timestamp, when
 from moldau.streams.dsl.stream import Grouped, Stream, Table
 from moldau.streams.dsl.windows import Tumbling, tumbling
 from moldau.streams.errors import MissingExtra, StateMismatch, TaskFailed, require_streams_extra
@@ -61,14 +61,19 @@ __all__ = [
     "count",
     "count_distinct",
     "first",
+    "header",
     "last",
+    "lit",
     "max",
     "mean",
     "min",
     "quantile",
+    "record_key",
+    "record_timestamp",
     "sum",
     "top",
     "tumbling",
+    "when",
 ]
 
 

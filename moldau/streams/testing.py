@@ -12,8 +12,9 @@ from moldau.core.protocol.partitioner import partition_of
 from moldau.serialization.schema_cache import wait_for_registry
 from moldau.serialization.structs.memory_registry import memory_cache
 from moldau.serialization.structs.registry import StructRegistry
+from moldau.streams.columnar.headers import pack_headers, unpack_headers
 from moldau.streams.columnar.records import from_lists
-from moldau.streams.columnar.serde import ValueSerde, schema_id
+from moldau.streams.columnar.serde import ValueSerde, schema_id, to_json
 from moldau.streams.dsl.app import App
 from moldau.streams.dsl.schema import value_type
 from moldau.streams.dsl.topology import JSON, REGISTRY_FORMATS
@@ -24,6 +25,8 @@ from moldau.streams.engine.stream_time import ClockMode, EngineClock
 from moldau.streams.engine.topic_formats import TopicFormats, ValueEncoder
 from moldau.streams.state.internal_formats import Changelog
 from moldau.streams.state.snapshot_file import LoadedSnapshot
+
+GivenHeaders = Mapping[str, str | bytes | None] | Sequence[tuple[str, str | bytes | None]]
 
 
 class DriverRecord(NamedTuple):
@@ -39,7 +42,7 @@ class DriverRecord(NamedTuple):
 
     def decode(self, kind: Any) -> Any:
         """The value as a `kind`, such as a msgspec.Struct."""
-        return None if self.value is None else ValueSerde(value_type(kind)).decode([self.value])[0]
+        return None if self.value is None else ValueSerde(value_type(kind), is_external=True).decode([self.value])[0]
 
 
 class FormattedRecord(DriverRecord):
@@ -51,7 +54,7 @@ class FormattedRecord(DriverRecord):
 
     def json(self) -> Any:
         """The value as it would be in JSON."""
-        return msgspec.json.decode(msgspec.json.encode(self.decode(self.written)))
+        return msgspec.json.decode(to_json(self.decode(self.written)))
 
     def decode(self, kind: Any) -> Any:
         if self.value is None:
@@ -99,21 +102,36 @@ class TestDriver:
         return {reason: number for reason, number in self._engine.dropped.items() if number}
 
     def send(
-        self, topic: str, value: Any, *, key: str | bytes | None = None, at: int | None = None, partition: int = -1
+        self,
+        topic: str,
+        value: Any,
+        *,
+        key: str | bytes | None = None,
+        at: int | None = None,
+        partition: int = -1,
+        headers: GivenHeaders = (),
     ) -> None:
         """Write a record and process it. Bytes are written as they are, and other values in the topic's format.
 
         A struct brings its own schema, so an older version of a class tests how the program reads old records.
         """
-        self.put(topic, value, key=key, at=at, partition=partition)
+        self.put(topic, value, key=key, at=at, partition=partition, headers=headers)
         self.run()
 
     def put(
-        self, topic: str, value: Any, *, key: str | bytes | None = None, at: int | None = None, partition: int = -1
+        self,
+        topic: str,
+        value: Any,
+        *,
+        key: str | bytes | None = None,
+        at: int | None = None,
+        partition: int = -1,
+        headers: GivenHeaders = (),
     ) -> None:
         """Write a record. The next `run`, `send` or `advance` processes all pending records as a batch."""
         data = value if value is None or isinstance(value, bytes) else self._encoded(topic, value)
-        self._write(topic, key.encode() if isinstance(key, str) else key, data, at, partition)
+        pairs: Headers = [*unpack_headers(pack_headers(headers.items() if isinstance(headers, Mapping) else headers))]
+        self._write(topic, key.encode() if isinstance(key, str) else key, data, at, partition, pairs)
 
     def advance(self, time: timedelta) -> None:
         """Advance the clock without new records."""
@@ -171,7 +189,7 @@ class TestDriver:
 
     def _encoded(self, topic: str, value: Any) -> bytes:
         if topic not in self._declared:
-            return value.encode() if isinstance(value, str) else msgspec.json.encode(value)
+            return value.encode() if isinstance(value, str) else to_json(value)
         form, declared = self._declared[topic]
         if isinstance(value, dict):
             value = msgspec.convert(value, declared.type)
@@ -208,6 +226,7 @@ class TestDriver:
             [each.value for each in records],
             [each.timestamp for each in records],
             range(position, position + len(records)),
+            [each.headers for each in records],
         )
         _fetch(self._formats, self._engine.schema_ids(topic, partition, columns))
         self._engine.feed(topic, partition, columns)

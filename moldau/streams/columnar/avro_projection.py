@@ -84,7 +84,7 @@ class AvroProjection:
             arrow, buffers = pa.float64() if kind is mi.FloatType else pa.int64(), [numbers]
         column = pl.Series(pa.Array.from_buffers(arrow, len(numbers), [validity, *map(pa.py_buffer, buffers)]))
         if kind is mi.DateTimeType:
-            return column.cast(pl.Datetime("us"))
+            return column.cast(pl.Datetime("us", "UTC"))
         return column.cast(pl.Boolean) if kind is mi.BoolType else column
 
 

@@ -15,6 +15,8 @@ import numpy as np
 import polars as pl
 
 from moldau.streams.columnar.columns import field_column
+from moldau.streams.columnar.headers import last_values
+from moldau.streams.dsl.field_types import RECORD_MARK, TYPE_MARK
 from moldau.streams.dsl.schema import ValueType
 
 KEY = "\0key"
@@ -23,6 +25,7 @@ STREAM_TIME = "\0stream_time"
 ROW = "\0row"
 ORIGIN = "\0origin"
 INTERNAL_COLUMNS = (KEY, TIME, STREAM_TIME, ROW, ORIGIN)
+HEADERS = "\0headers"  # cells of `pack_headers`; may be absent if no record has headers
 CHANGE = "\0change"  # a `ChangeKind`; without this column, every record is an INSERT
 
 
@@ -57,6 +60,11 @@ class ColumnBatch:
             self._rows = self._rows()
         return self._rows
 
+    @property
+    def has_rows(self) -> bool:
+        """Whether the values exist as objects. If not, no function can have changed them."""
+        return not callable(self._rows)
+
     def selected(self) -> list[Any]:
         """The value of each record, in order."""
         rows = self.rows
@@ -67,10 +75,15 @@ class ColumnBatch:
 
     def with_fields(self, names: Iterable[str]) -> pl.DataFrame:
         """The frame with a column for each of `names`. Raises as `field_column`."""
-        missing = [name for name in names if name not in self.frame.columns]
+        missing = [name for name in names if name not in self.frame.columns or self.frame[name].dtype == pl.Object]
         if missing:
-            values = self.selected()
-            self.frame = self.frame.with_columns(field_column(name, values, self.value) for name in missing)
+            values = [] if all(name.startswith(RECORD_MARK) for name in missing) else self.selected()
+            self.frame = self.frame.with_columns(
+                _record_column(name, self.frame)
+                if name.startswith(RECORD_MARK)
+                else field_column(name, values, self.value)
+                for name in missing
+            )
         return self.frame
 
     def copied(self) -> ColumnBatch:
@@ -99,3 +112,18 @@ def concat_rows(frames: list[pl.DataFrame]) -> pl.DataFrame:
 
 def row_numbers(name: str, count: int) -> pl.Series:
     return pl.Series(name, np.arange(count, dtype=np.uint32))
+
+
+def _record_column(name: str, frame: pl.DataFrame) -> pl.Series:
+    """The column of a `RecordExpr`."""
+    part, _, declared = name.removeprefix(RECORD_MARK).rpartition(TYPE_MARK)
+    if part in ("key", "timestamp"):
+        found = frame[KEY if part == "key" else TIME]
+    elif HEADERS in frame.columns:
+        found = last_values(frame[HEADERS], part.removeprefix("header "))
+    else:
+        found = frame[KEY].clear(frame.height)
+    try:
+        return (found.cast(pl.String) if declared == "str" else found).alias(name)
+    except pl.exceptions.PolarsError:
+        raise ValueError(f"the {part} is not UTF-8: read it as bytes") from None

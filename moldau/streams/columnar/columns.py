@@ -105,7 +105,7 @@ def to_cell(kind: FieldType, value: Any) -> Any:
         get = value.get if isinstance(value, dict) else lambda name: getattr(value, name)
         return {name: to_cell(each, get(name)) for name, each in kind.fields}
     if not isinstance(value, _CLASSES[family]):  # type: ignore[arg-type]
-        raise ValueError(f"holds a {type(value).__name__}, not {kind.value}")  # noqa: TRY004
+        raise ValueError(f"holds a {type(value).__name__}, not {kind.value}")
     if family == "datetime" and value.utcoffset() is None:
         raise ValueError(f"holds {value}, which has no time zone")
     if family == "decimal":

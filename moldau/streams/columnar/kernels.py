@@ -36,7 +36,7 @@ def _varint(data: Any, at: int, end: int) -> Any:
 def read_records(
     data: Any,
     count: int,
-    place: Any,  # indexes of the next record, key byte and value byte
+    place: Any,  # indexes of the next record, key byte, value byte and header byte
     keys: Any,
     key_ends: Any,
     key_there: Any,
@@ -45,13 +45,15 @@ def read_records(
     value_there: Any,
     timestamps: Any,
     offsets: Any,
+    headers: Any,
+    header_ends: Any,
 ) -> int:
     """Append `count` records to the columns. Returns how many values contain a line feed, or -1 for corrupt data.
 
     Timestamps and offsets are the batch's deltas.
     """
     at, end, broken_lines = 0, len(data), 0
-    record, key_at, value_at = place[0], place[1], place[2]
+    record, key_at, value_at, header_at = place[0], place[1], place[2], place[3]
     for _ in range(count):
         size, at = _varint(data, at, end)
         stop = at + size
@@ -89,7 +91,12 @@ def read_records(
         value_ends[record + 1] = value_at
         timestamps[record] = time
         offsets[record] = offset
+        if stop - at > 1:  # more than a count of zero
+            for index in range(at, stop):
+                headers[header_at] = data[index]
+                header_at += 1
+        header_ends[record + 1] = header_at
         record += 1
-        at = stop  # headers are not read
-    place[0], place[1], place[2] = record, key_at, value_at
+        at = stop
+    place[0], place[1], place[2], place[3] = record, key_at, value_at, header_at
     return broken_lines if at == end else -1

@@ -15,6 +15,7 @@ import numpy as np
 import polars as pl
 
 from moldau.streams.dsl.expressions import Expr, fields_of
+from moldau.streams.dsl.field_types import RECORD_MARK
 from moldau.streams.dsl.schema import FieldType, ValueType
 from moldau.streams.dsl.topology import AggregationNode, FilterNode, InputNode, SourceNode, Step
 
@@ -91,9 +92,11 @@ def needed_fields(root: Step) -> list[str] | None:
     """The fields that a source and its steps read; None if they need whole values."""
     assert isinstance(root.what, SourceNode)
     needed = _needed_fields(root)
-    if needed is not None and root.what.timestamp is not None:
-        needed.append(root.what.timestamp)
-    return None if needed is None else list(dict.fromkeys(needed))
+    timestamp, schema = root.what.timestamp, root.value.schema
+    if needed is None or callable(timestamp) or (timestamp and schema.get(timestamp) is _TEXT):
+        return None
+    needed = [name for name in (*needed, timestamp) if name and not name.startswith(RECORD_MARK)]
+    return list(dict.fromkeys(needed)) if all(name in schema for name in needed) else None
 
 
 def _needed_fields(step: Step) -> list[str] | None:

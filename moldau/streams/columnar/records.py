@@ -5,7 +5,7 @@ The kernels put one value on each line of a buffer, so that JSON is decoded in o
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import cache
 from types import ModuleType
 from typing import Any
@@ -18,15 +18,19 @@ from moldau.client.consumer.bulk_reader import FetchedPartition
 from moldau.core.base.errors import CorruptData
 from moldau.core.protocol.batch import HEADER_SIZE, RecordBatch
 from moldau.core.protocol.compression import decompress
+from moldau.streams.columnar.headers import headers_column, pack_headers
 
 Numbers = npt.NDArray[np.int64]
 PackedValues = tuple[npt.NDArray[np.uint8], Numbers]
 
 
 class RecordColumns:
-    """Records of one partition. `lines` holds all values, where none is null and none has a line feed."""
+    """Records of one partition. `lines` holds all values, where none is null and none has a line feed.
 
-    __slots__ = ("_packed", "_values", "keys", "lines", "offsets", "timestamps")
+    `headers` has a cell of `pack_headers` for each record, or is None if none has headers.
+    """
+
+    __slots__ = ("_packed", "_values", "headers", "keys", "lines", "offsets", "timestamps")
 
     def __init__(
         self,
@@ -36,7 +40,10 @@ class RecordColumns:
         offsets: Numbers,
         lines: Any = None,
         packed: PackedValues | None = None,
+        *,
+        headers: pl.Series | None = None,
     ) -> None:
+        self.headers = headers
         self._packed = packed
         self.keys = keys
         self._values = values  # the values, or a function that gives them
@@ -66,20 +73,32 @@ class RecordColumns:
 
     def slice(self, start: int, stop: int) -> RecordColumns:
         at = slice(start, stop)
-        return RecordColumns(self.keys[at], self.values[at], self.timestamps[at], self.offsets[at])
+        return self._taken(at, self.values[at])
 
     def only(self, places: Sequence[int]) -> RecordColumns:
         """The records at the given indexes."""
         values = self.values
         at = np.asarray(places, dtype=np.int64)
-        return RecordColumns(self.keys[at], [values[place] for place in places], self.timestamps[at], self.offsets[at])
+        return self._taken(at, [values[place] for place in places])
+
+    def _taken(self, at: slice | Numbers, values: Any) -> RecordColumns:
+        headers = None if self.headers is None else self.headers[at]
+        return RecordColumns(self.keys[at], values, self.timestamps[at], self.offsets[at], headers=headers)
 
 
 def from_lists(
-    keys: Sequence[bytes | None], values: Sequence[bytes | None], timestamps: Sequence[int], offsets: Sequence[int]
+    keys: Sequence[bytes | None],
+    values: Sequence[bytes | None],
+    timestamps: Sequence[int],
+    offsets: Sequence[int],
+    headers: Sequence[Iterable[tuple[str, str | bytes | None]]] = (),
 ) -> RecordColumns:
     return RecordColumns(
-        pl.Series(keys, dtype=pl.Binary), values, np.asarray(timestamps, np.int64), np.asarray(offsets, np.int64)
+        pl.Series(keys, dtype=pl.Binary),
+        values,
+        np.asarray(timestamps, np.int64),
+        np.asarray(offsets, np.int64),
+        headers=headers_column(list(map(pack_headers, headers))) if any(headers) else None,
     )
 
 
@@ -105,6 +124,7 @@ def _one_by_one(part: FetchedPartition) -> RecordColumns:
         [record.value for record in records],
         [record.timestamp for record in records],
         [record.offset for record in records],
+        [record.headers for record in records],
     )
 
 
@@ -115,7 +135,8 @@ def _compiled(part: FetchedPartition, kernels: ModuleType) -> RecordColumns:
     key_ends, value_ends = np.zeros(count + 1, np.int64), np.zeros(count + 1, np.int64)
     key_there, value_there = np.empty(count, np.bool_), np.empty(count, np.bool_)
     timestamps, offsets = np.empty(count, np.int64), np.empty(count, np.int64)
-    place = np.zeros(3, np.int64)
+    headers, header_ends = np.empty(total, np.uint8), np.zeros(count + 1, np.int64)
+    place = np.zeros(4, np.int64)
     with_lines = 0
     for batch, data in packed:
         first = int(place[0])
@@ -131,6 +152,8 @@ def _compiled(part: FetchedPartition, kernels: ModuleType) -> RecordColumns:
             value_there,
             timestamps,
             offsets,
+            headers,
+            header_ends,
         )
         if found < 0:
             raise CorruptData(f"a record of the batch at offset {batch.base_offset} is corrupt")
@@ -150,6 +173,7 @@ def _compiled(part: FetchedPartition, kernels: ModuleType) -> RecordColumns:
         offsets,
         found_values if one_line_each else None,
         (values[: int(place[2])], value_ends),
+        headers=_binary(headers[: int(place[3])], header_ends, np.diff(header_ends) > 0) if place[3] else None,
     )
     new = offsets >= part.position
     return records if new.all() else records.only(np.flatnonzero(new).tolist())

@@ -7,8 +7,9 @@ from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
 from moldau.streams.dsl.plan import ExecutionPlan
-from moldau.streams.dsl.schema import FieldType, value_type
+from moldau.streams.dsl.schema import value_type
 from moldau.streams.dsl.stream import Stream
+from moldau.streams.dsl.timestamps import check_timestamp
 from moldau.streams.dsl.topology import (
     AHEAD,
     IDLE,
@@ -50,9 +51,9 @@ class App:
         self,
         topic: str,
         *,
-        value: Any,
+        value: Any = dict,
         format: str = JSON,
-        timestamp: str | None = None,
+        timestamp: str | Callable[[Any], Any] | None = None,
         errors: str = "stop",
         dead_letters: str | None = None,
         partitioned_by_key: bool = False,
@@ -61,9 +62,12 @@ class App:
     ) -> Stream:
         """The records of a topic.
 
-        `value`: the value type, a msgspec.Struct, or str, bytes, int, float. `format`: "json" (in which a str or bytes
-        is written as it is), "msgpack", or with a schema registry "avro", "protobuf" or "json-schema". `timestamp`: the
-        field with the event time, a datetime or an int of epoch milliseconds; by default the record's timestamp.
+        `value`: the value type: a msgspec.Struct, dataclass, pydantic model or TypedDict, or dict, str, bytes, int,
+        float. `format`: "json" (in which a str or bytes is written as it is), "msgpack", or with a schema registry
+        "avro", "protobuf" or "json-schema".
+
+        `timestamp`: the field with the event time, or a function of the value that returns it: epoch milliseconds, a
+        datetime or ISO 8601 text. By default it is the record's timestamp.
 
         `errors`: a record that cannot be processed stops the program ("stop"), or is skipped and counted ("skip").
         `dead_letters`: a topic that receives such records unchanged, with the reason in their headers; the program
@@ -76,10 +80,8 @@ class App:
         a record whose time is further ahead of the clock.
         """
         found = value_type(value)
-        if timestamp is not None and not (
-            found.is_struct and (found.schema.get(timestamp) is FieldType.INT or found.is_datetime(timestamp))
-        ):
-            raise ValueError(f"timestamp={timestamp!r} must be an int field of {value.__name__}, or a datetime field")
+        if timestamp is not None:
+            check_timestamp(timestamp, found)
         if errors not in ERRORS:
             raise ValueError(f"errors must be {' or '.join(map(repr, ERRORS))}, not {errors!r}")
         if dead_letters is not None:
@@ -98,7 +100,9 @@ class App:
         self._roots.append(root)
         return Stream(root, self._register)
 
-    def table(self, topic: str, *, value: Any, format: str = JSON, partitioned_by_key: bool = False) -> TableSource:
+    def table(
+        self, topic: str, *, value: Any = dict, format: str = JSON, partitioned_by_key: bool = False
+    ) -> TableSource:
         """A topic read as a table, for joins: the latest value per key. A null value deletes its key.
 
         `format` and `partitioned_by_key` are as for `stream`; with the latter, a join does not copy the table.

@@ -154,8 +154,6 @@ def _annotated(kind: FieldType, metadata: Sequence[Any]) -> FieldType:
 def _class_type(cls: type, within: Sequence[Any]) -> FieldType:
     if cls in _SCALARS:
         return _SCALARS[cls]
-    if cls.__name__ == "AwareDatetime":  # of pydantic
-        return FieldType.DATETIME
     if issubclass(cls, Enum):
         classes = {type(member.value) for member in cls}
         item = _SCALARS[classes.pop()] if classes in ({str}, {int}) else None

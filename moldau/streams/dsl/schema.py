@@ -23,6 +23,7 @@ __all__ = [
     "FieldType",
     "FieldTypes",
     "ValueType",
+    "column_name",
     "combined_type",
     "struct_type",
     "type_of",
@@ -91,8 +92,11 @@ class ValueType:
         return list(map(constructor(self.type), *fields))
 
     def from_columns(self, columns: Any) -> list[Any]:
-        """The values in a data frame that has a column for each field."""
-        return self.from_fields([kind.from_cells(columns[name].to_list()) for name, kind in self.schema.items()])
+        """The values in a data frame that has a column for each field. A column of objects has them as they are."""
+        pairs = [(columns[name], kind) for name, kind in self.schema.items()]
+        return self.from_fields(
+            [each.to_list() if each.dtype.is_object() else kind.from_cells(each.to_list()) for each, kind in pairs]
+        )
 
     def as_tuple(self) -> Callable[[Any], tuple[Any, ...]]:
         """A function that returns the declared fields of a value. It raises TypeError for a value of another type."""
@@ -140,6 +144,11 @@ def value_type(kind: Any) -> ValueType:
             f"dict, str, bytes, int, float or bool, not {kind!r}"
         )
     return ValueType(kind, FieldSchema({each.name: field_type(each.type, (kind,)) for each in fields}))
+
+
+def column_name(field: str, value: ValueType) -> str:
+    """The name of a field in a result: "b" for the nested field "a.b"."""
+    return value.schema.split(field)[0][-1]
 
 
 def struct_type(name: str, fields: Sequence[ValueField]) -> ValueType:

@@ -17,8 +17,17 @@ import msgspec
 
 from moldau.serialization.structs import shapes
 from moldau.streams.dsl.aggregates import Aggregate
+from moldau.streams.dsl.expression_types import inferred
 from moldau.streams.dsl.expressions import Expr, as_expr
-from moldau.streams.dsl.schema import PYTHON_TYPES, FieldType, ValueType, type_of, value_type
+from moldau.streams.dsl.schema import (
+    PYTHON_TYPES,
+    FieldType,
+    ValueType,
+    column_name,
+    combined_type,
+    type_of,
+    value_type,
+)
 from moldau.streams.dsl.topology import (
     JSON,
     KEY_FIELD,
@@ -55,6 +64,7 @@ class Stream:
     def filter(self, predicate: Expr | Callable[[Any], object]) -> Stream:
         """Keep the records for which `predicate` is true: an expression, or a function of the value."""
         if isinstance(predicate, Expr):
+            predicate = inferred(predicate, self._step.value.schema, "bool")
             if type_of(predicate, self._step.value.schema) is not FieldType.BOOL:
                 raise TypeError(f"a filter needs a condition, but {predicate!r} is not boolean")
         elif not callable(predicate):
@@ -75,7 +85,8 @@ class Stream:
 
     def group_by(self, *fields: str, **named: Expr) -> Grouped:
         """Group by fields or by named expressions. Records where one of them is null are dropped and counted."""
-        by = {**{name: as_expr(name) for name in fields}, **named}
+        by = {**{column_name(name, self._step.value): as_expr(name) for name in fields}, **named}
+        by = {name: inferred(expr, self._step.value.schema) for name, expr in by.items()}
         if not by:
             raise ValueError("group_by needs a field; group_by_key() groups by the record's key")
         kinds = {name: type_of(expr, self._step.value.schema) for name, expr in by.items()}
@@ -100,14 +111,10 @@ class Stream:
         if self._step.is_updating:
             raise ValueError("results that are updated cannot be joined: write them into a topic first")
         expr = None if on is None else as_expr(on)
-        if expr is not None and type_of(expr, self._step.value.schema) not in (
-            FieldType.STR,
-            FieldType.INT,
-            FieldType.BYTES,
-        ):
-            raise TypeError(f"{expr!r} cannot be a join key: it must be a str, an int or bytes")
-        joined = _joined_type(self._step.value, table, prefix, how == "left")
-        what = JoinNode(checked_name(name or f"{table.topic}-join", "a join"), table, expr, how == "left")
+        if expr is not None and type_of(expr, self._step.value.schema) in (FieldType.FLOAT, FieldType.BOOL):
+            raise TypeError(f"{expr!r} cannot be a join key: it is a float or a bool")
+        joined, combine = combined_type(self._step.value, table.value, prefix, right_optional=how == "left")
+        what = JoinNode(checked_name(name or f"{table.topic}-join", "a join"), table, expr, how == "left", combine)
         self._register(what.name)
         step = self._step.then(what, joined)
         step.is_keyed = True
@@ -202,32 +209,6 @@ class Table(Stream):
         what = self._step.what
         assert isinstance(what, AggregationNode | OperatorNode)
         return what.name
-
-
-def _joined_type(left: ValueType, table: TableSource, prefix: str, optional: bool) -> ValueType:
-    if not left.is_struct or not table.value.is_struct:
-        raise TypeError("a join needs a msgspec.Struct on both sides")
-    ours = {field.name: field.type for field in msgspec.structs.fields(left.type)}
-    theirs = {
-        f"{prefix}{field.name}": field.type | None if optional else field.type
-        for field in msgspec.structs.fields(table.value.type)
-    }
-    if both := set(ours) & set(theirs):
-        raise ValueError(f"both sides have a field {', '.join(sorted(both))}: set prefix= to rename the table's")
-    names = {field.name: field.encode_name for field in msgspec.structs.fields(left.type)}
-    names |= {prefix + field.name: prefix + field.encode_name for field in msgspec.structs.fields(table.value.type)}
-    if both := {name for name in names.values() if list(names.values()).count(name) > 1}:
-        raise ValueError(f"both sides write a field {', '.join(sorted(both))}: set prefix= to rename the table's")
-    # A side that gains a field with a default must not make the schema of the result incompatible.
-    defaults = dict.fromkeys(theirs) if optional else _defaults(table.value.type, prefix)
-    stated = {shapes.SCHEMA_DEFAULTS: _defaults(left.type, "") | defaults}
-    fields = list({**ours, **theirs}.items())
-    return value_type(msgspec.defstruct(f"{left.type.__name__}Joined", fields, rename=names, namespace=stated))
-
-
-def _defaults(struct: type[msgspec.Struct], prefix: str) -> dict[str, Any]:
-    stated = getattr(struct, shapes.SCHEMA_DEFAULTS, {})
-    return {prefix + each.name: stated.get(each.name, shapes.constant(each)) for each in msgspec.structs.fields(struct)}
 
 
 def _result_type(function: Callable[[Any], Any], given: Any, *, many: bool) -> ValueType:

@@ -64,7 +64,7 @@ class SourceNode:
     """A source topic. `timestamp`: the field with the event time; by default the record's timestamp."""
 
     topic: str
-    timestamp: str | None
+    timestamp: str | Callable[[Any], Any] | None
     errors: str
     dead_letters: str | None = None  # the dead letter topic
     partitioned_by_key: bool = False
@@ -188,6 +188,7 @@ class JoinNode:
     table: TableSource
     on: Expr | None
     keeps_unmatched: bool
+    combine: Callable[[Any, Any], Any]
 
     def __str__(self) -> str:
         kind = "left join" if self.keeps_unmatched else "join"

@@ -7,9 +7,12 @@ from __future__ import annotations
 
 import dataclasses
 import sys
+import types
 import typing
 from collections.abc import Callable
-from functools import cache
+from datetime import date, datetime
+from functools import cache, reduce
+from operator import or_
 from typing import Annotated, Any, NamedTuple
 
 import msgspec
@@ -60,9 +63,20 @@ def fields_of_class(cls: Any) -> tuple[ValueField, ...] | None:
 def _model_field(name: str, info: Any) -> ValueField:
     # Its other metadata are validators, which have been applied when a value exists.
     places = [each.decimal_places for each in info.metadata if getattr(each, "decimal_places", None) is not None]
-    kind = Annotated[info.annotation, msgspec.Meta(extra={"scale": places[0]})] if places else info.annotation
+    kind = _runtime_type(info.annotation)
+    kind = Annotated[kind, msgspec.Meta(extra={"scale": places[0]})] if places else kind
     default = _default(info, sys.modules["pydantic_core"].PydanticUndefined)
     return ValueField(name, info.serialization_alias or name, kind, default)
+
+
+def _runtime_type(annotation: Any) -> Any:
+    """Some of pydantic's classes only name a check of another type."""
+    if typing.get_origin(annotation) in (typing.Union, types.UnionType):
+        return reduce(or_, map(_runtime_type, typing.get_args(annotation)))
+    if isinstance(annotation, type) and annotation.__module__.startswith("pydantic."):
+        endings = {"Datetime": datetime, "Date": date, "EmailStr": str}
+        return next((kind for ending, kind in endings.items() if annotation.__name__.endswith(ending)), annotation)
+    return annotation
 
 
 def _dict_field(cls: Any, name: str, hint: Any) -> ValueField:

@@ -12,12 +12,13 @@ from collections.abc import Mapping
 import numpy as np
 import polars as pl
 
-from moldau.streams.columnar.batch import KEY
+from moldau.streams.columnar.batch import HEADERS, KEY
+from moldau.streams.columnar.headers import pack_headers
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan, OperatorPlan, TablePlan
 from moldau.streams.dsl.topology import AggregationNode, Step, needs_retractions, steps
-from moldau.streams.engine.error_handling import DroppedRecords, ErrorPolicy, Headers, OriginalRecord, RecordWriter
+from moldau.streams.engine.error_handling import DroppedRecords, ErrorPolicy, OriginalRecord, RecordWriter
 from moldau.streams.engine.joins import LOOKUP_SHAPE, JoinTable, StreamTableJoin
 from moldau.streams.engine.operator_task import OperatorTask
 from moldau.streams.engine.partial_aggregates import Aggregator
@@ -236,15 +237,16 @@ class StreamEngine:
         table: TablePartition
 
         def results(frame: pl.DataFrame, revision: int) -> None:
+            if revision:
+                frame = frame.with_columns(pl.lit(pack_headers([(REVISION, str(revision))])).alias(HEADERS))
             batch = result_batch(frame, plan.step, table.now_ms)
 
             def original(at: int) -> OriginalRecord:
                 value = ValueSerde(batch.value).encode(batch.rows[at])
                 return OriginalRecord(plan.what.name, partition, None, batch.frame[KEY][at], value, None)
 
-            headers: Headers | None = [(REVISION, str(revision).encode())] if revision else None
             unknown = np.full(len(batch), -1)
-            flow.run(batch, DroppedRecords(policy, len(batch), original), unknown, unknown, headers)
+            flow.run(batch, DroppedRecords(policy, len(batch), original), unknown, unknown)
 
         topics = (policy.source.topic, plan.repartition)
         inputs = {topic: self.topic_ids[topic] for topic in topics if topic in self.topic_ids}

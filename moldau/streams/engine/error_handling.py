@@ -11,6 +11,7 @@ import numpy.typing as npt
 
 from moldau.client.pipeline.model import RecordPosition
 from moldau.streams.columnar.batch import ORIGIN, ColumnBatch
+from moldau.streams.columnar.headers import unpack_headers
 from moldau.streams.columnar.serde import Broken
 from moldau.streams.dsl.topology import SourceNode
 from moldau.streams.engine.recent_drops import RecentDrops
@@ -28,6 +29,7 @@ FUTURE = "future"
 BROKEN = "broken"
 
 _HINT = '; errors="skip" skips such records, dead_letters="TOPIC" keeps them'
+_ERRORS = "__streams.errors."
 _EXAMPLES = RECENT_MAX // 2  # from one batch
 _MESSAGE_MAX = 2000  # characters in a header
 
@@ -64,6 +66,7 @@ class OriginalRecord(NamedTuple):
     key: bytes | None
     value: bytes | None
     timestamp: int | None
+    headers: bytes | None = None  # of `pack_headers`
 
 
 class ErrorPolicy:
@@ -103,9 +106,8 @@ class ErrorPolicy:
             )
         told = {"exception": exception, "message": message[:_MESSAGE_MAX], "topic": record.topic}
         told |= {"partition": str(record.partition), "offset": str(-1 if record.offset is None else record.offset)}
-        headers: Headers = [
-            (f"__streams.errors.{name}", text.encode(errors="replace").decode()) for name, text in told.items()
-        ]
+        headers: Headers = [each for each in unpack_headers(record.headers) if not each[0].startswith(_ERRORS)]
+        headers += [(f"{_ERRORS}{name}", text.encode(errors="replace").decode()) for name, text in told.items()]
         # The timestamp may be the very reason why the broker rejected the record.
         time = record.timestamp if 0 <= (record.timestamp or 0) <= self._clock.now_ms else None
         try:

@@ -6,10 +6,9 @@ from collections.abc import Iterable, Iterator
 from itertools import chain, islice
 from typing import Any
 
-import msgspec
 import polars as pl
 
-from moldau.streams.columnar.batch import INTERNAL_COLUMNS, KEY, ORIGIN, ROW, ColumnBatch, row_numbers
+from moldau.streams.columnar.batch import KEY, ORIGIN, ROW, ColumnBatch, internal_columns, row_numbers
 from moldau.streams.columnar.serde import Broken, schema_id
 from moldau.streams.dsl.plan import JoinPlan
 from moldau.streams.dsl.topology import REGISTRY_FORMATS
@@ -98,7 +97,6 @@ class StreamTableJoin:
         self._plan = plan
         self._lookup = lookup
         self._row = plan.step.value
-        self._missing = (None,) * len(plan.what.table.value.schema)
 
     def matched(self, batch: ColumnBatch, rejections: DroppedRecords) -> ColumnBatch:
         """The records joined with the table's values for their keys. A null key matches nothing."""
@@ -115,9 +113,8 @@ class StreamTableJoin:
             if match is None and not self._plan.what.keeps_unmatched:
                 left_out[NULL_KEY if key is None else UNMATCHED].append(origins[place])
                 continue
-            other = self._missing if match is None else msgspec.structs.astuple(match)
             try:
-                rows.append(self._row.type(*msgspec.structs.astuple(value), *other))
+                rows.append(self._plan.what.combine(value, match))
             except TypeError as error:  # a user's function returned another type than it declared
                 rejections.fail(origins[place], error)
                 continue
@@ -125,5 +122,7 @@ class StreamTableJoin:
         for reason, found in left_out.items():
             rejections.count(reason, found)
         return ColumnBatch(
-            batch.frame.select(INTERNAL_COLUMNS)[places].with_columns(row_numbers(ROW, len(rows))), self._row, rows
+            batch.frame.select(internal_columns(batch.frame))[places].with_columns(row_numbers(ROW, len(rows))),
+            self._row,
+            rows,
         )

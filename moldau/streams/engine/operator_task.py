@@ -8,7 +8,7 @@ from typing import Any
 import numpy as np
 import polars as pl
 
-from moldau.streams.columnar.batch import KEY, ORIGIN, ROW, STREAM_TIME, TIME, ColumnBatch, row_numbers
+from moldau.streams.columnar.batch import HEADERS, KEY, ORIGIN, ROW, STREAM_TIME, TIME, ColumnBatch, row_numbers
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.plan import OperatorPlan
@@ -148,6 +148,7 @@ class OperatorTask:
 
         def original(at: int) -> OriginalRecord:
             row = {KEY: own[KEY][at], TIME: own[TIME][at], **({} if places is None else places.row(at, named=True))}
+            row[HEADERS] = own[HEADERS][at] if HEADERS in own.columns else None
             try:
                 row[VALUE] = ValueSerde(value).encode(batch.rows[at])
             except Exception:  # noqa: BLE001 - this may be the very failure that is reported

@@ -11,7 +11,7 @@ from contextlib import suppress
 import polars as pl
 
 from moldau.client.pipeline.model import RecordPosition
-from moldau.streams.columnar.batch import KEY, ORIGIN, STREAM_TIME, TIME, ColumnBatch
+from moldau.streams.columnar.batch import HEADERS, KEY, ORIGIN, STREAM_TIME, TIME, ColumnBatch
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import ValueSerde, key_of
@@ -129,8 +129,9 @@ class JoinRepartitioner:
     def add(self, batch: ColumnBatch, rejections: DroppedRecords) -> None:
         form, without_key = ValueSerde(batch.value), []
         for keyed in rejections.attempt(batch, self._keyed):
-            rows = keyed.frame.select(KEY, TIME, STREAM_TIME, ORIGIN).iter_rows()
-            for (key, time, stream_time, origin), value in zip(rows, keyed.selected(), strict=True):
+            optional = [HEADERS] if HEADERS in keyed.frame.columns else []
+            rows = keyed.frame.select(KEY, TIME, STREAM_TIME, ORIGIN, *optional).iter_rows()
+            for (key, time, stream_time, origin, *headers), value in zip(rows, keyed.selected(), strict=True):
                 if key is None and not self._plan.what.keeps_unmatched:
                     without_key.append(origin)
                     continue
@@ -140,7 +141,7 @@ class JoinRepartitioner:
                     rejections.fail(origin, error)
                     continue
                 _, partition, offset, *_ = rejections.original(origin)
-                carried = encode_join_record(JoinRecord(stream_time, data, time, partition, offset or 0))
+                carried = encode_join_record(JoinRecord(stream_time, data, time, partition, offset or 0, *headers))
                 try:
                     if key is None:
                         self._write(self._plan.repartition, NO_KEY, carried, None, self._partition)

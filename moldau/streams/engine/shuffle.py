@@ -9,6 +9,7 @@ import numpy as np
 import polars as pl
 
 from moldau.streams.columnar.batch import (
+    HEADERS,
     KEY,
     ORIGIN,
     ROW,
@@ -152,5 +153,5 @@ def original_record(row: Mapping[str, Any], name: str, partition: int) -> Origin
     fields = {column: value for column, value in row.items() if not column.startswith("\0")}
     value = row.get(VALUE, to_json(fields) if fields else None)
     if row.get(OFFSET) is None or row[OFFSET] < 0:
-        return OriginalRecord(name, partition, None, key, value, row.get(TIME))
-    return OriginalRecord(row[TOPIC], row[PARTITION], row[OFFSET], key, value, row.get(TIME))
+        return OriginalRecord(name, partition, None, key, value, row.get(TIME), row.get(HEADERS))
+    return OriginalRecord(row[TOPIC], row[PARTITION], row[OFFSET], key, value, row.get(TIME), row.get(HEADERS))

@@ -14,6 +14,7 @@ import polars as pl
 
 from moldau.streams.columnar.batch import (
     CHANGE,
+    HEADERS,
     KEY,
     ORIGIN,
     ROW,
@@ -24,6 +25,7 @@ from moldau.streams.columnar.batch import (
     internal_columns,
     row_numbers,
 )
+from moldau.streams.columnar.headers import unpack_headers
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.columnar.serde import ValueSerde, key_of
 from moldau.streams.dsl.expressions import Expr, fields_of
@@ -59,8 +61,8 @@ class StepRunner:
         self._formats = formats
         self._conditions: dict[int, pl.Expr] = {}  # cached by the id of their source object
 
-    def run(self, step: Step, batch: ColumnBatch, rejections: DroppedRecords, headers: Headers | None = None) -> None:
-        """Run the steps after `step` on its output `batch`. `headers` are added to the records that are written."""
+    def run(self, step: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
+        """Run the steps after `step` on its output `batch`."""
         if not len(batch):
             return
         for following in step.next:
@@ -71,19 +73,21 @@ class StepRunner:
                 own = own.having(own.frame.filter(pl.col(CHANGE) != ChangeKind.UPDATE_BEFORE))
             if isinstance(what, FilterNode):
                 for kept in self._filtered(what.predicate, own, rejections):
-                    self.run(following, kept, rejections, headers)
+                    self.run(following, kept, rejections)
             elif isinstance(what, MapNode):
-                self.run(following, _mapped(what, following.value, own, rejections), rejections, headers)
+                self.run(following, _mapped(what, following.value, own, rejections), rejections)
             elif isinstance(what, AggregationNode | JoinNode | InputNode):
                 self._forward(following, own, rejections)
             elif isinstance(what, SinkNode):
-                self._send(what, own, rejections, headers)
+                self._send(what, own, rejections)
 
-    def _send(self, sink: SinkNode, batch: ColumnBatch, rejections: DroppedRecords, headers: Headers | None) -> None:
+    def _send(self, sink: SinkNode, batch: ColumnBatch, rejections: DroppedRecords) -> None:
         topic, encode = sink.topic, self._formats.encoder(sink)
         keys, times = batch.frame[KEY].to_list(), batch.frame[TIME].to_list()
         changes = batch.frame[CHANGE].to_list() if CHANGE in batch.frame.columns else None
+        cells = batch.frame[HEADERS].to_list() if HEADERS in batch.frame.columns else None
         for place, (key, value, time) in enumerate(zip(keys, batch.selected(), times, strict=True)):
+            headers: Headers | None = None if cells is None else [*unpack_headers(cells[place])]
             try:
                 if changes is None or changes[place] == ChangeKind.INSERT:
                     self._write(topic, key, encode(value), time, -1, headers)
@@ -158,6 +162,7 @@ def result_batch(results: pl.DataFrame, table: Step, now: int) -> ColumnBatch:
     ]
     if what.reduces:
         values = ValueSerde(table.value).decode(results[REDUCED].to_list())
-        return ColumnBatch(pl.DataFrame([*own, *([results[CHANGE]] if CHANGE in results else [])]), table.value, values)
-    row, fields = table.value.type, results.drop(CHANGE, strict=False)
-    return ColumnBatch(results.with_columns(own), table.value, lambda: [row(*each) for each in fields.iter_rows()])
+        return ColumnBatch(
+            pl.DataFrame([*own, *(results[name] for name in (CHANGE, HEADERS) if name in results)]), table.value, values
+        )
+    return ColumnBatch(results.with_columns(own), table.value, lambda: table.value.from_columns(results))

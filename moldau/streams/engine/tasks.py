@@ -11,21 +11,20 @@ JoinTask     the stream side of a join, and the steps after it
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
-from datetime import datetime
 from functools import partial
-from operator import attrgetter
-from typing import Any, Protocol
+from typing import Protocol
 
 import msgspec
 import numpy as np
 import polars as pl
 
-from moldau.serialization.structs.shapes import epoch_milliseconds
-from moldau.streams.columnar.batch import KEY, ORIGIN, ROW, STREAM_TIME, TIME, ColumnBatch, row_numbers
+from moldau.streams.columnar.batch import HEADERS, KEY, ORIGIN, ROW, STREAM_TIME, TIME, ColumnBatch, row_numbers
+from moldau.streams.columnar.headers import headers_column
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import Broken, ValueSerde
+from moldau.streams.dsl.timestamps import event_times
 from moldau.streams.dsl.topology import Step
 from moldau.streams.engine.error_handling import (
     LATE,
@@ -33,7 +32,6 @@ from moldau.streams.engine.error_handling import (
     NULL_VALUE,
     DroppedRecords,
     ErrorPolicy,
-    Headers,
     OriginalRecord,
     Places,
     RecordWriter,
@@ -93,7 +91,6 @@ class Subtopology:
         rejections: DroppedRecords,
         partitions: Timestamps,
         offsets: Timestamps,
-        headers: Headers | None = None,
         topics: pl.Series | None = None,
     ) -> None:
         """`partitions`, `offsets` and `topics` say where the records were read, by origin.
@@ -101,7 +98,7 @@ class Subtopology:
         An offset of -1 is unknown. By default the topic is that of the policy's stream.
         """
         self._places, self._topics = (partitions, offsets), topics
-        self._runner.run(self.root, batch, rejections, headers)
+        self._runner.run(self.root, batch, rejections)
 
     def commit(self, progress: TimeProgress, now_ms: int) -> None:
         for target in self._targets.values():
@@ -160,7 +157,7 @@ class StreamReader:
         self.time = time
         self._place = place
         self._field = flow.policy.source.timestamp
-        self._is_datetime = self._field is not None and flow.root.value.is_datetime(self._field)
+        self._times = None if self._field is None else event_times(self._field, flow.root.value)
         self._format = flow.formats.decoder(flow.policy.source.format, flow.root.value)
         self._projection = flow.formats.projection(flow.root)
         self._warned = warned  # topics whose timestamps look like seconds
@@ -168,11 +165,14 @@ class StreamReader:
     def feed(self, records: RecordColumns) -> None:
         def original(at: int) -> OriginalRecord:
             offset, timestamp = int(records.offsets[at]), int(records.timestamps[at])
-            return OriginalRecord(*self._place, offset, records.keys[at], records.values[at], timestamp)
+            headers = None if records.headers is None else records.headers[at]
+            return OriginalRecord(*self._place, offset, records.keys[at], records.values[at], timestamp, headers)
 
         rejections = DroppedRecords(self.flow.policy, len(records), original)
         batch = self._projected(records) or self._decoded(records) or self._one_by_one(records, rejections)
         if batch is not None:
+            if records.headers is not None:
+                batch.frame = batch.frame.with_columns(records.headers.gather(batch.frame[ORIGIN]).alias(HEADERS))
             partitions = np.broadcast_to(np.int64(self._place[1]), len(records))
             self.flow.run(batch, rejections, partitions, records.offsets)
 
@@ -182,16 +182,15 @@ class StreamReader:
         if columns is None:
             return None
         timestamps = records.timestamps
-        if self._field is not None:
+        if isinstance(self._field, str):
             times = columns[self._field]
             if times.null_count():
                 return None
-            timestamps = times.to_physical().to_numpy() // 1000 if self._is_datetime else times.to_numpy()
+            timestamps = times.to_physical().to_numpy() // 1000 if times.dtype == pl.Datetime else times.to_numpy()
         if not _are_valid(timestamps):
             return None
-        return ColumnBatch(
-            self._frame(records.keys, timestamps).hstack(list(columns.values())), self.flow.root.value, ()
-        )
+        frame = self._frame(records.keys, timestamps).hstack(list(columns.values()))
+        return ColumnBatch(frame, self.flow.root.value, lambda: self._format.decode(records.values))  # type: ignore[arg-type]
 
     def _decoded(self, records: RecordColumns) -> ColumnBatch | None:
         """A batch of whole values; None if a record is invalid."""
@@ -202,7 +201,7 @@ class StreamReader:
                 if None in records.values:
                     return None
                 rows = self._format.decode(records.values)  # type: ignore[arg-type]  # none is null
-            if self._field is not None:
+            if self._times is not None:
                 timestamps = np.fromiter(self._times(rows), np.int64, len(rows))
         except (Broken, TypeError, ValueError, OverflowError):
             return None
@@ -218,7 +217,7 @@ class StreamReader:
                 continue
             try:
                 (row,) = self._format.decode([value])
-                times.append(_checked(time if self._field is None else next(self._times([row]))))
+                times.append(_checked(time if self._times is None else self._times([row])[0]))
             except (Broken, ValueError) as error:
                 rejections.fail(place, error)
                 continue
@@ -229,11 +228,6 @@ class StreamReader:
             return None
         frame = self._frame(records.keys[places], np.asarray(times, np.int64))
         return ColumnBatch(frame.with_columns(pl.Series(ORIGIN, places, dtype=pl.UInt32)), self.flow.root.value, rows)
-
-    def _times(self, rows: Sequence[Any]) -> Iterator[Any]:
-        assert self._field is not None
-        times = map(attrgetter(self._field), rows)
-        return map(_milliseconds, times) if self._is_datetime else times
 
     def _frame(self, keys: pl.Series, timestamps: Timestamps) -> pl.DataFrame:
         """The columns that every batch has."""
@@ -249,12 +243,6 @@ class StreamReader:
 
 def _are_valid(timestamps: Timestamps) -> bool:
     return bool(timestamps.view(np.uint64).max() <= _LAST_MS)  # negative ones are huge without their sign
-
-
-def _milliseconds(time: datetime | None) -> int | None:
-    if time is not None and time.utcoffset() is None:
-        raise ValueError(f"the timestamp {time} has no time zone")
-    return None if time is None else epoch_milliseconds(time)
 
 
 def _checked(timestamp: int | None) -> int:
@@ -355,14 +343,15 @@ class JoinTask:
         topic = self._flow.policy.source.topic
 
         def original(at: int) -> OriginalRecord:
-            return OriginalRecord(
-                topic, carried[at].partition, carried[at].offset, keys[at], carried[at].value, times[at]
-            )
+            each = carried[at]
+            return OriginalRecord(topic, each.partition, each.offset, keys[at], each.value, times[at], each.headers)
 
         rejections = DroppedRecords(self._flow.policy, len(records), original)
         stream_times = np.asarray([each.stream_time for each in carried], np.int64)
         own = {KEY: pl.Series(keys, dtype=pl.Binary), TIME: np.asarray(times, np.int64), STREAM_TIME: stream_times}
         frame = pl.DataFrame(own).with_columns(row_numbers(ORIGIN, len(keys)))
+        if (headers := headers_column([each.headers for each in carried])) is not None:
+            frame = frame.with_columns(headers.alias(HEADERS))
         if rows is None:
             rows, broken = self._left.decode_valid([each.value for each in carried])
             if not self._flow.policy.source.tolerant:

@@ -64,14 +64,14 @@ class TopicFormats:
     def new_encoder(self, topic: str, form: str, value: ValueType) -> ValueEncoder:
         if form in REGISTRY_FORMATS:
             return self.registry.writer(topic, REGISTRY_FORMATS[form], value.type)
-        return ValueSerde(value).encode if form == JSON else msgspec.msgpack.encode
+        return ValueSerde(value, is_external=True).encode if form == JSON else msgspec.msgpack.encode
 
     def decoder(self, form: str, value: ValueType) -> ValueDecoder:
         if form in REGISTRY_FORMATS:
             read = self.registry.reader(REGISTRY_FORMATS[form], value.type)
             return RecordDecoder(read, self._avro(value, None) if form == "avro" else None)
         if form == JSON:
-            return ValueSerde(value)
+            return ValueSerde(value, is_external=True)
         return RecordDecoder(partial(_from_msgpack, msgspec.msgpack.Decoder(value.type).decode))
 
     def projection(self, root: Step) -> Projection:

@@ -12,6 +12,7 @@ An input frame has these columns, and those of its `OperatorInput.fields`, or el
     KEY, TIME                   the record's key and timestamp
     STREAM_TIME                 the time of its own partition when it was read: this alone may make it late
     TOPIC, PARTITION, OFFSET    where it was read; the offset is -1 for the result of a table or an operator
+    HEADERS                     only if a record has some; see `columnar/headers.py`
     CHANGE                      only in an updating stream, and there not in every frame
 
 Rows of one sender keep their order. Any other column whose name starts with NUL belongs to the record and should be

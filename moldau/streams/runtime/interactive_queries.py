@@ -7,6 +7,8 @@ the others. Frames are immutable, so queries need no lock.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from datetime import date, datetime
+from decimal import Decimal
 from typing import Annotated, Any
 
 import msgspec
@@ -283,6 +285,8 @@ def _key(text: str, kinds: Sequence[FieldType]) -> tuple[Any, ...]:
     """Parse a key in its record format: a string unchanged, anything else as JSON."""
     if list(kinds) == [FieldType.STR]:
         return (text,)
+    if len(kinds) == 1 and kinds[0].stored in (str, datetime, date, Decimal):
+        text = msgspec.json.encode(text).decode()
     try:
         found: tuple[Any, ...] = msgspec.json.decode(text if len(kinds) > 1 else f"[{text}]", type=stored_row(kinds))
     except (msgspec.DecodeError, RecursionError) as error:

@@ -317,7 +317,7 @@ class WorkerSession:
             suspect = found
             self._flush()
         if self._tracer is not None:
-            headers = [*(headers or ()), (HEADER, self._traced(()).traceparent)]
+            headers = [*(each for each in headers or () if each[0] != HEADER), (HEADER, self._traced(()).traceparent)]
         try:
             if not self._in_transaction:
                 self._producer.begin_transaction()

@@ -64,6 +64,7 @@ class JoinRecord(msgspec.Struct, array_like=True):
     timestamp: int | None = None
     partition: int = -1
     offset: int = -1
+    headers: bytes | None = None  # as in a Kafka record
 
 
 _encode = msgspec.msgpack.encode
@@ -218,7 +219,7 @@ def encode_time(partition: int, partitions: int, progress: TimeProgress) -> byte
 
 
 def encode_join_record(record: JoinRecord) -> bytes:
-    return _encode(record)
+    return _encode(record if record.headers else msgspec.structs.astuple(record)[:-1])
 
 
 def decode_join_record(value: bytes) -> JoinRecord:

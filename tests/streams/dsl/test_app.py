@@ -20,7 +20,7 @@ def test_what_an_app_refuses() -> None:
     with pytest.raises(ValueError, match=r"needs app\.stream"):
         app.plan()
     with pytest.raises(ValueError, match="an int field of View"):
-        app.stream("views", value=View, timestamp="page")
+        app.stream("views", value=View, timestamp="nothing")
     with pytest.raises(ValueError, match="errors must be 'stop' or 'skip'"):
         app.stream("views", value=View, errors="ignore")
 

@@ -15,7 +15,7 @@ class Row(msgspec.Struct):
     name: str
     size: int
     share: float | None
-    tags: list[str]
+    tags: int | str
     level: Annotated[int, msgspec.Meta(ge=0)]
 
 
@@ -24,7 +24,7 @@ def test_fields_of_structs_and_plain_values() -> None:
     assert list(value_type(Row).schema.values()) == kinds
     assert value_type(str).schema == {"value": FieldType.STR}
     with pytest.raises(TypeError, match=r"msgspec\.Struct"):
-        value_type(dict)
+        value_type(list)
 
 
 @pytest.mark.parametrize(

@@ -38,7 +38,7 @@ def test_a_table_is_copied_and_its_end_marked_once() -> None:
     def write(topic: str, key: bytes | None, value: bytes | None, timestamp: Any = None, partition: int = -1) -> None:
         written.append((key, value, partition))
 
-    join = JoinNode("join", TableSource("users", value_type(str)), None, keeps_unmatched=False)
+    join = JoinNode("join", TableSource("users", value_type(str)), None, keeps_unmatched=False, combine=max)
     plan = JoinPlan(None, None, join, "", "", "table", copied=True)  # type: ignore[arg-type]  # it needs only the topics
     copy = TableCopier(plan, (1, 3), 2, write, lambda reason, record: dropped.append((reason, record)))
     copy.feed(from_lists([b"ann", None, b"bob"], [b"1", b"2", None], [0, 0, 0], [0, 1, 2]))
