@@ -7,7 +7,7 @@ from typing import NamedTuple
 import polars as pl
 
 from moldau.streams.columnar.batch import ROW
-from moldau.streams.columnar.polars_expressions import to_polars
+from moldau.streams.columnar.polars_expressions import checked_sum, to_polars
 from moldau.streams.dsl.aggregates import Aggregate
 from moldau.streams.dsl.schema import FieldType, FieldTypes
 
@@ -47,13 +47,8 @@ def partial_columns(name: str, aggregate: Aggregate, schema: FieldTypes) -> list
             PartialColumn(f"{name}\0count", FieldType.INT, present, "sum"),
         ]
     if aggregate.kind == "sum":
-        return [PartialColumn(name, kind, _sum(of, kind), "sum")]
+        return [PartialColumn(name, kind, checked_sum(of, kind), "sum")]
     return [PartialColumn(name, kind, of.min() if aggregate.kind == "min" else of.max(), aggregate.kind)]
-
-
-def _sum(of: pl.Expr, kind: FieldType) -> pl.Expr:
-    # Polars would wrap around; the strict cast back raises.
-    return of.cast(pl.Int128).sum().cast(pl.Int64) if kind is FieldType.INT else of.sum()
 
 
 def merged_column(part: PartialColumn) -> pl.Expr:
@@ -62,7 +57,7 @@ def merged_column(part: PartialColumn) -> pl.Expr:
     if part.merge in ("reduce", "summary"):
         return column
     if part.merge == "sum":
-        return _sum(column, part.kind)
+        return checked_sum(column, part.kind)
     return column.min() if part.merge == "min" else column.max()
 
 

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from itertools import repeat
 from typing import Any, NamedTuple
 
@@ -20,11 +21,13 @@ import numpy as np
 import polars as pl
 
 from moldau.streams.columnar.batch import ROW, TIME, ColumnBatch
+from moldau.streams.columnar.model_hooks import read_internal, write_internal
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.columnar.serde import ValueSerde, to_json
 from moldau.streams.dsl.aggregates import Aggregate
 from moldau.streams.dsl.expressions import FieldExpr
 from moldau.streams.dsl.field_annotations import is_plain
+from moldau.streams.dsl.field_types import field_type
 from moldau.streams.dsl.schema import ValueType
 from moldau.streams.state.keyed_store import key_prefix
 
@@ -91,6 +94,7 @@ class Arguments:
         self._from_columns = not aggregate.needs_rows(value)
         self._field = aggregate.of.name if isinstance(aggregate.of, FieldExpr) and not self._from_columns else None
         self._of = None if aggregate.of is None or self._field else to_polars(aggregate.of, value.schema)
+        self._kind = field_type(self.annotation)
         self._takes_nan = aggregate.passes_values or "distinct" in aggregate.kind
 
     def selected(self, rows: GroupedRows) -> pl.DataFrame:
@@ -115,7 +119,7 @@ class Arguments:
 
     def values(self, selected: pl.DataFrame, batch: ColumnBatch) -> list[Any]:
         if self._of is not None:
-            return selected[_ARGUMENT].to_list()
+            return self._kind.from_cells(selected[_ARGUMENT].to_list())
         if self._from_columns:
             if is_plain(self._value.type):
                 return self._value.from_columns(selected)
@@ -123,18 +127,18 @@ class Arguments:
         records = batch.having(selected.select(ROW)).selected()
         if self._field is None:
             return records
-        return [each.get(self._field) if isinstance(each, dict) else getattr(each, self._field) for each in records]
+        return list(self._value.field_values(self._field, records))
 
     def codec(self) -> tuple[Callable[[Any], bytes], Callable[[bytes], Any]]:
         if self._is_whole:
             serde = ValueSerde(self._value)
             return serde.encode, lambda data: serde.decode([data])[0]
-        return to_json, json_decoder(self.annotation)
+        return partial(to_json, hook=write_internal), json_decoder(self.annotation)
 
 
 def json_decoder(annotation: Any) -> Callable[[bytes], Any]:
     """The inverse of `to_json`, which writes NaN and the infinities as strings."""
-    return msgspec.json.Decoder(annotation, strict=False).decode
+    return msgspec.json.Decoder(annotation, strict=False, dec_hook=read_internal).decode
 
 
 class Elements:

@@ -7,16 +7,18 @@ from __future__ import annotations
 
 import typing
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Protocol
 
+from moldau.streams.dsl.expression_types import inferred
 from moldau.streams.dsl.expressions import Expr, FieldExpr, as_expr, fields_of
-from moldau.streams.dsl.field_annotations import annotation_of, has_plain_fields, is_plain
+from moldau.streams.dsl.field_annotations import annotation_of, has_plain_fields, is_plain, is_stored_field
+from moldau.streams.dsl.field_types import PRESENCE
 from moldau.streams.dsl.schema import PYTHON_TYPES, FieldType, FieldTypes, ValueType, type_of
 from moldau.worker.user_code import require_sync
 
 _PICKING = ("first", "last", "top", "bottom", "collect")  # their results are values of the input
-_NUMBERS = (FieldType.INT, FieldType.FLOAT)
+_NUMBERS = ("int", "float", "decimal")
 
 
 class Accumulator(Protocol):
@@ -73,17 +75,26 @@ class Aggregate:
         """Whether it takes values of any type: those of `of`, or else whole records."""
         return self.kind in _PICKING or self.accumulator is not None
 
+    def inferred(self, schema: FieldTypes) -> Aggregate:
+        """With types for the undeclared fields of a dict. Raises TypeError where its use does not decide one."""
+        for expr in (self.of if self.kind in ("sum", "min", "max") else None, *self.by):
+            if isinstance(expr, FieldExpr) and schema[expr.name] is FieldType.ANY:
+                raise TypeError(f"{self!r} needs the type of {expr.name!r}: give it as in col({expr.name!r}, int)")
+        wanted = PRESENCE if self.kind == "count" else "float" if self.kind.endswith(("mean", "quantile")) else ""
+        return replace(
+            self,
+            of=None if self.of is None else inferred(self.of, schema, wanted),
+            where=None if self.where is None else inferred(self.where, schema, "bool"),
+            by=tuple(inferred(each, schema) for each in self.by),
+        )
+
     def needs_rows(self, value: ValueType) -> bool:
         """Whether it needs whole values, because columns would change what it passes."""
         if not self.passes_values:
             return self.kind == "reduce"
         if self.of is None:
             return not has_plain_fields(value)
-        return (
-            isinstance(self.of, FieldExpr)
-            and self.of.name in value.schema
-            and not is_plain(self.value_annotation(value))
-        )
+        return is_stored_field(self.of, value) and not is_plain(self.value_annotation(value))
 
     def columns(self, value: ValueType) -> list[str]:
         """The fields that it reads as columns."""
@@ -96,7 +107,7 @@ class Aggregate:
         """The type of the values that it passes."""
         if self.of is None:
             return value.type
-        if self.passes_values and isinstance(self.of, FieldExpr) and self.of.name in value.schema:
+        if self.passes_values and is_stored_field(self.of, value):
             return annotation_of(value, self.of.name)
         return PYTHON_TYPES[type_of(self.of, value.schema)]
 
@@ -118,7 +129,7 @@ class Aggregate:
         if self.of is None or self.passes_values:
             return FieldType.INT if self.kind == "count" else FieldType.OTHER
         kind = type_of(self.of, schema)
-        if self.kind in ("sum", "mean", "quantile", "approx_quantile") and kind not in _NUMBERS:
+        if self.kind in ("sum", "mean", "quantile", "approx_quantile") and kind.family not in _NUMBERS:
             raise TypeError(f"{self!r} needs a number, not {kind.value}")
         if self.kind != "count":
             _require_ordered(self, self.of, schema)
@@ -260,5 +271,5 @@ def _order(kind: str, of: str | Expr | None, by: Order) -> tuple[Expr, ...]:
 
 
 def _require_ordered(aggregate: Aggregate, expr: Expr, schema: FieldTypes) -> None:
-    if (kind := type_of(expr, schema)) not in PYTHON_TYPES:
+    if (kind := type_of(expr, schema)).family in ("list", "struct", "other"):
         raise TypeError(f"{aggregate!r} cannot compare values of type {kind.value}")

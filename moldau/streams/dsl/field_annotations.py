@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import types
 import typing
-from typing import Any
+from typing import Any, TypeGuard
 
 import msgspec
 
+from moldau.streams.dsl.expressions import Expr, FieldExpr
 from moldau.streams.dsl.schema import ValueType
 
 _PLAIN = (int, float, str, bool, bytes)
@@ -15,9 +16,13 @@ _PLAIN = (int, float, str, bool, bytes)
 
 def annotation_of(value: ValueType, field: str) -> Any:
     """The type of a field, without `| None`."""
-    if not value.is_struct:
-        return value.type
-    return without_none(next(each.type for each in msgspec.structs.fields(value.type) if each.name == field))
+    declared = [each.type for each in value.fields if each.name == field]
+    return without_none(declared[0] if declared else value.schema[field].python)
+
+
+def is_stored_field(expr: Expr, value: ValueType) -> TypeGuard[FieldExpr]:
+    """Whether an expression only names a field, so that its value can be passed on as it is."""
+    return type(expr) is FieldExpr and not value.schema.split(expr.name)[1]
 
 
 def without_none(annotation: Any) -> Any:

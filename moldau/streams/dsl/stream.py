@@ -171,6 +171,7 @@ class Grouped:
         """A table with one column per aggregate. `name` identifies its stored state, so do not change it."""
         if not aggregates:
             raise ValueError(f"{name} needs an aggregate, such as n=count()")
+        aggregates = {column: each.inferred(self._step.value.schema) for column, each in aggregates.items()}
         kinds = {column: aggregate.annotation(self._step.value) for column, aggregate in aggregates.items()}
         taken = {*self._group.kinds, WINDOW_START, WINDOW_END} & set(kinds)
         if taken:
