@@ -33,7 +33,7 @@ from moldau.streams.dsl.aggregates import (
 from moldau.streams.dsl.app import App
 from moldau.streams.dsl.expressions import Expr, col, header, lit, record_key, record_timestamp, when
 from moldau.streams.dsl.stream import Grouped, Stream, Table
-from moldau.streams.dsl.windows import Tumbling, tumbling
+from moldau.streams.dsl.windows import Tumbling, Window, calendar, hopping, session, sliding, tumbling
 from moldau.streams.errors import MissingExtra, StateMismatch, TaskFailed, require_streams_extra
 
 if TYPE_CHECKING:
@@ -52,16 +52,19 @@ __all__ = [
     "TaskFailed",
     "TestDriver",
     "Tumbling",
+    "Window",
     "accumulate",
     "approx_count_distinct",
     "approx_quantile",
     "bottom",
+    "calendar",
     "col",
     "collect",
     "count",
     "count_distinct",
     "first",
     "header",
+    "hopping",
     "last",
     "lit",
     "max",
@@ -70,6 +73,8 @@ __all__ = [
     "quantile",
     "record_key",
     "record_timestamp",
+    "session",
+    "sliding",
     "sum",
     "top",
     "tumbling",

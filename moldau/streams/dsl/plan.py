@@ -17,6 +17,7 @@ from moldau.streams.dsl.topology import (
     Step,
     steps,
 )
+from moldau.streams.dsl.windowing import check_early_results
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +90,8 @@ class ExecutionPlan:
         for root in roots:
             assert isinstance(root.what, SourceNode)
             self._add(root, root, root.what.topic, by_key=root.what.partitioned_by_key)
+        for stage in self.stages:
+            check_early_results(stage.step)
         for name, operator in self.operators.items():
             if operator.step.input_count != len(operator.inputs):
                 raise ValueError(f"{name} reads a stream of another app")

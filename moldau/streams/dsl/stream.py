@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import typing
 from collections.abc import Callable
-from dataclasses import replace
 from datetime import timedelta
 from typing import Any
 
@@ -50,7 +49,8 @@ from moldau.streams.dsl.topology import (
     checked_name,
     function_name,
 )
-from moldau.streams.dsl.windows import Tumbling, milliseconds
+from moldau.streams.dsl.windowing import late_step, window_step, windowed
+from moldau.streams.dsl.windows import ON_CLOSE, Window
 from moldau.worker.user_code import require_sync
 
 
@@ -138,10 +138,12 @@ class Grouped:
 
     def window(
         self,
-        window: Tumbling,
+        window: Window,
         grace: timedelta = timedelta(0),
         keep: timedelta | None = None,
         *,
+        emit: str | timedelta = ON_CLOSE,
+        time: str = "event",
         revise_for: timedelta = REVISE_FOR,
         revise_bytes: int = REVISE_BYTES,
     ) -> Grouped:
@@ -149,22 +151,13 @@ class Grouped:
 
         It stays queryable for `keep` after that; by default for the window's size.
 
+        With `emit="update"` an open window also emits each change, and with a timedelta its changes at that interval.
+        These results have the header `moldau.early`. `time="processing"` uses the clock instead of the timestamps.
+
         A window that idleness closed keeps its state for corrections: for `revise_for` after its close, and up to
         `revise_bytes` of such state in each partition of the table.
         """
-        if self._group.window is not None:
-            raise ValueError("window() was already called on this grouping")
-        keep_ms = window.size_ms if keep is None else milliseconds(keep, "keep")
-        if not isinstance(revise_bytes, int) or revise_bytes < 0:
-            raise ValueError(f"revise_bytes must be a number of bytes, not {revise_bytes!r}")
-        group = replace(
-            self._group,
-            window=window,
-            grace_ms=milliseconds(grace, "grace"),
-            keep_ms=keep_ms,
-            revise_ms=milliseconds(revise_for, "revise_for"),
-            revise_bytes=revise_bytes,
-        )
+        group = windowed(self._group, window, grace, keep, emit, time, revise_for, revise_bytes)
         return Grouped(self._step, self._register, group)
 
     def aggregate(self, name: str, **aggregates: Aggregate) -> Table:
@@ -197,13 +190,23 @@ class Grouped:
         if self._step.is_updating:
             raise ValueError(f"{what.name} cannot aggregate results that are updated: write them into a topic first")
         self._register(checked_name(what.name, "a table"))
-        step = self._step.then(what, value)
-        step.is_updating, step.is_keyed = True, False
-        return Table(step, self._register)
+        step = window_step(self._step, what, value)
+        return Table(step, self._register, lambda: late_step(self._step, self._group))
 
 
 class Table(Stream):
     """Results by group, and their stream: emitted when a window closes, or without windows on every change."""
+
+    def __init__(self, step: Step, register: Callable[[str], None], late: Callable[[], Step] | None = None) -> None:
+        super().__init__(step, register)
+        self._late = late
+
+    @property
+    def late(self) -> Stream:
+        """The input records that came too late for all their windows. They are still counted as `late`."""
+        if self._late is None:
+            raise ValueError(f"{self.name} has no windows, so no record is late")
+        return Stream(self._late(), self._register)
 
     @property
     def name(self) -> str:

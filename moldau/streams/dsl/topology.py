@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 from moldau.streams.dsl.aggregates import Aggregate
 from moldau.streams.dsl.expressions import Expr, fields_of
 from moldau.streams.dsl.schema import FieldType, ValueType
-from moldau.streams.dsl.windows import Tumbling, milliseconds
+from moldau.streams.dsl.windows import FixedWindow, Window, milliseconds
 
 KEY_FIELD = "key"
 WINDOW_START = "window_start"
@@ -90,6 +90,17 @@ class FilterNode:
 
 
 @dataclass(frozen=True, eq=False)
+class LateNode:
+    """Keeps the records whose last window, or without one whose timestamp, is `delay_ms` or more before stream time."""
+
+    window: Window | None
+    delay_ms: int
+
+    def __str__(self) -> str:
+        return "filter late records"
+
+
+@dataclass(frozen=True, eq=False)
 class MapNode:
     function: Callable[[Any], Any]
     many: bool
@@ -104,12 +115,19 @@ class Grouping:
 
     by: Mapping[str, Expr]
     kinds: Mapping[str, FieldType]
-    window: Tumbling | None
+    window: Window | None
     grace_ms: int
     keep_ms: int = 0  # how long a closed window stays queryable
     revise_ms: int = milliseconds(REVISE_FOR, "revise_for")
     revise_bytes: int = REVISE_BYTES
     is_keyed: bool = True  # of the input
+    early_ms: int | None = None  # the time between results of an open window; 0: after every update
+
+    @property
+    def fixed_window(self) -> FixedWindow:
+        """The window of a table. Sessions and sliding windows are operators."""
+        assert isinstance(self.window, FixedWindow)
+        return self.window
 
     @property
     def needs_repartition(self) -> bool:
@@ -118,8 +136,7 @@ class Grouping:
 
     def closed_before(self, time: int) -> int:
         """At stream time `time`, the windows that start before the result are closed."""
-        assert self.window is not None
-        return self.window.start(time - self.grace_ms)
+        return self.fixed_window.start(time - self.grace_ms)
 
 
 @dataclass(frozen=True, eq=False)
@@ -240,7 +257,9 @@ class OperatorInput(NamedTuple):
     is_timed: bool = True
 
 
-TopologyNode = SourceNode | FilterNode | MapNode | AggregationNode | JoinNode | SinkNode | OperatorNode | InputNode
+TopologyNode = (
+    SourceNode | FilterNode | LateNode | MapNode | AggregationNode | JoinNode | SinkNode | OperatorNode | InputNode
+)
 
 
 def add_operator(what: OperatorNode, value: ValueType, inputs: Sequence[OperatorInput], *, is_updating: bool) -> Step:

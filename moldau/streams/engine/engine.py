@@ -13,17 +13,18 @@ import numpy as np
 import polars as pl
 
 from moldau.streams.columnar.batch import HEADERS, KEY
-from moldau.streams.columnar.headers import pack_headers
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan, OperatorPlan, TablePlan
 from moldau.streams.dsl.topology import AggregationNode, Step, needs_retractions, steps
+from moldau.streams.dsl.windowing import early_interval_of
 from moldau.streams.engine.error_handling import DroppedRecords, ErrorPolicy, OriginalRecord, RecordWriter
 from moldau.streams.engine.joins import LOOKUP_SHAPE, JoinTable, StreamTableJoin
 from moldau.streams.engine.operator_task import OperatorTask
 from moldau.streams.engine.partial_aggregates import Aggregator
 from moldau.streams.engine.recent_drops import RecentDrops
 from moldau.streams.engine.repartition import AggregateRepartitioner, JoinRepartitioner, TableCopier
+from moldau.streams.engine.result_headers import early_writer
 from moldau.streams.engine.shuffle import ShuffleWriter
 from moldau.streams.engine.step_runner import result_batch
 from moldau.streams.engine.stream_time import UNKNOWN, EngineClock, StreamTime
@@ -42,8 +43,6 @@ from moldau.streams.state.internal_formats import Changelog
 
 Partition = tuple[str, int]
 Logs = Mapping[str, Changelog]
-
-REVISION = "moldau.revision"
 
 
 class StreamEngine:
@@ -191,7 +190,8 @@ class StreamEngine:
         return SourceTask(streams, copies)
 
     def _flow(self, root: Step, topic: str, partition: int, time: int, logs: Logs) -> Subtopology:
-        flow = Subtopology(root, self.write, self._policy(root), self.formats)
+        write = self.write if early_interval_of(root) is None else early_writer(self.write, self.clock)
+        flow = Subtopology(root, write, self._policy(root), self.formats)
         place = (partition, self.partitions[topic])
         for plan in self.plan.tables.values():
             if plan.root is not root:
@@ -236,9 +236,9 @@ class StreamEngine:
         policy = self._policy(plan.root)
         table: TablePartition
 
-        def results(frame: pl.DataFrame, revision: int) -> None:
-            if revision:
-                frame = frame.with_columns(pl.lit(pack_headers([(REVISION, str(revision))])).alias(HEADERS))
+        def results(frame: pl.DataFrame, headers: bytes | None) -> None:
+            if headers is not None:
+                frame = frame.with_columns(pl.lit(headers).alias(HEADERS))
             batch = result_batch(frame, plan.step, table.now_ms)
 
             def original(at: int) -> OriginalRecord:

@@ -25,6 +25,7 @@ from moldau.streams.dsl.expressions import FieldExpr
 from moldau.streams.dsl.schema import FieldType
 from moldau.streams.dsl.topology import KEY_FIELD, WINDOW_END, WINDOW_START, AggregationNode
 from moldau.streams.engine.stream_time import FUTURE
+from moldau.streams.engine.window_assignment import assign_panes, window_end
 
 WINDOW = "\0window"
 NO_WINDOW = 0
@@ -124,11 +125,10 @@ class Aggregator:
             has_null = frame.select(pl.any_horizontal(column.is_null() for column in groups)).to_series()
             without_key, frame = frame[ORIGIN].filter(has_null).to_numpy(), frame.filter(~has_null)
         starts = np.full(frame.height, NO_WINDOW)
-        window = self.what.group.window
-        if window is not None:
-            starts = frame[TIME].to_numpy() // window.size_ms * window.size_ms
+        group = self.what.group
+        if group.window is not None and not group.window.by_clock:  # the table applies its own clock
             times = frame[STREAM_TIME].to_numpy()
-            in_time = starts + (window.size_ms + self.what.group.grace_ms) > times
+            starts, in_time = assign_panes(group.fixed_window, group.grace_ms, frame[TIME].to_numpy(), times)
             if not in_time.all():
                 origins = frame[ORIGIN].to_numpy()
                 late, future = origins[~in_time & (times != FUTURE)], origins[times == FUTURE]
@@ -195,7 +195,7 @@ class Aggregator:
         if what.group.window is not None:
             ends = [
                 pl.col(WINDOW).alias(WINDOW_START),
-                (pl.col(WINDOW) + what.group.window.size_ms).alias(WINDOW_END),
+                window_end(what.group.fixed_window, pl.col(WINDOW), parts[WINDOW]).alias(WINDOW_END),
             ]
         results = [finished_column(name, each) for name, each in what.aggregates.items()]
         finished = parts.sort([WINDOW, *self.group]).select(*self.group, *ends, *results)

@@ -57,7 +57,7 @@ class StreamTimeBroadcaster:
         self._topic = topic
         self._source = source  # partition and partition count
         self._targets = targets
-        self._groups = [group for group in groups if group.window is not None]
+        self._groups = [group for group in groups if group.window is not None and not group.window.by_clock]
         self._write = write
         self._sent: object = None
         self._sent_ms = 0

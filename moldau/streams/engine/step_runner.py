@@ -37,6 +37,7 @@ from moldau.streams.dsl.topology import (
     FilterNode,
     InputNode,
     JoinNode,
+    LateNode,
     MapNode,
     SinkNode,
     Step,
@@ -45,6 +46,7 @@ from moldau.streams.dsl.topology import (
 )
 from moldau.streams.engine.error_handling import DroppedRecords, Headers, RecordWriter
 from moldau.streams.engine.topic_formats import TopicFormats
+from moldau.streams.engine.window_assignment import late_records
 from moldau.streams.errors import WriteFailed
 
 RETRACTION = "moldau.retraction"
@@ -74,6 +76,10 @@ class StepRunner:
             if isinstance(what, FilterNode):
                 for kept in self._filtered(what.predicate, own, rejections):
                     self.run(following, kept, rejections)
+            elif isinstance(what, LateNode):
+                times = (own.frame[name].to_numpy() for name in (TIME, STREAM_TIME))
+                late = own.frame.filter(pl.Series(late_records(what.window, what.delay_ms, *times)))
+                self.run(following, own.having(late), rejections)
             elif isinstance(what, MapNode):
                 self.run(following, _mapped(what, following.value, own, rejections), rejections)
             elif isinstance(what, AggregationNode | JoinNode | InputNode):

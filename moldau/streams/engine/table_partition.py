@@ -6,14 +6,19 @@ import logging
 from collections.abc import Callable, Iterator, Mapping
 
 import msgspec
+import numpy as np
 import polars as pl
 
 from moldau.streams.columnar.batch import CHANGE, ChangeKind
 from moldau.streams.columnar.serde import Broken, key_of
 from moldau.streams.dsl.topology import WINDOW_START
+from moldau.streams.engine.early_results import EarlySchedule
 from moldau.streams.engine.error_handling import BROKEN, EXPIRED, ErrorPolicy, OriginalRecord, RecordWriter
 from moldau.streams.engine.partial_aggregates import OFFSET, PARTITION, RECORDS, WINDOW, Aggregator
+from moldau.streams.engine.result_headers import EARLY, revision_headers
 from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
+from moldau.streams.engine.window_assignment import assign_panes, first_pane, pane_start
+from moldau.streams.engine.window_view import window_view
 from moldau.streams.errors import StateMismatch
 from moldau.streams.state.aggregate_store import AggregateStore
 from moldau.streams.state.closed_windows import ClosedWindow, ClosedWindows
@@ -36,14 +41,14 @@ _WARN_AGAIN_MS = 60_000
 
 
 class TablePartition:
-    """`results` takes results and their revision, 0 for the first. `inputs`: the ids of the topics that it reads."""
+    """`results` takes results and their packed headers. `inputs`: the ids of the topics that it reads."""
 
     def __init__(
         self,
         aggregator: Aggregator,
         place: tuple[str, int],
         write: RecordWriter,
-        results: Callable[[pl.DataFrame, int], None],
+        results: Callable[[pl.DataFrame, bytes | None], None],
         policy: ErrorPolicy,
         inputs: Mapping[str, str],
         advanced: Callable[[TimeProgress, int], None] = lambda _progress, _now_ms: None,
@@ -70,6 +75,10 @@ class TablePartition:
         self._new: list[pl.DataFrame] = []
         self._shape_kept = False
         self._closings = ClosedWindows(self._group)
+        self.windows = window_view(self.state, aggregator, self._closings)  # the state, as queries see it
+        self._schedule = EarlySchedule(self._group.early_ms, aggregator.keys) if self._group.early_ms else None
+        # Later steps hold the early results only if the earlier runs have sent them.
+        self._grouping = aggregator.grouping + (" with early results" if retracts and self._group.early_ms == 0 else "")
         self._kept = b""  # the last checkpoint written to the changelog
         self._closing_before = UNKNOWN  # as of the last commit; goes back when an idle partition resumes
         self._warned_ms = UNKNOWN
@@ -105,10 +114,12 @@ class TablePartition:
         for window, closing in sorted(stored.revisable.items(), key=lambda each: (each[1].closed_ms, each[0])):
             self._closings.put(window, closing)
         self.closed_before = max([self._closings.final_before, *(window + 1 for window in stored.revisable)])
+        if self._schedule is not None:
+            self._schedule.has_all = bool(self.state.windows())
 
     def _check(self, stored: TableCheckpoint) -> None:
-        if stored.grouping not in (None, self.aggregator.grouping):
-            raise self.mismatch(f"it is grouped by {stored.grouping}, and the program by {self.aggregator.grouping}")
+        if stored.grouping not in (None, self._grouping):
+            raise self.mismatch(f"it is grouped by {stored.grouping}, and the program by {self._grouping}")
         for topic, topic_id in stored.inputs.items():
             if self._inputs and self._inputs.get(topic) != topic_id:
                 why = "was deleted and created again" if topic in self._inputs else "the table no longer reads"
@@ -126,7 +137,7 @@ class TablePartition:
         )
 
     def _checkpoint(self, revisable: dict[int, ClosedWindow]) -> TableCheckpoint:
-        times, closings, grouping = self.times, self._closings, self.aggregator.grouping
+        times, closings, grouping = self.times, self._closings, self._grouping
         return TableCheckpoint(
             times.expected, times.shown(), closings.final_before, closings.expired, grouping, self._inputs, revisable
         )
@@ -138,8 +149,10 @@ class TablePartition:
     def commit(self, progress: TimeProgress, now_ms: int) -> None:
         """Merge the added parts, and close the windows that have ended."""
         self.now_ms = now_ms
-        self.is_idle = progress.idle and progress.closing == UNKNOWN
         parts, self._new = self._new, []
+        if self._group.window is not None and self._group.window.by_clock:
+            parts, progress = self._by_clock(parts)
+        self.is_idle = progress.idle and progress.closing == UNKNOWN
         if self._group.window is not None:
             self._commit_windows(parts, progress)
         elif parts:
@@ -147,20 +160,28 @@ class TablePartition:
             old = self.state.get(added) if self._retracts else None
             changed = self._merge(added)
             self._log(changed)
-            self._results(self._updates(old, changed), 0)
+            self._results(self._updates(old, changed), None)
         checkpoint = msgspec.msgpack.encode(self._checkpoint({}))
         if checkpoint != self._kept and (self._shape_kept or self.times.expected or progress.shown != UNKNOWN):
             self._kept = checkpoint
             self._write(self.changelog, TIMES_KEY, checkpoint, None, self.partition)
         self._advanced(self._result_progress(progress), now_ms)
 
+    def _by_clock(self, parts: list[pl.DataFrame]) -> tuple[list[pl.DataFrame], TimeProgress]:
+        """Put the parts into the current windows. A clock that was set back, or another host's, reopens none."""
+        window, final = self._group.fixed_window, self._closings.final_before
+        now = max(self.now_ms, window.previous_end(final))
+        (pane,), _ = assign_panes(window, 0, np.asarray([now]), np.asarray([now]))
+        parts = [each.with_columns(pl.lit(int(pane), pl.Int64).alias(WINDOW)) for each in parts]
+        return parts, TimeProgress(now, now)
+
     def _result_progress(self, progress: TimeProgress) -> TimeProgress:
         """The timestamp of the first window that is not final, and of the first that has no result."""
         if self._group.window is None:
             return TimeProgress(idle=True)  # its results have no event time
-        last_ms = self._group.window.size_ms - 1
         shown, closing = (
-            each if each == UNKNOWN else each + last_ms for each in (self._closings.final_before, self._closing_before)
+            each if each == UNKNOWN else self._group.fixed_window.end(each) - 1
+            for each in (self._closings.final_before, self._closing_before)
         )
         return progress._replace(shown=shown, closing=closing)
 
@@ -168,32 +189,73 @@ class TablePartition:
         closings = self._closings
         final = max(closings.final_before, self._before(progress.shown))
         before = max(final, self._before(progress.closing))
+        kept = first_pane(self._group.fixed_window, final - self._group.keep_ms)
+        logged = self.state.windows() if final > closings.final_before else []
         if parts:
-            added, old = self._unexpired(pl.concat(parts)), None
-            if self._retracts and closings.revisable:
-                old = self.state.get(added.filter(pl.col(WINDOW).is_in(list(closings.revisable))))
-            changed = self._merge(added)
-            self._log(_since(changed, final - self._group.keep_ms))
-            if closings.revisable:
-                self._revise(old, changed)
+            self._add_to_windows(self._unexpired(pl.concat(parts)), kept)
         if parts or before != self._closing_before or final > closings.final_before:
             self._close(before, final)
         if final > closings.final_before:
-            self._forget(closings.finalize(final), self.state.drop(final - self._group.keep_ms))
+            dropped = self.state.drop(kept)
+            self._forget(closings.finalize(final), dropped.filter(pl.col(WINDOW).is_in(logged)))
         for window in closings.expire(self.now_ms):
-            self._forget([window], self.state.remove(window))
+            self._forget([window], self.windows.evict(window))
+        if self._schedule is not None and self._schedule.is_due(self.now_ms):
+            self._emit_early(self._schedule.take(), before)
+
+    def _add_to_windows(self, added: pl.DataFrame, kept: int) -> None:
+        """Merge parts, log the panes from `kept` on, and emit the results that do not wait for a window to close."""
+        closings, revised, early = self._closings, [], []
+        if closings.revisable or self._group.early_ms == 0:
+            for window in sorted(self.windows.windows_of(added[WINDOW])):
+                if window in closings.revisable:
+                    revised.append(window)
+                elif self._group.early_ms == 0 and window >= closings.final_before:
+                    early.append(window)
+        old = self._touched(added, revised + early) if self._retracts and (revised or early) else None
+        changed = self._merge(added)
+        self._log(_since(changed, kept))
+        for window in revised:
+            closing = closings.revisable[window]
+            if (rows := self._touched(changed, [window])).height:
+                self._keep_revisable(window, closing.closed_ms, closing.revision + 1)
+                self._results(self._updates(old, rows), revision_headers(closing.revision + 1))
+        if early:
+            self._results(self._updates(old, self._touched(changed, early)), EARLY)
+        if self._schedule is not None:
+            self._schedule.add(changed)
+
+    def _emit_early(self, changed: pl.DataFrame | None, before: int) -> None:
+        """Emit the groups in `changed`, or all, of the windows that are open."""
+        starts = [each for each in self.windows.starts(before) if each not in self._closings.revisable]
+        for rows in self.windows.rows(starts) if changed is None else [self.windows.touched(changed, starts)]:
+            self._results(self.aggregator.finish(self._combined(rows)), EARLY)
+
+    def _touched(self, keys: pl.DataFrame, starts: list[int]) -> pl.DataFrame:
+        return self._combined(self.windows.touched(keys, starts))
+
+    def _combined(self, rows: pl.DataFrame) -> pl.DataFrame:
+        """Merge the panes of windows. A result whose reduce raises, or whose sum overflows, fails alone."""
+        try:
+            return self.windows.combine(rows)
+        except Exception as error:  # noqa: BLE001 - a user's function may raise anything
+            keys = rows.select(self.aggregator.keys).unique(maintain_order=True)
+            if keys.height == 1:
+                key, name = key_of(keys.row(0)[:-1]), self.aggregator.what.name
+                self._policy.fail(OriginalRecord(name, self.partition, None, key, None, None), self._explained(error))
+                self._policy.dropped[BROKEN] += 1
+                return rows.clear()
+        halves = keys[: keys.height // 2], keys[keys.height // 2 :]
+        return pl.concat(
+            self._combined(rows.join(half, on=keys.columns, how="semi", maintain_order="left")) for half in halves
+        )
 
     def _before(self, time: int) -> int:
         return UNKNOWN if time == UNKNOWN else self._group.closed_before(time)
 
     def _unexpired(self, parts: pl.DataFrame) -> pl.DataFrame:
         """Count and leave out the parts of windows that can no longer be corrected."""
-        closings = self._closings
-        gone = [
-            window
-            for window in set(parts[WINDOW].to_list())
-            if window < closings.final_before or (closings.is_expired(window) and window not in self.state)
-        ]
+        gone = list(filter(self.windows.is_gone, set(parts[WINDOW].to_list())))
         if not gone:
             return parts
         is_gone = parts[WINDOW].is_in(gone)
@@ -207,7 +269,7 @@ class TablePartition:
             logger.warning(
                 "table %s: %d records expired: their windows (the first begins at %d) can no longer be corrected. "
                 "window(revise_for=, revise_bytes=) keeps the state of windows that idleness closed for longer",
-                *(self.aggregator.what.name, records, min(gone)),
+                *(self.aggregator.what.name, records, pane_start(self._group.fixed_window, min(gone))),
             )
         return parts.filter(~is_gone)
 
@@ -238,14 +300,18 @@ class TablePartition:
         first = next(iter(values.values()))
         value = first if self.aggregator.what.reduces and isinstance(first, bytes) else msgspec.json.encode(values)
         key = key_of([part[name] for name in self.aggregator.group])
-        if not self.aggregator.what.reduces and isinstance(error, pl.exceptions.InvalidOperationError):
-            error = OverflowError(f"a sum of table {self.aggregator.what.name} overflows 64 bits")
+        error = self._explained(error)
         if part[RECORDS] > 1:
             error.args = (f"{error} (in the aggregate of {part[RECORDS]} records of key {key!r} from this offset on)",)
         self._policy.fail(
             OriginalRecord(self._policy.source.topic, part[PARTITION], part[OFFSET], key, value, None), error
         )
         self._policy.dropped[BROKEN] += part[RECORDS]
+
+    def _explained(self, error: Exception) -> Exception:
+        if not self.aggregator.what.reduces and isinstance(error, pl.exceptions.InvalidOperationError):
+            return OverflowError(f"a sum of table {self.aggregator.what.name} overflows 64 bits")
+        return error
 
     def _log(self, changed: pl.DataFrame) -> None:
         if not self._shape_kept:
@@ -259,13 +325,6 @@ class TablePartition:
 
     def _reached(self, offset: int) -> None:
         self.offset = offset + 1
-
-    def _revise(self, old: pl.DataFrame | None, changed: pl.DataFrame) -> None:
-        """Emit corrected results for windows that were closed early by idleness."""
-        for window in sorted(self._closings.revisable.keys() & set(changed[WINDOW].to_list())):
-            closing = self._closings.revisable[window]
-            self._keep_revisable(window, closing.closed_ms, closing.revision + 1)
-            self._results(self._updates(old, changed.filter(pl.col(WINDOW) == window)), closing.revision + 1)
 
     def _updates(self, old: pl.DataFrame | None, changed: pl.DataFrame) -> pl.DataFrame:
         """The results of `changed`, each directly after the UPDATE_BEFORE of its row in `old`, if it has one."""
@@ -283,17 +342,16 @@ class TablePartition:
         closings = self._closings
         self._closing_before = before
         self.closed_before = max(self.closed_before, before)
-        closed = [
-            each for each in self.state.windows_except(closings.revisable) if closings.final_before <= each < before
-        ]
-        if closed:
-            self._results(self.aggregator.finish(pl.concat(self.state.window(window) for window in closed)), 0)
+        closed = [each for each in self.windows.starts(closings.final_before, before) if each not in closings.revisable]
+        for rows in map(self._combined, self.windows.rows(closed)):
+            early = rows if self._retracts and self._group.early_ms == 0 else None
+            self._results(self._updates(early, rows), None)
         for window in closed:
             if window >= final:
                 self._keep_revisable(window, self.now_ms, 0)
 
     def _keep_revisable(self, window: int, closed_ms: int, revision: int) -> None:
-        closing = ClosedWindow(closed_ms, revision, _WINDOW_BYTES + self.state.size(window))
+        closing = ClosedWindow(closed_ms, revision, _WINDOW_BYTES + self.windows.size(window))
         self._closings.put(window, closing)
         self._write(self.changelog, *closing_record(window, closing), None, self.partition)
 
@@ -309,6 +367,6 @@ def _marked(results: pl.DataFrame, kind: ChangeKind) -> pl.DataFrame:
 
 
 def _since(rows: pl.DataFrame, window: int) -> pl.DataFrame:
-    """The rows of `window` and later windows."""
+    """The rows of the pane `window` and later ones."""
     least = rows[WINDOW].min()
     return rows if least is None or least >= window else rows.filter(pl.col(WINDOW) >= window)  # type: ignore[operator]

@@ -42,7 +42,7 @@ class TableView:
 
     def windows(self) -> list[int]:
         """The start times of the queryable windows, in ms."""
-        return sorted({window for table in self._tables() for window in table.state.windows()})
+        return sorted({window for table in self._tables() for window in table.windows.starts()})
 
     def closed(self) -> int | None:
         """The start of the last closed window, or None."""
@@ -65,7 +65,7 @@ class TableView:
 
         start = self._latest() if window is None else window
         found = (
-            table.aggregator.finish(table.state.find(start, is_wanted(table.aggregator.group)))
+            table.aggregator.finish(table.windows.find(start, is_wanted(table.aggregator.group)))
             for table in self._tables()
         )
         return next((_readable(row) for frame in found for row in frame.to_dicts()), None)
@@ -78,7 +78,7 @@ class TableView:
         start = self._latest() if window is None else window
         found: list[Row] = []
         for table in self._tables():
-            frame = table.aggregator.finish(table.state.window(start))
+            frame = table.aggregator.finish(table.windows.window(start))
             if by in frame.columns:
                 frame = frame.sort(by, descending=not ascending, nulls_last=True, maintain_order=True)
             if not by or by in frame.columns:  # a table may have millions of rows: convert only these

@@ -14,6 +14,7 @@ from moldau.streams.dsl.topology import (
     AggregationNode,
     FilterNode,
     JoinNode,
+    LateNode,
     OperatorNode,
     SinkNode,
     SourceNode,
@@ -106,7 +107,7 @@ def _step(plan: ExecutionPlan, step: Step) -> TopologyStep:
     if isinstance(what, OperatorNode):
         operator = plan.operators[what.name]
         return TopologyStep("aggregate", text, internal_topics=[operator.repartition, operator.changelog])
-    return TopologyStep("filter" if isinstance(what, FilterNode) else "map", text)
+    return TopologyStep("filter" if isinstance(what, FilterNode | LateNode) else "map", text)
 
 
 def _table(plan: ExecutionPlan, table: TablePlan) -> TableReport:
@@ -123,6 +124,6 @@ def _table(plan: ExecutionPlan, table: TablePlan) -> TableReport:
         {name: kind.value for name, kind in {**group.kinds, **results}.items()},
         list(group.kinds),
         times,
-        None if group.window is None else group.window.size_ms,
+        None if group.window is None else group.fixed_window.size_ms,
         {name: sorted(set(fields_of(expr))) for name, expr in {**group.by, **computed}.items()},
     )

@@ -7,7 +7,7 @@ with the number of groups. The state depends only on the rows put in, so a chang
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from functools import reduce
 from typing import Any
 
@@ -203,9 +203,6 @@ class AggregateStore:
 
     def __contains__(self, window: int) -> bool:
         return window in self._windows
-
-    def windows_except(self, known: Mapping[int, object]) -> list[int]:
-        return sorted(self._windows.keys() - known.keys())
 
     def windows(self) -> list[int]:
         """The start times of the stored windows."""

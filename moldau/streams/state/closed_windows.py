@@ -41,7 +41,7 @@ class ClosedWindows:
     def finalize(self, before: int) -> list[int]:
         """Returns the windows that can no longer be corrected."""
         self.final_before = before
-        self.expired = [each for each in self.expired if each[1] > before]
+        self.expired = [each for each in self.expired if each[1] > before - self._group.keep_ms]
         final = [window for window in self.revisable if window < before]
         for window in final:
             self._size -= self.revisable.pop(window).size
@@ -57,8 +57,7 @@ class ClosedWindows:
             gone.append(window)
         for window in gone:
             del self.revisable[window]
-            assert self._group.window is not None
-            insort(self.expired, (window, window + self._group.window.size_ms))
+            insort(self.expired, (window, self._group.fixed_window.next_start(window)))
         if gone:
             self._join_ranges()
         return gone

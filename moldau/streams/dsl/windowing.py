@@ -1,0 +1,117 @@
+"""Builds the steps of windowed aggregations, and checks their options."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from datetime import timedelta
+
+from moldau.streams.dsl.expressions import fields_of
+from moldau.streams.dsl.schema import ValueType
+from moldau.streams.dsl.topology import (
+    AggregationNode,
+    Grouping,
+    LateNode,
+    OperatorInput,
+    OperatorNode,
+    Step,
+    add_operator,
+    needs_retractions,
+)
+from moldau.streams.dsl.windows import DynamicWindow, Session, Window, early_interval, milliseconds, timed
+
+
+@dataclass(frozen=True, eq=False)
+class DynamicWindowNode(OperatorNode):
+    """An aggregation whose windows depend on the records of a group."""
+
+    aggregation: AggregationNode
+
+    @property
+    def shape(self) -> str:
+        what = self.aggregation
+        groups = ", ".join(f"{name}: {kind.value}" for name, kind in what.group.kinds.items())
+        by = ", ".join(map(repr, what.group.by.values())) or "key"
+        columns = ", ".join(f"{name}={each!r}" for name, each in what.aggregates.items())
+        held = f"a reduced {what.of.type.__name__}" if what.reduces else columns
+        return f"{held} by ({groups}) from ({by}) in {what.group.window!r}"
+
+    @property
+    def calls_functions(self) -> bool:
+        return self.aggregation.reduces
+
+    def __str__(self) -> str:
+        return str(self.aggregation)
+
+
+class SessionNode(DynamicWindowNode):
+    pass
+
+
+class SlidingNode(DynamicWindowNode):
+    pass
+
+
+def windowed(
+    group: Grouping,
+    window: Window,
+    grace: timedelta,
+    keep: timedelta | None,
+    emit: str | timedelta,
+    time: str,
+    revise_for: timedelta,
+    revise_bytes: int,
+) -> Grouping:
+    """See `Grouped.window`."""
+    if group.window is not None:
+        raise ValueError("window() was already called on this grouping")
+    if not isinstance(revise_bytes, int) or revise_bytes < 0:
+        raise ValueError(f"revise_bytes must be a number of bytes, not {revise_bytes!r}")
+    grace_ms = milliseconds(grace, "grace")
+    return replace(
+        group,
+        window=timed(window, time, grace_ms),
+        grace_ms=grace_ms,
+        keep_ms=window.default_keep_ms if keep is None else milliseconds(keep, "keep"),
+        early_ms=early_interval(emit),
+        revise_ms=milliseconds(revise_for, "revise_for"),
+        revise_bytes=revise_bytes,
+    )
+
+
+def window_step(source: Step, what: AggregationNode, value: ValueType) -> Step:
+    """The step that aggregates `source`: an operator for sessions and sliding windows, else a table."""
+    window = what.group.window
+    if not isinstance(window, DynamicWindow):
+        step = source.then(what, value)
+        step.is_updating, step.is_keyed = True, False
+        return step
+    if source.is_updating:
+        raise ValueError(f"{what.name} cannot put updated results into {window!r}: write them into a topic first")
+    node = (SessionNode if isinstance(window, Session) else SlidingNode)(what.name, what)
+    exprs = [*what.group.by.values(), *(each.of for each in what.aggregates.values() if each.of is not None)]
+    fields = None if what.reduces else list(dict.fromkeys(name for expr in exprs for name in fields_of(expr)))
+    sent = OperatorInput(source, list(what.group.by.values()), fields, is_timed=not window.by_clock)
+    return add_operator(node, value, [sent], is_updating=True)
+
+
+def late_step(source: Step, group: Grouping) -> Step:
+    """The records of `source` that `group` drops as late."""
+    if group.window is None or group.window.by_clock:
+        raise ValueError("only a table with windows of event time has late records")
+    return source.then(LateNode(group.window, group.grace_ms), source.value)
+
+
+def early_interval_of(step: Step) -> int | None:
+    """The `Grouping.early_ms` of a step that aggregates."""
+    what = step.what.aggregation if isinstance(step.what, DynamicWindowNode) else step.what
+    return what.group.early_ms if isinstance(what, AggregationNode) else None
+
+
+def check_early_results(step: Step) -> None:
+    """Results at an interval are not stored, so they cannot be retracted."""
+    if early_interval_of(step) and any(map(needs_retractions, step.next)):
+        assert isinstance(step.what, AggregationNode | OperatorNode)
+        raise ValueError(
+            f"the results of {step.what.name} are grouped or joined, so they cannot be emitted at an interval: "
+            "use emit='update' or emit='close'"
+        )

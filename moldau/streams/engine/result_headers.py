@@ -1,0 +1,34 @@
+"""The headers that tell a window's early and corrected results from its first one."""
+
+from __future__ import annotations
+
+from moldau.streams.columnar.headers import pack_headers
+from moldau.streams.engine.error_handling import Headers, OffsetCallback, RecordWriter
+from moldau.streams.engine.stream_time import EngineClock
+
+REVISION = "moldau.revision"
+_EARLY = ("moldau.early", b"true")
+EARLY = pack_headers([_EARLY])
+
+
+def revision_headers(revision: int) -> bytes | None:
+    return pack_headers([(REVISION, str(revision))]) if revision else None
+
+
+def early_writer(write: RecordWriter, clock: EngineClock) -> RecordWriter:
+    """Caps the timestamp of an early result at the clock: brokers reject a time far ahead, such as a day's end."""
+
+    def capped(
+        topic: str,
+        key: bytes | None,
+        value: bytes | None,
+        timestamp: int | None = None,
+        partition: int = -1,
+        headers: Headers | None = None,
+        written: OffsetCallback | None = None,
+    ) -> None:
+        if timestamp is not None and headers and _EARLY in headers:
+            timestamp = min(timestamp, max(clock.now_ms, clock.followed_ms))
+        write(topic, key, value, timestamp, partition, headers, written)
+
+    return capped

@@ -1,0 +1,87 @@
+"""Assigns columns of timestamps to panes, the units in which fixed windows are stored, and finds late records.
+
+A pane holds the records that belong to the same windows, so each record is aggregated once. Where windows do not
+overlap, a pane is a window and its id is the window's start. A pane of hopping windows has the id
+
+    number of its last window * overlap + how many earlier windows it belongs to
+
+where window N starts at N * every. A record that is late for some of its windows goes into a pane with fewer windows.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import numpy as np
+import numpy.typing as npt
+import polars as pl
+
+from moldau.streams.dsl.windows import Calendar, DynamicWindow, FixedWindow, Hopping, Window
+from moldau.streams.engine.stream_time import FUTURE, Timestamps
+
+Mask = npt.NDArray[np.bool_]
+
+
+def assign_panes(window: FixedWindow, grace_ms: int, times: Timestamps, now: Timestamps) -> tuple[Timestamps, Mask]:
+    """The pane of each record, and whether any of its windows was open at its stream time `now`."""
+    if isinstance(window, Hopping):
+        last = times // window.every_ms
+        earlier = last - (np.maximum(times, now - grace_ms) - window.size_ms) // window.every_ms - 1
+        return last * window.overlap + earlier, (earlier >= 0) & (now != FUTURE)
+    starts = _calendar_starts(window, times) if isinstance(window, Calendar) else times - times % window.size_ms
+    return starts, _ends(window, starts) + grace_ms > now
+
+
+def late_records(window: Window | None, delay_ms: int, times: Timestamps, now: Timestamps) -> Mask:
+    """Whether a record's last window, or else its timestamp, was at least `delay_ms` before its stream time `now`."""
+    if isinstance(window, FixedWindow):
+        is_late = ~assign_panes(window, delay_ms, times, now)[1]
+    else:
+        is_late = times + (delay_ms + (window.reach_ms if isinstance(window, DynamicWindow) else 0)) <= now
+    found: Mask = is_late & (now != FUTURE)
+    return found
+
+
+def window_end(window: FixedWindow, start: pl.Expr, starts: pl.Series) -> pl.Expr:
+    """The end of the window that begins at `start`, which is one of `starts`."""
+    if not isinstance(window, Calendar) or starts.is_empty():
+        return start + window.size_ms
+    return start.replace_strict({each: window.end(each) for each in starts.unique()}, return_dtype=pl.Int64)
+
+
+def _ends(window: FixedWindow, starts: Timestamps) -> Timestamps:
+    if not isinstance(window, Calendar):
+        return starts + window.size_ms
+    distinct, places = np.unique(starts, return_inverse=True)
+    return np.asarray([window.end(start) for start in distinct.tolist()], np.int64)[places]
+
+
+def pane_windows(window: Hopping, pane: int) -> range:
+    """The starts of the windows that a pane belongs to."""
+    last, earlier = divmod(pane, window.overlap)
+    return range((last - earlier) * window.every_ms, last * window.every_ms + 1, window.every_ms)
+
+
+def pane_start(window: FixedWindow, pane: int) -> int:
+    return pane_windows(window, pane)[0] if isinstance(window, Hopping) else pane
+
+
+def pane_bounds(window: Hopping, panes: Timestamps) -> tuple[Timestamps, Timestamps]:
+    """The starts of each pane's first and last window."""
+    last, earlier = np.divmod(panes, window.overlap)
+    return (last - earlier) * window.every_ms, last * window.every_ms
+
+
+def first_pane(window: FixedWindow, time: int) -> int:
+    """Panes with a lower id belong only to windows that start before `time`."""
+    return -(-time // window.every_ms) * window.overlap if isinstance(window, Hopping) else time
+
+
+def _calendar_starts(window: Calendar, times: Timestamps) -> Timestamps:
+    ordered: Any = np.sort(times)
+    starts, at = [], 0
+    while at < len(ordered):
+        starts.append(window.start(int(ordered[at])))
+        at = max(at + 1, int(np.searchsorted(ordered, window.end(starts[-1]))))
+    known = np.asarray(starts, np.int64)
+    return known[np.searchsorted(known, times, "right") - 1]

@@ -1,0 +1,174 @@
+"""A table's state by window. The store holds panes (see `window_assignment`); a window is the merge of its panes.
+
+Methods that return rows set WINDOW to the window's start. Where several panes contribute, a group has several rows,
+which `combine` merges. That is a separate step because it may run a user's function.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+import numpy as np
+import polars as pl
+
+from moldau.streams.dsl.windows import Hopping
+from moldau.streams.engine.partial_aggregates import WINDOW, Aggregator
+from moldau.streams.engine.stream_time import FUTURE, UNKNOWN
+from moldau.streams.engine.window_assignment import first_pane, pane_bounds, pane_windows
+from moldau.streams.state.aggregate_store import AggregateStore
+from moldau.streams.state.closed_windows import ClosedWindows
+
+_ROWS_AT_ONCE = 1 << 20
+
+
+class WindowView:
+    """For tables whose panes are their windows, and for those without windows."""
+
+    def __init__(self, store: AggregateStore, aggregator: Aggregator, closings: ClosedWindows) -> None:
+        self._store = store
+        self._aggregator = aggregator
+        self._closings = closings
+        self._empty = pl.DataFrame(schema=aggregator.schema)
+
+    def starts(self, since: int = UNKNOWN, before: int = FUTURE) -> list[int]:
+        """The windows that have records, in order."""
+        return [start for start in self._store.windows() if since <= start < before]
+
+    def window(self, start: int) -> pl.DataFrame:
+        """One row per group."""
+        return self._store.window(start)
+
+    def find(self, start: int, where: pl.Expr) -> pl.DataFrame:
+        """The row of the one group that `where` matches, if any."""
+        return self._store.find(start, where)
+
+    def rows(self, starts: Sequence[int]) -> Iterator[pl.DataFrame]:
+        """The rows of windows, in as few frames as their size allows."""
+        frames, count = [], 0
+        for window in self._each(starts):
+            frames.append(window)
+            count += window.height
+            if count >= _ROWS_AT_ONCE:
+                yield pl.concat(frames)
+                frames, count = [], 0
+        if count:
+            yield pl.concat(frames)
+
+    def _each(self, starts: Sequence[int]) -> Iterator[pl.DataFrame]:
+        return map(self._store.window, starts)
+
+    def touched(self, keys: pl.DataFrame, starts: Sequence[int]) -> pl.DataFrame:
+        """The rows, in the windows `starts`, of the groups and panes in `keys`."""
+        return self._store.get(keys.filter(pl.col(WINDOW).is_in(starts)))
+
+    def windows_of(self, panes: pl.Series) -> set[int]:
+        return set(panes.unique().to_list())
+
+    def combine(self, rows: pl.DataFrame) -> pl.DataFrame:
+        return rows
+
+    def size(self, start: int) -> int:
+        """The bytes that `evict` frees, estimated."""
+        return self._store.size(start)
+
+    def evict(self, start: int) -> pl.DataFrame:
+        """Remove the state of a window that has expired. Returns the removed rows of the store."""
+        return self._store.remove(start)
+
+    def is_gone(self, pane: int) -> bool:
+        """Whether none of a pane's windows can get another result."""
+        return pane < self._closings.final_before or (self._closings.is_expired(pane) and pane not in self._store)
+
+
+class HoppingView(WindowView):
+    def __init__(self, store: AggregateStore, aggregator: Aggregator, closings: ClosedWindows) -> None:
+        super().__init__(store, aggregator, closings)
+        assert isinstance(aggregator.what.group.window, Hopping)
+        self._window = aggregator.what.group.window
+        self._keep_ms = aggregator.what.group.keep_ms
+
+    def starts(self, since: int = UNKNOWN, before: int = FUTURE) -> list[int]:
+        every = self._window.every_ms
+        following = -(-max(since, self._closings.final_before - self._keep_ms) // every) * every
+        first, last = pane_bounds(self._window, np.asarray(self._store.windows(), np.int64))
+        is_wanted = (first < before) & (last >= following)
+        found: list[int] = []
+        for low, high in sorted(zip(first[is_wanted].tolist(), last[is_wanted].tolist(), strict=True)):
+            found += range(max(low, following), min(high + 1, before), every)
+            following = max(following, high + every)
+        return [start for start in found if self._is_whole(start)]
+
+    def _is_whole(self, start: int) -> bool:
+        """Whether a window still has all its panes. They outlive it if later windows need them."""
+        closings = self._closings
+        is_expired = closings.is_expired(start) and start not in closings.revisable
+        return not is_expired and start >= closings.final_before - self._keep_ms
+
+    def _panes(self, start: int) -> list[int]:
+        if start % self._window.every_ms or not self._is_whole(start):
+            return []
+        panes = np.asarray(self._store.windows(), np.int64)
+        first, last = pane_bounds(self._window, panes)
+        is_wanted = (first <= start) & (start <= last)
+        # In the order of time, which a reduce may depend on: of two panes with one last window, the wider is older.
+        return [
+            pane
+            for _, _, pane in sorted(zip(*(each[is_wanted].tolist() for each in (last, first, panes)), strict=True))
+        ]
+
+    def window(self, start: int) -> pl.DataFrame:
+        return self.combine(next(self._each([start])))
+
+    def find(self, start: int, where: pl.Expr) -> pl.DataFrame:
+        return self.combine(self._as(start, [self._store.find(pane, where) for pane in self._panes(start)]))
+
+    def _each(self, starts: Sequence[int]) -> Iterator[pl.DataFrame]:
+        loaded: dict[int, pl.DataFrame] = {}
+        for start in starts:
+            loaded = {pane: loaded[pane] if pane in loaded else self._store.window(pane) for pane in self._panes(start)}
+            yield self._as(start, list(loaded.values()))
+
+    def _as(self, start: int, panes: list[pl.DataFrame]) -> pl.DataFrame:
+        return pl.concat([self._empty, *panes]).with_columns(pl.lit(start, pl.Int64).alias(WINDOW))
+
+    def touched(self, keys: pl.DataFrame, starts: Sequence[int]) -> pl.DataFrame:
+        group, frames = self._aggregator.group, [self._empty]
+        first, last = pane_bounds(self._window, keys[WINDOW].to_numpy())
+        groups = keys.select(group).unique()
+        loaded: dict[int, pl.DataFrame] = {}
+        for start in starts:
+            panes = self._panes(start)
+            for pane in set(panes).difference(loaded):
+                loaded[pane] = self._store.get(groups.with_columns(pl.lit(pane, pl.Int64).alias(WINDOW)))
+            own = keys.filter(pl.Series((first <= start) & (start <= last)))
+            rows = self._as(start, [loaded[pane] for pane in panes])
+            frames.append(rows.join(own, on=group, how="semi", maintain_order="left"))
+        return pl.concat(frames)
+
+    def windows_of(self, panes: pl.Series) -> set[int]:
+        found = {start for pane in panes.unique().to_list() for start in pane_windows(self._window, pane)}
+        return set(filter(self._is_whole, found))
+
+    def combine(self, rows: pl.DataFrame) -> pl.DataFrame:
+        return self._aggregator.merge([self._empty, rows]) if rows.height else rows
+
+    def size(self, start: int) -> int:
+        own = range(first_pane(self._window, start), first_pane(self._window, start + 1))
+        return sum(self._store.size(pane) for pane in self._store.windows() if pane in own)
+
+    def evict(self, start: int) -> pl.DataFrame:
+        frames = [self._empty]
+        for pane in self._store.windows():
+            windows = pane_windows(self._window, pane)
+            if start in windows and not any(map(self._is_whole, reversed(windows))):
+                frames.append(self._store.remove(pane))
+        return pl.concat(frames)
+
+    def is_gone(self, pane: int) -> bool:
+        final = self._closings.final_before
+        return not any(start >= final and self._is_whole(start) for start in reversed(pane_windows(self._window, pane)))
+
+
+def window_view(store: AggregateStore, aggregator: Aggregator, closings: ClosedWindows) -> WindowView:
+    view = HoppingView if isinstance(aggregator.what.group.window, Hopping) else WindowView
+    return view(store, aggregator, closings)
