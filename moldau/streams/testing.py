@@ -159,6 +159,7 @@ class TestDriver:
             self._engine.commit(self.now_ms)
             for place in self._positions:
                 self._times[place] = self._engine.times(*place)
+            worked = worked or self._engine.has_more_work
             if not worked and all(
                 position == len(self._log(topic)[partition]) for (topic, partition), position in self._positions.items()
             ):

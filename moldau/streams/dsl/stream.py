@@ -18,6 +18,7 @@ from moldau.serialization.structs import shapes
 from moldau.streams.dsl.aggregates import Aggregate
 from moldau.streams.dsl.expression_types import inferred
 from moldau.streams.dsl.expressions import Expr, as_expr
+from moldau.streams.dsl.merging import add_deduplication, add_merge
 from moldau.streams.dsl.schema import (
     PYTHON_TYPES,
     FieldType,
@@ -119,6 +120,22 @@ class Stream:
         step = self._step.then(what, joined)
         step.is_keyed = True
         return Stream(step, self._register)
+
+    def merge(self, *others: Stream, name: str = "") -> Stream:
+        """The records of this stream and of `others`, which have the same value type, in timestamp order.
+
+        `name` names the step's internal topics; by default "merge", "merge-2", ...
+        """
+        if not all(isinstance(other, Stream) for other in others):
+            raise TypeError(f"merge takes streams, not {others!r}")
+        return Stream(add_merge([each._step for each in (self, *others)], name, self._register), self._register)
+
+    def deduplicate(self, *by: str | Expr, within: timedelta, name: str = "") -> Stream:
+        """Keep the first record with each value of the fields `by`, or with each key. Drop others for `within`.
+
+        `name` identifies the stored state; by default "deduplicate", "deduplicate-2", ...
+        """
+        return Stream(add_deduplication(self._step, by, within, name, self._register), self._register)
 
     def to(self, topic: str, *, format: str = JSON) -> None:
         """Write the records into a topic. `format` is as for `App.stream`; a schema is derived and registered."""

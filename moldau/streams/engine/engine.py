@@ -111,6 +111,8 @@ class StreamEngine:
 
     def ready(self, topic: str, partition: int) -> bool:
         """Whether a partition may be fed: a join waits until its table is loaded."""
+        if self._has_backlog((topic, partition)):
+            return False
         return all(self._lookup(join, partition).ready for join in self._waiting.get(topic, ()))
 
     def open(self, topic: str, partition: int, times: str, logs: Logs) -> None:
@@ -168,8 +170,26 @@ class StreamEngine:
 
     def commit(self, now_ms: int) -> None:
         """Write the outputs and state changes of everything that was fed."""
-        for task in self._tasks.values():
+        budget = self.clock.budget
+        budget.begin()
+        for place, task in list(self._tasks.items()):
+            had_time = not budget.is_spent
             task.commit(now_ms)
+            if had_time and budget.is_spent:  # the others come first next time
+                self._tasks = {other: each for other, each in self._tasks.items() if other != place} | {place: task}
+
+    def backlogged(self) -> list[Partition]:
+        """The partitions whose work did not fit into the last commit. They are not `ready` until it is done."""
+        return [place for place in self._tasks if self._has_backlog(place)]
+
+    @property
+    def has_more_work(self) -> bool:
+        """Whether another commit has something to do, even without new records."""
+        return bool(self.backlogged())
+
+    def _has_backlog(self, place: Partition) -> bool:
+        task = self._tasks.get(place)
+        return isinstance(task, OperatorTask) and task.has_backlog
 
     def times(self, topic: str, partition: int) -> str:
         """The stream times to store with the partition's committed offset."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 import numpy as np
@@ -12,6 +12,7 @@ from moldau.streams.columnar.batch import HEADERS, KEY, ORIGIN, ROW, STREAM_TIME
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.plan import OperatorPlan
+from moldau.streams.dsl.topology import calls_functions
 from moldau.streams.engine.error_handling import BROKEN, DroppedRecords, ErrorPolicy, OriginalRecord, RecordWriter
 from moldau.streams.engine.partial_aggregates import OFFSET, PARTITION
 from moldau.streams.engine.shuffle import original_record
@@ -25,6 +26,7 @@ from moldau.streams.state.internal_formats import Changelog
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.shuffle_format import CHECKPOINT_KEY, OperatorCheckpoint, ShuffleProgress
 
+_FIRST_PIECE = 4096  # rows
 _EXAMPLES = 5  # of the records that one call drops
 
 
@@ -44,7 +46,10 @@ class OperatorTask:
         self.partition = partition
         self.clock = clock
         self.store = KeyedStore()
-        self._plan = plan
+        self._plan = self.plan = plan
+        self.has_backlog = False  # the last commit's time was up before its work was done
+        self._calls_functions = any(map(calls_functions, plan.step.next))
+        self._piece_rows = 1 if self._calls_functions else _FIRST_PIECE
         self._flow = flow
         self._policies = policies
         self._write = write
@@ -82,6 +87,7 @@ class OperatorTask:
         """Time comes from the senders."""
 
     def commit(self, now_ms: int) -> None:
+        self.has_backlog = False
         progress = self.operator.advance(self._progress(), now_ms)
         self._flow.commit(progress, now_ms)
         for key, value in self.store.take_changes():
@@ -161,6 +167,19 @@ class OperatorTask:
         else:
             partitions, offsets = (places[name].fill_null(-1).to_numpy() for name in (PARTITION, OFFSET))
             self._flow.run(batch, rejections, partitions, offsets, topics=places[TOPIC])
+
+    def in_pieces(self, work: Callable[[int], int]) -> bool:
+        budget = self.clock.budget
+        while not budget.is_spent:
+            rows = budget.run(work, self._piece_rows, calls_functions=self._calls_functions)
+            if rows is None:
+                return True
+            self._piece_rows = rows
+        self.has_backlog = True
+        return False
+
+    def is_tolerant(self, input: int) -> bool:
+        return self._policies[input].source.tolerant
 
     def drop(self, reason: str, frame: pl.DataFrame) -> None:
         policy = self._flow.policy

@@ -86,7 +86,7 @@ class ShuffleWriter:
         new, self._new = self._new, []
         if new:
             self._send(new[0] if len(new) == 1 else concat_rows(new))
-        if self._is_news(progress, now_ms):
+        if new or self._is_news(progress, now_ms):
             self._sent, self._sent_ms = progress, now_ms
             told = ShuffleProgress(self._what.index, self._partition, self._partitions, progress)
             for target in range(self._targets):

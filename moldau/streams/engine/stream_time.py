@@ -6,7 +6,7 @@ Only data makes a record late. Idleness and the clock may close a window sooner,
 from __future__ import annotations
 
 from collections.abc import Collection
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum
 from typing import NamedTuple
 
@@ -14,6 +14,7 @@ import numpy as np
 import numpy.typing as npt
 
 from moldau.streams.dsl.topology import SourceNode
+from moldau.streams.engine.work_budget import WorkBudget
 
 Timestamps = npt.NDArray[np.int64]
 
@@ -37,6 +38,7 @@ class EngineClock:
     once: bool = False
     follows: ClockMode = ClockMode.NONE
     followed_ms: int = UNKNOWN
+    budget: WorkBudget = field(default_factory=WorkBudget)
 
 
 class TimeProgress(NamedTuple):

@@ -370,9 +370,9 @@ class JoinTask:
         """Time comes from the source partitions."""
 
     def commit(self, now_ms: int) -> None:
-        shown, closing, idle, _ = self._times.progress()
+        shown, closing, idle, ended = self._times.progress()
         self._shown = max(self._shown, shown)
-        self._flow.commit(TimeProgress(self._shown, max(self._shown, closing), idle), now_ms)
+        self._flow.commit(TimeProgress(self._shown, max(self._shown, closing), idle, ended), now_ms)
 
     def times(self) -> str:
         return "" if self._shown == UNKNOWN else str(self._shown)

@@ -21,11 +21,12 @@ passed on.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple, Protocol
 
 import polars as pl
 
+from moldau.streams.dsl.plan import OperatorPlan
 from moldau.streams.engine.stream_time import EngineClock, TimeProgress
 from moldau.streams.state.keyed_store import KeyedStore
 
@@ -63,6 +64,7 @@ class OperatorContext(Protocol):
     store: KeyedStore
     partition: int
     clock: EngineClock
+    plan: OperatorPlan
 
     def values(self, input: int, frame: pl.DataFrame) -> list[Any]:
         """The decoded VALUE of each row."""
@@ -73,6 +75,15 @@ class OperatorContext(Protocol):
         It may have CHANGE, STREAM_TIME (by default TIME, so that the record is not late), and TOPIC, PARTITION and
         OFFSET for error messages.
         """
+
+    def in_pieces(self, work: Callable[[int], int]) -> bool:
+        """Call `work(most_rows)`, which returns how many rows it has handled, until it returns 0. Returns whether so.
+
+        If the commit's time is up before that, `advance` is called again soon, and the input is paused meanwhile.
+        """
+
+    def is_tolerant(self, input: int) -> bool:
+        """Whether `fail` returns."""
 
     def drop(self, reason: str, frame: pl.DataFrame) -> None:
         """Count the rows of an input frame as dropped."""

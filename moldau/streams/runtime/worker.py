@@ -48,6 +48,7 @@ from moldau.streams.engine.engine import Partition, StreamEngine
 from moldau.streams.engine.error_handling import Headers, OffsetCallback
 from moldau.streams.engine.recent_drops import RecentDrops
 from moldau.streams.engine.stream_time import EngineClock
+from moldau.streams.engine.work_budget import WorkBudget
 from moldau.streams.errors import Unwritable, WriteFailed
 from moldau.streams.runtime.acls import required_acls
 from moldau.streams.runtime.config import StreamsConfig, split_settings
@@ -105,6 +106,7 @@ class StreamWorker:
         self._once = once
         self._tracer = tracer_from_environment(plan.app)
         self._refusals = RejectedRecords()
+        self._budget = WorkBudget()
         self.engine: StreamEngine | None = None  # the current one, for queries
         self.session: WorkerSession | None = None
         self.recent_drops = RecentDrops()
@@ -172,6 +174,7 @@ class StreamWorker:
                 engine = StreamEngine(
                     self._plan, partitions, session.write, EngineClock(once=self._once), ids, self._registry.formats
                 )
+                engine.clock.budget = self._budget
                 engine.fed.update(session.fed)
                 engine.dropped.update(session.dropped)
                 engine.recent_drops = self.recent_drops
@@ -258,7 +261,7 @@ class WorkerSession:
         self._ids: OffsetMetadataCodec
         self._assigned: list[Partition] | None = None  # a new assignment that is not initialized yet
         self._open: set[Partition] = set()
-        self._waiting: dict[Partition, int] = {}  # start offsets of joins that wait for their table
+        self._waiting: dict[Partition, int] = {}  # next offsets of the partitions that are not ready
         self._owns_partitions = False  # the open partitions are owned; false during a rebalance
         self._in_transaction = False
         self._fed = False
@@ -371,6 +374,8 @@ class WorkerSession:
                 self._read()
                 if self._owns_partitions and time.monotonic() >= due:
                     is_busy = self._commit() or self._waiting or self._parts or self._reader.drained() < self._open
+                    is_busy = is_busy or engine.has_more_work
+                    self._pause(engine.backlogged())
                     committed()
                     self.has_run = self.has_run or bool(self.committed) or not is_busy
                     self._snapshots.take(engine.states)
@@ -522,12 +527,21 @@ class WorkerSession:
         consumer.unassign()
         self._is_lost = True
 
-    def _release(self, gone: set[Partition]) -> None:
+    def _pause(self, places: list[Partition]) -> None:
+        """Directly after a commit: stop reading partitions until they are ready again."""
+        paused = {place: self._processed[place] for place in places if place not in self._waiting}
+        self._stop_reading(set(paused))
+        self._waiting |= paused
+
+    def _stop_reading(self, gone: set[Partition]) -> None:
         self._reader.forget(gone)
         if self._parts and self._parts[0][:2] in gone:
             self._rest = None
             self._registry.stop_waiting()
         self._parts = deque(part for part in self._parts if part[:2] not in gone)
+
+    def _release(self, gone: set[Partition]) -> None:
+        self._stop_reading(gone)
         for place in gone:
             self._engine.close(*place)
             self._waiting.pop(place, None)

@@ -1,0 +1,80 @@
+"""`merge` and `deduplicate`: the steps that pass records on unchanged, in timestamp order."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from datetime import timedelta
+from itertools import count
+
+from moldau.streams.dsl.expressions import Expr, as_expr
+from moldau.streams.dsl.schema import type_of
+from moldau.streams.dsl.topology import OperatorInput, OperatorNode, Step, add_operator, checked_name
+from moldau.streams.dsl.windows import milliseconds
+
+
+@dataclass(frozen=True, eq=False)
+class MergeNode(OperatorNode):
+    @property
+    def shape(self) -> str:
+        return "records to merge"
+
+    def __str__(self) -> str:
+        return f"merge {self.name}"
+
+
+@dataclass(frozen=True, eq=False)
+class DeduplicationNode(OperatorNode):
+    by: str
+    within_ms: int
+
+    @property
+    def shape(self) -> str:
+        return f"the ids of records by {self.by}"
+
+    def __str__(self) -> str:
+        return f"deduplicate {self.name}: by {self.by} within {self.within_ms} ms"
+
+
+def add_merge(steps: Sequence[Step], name: str, register: Callable[[str], None]) -> Step:
+    if len(steps) < 2:
+        raise ValueError("merge needs another stream")
+    value = steps[0].value
+    for other in (step.value for step in steps):
+        if other.type != value.type:
+            raise TypeError(
+                f"merge needs streams of one value type, not {value.type!r} and {other.type!r}: "
+                "map them to one type, or process different types together with group_by(...).cogroup(...)"
+            )
+    inputs = [OperatorInput(step, keeps_null_keys=True, is_timed=False) for step in steps]
+    node = MergeNode(registered_name(name, "merge", register))
+    return add_operator(node, value, inputs, is_updating=any(step.is_updating for step in steps))
+
+
+def add_deduplication(
+    step: Step, by: Sequence[str | Expr], within: timedelta, name: str, register: Callable[[str], None]
+) -> Step:
+    if step.is_updating:
+        raise ValueError("results that are updated cannot be deduplicated: write them into a topic first")
+    exprs = [as_expr(each) for each in by]
+    for expr in exprs:
+        type_of(expr, step.value.schema)
+    within_ms = milliseconds(within, "within")
+    described = ", ".join(map(repr, exprs)) or "key"
+    node = DeduplicationNode(registered_name(name, "deduplicate", register), described, within_ms)
+    return add_operator(node, step.value, [OperatorInput(step, exprs, keeps_null_keys=True)], is_updating=False)
+
+
+def registered_name(name: str, default: str, register: Callable[[str], None]) -> str:
+    """Register `name`; without one, the first free name of `default`, `default-2`, ..."""
+    if name:
+        register(checked_name(name, "a step"))
+        return name
+    numbers, name = count(2), default
+    while True:
+        try:
+            register(name)
+        except ValueError:
+            name = f"{default}-{next(numbers)}"
+        else:
+            return name

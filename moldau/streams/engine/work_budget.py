@@ -1,0 +1,46 @@
+"""Bounds the time that operators work in one commit, so that a backlog cannot time out the transaction."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable
+
+WORK_S = 1.0  # for all operators together
+_PIECE_S = 0.3
+_LARGEST_PIECE = 1 << 16  # rows
+_LARGEST_CALLING_PIECE = 4096  # a function may become slow at any time
+
+
+class WorkBudget:
+    """Outlasts an engine: a piece that made its transaction time out is repeated in smaller ones."""
+
+    def __init__(self, seconds: Callable[[], float] = time.monotonic) -> None:
+        self.seconds = seconds
+        self.deadline_s = math.inf
+        self.calling_rows = _LARGEST_CALLING_PIECE
+        self._has_called = False
+
+    def begin(self) -> None:
+        """Start the work of a commit."""
+        self.deadline_s = self.seconds() + WORK_S
+        if self._has_called:
+            self.calling_rows, self._has_called = min(2 * self.calling_rows, _LARGEST_CALLING_PIECE), False
+
+    @property
+    def is_spent(self) -> bool:
+        return self.seconds() >= self.deadline_s
+
+    def run(self, work: Callable[[int], int], rows: int, *, calls_functions: bool) -> int | None:
+        """Run one piece of at most `rows`. Returns the size of the next one, or None if there was nothing to do."""
+        began_s = self.seconds()
+        done = work(min(rows, self.calling_rows) if calls_functions else rows)
+        if not done:
+            return None
+        took_s = max(self.seconds() - began_s, 1e-6)
+        fitting = max(1, int(done * _PIECE_S / took_s))
+        if calls_functions:
+            self._has_called = True
+            if took_s > WORK_S:
+                self.calling_rows = min(fitting, self.calling_rows)
+        return min(fitting, max(rows, 4 * done), _LARGEST_PIECE)

@@ -1,0 +1,86 @@
+"""Keeps the first record of each id, and remembers the id for a while.
+
+    "i" + id                     the stream time of the record that was kept (8 bytes)
+    "e" + time + the last id     ids in msgpack that are all forgotten after `time`
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from itertools import islice
+
+import msgspec
+import polars as pl
+
+from moldau.streams.dsl.merging import DeduplicationNode
+from moldau.streams.engine.stream_time import TimeProgress
+from moldau.streams.operators.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
+from moldau.streams.operators.ordered_buffer import OrderedBuffer
+from moldau.streams.state.keyed_store import key_time, time_key
+
+DUPLICATE = "duplicate"  # the name of the counter
+_ID, _EXPIRY = b"i", b"e"
+_EXPIRY_BYTES = 1 << 16  # of ids in one entry
+
+
+class DeduplicationOperator:
+    def __init__(self, node: DeduplicationNode, context: OperatorContext) -> None:
+        self._within_ms = node.within_ms
+        self._context = context
+        self._store = context.store
+        self._buffer = OrderedBuffer(context)
+
+    def add(self, sender: Sender, frame: pl.DataFrame) -> None:
+        self._buffer.add(sender, frame)
+
+    def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
+        self._context.in_pieces(partial(self._work, progress))
+        return self._buffer.save(progress)
+
+    def _work(self, progress: InputProgress, most: int) -> int:
+        self._forget(self._buffer.expired_before(progress) - self._within_ms)
+        rows = self._buffer.peek(progress, most)
+        if rows is None:
+            return 0
+        is_first = pl.Series(self._remember(rows.frame[GROUP_KEY].to_list(), rows.times.tolist()))
+        kept = rows.frame.filter(is_first)
+        if kept.height < rows.frame.height:
+            self._context.drop(DUPLICATE, rows.frame.filter(~is_first))
+        self._context.emit(kept, self._context.values(0, kept))
+        self._buffer.consume(rows.frame.height)
+        return rows.frame.height
+
+    def _remember(self, ids: list[bytes | None], times: list[int]) -> list[bool]:
+        """Whether each record is the first of its id."""
+        distinct = [each for each in dict.fromkeys(ids) if each is not None]
+        stored = self._store.get_many([_ID + each for each in distinct])
+        known = {each: key_time(data) for each, data in zip(distinct, stored, strict=True) if data is not None}
+        is_first, expiring, size = [], [], 0
+        for id_, time in zip(ids, times, strict=True):
+            is_new = id_ not in known or time - known[id_] > self._within_ms
+            is_first.append(is_new)
+            if is_new and id_ is not None:
+                known[id_] = time
+                self._store.put(_ID + id_, time_key(time))
+                expiring.append(id_)
+                size += len(id_) + 2
+                if size >= _EXPIRY_BYTES:
+                    self._schedule(expiring, time)
+                    expiring, size = [], 0
+        if expiring:
+            self._schedule(expiring, known[expiring[-1]])
+        return is_first
+
+    def _schedule(self, ids: list[bytes], time: int) -> None:
+        self._store.put(_EXPIRY + time_key(time) + ids[-1], msgspec.msgpack.encode(ids))
+
+    def _forget(self, before: int) -> None:
+        """Delete ids that were kept before a time: at least as many as a piece adds, but not all after a long pause."""
+        for key, data in list(islice(self._store.range(_EXPIRY, _EXPIRY + time_key(before)), 256)):
+            ids = [_ID + each for each in msgspec.msgpack.decode(data)]
+            for each, time in zip(ids, self._store.get_many(ids), strict=True):
+                if time is not None and key_time(time) < before:
+                    self._store.delete(each)
+            self._store.delete(key)
+            if self._context.clock.budget.is_spent:
+                return

@@ -1,0 +1,33 @@
+"""Merges streams in timestamp order."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import polars as pl
+
+from moldau.streams.dsl.merging import MergeNode
+from moldau.streams.engine.stream_time import TimeProgress
+from moldau.streams.operators.operator import InputProgress, OperatorContext, Sender
+from moldau.streams.operators.ordered_buffer import OrderedBuffer, input_values
+
+
+class MergeOperator:
+    def __init__(self, node: MergeNode, context: OperatorContext) -> None:
+        self._context = context
+        self._buffer = OrderedBuffer(context)
+
+    def add(self, sender: Sender, frame: pl.DataFrame) -> None:
+        self._buffer.add(sender, frame)
+
+    def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
+        self._context.in_pieces(partial(self._release, progress))
+        return self._buffer.save(progress)
+
+    def _release(self, progress: InputProgress, most: int) -> int:
+        rows = self._buffer.peek(progress, most)
+        if rows is None:
+            return 0
+        self._context.emit(rows.frame, input_values(self._context, rows))
+        self._buffer.consume(rows.frame.height)
+        return rows.frame.height

@@ -1,0 +1,154 @@
+"""Takes the rows of all senders of an operator in timestamp order, whatever the batches in which they arrive.
+
+The order is (stream time, input, sender's partition, arrival). For source partitions this is Kafka Streams' choice of
+the smallest head of queue. A row is released when no sender that is neither idle nor ended can send an earlier one.
+
+A source's stream time never goes back, so its rows form one queue. A sender after a repartition topic interleaves
+several sources: its chunks are sorted, and form as many ascending queues ("runs") as needed. An updating input is
+never sorted, because a retraction must follow its record.
+
+Uses the store's keys that start with "q" or "Q".
+"""
+
+from __future__ import annotations
+
+import struct
+from typing import Any, NamedTuple
+
+import numpy as np
+import polars as pl
+
+from moldau.streams.columnar.batch import STREAM_TIME, concat_rows
+from moldau.streams.dsl.topology import REVISE_FOR, SourceNode
+from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, TimeProgress, Timestamps
+from moldau.streams.operators.operator import InputProgress, OperatorContext, Sender
+from moldau.streams.state.row_queue import PEEK_BYTES, RowQueue
+
+_NAME = struct.Struct(">HIQ")  # input, partition, run
+_LAST_RUN = 1 << 63
+_IDLE_KEEP_MS = int(REVISE_FOR.total_seconds() * 1000)
+
+QueueId = tuple[int, int, int]
+OrderKey = tuple[int, QueueId]
+
+
+class OrderedRows(NamedTuple):
+    """For each row of `frame`: its time in the order, which never decreases, and its input."""
+
+    frame: pl.DataFrame
+    times: Timestamps
+    inputs: Timestamps
+
+
+class OrderedBuffer:
+    """In `advance`: `peek` and `consume` any number of times, then `save`."""
+
+    def __init__(self, context: OperatorContext) -> None:
+        self._store = context.store
+        self._queues: dict[QueueId, RowQueue] = {
+            _NAME.unpack(name): RowQueue(self._store, name) for name in RowQueue.names(self._store)
+        }
+        self._runs = {Sender(input, partition): run for input, partition, run in sorted(self._queues)}
+        self._interleaved = {
+            index
+            for index, each in context.plan.inputs.items()
+            if not isinstance(each.root.what, SourceNode) and not each.step.is_updating
+        }
+        self._peeked: list[RowQueue] = []
+        self._origins: Timestamps = np.empty(0, np.int64)  # of the peeked rows, as indexes into `_peeked`
+
+    def add(self, sender: Sender, frame: pl.DataFrame) -> None:
+        run = self._runs.get(sender, 0)
+        if sender.input in self._interleaved:
+            if not frame[STREAM_TIME].is_sorted():
+                frame = frame.sort(STREAM_TIME, maintain_order=True)
+            last = self._queues.get((*sender, run))
+            if last and frame[STREAM_TIME][0] < last.last_time:
+                run = self._runs[sender] = run + 1
+        if (*sender, run) not in self._queues:
+            self._queues[*sender, run] = RowQueue(self._store, _NAME.pack(*sender, run))
+        self._queues[*sender, run].append(frame)
+
+    def peek(self, progress: InputProgress, rows: int) -> OrderedRows | None:
+        """Up to `rows` of the next rows, or None if none is released."""
+        limit = self._limit(progress)
+        heads = sorted((queue.first_time, name) for name, queue in self._queues.items() if queue)
+        heads = [head for head in heads if head <= limit]
+        if not heads:
+            return None
+        found: dict[QueueId, tuple[pl.DataFrame, Timestamps]] = {}
+        for head in heads:
+            if head > limit:
+                break
+            queue = self._queues[head[1]]
+            frame = queue.peek(rows, PEEK_BYTES // len(heads))
+            times = np.maximum(np.maximum.accumulate(frame[STREAM_TIME].to_numpy()), queue.first_time)
+            found[head[1]] = frame, times
+            if frame.height < len(queue):
+                limit = min(limit, (int(times[-1]), head[1]))
+        return self._merged(dict(sorted(found.items())), limit, rows)
+
+    def consume(self, rows: int) -> None:
+        """Remove the first of the rows that `peek` has just returned."""
+        for queue, count in zip(self._peeked, np.bincount(self._origins[:rows]).tolist(), strict=False):
+            if count:
+                queue.consume(count)
+
+    @property
+    def next_time(self) -> int:
+        """The time of the first waiting row, or FUTURE."""
+        return min((queue.first_time for queue in self._queues.values() if queue), default=FUTURE)
+
+    def expired_before(self, progress: InputProgress) -> int:
+        """State that only records before this time need may be deleted. An idle sender delays that, within a limit."""
+        return min(self.next_time, max(progress.combined.shown, progress.combined.closing - _IDLE_KEEP_MS))
+
+    def save(self, progress: InputProgress) -> TimeProgress:
+        """Store the waiting rows. Returns the progress of the consumed ones."""
+        for queue in self._queues.values():
+            queue.save()
+        self._queues = {name: queue for name, queue in self._queues.items() if queue}
+        if not self._queues:
+            return progress.combined
+        return held_back(progress.combined, min(queue.earliest for queue in self._queues.values()))
+
+    def _limit(self, progress: InputProgress) -> OrderKey:
+        """No row that is still to come is before the result."""
+        if not progress.is_complete:
+            return UNKNOWN, (0, 0, 0)
+        limit = FUTURE, (0, 0, 0)
+        for sender, each in progress.senders.items():
+            if not each.idle and not each.ended:
+                queue = None if sender.input in self._interleaved else self._queues.get((*sender, 0))
+                time = max(each.closing, queue.last_time) if queue else each.closing
+                limit = min(limit, (time, (*sender, _LAST_RUN)))
+        return limit
+
+    def _merged(self, found: dict[QueueId, tuple[pl.DataFrame, Timestamps]], limit: OrderKey, rows: int) -> OrderedRows:
+        frames, each_times = [], []
+        for name, (frame, times) in found.items():
+            count = int(np.searchsorted(times, limit[0], "right" if name <= limit[1] else "left"))
+            frames.append(frame[:count])
+            each_times.append(times[:count])
+        self._peeked = [self._queues[name] for name in found]
+        self._origins = np.repeat(np.arange(len(found)), [len(times) for times in each_times])
+        frame, times = frames[0], each_times[0]
+        if len(found) > 1:
+            times = np.concatenate(each_times)
+            order = np.argsort(times, kind="stable")[:rows]
+            frame, times, self._origins = concat_rows(frames)[order], times[order], self._origins[order]
+        return OrderedRows(frame, times, np.array([name[0] for name in found])[self._origins])
+
+
+def held_back(progress: TimeProgress, time: int) -> TimeProgress:
+    """The progress of an operator that still has output for `time`."""
+    return TimeProgress(min(progress.shown, time), min(progress.closing, time))
+
+
+def input_values(context: OperatorContext, rows: OrderedRows) -> list[Any]:
+    """The value of each row, in the type of its input."""
+    types = [each.step.value.type for each in context.plan.inputs.values()]
+    if types.count(types[0]) == len(types):
+        return context.values(0, rows.frame)
+    each_input = [iter(context.values(index, rows.frame.filter(rows.inputs == index))) for index in range(len(types))]
+    return [next(each_input[index]) for index in rows.inputs.tolist()]
